@@ -19,7 +19,7 @@ spec:
       labels: {app.kubernetes.io/name: holdfast, app.kubernetes.io/instance: eu}
     spec:
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001

@@ -27,14 +27,19 @@ impl Origins {
         origins.iter().map(|origin| parse(origin.as_ref())).collect::<Result<_, _>>().map(Self)
     }
 
+    /// Returns them as browsers send them.
+    pub fn list(&self) -> Vec<String> {
+        self.0.iter().filter_map(|one| Some(one.to_str().ok()?.to_owned())).collect()
+    }
+
     /// Returns the origin of a request if it is one of these.
-    pub(crate) fn allowed_origin(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+    pub fn allowed_origin(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         let origin = headers.get(ORIGIN).filter(|_| !self.0.is_empty())?;
         self.0.iter().find(|known| *known == origin).cloned()
     }
 
     /// Returns the response to a preflight request, or `None` if the request is not one.
-    pub(crate) fn preflight(&self, method: &Method, headers: &HeaderMap) -> Option<Response> {
+    pub fn preflight(&self, method: &Method, headers: &HeaderMap) -> Option<Response> {
         let origin = headers.get(ORIGIN)?;
         if method != Method::OPTIONS || !headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD) {
             return None;
@@ -56,7 +61,7 @@ impl Origins {
     }
 
     /// Adds the CORS headers to a response. `origin` is the result of [`Self::allowed_origin`] for its request.
-    pub(crate) fn add_headers(&self, headers: &mut HeaderMap, origin: Option<HeaderValue>) {
+    pub fn add_headers(&self, headers: &mut HeaderMap, origin: Option<HeaderValue>) {
         if self.0.is_empty() {
             return;
         }

@@ -33,6 +33,8 @@ pub struct Profile {
     pub has_http2: bool,
     /// The time after which a connection is closed if the client reads nothing of what is written to it.
     pub stall: Duration,
+    /// The time that running requests get to finish at shutdown.
+    pub drain: Duration,
 }
 
 /// Serves the API until `shutdown` completes, then lets running requests finish for at most [`SHUTDOWN_TIME_MAX`].
@@ -47,7 +49,7 @@ pub async fn serve(
     router: Router,
     shutdown: impl Future<Output = ()>,
 ) {
-    let profile = Profile { has_http2: true, stall: STALL_TIME_MAX };
+    let profile = Profile { has_http2: true, stall: STALL_TIME_MAX, drain: SHUTDOWN_TIME_MAX };
     serve_with(profile, listener, tls, proxies, gateway, router, shutdown).await;
 }
 
@@ -84,7 +86,7 @@ pub async fn serve_with(
     // Dropping the sender tells every connection to stop accepting requests.
     drop(stop);
     let drained = async { while connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(SHUTDOWN_TIME_MAX, drained).await.is_err() {
+    if tokio::time::timeout(profile.drain, drained).await.is_err() {
         tracing::warn!(connections = connections.len(), "requests in flight were aborted");
         connections.shutdown().await;
     }

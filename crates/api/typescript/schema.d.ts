@@ -1576,8 +1576,8 @@ export interface paths {
         };
         /**
          * Read the bytes of a recording through a link
-         * @description Each request is a listen in the audit log. A response has at most 2 MiB: a longer range is shortened, and a larger
-         *     recording needs one. Content other than sound and video is sent as an attachment.
+         * @description Each request is a listen in the audit log. A range of more than 2 MiB is shortened.
+         *     Content other than sound and video is sent as an attachment.
          */
         get: operations["listen"];
         put?: never;
@@ -2645,7 +2645,7 @@ export interface paths {
         put?: never;
         /**
          * Create a link by which a media player reads a version
-         * @description The link acts as this session for 15 minutes, and only where the session works. Creating it is not a listen.
+         * @description The link acts as this session for 12 hours, where and while the session works. Creating it is not a listen.
          */
         post: operations["link_recording"];
         delete?: never;
@@ -2664,6 +2664,7 @@ export interface paths {
         /**
          * List the listens to a version
          * @description They come from the audit logs of all regions of the tenant. Readers and auditors of the bucket may see them.
+         *     Without a current version of the name, it shows one of the others that have listens, which may be purged.
          */
         get: operations["recording_listens"];
         put?: never;
@@ -2687,6 +2688,26 @@ export interface paths {
          * @description The tenant's home region decides it. Every writer of the bucket can tighten a lock; only a custodian can loosen one.
          */
         put: operations["lock_recording"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tenants/{tenant}/buckets/{bucket}/recording/tags": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        /**
+         * Replace the tags of a version
+         * @description The tenant's home region decides it.
+         */
+        put: operations["tag_recording"];
         post?: never;
         delete?: never;
         options?: never;
@@ -2793,6 +2814,26 @@ export interface paths {
          * @description The named tables and buckets are served as they are from now on. The response has what is still missing.
          */
         post: operations["recover"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tenants/{tenant}/recording-key": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Rotate the tenant's key of recordings
+         * @description The first request makes a new key. Further ones wrap the keys of existing recordings with it, and need all regions.
+         */
+        post: operations["rotate_recording_key"];
         delete?: never;
         options?: never;
         head?: never;
@@ -4237,6 +4278,17 @@ export interface components {
             /** @default null */
             default_retention?: components["schemas"]["BucketRetention"] | null;
             /**
+             * @description Replaces the lifecycle rules. A new one needs the right to delete recordings too.
+             * @default null
+             */
+            lifecycle?: components["schemas"]["BucketRule"][] | null;
+            /**
+             * Format: int32
+             * @description The number of days that a new retention may reach ahead; 0 removes the limit.
+             * @default null
+             */
+            longest_lock_days?: number | null;
+            /**
              * @description Whether versions can be locked. It needs versioning, and cannot be turned off.
              * @default null
              */
@@ -4259,6 +4311,11 @@ export interface components {
         BucketList: {
             /** @description The buckets, by name. */
             buckets: components["schemas"]["BucketView"][];
+            /**
+             * Format: int64
+             * @description The bytes that count towards the tenant's quota of stored bytes, if it has one and they are counted.
+             */
+            stored_bytes?: number | null;
         };
         /** @description The retention of new versions that do not bring their own. */
         BucketRetention: {
@@ -4269,6 +4326,47 @@ export interface components {
             days: number;
             /** @description The strictness. */
             mode: components["schemas"]["RetentionMode"];
+        };
+        /** @description A lifecycle rule. It shortens the bucket's retention period for some names; locks and holds override it. */
+        BucketRule: {
+            /**
+             * Format: int32
+             * @description The age at which an upload in parts is aborted.
+             * @default null
+             */
+            abort_days?: number | null;
+            /**
+             * @description Whether it is switched off.
+             * @default false
+             */
+            disabled?: boolean;
+            /**
+             * Format: int32
+             * @description The age at which a version is purged. With versioning, `noncurrent_days` has to be 1.
+             * @default null
+             */
+            expire_days?: number | null;
+            /**
+             * @description The name of the rule.
+             * @default
+             */
+            id?: string;
+            /**
+             * Format: int32
+             * @description The time after which a version that has a successor is purged.
+             * @default null
+             */
+            noncurrent_days?: number | null;
+            /**
+             * @description The beginning of the names that it covers.
+             * @default
+             */
+            prefix?: string;
+            /**
+             * @description Whether delete markers that hide nothing are purged.
+             * @default false
+             */
+            purge_markers?: boolean;
         };
         /**
          * @description Whether a bucket keeps earlier versions of a name.
@@ -4283,6 +4381,13 @@ export interface components {
              */
             created_ms: number;
             default_retention?: components["schemas"]["BucketRetention"] | null;
+            /** @description The lifecycle rules. */
+            lifecycle?: components["schemas"]["BucketRule"][];
+            /**
+             * Format: int32
+             * @description The number of days that a new retention may reach ahead.
+             */
+            longest_lock_days?: number | null;
             /** @description The name. */
             name: string;
             /** @description Whether versions can have a retention and a legal hold. */
@@ -5933,6 +6038,8 @@ export interface components {
             listens: components["schemas"]["Listen"][];
             /** @description The regions whose audit logs could not be read. Listens there are missing. */
             unreachable_regions: string[];
+            /** @description Unless a version was named: the ids of all versions of the name that have listens, also of purged ones. */
+            versions?: string[];
         };
         /** @description A decision about an item. */
         LogDecision: {
@@ -6418,6 +6525,11 @@ export interface components {
          */
         NewBucket: {
             default_retention?: components["schemas"]["BucketRetention"] | null;
+            /**
+             * Format: int32
+             * @description The number of days that a new retention may reach ahead.
+             */
+            longest_lock_days?: number | null;
             /**
              * @description The name, unique among the tenant's buckets and tables.
              * @example recordings
@@ -7401,6 +7513,12 @@ export interface components {
              * @default null
              */
             requests_per_second?: number | null;
+            /**
+             * Format: int64
+             * @description The size of all recordings, in bytes; no limit if absent. It counts for all nodes, and uploads beyond it get 409.
+             * @default null
+             */
+            stored_bytes?: number | null;
         };
         /**
          * @description The reason why a reader is listed as an upper bound.
@@ -7482,6 +7600,17 @@ export interface components {
             /** @description The version id of the marker that was added, or of the version that was purged; none without versioning. */
             version_id?: string | null;
         };
+        /**
+         * @description The position in a rotation of a tenant's key of recordings.
+         * @example {}
+         */
+        RecordingKeyRotation: {
+            /**
+             * @description Absent in the first request, and `null` in the last response. Further requests repeat that of the response before.
+             * @default null
+             */
+            resume?: string | null;
+        };
         /** @description A link by which a media player reads one version, as the session that asked for it. */
         RecordingLink: {
             /**
@@ -7556,6 +7685,20 @@ export interface components {
              */
             until_ms: number;
         };
+        /**
+         * @description The tags of a version.
+         * @example {
+         *       "tags": {
+         *         "queue": "sales"
+         *       }
+         *     }
+         */
+        RecordingTags: {
+            /** @description At most 10, with keys of 1 to 128 characters and values of at most 256. */
+            tags: {
+                [key: string]: string;
+            };
+        };
         /** @description A version of a recording, or a delete marker. */
         RecordingView: {
             /** @description The media type that was uploaded with it. */
@@ -7590,6 +7733,10 @@ export interface components {
              * @description The size in bytes; 0 for a marker.
              */
             size: number;
+            /** @description The tags. */
+            tags?: {
+                [key: string]: string;
+            };
             /** @description The version id in S3: `id`, or `null` if it was written without versioning. */
             version_id: string;
         };
@@ -8420,6 +8567,10 @@ export interface components {
              * @example https://eu-1.example.com:7403
              */
             endpoint?: string | null;
+            /** @description The endpoints of the nodes that respond, by region of the tenant. The credentials work at all of them. */
+            endpoints?: {
+                [key: string]: string[];
+            };
             /**
              * Format: int64
              * @description The time at which they end at the latest, in Unix milliseconds.
@@ -17956,6 +18107,64 @@ export interface operations {
             };
         };
     };
+    tag_recording: {
+        parameters: {
+            query: {
+                /** @description The recording's name, which is its key in S3. */
+                name: string;
+                /** @description The id of a version. Default: the current one. */
+                version?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RecordingTags"];
+            };
+        };
+        responses: {
+            /** @description No Content */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     list_recordings: {
         parameters: {
             query?: {
@@ -18290,6 +18499,56 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["MissingData"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    rotate_recording_key: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RecordingKeyRotation"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RecordingKeyRotation"];
                 };
             };
             400: components["responses"]["Malformed"];

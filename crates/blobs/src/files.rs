@@ -2,11 +2,13 @@
 //!
 //! All methods may block. A file is there whole or not at all, and never changes.
 
+mod counted;
 mod disk;
 mod memory;
 #[cfg(test)]
 mod tests;
 
+pub use counted::Counted;
 pub use disk::Disk;
 pub use memory::Memory;
 

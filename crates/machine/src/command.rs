@@ -93,6 +93,8 @@ pub enum Command {
     Residence(residence::ResidenceCommand),
     /// Rows of a bucket. Since edition 3.
     Guarded(Guarded),
+    /// Adds earlier entries of the audit log to the index of listens. Since edition 4.
+    IndexListens,
 }
 
 impl Command {

@@ -227,6 +227,9 @@ impl ControlMachine {
             }
             ControlCommand::FinishCopy { tenant, table, draft } => (copy::finish(control, view, tenant, table), draft),
             ControlCommand::SetQuota { tenant, quota, draft } => (set_quota(control, view, tenant, quota), draft),
+            ControlCommand::SetStorageQuota { tenant, quota, stored_bytes, draft } => {
+                (set_quota(control, view, tenant, Quota { stored_bytes: Some(stored_bytes), ..quota }), draft)
+            }
             ControlCommand::CreateUser { account, draft } => (user::create(control, view, account, since), draft),
             ControlCommand::UpdateUser { account, draft } => (user::update(control, view, account, since), draft),
             ControlCommand::KeepUser { account, profile, draft } => {
@@ -361,7 +364,8 @@ fn set_quota(control: &mut Control, view: &mut View, tenant: TenantId, quota: Qu
     let Some(found) = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM) else {
         return ControlOutcome::Missing;
     };
-    view.put(keys::DATA, [b"q".as_slice(), &tenant.get().to_be_bytes()].concat(), encode(&(tenant, quota)));
+    let row = quota.stored_bytes.map_or_else(|| encode(&(tenant, quota)), |bytes| encode(&(tenant, quota, bytes)));
+    view.put(keys::DATA, [b"q".as_slice(), &tenant.get().to_be_bytes()].concat(), row);
     control.quotas.insert(tenant, quota);
     ControlOutcome::Tenant(Tenant::clone(found))
 }

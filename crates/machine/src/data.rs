@@ -339,6 +339,7 @@ impl Step<'_> {
             Command::Move(_) => "tenure",
             Command::Residence(_) => "residence",
             Command::Guarded(_) => "guarded",
+            Command::IndexListens => "index-listens",
         };
         self.machine.observer.command(self.machine.group, kind);
         if self.edition >= since::TOPOLOGY && !self.owns_subject(&command) {
@@ -372,6 +373,7 @@ impl Step<'_> {
             Command::Move(command) => self.execute_move(command),
             Command::Residence(command) => self.residence(command),
             Command::Guarded(command) => self.guarded(command),
+            Command::IndexListens => self.index_earlier_listens(),
         }
     }
 
@@ -397,6 +399,7 @@ impl Step<'_> {
 
     pub(super) fn audit(&mut self, draft: &AuditDraft) {
         let hlc = self.audit_time();
+        self.index_draft(draft);
         self.state.log_writer.record(self.view, draft, hlc);
     }
 

@@ -79,6 +79,7 @@ pub const OF_DATA: &[Kind] = &[
     (DUTY, b"f", Backup::Never, Erasure::Awaited),
     (DUTY, b"h", Backup::Full, Erasure::Nothing),
     (DUTY, b"i", Backup::Full, Erasure::Nothing),
+    (DUTY, b"k", Backup::Never, Erasure::Nothing),
     (DUTY, b"l", Backup::Never, Erasure::Nothing),
     (DUTY, b"p", Backup::Never, Erasure::Awaited),
     (DUTY, b"r", Backup::Never, Erasure::Awaited),

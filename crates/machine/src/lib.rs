@@ -28,6 +28,7 @@ pub mod history;
 pub mod keys;
 pub mod kinds;
 mod lease;
+pub mod listens;
 pub mod log;
 pub mod partitions;
 pub mod reads;

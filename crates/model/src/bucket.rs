@@ -73,6 +73,82 @@ impl BucketSettings {
     }
 }
 
+/// The longest times for which a bucket keeps and locks versions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BucketLimits {
+    /// The number of days that a new retention may reach ahead.
+    pub longest_lock_days: Option<u32>,
+    pub lifecycle: Vec<LifecycleRule>,
+}
+
+/// A rule for the names with a prefix. Of several that match, the shortest time counts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LifecycleRule {
+    pub id: String,
+    pub prefix: String,
+    pub is_enabled: bool,
+    /// The age at which a version is purged.
+    pub expire_days: Option<u32>,
+    /// The time after which a version that has a successor is purged.
+    pub noncurrent_days: Option<u32>,
+    /// The age at which an upload in parts is aborted.
+    pub abort_days: Option<u32>,
+    /// Whether a delete marker that hides nothing is purged.
+    pub purges_markers: bool,
+}
+
+impl BucketLimits {
+    pub fn rules<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a LifecycleRule> {
+        self.lifecycle.iter().filter(|rule| rule.is_enabled && name.starts_with(&rule.prefix))
+    }
+
+    /// Returns the shortest of the times that the rules give a name, in milliseconds.
+    pub fn time_ms(&self, name: &str, days: fn(&LifecycleRule) -> Option<u32>) -> Option<u64> {
+        self.rules(name).filter_map(days).min().map(|days| u64::from(days) * crate::duration::DAY_MS)
+    }
+
+    /// The error is the reason why the limits do not suit a bucket.
+    pub fn check(&self, settings: &BucketSettings) -> Result<(), &'static str> {
+        let rules = || self.lifecycle.iter();
+        let times = |rule: &LifecycleRule| [rule.expire_days, rule.noncurrent_days, rule.abort_days];
+        let ids: std::collections::BTreeSet<&str> = rules().map(|rule| rule.id.as_str()).collect();
+        // S3 would only hide these versions, and a client must not lose them by surprise.
+        let only_hides = |rule: &LifecycleRule| {
+            rule.is_enabled
+                && rule.expire_days.is_some()
+                && self.rules(&rule.prefix).all(|other| other.noncurrent_days != Some(1))
+        };
+        Err(
+            if rules()
+                .flat_map(times)
+                .chain([self.longest_lock_days])
+                .flatten()
+                .any(|days| !(1..=RETENTION_DAYS_MAX).contains(&days))
+            {
+                "a number of days is between 1 and 36,500"
+            } else if settings
+                .default_retention
+                .zip(self.longest_lock_days)
+                .is_some_and(|(default, most)| default.days > most)
+            {
+                "the default retention exceeds the bucket's longest lock"
+            } else if ids.len() > 20
+                || ids.len() < rules().len()
+                || rules().any(|rule| rule.id.len().max(rule.prefix.len()) > 255)
+            {
+                "a bucket has at most 20 lifecycle rules, with distinct ids; an id or a prefix has at most 255 bytes"
+            } else if rules().any(|rule| times(rule) == [None; 3] && !rule.purges_markers) {
+                "a lifecycle rule has at least one action"
+            } else if settings.versioning != Versioning::Off && rules().any(only_hides) {
+                "an expired version is purged, not hidden: with versioning, a lifecycle rule with Expiration needs \
+             a NoncurrentVersionExpiration of 1 day"
+            } else {
+                return Ok(());
+            },
+        )
+    }
+}
+
 /// Checks a bucket's name by the rules of S3. The error is the reason.
 pub fn check_name(name: &str) -> Result<(), &'static str> {
     let is_end = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();

@@ -25,6 +25,9 @@ pub struct Quota {
     pub requests_per_second: Option<u32>,
     /// The size of requests and responses in a second, in bytes.
     pub bytes_per_second: Option<u64>,
+    /// The size of its recordings in a region, without further copies. Stored after the others, and only if it is set.
+    #[serde(skip)]
+    pub stored_bytes: Option<u64>,
 }
 
 impl Tenant {

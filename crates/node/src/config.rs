@@ -258,17 +258,33 @@ pub struct S3 {
     /// The time after which a transfer that makes no progress is ended.
     #[serde(default = "S3::default_stall_seconds")]
     pub stall_seconds: u32,
+    /// The time that transfers get to finish when the node stops.
+    #[serde(default = "S3::default_drain_seconds")]
+    pub drain_seconds: u32,
+    /// All further names under which clients reach the endpoint, and `BUCKET.NAME` a bucket.
+    pub domains: Option<Vec<String>>,
 }
 
 impl S3 {
     /// Returns the default settings for an address.
     pub const fn on(listen: SocketAddr) -> Self {
         let (link_minutes, stall_seconds) = (Self::default_link_minutes(), Self::default_stall_seconds());
-        Self { listen, url: None, link_minutes, stall_seconds }
+        Self {
+            listen,
+            url: None,
+            link_minutes,
+            stall_seconds,
+            drain_seconds: Self::default_drain_seconds(),
+            domains: None,
+        }
     }
 
     const fn default_link_minutes() -> u32 {
-        15
+        12 * 60
+    }
+
+    const fn default_drain_seconds() -> u32 {
+        60
     }
 
     const fn default_stall_seconds() -> u32 {
@@ -283,6 +299,14 @@ impl S3 {
         };
         if let Some(url) = self.url.as_deref().filter(|url| !is_origin(url)) {
             return Err(format!("s3.url = '{url}': write https://HOST or https://HOST:PORT"));
+        }
+        let is_name = |name: &str| {
+            name.split('.').all(|label| {
+                !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+            })
+        };
+        if let Some(name) = self.domains.iter().flatten().find(|name| !is_name(name)) {
+            return Err(format!("s3.domains: write '{name}' as a name alone, such as s3.example.com"));
         }
         if !(1..=LINK_MINUTES_MAX).contains(&self.link_minutes) {
             return Err(format!("s3.link_minutes = {}: between 1 and {LINK_MINUTES_MAX}", self.link_minutes));

@@ -117,6 +117,7 @@ impl Topics {
         crate::cluster::groups::register(&mut calls, &self.node);
         store::retention::erasure::register(&mut calls, &self.retention);
         self.recordings.register(&mut calls);
+        self.accounts.register(&mut calls);
         crate::proof::register(&mut calls, &self.recordings);
         self.backups.register(&mut calls);
         crate::relay::register(&mut calls, &self.node, &self.relays);

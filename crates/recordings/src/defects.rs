@@ -10,3 +10,7 @@ pub const BYTES_ABROAD: Defect = Defect::named("bytes-abroad");
 pub const LISTEN_UNRECORDED: Defect = Defect::named("listen-unrecorded");
 /// A version is purged by the region that got the request, which may not know of its lock.
 pub const PURGED_ANYWHERE: Defect = Defect::named("purged-anywhere");
+/// A rotation names the new key in a row, and leaves its blob's key under the old one.
+pub const KEY_NOT_REWRAPPED: Defect = Defect::named("key-not-rewrapped");
+/// A change of tags is acknowledged, and not stored.
+pub const TAGS_DROPPED: Defect = Defect::named("tags-dropped");

@@ -23,11 +23,22 @@ impl Call for HasRootKey {
     type Response = bool;
 }
 
-pub(crate) fn register(calls: &mut Calls, copies: &Arc<Copies>) {
+/// Asks whether customers have buckets. A node without a root key does so before it takes any data.
+#[derive(Serialize, Deserialize)]
+pub struct HasBuckets;
+
+impl Call for HasBuckets {
+    const NAME: &'static str = "recordings.any";
+    const CROSSES_REGIONS: bool = true;
+    type Response = bool;
+}
+
+pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>, copies: &Arc<Copies>) {
+    calls.on(node, |node, _: Peer, _: HasBuckets| async move { Some(node.control().has_recordings()) });
     calls.on(copies, |copies, _: Peer, _: HasRootKey| async move { Some(copies.files().is_some()) });
 }
 
-/// Fails if a node of the tenant's regions says that it has no root key. One that is away must not stop the others.
+/// Fails if a node of the tenant's regions says that it has no root key. For the first bucket, all must respond.
 pub(crate) async fn require_root_keys(node: &Node, tenant: &Tenant) -> Result<()> {
     // The probes store nothing about people, and must be able to report such a node.
     if tenant.name == PROBE_TENANT {
@@ -36,9 +47,18 @@ pub(crate) async fn require_root_keys(node: &Node, tenant: &Tenant) -> Result<()
     let cluster = node.cluster();
     let mut asking = Vec::new();
     for (_, member) in cluster.nodes().filter(|(region, _)| tenant.allows(region.id)) {
-        asking.push(async { matches!(node.call(member.id, &HasRootKey).await, Ok(false)).then_some(&member.name) });
+        asking.push(async { (&member.name, node.call(member.id, &HasRootKey).await.ok()) });
     }
-    let Some(name) = join_all(asking).await.into_iter().flatten().next() else { return Ok(()) };
+    let (all, control) = (join_all(asking).await, node.control());
+    let is_first = !control.has_recordings() && control.edition >= machine::compat::since::MANAGED_BUCKETS;
+    let Some((name, has_key)) = all.into_iter().find(|(_, has_key)| has_key.map_or(is_first, |has| !has)) else {
+        return Ok(());
+    };
+    if has_key.is_none() {
+        return Err(Error::unavailable(format!(
+            "before the first bucket, node {name} has to confirm that it encrypts its data"
+        )));
+    }
     Err(Error::BucketState(format!(
         "node {name} has no root key, and would keep the names and keys of recordings unencrypted: set up encryption \
          at rest"

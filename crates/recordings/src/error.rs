@@ -56,6 +56,10 @@ pub enum Error {
     Locked(String),
     #[error("the disks of this region have no room for more recordings")]
     DiskFull,
+    #[error("the tenant's quota of stored bytes has no room for this upload: delete recordings, or have it raised")]
+    OverQuota,
+    #[error("a recording has at most 10 tags, with distinct keys of 1 to 128 characters and values of at most 256")]
+    InvalidTag,
 }
 
 impl Error {
@@ -80,12 +84,14 @@ impl From<Error> for Problem {
             | Error::PartOrder
             | Error::PartTooSmall(_)
             | Error::TooLarge => Self::invalid("body", text),
+            Error::InvalidTag => Self::invalid("tags", text),
             Error::Precondition => Self::PreconditionFailed { operation: None },
             Error::BucketExists
             | Error::NameTaken
             | Error::BucketNotEmpty
             | Error::BucketState(_)
             | Error::NoLock
+            | Error::OverQuota
             | Error::Locked(_) => Self::conflict(text),
             Error::DiskFull => Self::unavailable(Unavailable::NoQuorum, text, RETRY_AFTER),
         }

@@ -2,6 +2,7 @@
 //!
 //! A tenant's keys are records of a hidden table. So they are only in the tenant's regions, under each node's store key
 //! and root key, and go with the tenant. Regions that make the first one at once keep both.
+//! The key with the lowest id is the current one. Earlier ones stay, for uploads that were under way.
 
 use crate::error::Result;
 use crate::row::Blob;
@@ -19,7 +20,7 @@ pub const TABLE: TableId = TableId::new(u32::MAX - 1);
 const SECRET: FieldId = FieldId::new(1);
 
 pub struct TenantKey {
-    id: Id,
+    pub(crate) id: Id,
     key: SealKey,
 }
 
@@ -37,10 +38,23 @@ impl TenantKey {
         if let Some(found) = Self::read(rows, first).await? {
             return Ok((found, None));
         }
-        let entropy = &*rows.node.world.entropy;
-        let (id, secret) = (Id::generate(entropy), Secret::generate(entropy));
+        let (key, op) = Self::generate(rows, Id::generate(&*rows.node.world.entropy));
+        Ok((key, Some(op)))
+    }
+
+    /// Returns the operation that stores a new current key.
+    pub(crate) async fn next(rows: &Rows<'_>) -> Result<Op> {
+        // The step is random, so that two regions never choose one id.
+        let step = 1 + u128::from(rows.node.world.entropy.number());
+        let id = u128::from_be_bytes(Self::current(rows).await?.0.id.0).checked_sub(step);
+        let id = id.ok_or_else(|| internal("no lower id is left for a key", &rows.tenant.id))?;
+        Ok(Self::generate(rows, Id(id.to_be_bytes())).1)
+    }
+
+    fn generate(rows: &Rows<'_>, id: Id) -> (Self, Op) {
+        let secret = Secret::generate(&*rows.node.world.entropy);
         let write = FieldWrite::Set { value: Value::Bytes(secret.as_bytes().to_vec()), merge: Merge::Lww };
-        Ok((Self { id, key: SealKey::new(&secret) }, Some(Op::upsert(TABLE, id.to_string(), vec![(SECRET, write)]))))
+        (Self { id, key: SealKey::new(&secret) }, Op::upsert(TABLE, id.to_string(), vec![(SECRET, write)]))
     }
 
     async fn read(rows: &Rows<'_>, select: Select) -> Result<Option<Self>> {

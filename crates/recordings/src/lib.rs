@@ -11,12 +11,13 @@
 
 pub mod copies;
 pub mod defects;
-mod encrypted;
+pub mod encrypted;
 mod error;
 pub mod keys;
 pub mod lifecycle;
 mod lineage;
 pub mod objects;
+mod quota;
 pub mod repair;
 pub mod routes;
 pub mod row;
@@ -26,6 +27,7 @@ pub mod types;
 pub use blobs::Id;
 pub use error::{Error, Result};
 
+use blobs::files::{Counted, Files};
 use replica::Node;
 use replica::call::Calls;
 use std::sync::Arc;
@@ -38,14 +40,28 @@ pub struct Recordings {
     /// The socket of the scanner that uploads have to pass.
     pub scanner: std::sync::OnceLock<std::path::PathBuf>,
     replaced: lifecycle::collect::Replaced,
+    counted: Option<Counted>,
+    reserved: quota::Reserved,
+    lock_searches: objects::LockSearches,
 }
 
 impl Recordings {
     /// `files` is `None` on a node without a root key, which takes no uploads and keeps no copies.
-    pub fn new(node: Arc<Node>, files: Option<Arc<dyn blobs::files::Files>>) -> Self {
+    pub fn new(node: Arc<Node>, files: Option<Arc<dyn Files>>) -> Self {
+        let counted = files.map(Counted::new);
+        let files = counted.clone().map(|files| Arc::new(files) as Arc<dyn Files>);
         let copies = Arc::new(copies::Copies::new(Arc::clone(&node), files));
         let repair = Arc::new(repair::Repair::new(Arc::clone(&node), Arc::clone(&copies)));
-        Self { node, copies, repair, scanner: Default::default(), replaced: Default::default() }
+        Self {
+            node,
+            copies,
+            repair,
+            scanner: Default::default(),
+            replaced: Default::default(),
+            counted,
+            reserved: Default::default(),
+            lock_searches: Default::default(),
+        }
     }
 
     /// Registers the handlers of other nodes' requests.
@@ -54,7 +70,8 @@ impl Recordings {
         lifecycle::abort::register(calls, &self.node);
         lifecycle::home::register(calls, &self.node);
         routes::register(calls, &self.node);
-        encrypted::register(calls, &self.copies);
+        encrypted::register(calls, &self.node, &self.copies);
+        quota::register(calls, self);
         self.copies.register(calls);
         self.repair.register(calls);
     }
@@ -62,6 +79,10 @@ impl Recordings {
     /// Runs the background tasks until the node stops. The node starts them once it has a bucket or a file.
     pub async fn run(self: Arc<Self>) {
         encrypted::report_missing_root_key(&self.copies);
-        futures::join!(lifecycle::collect::run(&self.node, &self.replaced), Arc::clone(&self.repair).run());
+        futures::join!(
+            lifecycle::collect::run(&self.node, &self.replaced),
+            Arc::clone(&self.repair).run(),
+            routes::index_listens(&self.node)
+        );
     }
 }

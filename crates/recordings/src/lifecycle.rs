@@ -10,4 +10,5 @@ pub(crate) mod home;
 pub mod lock;
 pub(crate) mod purge;
 pub mod relock;
+mod rewrap;
 pub(crate) mod withdraw;

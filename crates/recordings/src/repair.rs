@@ -19,13 +19,12 @@ mod sweep;
 pub use replica::backlog::Arrears;
 
 use crate::copies::Copies;
-use crate::row::Blob;
-use crate::rows::{Rows, stored};
+use crate::row::{Blob, Row};
+use crate::rows::Rows;
 use blobs::BlobName;
 use chores::{Chores, Tidy};
 use holder::Holder;
 use leader::Leader;
-use machine::command::Select;
 use mend::Mender;
 use model::TenantId;
 use model::{NodeId, Tenant, VersionVector};
@@ -145,15 +144,12 @@ impl Repair {
         for (_, bucket) in buckets.into_iter().filter(|(owner, _)| *owner == tenant) {
             let (Some(rows), mut after) = (Rows::of(&self.node, tenant, bucket), None) else { continue };
             loop {
-                let select = Select::Range { from: String::new(), to: None, after, limit: mend::BATCH as u32 };
-                let page = rows.query(bucket, vec![select], VersionVector::new()).await?.pop().unwrap_or_default();
-                let mut blobs = Vec::new();
-                for (_, record) in &page.records {
-                    blobs.extend(stored(record)?.row.blob().map(|(id, blob)| (rows.blob_name(id), blob.clone())));
-                }
+                let (page, next) = rows.by_key(after, mend::BATCH).await?;
+                let blobs: Vec<_> =
+                    page.iter().filter_map(Row::blob).map(|(id, blob)| (rows.blob_name(id), blob.clone())).collect();
                 count.fetch_add(blobs.len() as u64, Ordering::Relaxed);
                 is_whole &= !self.secure(blobs).await.contains(&false);
-                after = page.more;
+                after = next;
                 if after.is_none() {
                     break;
                 }
@@ -256,6 +252,7 @@ impl Repair {
                 ("damaged", self.holder.damaged_count()),
                 ("below_majority", arrears.below_majority.files),
                 ("absent", arrears.absent),
+                ("uncounted", arrears.is_partial.into()),
                 ("unreplicated", arrears.unreplicated),
             ];
             for (what, count) in counts.into_iter().chain(room.map(|bytes| ("room_bytes", bytes))) {

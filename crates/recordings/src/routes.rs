@@ -3,6 +3,7 @@
 //! The name of a recording is never in a path, and no route logs one: names often contain telephone numbers.
 
 mod buckets;
+mod indexed;
 mod listeners;
 mod objects;
 mod parameters;
@@ -12,6 +13,8 @@ mod restore;
 mod search;
 mod views;
 
+pub(crate) use indexed::index_listens;
+pub use player::{PLAYER_POLICY, playable};
 pub(crate) use search::register;
 
 use crate::Recordings;

@@ -7,6 +7,7 @@ use crate::row::{Kind, Row, Span, index_key};
 use blobs::{BlobName, Id};
 use machine::command::{Command, Deferral, Found, Guard, Guarded, IndexRange, Outcome, Refusal, Select};
 use machine::draft::AuditDraft;
+use machine::retention::fence::Fence;
 use model::limit::PAGE_RECORDS_MAX;
 use model::{Record, Stamp, TableId, Tenant, TenantId, VersionVector, bucket};
 use replica::Node;
@@ -20,7 +21,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use store::replication::home;
+use store::replication::{fence, home};
 use transport::Peer;
 
 /// The number of times that a handler decides anew because other writers were first.
@@ -142,6 +143,14 @@ impl<'a> Rows<'a> {
         Some(Self::new(node, Arc::clone(node.control().tenants.get(&tenant)?), table))
     }
 
+    pub fn limits(&self) -> Arc<bucket::BucketLimits> {
+        self.node
+            .control()
+            .details(self.tenant.id, self.table)
+            .map(|details| Arc::clone(&details.limits))
+            .unwrap_or_default()
+    }
+
     pub fn blob_name(&self, id: Id) -> BlobName {
         BlobName { id, tenant: self.tenant.id, bucket: self.table }
     }
@@ -186,6 +195,21 @@ impl<'a> Rows<'a> {
             found.extend(self.query(self.table, selects, VersionVector::new()).await?);
         }
         found.iter().map(|found| found.records.first().map(|(_, record)| stored(record)).transpose()).collect()
+    }
+
+    /// Returns a page of rows, which needs no index, and the key after which the next one begins.
+    pub async fn by_key(&self, after: Option<String>, limit: usize) -> Result<(Vec<Row>, Option<String>)> {
+        let select = Select::Range { from: String::new(), to: None, after, limit: limit as u32 };
+        let page = self.query(self.table, vec![select], VersionVector::new()).await?.pop().unwrap_or_default();
+        Ok((page.records.iter().map(|(_, record)| Ok(stored(record)?.row)).collect::<Result<_>>()?, page.more))
+    }
+
+    /// Waits until each region has the others' earlier writes. The fence that does so forbids nothing.
+    pub async fn converge(&self) -> Result<()> {
+        let unreached = fence::raise(self.node, &self.tenant, Fence::Constraints(self.table, 0)).await;
+        self.is_current.store(false, Ordering::Relaxed);
+        let Some(region) = unreached.first().map(|region| self.node.region_name(*region)) else { return Ok(()) };
+        Err(Error::unavailable(format!("region {region} may have further recordings, and cannot be reached")))
     }
 
     pub fn scan(&self, span: Span) -> Scan<'_> {

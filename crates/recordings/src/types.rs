@@ -67,6 +67,10 @@ pub struct NewBucket {
     /// The number of other regions that must have an upload before it is acknowledged.
     #[serde(default, deserialize_with = "api::number::a_whole")]
     pub remote_copies: u8,
+    /// The number of days that a new retention may reach ahead.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
+    #[schema(maximum = 36500)]
+    pub longest_lock_days: Option<u32>,
 }
 
 /// Changes of a bucket: all are made, or none.
@@ -89,6 +93,13 @@ pub struct BucketChanges {
     /// The number of other regions that must have an upload before it is acknowledged.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     pub remote_copies: Option<u8>,
+    /// The number of days that a new retention may reach ahead; 0 removes the limit.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
+    #[schema(maximum = 36500)]
+    pub longest_lock_days: Option<u32>,
+    /// Replaces the lifecycle rules. A new one needs the right to delete recordings too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lifecycle: Option<Vec<BucketRule>>,
 }
 
 /// A bucket.
@@ -106,6 +117,54 @@ pub struct BucketView {
     pub default_retention: Option<BucketRetention>,
     /// The number of other regions that must have an upload before it is acknowledged.
     pub remote_copies: u8,
+    /// The number of days that a new retention may reach ahead.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
+    #[schema(maximum = 36500)]
+    pub longest_lock_days: Option<u32>,
+    /// The lifecycle rules.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lifecycle: Vec<BucketRule>,
+}
+
+/// A lifecycle rule. It shortens the bucket's retention period for some names; locks and holds override it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct BucketRule {
+    /// The name of the rule.
+    pub id: String,
+    /// The beginning of the names that it covers.
+    pub prefix: String,
+    /// Whether it is switched off.
+    pub disabled: bool,
+    /// The age at which a version is purged. With versioning, `noncurrent_days` has to be 1.
+    #[serde(deserialize_with = "api::number::optional_integer")]
+    pub expire_days: Option<u32>,
+    /// The time after which a version that has a successor is purged.
+    #[serde(deserialize_with = "api::number::optional_integer")]
+    pub noncurrent_days: Option<u32>,
+    /// The age at which an upload in parts is aborted.
+    #[serde(deserialize_with = "api::number::optional_integer")]
+    pub abort_days: Option<u32>,
+    /// Whether delete markers that hide nothing are purged.
+    pub purge_markers: bool,
+}
+
+/// The position in a rotation of a tenant's key of recordings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+#[schema(example = json!({}))]
+pub struct RecordingKeyRotation {
+    /// Absent in the first request, and `null` in the last response. Further requests repeat that of the response before.
+    pub resume: Option<String>,
+}
+
+/// The tags of a version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(example = json!({"tags": {"queue": "sales"}}))]
+pub struct RecordingTags {
+    /// At most 10, with keys of 1 to 128 characters and values of at most 256.
+    pub tags: BTreeMap<String, String>,
 }
 
 /// The buckets that a session may see.
@@ -113,6 +172,9 @@ pub struct BucketView {
 pub struct BucketList {
     /// The buckets, by name.
     pub buckets: Vec<BucketView>,
+    /// The bytes that count towards the tenant's quota of stored bytes, if it has one and they are counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored_bytes: Option<u64>,
 }
 
 /// The time until which a version cannot be removed.
@@ -193,6 +255,9 @@ pub struct RecordingView {
     pub content_type: Option<String>,
     /// The user's metadata.
     pub metadata: BTreeMap<String, String>,
+    /// The tags.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tags: BTreeMap<String, String>,
     /// The protection against removal.
     pub lock: RecordingLock,
     /// The region that acknowledged it.
@@ -257,6 +322,9 @@ pub struct ListenList {
     pub id: String,
     /// The listens, the latest first.
     pub listens: Vec<Listen>,
+    /// Unless a version was named: the ids of all versions of the name that have listens, also of purged ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<String>,
     /// The regions whose audit logs could not be read. Listens there are missing.
     pub unreachable_regions: Vec<String>,
     /// The regions whose audit logs were not searched to their ends. Listens there may be missing.

@@ -33,7 +33,6 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("signs releases off", &["GET /v1/releases", "POST /v1/releases"]),
     ("lists the requests of data subjects", &["GET /v1/subject-requests"]),
     ("sums up entries of the audit log", &["GET /v1/subject-requests/{id}/readers"]),
-    ("limits the rate of requests", &["PATCH /v1/tenants/{tenant}"]),
     (
         "is about the business impact analysis and its drills",
         &[

@@ -54,6 +54,8 @@ impl From<Error> for Failure {
             }
             Error::DeleteMarker(id) => return Self::new(Code::MethodNotAllowed, text).with_marker(&id),
             Error::DiskFull => return Self::custom("InsufficientStorage", StatusCode::INSUFFICIENT_STORAGE, text),
+            Error::OverQuota => return Self::custom("QuotaExceeded", StatusCode::FORBIDDEN, text),
+            Error::InvalidTag => Code::InvalidTag,
             Error::NoSuchBucket => Code::NoSuchBucket,
             Error::NoSuchVersion => Code::NoSuchVersion,
             Error::NoSuchUpload => Code::NoSuchUpload,

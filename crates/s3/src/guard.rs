@@ -1,14 +1,20 @@
 //! The way of every request through `s3s`, and the checks that version 0.14.1 lacks.
 //!
-//! 1. [`signature`] refuses what `s3s` must not see: forms, SigV2, unsigned headers, links that are too old.
+//! 1. [`signature`] refuses what `s3s` must not see: SigV2, unsigned headers, links that are too old.
 //! 2. `s3s` verifies the signature, and [`access`] makes a session of it. Nothing of the body is read before.
 //! 3. [`intake`] bounds the time and the memory of a body, and [`payload`] verifies an upload.
 //! 4. [`response`] adds what every response has.
 //!
+//! A [`form`] does not pass `s3s`.
+//!
 //! `s3s` logs names and signatures, so the node's filters turn its messages off.
 
 mod access;
+mod chunks;
 mod exchange;
+mod form;
+mod form_data;
+mod hosts;
 mod intake;
 mod payload;
 mod response;
@@ -21,6 +27,7 @@ pub use access::Host;
 pub use exchange::Exchange;
 pub use payload::Payload;
 pub use signature::Link;
+pub use support::RIGHTS;
 
 use crate::error::{Failure, Result};
 use crate::options::Options;
@@ -43,27 +50,44 @@ use tokio::time::Instant;
 const METHODS: [&str; 5] = ["GET", "PUT", "POST", "DELETE", "HEAD"];
 
 pub struct Guard {
-    host: Arc<dyn Host>,
+    access: Access,
     service: S3Service,
-    options: Options,
+    operations: Box<dyn S3>,
     /// A permit for each byte that may be buffered.
     budget: Arc<Semaphore>,
 }
 
 impl Guard {
     /// `names` lists the operations that `operations` implements.
-    pub fn new(host: Arc<dyn Host>, operations: impl S3, names: Vec<&'static str>, options: Options) -> Self {
-        let (mut builder, access) = (S3ServiceBuilder::new(operations), Access { host: Arc::clone(&host), names });
+    pub fn new(host: Arc<dyn Host>, operations: impl S3 + Clone, names: Vec<&'static str>, options: Options) -> Self {
+        let mut builder = S3ServiceBuilder::new(operations.clone());
+        builder.set_host(options.clone());
+        let access = Access { host, names, options };
         builder.set_auth(access.clone());
-        builder.set_access(access);
-        Self { host, service: builder.build(), options, budget: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)) }
+        builder.set_access(access.clone());
+        Self {
+            access,
+            service: builder.build(),
+            operations: Box::new(operations),
+            budget: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
+        }
     }
 
     pub async fn handle(self: Arc<Self>, request: Request) -> Response {
         let (head, body) = request.into_parts();
-        let intake = Intake::new(body, self.options.stall, Arc::clone(&self.budget));
-        let exchange = Arc::new(Exchange::new(self.host.request_id(), intake));
-        response::keep_alive(self.respond(head, Arc::clone(&exchange)).boxed(), &exchange).await
+        let is_unsigned =
+            head.headers.get("x-amz-content-sha256").is_some_and(|hash| hash == "STREAMING-UNSIGNED-PAYLOAD-TRAILER");
+        let body = if is_unsigned { chunks::split(body) } else { body };
+        let origin = self.access.options.origins.allowed_origin(&head.headers);
+        let intake = Intake::new(body, self.access.options.stall, Arc::clone(&self.budget));
+        let exchange = Arc::new(Exchange::new(self.access.host.request_id(), intake));
+        let mut response =
+            response::keep_alive(Arc::clone(&self).respond(head, Arc::clone(&exchange)).boxed(), &exchange).await;
+        self.access.options.origins.add_headers(response.headers_mut(), origin);
+        if let Some(exposed) = response.headers_mut().get_mut("access-control-expose-headers") {
+            *exposed = http::HeaderValue::from_static("*");
+        }
+        response
     }
 
     async fn respond(self: Arc<Self>, head: Parts, exchange: Arc<Exchange>) -> HttpResponse {
@@ -78,19 +102,40 @@ impl Guard {
         // Recordings are counted while they stream.
         if let Some(tenant) = exchange.tenant.get() {
             let bytes = document_bytes + response.body().bytes().map_or(0, |document| document.len());
-            self.host.transferred(*tenant, bytes as u64);
+            self.access.host.transferred(*tenant, bytes as u64);
         }
         let operation = exchange.operation.get().copied().unwrap_or("unmatched");
-        self.host.observe(method, operation, response.status().as_u16(), started.elapsed());
+        self.access.host.observe(method, operation, response.status().as_u16(), started.elapsed());
         response
     }
 
     async fn call(&self, mut head: Parts, exchange: &Arc<Exchange>) -> Result<HttpResponse> {
         let address = api::client_address(&head.extensions)?;
-        signature::check(&mut head, self.host.wall_ms(), self.options.link_minutes)?;
+        if let Some(preflight) = self.access.options.origins.preflight(&head.method, &head.headers) {
+            let refusal = || {
+                Failure::custom(
+                    "AccessForbidden",
+                    http::StatusCode::FORBIDDEN,
+                    "this origin is not in api.origins of the node's configuration",
+                )
+            };
+            let allowed = preflight
+                .headers()
+                .contains_key("access-control-allow-methods")
+                .then_some(preflight)
+                .ok_or_else(refusal)?;
+            let mut response = allowed.map(|_| s3s::Body::empty());
+            *response.status_mut() = http::StatusCode::OK;
+            return Ok(response);
+        }
         head.extensions.insert(Arc::clone(exchange));
-        let request = http::Request::from_parts(head, s3s::Body::http_body(exchange.intake.clone()));
-        let Ok(response) = self.service.call(request).await else {
+        let response = if signature::is_form(&head) {
+            self.post(head, exchange).await.or_else(|failure| failure.0.to_http_response()).ok()
+        } else {
+            signature::check(&mut head, self.access.host.wall_ms(), &self.access.options)?;
+            self.service.call(http::Request::from_parts(head, s3s::Body::http_body(exchange.intake.clone()))).await.ok()
+        };
+        let Some(response) = response else {
             tracing::error!(request = %format_args!("{:032x}", exchange.id), "a response of S3 cannot be written");
             return Err(Problem::Internal.into());
         };
@@ -105,7 +150,7 @@ impl Guard {
         } else {
             return Ok(response);
         };
-        self.host.refuse(Caller { request: exchange.id, ..Caller::new(address, None) }, reason).await?;
+        self.access.host.refuse(Caller { request: exchange.id, ..Caller::new(address, None) }, reason).await?;
         Err(Failure::new(code, message))
     }
 }

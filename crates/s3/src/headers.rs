@@ -13,3 +13,8 @@ pub fn set(headers: &mut HeaderMap, name: &'static str, value: &str) {
         headers.insert(name, value);
     }
 }
+
+/// Encodes a name for a URL. Not every client takes `+` for a space.
+pub fn escape(name: &str) -> String {
+    form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>().replace('+', "%20").replace("%2F", "/")
+}

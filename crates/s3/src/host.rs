@@ -26,6 +26,10 @@ impl Host for NodeHost {
         self.gateway.request_id()
     }
 
+    fn has_bucket(&self, tenant: TenantId, name: &str) -> bool {
+        self.node.control().tenants.get(&tenant).is_some_and(|own| own.bucket(name).is_some())
+    }
+
     fn secret(&self, access_key: &str) -> ApiResult<Option<String>> {
         // A node that is starting must not tell clients that their keys are wrong.
         self.node.session_keys().ok_or_else(replica::problems::starting)?;

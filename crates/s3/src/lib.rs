@@ -36,9 +36,14 @@ pub fn serve(
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> BoxFuture<'static, ()> {
     let host = Arc::new(host::NodeHost { node: Arc::clone(&topic.node), gateway: Arc::clone(&gateway) });
-    let guard = Arc::new(Guard::new(host, operations::Endpoint::new(topic), operations::names(), options));
+    let guard = Arc::new(Guard::new(
+        host,
+        operations::Endpoint::new(topic, options.clone()),
+        operations::names(),
+        options.clone(),
+    ));
     let router = Router::new().fallback(move |request: Request| Arc::clone(&guard).handle(request));
     // The transfers of one HTTP/2 connection would share its window and one core. S3 clients open several instead.
-    let profile = api::Profile { has_http2: false, stall: options.stall };
+    let profile = api::Profile { has_http2: false, stall: options.stall, drain: options.drain };
     api::serve_with(profile, listener, tls, proxies, gateway, router, stop).boxed()
 }

@@ -6,25 +6,29 @@ mod conditions;
 mod copy;
 mod delete;
 mod endpoint;
+mod fixed;
 mod get;
+mod lifecycle;
 mod list;
 mod lock;
 mod metadata;
 mod multipart;
 mod put;
+mod tags;
 
 pub use endpoint::Endpoint;
 
 use api::types::Who;
 use s3s::dto;
-use s3s::{S3, S3Request, S3Response, S3Result};
+use s3s::{S3, S3ErrorCode as Code, S3Request, S3Response, S3Result};
 
 /// Implements the trait of `s3s` and [`names`] from one list, so that they cannot disagree.
 macro_rules! operations {
-    ($($method:ident($input:ident) -> $output:ident = $handler:path;)*) => {
+    ($($method:ident($input:ident) -> $output:ident = $handler:path;)*
+     @fixed $($getter:ident($asked:ident) -> $told:ident = $answer:expr;)*) => {
         /// Returns the names of the operations, such as `PutObject`.
         pub fn names() -> Vec<&'static str> {
-            vec![$(stringify!($input).trim_end_matches("Input")),*]
+            vec![$(stringify!($input).trim_end_matches("Input"),)* $(stringify!($asked).trim_end_matches("Input")),*]
         }
 
         #[async_trait::async_trait]
@@ -32,6 +36,12 @@ macro_rules! operations {
             $(async fn $method(&self, mut request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
                 let who = request.extensions.remove::<Who>().expect("the guard admits no request without a session");
                 Ok($handler(self, &who, request).await?)
+            })*
+
+            $(async fn $getter(&self, request: S3Request<dto::$asked>) -> S3Result<S3Response<dto::$told>> {
+                let who = request.extensions.get::<Who>().expect("the guard admits no request without a session");
+                self.view_bucket(who, &request.input.bucket).await?;
+                Ok(S3Response::new($answer?))
             })*
         }
     };
@@ -51,7 +61,7 @@ operations! {
     get_object(GetObjectInput) -> GetObjectOutput = get::object;
     head_object(HeadObjectInput) -> HeadObjectOutput = get::head;
     get_object_attributes(GetObjectAttributesInput) -> GetObjectAttributesOutput = attributes::get;
-    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = attributes::tags;
+    get_object_tagging(GetObjectTaggingInput) -> GetObjectTaggingOutput = tags::get;
     delete_object(DeleteObjectInput) -> DeleteObjectOutput = delete::object;
     delete_objects(DeleteObjectsInput) -> DeleteObjectsOutput = delete::objects;
 
@@ -73,4 +83,38 @@ operations! {
     put_object_retention(PutObjectRetentionInput) -> PutObjectRetentionOutput = lock::set_retention;
     get_object_legal_hold(GetObjectLegalHoldInput) -> GetObjectLegalHoldOutput = lock::hold;
     put_object_legal_hold(PutObjectLegalHoldInput) -> PutObjectLegalHoldOutput = lock::set_hold;
+
+    put_object_tagging(PutObjectTaggingInput) -> PutObjectTaggingOutput = tags::put;
+    delete_object_tagging(DeleteObjectTaggingInput) -> DeleteObjectTaggingOutput = tags::delete;
+    get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput)
+        -> GetBucketLifecycleConfigurationOutput = lifecycle::get;
+    put_bucket_lifecycle_configuration(PutBucketLifecycleConfigurationInput)
+        -> PutBucketLifecycleConfigurationOutput = lifecycle::put;
+    delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput = lifecycle::delete;
+    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput = fixed::cors;
+    get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput = fixed::bucket_acl;
+    get_object_acl(GetObjectAclInput) -> GetObjectAclOutput = fixed::object_acl;
+    put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput = fixed::set_bucket_acl;
+    put_object_acl(PutObjectAclInput) -> PutObjectAclOutput = fixed::set_object_acl;
+
+    @fixed
+    get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput = fixed::absent(Code::NoSuchBucketPolicy);
+    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput = fixed::absent(Code::NoSuchTagSet);
+    get_bucket_website(GetBucketWebsiteInput)
+        -> GetBucketWebsiteOutput = fixed::absent(Code::NoSuchWebsiteConfiguration);
+    get_bucket_replication(GetBucketReplicationInput)
+        -> GetBucketReplicationOutput = fixed::absent(Code::ReplicationConfigurationNotFoundError);
+    get_bucket_logging(GetBucketLoggingInput) -> GetBucketLoggingOutput = fixed::off();
+    get_bucket_notification_configuration(GetBucketNotificationConfigurationInput)
+        -> GetBucketNotificationConfigurationOutput = fixed::off();
+    get_bucket_accelerate_configuration(GetBucketAccelerateConfigurationInput)
+        -> GetBucketAccelerateConfigurationOutput = fixed::off();
+    delete_bucket_policy(DeleteBucketPolicyInput) -> DeleteBucketPolicyOutput = fixed::off();
+    delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput = fixed::off();
+    get_bucket_policy_status(GetBucketPolicyStatusInput) -> GetBucketPolicyStatusOutput = fixed::policy_status();
+    get_bucket_request_payment(GetBucketRequestPaymentInput) -> GetBucketRequestPaymentOutput = fixed::payer();
+    get_public_access_block(GetPublicAccessBlockInput) -> GetPublicAccessBlockOutput = fixed::public_access();
+    get_bucket_ownership_controls(GetBucketOwnershipControlsInput)
+        -> GetBucketOwnershipControlsOutput = fixed::ownership();
+    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput = fixed::encryption();
 }

@@ -2,10 +2,19 @@
 
 use std::time::Duration;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Options {
     /// The time after its signing for which a link is honoured, however long it declares to be valid.
     pub link_minutes: u32,
     /// The time after which a transfer ends if its client sends or reads nothing.
     pub stall: Duration,
+    /// The time that transfers get to finish when the node stops.
+    pub drain: Duration,
+    /// The names of the endpoint, in lower case. `BUCKET.NAME` is a bucket.
+    pub domains: Vec<String>,
+    /// Whether other names are refused.
+    pub has_all_domains: bool,
+    pub origins: api::Origins,
+    /// The name of this region as S3 credentials have it.
+    pub region: String,
 }

@@ -120,6 +120,8 @@ pub const TRIALS: &[Trial] = {
         recording(recordings::defects::BYTES_ABROAD, "files", 1_000_005),
         recording(recordings::defects::LISTEN_UNRECORDED, "listens", 1_000_005),
         recording(recordings::defects::PURGED_ANYWHERE, "locks", 1_000_005),
+        recording(recordings::defects::TAGS_DROPPED, "bytes", 1_000_005),
+        recording(recordings::defects::KEY_NOT_REWRAPPED, "service", 1_000_005),
         model(Inside(store::defects::CONDITION_IGNORED), "conditions", &[Conditions]).at(QUERIES_FROM),
         model(Inside(store::defects::EXTENSION_IGNORED), "records", &[DueTimes]).under(&[Fault::Sever]).at(2_000_272),
         model(Inside(machine::defects::MERGED_TWICE), "pages", &[Queries]).at(QUERIES_FROM),

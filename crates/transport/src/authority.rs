@@ -215,10 +215,16 @@ impl Authority {
 
     fn for_api(&self, mut params: CertificateParams, hosts: &[Host]) -> Result<CertificateParams, AuthorityError> {
         params.distinguished_name.push(DnType::CommonName, format!("Holdfast API of {}", self.cluster));
-        for host in [Host::Name("localhost".into())].iter().chain(hosts) {
+        let hosts = [&[Host::Name("localhost".into())], hosts, &[Host::Name("s3.localhost".into())]].concat();
+        // Clients of S3 put the bucket before the name. They accept no wildcard before a single label.
+        let wildcards = hosts.iter().filter_map(|host| match host {
+            Host::Name(name) if name.contains('.') && !name.starts_with('*') => Some(Host::Name(format!("*.{name}"))),
+            _ => None,
+        });
+        for host in hosts.iter().cloned().chain(wildcards) {
             let name = match host {
                 Host::Name(name) => SanType::DnsName(name.as_str().try_into()?),
-                Host::Ip(ip) => SanType::IpAddress(*ip),
+                Host::Ip(ip) => SanType::IpAddress(ip),
             };
             if !params.subject_alt_names.contains(&name) {
                 params.subject_alt_names.push(name);

@@ -99,6 +99,10 @@ actions! {
     RecordingLock = "recording.lock",
     /// A governance retention was bypassed or shortened, or the legal hold of a version was released.
     RecordingUnlock = "recording.unlock",
+    /// The tags of a version were replaced.
+    RecordingTag = "recording.tag",
+    /// A tenant got a new key for its recordings.
+    RecordingKeyRotate = "recording_key.rotate",
     /// A node found its copy of a recording damaged.
     RecordingDamage = "recording.damage",
     /// Nothing is left of erased data in a region, or in a part of the audit log.

@@ -178,8 +178,10 @@ impl Scratch {
         })
     }
 
-    pub fn settings(&self, bucket: &Table) -> Option<model::bucket::BucketSettings> {
-        self.control.details(self.tenant.id, bucket.id)?.bucket
+    /// Returns the settings of a bucket, and its longest lock in days.
+    pub fn settings(&self, bucket: &Table) -> Option<(model::bucket::BucketSettings, Option<u32>)> {
+        let details = self.control.details(self.tenant.id, bucket.id)?;
+        Some((details.bucket?, details.limits.longest_lock_days))
     }
 
     /// Gives a version the lock that it got later, as far as that is tighter.

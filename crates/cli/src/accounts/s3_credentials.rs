@@ -27,6 +27,9 @@ pub async fn run(Options { remote }: Options) -> anyhow::Result<()> {
             eprintln!("holdfast: this node has no [s3] in its node.toml: set AWS_ENDPOINT_URL to one that has");
         }
         eprintln!("They are valid until {}.", time(credentials.expires_ms));
+        for (region, urls) in &credentials.endpoints {
+            eprintln!("Endpoints in {region}: {}", urls.join(" "));
+        }
         let lines: Vec<_> = variables(&credentials, ca.as_deref()).iter().map(|one| format!("export {one}")).collect();
         lines.join("\n")
     })

@@ -93,13 +93,13 @@ impl Job<'_> {
         }
     }
 
-    /// Creates the bucket as it was, if there is none.
+    /// Creates the bucket as it was, if there is none. Its lifecycle rules could purge what is restored.
     async fn create(&self) -> Result<()> {
         let path = format!("/v1/tenants/{}/buckets", self.scratch.tenant.name);
         if self.client.find::<serde_json::Value>(&format!("{path}/{}", self.target())).await?.is_some() {
             return Ok(());
         }
-        let settings = self.scratch.settings(self.bucket).context("it is no bucket")?;
+        let (settings, longest_lock_days) = self.scratch.settings(self.bucket).context("it is no bucket")?;
         let new = NewBucket {
             name: self.target().to_owned(),
             versioning: Some(settings.versioning.into()),
@@ -108,6 +108,7 @@ impl Job<'_> {
                 .default_retention
                 .map(|one| BucketRetention { mode: one.mode.into(), days: one.days }),
             remote_copies: settings.remote_copies,
+            longest_lock_days,
         };
         self.client.post(&path, &new).await.map(drop)
     }

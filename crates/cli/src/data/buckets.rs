@@ -58,6 +58,9 @@ pub struct Settings {
     /// The number of other regions that must have an upload before it is acknowledged.
     #[arg(long, value_name = "NUMBER")]
     remote_copies: Option<u8>,
+    /// The number of days that a new retention may reach ahead; 0 for no limit.
+    #[arg(long, value_name = "DAYS")]
+    longest_lock: Option<u32>,
 }
 
 /// `TENANT/BUCKET`. Both parts are valid names, which need no escaping in a URL.
@@ -108,14 +111,26 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let found = client.get(&format!("/v1/tenants/{}/buckets", encode(&tenant))).await?;
             return remote.print(&found, |found: BucketList| {
                 let note = "\nThe periods after which recordings expire are in `holdfast retention show`.";
-                describe(&tenant, &found.buckets) + show::when(!found.buckets.is_empty(), note)
+                describe(&tenant, &found.buckets)
+                    + show::when(!found.buckets.is_empty(), note)
+                    + &found
+                        .stored_bytes
+                        .map(|bytes| format!("\n{bytes} bytes count towards the quota."))
+                        .unwrap_or_default()
             });
         }
         Command::Create {
-            settings: Settings { bucket, versioning, object_lock, default_retention, remote_copies },
+            settings: Settings { bucket, versioning, object_lock, default_retention, remote_copies, longest_lock },
         } => {
             let (name, remote_copies) = (bucket.bucket.clone(), remote_copies.unwrap_or(0));
-            let new = NewBucket { name, versioning, object_lock, default_retention, remote_copies };
+            let new = NewBucket {
+                name,
+                longest_lock_days: longest_lock.filter(|days| *days > 0),
+                versioning,
+                object_lock,
+                default_retention,
+                remote_copies,
+            };
             let created = client.post(&format!("/v1/tenants/{}/buckets", bucket.tenant), &new).await?;
             (bucket, created)
         }
@@ -126,6 +141,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
                 default_retention: settings.default_retention,
                 remove_default_retention: no_default_retention,
                 remote_copies: settings.remote_copies,
+                longest_lock_days: settings.longest_lock,
+                lifecycle: None,
             };
             ensure!(changes != BucketChanges::default(), "no change is given: see `holdfast buckets change --help`");
             let changed = client.patch(&settings.bucket.path(), &changes).await?;
@@ -143,10 +160,23 @@ fn describe(tenant: &str, buckets: &[BucketView]) -> String {
     let row = |one: &BucketView| {
         let retention = one.default_retention.map(|retention| format!("{}:{}d", text(&retention.mode), retention.days));
         let name = format!("{tenant}/{}", one.name);
-        cells![name, one.versioning, one.object_lock, retention, one.remote_copies, time(one.created_ms)]
+        cells![
+            name,
+            one.versioning,
+            one.object_lock,
+            retention,
+            one.remote_copies,
+            time(one.created_ms),
+            one.longest_lock_days.map(|days| format!("{days}d"))
+        ]
     };
-    let header = ["bucket", "versioning", "object lock", "default lock", "remote copies", "created"];
+    let header = ["bucket", "versioning", "object lock", "default lock", "remote copies", "created", "longest lock"];
+    let rules = buckets.iter().flat_map(|one| one.lifecycle.iter().map(move |rule| (&one.name, rule)));
+    let rules = rules
+        .filter(|(_, rule)| !rule.disabled)
+        .map(|(name, rule)| cells![name, rule.prefix, rule.expire_days, rule.noncurrent_days, rule.abort_days]);
     show::table_or("No buckets.", header, buckets.iter().map(row))
+        + &show::section("Lifecycle rules, in days", ["bucket", "prefix", "expire", "noncurrent", "abort"], rules)
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ pub enum Command {
     },
     /// Show the metadata and the lock of a recording.
     Show(One),
-    /// List who has listened to the existing versions of a recording, in all regions.
+    /// List who has listened to any version of a recording, in all regions.
     Listens {
         /// The bucket.
         #[arg(value_name = "TENANT/BUCKET")]
@@ -62,6 +62,11 @@ pub enum Command {
     Release(One),
     /// Set the time until which a recording cannot be purged.
     Retain(Retain),
+    /// Give a tenant's recordings a new key. It rewrites no file, and needs all regions.
+    RotateKey {
+        /// The tenant.
+        tenant: String,
+    },
 }
 
 #[derive(Args)]
@@ -127,6 +132,16 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             }
             remote.print(&Response(json!(found)), recordings)
         }
+        Command::RotateKey { tenant } => {
+            let (path, mut position) =
+                (format!("/v1/tenants/{}/recording-key", holdfast_client::encode(&tenant)), json!({}));
+            while position.get("resume") != Some(&json!(null)) {
+                position = client.post(&path, &position).await?.0;
+            }
+            remote.print(&Response(position), |_: serde_json::Value| {
+                format!("The recordings of {tenant} have a new key.")
+            })
+        }
         Command::Show(one) => remote.print(&client.get(&one.path("")).await?, describe),
         Command::Listens { bucket, name, version_id } => {
             listens::run(remote, &client, &bucket, &name, version_id).await
@@ -179,4 +194,5 @@ fn describe(one: RecordingView) -> String {
     ];
     show::table(["name", &show::plain(&one.name)], facts)
         + &show::section("Metadata", ["name", "value"], one.metadata.iter().map(|(name, value)| cells![name, value]))
+        + &show::section("Tags", ["key", "value"], one.tags.iter().map(|(key, value)| cells![key, value]))
 }

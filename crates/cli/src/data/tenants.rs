@@ -42,8 +42,11 @@ pub enum Command {
         /// The bytes of requests and responses per second.
         #[arg(long, group = "limit")]
         bytes: Option<u64>,
+        /// The bytes of all its recordings, for all nodes together. Further uploads are refused.
+        #[arg(long, group = "limit", value_name = "BYTES")]
+        stored_bytes: Option<u64>,
         /// Remove the quota.
-        #[arg(long, alias = "none", group = "limit", conflicts_with_all = ["requests", "bytes"])]
+        #[arg(long, alias = "none", group = "limit", conflicts_with_all = ["requests", "bytes", "stored_bytes"])]
         no_quota: bool,
     },
     /// Change the regions of a tenant. New ones copy its data first, and those that it leaves erase it.
@@ -86,8 +89,8 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         Command::Create { tenant, region, continuity_class } => {
             client.post("/v1/tenants", &NewTenant { name: tenant, allowed_regions: region, continuity_class }).await?
         }
-        Command::Change { tenant, requests, bytes, no_quota: _ } => {
-            let quota = Some(Quota { requests_per_second: requests, bytes_per_second: bytes });
+        Command::Change { tenant, requests, bytes, stored_bytes, no_quota: _ } => {
+            let quota = Some(Quota { requests_per_second: requests, bytes_per_second: bytes, stored_bytes });
             client.patch(&path(&tenant), &TenantChanges { quota }).await?
         }
         Command::Move { tenant, regions, options } => {
@@ -128,7 +131,16 @@ fn missing(found: &MissingData) -> String {
 
 fn list(tenants: &[TenantView]) -> String {
     let row = |one: &TenantView| {
-        cells![one.name, one.allowed_regions.join(", "), one.quota.requests_per_second, one.quota.bytes_per_second]
+        cells![
+            one.name,
+            one.allowed_regions.join(", "),
+            one.quota.requests_per_second,
+            one.quota.bytes_per_second,
+            one.quota.stored_bytes
+        ]
     };
-    show::table(["tenant", "regions", "requests per second", "bytes per second"], tenants.iter().map(row))
+    show::table(
+        ["tenant", "regions", "requests per second", "bytes per second", "stored bytes"],
+        tenants.iter().map(row),
+    )
 }

@@ -7,11 +7,45 @@ use api::problem::Problem;
 use api::types::Who;
 use machine::compat::since;
 use machine::draft::AuditDraft;
+use replica::call::{Call, Calls};
 use replica::control::OLD_NODES;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
 const RESOURCE: &str = "s3-credentials";
 
+/// Asks a node for the URL of its S3 endpoint.
+#[derive(Serialize, Deserialize)]
+struct Endpoint;
+
+impl Call for Endpoint {
+    const NAME: &'static str = "accounts.s3";
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Option<String>;
+}
+
 impl Accounts {
+    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
+        calls.on(self, |topic, _, _: Endpoint| async move { Some(topic.s3_url.get().cloned()) });
+    }
+
+    async fn s3_endpoints(&self, who: &Who) -> BTreeMap<String, Vec<String>> {
+        let (cluster, tenant) = (self.node.cluster(), self.node.control().tenants.get(&who.session.tenant()).cloned());
+        let (mut asking, mut all) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+        for (region, member) in
+            cluster.nodes().filter(|(region, _)| tenant.as_ref().is_some_and(|own| own.allows(region.id)))
+        {
+            asking.push(async { Some((region.name.clone(), self.node.call(member.id, &Endpoint).await.ok()??)) });
+        }
+        for (region, url) in BTreeSet::from_iter(futures::future::join_all(asking).await.into_iter().flatten()) {
+            all.entry(region).or_default().push(url);
+        }
+        all
+    }
+
     /// Returns the caller's credentials for S3, which are the same each time.
     pub async fn s3_credentials(&self, who: &Who) -> ApiResult<S3Credentials> {
         // Otherwise a ticket or a presigned link would lead to the secret behind it.
@@ -35,6 +69,7 @@ impl Accounts {
             // boto3 presigns with SigV2 for names such as `eu-west-1`, and refuses names with an underscore.
             region: self.node.region.name.replace(['-', '_'], ""),
             endpoint: self.s3_url.get().cloned(),
+            endpoints: self.s3_endpoints(who).await,
         })
     }
 }

@@ -19,4 +19,7 @@ pub struct S3Credentials {
     /// The value of `AWS_ENDPOINT_URL`; none if the node that responds does not serve S3.
     #[schema(example = "https://eu-1.example.com:7403")]
     pub endpoint: Option<String>,
+    /// The endpoints of the nodes that respond, by region of the tenant. The credentials work at all of them.
+    #[serde(default)]
+    pub endpoints: std::collections::BTreeMap<String, Vec<String>>,
 }

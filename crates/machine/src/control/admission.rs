@@ -216,6 +216,7 @@ fn subject(command: &mut ControlCommand) -> Option<(TenantId, &mut AuditDraft)> 
         C::SetConcept { tenant, draft, .. }
         | C::SwapTables { tenant, draft, .. }
         | C::SetQuota { tenant, draft, .. }
+        | C::SetStorageQuota { tenant, draft, .. }
         | C::Strict { tenant, draft, .. }
         | C::Erase { change: ErasureChange::Tenant(tenant) | ErasureChange::TakeBack(tenant), draft } => {
             Some((*tenant, draft))

@@ -267,6 +267,7 @@ fn table_change(change: &TableChange) -> String {
         TableChange::SetCombineReads(combines) => format!("set combined reads to {combines}"),
         TableChange::SetExpiry(Some(name)) => format!("delete each record at the time in {name}"),
         TableChange::SetExpiry(None) => "delete no record at a time of its own".to_owned(),
+        TableChange::LimitBucket(limits) => format!("set its limits to {}", serde_json::json!(limits)),
         TableChange::SetBucket(settings) => {
             let retention = settings.default_retention.map(|one| format!("{} days ({:?})", one.days, one.mode));
             let text = format!(

@@ -184,4 +184,6 @@ pub enum ControlCommand {
     Settings { version: Box<super::state::SettingsVersion>, diff: String, draft: AuditDraft },
     /// Proposes several requests at once, or carries them out. Since feature version 4.
     Plan { by: UserId, change: super::plan::PlanChange, draft: AuditDraft },
+    /// Like `SetQuota`, with a limit on stored bytes. Since feature version 4.
+    SetStorageQuota { tenant: TenantId, quota: Quota, stored_bytes: u64, draft: AuditDraft },
 }

@@ -30,6 +30,15 @@ impl Control {
     pub fn is_restorable(&self, data: Discarded, now_ms: u64) -> bool {
         // A held tenant stays restorable after its retention period; otherwise its preserved data would be unreachable.
         let is_held = matches!(data, Discarded::Tenant(tenant) if self.retention.holds.contains_key(&tenant));
+        // The lock of a recording postpones the destruction, and can be released only after a restore.
+        let has_lock = |table: &model::Table| {
+            self.details(data.tenant(), table.id)
+                .and_then(|details| details.bucket)
+                .is_some_and(|bucket| bucket.has_lock)
+                && !matches!(data, Discarded::Table(_, other) if other != table.id)
+        };
+        let is_held = is_held
+            || self.edition >= crate::compat::since::MANAGED_BUCKETS && self.all_tables(data.tenant()).any(has_lock);
         !self.is_destroyed(data) && self.kept_until_ms(data).is_some_and(|until_ms| is_held || now_ms <= until_ms)
     }
 

@@ -88,7 +88,9 @@ impl Control {
             }
             Some(b'd') => table::load_details(self, value)?,
             Some(b'q') => {
-                let (tenant, quota) = stored(value)?;
+                let longer = stored(value)
+                    .map(|(tenant, quota, bytes)| (tenant, model::Quota { stored_bytes: Some(bytes), ..quota }));
+                let (tenant, quota) = longer.or_else(|_| stored(value))?;
                 self.quotas.insert(tenant, quota);
             }
             Some(b'g') => {

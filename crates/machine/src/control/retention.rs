@@ -104,6 +104,12 @@ impl Retention {
 impl Control {
     /// Returns the time after which a table's unchanged records are deleted, in milliseconds.
     pub fn retention_ms(&self, tenant: TenantId, table: TableId) -> Option<u64> {
+        let own = self.details(tenant, table).and_then(|details| details.limits.time_ms("", |rule| rule.expire_days));
+        self.imposed_ms(tenant, table).into_iter().chain(own).min()
+    }
+
+    /// Returns that time as the provider or the agreement has set it. Lifecycle rules can only shorten it.
+    pub fn imposed_ms(&self, tenant: TenantId, table: TableId) -> Option<u64> {
         let agreed = self.binds(tenant, safeguard::RETENTION).then(|| self.agreed_ms(tenant, table)).flatten();
         self.retention.tables.get(&(tenant, table)).copied().into_iter().chain(agreed).min()
     }

@@ -393,6 +393,9 @@ pub struct TableDetails {
     /// The settings of a table that is a bucket. Stored last, and only for a bucket.
     #[serde(skip)]
     pub bucket: Option<model::bucket::BucketSettings>,
+    /// Stored after `bucket`, and only if there are any.
+    #[serde(skip)]
+    pub limits: Arc<model::bucket::BucketLimits>,
     /// The field at whose time a record is deleted. Stored last, and only if it is set.
     #[serde(skip)]
     pub expires_at: Option<FieldId>,

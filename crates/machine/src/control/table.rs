@@ -7,7 +7,7 @@ use super::relabel;
 use super::state::{Control, ControlOutcome, Discarded, put_tenant};
 use crate::keys;
 use crate::view::{View, stored};
-use model::bucket::{self, BucketSettings};
+use model::bucket::{self, BucketLimits, BucketSettings};
 use model::codec::{decode, encode};
 use model::column::ColumnName;
 use model::index::{INDEX_FIELDS_MAX, INDEXES_MAX};
@@ -42,10 +42,12 @@ pub enum TableChange {
     ChangeField(String, FieldKind, Merge),
     /// Sets whether a session's reads by key share entries of the audit log.
     SetCombineReads(bool),
-    /// Makes a new table a bucket, or replaces the settings of a bucket. No other change goes with it.
+    /// Makes a new table a bucket, or replaces the settings of a bucket.
     SetBucket(BucketSettings),
     /// Sets the field at whose time a record is deleted, which needs an index of its own. Since feature version 3.
     SetExpiry(Option<String>),
+    /// Replaces the limits of a bucket. It follows `SetBucket`. Since feature version 4.
+    LimitBucket(BucketLimits),
 }
 
 pub(super) fn create(
@@ -227,6 +229,9 @@ pub(super) fn put_details(
         (false, None, None) => encode(&row),
         (true, None, None) => encode(&(row, true)),
         (combines_reads, None, Some(field)) => encode(&(row, combines_reads, field)),
+        (combines_reads, Some(settings), _) if details.limits != Arc::default() => {
+            encode(&(row, combines_reads, settings, &details.limits))
+        }
         (combines_reads, Some(settings), _) => encode(&(row, combines_reads, settings)),
     };
     view.put(keys::DATA, details_key(tenant, table), row);
@@ -236,6 +241,11 @@ pub(super) fn put_details(
 /// Decodes a row of [`put_details`], which has `combines_reads`, and `bucket` or `expires_at`, only if they are needed.
 /// The settings of a bucket are longer than the id of a field.
 pub(super) fn load_details(control: &mut Control, row: &[u8]) -> io::Result<()> {
+    if let Ok(((tenant, table, details), combines_reads, settings, limits)) = decode(row) {
+        let details = TableDetails { combines_reads, bucket: Some(settings), limits, ..details };
+        control.table_details.insert((tenant, table), Arc::new(details));
+        return Ok(());
+    }
     let ((tenant, table, details), combines_reads, bucket, expires_at) = decode(row)
         .map(|(row, combines_reads, settings)| (row, combines_reads, Some(settings), None))
         .or_else(|_| decode(row).map(|(row, combines_reads, field)| (row, combines_reads, None, Some(field))))
@@ -253,11 +263,16 @@ fn details_key(tenant: TenantId, table: TableId) -> Vec<u8> {
 impl TableDetails {
     /// Makes all changes of a table. If one fails, the table must not be used any more.
     pub fn change_all(&mut self, table: &mut Table, changes: Vec<TableChange>) -> Result<(), String> {
-        if let [TableChange::SetBucket(settings)] = changes[..]
+        if let [TableChange::SetBucket(settings)] | [TableChange::SetBucket(settings), TableChange::LimitBucket(_)] =
+            changes[..]
             && (table.is_bucket() || table.fields.is_empty())
         {
             bucket::check_name(&table.name)?;
             settings.check(&self.bucket.unwrap_or_default())?;
+            if let Some(TableChange::LimitBucket(limits)) = changes.last() {
+                self.limits = Arc::new(limits.clone());
+            }
+            self.limits.check(&settings)?;
             (table.fields, self.indexes, self.bucket) = (vec![bucket::field()], vec![bucket::index()], Some(settings));
             return Ok(());
         }
@@ -336,7 +351,9 @@ impl TableDetails {
             TableChange::SetHistory(days) => self.history_days = days,
             TableChange::SetCombineReads(combines_reads) => self.combines_reads = combines_reads,
             TableChange::SetExpiry(name) => self.set_expiry(table, name.as_deref())?,
-            TableChange::SetBucket(_) => return Err("a table cannot become a bucket".into()),
+            TableChange::SetBucket(_) | TableChange::LimitBucket(_) => {
+                return Err("a table cannot become a bucket".into());
+            }
             TableChange::DropIndex(names) => {
                 let fields = self.index_fields(table, &names)?;
                 let at = self.indexes.iter().position(|index| index.fields == fields);

@@ -68,6 +68,7 @@ impl Step<'_> {
             // Reports write only to the platform's tenant, which never moves.
             Command::Audit(_)
             | Command::ReadAudits(_)
+            | Command::IndexListens
             | Command::Foreign { .. }
             | Command::Progress { .. }
             | Command::Ingest(_)

@@ -21,6 +21,7 @@ impl Step<'_> {
         let now = self.audit_time();
         for ((at_ms, draft), _) in views.drafts.iter().zip(views.first..).filter(|(_, number)| *number >= next) {
             let is_late = at_ms.saturating_add(LATE_MS) < now.wall_ms();
+            self.index_draft(draft);
             self.state.log_writer.record(self.view, draft, if is_late { Hlc::new(*at_ms, 0) } else { now });
         }
         let end = next.max(views.first + views.drafts.len() as u64);

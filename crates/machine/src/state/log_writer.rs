@@ -95,6 +95,10 @@ impl AuditLogWriter {
         self.hlc
     }
 
+    pub fn size(&self) -> u64 {
+        self.frontier.size()
+    }
+
     /// The size and the root hash.
     pub fn head(&self) -> (u64, [u8; 32]) {
         (self.frontier.size(), *self.frontier.root().as_bytes())

@@ -126,6 +126,9 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         topology::follow::fetch(&*link, &known, own).await;
         prepared.cluster = stored_topology::present(&known.get(), &prepared.cluster, &prepared.config.node)?;
     }
+    if blobs.is_none() && (is_joining || has_lost_disk) {
+        s3_server::refuse_buckets(&*link, &known.get(), own).await?;
+    }
     let world =
         World { clock, entropy, engine, background, detection, link: Arc::clone(&link) as Arc<dyn transport::Link> };
     let (rules_sender, rules) = watch::channel(RuleSnapshot {
@@ -260,13 +263,14 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let origins = api::Origins::parse(&config.api.origins).map_err(anyhow::Error::msg)?;
     let api = api.listen(LISTEN_BACKLOG).with_context(api_context)?;
     let (router, gateway) = crate::http::router(&topics, origins);
+    let mut transfers = JoinSet::new();
     if let Some((socket, settings)) = s3_socket.zip(config.s3.as_ref()) {
         // A socket is polled by the runtime in which it begins to listen.
         let _inside = s3_threads.enter();
         let listener = socket.listen(LISTEN_BACKLOG).with_context(|| s3_context(settings.listen))?;
-        let (tls, proxies, stop) = (certificate.config()?, config.api.proxies.clone(), until(stopped.clone()));
-        let served = s3_server::serve(listener, settings, tls, proxies, Arc::clone(&gateway), &topics, stop)?;
-        serving.spawn_on(served, &s3_threads);
+        let (tls, stop) = (certificate.config()?, until(stopped.clone()));
+        let served = s3_server::serve(listener, settings, tls, &config.api, Arc::clone(&gateway), &topics, stop)?;
+        transfers.spawn_on(served, &s3_threads);
     }
     serving.spawn(api::serve(
         api,
@@ -324,6 +328,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let served = async { while serving.join_next().await.is_some() {} };
     let _ = tokio::time::timeout(DRAIN_TIMEOUT, served).await;
     serving.shutdown().await;
+    // The endpoint bounds this wait, and a further signal ends it.
+    tokio::select! { biased; _ = transfers.join_next() => {} () = signals.next() => transfers.shutdown().await, }
     tasks.shutdown().await;
     admission.shutdown().await;
     if is_removed {

@@ -21,20 +21,52 @@ pub(super) fn open_blobs(config: &Config, files: &encryption::Files) -> anyhow::
     Ok(Some(Arc::new(disk)))
 }
 
+/// Keeps an empty node without a root key from a cluster with recordings.
+pub(super) async fn refuse_buckets(
+    link: &dyn transport::Link,
+    topology: &model::Topology,
+    own: model::NodeId,
+) -> anyhow::Result<()> {
+    let peers = topology.members.keys().filter(|peer| **peer != own);
+    let asked = peers.map(|peer| replica::call::send(link, *peer, &recordings::encrypted::HasBuckets));
+    let has_any = futures::future::join_all(asked).await.into_iter().flatten().any(|has| has);
+    anyhow::ensure!(
+        !has_any,
+        "the cluster has recordings, whose names and keys this node would keep unencrypted: set keys.root"
+    );
+    Ok(())
+}
+
 /// Makes the endpoint known, and returns the future that serves it until `stop`.
 pub(super) fn serve(
     listener: TcpListener,
     settings: &S3,
     tls: Arc<rustls::ServerConfig>,
-    proxies: api::Proxies,
+    api: &crate::config::Api,
     gateway: Arc<dyn api::Gateway>,
     topics: &Topics,
     stop: impl Future<Output = ()> + Send + 'static,
-) -> std::io::Result<BoxFuture<'static, ()>> {
+) -> anyhow::Result<BoxFuture<'static, ()>> {
     let own = Address { host: topics.node.local.api.host.clone(), port: listener.local_addr()?.port() };
     let url = topics.accounts.s3_url.get_or_init(|| settings.url.clone().unwrap_or_else(|| format!("https://{own}")));
     tracing::info!(%url, listen = %settings.listen, "serving S3");
     let stall = Duration::from_secs(settings.stall_seconds.into());
-    let options = s3::Options { link_minutes: settings.link_minutes, stall };
-    Ok(s3::serve(listener, tls, proxies, gateway, Arc::clone(&topics.recordings), options, stop))
+    let named = url.trim_start_matches("https://").split(':').next().unwrap_or_default();
+    let own = [
+        named.into(),
+        own.host.to_string(),
+        topics.node.local.link.host.to_string(),
+        "localhost".into(),
+        "s3.localhost".into(),
+    ];
+    let options = s3::Options {
+        link_minutes: settings.link_minutes,
+        stall,
+        drain: Duration::from_secs(settings.drain_seconds.into()),
+        domains: own.iter().chain(settings.domains.iter().flatten()).map(|name| name.to_ascii_lowercase()).collect(),
+        has_all_domains: settings.domains.is_some(),
+        origins: api::Origins::parse(&api.origins).map_err(anyhow::Error::msg)?,
+        region: topics.node.region.name.replace(['-', '_'], ""),
+    };
+    Ok(s3::serve(listener, tls, api.proxies.clone(), gateway, Arc::clone(&topics.recordings), options, stop))
 }

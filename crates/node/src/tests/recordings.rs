@@ -1,5 +1,6 @@
 //! Tests of recordings through their topic: versions, lists, locks, expiry and erasure, with blobs in memory.
 
+mod managed;
 mod restricted;
 mod scanned;
 

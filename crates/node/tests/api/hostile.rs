@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 const CASES: u32 = 400;
 
-const PLACES: [(&str, &str); 43] = [
+const PLACES: [(&str, &str); 45] = [
     ("POST", "/v1/sessions"),
     ("PUT", "/v1/me/password"),
     ("POST", "/v1/tenants"),
@@ -26,6 +26,8 @@ const PLACES: [(&str, &str); 43] = [
     ("POST", "/v1/tenants/acme/buckets/sound/recordings"),
     ("GET", "/v1/tenants/acme/buckets/sound/recordings"),
     ("PUT", "/v1/tenants/acme/buckets/sound/recording/lock?name=k"),
+    ("PUT", "/v1/tenants/acme/buckets/sound/recording/tags?name=k"),
+    ("POST", "/v1/tenants/acme/recording-key"),
     ("GET", "/v1/listen"),
     ("POST", "/v1/events"),
     ("POST", "/v1/events/search"),

@@ -96,8 +96,8 @@ async fn a_link_serves_ranges_as_its_session_and_nothing_that_runs() {
     let of_bob = link(&bob, NAME).await;
     accepted(&send(&bob, "DELETE /v1/sessions/current", &Null).await);
     assert_eq!(play(&bob, &of_bob, "bytes=0-0").await.kind(), "session-revoked");
-    tokio::time::sleep(Duration::from_secs(15 * 60)).await;
-    assert_refused(&play(&alice, &url, "bytes=0-0").await, 403, "expired");
+    tokio::time::sleep(Duration::from_secs(16 * 60)).await;
+    assert_eq!(play(&alice, &url, "bytes=0-0").await.status, 206);
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,4 +140,21 @@ async fn readers_and_auditors_see_the_listens_of_all_regions_and_which_are_missi
     let list = accepted(&eu.get(&path).await);
     assert_eq!(listens(&list), all[..1]);
     assert_eq!(list["unreachable_regions"], json!(["us"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn listens_to_purged_versions_are_found_by_name_and_only_in_their_bucket() {
+    let alice = Client::start("alice").await;
+    create_bucket(&alice).await;
+    accepted(&alice.post("/v1/tenants/acme/buckets", json!({"name": "sound2"})).await);
+    let id = upload(&alice, NAME, "audio/wav", b"x").await["id"].as_str().unwrap().to_owned();
+    accepted(&alice.get(&format!("{BUCKET}/recording/content?name={NAME}")).await);
+    accepted(&send(&alice, &format!("DELETE {BUCKET}/recording?name={NAME}&version={id}"), &Null).await);
+    for query in [format!("name={NAME}"), format!("name={NAME}&version={id}")] {
+        let list = accepted(&alice.get(&format!("{BUCKET}/recording/listens?{query}")).await);
+        assert_eq!(json!([list["id"], list["listens"][0]["requests"], list["incomplete_regions"]]), json!([id, 1, []]));
+        assert_eq!(alice.get(&format!("{BUCKET}2/recording/listens?{query}")).await.status, 404);
+    }
+    upload(&alice, NAME, "audio/wav", b"y").await;
+    assert_eq!(accepted(&alice.get(&format!("{BUCKET}/recording/listens?name={NAME}")).await)["versions"], json!([id]));
 }

@@ -23,8 +23,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// The time after which an upload that was not completed is aborted.
-const UPLOAD_MS_MAX: u64 = 7 * DAY_MS;
+/// The time after which an upload that was not completed is aborted, unless a lifecycle rule gives another.
+const UPLOAD_MS: u64 = 7 * DAY_MS;
 /// The time in which the request that has hidden a version begins its erasure.
 const ERASURE_MS_MAX: u64 = 2 * MINUTE_MS;
 /// The bounds of the pause between two rounds. Within them, a retention period has eight rounds.
@@ -162,7 +162,10 @@ async fn abort_old_uploads(rows: &Rows<'_>, is_home: bool) -> Result<()> {
     while let Some(stored) = scan.next().await? {
         let Row::Upload(upload) = &stored.row else { continue };
         let is_own = upload.region == rows.node.region.id || is_home && !rows.tenant.allows(upload.region);
-        if is_own && upload.created_ms + UPLOAD_MS_MAX < now_ms && !rows.restricts_upload(upload.id) {
+        let time_ms = rows.limits().time_ms(&upload.name, |rule| rule.abort_days).unwrap_or(UPLOAD_MS);
+        let time_ms =
+            time_ms.min(rows.node.control().imposed_ms(rows.tenant.id, rows.table).unwrap_or(u64::MAX).max(UPLOAD_MS));
+        if is_own && upload.created_ms + time_ms < now_ms && !rows.restricts_upload(upload.id) {
             let resource = Some(rows.resource(&stored.row.key()));
             purge::abort(rows, &stored, AuditDraft { resource, ..draft(rows, audit::Action::RecordingUpload) }).await?;
         }
@@ -206,10 +209,7 @@ fn is_erased(rows: &Rows<'_>, key: &str) -> bool {
 }
 
 async fn purge_versions(rows: &Rows<'_>) -> Result<()> {
-    let expired_ms = |now_ms: u64| {
-        let period = rows.node.control().retention_ms(rows.tenant.id, rows.table);
-        period.map_or(0, |period_ms| now_ms.saturating_sub(period_ms))
-    };
+    let mut is_done = true;
     let name_of =
         |stored: &Stored| if let Row::Version(version) = &stored.row { Some(version.name.clone()) } else { None };
     let (mut scan, mut versions, mut due) =
@@ -217,19 +217,18 @@ async fn purge_versions(rows: &Rows<'_>) -> Result<()> {
     loop {
         let next = scan.next().await?;
         if next.as_ref().and_then(name_of) != versions.first().and_then(name_of) {
-            let reasons = purge::reasons(&versions, expired_ms(rows.node.world.clock.wall_ms()));
+            let reasons = purge::reasons(rows, &versions, rows.node.world.clock.wall_ms());
             let complete = std::mem::take(&mut versions);
             due.extend(reasons.iter().any(Option::is_some).then_some(complete));
         }
         if due.len() >= NAMES_AT_ONCE || next.is_none() && !due.is_empty() {
-            let grounds = grounds(rows, false).await?;
-            for versions in std::mem::take(&mut due) {
-                purge::outdated(rows, &versions, grounds, expired_ms(grounds.now_ms)).await?;
-            }
+            is_done &= purge::outdated(rows, &std::mem::take(&mut due), true).await?;
         }
         match next {
             Some(stored) => versions.push(stored),
-            None => return Ok(()),
+            None => {
+                return is_done.then_some(()).ok_or_else(|| crate::Error::unavailable("deletions wait for a region"));
+            }
         }
     }
 }

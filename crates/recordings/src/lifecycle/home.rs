@@ -5,12 +5,11 @@ use super::purge::{self, about, grounds};
 use super::withdraw::withdraw;
 use crate::defects;
 use crate::error::{Error, Result};
-use crate::row::{Lock, Row, Version};
+use crate::objects::Tags;
+use crate::row::{Body, Lock, Row, Version};
 use crate::rows::{ATTEMPTS_MAX, Rows, Stored, Write, contended};
 use blobs::Id;
-use machine::command::Select;
 use machine::draft::AuditDraft;
-use machine::retention::fence::Fence;
 use model::limit::PAGE_RECORDS_MAX;
 use model::{TableId, TenantId, VersionVector};
 use replica::Node;
@@ -19,9 +18,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
-use store::replication::{fence, home};
+use store::replication::home;
 use store::retention::{Wanted, Withdrawn};
+use tokio::time::Instant;
 use transport::Peer;
+
+/// The number of pages after which a search for locks pauses.
+const TURN_PAGES: usize = 20;
+/// The time after which a rotation pauses, so that its request gets a response.
+const TURN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Act {
@@ -39,12 +44,20 @@ pub(crate) enum Act {
     Withdraw(Wanted),
     /// Looks for a version that its own lock keeps.
     FindLock,
+    /// Like `FindLock`, for some pages after a key. It and the following exist since feature version 4.
+    FindLockAfter(Option<String>),
+    /// Rewraps the rows after a key, for a bounded time.
+    Rewrap(Option<String>),
+    Tag(Id, Tags),
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Decision {
     pub(crate) withdrawn: Withdrawn,
     pub(crate) has_lock: bool,
+    /// The key after which an act on all rows has to go on. It travels as [`Refusal::Unfinished`].
+    #[serde(skip)]
+    pub(crate) next: Option<String>,
     /// The changes of the home region up to the act.
     changes: VersionVector,
 }
@@ -54,6 +67,7 @@ enum Refusal {
     Locked(String),
     NoSuchVersion,
     Unavailable(String),
+    Unfinished(String),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -80,7 +94,7 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
 async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<Decision, Refusal>> {
     let rows = Rows::of(&node, request.tenant, request.bucket)?;
     // Whether a lock exists is no tenant's data, and the leader of the control plane may be in any region.
-    let is_allowed = rows.tenant.allows(peer.region) || matches!(request.act, Act::FindLock);
+    let is_allowed = rows.tenant.allows(peer.region) || matches!(request.act, Act::FindLock | Act::FindLockAfter(_));
     let is_linked = node.known.with(|topology| topology.is_source(peer.region) && topology.is_source(node.region.id));
     if !is_allowed || !is_linked || home::of(&node, &rows.tenant) != node.region.id {
         return None;
@@ -90,7 +104,11 @@ async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<D
         let decision = execute(&rows, &request.act, &request.draft).await?;
         Ok::<_, Error>(Decision { changes: rows.catch_up(VersionVector::new()).await?, ..decision })
     };
-    Some(decided.await.map_err(|error| match error {
+    let decided = decided.await;
+    if let Ok(Decision { next: Some(key), .. }) = decided {
+        return Some(Err(Refusal::Unfinished(key)));
+    }
+    Some(decided.map_err(|error| match error {
         Error::Locked(reason) => Refusal::Locked(reason),
         Error::NoSuchVersion => Refusal::NoSuchVersion,
         other => Refusal::Unavailable(other.to_string()),
@@ -110,7 +128,9 @@ pub(crate) async fn decide(rows: &Rows<'_>, act: Act, draft: AuditDraft) -> Resu
     let group = node.topology().group_of(node.partition_of(request.tenant));
     let unreachable = || {
         let home = node.region_name(region);
-        Refusal::Unavailable(format!("locks and purges are decided in the home region, {home}, which does not respond"))
+        Refusal::Unavailable(format!(
+            "locks, tags and purges are decided in the home region, {home}, which does not respond"
+        ))
     };
     match node.call_region(region, group, &request).await.unwrap_or_else(|| Err(unreachable())) {
         Ok(decision) => {
@@ -120,6 +140,7 @@ pub(crate) async fn decide(rows: &Rows<'_>, act: Act, draft: AuditDraft) -> Resu
             }
             Ok(decision)
         }
+        Err(Refusal::Unfinished(key)) => Ok(Decision { next: Some(key), ..Decision::default() }),
         Err(Refusal::Locked(reason)) => Err(Error::Locked(reason)),
         Err(Refusal::NoSuchVersion) => Err(Error::NoSuchVersion),
         Err(Refusal::Unavailable(reason)) => Err(Error::unavailable(reason)),
@@ -135,7 +156,10 @@ async fn execute(rows: &Rows<'_>, act: &Act, draft: &AuditDraft) -> Result<Decis
         Act::Withdraw(wanted) => {
             return Ok(Decision { withdrawn: withdraw(rows, wanted, draft).await?, ..Decision::default() });
         }
-        Act::FindLock => return Ok(Decision { has_lock: has_lock(rows).await?, ..Decision::default() }),
+        Act::FindLock => return find_lock(rows, None, usize::MAX).await,
+        Act::FindLockAfter(key) => return find_lock(rows, key.clone(), TURN_PAGES).await,
+        Act::Rewrap(key) => return rewrap(rows, key.clone()).await,
+        Act::Tag(id, tags) => (id, tag(rows, *id, tags, draft).await),
     };
     if let Err(Error::Locked(reason)) = &done {
         let (resource, refused) = (Some(rows.resource(&id.to_string())), Some(reason.clone()));
@@ -200,36 +224,57 @@ async fn collect(rows: &Rows<'_>, names: &[String]) -> Result<()> {
     for name in names {
         all.push(rows.versions(name).await?);
     }
-    // After the reads: a version that was replaced under a hold must not be purged on older grounds.
-    let grounds = grounds(rows, false).await?;
-    for versions in &all {
-        purge::outdated(rows, versions, grounds, 0).await?;
-    }
-    Ok(())
+    purge::outdated(rows, &all, false).await.map(drop)
 }
 
 /// Reads by key, because no region builds the indexes of a deleted tenant.
-async fn has_lock(rows: &Rows<'_>) -> Result<bool> {
-    // This fence forbids nothing, but this region has the others' earlier uploads once it is raised.
-    let unreached = fence::raise(rows.node, &rows.tenant, Fence::Constraints(rows.table, 0)).await;
-    if let Some(region) = unreached.first() {
-        let region = rows.node.region_name(*region);
-        return Err(Error::unavailable(format!("region {region} may have locked recordings, and cannot be reached")));
+async fn find_lock(rows: &Rows<'_>, mut next: Option<String>, mut pages: usize) -> Result<Decision> {
+    if next.is_none() {
+        rows.converge().await?;
     }
-    let (grounds, mut after) = (Grounds { is_tenant_held: false, ..grounds(rows, false).await? }, None);
+    let grounds = Grounds { is_tenant_held: false, ..grounds(rows, false).await? };
     loop {
-        let select = Select::Range { from: String::new(), to: None, after, limit: PAGE_RECORDS_MAX as u32 };
-        let page = rows.query(rows.table, vec![select], VersionVector::new()).await?.pop().unwrap_or_default();
-        for (_, record) in &page.records {
-            let row = crate::rows::stored(record)?.row;
-            if matches!(row, Row::Version(version) if obstacle(version.lock, grounds).is_some()) {
-                return Ok(true);
-            }
-        }
-        after = page.more;
-        if after.is_none() {
-            return Ok(false);
+        let page;
+        (page, next) = rows.by_key(next, PAGE_RECORDS_MAX).await?;
+        let has_lock = page.iter().any(|row| matches!(row, Row::Version(one) if obstacle(one.lock, grounds).is_some()));
+        pages -= 1;
+        if has_lock || next.is_none() || pages == 0 {
+            return Ok(Decision { has_lock, next: next.filter(|_| !has_lock), ..Decision::default() });
         }
         tokio::task::yield_now().await;
     }
+}
+
+async fn rewrap(rows: &Rows<'_>, mut next: Option<String>) -> Result<Decision> {
+    if next.is_none() {
+        rows.converge().await?;
+    }
+    purge::require_latest(rows)?;
+    let began = Instant::now();
+    loop {
+        next = super::rewrap::page(rows, next).await?;
+        if next.is_none() || began.elapsed() >= TURN {
+            return Ok(Decision { next, ..Decision::default() });
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn tag(rows: &Rows<'_>, id: Id, tags: &Tags, draft: &AuditDraft) -> Result<()> {
+    purge::require_latest(rows)?;
+    for _ in 0..ATTEMPTS_MAX {
+        let (mut version, stored) = version(rows, id).await?.ok_or(Error::NoSuchVersion)?;
+        let Body::Content(content) = &mut version.body else { return Err(Error::NoSuchVersion) };
+        let values = |tags: &Tags| Some(json!({"recording": {"name": version.name, "tags": tags}}).to_string());
+        let drafts =
+            vec![AuditDraft { values: Some((values(&content.metadata.tags()), values(tags))), ..draft.clone() }];
+        if !rows.node.home().machine.has(defects::TAGS_DROPPED) {
+            content.metadata.set_tags(tags);
+        }
+        let ops = vec![Row::Version(version).write(rows.table, Some(&stored.row))];
+        if rows.write(Write { guards: vec![stored.guard()], ops, drafts, is_strong: true }).await?.is_some() {
+            return Ok(());
+        }
+    }
+    Err(contended())
 }

@@ -6,10 +6,11 @@
 use super::lock::{Grounds, obstacle};
 use crate::defects;
 use crate::error::{Error, Result};
-use crate::row::{Kind, Part, Row, Version};
+use crate::row::{Body, Kind, Part, Row, Version};
 use crate::rows::{Rows, Stored, Write};
 use blobs::Id;
 use machine::draft::AuditDraft;
+use model::duration::DAY_MS;
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use replication::Op;
 use serde_json::json;
@@ -18,8 +19,13 @@ use serde_json::json;
 pub(super) async fn grounds(rows: &Rows<'_>, bypasses: bool) -> Result<Grounds> {
     let unconfirmed = || Error::unavailable("no majority of all regions confirms the legal holds; nothing was removed");
     let now_ms = rows.node.confirmed_now().await.ok_or_else(unconfirmed)?;
+    require_latest(rows)?;
+    Ok(Grounds { now_ms, is_tenant_held: rows.node.control().retention.holds.contains_key(&rows.tenant.id), bypasses })
+}
+
+/// Fails while a region's backups may have later locks, which a removal or a rewrite of a row would override.
+pub(super) fn require_latest(rows: &Rows<'_>) -> Result<()> {
     let (control, tenant) = (rows.node.control(), rows.tenant.id);
-    // Another region's backups may have later locks.
     let counts = |region: &&model::RegionId| {
         **region == rows.node.region.id
             || control.topology.is_source(**region) && control.needs_latest(tenant, rows.table)
@@ -31,9 +37,9 @@ pub(super) async fn grounds(rows: &Rows<'_>, bypasses: bool) -> Result<Grounds> 
         .filter(counts)
         .any(|region| control.gap(*region, tenant, rows.table).is_some())
     {
-        return Err(Error::unavailable("a region has not got this bucket back after a loss; nothing was removed"));
+        return Err(Error::unavailable("a region has not got this bucket back after a loss; nothing was done"));
     }
-    Ok(Grounds { now_ms, is_tenant_held: rows.node.control().retention.holds.contains_key(&rows.tenant.id), bypasses })
+    Ok(())
 }
 
 /// Adds a legal hold of the tenant that this node has learned of since, for grounds that serve many removals.
@@ -114,16 +120,53 @@ pub(crate) async fn delete_rows(rows: &Rows<'_>, ids: &[Id]) -> Result<()> {
     Ok(())
 }
 
-/// Purges the versions of one name that are replaced, or were created before `expired_ms`, as far as locks allow.
-/// `versions` has all of them, newest first. They go oldest first, so that none that was hidden shows again.
-pub(super) async fn outdated(rows: &Rows<'_>, versions: &[Stored], grounds: Grounds, expired_ms: u64) -> Result<()> {
+/// Purges the replaced versions of some names, and with `expires` the expired ones. Each name has all, newest first.
+/// Returns `false` if deletions wait for a region.
+pub(super) async fn outdated(rows: &Rows<'_>, names: &[Vec<Stored>], expires: bool) -> Result<bool> {
+    // After the reads: a version that was replaced under a hold must not be purged on older grounds.
+    let (grounds, mut deletions) = (grounds(rows, false).await?, Vec::new());
+    let is_alone = rows.tenant.allowed_regions.len() == 1;
+    for versions in names {
+        outdated_of_name(rows, versions, grounds, expires, |_| is_alone).await?;
+        for stored in versions.iter().filter(|_| !is_alone) {
+            if let Row::Version(one @ Version { body: Body::Deletion, .. }) = &stored.row {
+                deletions.push(one);
+            }
+        }
+    }
+    // A deletion may hide an upload in another region, which would show again unless it is purged first.
+    if deletions.is_empty() || rows.converge().await.is_err() {
+        return Ok(deletions.is_empty());
+    }
+    let mut again = Vec::new();
+    for deletion in &deletions {
+        again.push(rows.versions(&deletion.name).await?);
+    }
+    let grounds = self::grounds(rows, false).await?;
+    for (deletion, versions) in deletions.into_iter().zip(again) {
+        outdated_of_name(rows, &versions, grounds, false, |id| id == deletion.id).await?;
+    }
+    Ok(true)
+}
+
+/// Goes oldest first, so that no version that was hidden shows again.
+async fn outdated_of_name(
+    rows: &Rows<'_>,
+    versions: &[Stored],
+    grounds: Grounds,
+    expires: bool,
+    is_settled: impl Fn(Id) -> bool,
+) -> Result<()> {
     let (tenant, node) = (Some(rows.tenant.name.clone()), rows.node.local.id);
     let draft = AuditDraft { tenant, node, ..AuditDraft::new(audit::Action::RecordingPurge) };
     let (mut is_any_left, mut is_null_left) = (false, false);
-    for (at, reason) in reasons(versions, expired_ms).into_iter().enumerate().rev() {
+    for (at, reason) in reasons(rows, versions, if expires { grounds.now_ms } else { 0 }).into_iter().enumerate().rev()
+    {
         let Row::Version(one) = &versions[at].row else { continue };
         // A marker that is replaced hides nothing: the version that has replaced it does.
-        let hides_another = one.content().is_none() && is_any_left || one.is_null && is_null_left;
+        let hides_another = one.content().is_none() && is_any_left
+            || one.is_null && is_null_left
+            || one.body == Body::Deletion && !is_settled(one.id);
         let reason = reason.filter(|reason| *reason == REPLACED || !hides_another);
         let is_purged = match reason {
             Some(REPLACED) if was_overrun(rows, one, &versions[..at]) => {
@@ -162,15 +205,31 @@ async fn preserve(rows: &Rows<'_>, stored: &Stored, version: &Version, draft: Au
 }
 
 /// Returns for each version of a name, newest first, the reason to purge it, if there is one.
-pub(super) fn reasons(versions: &[Stored], expired_ms: u64) -> Vec<Option<&'static str>> {
-    let mut follows_null = false;
+pub(super) fn reasons(rows: &Rows<'_>, versions: &[Stored], now_ms: u64) -> Vec<Option<&'static str>> {
+    let (period_ms, limits) = (rows.node.control().imposed_ms(rows.tenant.id, rows.table), rows.limits());
+    let is_over = |since_ms: Option<u64>, time_ms: Option<u64>| {
+        since_ms.zip(time_ms).is_some_and(|(since, time)| since + time < now_ms)
+    };
+    let (mut follows_null, mut successor_ms) = (false, None);
     let reason = |stored: &Stored| {
         let Row::Version(version) = &stored.row else { return None };
         let is_replaced = version.is_null && std::mem::replace(&mut follows_null, true);
+        let (name, created_ms) = (&version.name, Some(version.created_ms));
+        let is_expired = is_over(successor_ms, limits.time_ms(name, |rule| rule.noncurrent_days))
+            || is_over(created_ms, limits.time_ms(name, |rule| rule.expire_days))
+            || is_over(created_ms, period_ms);
+        successor_ms = created_ms;
         match version.body {
             _ if is_replaced => Some(REPLACED),
-            crate::row::Body::Deletion => Some("deleted"),
-            _ => (version.created_ms < expired_ms).then_some("expired"),
+            Body::Deletion => Some("deleted"),
+            Body::Marker
+                if versions.len() == 1
+                    && is_over(created_ms, Some(DAY_MS))
+                    && limits.rules(name).any(|rule| rule.purges_markers) =>
+            {
+                Some("expired")
+            }
+            _ => is_expired.then_some("expired"),
         }
     };
     versions.iter().map(reason).collect()

@@ -12,13 +12,11 @@ use machine::compat::since;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use machine::retention::fence::Fence;
-use model::bucket::{self, BucketSettings};
+use model::bucket::{self, BucketLimits, BucketSettings};
 use model::{Table, TableId, Tenant};
 use replica::audit_log::record::described;
 use replica::control::OLD_NODES;
 use std::sync::Arc;
-use store::replication::fence;
 
 /// The highest number of buckets of a tenant. Every node keeps all of them in memory.
 const BUCKETS_MAX: usize = 1_000;
@@ -30,6 +28,7 @@ pub struct Bucket {
     pub id: TableId,
     pub name: String,
     pub settings: BucketSettings,
+    pub limits: Arc<BucketLimits>,
     /// The version of the settings.
     version: u32,
     action: Action,
@@ -92,7 +91,13 @@ impl Recordings {
 
     /// Creates a bucket. A session that can see an existing one gets [`Error::BucketExists`] whatever its roles,
     /// because clients try to create a bucket before they upload.
-    pub async fn create_bucket(&self, who: &Who, name: &str, settings: BucketSettings) -> Result<Bucket> {
+    pub async fn create_bucket(
+        &self,
+        who: &Who,
+        name: &str,
+        settings: BucketSettings,
+        limits: BucketLimits,
+    ) -> Result<Bucket> {
         bucket::check_name(name).map_err(Error::BucketName)?;
         let (tenant, capability) = (self.own_tenant(who).await?, self.node.capability(&who.session));
         if tenant.bucket(name).is_some_and(|table| capability.allows(Action::TableRead, table.id).is_ok()) {
@@ -108,13 +113,9 @@ impl Recordings {
         }
         check_copies(&tenant, &settings)?;
         require_root_keys(&self.node, &tenant).await?;
-        let draft = described(
-            self.node.draft(who, audit::Action::TableCreate),
-            resource,
-            &serde_json::json!({"bucket": settings}),
-        );
-        let changes =
-            vec![TableChange::SetBucket(BucketSettings { created_ms: self.node.world.clock.wall_ms(), ..settings })];
+        let draft = described(self.node.draft(who, audit::Action::TableCreate), resource, &values(&settings, &limits));
+        let settings = BucketSettings { created_ms: self.node.world.clock.wall_ms(), ..settings };
+        let changes = self.changes(settings, limits, &BucketLimits::default())?;
         match self
             .node
             .submit(&ControlCommand::MakeTable { tenant: tenant.id, name: name.into(), changes, draft })
@@ -127,24 +128,54 @@ impl Recordings {
     }
 
     /// Changes the settings of a bucket.
-    pub async fn configure(&self, who: &Who, name: &str, change: impl FnOnce(&mut BucketSettings)) -> Result<Bucket> {
+    pub async fn configure(
+        &self,
+        who: &Who,
+        name: &str,
+        change: impl FnOnce(&mut BucketSettings, &mut BucketLimits),
+    ) -> Result<Bucket> {
         let (bucket, resource) = self.managed(who, name).await?;
-        let mut settings = bucket.settings;
-        change(&mut settings);
-        if settings == bucket.settings {
+        let (mut settings, mut limits) = (bucket.settings, BucketLimits::clone(&bucket.limits));
+        change(&mut settings, &mut limits);
+        if settings == bucket.settings && limits == *bucket.limits {
             return Ok(bucket);
+        }
+        let added: Vec<_> = limits.lifecycle.iter().filter(|rule| !bucket.limits.lifecycle.contains(rule)).collect();
+        if !added.is_empty() {
+            // A rule deletes in its author's place.
+            self.permitted_bucket(who, Action::RecordDelete, name).await?;
+            let most = self.node.control().imposed_ms(bucket.tenant.id, bucket.id).unwrap_or(u64::MAX)
+                / model::duration::DAY_MS;
+            if added
+                .iter()
+                .any(|rule| rule.expire_days.max(rule.noncurrent_days).is_some_and(|days| u64::from(days) > most))
+            {
+                return Err(Error::Invalid(format!(
+                    "the bucket's retention period is {most} days, and a rule can only shorten it"
+                )));
+            }
         }
         if settings.remote_copies > bucket.settings.remote_copies {
             check_copies(&bucket.tenant, &settings)?;
         }
-        let draft = described(
-            self.node.draft(who, audit::Action::TableUpdate),
-            resource,
-            &serde_json::json!({"bucket": settings}),
-        );
-        let (tenant, changes) = (bucket.tenant.id, vec![TableChange::SetBucket(settings)]);
+        let draft = described(self.node.draft(who, audit::Action::TableUpdate), resource, &values(&settings, &limits));
+        let (tenant, changes) = (bucket.tenant.id, self.changes(settings, limits, &bucket.limits)?);
         let command = ControlCommand::ChangeTable { tenant, table: bucket.id, version: bucket.version, changes, draft };
         self.changed(&bucket.tenant, self.node.submit(&command).await?)
+    }
+
+    fn changes(&self, settings: BucketSettings, limits: BucketLimits, old: &BucketLimits) -> Result<Vec<TableChange>> {
+        limits.check(&settings).map_err(|reason| Error::Invalid(reason.into()))?;
+        if limits == *old {
+            return Ok(vec![TableChange::SetBucket(settings)]);
+        }
+        self.require_upgraded().map(|()| vec![TableChange::SetBucket(settings), TableChange::LimitBucket(limits)])
+    }
+
+    pub(super) fn require_upgraded(&self) -> Result<()> {
+        (self.node.control().edition >= since::MANAGED_BUCKETS)
+            .then_some(())
+            .ok_or_else(|| Error::BucketState(OLD_NODES.into()))
     }
 
     /// Drops an empty bucket. It can be restored like a table, with any upload that raced the deletion.
@@ -155,16 +186,8 @@ impl Recordings {
         let rows = self.rows(&bucket, Action::TableRead)?;
         require_empty(&rows).await?;
         if bucket.tenant.allowed_regions.len() > 1 {
-            // This fence forbids nothing, but each region has the others' earlier writes once it is raised.
-            if let Some(region) =
-                fence::raise(&self.node, &bucket.tenant, Fence::Constraints(bucket.id, 0)).await.first()
-            {
-                let region = self.node.region_name(*region);
-                return Err(Error::unavailable(format!(
-                    "region {region} may have recordings in it, and cannot be reached"
-                )));
-            }
-            require_empty(&self.rows(&bucket, Action::TableRead)?).await?;
+            rows.converge().await?;
+            require_empty(&rows).await?;
         }
         let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::TableDelete) };
         match self.node.submit(&ControlCommand::DropTable { tenant: bucket.tenant.id, table: bucket.id, draft }).await?
@@ -201,8 +224,17 @@ impl Recordings {
     }
 
     fn describe(&self, tenant: &Arc<Tenant>, table: &Table, action: Action) -> Option<Bucket> {
-        let (tenant, settings) = (Arc::clone(tenant), self.node.control().details(tenant.id, table.id)?.bucket?);
-        Some(Bucket { tenant, id: table.id, name: table.name.clone(), settings, version: table.version, action })
+        let details = self.node.control().details(tenant.id, table.id)?;
+        let (tenant, settings, limits) = (Arc::clone(tenant), details.bucket?, Arc::clone(&details.limits));
+        Some(Bucket {
+            tenant,
+            id: table.id,
+            name: table.name.clone(),
+            limits,
+            settings,
+            version: table.version,
+            action,
+        })
     }
 
     fn changed(&self, tenant: &Arc<Tenant>, outcome: ControlOutcome) -> Result<Bucket> {
@@ -215,6 +247,10 @@ impl Recordings {
             _ => Err(Error::NoSuchBucket),
         }
     }
+}
+
+fn values(settings: &BucketSettings, limits: &BucketLimits) -> serde_json::Value {
+    serde_json::json!({"bucket": settings, "limits": limits})
 }
 
 fn check_copies(tenant: &Tenant, settings: &BucketSettings) -> Result<()> {

@@ -12,16 +12,28 @@ use machine::compat::since;
 use machine::control::restriction::parse_id;
 use machine::draft::AuditDraft;
 use machine::retention::fence::Fence;
-use model::{TableId, Tenant};
+use model::{TableId, Tenant, TenantId};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use store::replication::fence;
 use store::retention::erasure::follow_up::covering;
 use store::retention::search::Described;
 use store::retention::search::terms::Degree;
 use store::retention::{Buckets, Located, Wanted, Withdrawn};
+use tokio::time::Instant;
 
 /// The number of versions that a search reads at once.
 const VERSIONS_AT_ONCE: usize = 100;
+
+/// The time for which one request searches for locks.
+const SEARCH_TIME: Duration = Duration::from_secs(5);
+/// The time for which a search for locks can be resumed.
+const SEARCH_KEPT: Duration = Duration::from_secs(180);
+
+/// The searches for locks that take several requests, by bucket and by whether it is discarded: the time of the last
+/// request, and the key after which the next goes on, unless all are read.
+pub(crate) type LockSearches = parking_lot::Mutex<BTreeMap<(TenantId, TableId, bool), (Instant, Option<String>)>>;
 
 #[async_trait::async_trait]
 impl Buckets for Recordings {
@@ -53,7 +65,39 @@ impl Buckets for Recordings {
 
     async fn is_locked(&self, tenant: &Arc<Tenant>, bucket: TableId) -> ApiResult<bool> {
         let rows = Rows::new(&self.node, Arc::clone(tenant), bucket);
-        Ok(home::decide(&rows, Act::FindLock, AuditDraft::new(audit::Action::View)).await?.has_lock)
+        let (control, draft) = (self.node.control(), AuditDraft::new(audit::Action::View));
+        if control.edition < since::MANAGED_BUCKETS {
+            return Ok(home::decide(&rows, Act::FindLock, draft).await?.has_lock);
+        }
+        // A search from before the deletion may have missed a lock, so the one before the destruction begins anew.
+        let is_discarded = control.is_deleted(tenant.id) || tenant.tables.iter().all(|table| table.id != bucket);
+        let key = (tenant.id, bucket, is_discarded);
+        let earlier = {
+            let mut all = self.lock_searches.lock();
+            all.retain(|_, (at, _)| at.elapsed() < SEARCH_KEPT);
+            all.get_mut(&key).map(|(at, after)| {
+                *at = Instant::now();
+                after.clone()
+            })
+        };
+        if earlier == Some(None) {
+            return Ok(false);
+        }
+        let (turn, began) = (|after| home::decide(&rows, Act::FindLockAfter(after), draft.clone()), Instant::now());
+        let mut found = turn(earlier.clone().flatten()).await?;
+        while found.next.is_some() && began.elapsed() < SEARCH_TIME {
+            found = turn(found.next).await?;
+        }
+        if !found.has_lock && (earlier.is_some() || found.next.is_some()) {
+            self.lock_searches.lock().insert(key, (Instant::now(), found.next.clone()));
+        }
+        let Some(next) = found.next else { return Ok(found.has_lock) };
+        // Keys are random.
+        let percent = next.get(..2).and_then(|start| u32::from_str_radix(start, 16).ok()).unwrap_or(0) * 100 / 256;
+        Err(crate::Error::unavailable(format!(
+            "{percent} % of a bucket are searched for locks: repeat the request at this node"
+        ))
+        .into())
     }
 
     async fn locate(

@@ -30,6 +30,7 @@ pub struct Incoming {
     md5: Md5,
     size: u64,
     source: Option<Source>,
+    reservation: Option<crate::quota::Reservation>,
 }
 
 /// The version that bytes are copied from, with its bucket.
@@ -67,6 +68,9 @@ impl Incoming {
         if self.size > BLOB_BYTES_MAX {
             return Err(Error::TooLarge);
         }
+        if let Some(reservation) = &mut self.reservation {
+            reservation.extend_to(self.size)?;
+        }
         self.md5.update(plaintext);
         while let Some(frame) = self.sealer.push(&mut plaintext) {
             self.writer.write(frame).await?;
@@ -99,10 +103,20 @@ impl Recordings {
         if size.is_some_and(|size| size > BLOB_BYTES_MAX) {
             return Err(Error::TooLarge);
         }
+        let reservation = Box::pin(self.reserve(bucket.tenant.id, sealed_size(size.unwrap_or(0)))).await?;
         let entropy = &*self.node.world.entropy;
         let name = self.rows(bucket, Action::RecordWrite)?.blob_name(Id::generate(entropy));
         let (secret, writer) = (Secret::generate(entropy), self.copies.create(name, size.map(sealed_size)).await?);
-        Ok(Incoming { name, sealer: Sealer::new(&secret), secret, writer, md5: Md5::new(), size: 0, source: None })
+        Ok(Incoming {
+            name,
+            sealer: Sealer::new(&secret),
+            secret,
+            writer,
+            md5: Md5::new(),
+            size: 0,
+            source: None,
+            reservation,
+        })
     }
 }
 

@@ -167,6 +167,7 @@ async fn walk<T>(
             && let Body::Content(content) = &mut version.body
         {
             content.metadata.user.retain(|name, _| name == Metadata::SUBJECT);
+            content.metadata.set_tags(&Default::default());
         }
         let (own, is_null) = match &stored.row {
             Row::Version(version) => (&version.name, version.is_null),

@@ -210,3 +210,12 @@ fn pieces(version: &Version, range: &Range<u64>) -> Vec<Piece> {
     };
     blobs.into_iter().filter_map(piece).collect()
 }
+
+/// Waits until a tenant's quota of bytes a second has room for these, and counts them.
+pub async fn pace(node: &replica::Node, tenant: model::TenantId, bytes: usize) {
+    while let Some(quota) = node.control().quotas.get(&tenant).copied()
+        && let Err(wait) = node.auth.usage.stream(node.world.clock.monotonic(), tenant, quota, bytes as u64)
+    {
+        tokio::time::sleep(wait).await;
+    }
+}

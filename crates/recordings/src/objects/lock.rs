@@ -2,7 +2,7 @@
 
 use super::buckets::Bucket;
 use super::listen::{resolve, with_content};
-use super::put::check_retention;
+
 use crate::Recordings;
 use crate::error::{Error, Result};
 use crate::lifecycle::home::{self, Act};
@@ -26,7 +26,7 @@ impl Recordings {
             return Err(Error::NoLock);
         }
         if let LockChange::Retain(Some(retention)) = change {
-            check_retention(retention, self.node.world.clock.wall_ms())?;
+            self.check_new_retention(bucket, retention)?;
         }
         let id = with_content(resolve(&rows, name, version).await?, version.is_some())?.id;
         let bypasses = (bypasses || change == LockChange::Hold(false)) && self.may_unlock(who);

@@ -12,7 +12,7 @@ use blobs::Id;
 use identity::Action;
 use model::VersionVector;
 use model::bucket::Versioning;
-use model::duration::DAY_MS;
+use model::duration::{DAY_MS, MINUTE_MS};
 use model::register::safeguard;
 use serde_json::json;
 use store::replication::home;
@@ -71,7 +71,12 @@ pub(super) fn check_name(name: &str) -> Result<()> {
 }
 
 pub(super) fn check_metadata(metadata: &Metadata) -> Result<()> {
-    let given = metadata.headers.iter().filter(|(name, _)| *name != lineage::SOURCES).chain(&metadata.user);
+    super::tags::check(&metadata.tags())?;
+    let given = metadata
+        .headers
+        .iter()
+        .filter(|(name, _)| *name != lineage::SOURCES && !name.starts_with(super::tags::PREFIX))
+        .chain(&metadata.user);
     if given.map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX {
         return Err(Error::MetadataTooLarge);
     }
@@ -108,7 +113,18 @@ impl Recordings {
         if new.lock != Lock::default() && !bucket.settings.has_lock {
             return Err(Error::NoLock);
         }
-        new.lock.retention.map_or(Ok(()), |retention| check_retention(retention, self.node.world.clock.wall_ms()))
+        new.lock.retention.map_or(Ok(()), |retention| self.check_new_retention(bucket, retention))
+    }
+
+    pub(super) fn check_new_retention(&self, bucket: &Bucket, retention: Retention) -> Result<()> {
+        let now_ms = self.node.world.clock.wall_ms();
+        match bucket.limits.longest_lock_days {
+            // The client's clock may be ahead.
+            Some(days) if retention.until_ms > now_ms + u64::from(days) * DAY_MS + 15 * MINUTE_MS => {
+                Err(Error::Invalid(format!("the longest lock in this bucket is {days} days")))
+            }
+            _ => check_retention(retention, now_ms),
+        }
     }
 
     /// Checks that this region can decide a precondition. Two regions that did so could both create one name.

@@ -3,7 +3,7 @@
 use super::parameters::{InBucket, enter};
 use super::views;
 use crate::Recordings;
-use crate::types::{BucketChanges, BucketList, BucketView, NewBucket};
+use crate::types::{BucketChanges, BucketList, BucketView, NewBucket, RecordingKeyRotation};
 use api::extract::{InTenant, Json, NoQuery, State};
 use api::openapi::parameters::TenantDoc;
 use api::response::{empty, json};
@@ -12,13 +12,16 @@ use api::{ApiResult, Problem};
 use axum::response::Response;
 use http::StatusCode;
 use identity::Action;
-use model::bucket::{BucketSettings, Versioning};
+use model::bucket::{BucketLimits, BucketSettings, Versioning};
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
-    OpenApiRouter::new().routes(routes!(create_bucket, buckets)).routes(routes!(bucket, change_bucket, delete_bucket))
+    OpenApiRouter::new()
+        .routes(routes!(create_bucket, buckets))
+        .routes(routes!(bucket, change_bucket, delete_bucket))
+        .routes(routes!(rotate_recording_key))
 }
 
 /// Create a bucket
@@ -31,7 +34,9 @@ async fn create_bucket(
     _: NoQuery,
     request: Json<NewBucket>,
 ) -> ApiResult<Response> {
-    let NewBucket { name, versioning, object_lock, default_retention, remote_copies } = request.value;
+    let NewBucket { name, versioning, object_lock, default_retention, remote_copies, longest_lock_days } =
+        request.value;
+    let limits = BucketLimits { longest_lock_days, ..BucketLimits::default() };
     let usual = if object_lock { Versioning::Enabled } else { Versioning::Off };
     let settings = BucketSettings {
         versioning: versioning.map_or(usual, Versioning::from),
@@ -42,7 +47,7 @@ async fn create_bucket(
     };
     settings.check(&BucketSettings::default()).map_err(|reason| Problem::invalid("body", reason))?;
     enter(&topic, &who, &tenant).await?;
-    json(StatusCode::CREATED, &views::bucket(&topic.create_bucket(&who, &name, settings).await?))
+    json(StatusCode::CREATED, &views::bucket(&topic.create_bucket(&who, &name, settings, limits).await?))
 }
 
 /// List the buckets that the session may see
@@ -51,7 +56,11 @@ async fn create_bucket(
 async fn buckets(topic: State<Recordings>, who: Who, InTenant(tenant): InTenant, _: NoQuery) -> ApiResult<Response> {
     enter(&topic, &who, &tenant).await?;
     let visible = topic.buckets(&who).await?;
-    json(StatusCode::OK, &BucketList { buckets: visible.iter().map(views::bucket).collect() })
+    let is_counted = visible
+        .first()
+        .is_some_and(|one| topic.quota(one.tenant.id).is_some() && topic.node.resident(&one.tenant).is_ok());
+    let stored_bytes = if is_counted { topic.stored_bytes(who.session.tenant()).await.ok() } else { None };
+    json(StatusCode::OK, &BucketList { stored_bytes, buckets: visible.iter().map(views::bucket).collect() })
 }
 
 /// Get a bucket
@@ -82,7 +91,7 @@ async fn change_bucket(
         return Err(Problem::invalid("default_retention", "it cannot be both set and removed"));
     }
     enter(&topic, &who, &at.tenant).await?;
-    let changed = topic.configure(&who, &at.bucket, move |settings| apply(&changes, settings)).await?;
+    let changed = topic.configure(&who, &at.bucket, move |settings, limits| apply(changes, settings, limits)).await?;
     json(StatusCode::OK, &views::bucket(&changed))
 }
 
@@ -97,7 +106,30 @@ async fn delete_bucket(topic: State<Recordings>, who: Who, at: InBucket, _: NoQu
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
-fn apply(changes: &BucketChanges, settings: &mut BucketSettings) {
+/// Rotate the tenant's key of recordings
+///
+/// The first request makes a new key. Further ones wrap the keys of existing recordings with it, and need all regions.
+#[utoipa::path(post, path = "/v1/tenants/{tenant}/recording-key", tag = "recordings",
+    request_body = RecordingKeyRotation, params(TenantDoc), responses((status = 200, body = RecordingKeyRotation)))]
+async fn rotate_recording_key(
+    topic: State<Recordings>,
+    who: Who,
+    InTenant(tenant): InTenant,
+    _: NoQuery,
+    request: Json<RecordingKeyRotation>,
+) -> ApiResult<Response> {
+    enter(&topic, &who, &tenant).await?;
+    json(
+        StatusCode::OK,
+        &RecordingKeyRotation { resume: topic.rotate_key(&who, request.value.resume.as_deref()).await? },
+    )
+}
+
+fn apply(changes: BucketChanges, settings: &mut BucketSettings, limits: &mut BucketLimits) {
+    limits.longest_lock_days = changes.longest_lock_days.or(limits.longest_lock_days).filter(|days| *days > 0);
+    if let Some(rules) = changes.lifecycle {
+        limits.lifecycle = rules.into_iter().map(views::rule).collect();
+    }
     settings.versioning = changes.versioning.map_or(settings.versioning, Versioning::from);
     settings.has_lock = changes.object_lock.unwrap_or(settings.has_lock);
     let kept = settings.default_retention.filter(|_| !changes.remove_default_retention);

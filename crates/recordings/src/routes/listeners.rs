@@ -1,7 +1,7 @@
 //! The route that shows who has listened to a version, to the readers and the auditors of its bucket.
 
 use super::parameters::{InBucket, VersionQuery, enter};
-use super::search;
+use super::{indexed, search};
 use crate::Recordings;
 use crate::objects::resolve;
 use crate::rows::Rows;
@@ -29,6 +29,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
 /// List the listens to a version
 ///
 /// They come from the audit logs of all regions of the tenant. Readers and auditors of the bucket may see them.
+/// Without a current version of the name, it shows one of the others that have listens, which may be purged.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets/{bucket}/recording/listens", tag = "recordings",
     params(InBucket, VersionQuery), responses((status = 200, body = ListenList)))]
 async fn recording_listens(
@@ -40,15 +41,36 @@ async fn recording_listens(
     let ((name, id), node) = (query.checked()?, &*topic.node);
     let gate = Gate::open(node, &who);
     let rows = permitted_rows(&topic, &who, &at).await?;
-    let Some(version) = resolve(&rows, name, id).await?.filter(|version| version.content().is_some()) else {
+    let live = resolve(&rows, name, id).await?.filter(|version| version.content().is_some());
+    let (heard, unsure) = if live.is_some() && id.is_some() {
+        Default::default()
+    } else {
+        indexed::heard(&rows, &at.bucket, name, id.and_then(crate::Id::parse)).await
+    };
+    let Some((version, created_ms)) = live.map(|one| (one.id, one.created_ms)).or(heard.first().map(|id| (*id, 0)))
+    else {
         let draft = topic.draft(&who, audit::Action::RecordingView, &rows, "*");
         node.record(rows.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft }).await?;
+        if let Some(region) =
+            unsure.first().filter(|_| node.control().edition >= machine::compat::since::MANAGED_BUCKETS)
+        {
+            return Err(crate::Error::unavailable(format!(
+                "region {region} cannot tell yet whether a purged version had listens"
+            ))
+            .into());
+        }
         return Err(Problem::not_found("recording"));
     };
-    let mut draft = topic.draft(&who, audit::Action::RecordingView, &rows, &version.id.to_string());
+    let mut draft = topic.draft(&who, audit::Action::RecordingView, &rows, &version.to_string());
     draft.values = Some((None, Some(serde_json::json!({"recording": {"shown": "listens"}}).to_string())));
     node.record(rows.tenant.id, draft).await?;
-    let list = search::listens(node, &rows.tenant, version.id, version.created_ms).await;
+    let mut list = search::listens(node, &rows.tenant, version, created_ms).await;
+    list.versions = heard.iter().map(ToString::to_string).collect();
+    for region in unsure {
+        if !list.unreachable_regions.contains(&region) && !list.incomplete_regions.contains(&region) {
+            list.incomplete_regions.push(region);
+        }
+    }
     gate.confirm().await?;
     json(StatusCode::OK, &list)
 }

@@ -8,7 +8,7 @@ use crate::objects::{Deleted, Listed, Listing, NewObject, Page, Precondition, re
 use crate::row::{Metadata, NULL};
 use crate::types::{
     NewRecording, RECORDING_BYTES_MAX, RecordingContent, RecordingDeletion, RecordingList, RecordingLockChange,
-    RecordingView,
+    RecordingTags, RecordingView,
 };
 use api::extract::{Json, NoQuery, Query, State};
 use api::list::page;
@@ -36,6 +36,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
         .routes(routes!(get_recording, delete_recording))
         .routes(routes!(recording_content))
         .routes(routes!(lock_recording))
+        .routes(routes!(tag_recording))
 }
 
 /// The parameters of a list of recordings.
@@ -253,6 +254,23 @@ async fn lock_recording(
     };
     let bucket = at.open(&topic, &who, Action::RecordWrite).await?;
     topic.lock(&who, &bucket, version, change, bypass).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+/// Replace the tags of a version
+///
+/// The tenant's home region decides it.
+#[utoipa::path(put, path = "/v1/tenants/{tenant}/buckets/{bucket}/recording/tags", tag = "recordings",
+    request_body = RecordingTags, params(InBucket, VersionQuery), responses((status = 204)))]
+async fn tag_recording(
+    topic: State<Recordings>,
+    who: Who,
+    at: InBucket,
+    Query(query): Query<VersionQuery>,
+    request: Json<RecordingTags>,
+) -> ApiResult<Response> {
+    let (version, bucket) = (query.checked()?, at.open(&topic, &who, Action::RecordWrite).await?);
+    topic.tag(&who, &bucket, version, request.value.tags).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 

@@ -19,21 +19,22 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use blobs::Id;
 use bytes::Bytes;
+use futures::TryStreamExt as _;
 use http::header::{ACCEPT_RANGES, CONTENT_DISPOSITION, CONTENT_RANGE, CONTENT_SECURITY_POLICY, RANGE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use identity::Action;
 use keyring::{MacKey, Tag};
 use model::codec::{decode, encode};
-use model::duration::MINUTE_MS;
+use model::duration::HOUR_MS;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-const TICKET_MS: u64 = 15 * MINUTE_MS;
+const TICKET_MS: u64 = 12 * HOUR_MS;
 /// The media types that are sent as they were uploaded. No browser runs a script in them; a playlist is none of them.
-const PLAYABLE: [&str; 19] = [
+const PLAYABLE: [&str; 20] = [
     "audio/aac",
     "audio/basic",
     "audio/flac",
@@ -49,6 +50,7 @@ const PLAYABLE: [&str; 19] = [
     "audio/x-flac",
     "audio/x-m4a",
     "audio/x-wav",
+    "audio/x-wave",
     "video/mp4",
     "video/ogg",
     "video/quicktime",
@@ -56,6 +58,18 @@ const PLAYABLE: [&str; 19] = [
 ];
 /// Gives the content no origin, scripts or requests, should a browser show it as a page.
 const POLICY: &str = "sandbox; default-src 'none'; frame-ancestors 'none'";
+
+/// A browser's player requests the bytes again, which it cannot do without its origin.
+pub const PLAYER_POLICY: &str = "sandbox allow-same-origin; default-src 'none'; media-src 'self'";
+
+/// Returns a media type without its parameters, if it is one of sound or video.
+pub fn playable(media_type: &str) -> Option<&'static str> {
+    // Of a list of types, browsers take the last.
+    let essence = media_type.split(';').next().filter(|_| !media_type.contains(','))?.trim();
+    let known = PLAYABLE.into_iter().find(|known| known.eq_ignore_ascii_case(essence))?;
+    // A tab saves the other spellings, such as that of FreeSWITCH, instead of playing them.
+    Some(if known.ends_with("wave") { "audio/wav" } else { known })
+}
 
 pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
     OpenApiRouter::new().routes(routes!(link_recording)).routes(routes!(listen))
@@ -110,7 +124,7 @@ impl Claims {
 
 /// Create a link by which a media player reads a version
 ///
-/// The link acts as this session for 15 minutes, and only where the session works. Creating it is not a listen.
+/// The link acts as this session for 12 hours, where and while the session works. Creating it is not a listen.
 #[utoipa::path(post, path = "/v1/tenants/{tenant}/buckets/{bucket}/recording/links", tag = "recordings",
     params(InBucket, VersionQuery), responses((status = 201, body = RecordingLink)))]
 async fn link_recording(
@@ -131,8 +145,8 @@ async fn link_recording(
 
 /// Read the bytes of a recording through a link
 ///
-/// Each request is a listen in the audit log. A response has at most 2 MiB: a longer range is shortened, and a larger
-/// recording needs one. Content other than sound and video is sent as an attachment.
+/// Each request is a listen in the audit log. A range of more than 2 MiB is shortened.
+/// Content other than sound and video is sent as an attachment.
 #[utoipa::path(get, path = "/v1/listen/{ticket}", tag = "recordings", security(()),
     params(TicketDoc, RangeDoc),
     responses(
@@ -163,12 +177,24 @@ async fn listen(
     let size = views::size(&version);
     let (status, range) = match Wanted::of(headers.get(RANGE).and_then(|value| value.to_str().ok()), size) {
         Wanted::Part(range) => (StatusCode::PARTIAL_CONTENT, range),
-        Wanted::Whole if size <= RESPONSE_BYTES_MAX => (StatusCode::OK, 0..size),
-        // A shortened response would pass for the whole recording.
-        Wanted::Whole => return Err(Problem::invalid("Range", "above 2 MiB, ask for one range, or download over S3")),
+        Wanted::Whole => (StatusCode::OK, 0..size),
         Wanted::Unsatisfiable => return with_range(empty(StatusCode::RANGE_NOT_SATISFIABLE), "*", size),
     };
     let download = topic.listen(&who, &bucket, &version, range.clone(), "player").await?;
+    if range.end - range.start > RESPONSE_BYTES_MAX {
+        // A tab asks for everything first. After an error, the response ends short of its length.
+        let (node, tenant) = (Arc::clone(&topic.node), bucket.tenant.id);
+        let paced = download.and_then(move |bytes| {
+            let node = Arc::clone(&node);
+            async move {
+                crate::objects::pace(&node, tenant, bytes.len()).await;
+                Ok(bytes)
+            }
+        });
+        let mut response = inert(status, views::content_type(&version), Bytes::new());
+        response.headers_mut().insert(http::header::CONTENT_LENGTH, size.into());
+        return Ok(response.map(|_| axum::body::Body::from_stream(paced)));
+    }
     let bytes = range::collect(download).await?;
     let response = inert(status, views::content_type(&version), bytes);
     if status == StatusCode::OK {
@@ -184,15 +210,17 @@ fn with_range(mut response: Response, range: &str, size: u64) -> ApiResult<Respo
 
 /// Returns a response that a browser can play or save, but not run. The guard adds `nosniff` and `no-store`.
 fn inert(status: StatusCode, uploaded_type: Option<&str>, bytes: Bytes) -> Response {
-    let essence = uploaded_type.unwrap_or_default().split(';').next().unwrap_or_default().trim();
-    let playable = PLAYABLE.into_iter().find(|known| known.eq_ignore_ascii_case(essence));
+    let playable = uploaded_type.and_then(|text| playable(text.split(';').next()?));
     let mut response = raw(status, playable.unwrap_or("application/octet-stream"), bytes);
     let headers = response.headers_mut();
     if playable.is_none() {
         headers.insert(CONTENT_DISPOSITION, HeaderValue::from_static("attachment"));
     }
     headers.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    headers.insert(
+        CONTENT_SECURITY_POLICY,
+        HeaderValue::from_static(if playable.is_some() { PLAYER_POLICY } else { POLICY }),
+    );
     headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
     response
 }

@@ -1,11 +1,14 @@
 //! Searches the audit logs of a tenant's regions for the listens to one version. It checks no session's rights.
 //!
 //! Entries stay in the log that got them, so each group that has ever had the tenant is searched, on one of its nodes.
+//! Only the entries that are not in the [index](machine::listens) yet are scanned.
 
+use super::indexed::{BATCH_ENTRIES, SEARCH_TIME_MAX, groups, read_index, regions, serve_heard};
 use crate::types::{Listen, ListenList};
 use audit::{AuditEvent, Detail, Outcome};
 use blobs::Id;
 use futures::future::join_all;
+use machine::listens as index;
 use model::duration::MINUTE_MS;
 use model::{GroupId, RegionId, Tenant, TenantId};
 use replica::Node;
@@ -13,23 +16,19 @@ use replica::audit_log::holder::{Freshness, GroupLog};
 use replica::audit_log::scan::{Part, Scan};
 use replica::call::{Call, Calls};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use transport::Peer;
 
-/// The time after which the search of one log ends, as incomplete.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
 /// The number of listeners after which the search of one log ends, as incomplete.
-const LISTENERS_MAX: usize = 1_000;
+const LISTENERS_MAX: usize = 10_000;
 /// The time after which a region counts as unreachable, whichever of its nodes are still to be tried.
 const REGION_TIME_MAX: Duration = Duration::from_secs(12);
 /// The time by which the clock that dated a version may have been ahead of that of a log.
 const SKEW_MS: u64 = 10 * MINUTE_MS;
-/// The number of entries that are read without yielding.
-const BATCH_ENTRIES: usize = 512;
 /// The number of logs that a node searches at once. A search that gets no turn in time ends as incomplete.
 const SEARCHES_MAX: usize = 2;
 
@@ -79,6 +78,7 @@ struct Requests {
 }
 
 pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, serve_heard);
     calls.on(&Arc::new(Searcher { node: Arc::clone(node), turns: Semaphore::new(SEARCHES_MAX) }), serve);
 }
 
@@ -101,29 +101,24 @@ pub(super) async fn listens(node: &Node, tenant: &Tenant, version: Id, created_m
             listens.push(Listen { account, address, session, via, region, first_ms, last_ms, requests: count, bytes });
         }
     }
+    // The audit log of a removed region has left the cluster with it.
+    let topology = node.topology();
+    let former = topology.residences.get(&tenant.id).into_iter().flat_map(|residence| &residence.former);
+    unreachable_regions.extend(
+        former.filter(|region| topology.cluster.region(**region).is_none()).map(|region| node.region_name(*region)),
+    );
     listens.sort_by_key(|listen| std::cmp::Reverse(listen.last_ms));
-    ListenList { id: version.to_string(), listens, unreachable_regions, incomplete_regions }
+    ListenList { id: version.to_string(), listens, versions: Vec::new(), unreachable_regions, incomplete_regions }
 }
 
 async fn ask_regions(node: &Node, tenant: &Tenant, version: Id, from_ms: u64) -> Vec<(String, Found, bool)> {
     let search = |group| Search { tenant: tenant.id, group, version, from_ms };
-    // Partitions move only in an adopted cluster.
-    let groups: Vec<GroupId> =
-        if node.is_adopted() { node.data.keys().copied().collect() } else { vec![node.group_of(tenant.id)] };
+    let groups = groups(node, tenant.id);
     let mut asking = Vec::new();
     for region in regions(node, tenant) {
         asking.push(ask_region(node, region, groups.iter().copied().map(search).collect()));
     }
     join_all(asking).await
-}
-
-/// Returns the regions that have the tenant, and those of the cluster that had it.
-fn regions(node: &Node, tenant: &Tenant) -> BTreeSet<RegionId> {
-    let topology = node.topology();
-    let residence = topology.residences.get(&tenant.id);
-    let former = residence.into_iter().flat_map(|residence| residence.former.union(&residence.leaving));
-    let former = former.filter(|region| topology.cluster.region(**region).is_some());
-    former.chain(&tenant.allowed_regions).copied().collect()
 }
 
 /// Returns a region's name, the findings of its logs, and whether all of them were reached.
@@ -169,7 +164,18 @@ async fn serve(searcher: Arc<Searcher>, peer: Peer, search: Search) -> Option<Fo
 impl Search {
     async fn run(&self, node: &Node, log: &GroupLog, tenant: &str) -> io::Result<Found> {
         let (head, deadline) = (log.head, node.world.clock.monotonic() + SEARCH_TIME_MAX);
-        let (mut found, mut end, suffix) = (Found::default(), head.size, format!("/records/{}", self.version));
+        let (mut found, suffix) = (Found::default(), format!("/records/{}", self.version));
+        let note = |event: AuditEvent, detail| {
+            if event.outcome == Outcome::Success && event.tenant.as_deref() == Some(tenant) {
+                found.note(event, detail);
+            }
+            found.listeners.len() < LISTENERS_MAX
+        };
+        let mut end =
+            match read_index(node, self.group, log, &index::of_version(&self.version.to_string()), note).await? {
+                Some(end) if end > head.first => end,
+                end => return Ok(Found { is_complete: end.is_some(), ..found }),
+            };
         while found.listeners.len() < LISTENERS_MAX && node.world.clock.monotonic() < deadline {
             let leaves = log.scan(Scan::backwards(Part::Leaves, head.first..end, BATCH_ENTRIES), head.size).await?.rows;
             let Some((oldest, oldest_leaf)) = leaves.last() else {

@@ -2,8 +2,8 @@
 
 use crate::objects::{Bucket, Listed};
 use crate::row::{Lock, Retention, Version};
-use crate::types::{BucketRetention, BucketView, RecordingLock, RecordingRetention, RecordingView};
-use model::bucket::DefaultRetention;
+use crate::types::{BucketRetention, BucketRule, BucketView, RecordingLock, RecordingRetention, RecordingView};
+use model::bucket::{DefaultRetention, LifecycleRule};
 use replica::Node;
 
 /// The name of the media type among the headers of a version.
@@ -19,6 +19,8 @@ pub(super) fn bucket(bucket: &Bucket) -> BucketView {
         object_lock: settings.has_lock,
         default_retention: settings.default_retention.map(retention),
         remote_copies: settings.remote_copies,
+        longest_lock_days: bucket.limits.longest_lock_days,
+        lifecycle: bucket.limits.lifecycle.iter().cloned().map(rule_view).collect(),
     }
 }
 
@@ -33,6 +35,7 @@ pub(super) fn recording(node: &Node, Listed { version, is_latest, is_replaced }:
         etag: content.map(|content| content.etag.clone()),
         content_type: content_type(version).map(str::to_owned),
         metadata: content.map(|content| content.metadata.user.clone()).unwrap_or_default(),
+        tags: content.map(|content| content.metadata.tags()).unwrap_or_default(),
         lock: RecordingLock { retention: version.lock.retention.map(retention), hold: version.lock.is_held },
         region: node.region_name(version.region),
         created_ms: version.created_ms,
@@ -60,4 +63,23 @@ pub(super) fn retention(given: RecordingRetention) -> Retention {
 
 pub(super) fn lock(given: RecordingLock) -> Lock {
     Lock { retention: given.retention.map(retention), is_held: given.hold }
+}
+
+fn rule_view(rule: LifecycleRule) -> BucketRule {
+    let LifecycleRule {
+        id,
+        prefix,
+        is_enabled,
+        expire_days,
+        noncurrent_days,
+        abort_days,
+        purges_markers: purge_markers,
+    } = rule;
+    BucketRule { id, prefix, disabled: !is_enabled, expire_days, noncurrent_days, abort_days, purge_markers }
+}
+
+pub(super) fn rule(given: BucketRule) -> LifecycleRule {
+    let BucketRule { id, prefix, disabled, expire_days, noncurrent_days, abort_days, purge_markers: purges_markers } =
+        given;
+    LifecycleRule { id, prefix, is_enabled: !disabled, expire_days, noncurrent_days, abort_days, purges_markers }
 }

@@ -62,6 +62,8 @@ pub struct Version {
     pub locks: Vec<(Lock, Option<Duration>)>,
     /// The kinds of locks that a custodian has tried to release or to bypass.
     pub lifted: Vec<Lock>,
+    /// The changes of its tags: the times of request and acknowledgement. The tag has the change's position.
+    pub taggings: Vec<(Duration, Option<Duration>)>,
 }
 
 impl Version {
@@ -130,6 +132,7 @@ impl Recordings {
         for version in &mut self.versions {
             version.shown_in.clear();
             version.gone_in.clear();
+            version.taggings.iter_mut().for_each(|(_, acknowledged)| *acknowledged = None);
         }
     }
 

@@ -27,7 +27,10 @@ impl Client {
                 continue;
             };
             match roll {
-                ..50 => self.listen(number).await,
+                ..30 => self.change_tags(number).await,
+                30 => self.rotate_key().await,
+                31 => self.exceed_lock(number).await,
+                32..50 => self.listen(number).await,
                 50..56 => self.play(number).await,
                 56..62 => self.show(number).await,
                 62..67 => self.list_some(number).await,

@@ -18,6 +18,7 @@ use std::time::Duration;
 pub trait Host: Send + Sync + 'static {
     fn wall_ms(&self) -> u64;
     fn request_id(&self) -> u128;
+    fn has_bucket(&self, tenant: TenantId, name: &str) -> bool;
     /// Returns the secret of an access key; `None` if there is no such key.
     fn secret(&self, access_key: &str) -> ApiResult<Option<String>>;
     /// Verifies the session of `caller.access_key`, and stores it in the extensions for the handler.
@@ -34,6 +35,7 @@ pub struct Access {
     pub host: Arc<dyn Host>,
     /// The operations that are implemented.
     pub names: Vec<&'static str>,
+    pub options: crate::Options,
 }
 
 #[async_trait::async_trait]
@@ -52,6 +54,20 @@ impl S3Access for Access {
 }
 
 impl Access {
+    pub async fn authenticate(
+        &self,
+        access_key: String,
+        is_write: bool,
+        (host, path): (&str, &str),
+        extensions: &mut Extensions,
+    ) -> Result<()> {
+        let (exchange, address) = (Exchange::of(extensions), api::client_address(extensions)?);
+        let caller = Caller { request: exchange.id, access_key: Some(access_key), ..Caller::new(address, None) };
+        let tenant = self.host.authenticate(caller, is_write, extensions).await?;
+        exchange.tenant.get_or_init(|| tenant);
+        self.options.check_host(host, path, |name| self.host.has_bucket(tenant, name))
+    }
+
     async fn admit(&self, request: &mut S3AccessContext<'_>) -> Result<()> {
         let Some(access_key) = request.credentials().map(|credentials| credentials.access_key.clone()) else {
             return Err(Failure::new(Code::AccessDenied, "the request is not signed"));
@@ -59,10 +75,10 @@ impl Access {
         let exchange = Exchange::of(request.extensions_mut());
         let name = self.names.iter().copied().find(|name| *name == request.s3_op().name());
         exchange.operation.get_or_init(|| name.unwrap_or("NotImplemented"));
-        let (address, is_write) = (api::client_address(request.extensions_mut())?, !request.method().is_safe());
-        let caller = Caller { request: exchange.id, access_key: Some(access_key), ..Caller::new(address, None) };
-        let tenant = self.host.authenticate(caller, is_write, request.extensions_mut()).await?;
-        exchange.tenant.get_or_init(|| tenant);
+        let (host, uri) =
+            (crate::headers::text(request.headers(), "host").unwrap_or_default().to_owned(), request.uri().clone());
+        self.authenticate(access_key, !request.method().is_safe(), (&host, uri.path()), request.extensions_mut())
+            .await?;
         let name = name.ok_or_else(|| support::unknown_operation(request.s3_op().name()))?;
         support::check(name, request.uri(), request.headers())?;
         if matches!(*request.method(), Method::PUT | Method::POST) && !matches!(name, "PutObject" | "UploadPart") {

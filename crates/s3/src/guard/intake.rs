@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep, sleep};
 
-/// The size limit of a chunk. boto3 and the AWS command line send 1 MiB; some SDKs send a part as one chunk.
+/// The size limit of a signed chunk. SDKs send 64 or 128 KiB.
 pub const CHUNK_BYTES_MAX: usize = 16 << 20;
 /// The size limit of an XML body. A completion of 10,000 parts with checksums has about half of it.
 pub const DOCUMENT_BYTES_MAX: usize = 4 << 20;
@@ -39,7 +39,7 @@ pub enum Fault {
     Stalled,
     #[error("the connection ended before the body")]
     Cut,
-    #[error("a chunk of aws-chunked has at most 16 MiB: send smaller chunks, or smaller parts")]
+    #[error("a signed chunk of aws-chunked has at most 16 MiB: send smaller chunks, or smaller parts")]
     ChunkTooLarge,
     #[error("an XML body has at most 4 MiB")]
     DocumentTooLarge,

@@ -20,7 +20,7 @@ use s3s::{S3ErrorCode as Code, S3Request, StdError, TrailingHeaders};
 pub struct Payload {
     body: StreamingBlob,
     intake: Intake,
-    size: u64,
+    size: Option<u64>,
     received: u64,
     md5: Option<[u8; 16]>,
     hasher: Option<Hasher>,
@@ -44,9 +44,10 @@ impl Payload {
         if is_framed && request.trailing_headers.is_none() {
             return Err(invalid("a body in aws-chunked needs an x-amz-content-sha256 that begins with STREAMING-"));
         }
-        let Some(size) = body.remaining_length().exact() else {
+        let size = body.remaining_length().exact().map(|size| size as u64);
+        if size.is_none() && request.extensions.get::<super::form::Form>().is_none() {
             return Err(Failure::new(Code::MissingContentLength, "an upload declares its size: send Content-Length"));
-        };
+        }
         let trailer = headers::text(headers, "x-amz-trailer").map(Algorithm::parse).transpose()?;
         let (sent, expected) = match (Algorithm::declared(headers)?, trailer.zip(request.trailing_headers.clone())) {
             (Some(_), Some(_)) => return Err(invalid("a request has one checksum")),
@@ -59,11 +60,11 @@ impl Payload {
         }
         let (intake, hasher) =
             (Exchange::of(&request.extensions).intake.clone(), sent.or(required).map(Algorithm::hasher));
-        Ok(Self { body, intake, size: size as u64, received: 0, md5: declared_md5(headers)?, hasher, expected })
+        Ok(Self { body, intake, size, received: 0, md5: declared_md5(headers)?, hasher, expected })
     }
 
     /// Returns the declared size, in bytes.
-    pub const fn size(&self) -> u64 {
+    pub const fn size(&self) -> Option<u64> {
         self.size
     }
 
@@ -76,7 +77,7 @@ impl Payload {
         };
         self.intake.passed_on();
         self.received += piece.len() as u64;
-        if self.received > self.size {
+        if self.size.is_some_and(|size| self.received > size) {
             return Err(wrong_size());
         }
         if let Some(hasher) = &mut self.hasher {
@@ -87,7 +88,7 @@ impl Payload {
 
     /// Verifies all that was read, whose MD5 is `md5`. Returns its checksum, if an algorithm was named.
     pub fn verify(self, md5: [u8; 16]) -> Result<Option<Checksum>> {
-        if self.received != self.size {
+        if self.size.is_some_and(|size| self.received != size) {
             return Err(wrong_size());
         }
         check_md5(self.md5, || md5)?;
@@ -134,6 +135,10 @@ fn check_md5(declared: Option<[u8; 16]>, actual: impl FnOnce() -> [u8; 16]) -> R
 
 /// Translates an error of the decoders of `s3s`. Their types are private, so only the text tells them apart.
 fn undecodable(error: StdError) -> Failure {
+    let error = match error.downcast() {
+        Ok(own) => return Failure(*own),
+        Err(other) => other,
+    };
     match error.to_string() {
         text if text.ends_with("Sha256Mismatch") => wrong_hash(),
         text if text.ends_with("SignatureMismatch") => {

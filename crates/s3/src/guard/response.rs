@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use http::{HeaderMap, StatusCode};
+use recordings::routes::{PLAYER_POLICY, playable};
 use s3s::HttpResponse;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use tokio::time::timeout;
 
 /// The longest silence during a long operation. Clients give up after 30 or 60 seconds.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
-const DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
+pub const DECLARATION: &str = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
 
 /// Returns whether a response is the error with this code.
 pub fn has_code(response: &HttpResponse, code: &str) -> bool {
@@ -30,8 +31,11 @@ pub fn complete(outcome: Result<HttpResponse>, exchange: &Exchange) -> HttpRespo
     });
     if response.status() == StatusCode::NOT_MODIFIED {
         *response.body_mut() = s3s::Body::empty();
-    } else if !response.status().is_success() {
-        let end = format!("<RequestId>{:032x}</RequestId></Error>", exchange.id);
+    } else if response.status().as_u16() >= 400 {
+        let region = headers::text(response.headers(), "x-amz-bucket-region")
+            .map(|name| format!("<Region>{name}</Region>"))
+            .unwrap_or_default();
+        let end = format!("{region}<RequestId>{:032x}</RequestId></Error>", exchange.id);
         *response.body_mut() = document(&response).replace("</Error>", &end).into();
         headers::set(response.headers_mut(), "content-type", "application/xml");
     } else if response.headers().contains_key("content-range") {
@@ -96,7 +100,8 @@ fn set_common_headers(all: &mut HeaderMap, exchange: &Exchange) {
     headers::set(all, "x-amz-request-id", &format!("{:032x}", exchange.id));
     // A browser must run nothing that was uploaded, whatever type it claims.
     headers::set(all, "x-content-type-options", "nosniff");
-    headers::set(all, "content-security-policy", "sandbox");
+    let is_playable = headers::text(all, "content-type").and_then(playable).is_some();
+    headers::set(all, "content-security-policy", if is_playable { PLAYER_POLICY } else { "sandbox" });
 }
 
 #[cfg(test)]

@@ -30,16 +30,11 @@ pub struct Link;
 struct Query(Vec<(String, String)>);
 
 /// Refuses a request that is not signed with SigV4 for S3, has an unsigned `x-amz-*` header, or is an expired link.
-pub fn check(head: &mut Parts, now_ms: u64, link_minutes: u32) -> Result<()> {
-    if head.method == Method::POST && head.headers.get_all(CONTENT_TYPE).iter().any(is_form) {
-        return Err(Failure::new(Code::NotImplemented, "uploads from forms are not implemented: use a link for PUT"));
-    }
+pub fn check(head: &mut Parts, now_ms: u64, options: &crate::Options) -> Result<()> {
     let query = Query(form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).into_owned().collect());
     let authorizations: Vec<&[u8]> = head.headers.get_all(AUTHORIZATION).iter().map(HeaderValue::as_bytes).collect();
     if query.has("Signature") || authorizations.iter().any(|value| value.starts_with(b"AWS ")) {
-        let message = "Signature Version 2 is not supported: use AWS4-HMAC-SHA256, in boto3 with \
-                       Config(signature_version=\"s3v4\")";
-        return Err(Failure::new(Code::InvalidRequest, message));
+        return Err(too_old());
     }
     let is_link = query.has("X-Amz-Signature");
     let signed = match (&authorizations[..], is_link) {
@@ -47,13 +42,28 @@ pub fn check(head: &mut Parts, now_ms: u64, link_minutes: u32) -> Result<()> {
             let message = "the request is not signed: get an access key with `holdfast s3-credentials`";
             return Err(Failure::new(Code::AccessDenied, message));
         }
-        ([], true) => check_link(&query, now_ms, link_minutes)?,
+        ([], true) => check_link(&query, now_ms, options.link_minutes)?,
         ([value], false) => signed_headers(value).ok_or_else(|| {
             Failure::new(Code::AuthorizationHeaderMalformed, "Authorization is no AWS4-HMAC-SHA256 signature for s3")
         })?,
         _ => return Err(Failure::new(Code::InvalidArgument, "a request has one signature")),
     };
     check_headers(&head.headers, signed)?;
+    // s3cmd signs for the region `US`, which `s3s` refuses. Like others, it retries with the one in this error.
+    let region = authorizations.first().and_then(|value| value.split(|byte| *byte == b'/').nth(2)).unwrap_or_default();
+    if region.iter().any(|byte| byte.is_ascii_uppercase() || *byte == b'_') {
+        let failure = Failure::new(
+            Code::AuthorizationHeaderMalformed,
+            format!("the region is wrong; expecting '{}'", options.region),
+        );
+        return Err(failure.with_header("x-amz-bucket-region", &options.region));
+    }
+    // HTTP has a server ignore a range that it does not understand.
+    if !signed.split(';').any(|name| name == "range")
+        && crate::headers::text(&head.headers, "range").is_some_and(|range| s3s::dto::Range::parse(range).is_err())
+    {
+        head.headers.remove("range");
+    }
     if is_link {
         head.extensions.insert(Link);
     }
@@ -72,8 +82,16 @@ impl Query {
     }
 }
 
-fn is_form(content_type: &HeaderValue) -> bool {
-    content_type.as_bytes().trim_ascii().to_ascii_lowercase().starts_with(b"multipart/form-data")
+pub fn too_old() -> Failure {
+    let message = "Signature Version 2 is not supported: use AWS4-HMAC-SHA256, in boto3 with \
+                   Config(signature_version=\"s3v4\")";
+    Failure::new(Code::InvalidRequest, message)
+}
+
+pub fn is_form(head: &Parts) -> bool {
+    let is_form =
+        |kind: &HeaderValue| kind.as_bytes().trim_ascii().to_ascii_lowercase().starts_with(b"multipart/form-data");
+    head.method == Method::POST && head.headers.get_all(CONTENT_TYPE).iter().any(is_form)
 }
 
 /// Returns the list of signed headers in an `Authorization` header.
@@ -83,7 +101,7 @@ fn signed_headers(authorization: &[u8]) -> Option<&str> {
     signed.strip_prefix("SignedHeaders=").filter(|_| is_for_s3(credential))
 }
 
-fn is_for_s3(credential: &str) -> bool {
+pub fn is_for_s3(credential: &str) -> bool {
     credential.ends_with("/s3/aws4_request")
 }
 
@@ -97,7 +115,13 @@ fn check_link(query: &Query, now_ms: u64, link_minutes: u32) -> Result<&str> {
     let Some((signed_ms, declared_ms, signed)) = parse() else {
         return Err(Failure::new(Code::AuthorizationQueryParametersError, "the X-Amz-* parameters are malformed"));
     };
-    if now_ms > signed_ms.saturating_add_signed(declared_ms) || declared_ms <= 0 {
+    check_age(signed_ms..signed_ms.saturating_add_signed(declared_ms), now_ms, link_minutes).map(|()| signed)
+}
+
+/// Checks a link or a form that declares to be valid for this time.
+pub fn check_age(valid_ms: std::ops::Range<u64>, now_ms: u64, link_minutes: u32) -> Result<()> {
+    let signed_ms = valid_ms.start;
+    if now_ms > valid_ms.end || valid_ms.is_empty() {
         return Err(Failure::new(Code::AccessDenied, "Request has expired"));
     }
     // A signer who dates a link ahead would prolong it.
@@ -108,11 +132,11 @@ fn check_link(query: &Query, now_ms: u64, link_minutes: u32) -> Result<&str> {
         let message = format!("Request has expired: a link is honoured for {link_minutes} minutes after it was signed");
         return Err(Failure::new(Code::AccessDenied, message));
     }
-    Ok(signed)
+    Ok(())
 }
 
 /// Parses a time such as `20300101T120000Z` into Unix milliseconds.
-fn parse_date(text: &str) -> Option<u64> {
+pub fn parse_date(text: &str) -> Option<u64> {
     let (date, clock) = (text.get(..8)?, text.get(8..)?);
     let date = format!("{}-{}-{}", date.get(..4)?, date.get(4..6)?, date.get(6..)?);
     time::parse(&format!("{date}{}:{}:{}", clock.get(..3)?, clock.get(3..5)?, clock.get(5..)?))
@@ -142,7 +166,7 @@ fn check_value(name: &str, value: &[u8]) -> Result<()> {
     }
 }
 
-fn malformed(name: &str) -> Failure {
+pub fn malformed(name: &str) -> Failure {
     Failure::new(Code::InvalidArgument, format!("the value of {name} is malformed"))
 }
 

@@ -5,15 +5,13 @@ use crate::error::{Failure, Result};
 use http::{HeaderMap, Uri};
 use s3s::S3ErrorCode as Code;
 
-const RIGHTS: &str = "roles give access to a bucket, not ACLs or policies: grant `agent` or `reader` on its name";
+pub const RIGHTS: &str = "roles give access to a bucket, not ACLs or policies: grant `agent` or `reader` on its name";
 const ENCRYPTION: &str = "every recording is encrypted under its tenant's key; other keys cannot be chosen";
-const TAGS: &str = "tags are not stored: use metadata";
-const LIFECYCLE: &str = "recordings expire by the retention period of their bucket: see `holdfast retention`";
 const CONDITIONS: &str = "deletions have no conditions: delete a version by its id";
 
 /// The beginning of a header's name, the values that ask for nothing but what Holdfast does anyway, and the reason to
 /// refuse the others. The first match counts.
-const HEADERS: [(&str, &[&str], &str); 14] = [
+const HEADERS: [(&str, &[&str], &str); 13] = [
     ("x-amz-acl", &["private", "bucket-owner-full-control"], RIGHTS),
     ("x-amz-grant-", &[], RIGHTS),
     ("x-amz-object-ownership", &["BucketOwnerEnforced"], RIGHTS),
@@ -23,7 +21,6 @@ const HEADERS: [(&str, &[&str], &str); 14] = [
     ("x-amz-server-side-encryption", &["AES256"], ENCRYPTION),
     ("x-amz-copy-source-server-side-encryption-", &[], ENCRYPTION),
     ("x-amz-storage-class", &["STANDARD"], "the only storage class is STANDARD"),
-    ("x-amz-tagging", &["COPY", "REPLACE"], TAGS),
     ("x-amz-website-", &[], "buckets are not served as web sites"),
     ("x-amz-write-offset-bytes", &[], "recordings cannot be appended to: upload them in parts"),
     ("x-amz-if-match-", &[], CONDITIONS),
@@ -32,7 +29,8 @@ const HEADERS: [(&str, &[&str], &str); 14] = [
 
 /// The operations to which `s3s` routes a request with a subresource that it does not know, with their own parameters.
 /// It would take a request to delete some new setting of a bucket for one to delete the bucket.
-const FALLBACKS: [(&str, &[&str]); 6] = [
+const FALLBACKS: [(&str, &[&str]); 7] = [
+    ("ListObjects", &["prefix", "delimiter", "marker", "max-keys", "encoding-type"]),
     ("CreateBucket", &[]),
     ("DeleteBucket", &[]),
     ("PutObject", &[]),
@@ -48,8 +46,8 @@ pub fn unknown_operation(name: &str) -> Failure {
         ("PublicAccess", RIGHTS),
         ("Ownership", RIGHTS),
         ("Encryption", ENCRYPTION),
-        ("Tagging", TAGS),
-        ("Lifecycle", LIFECYCLE),
+        ("Tagging", "only recordings have tags"),
+        ("Cors", "api.origins in each node's configuration lists the allowed origins"),
         ("Replication", "every recording reaches all regions of its tenant"),
         ("Logging", "the audit log has every access: see `holdfast recordings listens`"),
     ];
@@ -61,8 +59,16 @@ pub fn unknown_operation(name: &str) -> Failure {
 pub fn check(operation: &str, uri: &Uri, headers: &HeaderMap) -> Result<()> {
     let refuse = |name: &str, why: &str| Failure::new(Code::NotImplemented, format!("{name} is not supported; {why}"));
     if let Some((_, own)) = FALLBACKS.into_iter().find(|(name, _)| *name == operation) {
-        for (name, _) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
-            if !name.starts_with("x-") && !name.starts_with("X-") && !own.iter().any(|own| name.starts_with(*own)) {
+        for (name, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
+            // Applications add parameters to links. A subresource has no value.
+            let is_foreign = !value.is_empty()
+                && !operation.starts_with("Delete")
+                && !["uploadid", "partnumber", "versionid", "list-type"].contains(&&*name.to_lowercase());
+            if !is_foreign
+                && !name.starts_with("x-")
+                && !name.starts_with("X-")
+                && !own.iter().any(|own| name.starts_with(*own))
+            {
                 return Err(refuse(&name, "this method has no such parameter"));
             }
         }

@@ -42,6 +42,9 @@ impl Host for Notes {
     fn request_id(&self) -> u128 {
         7
     }
+    fn has_bucket(&self, _: TenantId, _: &str) -> bool {
+        false
+    }
     fn secret(&self, access_key: &str) -> ApiResult<Option<String>> {
         Ok((access_key == "KEY").then(|| "secret".into()))
     }
@@ -92,8 +95,12 @@ impl Bench {
 
     fn with_budget(bytes: usize) -> Self {
         let (notes, names) = (Notes::default(), vec!["PutObject", "CopyObject", "DeleteObjects"]);
-        let guard =
-            Guard::new(Arc::new(notes.clone()), notes.clone(), names, Options { link_minutes: 15, stall: STALL });
+        let guard = Guard::new(
+            Arc::new(notes.clone()),
+            notes.clone(),
+            names,
+            Options { link_minutes: 15, stall: STALL, ..Options::default() },
+        );
         Self { guard: Arc::new(Guard { budget: Arc::new(Semaphore::new(bytes)), ..guard }), notes }
     }
 
@@ -228,14 +235,13 @@ async fn a_link_for_a_copy_does_not_store_an_empty_upload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn old_signatures_forms_and_strangers_are_refused_before_their_bodies() {
+async fn old_signatures_and_strangers_are_refused_before_their_bodies() {
     let bench = Bench::new();
     let unsigned = |method: &str, uri: &str| Request::builder().method(method).uri(uri).body(stalled("")).unwrap();
     let old_link = unsigned("PUT", "/calls/one?AWSAccessKeyId=KEY&Expires=9999999999&Signature=x");
     assert!(bench.refuses(old_link, "InvalidRequest").await.contains("s3v4"));
     bench.refuses(with_header(unsigned("PUT", "/calls/one"), "authorization", "AWS KEY:x"), "InvalidRequest").await;
-    let form = with_header(unsigned("POST", "/calls"), "content-type", "Multipart/Form-Data; boundary=x");
-    bench.refuses(form, "NotImplemented").await;
+
     bench.refuses(unsigned("PUT", "/calls/one"), "AccessDenied").await;
 }
 
@@ -281,14 +287,25 @@ async fn only_a_body_that_is_as_declared_is_committed() {
 #[tokio::test]
 async fn chunks_and_documents_are_bounded_each_and_together() {
     let bench = Bench::new();
-    bench.refuses(chunked(2 * CHUNK_BYTES_MAX, endless("ffffffff\r\n")), "EntityTooLarge").await;
+    let one_signed = || {
+        let line = format!("ffffffff;chunk-signature={}\r\n", "0".repeat(64)).leak();
+        signed(
+            "PUT /calls/one",
+            "STREAMING-AWS4-HMAC-SHA256-PAYLOAD",
+            &[("x-amz-decoded-content-length", "99999999")],
+            endless(line),
+        )
+    };
+    bench.refuses(one_signed(), "EntityTooLarge").await;
     let size = (2 * DOCUMENT_BYTES_MAX).to_string();
     let document =
         signed("POST /calls?delete=", "UNSIGNED-PAYLOAD", &[("content-length", size.as_str())], endless("<"));
     bench.refuses(document, "MaxMessageLengthExceeded").await;
 
     let small = Bench::with_budget(1 << 20);
-    small.refuses(chunked(CHUNK_BYTES_MAX, endless("1000000\r\n")), "SlowDown").await;
+    // An unsigned chunk is not buffered: only its excess stops this one.
+    small.refuses(chunked(2 * CHUNK_BYTES_MAX, endless("ffffffff\r\n")), "IncompleteBody").await;
+    small.refuses(one_signed(), "SlowDown").await;
     assert_eq!(small.guard.budget.available_permits(), 1 << 20);
     // Small chunks pass in any number: only the missing trailer stops this body of four times the budget.
     let chunk = Bytes::from(format!("10000\r\n{}\r\n", "0".repeat(64 << 10)));
@@ -314,13 +331,13 @@ async fn settings_that_would_be_ignored_are_refused() {
     let harmless =
         [("x-amz-acl", "private"), ("x-amz-server-side-encryption", "AES256"), ("x-amz-storage-class", "STANDARD")];
     assert_eq!(bench.send(put(&harmless)).await.0, 200);
-    for header in [("x-amz-acl", "public-read"), ("x-amz-tagging", "a=b"), ("x-amz-checksum-sha512", "AAAA")] {
+    for header in [("x-amz-acl", "public-read"), ("x-amz-checksum-sha512", "AAAA")] {
         bench.refuses(put(&[header]), "NotImplemented").await;
     }
     let conditional = signed("POST /calls?delete=", "UNSIGNED-PAYLOAD", &[("if-match", "*")], "");
     assert!(bench.refuses(conditional, "NotImplemented").await.contains("no conditions"));
-    let lifecycle = signed("GET /calls?lifecycle=", "UNSIGNED-PAYLOAD", &[], "");
-    assert!(bench.refuses(lifecycle, "NotImplemented").await.contains("holdfast retention"));
+    let cors = signed("DELETE /calls?cors=", "UNSIGNED-PAYLOAD", &[], "");
+    assert!(bench.refuses(cors, "NotImplemented").await.contains("api.origins"));
     bench.refuses(signed("PUT /calls/one?renameObject=", "UNSIGNED-PAYLOAD", &[], ""), "NotImplemented").await;
     assert_eq!(bench.notes(), ["put"]);
 }

@@ -1,4 +1,4 @@
-//! The attributes of a version, and its tags.
+//! The attributes of a version.
 
 use super::endpoint::Endpoint;
 use super::list::page_size;
@@ -43,18 +43,13 @@ pub async fn get(
     }))
 }
 
-/// No version has tags. Clients ask for them before they copy in parts.
-pub async fn tags(
+pub async fn view(
     endpoint: &Endpoint,
     who: &Who,
-    request: S3Request<dto::GetObjectTaggingInput>,
-) -> Result<S3Response<dto::GetObjectTaggingOutput>> {
-    let input = request.input;
-    let (_, version) = view(endpoint, who, &input.bucket, &input.key, input.version_id.as_deref()).await?;
-    Ok(S3Response::new(dto::GetObjectTaggingOutput { tag_set: Vec::new(), version_id: metadata::own_id(&version) }))
-}
-
-async fn view(endpoint: &Endpoint, who: &Who, bucket: &str, name: &str, id: Option<&str>) -> Result<(Bucket, Version)> {
+    bucket: &str,
+    name: &str,
+    id: Option<&str>,
+) -> Result<(Bucket, Version)> {
     let bucket = endpoint.topic.bucket(who, Action::RecordRead, bucket).await?;
     let version = endpoint.topic.find(who, &bucket, name, id).await?;
     endpoint.topic.viewed(who, &bucket, &version).await?;

@@ -41,7 +41,7 @@ pub async fn create(
     let (name, has_lock) = (&request.input.bucket, request.input.object_lock_enabled_for_bucket == Some(true));
     let versioning = if has_lock { Versioning::Enabled } else { Versioning::Off };
     let settings = BucketSettings { versioning, has_lock, ..BucketSettings::default() };
-    let bucket = match endpoint.topic.create_bucket(who, name, settings).await {
+    let bucket = match endpoint.topic.create_bucket(who, name, settings, Default::default()).await {
         Err(Error::BucketExists) => endpoint.topic.bucket(who, Action::TableRead, name).await?,
         created => created?,
     };
@@ -107,7 +107,7 @@ pub async fn set_versioning(
         Some(Status::SUSPENDED) => Versioning::Suspended,
         _ => return Err(Failure::new(Code::MalformedXML, "Status is Enabled or Suspended")),
     };
-    let change = move |settings: &mut BucketSettings| settings.versioning = versioning;
+    let change = move |settings: &mut BucketSettings, _: &mut _| settings.versioning = versioning;
     endpoint.topic.configure(who, &request.input.bucket, change).await?;
     Ok(S3Response::new(dto::PutBucketVersioningOutput {}))
 }

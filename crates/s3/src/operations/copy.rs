@@ -50,9 +50,15 @@ pub async fn object(
     let replaces = replaces_metadata(input)?;
     let source = Source::find(endpoint, who, &input.copy_source, conditions!(input), None).await?;
     let original = content(&source.version);
+    let tags = match input.tagging_directive.as_ref().map(dto::TaggingDirective::as_str) {
+        None | Some("COPY") => original.metadata.tags(),
+        Some("REPLACE") => new.metadata.tags(),
+        Some(_) => return Err(Failure::new(Code::InvalidArgument, "x-amz-tagging-directive is COPY or REPLACE")),
+    };
     if !replaces {
         new.metadata = original.metadata.clone();
     }
+    new.metadata.set_tags(&tags);
     topic.check_object(&bucket, &new)?;
     topic.check_precondition(&bucket, &precondition)?;
     let algorithm = requested.or(original.checksum.as_ref().and_then(Algorithm::of));

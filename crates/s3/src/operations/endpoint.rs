@@ -20,7 +20,9 @@ const TENANT_TRANSFERS_MAX: usize = TRANSFERS_MAX / 2;
 /// The bytes of an upload after which other tasks get a turn. Hashing and encrypting them takes under a millisecond.
 const TURN_BYTES: u64 = 256 << 10;
 
+#[derive(Clone)]
 pub struct Endpoint {
+    pub options: crate::Options,
     pub topic: Arc<Recordings>,
     slots: Slots,
 }
@@ -41,8 +43,8 @@ struct Slot {
 }
 
 impl Endpoint {
-    pub fn new(topic: Arc<Recordings>) -> Self {
-        Self { topic, slots: Slots::default() }
+    pub fn new(topic: Arc<Recordings>, options: crate::Options) -> Self {
+        Self { topic, options, slots: Slots::default() }
     }
 
     pub fn begin_transfer(&self, who: &Who) -> Result<Transfer> {
@@ -59,9 +61,8 @@ impl Endpoint {
         Ok(bucket)
     }
 
-    /// Returns the name of this region as S3 credentials have it. Clients sign with it, and `s3s` refuses underscores.
     pub fn region(&self) -> String {
-        self.topic.node.region.name.replace(['-', '_'], "")
+        self.options.region.clone()
     }
 
     /// Returns the owner of everything that a session sees: its tenant.
@@ -74,14 +75,7 @@ impl Endpoint {
 impl Transfer {
     /// Waits until the tenant's quota has room for these bytes, and counts them.
     pub async fn pace(&self, bytes: usize) {
-        let (node, tenant) = (&self.node, self.slot.tenant);
-        loop {
-            let Some(quota) = node.control().quotas.get(&tenant).copied() else { return };
-            match node.auth.usage.stream(node.world.clock.monotonic(), tenant, quota, bytes as u64) {
-                Ok(()) => return,
-                Err(wait) => tokio::time::sleep(wait).await,
-            }
-        }
+        recordings::objects::pace(&self.node, self.slot.tenant, bytes).await;
     }
 
     /// Adds bytes to an upload, at the pace of the quota.

@@ -121,7 +121,13 @@ async fn prepare(endpoint: &Endpoint, who: &Who, request: &S3Request<GetObjectIn
         headers::set(&mut all, "cache-control", "no-store");
     }
     metadata::describe(&mut all, &version);
+    if headers::text(&request.headers, "sec-fetch-dest") == Some("document")
+        && let Some(known) = headers::text(&all, "content-type").and_then(recordings::routes::playable)
+    {
+        headers::set(&mut all, "content-type", known);
+    }
     set_overrides(&mut all, input);
+    super::lifecycle::set_expiration(endpoint, &mut all, &bucket, &version);
     if !version.is_null || bucket.settings.versioning != Versioning::Off {
         headers::set(&mut all, "x-amz-version-id", &version.version_id());
     }

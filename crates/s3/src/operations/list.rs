@@ -237,11 +237,7 @@ impl Encoding {
     fn name(self, name: &str) -> String {
         match self {
             Self::Plain => name.to_owned(),
-            // Not every client takes `+` for a space.
-            Self::Url => form_urlencoded::byte_serialize(name.as_bytes())
-                .collect::<String>()
-                .replace('+', "%20")
-                .replace("%2F", "/"),
+            Self::Url => crate::headers::escape(name),
         }
     }
 

@@ -48,7 +48,7 @@ pub async fn enable(
         return Err(malformed("ObjectLockEnabled is Enabled: object lock cannot be turned off"));
     }
     let default_retention = wanted.rule.and_then(|rule| rule.default_retention).map(parse_default).transpose()?;
-    let change = move |settings: &mut BucketSettings| {
+    let change = move |settings: &mut BucketSettings, _: &mut _| {
         *settings = BucketSettings { has_lock: true, default_retention, ..*settings };
     };
     endpoint.topic.configure(who, &request.input.bucket, change).await?;

@@ -25,7 +25,9 @@ pub fn new_object(name: &str, sent: &HeaderMap, user: Option<dto::Metadata>) -> 
         (!value.is_empty()).then(|| (name.to_owned(), value))
     };
     let headers = STORED_HEADERS.into_iter().filter_map(stored).collect();
-    let metadata = Metadata { headers, user: user.into_iter().flatten().collect() };
+    let mut metadata = Metadata { headers, user: user.into_iter().flatten().collect() };
+    let tags = form_urlencoded::parse(headers::text(sent, "x-amz-tagging").unwrap_or_default().as_bytes());
+    metadata.set_tags(&super::tags::distinct(tags.into_owned().collect())?);
     Ok(NewObject { name: name.into(), metadata, lock: lock(sent)?, checksum: None })
 }
 
@@ -127,6 +129,9 @@ pub fn describe(all: &mut HeaderMap, version: &Version) {
     headers::set(all, "etag", &format!("\"{etag}\""));
     headers::set(all, "last-modified", &time::http_date(version.created_ms));
     headers::set(all, "accept-ranges", "bytes");
+    if let count @ 1.. = metadata.tags().len() {
+        headers::set(all, "x-amz-tagging-count", &count.to_string());
+    }
     headers::set(all, "x-amz-server-side-encryption", ServerSideEncryption::AES256);
     if let Some(Retention { mode, until_ms }) = version.lock.retention {
         headers::set(all, MODE, mode_name(mode));

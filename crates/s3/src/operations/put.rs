@@ -25,10 +25,11 @@ pub async fn object(
     topic.check_object(&bucket, &new)?;
     topic.check_precondition(&bucket, &precondition)?;
     let (payload, transfer) = (Payload::new(&request, body, None)?, endpoint.begin_transfer(who)?);
-    let mut incoming = topic.receive(&bucket, Some(payload.size())).await?;
+    let mut incoming = topic.receive(&bucket, payload.size()).await?;
     let checksum = receive(payload, &transfer, &mut incoming).await?;
-    let headers = checksum_headers(checksum.as_ref());
+    let mut headers = checksum_headers(checksum.as_ref());
     let version = topic.put(who, &bucket, NewObject { checksum, ..new }, &precondition, incoming).await?;
+    super::lifecycle::set_expiration(endpoint, &mut headers, &bucket, &version);
     let output = dto::PutObjectOutput {
         e_tag: Some(metadata::etag(&version)),
         version_id: metadata::own_id(&version),
@@ -49,7 +50,7 @@ pub async fn part(
     let upload = topic.upload(&bucket, &request.input.key, &request.input.upload_id).await?;
     let payload = Payload::new(&request, body, upload.checksum.as_ref().and_then(Algorithm::of))?;
     let transfer = endpoint.begin_transfer(who)?;
-    let mut incoming = topic.receive(&bucket, Some(payload.size())).await?;
+    let mut incoming = topic.receive(&bucket, payload.size()).await?;
     let checksum = receive(payload, &transfer, &mut incoming).await?;
     let part = topic.put_part(who, &bucket, (&upload, number), checksum, incoming).await?;
     let mut headers = HeaderMap::new();

@@ -105,7 +105,7 @@ impl Catalog {
             true => Ok(()),
             false => Err(Problem::invalid(format!("quota.{name}"), format!("{least} to {most}, or none"))),
         };
-        let QuotaView { requests_per_second, bytes_per_second } = wanted;
+        let QuotaView { requests_per_second, bytes_per_second, stored_bytes } = wanted;
         let is_within = requests_per_second.is_none_or(|requests| REQUESTS.contains(&requests));
         within("requests_per_second", is_within, u64::from(*REQUESTS.start()), u64::from(*REQUESTS.end()))?;
         let is_within = bytes_per_second.is_none_or(|bytes| BYTES.contains(&bytes));
@@ -113,8 +113,14 @@ impl Catalog {
         self.node.require_upgraded()?;
         let draft = self.node.draft(who, audit::Action::TenantUpdate);
         let draft = described(draft, resource, &serde_json::json!(changes));
-        let quota = Quota { requests_per_second, bytes_per_second };
-        let command = ControlCommand::SetQuota { tenant: tenant.id, quota, draft };
+        let quota = Quota { requests_per_second, bytes_per_second, stored_bytes };
+        let command = match stored_bytes {
+            None => ControlCommand::SetQuota { tenant: tenant.id, quota, draft },
+            Some(_) if self.node.control().edition < machine::compat::since::MANAGED_BUCKETS => {
+                return Err(Problem::conflict(replica::control::OLD_NODES));
+            }
+            Some(stored_bytes) => ControlCommand::SetStorageQuota { tenant: tenant.id, quota, stored_bytes, draft },
+        };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
             ControlOutcome::Tenant(tenant) => Ok(tenant_view(&self.node, &tenant)),
             ControlOutcome::Missing => Err(Problem::not_found("tenant")),
@@ -134,6 +140,6 @@ pub(crate) fn tenant_view(node: &Node, tenant: &Tenant) -> TenantView {
 }
 
 fn quota_view(quota: Quota) -> QuotaView {
-    let Quota { requests_per_second, bytes_per_second } = quota;
-    QuotaView { requests_per_second, bytes_per_second }
+    let Quota { requests_per_second, bytes_per_second, stored_bytes } = quota;
+    QuotaView { requests_per_second, bytes_per_second, stored_bytes }
 }

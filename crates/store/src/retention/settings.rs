@@ -59,7 +59,7 @@ impl Retention {
             least_seconds: self.least_ms(kept) / 1_000,
         });
         let table = |tenant: &model::Tenant, table: &Table| {
-            let ms = control.retention_ms(tenant.id, table.id)?;
+            let ms = control.imposed_ms(tenant.id, table.id)?;
             let (days, seconds) = (Some(ms.div_ceil(DAY_MS)), (ms % DAY_MS > 0).then_some(ms / 1_000));
             Some(TableView {
                 tenant: tenant.name.clone(),

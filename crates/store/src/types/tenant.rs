@@ -34,6 +34,9 @@ pub struct Quota {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(minimum = 1_000, maximum = 1_000_000_000_000_u64)]
     pub bytes_per_second: Option<u64>,
+    /// The size of all recordings, in bytes; no limit if absent. It counts for all nodes, and uploads beyond it get 409.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
+    pub stored_bytes: Option<u64>,
 }
 
 /// Changes of a tenant.

@@ -665,6 +665,10 @@ class BucketChanges(TypedDict):
     """Changes of a bucket: all are made, or none."""
 
     default_retention: NotRequired[BucketRetention | None]
+    lifecycle: NotRequired[list[BucketRule] | None]
+    """Replaces the lifecycle rules. A new one needs the right to delete recordings too."""
+    longest_lock_days: NotRequired[int | None]
+    """The number of days that a new retention may reach ahead; 0 removes the limit."""
     object_lock: NotRequired[bool | None]
     """Whether versions can be locked. It needs versioning, and cannot be turned off."""
     remote_copies: NotRequired[int | None]
@@ -679,6 +683,8 @@ class BucketList(TypedDict):
 
     buckets: list[BucketView]
     """The buckets, by name."""
+    stored_bytes: NotRequired[int | None]
+    """The bytes that count towards the tenant's quota of stored bytes, if it has one and they are counted."""
 
 
 class BucketRetention(TypedDict):
@@ -690,12 +696,35 @@ class BucketRetention(TypedDict):
     """The strictness."""
 
 
+class BucketRule(TypedDict):
+    """A lifecycle rule. It shortens the bucket's retention period for some names; locks and holds override it."""
+
+    abort_days: NotRequired[int | None]
+    """The age at which an upload in parts is aborted."""
+    disabled: NotRequired[bool]
+    """Whether it is switched off."""
+    expire_days: NotRequired[int | None]
+    """The age at which a version is purged. With versioning, `noncurrent_days` has to be 1."""
+    id: NotRequired[str]
+    """The name of the rule."""
+    noncurrent_days: NotRequired[int | None]
+    """The time after which a version that has a successor is purged."""
+    prefix: NotRequired[str]
+    """The beginning of the names that it covers."""
+    purge_markers: NotRequired[bool]
+    """Whether delete markers that hide nothing are purged."""
+
+
 class BucketView(TypedDict):
     """A bucket."""
 
     created_ms: int
     """The time of its creation, in Unix milliseconds."""
     default_retention: NotRequired[BucketRetention | None]
+    lifecycle: NotRequired[list[BucketRule]]
+    """The lifecycle rules."""
+    longest_lock_days: NotRequired[int | None]
+    """The number of days that a new retention may reach ahead."""
     name: str
     """The name."""
     object_lock: bool
@@ -2056,6 +2085,8 @@ class ListenList(TypedDict):
     """The listens, the latest first."""
     unreachable_regions: list[str]
     """The regions whose audit logs could not be read. Listens there are missing."""
+    versions: NotRequired[list[str]]
+    """Unless a version was named: the ids of all versions of the name that have listens, also of purged ones."""
 
 
 class LogDecision(TypedDict):
@@ -2443,6 +2474,8 @@ class NewBucket(TypedDict):
     """A bucket to create."""
 
     default_retention: NotRequired[BucketRetention | None]
+    longest_lock_days: NotRequired[int | None]
+    """The number of days that a new retention may reach ahead."""
     name: str
     """The name, unique among the tenant's buckets and tables."""
     object_lock: NotRequired[bool]
@@ -3239,6 +3272,10 @@ class Quota(TypedDict):
     """The size of requests and responses in a second, in bytes; no limit if absent."""
     requests_per_second: NotRequired[int | None]
     """The number of requests in a second; no limit if absent."""
+    stored_bytes: NotRequired[int | None]
+    """The size of all recordings, in bytes; no limit if absent. It counts for all nodes, and uploads beyond it get
+    409.
+    """
 
 
 class RecordCount(TypedDict):
@@ -3307,6 +3344,15 @@ class RecordingDeletion(TypedDict):
     """The version id of the marker that was added, or of the version that was purged; none without versioning."""
 
 
+class RecordingKeyRotation(TypedDict):
+    """The position in a rotation of a tenant's key of recordings."""
+
+    resume: NotRequired[str | None]
+    """Absent in the first request, and `null` in the last response. Further requests repeat that of the response
+    before.
+    """
+
+
 class RecordingLink(TypedDict):
     """A link by which a media player reads one version, as the session that asked for it."""
 
@@ -3365,6 +3411,13 @@ class RecordingRetention(TypedDict):
     """The end, in Unix milliseconds."""
 
 
+class RecordingTags(TypedDict):
+    """The tags of a version."""
+
+    tags: dict[str, str]
+    """At most 10, with keys of 1 to 128 characters and values of at most 256."""
+
+
 class RecordingView(TypedDict):
     """A version of a recording, or a delete marker."""
 
@@ -3392,6 +3445,8 @@ class RecordingView(TypedDict):
     """Whether an upload or a deletion without versioning has replaced it, so that it only waits for its purge."""
     size: int
     """The size in bytes; 0 for a marker."""
+    tags: NotRequired[dict[str, str]]
+    """The tags."""
     version_id: str
     """The version id in S3: `id`, or `null` if it was written without versioning."""
 
@@ -4093,6 +4148,8 @@ class S3Credentials(TypedDict):
     """The value of `AWS_ACCESS_KEY_ID`."""
     endpoint: NotRequired[str | None]
     """The value of `AWS_ENDPOINT_URL`; none if the node that responds does not serve S3."""
+    endpoints: NotRequired[dict[str, list[str]]]
+    """The endpoints of the nodes that respond, by region of the tenant. The credentials work at all of them."""
     expires_ms: int
     """The time at which they end at the latest, in Unix milliseconds."""
     region: str

@@ -67,7 +67,7 @@ pub struct Preview {
 
 /// Searches the buckets of a tenant, as far as the session's rights and the time allow.
 pub async fn preview(client: &Client, tenant: &str, subjects: &[String]) -> Result<Preview> {
-    let BucketList { buckets } = client.read(&format!("/v1/tenants/{}/buckets", encode(tenant))).await?;
+    let BucketList { buckets, .. } = client.read(&format!("/v1/tenants/{}/buckets", encode(tenant))).await?;
     let search =
         Search { versions: true, subjects: subjects.to_vec(), limit: PREVIEW_VERSIONS_MAX, ..Search::default() };
     let (deadline, mut preview) = (Instant::now() + PREVIEW_LIMIT, Preview::default());

@@ -183,6 +183,10 @@ pub(super) fn config(
     more: &str,
 ) -> String {
     let pack = if has_pack { "# Detect by the rules that come with the program.\nrule_pack = true\n" } else { "" };
+    let own = [&member.endpoints.api.host, &member.endpoints.link.host];
+    let further = member.names.iter().filter(|host| matches!(host, Host::Name(_)) && !own.contains(host));
+    let domains: Vec<String> = further.map(ToString::to_string).collect();
+    let s3 = if domains.is_empty() { s3.to_owned() } else { format!("{s3}domains = {domains:?}\n") };
     let mut listen = String::new();
     for (name, address) in ["link", "api", "metrics"].iter().zip(member.listen) {
         if let Some(address) = address {

@@ -131,6 +131,43 @@ impl Client {
         }
     }
 
+    /// Asks for a retention beyond the bucket's longest lock.
+    pub(super) async fn exceed_lock(&mut self, number: usize) {
+        let body =
+            json!({"retention": {"mode": "compliance", "until_ms": self.run.cluster.unix_ms() + 400 * RETENTION_MS}});
+        let (node, call) =
+            (self.node(), self.by_name(Route::Lock, &self.version(number)).bearer(&self.tenant().agent).json(body));
+        if let Outcome::Done(response) = self.run.send(node, &call).await {
+            self.run.unexpected(node, &call, &response);
+        }
+    }
+
+    pub(super) async fn change_tags(&mut self, number: usize) {
+        let (Some(call), asked) = (self.by_id(Route::Tag, &self.version(number)), self.ask()) else { return };
+        let at = {
+            let all = &mut self.model().recordings.versions[number].taggings;
+            all.push((asked.sent, None));
+            all.len() - 1
+        };
+        let call =
+            call.bearer(&self.tenant().agent).json(json!({"tags": {"note": format!("{}{at}", self.tag_of(number))}}));
+        if self.succeed(asked, &call).await.is_some() {
+            let mut model = self.model();
+            model.recordings.versions[number].taggings[at].1 = asked.is_certain(&model).then(|| self.run.now());
+        }
+    }
+
+    /// Rotates the tenant's key, as far as it gets. That changes nothing which a client sees.
+    pub(super) async fn rotate_key(&mut self) {
+        let (call, asked, mut position) =
+            (self.as_admin(Route::RotateRecordingKey.call(&[self.tenant().name])), self.ask(), json!({}));
+        while let Some(next) = self.succeed(asked, &call.clone().json(position)).await
+            && next.body["resume"].is_string()
+        {
+            position = next.body;
+        }
+    }
+
     /// Purges a new version in this region while it gets a hold in the home region. At most one of both may succeed.
     pub(super) async fn contest(&mut self) {
         let bucket = self.model().recordings.buckets.iter().copied().find(|bucket| bucket.has_lock);

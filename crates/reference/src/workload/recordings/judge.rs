@@ -6,6 +6,7 @@ use crate::model::recording::{Lock, content};
 use crate::workload::client::Client;
 use serde_json::Value;
 use std::ops::Range;
+use std::time::Duration;
 
 impl Client {
     fn accuse(&self, check: Check, asked: Asked, number: usize, why: &str) {
@@ -33,8 +34,23 @@ impl Client {
             return None;
         };
         self.model().recordings.versions[number].id = view["id"].as_str().map(str::to_owned);
+        self.judge_tags(asked, number, view["tags"]["note"].as_str());
         self.judge_shown(asked, number);
         Some(number)
+    }
+
+    /// Checks that a tag was given to this version, and in the home region that no acknowledged change has replaced it.
+    fn judge_tags(&self, asked: Asked, number: usize, note: Option<&str>) {
+        let all = self.version(number).taggings;
+        let shown = note.map_or(Some((Duration::ZERO, Some(Duration::ZERO))), |note| {
+            all.get(note.strip_prefix(&self.tag_of(number))?.parse::<usize>().ok()?).copied()
+        });
+        let is_home = asked.node.region == asked.home && asked.is_certain(&self.model());
+        let is_replaced =
+            |at| all.iter().any(|(sent, acknowledged)| at < *sent && acknowledged.is_some_and(|at| at < asked.sent));
+        if shown.is_none_or(|(_, acknowledged)| is_home && acknowledged.is_some_and(is_replaced)) {
+            self.accuse(Check::Bytes, asked, number, &format!("has the tag {note:?} after the changes {all:?}"));
+        }
     }
 
     /// Checks that a region may show a version.

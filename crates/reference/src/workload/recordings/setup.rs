@@ -26,7 +26,7 @@ impl Client {
             let body = json!({"name": bucket.name, "object_lock": bucket.has_lock, "remote_copies": copies});
             run.must_send(first, &create(body)).await?;
             if bucket.is_versioned {
-                let body = json!({"versioning": "enabled"});
+                let body = json!({"versioning": "enabled", "longest_lock_days": 30});
                 run.must_send(first, &of(Route::ChangeBucket, bucket.name).json(body)).await?;
             }
             let view = run.must_send(first, &of(Route::Bucket, bucket.name)).await?.body;
@@ -35,9 +35,16 @@ impl Client {
             }
         }
         run.must_send(first, &create(json!({"name": "unused"}))).await?;
+        let quota = json!({"quota": {"stored_bytes": self.may_leave().then_some(1 << 30)}});
+        run.must_send(first, &Route::ChangeTenant.call(&[tenant.name]).bearer(&run.admin).json(quota)).await?;
         let tables: Value = buckets.iter().map(|bucket| (bucket.name, Value::Null)).collect();
-        let grants = json!([{"role": "agent", "tables": tables}, {"role": "custodian"}]);
+        let grants = json!([{"role": "agent", "tables": tables}, {"role": "custodian"}, {"role": "bucket-admin"}]);
         let custodian = self.program("custodian", grants).await?;
+        // No run reaches these times, so the rules must purge nothing.
+        let rules =
+            json!([{"expire_days": 30, "noncurrent_days": 1, "prefix": "x"}, {"id": "all", "noncurrent_days": 30}]);
+        let call = Route::ChangeBucket.call(&[tenant.name, VERSIONED.name]).bearer(&custodian);
+        run.must_send(first, &call.json(json!({"lifecycle": rules}))).await?;
         let stranger = self.program("stranger", json!([{"role": "agent", "tables": {"marks": ["n"]}}])).await?;
         tenant.programs.get_or_init(|| Programs { custodian, stranger });
         run.must_send(first, &of(Route::DeleteBucket, "unused")).await?;

@@ -5,13 +5,10 @@ use crate::workload::client::Client;
 use crate::workload::run::{items, next_page};
 use crate::{Check, Route};
 use std::collections::BTreeMap;
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// The number of versions that are purged in the healthy cluster, and whose files must then go.
 const LAST_PURGES: usize = 3;
-/// The skew from which one clock may be wrong by hours. The search for listens trusts the time of a version.
-const JUMPING_SKEW: Duration = Duration::from_secs(3);
 
 impl Client {
     /// All regions must have caught up, and all erasures must have ended.
@@ -82,11 +79,11 @@ impl Client {
             listens.iter().filter(|((_, id), _)| version.id.as_ref() == Some(id)).map(|(_, count)| count).sum::<u64>()
         };
         let versions = self.model().recordings.versions.clone();
-        let kept = versions.iter().filter(|version| version.must_stay() && version.bucket.is_versioned);
+        let kept = versions.iter().filter(|version| version.bucket.is_versioned && served(version) > 0);
         let Some(version) = kept.max_by_key(|version| served(version)) else { return Ok(()) };
         let Some(call) = self.by_id(Route::Listens, version) else { return Ok(()) };
         let call = call.bearer(&self.tenant().auditor);
-        let wanted = if self.run.settings.skew < JUMPING_SKEW { served(version) } else { 0 };
+        let wanted = served(version);
         let shows_all = async || {
             let list = self.run.attempt(self.run.first_node(regions[0]), &call).await?;
             let shown: u64 = items(&list, "listens").iter().filter_map(|listen| listen["requests"].as_u64()).sum();

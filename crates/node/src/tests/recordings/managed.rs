@@ -1,0 +1,157 @@
+//! Quotas, lifecycle rules, the rotation of the key, and deletions that race.
+
+use super::*;
+use model::bucket::{BucketLimits, LifecycleRule};
+use model::duration::DAY_MS;
+use recordings::row::{Body, Row};
+use recordings::rows::{Rows, Write};
+
+impl Exchange {
+    fn rows(&self, at: usize) -> Rows<'_> {
+        Rows::of(self.node(at), self.tenant, self.bucket).unwrap()
+    }
+
+    async fn rewrite(&self, versions: impl IntoIterator<Item = Version>) {
+        let ops = versions.into_iter().map(|version| Row::Version(version).write(self.bucket, None)).collect();
+        self.rows(0).write(Write { ops, ..Write::default() }).await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_quota_counts_stored_running_and_unannounced_bytes_until_they_are_gone() {
+    let pbx = Exchange::start(2, BucketSettings::default()).await;
+    pbx.put(named("a"), &[1; 4_000]).await;
+    pbx.control(ControlCommand::SetStorageQuota {
+        tenant: pbx.tenant,
+        quota: Default::default(),
+        stored_bytes: 10_000,
+        draft: draft(),
+    })
+    .await;
+    pbx.has_files(1).await;
+    let begin = async |at, size| pbx.topic(at).receive(&pbx.open(at, Action::RecordWrite).await, size).await;
+    assert_eq!(begin(1, Some(7_000)).await.err(), Some(Error::OverQuota));
+    let running = begin(0, Some(4_000)).await.unwrap();
+    assert_eq!(begin(0, Some(4_000)).await.err(), Some(Error::OverQuota));
+    drop(running);
+    let (mut one, mut other) = (begin(0, None).await.unwrap(), begin(0, None).await.unwrap());
+    one.write(&[2; 4_000]).await.unwrap();
+    assert_eq!(other.write(&[2; 4_000]).await, Err(Error::OverQuota));
+    drop((one, other));
+    pbx.delete("a").await;
+    pbx.has_files(0).await;
+    pbx.put(named("b"), &[1; 9_000]).await;
+    pbx.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn lifecycle_rules_purge_by_prefix_and_successor_and_spare_locks() {
+    let pbx = Exchange::start(1, lockable()).await;
+    let locked = pbx.locked("tmp/locked", 99 * MINUTE);
+    let ages = [("tmp/old", 4), ("tmp/new", 2), ("old", 99), ("three", 99), ("three", 11), ("three", 9)];
+    for (new, days) in ages.map(|(name, days)| (named(name), days)).into_iter().chain([(locked, 4)]) {
+        let version = pbx.put(new, b"x").await;
+        pbx.rewrite([Version { created_ms: version.created_ms - days * DAY_MS, ..version }]).await;
+    }
+    let rule = |prefix: &str, expire_days, days| LifecycleRule {
+        id: prefix.into(),
+        prefix: prefix.into(),
+        is_enabled: prefix != "old",
+        expire_days,
+        noncurrent_days: Some(days),
+        ..LifecycleRule::default()
+    };
+    let lifecycle = vec![rule("tmp/", Some(3), 1), rule("", None, 10), rule("old", Some(1), 1)];
+    let admin = pbx.administrator("tom", pbx.tenant, Role::TenantAdmin).await;
+    assert!(pbx.topic(0).configure(&admin, AUDIO, |_, limits| limits.lifecycle.clone_from(&lifecycle)).await.is_err());
+    let changes = vec![
+        TableChange::SetBucket(lockable()),
+        TableChange::LimitBucket(BucketLimits { lifecycle, longest_lock_days: Some(1) }),
+    ];
+    pbx.control(ControlCommand::ChangeTable {
+        tenant: pbx.tenant,
+        table: pbx.bucket,
+        version: 1,
+        changes,
+        draft: draft(),
+    })
+    .await;
+    sleep(2 * MINUTE).await;
+    assert_eq!(pbx.versions(0).await, ["old", "three", "three", "tmp/locked", "tmp/new"]);
+    let bucket = pbx.open(0, Action::RecordWrite).await;
+    assert_eq!(
+        [24, 25].map(|hours| pbx.topic(0).check_object(&bucket, &pbx.locked("a", hours * 60 * MINUTE)).is_ok()),
+        [true, false]
+    );
+    pbx.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_rotation_no_row_needs_the_old_key() {
+    let pbx = Exchange::start(2, lockable()).await;
+    for number in 0..70 {
+        pbx.put(pbx.locked(&number.to_string(), MINUTE), &[number]).await;
+    }
+    let (topic, who, bucket) = (pbx.topic(0), &pbx.agents[0], pbx.open(0, Action::RecordWrite).await);
+    let upload = topic.begin_upload(who, &bucket, named("parts")).await.unwrap();
+    let part = topic.put_part(who, &bucket, (&upload, 1), None, pbx.send(&bucket, b"part").await).await.unwrap();
+    let all = topic.assemble(&bucket, "parts", &upload.id.to_string(), &[(1, hex::encode(part.md5))]).await.unwrap();
+    topic.complete(who, &bucket, all, None, &Precondition::Nothing).await.unwrap();
+    assert!(topic.rotate_key(who, None).await.is_err());
+    let (admin, mut position) = (pbx.administrator("tom", pbx.tenant, Role::TenantAdmin).await, None);
+    while let Some(next) = topic.rotate_key(&admin, position.as_deref()).await.unwrap() {
+        position = Some(next);
+    }
+    pbx.put(named("new"), b"x").await;
+    pbx.has_files(72).await;
+    let (rows, _) = pbx.rows(1).by_key(None, 100).await.unwrap();
+    let keys: BTreeSet<_> = rows.iter().filter_map(Row::blob).map(|(_, blob)| blob.tenant_key).collect();
+    assert!(keys.len() == 1 && !keys.contains(&part.blob.tenant_key));
+    assert_eq!((pbx.get(1, "69").await.unwrap(), pbx.get(1, "parts").await.unwrap()), (vec![69], b"part".into()));
+    pbx.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_upload_that_a_later_deletion_hides_does_not_return() {
+    let pbx = Exchange::start(3, BucketSettings::default()).await;
+    pbx.put(named("a"), b"first").await;
+    pbx.has_files(1).await;
+    pbx.network.partition(&[NodeId::new(1), NodeId::new(3)], &[NodeId::new(2)]);
+    let bucket = pbx.open(1, Action::RecordWrite).await;
+    let incoming = pbx.topic(1).receive(&bucket, None).await.unwrap();
+    pbx.topic(1).put(&pbx.agents[1], &bucket, named("a"), &Precondition::Nothing, incoming).await.unwrap();
+    sleep(MINUTE / 6).await;
+    pbx.delete("a").await;
+    sleep(MINUTE / 2).await;
+    pbx.network.heal_all();
+    sleep(2 * MINUTE).await;
+    for at in 0..2 {
+        assert!(pbx.rows(at).by_key(None, 9).await.unwrap().0.is_empty());
+    }
+    pbx.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_search_for_locks_resumes_and_a_bucket_that_they_keep_can_be_restored() {
+    use store::retention::Buckets as _;
+    let pbx = Exchange::start(3, lockable()).await;
+    let one = Version { body: Body::Marker, ..pbx.put(named("a"), b"x").await };
+    for batch in 0..110_u128 {
+        pbx.rewrite((0..100).map(|at| Version { id: blobs::Id((batch * 100 + at).to_be_bytes()), ..one.clone() }))
+            .await;
+    }
+    pbx.rewrite([Version { id: blobs::Id([0xff; 16]), lock: Lock { is_held: true, retention: None }, ..one }]).await;
+    let tenant = pbx.rows(0).tenant;
+    let search = async || pbx.topic(0).is_locked(&tenant, pbx.bucket).await;
+    // The request has used up its time after the first pages.
+    let (first, ()) = tokio::join!(biased; search(), tokio::time::advance(Duration::from_secs(5)));
+    assert!(first.unwrap_err().to_string().contains("searched for locks"));
+    assert!(search().await.unwrap());
+
+    pbx.retain(RetentionChange::Time(Kept::DroppedTables, 1_000)).await;
+    pbx.control(ControlCommand::DropTable { tenant: pbx.tenant, table: pbx.bucket, draft: draft() }).await;
+    sleep(3 * MINUTE).await;
+    let restore = ControlCommand::RestoreTable { tenant: pbx.tenant, name: AUDIO.into(), draft: draft() };
+    assert!(matches!(pbx.control(restore).await, ControlOutcome::Table(_)));
+    pbx.stop().await;
+}

@@ -1,0 +1,41 @@
+//! Rotates a tenant's key of recordings. The client repeats its request until all buckets are rewrapped.
+
+use crate::Recordings;
+use crate::error::{Error, Result};
+use crate::keys::TenantKey;
+use crate::lifecycle::home::{self, Act};
+use crate::rows::{Rows, Write, contended};
+use api::types::Who;
+use identity::Action;
+use machine::draft::AuditDraft;
+use std::sync::Arc;
+
+impl Recordings {
+    /// Makes a new key, or goes on at a position `BUCKET:KEY`. Returns the next position.
+    pub async fn rotate_key(&self, who: &Who, position: Option<&str>) -> Result<Option<String>> {
+        let tenant = self.own_tenant(who).await?;
+        let resource = format!("tenants/{}/recording-key", tenant.name);
+        self.node.permit(who, Action::BucketManage, tenant.id, &resource).await?;
+        self.node.resident(&tenant)?;
+        self.require_upgraded()?;
+        let parsed =
+            position.unwrap_or("0:").split_once(':').and_then(|(bucket, key)| Some((bucket.parse::<u32>().ok()?, key)));
+        let (from, after) = parsed.ok_or_else(|| Error::Invalid("`resume` is none that a response has had".into()))?;
+        let mut buckets = tenant.tables.iter().filter(|table| table.is_bucket() && table.id.get() >= from);
+        let Some(bucket) = buckets.next() else { return position.map(|_| None).ok_or(Error::NoSuchBucket) };
+        let rows = Rows::new(&self.node, Arc::clone(&tenant), bucket.id);
+        self.node.require_data(Action::RecordWrite, &tenant, bucket.id)?;
+        let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::RecordingKeyRotate) };
+        if position.is_none() {
+            let write = Write { ops: vec![TenantKey::next(&rows).await?], drafts: vec![draft], ..Write::default() };
+            rows.write(write).await?.ok_or_else(contended)?;
+            return Ok(Some("0:".into()));
+        }
+        self.node.viewed(who, draft.resource.as_deref().unwrap_or_default()).await?;
+        let after = (bucket.id.get() == from && !after.is_empty()).then(|| after.to_owned());
+        Ok(match home::decide(&rows, Act::Rewrap(after), draft).await?.next {
+            Some(key) => Some(format!("{}:{key}", bucket.id.get())),
+            None => buckets.next().map(|next| format!("{}:", next.id.get())),
+        })
+    }
+}

@@ -1,0 +1,165 @@
+//! Builds and reads the [index of listens](machine::listens). It checks no session's rights.
+
+use crate::rows::Rows;
+use audit::{AuditEvent, Detail};
+use blobs::Id;
+use futures::future::join_all;
+use machine::command::Command;
+use machine::compat::since;
+use machine::listens as index;
+use model::{GroupId, RegionId, Tenant, TenantId};
+use replica::Node;
+use replica::audit_log::holder::{Freshness, GroupLog, unreached};
+use replica::audit_log::scan::{Part, Scan};
+use replica::call::Call;
+use replica::node::DataGroup;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use transport::Peer;
+
+/// The time after which the search of one log ends, as incomplete.
+pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
+/// The number of entries that are read without yielding.
+pub(super) const BATCH_ENTRIES: usize = 512;
+
+/// Looks for the versions of a bucket that have listens, by their name or by one id.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Heard {
+    tenant: TenantId,
+    group: GroupId,
+    /// The resource of the bucket's rows, without a key.
+    resource: String,
+    /// The time at which an earlier bucket of this name was dropped.
+    from_ms: u64,
+    name: String,
+    id: Option<Id>,
+}
+
+impl Call for Heard {
+    const NAME: &'static str = "recordings.heard";
+    const CROSSES_REGIONS: bool = true;
+    /// The ids, and whether the index is complete.
+    type Response = (BTreeSet<Id>, bool);
+}
+
+/// Indexes the listens from before an upgrade or a restore, in the groups that this node leads.
+pub(crate) async fn index_listens(node: &Node) {
+    let is_due = |data: &DataGroup| {
+        data.group.is_leader() && index::indexed_from(&*data.machine.read_space()).is_ok_and(|from| from > 0)
+    };
+    loop {
+        for group in
+            node.data.keys().filter(|_| node.control().edition >= since::MANAGED_BUCKETS).copied().collect::<Vec<_>>()
+        {
+            while node.read_held(group, is_due) == Some(true)
+                && node.propose(group, &Command::IndexListens).await.is_ok()
+            {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+        tokio::time::sleep(node.world.until_beat(Duration::from_secs(10))).await;
+    }
+}
+
+/// Returns the versions of a name that have listens, and the regions that may know of more.
+pub(super) async fn heard(
+    rows: &Rows<'_>,
+    bucket: &str,
+    name: &str,
+    id: Option<Id>,
+) -> (BTreeSet<Id>, BTreeSet<String>) {
+    let (node, tenant, mut asking) = (rows.node, rows.tenant.id, Vec::new());
+    let dropped_ms = node
+        .control()
+        .dropped_tables(tenant)
+        .filter(|(one, _)| one.name == bucket && one.id < rows.table)
+        .map(|(_, at_ms)| at_ms)
+        .max();
+    for region in regions(node, &rows.tenant) {
+        for group in groups(node, tenant) {
+            let request = Heard {
+                tenant,
+                group,
+                resource: rows.resource(""),
+                from_ms: dropped_ms.unwrap_or(0),
+                name: name.into(),
+                id,
+            };
+            asking.push(async move {
+                (region, tokio::time::timeout(Heard::TIMEOUT, node.call_region(region, group, &request)).await)
+            });
+        }
+    }
+    let (mut all, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
+    for (region, response) in join_all(asking).await {
+        let (ids, is_complete) = response.ok().flatten().unwrap_or_default();
+        all.extend(ids);
+        incomplete.extend((!is_complete).then(|| node.region_name(region)));
+    }
+    (all, incomplete)
+}
+
+pub(super) async fn serve_heard(node: Arc<Node>, peer: Peer, request: Heard) -> Option<(BTreeSet<Id>, bool)> {
+    (node.control().tenants.get(&request.tenant)?.allows(peer.region) && node.holds(request.group)).then_some(())?;
+    let (log, mut ids) = (GroupLog::open(&node, request.group, Freshness::Committed).await.ok()?, BTreeSet::new());
+    let prefix = request.id.map_or_else(|| index::of_name(&request.name), |id| index::of_version(&id.to_string()));
+    let note = |event: AuditEvent, detail: Option<Detail>| {
+        // An erasure removes the name, and leaves the id.
+        let is_named = detail
+            .and_then(|detail| detail.new)
+            .map_or(request.id.is_some(), |new| new["recording"]["name"] == request.name);
+        let id = event.resource.and_then(|resource| Id::parse(resource.strip_prefix(&request.resource)?));
+        ids.extend(id.filter(|_| is_named && event.time_ms >= request.from_ms));
+        true
+    };
+    let end = read_index(&node, request.group, &log, &prefix, note).await.ok()?;
+    Some((ids, end.is_some_and(|end| end <= log.head.first)))
+}
+
+/// Passes the indexed listens with a prefix to `note`, while that returns `true` and there is time. If that were all,
+/// returns the end of the entries that are not indexed.
+pub(super) async fn read_index(
+    node: &Node,
+    group: GroupId,
+    log: &GroupLog,
+    prefix: &[u8],
+    mut note: impl FnMut(AuditEvent, Option<Detail>) -> bool,
+) -> io::Result<Option<u64>> {
+    let held = node.read_held(group, |data| index::indexed_from(&*data.machine.read_space()));
+    let (size, deadline) = (log.head.size, node.world.clock.monotonic() + SEARCH_TIME_MAX);
+    let (from, mut end) = (held.ok_or_else(|| unreached(group))??.min(size), size);
+    while node.world.clock.monotonic() < deadline {
+        let held = node.read_held(group, |data| index::find(&*data.machine.read_space(), prefix, end, BATCH_ENTRIES));
+        let mut numbers = held.ok_or_else(|| unreached(group))??;
+        numbers.retain(|number| *number >= from.max(log.head.first));
+        let Some(oldest) = numbers.last() else { return Ok(Some(from)) };
+        end = *oldest;
+        for number in numbers {
+            let one = |part| log.scan(Scan::forwards(part, number..number + 1, 1), size);
+            let Some((_, leaf)) = one(Part::Leaves).await?.rows.pop() else { continue };
+            let detail = one(Part::Details).await?.rows.pop().and_then(|(_, bytes)| Detail::decode(&bytes).ok());
+            if !note(AuditEvent::decode(&leaf).map_err(io::Error::other)?, detail) {
+                return Ok(None);
+            }
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(None)
+}
+
+/// Partitions move only in an adopted cluster.
+pub(super) fn groups(node: &Node, tenant: TenantId) -> Vec<GroupId> {
+    if node.is_adopted() { node.data.keys().copied().collect() } else { vec![node.group_of(tenant)] }
+}
+
+/// Returns the regions that have the tenant, and those of the cluster that had it.
+pub(super) fn regions(node: &Node, tenant: &Tenant) -> BTreeSet<RegionId> {
+    let topology = node.topology();
+    let residence = topology.residences.get(&tenant.id);
+    let former = residence.into_iter().flat_map(|residence| residence.former.union(&residence.leaving));
+    let former = former.filter(|region| topology.cluster.region(**region).is_some());
+    former.chain(&tenant.allowed_regions).copied().collect()
+}

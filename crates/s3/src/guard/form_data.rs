@@ -1,0 +1,130 @@
+//! Reads `multipart/form-data` (RFC 7578): a few fields, and then one file as a stream. `s3s` would buffer the file.
+
+use super::intake::Intake;
+use crate::error::{Failure, Result};
+use bytes::{Buf as _, Bytes, BytesMut};
+use http_body_util::BodyExt as _;
+use memchr::memmem::find;
+use s3s::S3ErrorCode as Code;
+use std::collections::BTreeMap;
+
+/// The size limit of all that precedes the file. It is read before the signature is verified.
+const FIELDS_BYTES_MAX: usize = 32 << 10;
+
+pub struct FormData {
+    body: Intake,
+    buffer: BytesMut,
+    delimiter: Vec<u8>,
+    room_bytes: usize,
+}
+
+impl FormData {
+    pub fn new(body: Intake, content_type: &str) -> Result<Self> {
+        let delimiter = format!("\r\n--{}", parameter(content_type, "boundary").ok_or_else(malformed)?).into();
+        Ok(Self { body, buffer: "\r\n".into(), delimiter, room_bytes: FIELDS_BYTES_MAX })
+    }
+
+    /// Returns the fields before the file, by their names in lower case, with `${filename}` replaced.
+    pub async fn fields(&mut self) -> Result<BTreeMap<String, String>> {
+        let (delimiter, mut fields) = (self.delimiter.clone(), BTreeMap::<String, String>::new());
+        self.text_before(&delimiter).await?;
+        loop {
+            let head = self.text_before(b"\r\n\r\n").await?;
+            let line =
+                head.lines().find(|line| line.to_ascii_lowercase().starts_with("content-disposition:")).unwrap_or("");
+            let name = parameter(line, "name").ok_or_else(malformed)?.to_ascii_lowercase();
+            if name == "file" {
+                let file = parameter(line, "filename").and_then(|path| path.rsplit(['/', '\\']).next()).unwrap_or("");
+                fields.entry("key".into()).and_modify(|key| *key = key.replacen("${filename}", file, 4));
+                return Ok(fields);
+            }
+            if fields.insert(name, self.text_before(&delimiter).await?).is_some() {
+                return Err(malformed());
+            }
+        }
+    }
+
+    /// Returns the next bytes of the file.
+    pub async fn file(&mut self) -> Result<Option<Bytes>> {
+        loop {
+            match (find(&self.buffer, &self.delimiter), self.buffer.len().saturating_sub(self.delimiter.len())) {
+                (Some(0), _) => return Ok(None),
+                (None, 0) => self.read().await?,
+                (Some(end), _) | (None, end) => return Ok(Some(self.buffer.split_to(end).freeze())),
+            }
+        }
+    }
+
+    async fn text_before(&mut self, end: &[u8]) -> Result<String> {
+        loop {
+            if let Some(at) = find(&self.buffer[..self.buffer.len().min(self.room_bytes)], end) {
+                let text = self.buffer.split_to(at);
+                self.buffer.advance(end.len());
+                self.room_bytes -= at + end.len();
+                return String::from_utf8(text.into()).map_err(|_| malformed());
+            }
+            if self.buffer.len() >= self.room_bytes {
+                return Err(Failure::new(
+                    Code::MaxPostPreDataLengthExceededError,
+                    "the fields before the file have at most 32 KiB",
+                ));
+            }
+            self.read().await?;
+        }
+    }
+
+    async fn read(&mut self) -> Result<()> {
+        self.buffer.extend_from_slice(&self.body.frame().await.ok_or_else(malformed)??.into_data().unwrap_or_default());
+        self.body.passed_on();
+        Ok(())
+    }
+}
+
+/// Returns a parameter of a header. Browsers escape quotes in values as `%22`.
+fn parameter<'a>(header: &'a str, name: &str) -> Option<&'a str> {
+    let mut is_quoted = false;
+    let parts = header.split(|letter| {
+        is_quoted ^= letter == '"';
+        letter == ';' && !is_quoted
+    });
+    let (_, value) =
+        parts.filter_map(|part| part.split_once('=')).find(|(own, _)| own.trim().eq_ignore_ascii_case(name))?;
+    Some(value.trim().trim_matches('"'))
+}
+
+fn malformed() -> Failure {
+    Failure::new(Code::MalformedPOSTRequest, "a form has distinct fields, then the field `file`, and then its boundary")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+
+    const FORM: &[u8] = b"--b\r\nContent-Disposition: form-data; name=\"Key\"\r\n\r\nin/${filename}\r\n--b\r\n\
+        content-disposition: form-data; filename=\"a; name=b\"; name=file\r\n\r\n\r\n--\r\n-b\r\n--b--\r\n";
+
+    async fn parse(form: &[u8], piece_bytes: usize) -> Option<(Option<String>, Vec<u8>)> {
+        let pieces: Vec<_> = form.chunks(piece_bytes).map(|piece| std::io::Result::Ok(piece.to_vec())).collect();
+        let body = axum::body::Body::from_stream(futures::stream::iter(pieces));
+        let body = Intake::new(body, std::time::Duration::from_secs(9), Arc::new(tokio::sync::Semaphore::new(0)));
+        let mut data = FormData::new(body, "multipart/form-data; boundary=\"b\"").ok()?;
+        let (key, mut file) = (data.fields().await.ok()?.remove("key"), Vec::new());
+        while let Some(bytes) = data.file().await.ok()? {
+            file.extend(bytes);
+        }
+        Some((key, file))
+    }
+
+    #[tokio::test]
+    async fn the_pieces_of_a_form_do_not_matter_and_a_cut_one_is_refused() {
+        for at in 1..FORM.len() - 4 {
+            assert_eq!(parse(FORM, at).await, Some((Some("in/a; name=b".into()), b"\r\n--\r\n-b".into())));
+            assert_eq!(parse(&FORM[..at], 7).await, None);
+            for byte in b"\r\n-b\";=\xff" {
+                let changed = [&FORM[..at], &[*byte], &FORM[at + 1..]].concat();
+                assert_eq!(parse(&changed, 1).await, parse(&changed, 999).await);
+            }
+        }
+    }
+}

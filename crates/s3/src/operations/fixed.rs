@@ -1,0 +1,142 @@
+//! The settings that are the same for every bucket: it is private and encrypted. Tools read them in passing.
+
+use super::attributes::view;
+use super::endpoint::Endpoint;
+use crate::error::{Failure, Result};
+use crate::guard::RIGHTS;
+use api::types::Who;
+use s3s::{S3ErrorCode as Code, S3Request, S3Response, dto};
+
+/// Returns the default document, which turns nothing on.
+pub fn off<T: Default>() -> Result<T> {
+    Ok(T::default())
+}
+
+pub fn absent<T>(code: Code) -> Result<T> {
+    Err(Failure::new(code, "the bucket has no such setting"))
+}
+
+pub const fn policy_status() -> Result<dto::GetBucketPolicyStatusOutput> {
+    Ok(dto::GetBucketPolicyStatusOutput { policy_status: Some(dto::PolicyStatus { is_public: Some(false) }) })
+}
+
+pub fn payer() -> Result<dto::GetBucketRequestPaymentOutput> {
+    Ok(dto::GetBucketRequestPaymentOutput { payer: Some(dto::Payer::from_static("BucketOwner")) })
+}
+
+pub const fn public_access() -> Result<dto::GetPublicAccessBlockOutput> {
+    let on = Some(true);
+    let all = dto::PublicAccessBlockConfiguration {
+        block_public_acls: on,
+        block_public_policy: on,
+        ignore_public_acls: on,
+        restrict_public_buckets: on,
+    };
+    Ok(dto::GetPublicAccessBlockOutput { public_access_block_configuration: Some(all) })
+}
+
+pub fn ownership() -> Result<dto::GetBucketOwnershipControlsOutput> {
+    let rules =
+        vec![dto::OwnershipControlsRule { object_ownership: dto::ObjectOwnership::from_static("BucketOwnerEnforced") }];
+    Ok(dto::GetBucketOwnershipControlsOutput { ownership_controls: Some(dto::OwnershipControls { rules }) })
+}
+
+pub fn encryption() -> Result<dto::GetBucketEncryptionOutput> {
+    let default =
+        dto::ServerSideEncryptionByDefault { kms_master_key_id: None, sse_algorithm: super::metadata::encryption() };
+    let rules = vec![dto::ServerSideEncryptionRule {
+        apply_server_side_encryption_by_default: Some(default),
+        bucket_key_enabled: Some(false),
+    }];
+    Ok(dto::GetBucketEncryptionOutput {
+        server_side_encryption_configuration: Some(dto::ServerSideEncryptionConfiguration { rules }),
+    })
+}
+
+pub async fn cors(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::GetBucketCorsInput>,
+) -> Result<S3Response<dto::GetBucketCorsOutput>> {
+    endpoint.view_bucket(who, &request.input.bucket).await?;
+    let (allowed_origins, all) = (endpoint.options.origins.list(), || Some(vec!["*".into()]));
+    if allowed_origins.is_empty() {
+        return absent(Code::NoSuchCORSConfiguration);
+    }
+    let allowed_methods = ["GET", "HEAD", "POST", "PUT", "DELETE"].map(String::from).into();
+    let rule = dto::CORSRule {
+        allowed_origins,
+        allowed_methods,
+        allowed_headers: all(),
+        expose_headers: all(),
+        ..Default::default()
+    };
+    Ok(S3Response::new(dto::GetBucketCorsOutput { cors_rules: Some(vec![rule]) }))
+}
+
+pub async fn bucket_acl(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::GetBucketAclInput>,
+) -> Result<S3Response<dto::GetBucketAclOutput>> {
+    endpoint.view_bucket(who, &request.input.bucket).await?;
+    Ok(S3Response::new(dto::GetBucketAclOutput {
+        grants: Some(grants(endpoint.owner(who))),
+        owner: Some(endpoint.owner(who)),
+    }))
+}
+
+pub async fn object_acl(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::GetObjectAclInput>,
+) -> Result<S3Response<dto::GetObjectAclOutput>> {
+    let (input, owner) = (request.input, endpoint.owner(who));
+    view(endpoint, who, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    Ok(S3Response::new(dto::GetObjectAclOutput {
+        grants: Some(grants(owner.clone())),
+        owner: Some(owner),
+        request_charged: None,
+    }))
+}
+
+pub async fn set_bucket_acl(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::PutBucketAclInput>,
+) -> Result<S3Response<dto::PutBucketAclOutput>> {
+    endpoint.view_bucket(who, &request.input.bucket).await?;
+    keep_private(request.input.access_control_policy, &endpoint.owner(who))
+}
+
+pub async fn set_object_acl(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::PutObjectAclInput>,
+) -> Result<S3Response<dto::PutObjectAclOutput>> {
+    let input = request.input;
+    view(endpoint, who, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    keep_private(input.access_control_policy, &endpoint.owner(who))
+}
+
+fn grants(dto::Owner { display_name, id }: dto::Owner) -> Vec<dto::Grant> {
+    let grantee = dto::Grantee {
+        display_name,
+        id,
+        type_: dto::Type::from_static("CanonicalUser"),
+        email_address: None,
+        uri: None,
+    };
+    vec![dto::Grant { grantee: Some(grantee), permission: Some(dto::Permission::from_static("FULL_CONTROL")) }]
+}
+
+/// Accepts the ACL that everything has. The guard has refused other ones in headers.
+fn keep_private<T: Default>(policy: Option<dto::AccessControlPolicy>, owner: &dto::Owner) -> Result<S3Response<T>> {
+    match policy.map(|policy| policy.grants.unwrap_or_default()).as_deref() {
+        Some([dto::Grant { grantee: Some(grantee), permission: Some(permission) }])
+            if grantee.id == owner.id && permission.as_str() == "FULL_CONTROL" => {}
+        None => {}
+        Some(_) => return Err(Failure::new(Code::AccessControlListNotSupported, RIGHTS)),
+    }
+    off().map(S3Response::new)
+}

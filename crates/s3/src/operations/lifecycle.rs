@@ -1,0 +1,134 @@
+//! Lifecycle rules. The retention period of a bucket shows as one more, which no request here changes.
+
+use super::endpoint::Endpoint;
+use crate::error::{Failure, Result};
+use crate::{headers, time};
+use api::types::Who;
+use model::bucket::LifecycleRule;
+use model::duration::DAY_MS;
+use recordings::objects::Bucket;
+use recordings::row::Version;
+use s3s::{S3ErrorCode as Code, S3Request, S3Response, dto};
+
+const RETENTION_ID: &str = "holdfast-retention";
+
+pub async fn get(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::GetBucketLifecycleConfigurationInput>,
+) -> Result<S3Response<dto::GetBucketLifecycleConfigurationOutput>> {
+    let bucket = endpoint.view_bucket(who, &request.input.bucket).await?;
+    let rules: Vec<_> = bucket.limits.lifecycle.iter().cloned().chain(retention(endpoint, &bucket)).map(show).collect();
+    if rules.is_empty() {
+        return Err(Failure::new(Code::NoSuchLifecycleConfiguration, "the bucket's recordings do not expire"));
+    }
+    Ok(S3Response::new(dto::GetBucketLifecycleConfigurationOutput { rules: Some(rules), ..Default::default() }))
+}
+
+pub async fn put(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::PutBucketLifecycleConfigurationInput>,
+) -> Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
+    let (name, given) = (request.input.bucket, request.input.lifecycle_configuration.unwrap_or_default().rules);
+    let mut rules = given.into_iter().zip(1..).map(parse).collect::<Result<Vec<_>>>()?;
+    // Tools send back the rules that they have read.
+    let imposed = retention(endpoint, &endpoint.view_bucket(who, &name).await?);
+    rules.retain(|rule| Some(rule) != imposed.as_ref());
+    if rules.iter().any(|rule| rule.id == RETENTION_ID) {
+        return Err(Failure::new(
+            Code::InvalidArgument,
+            "only `holdfast retention change` changes the rule holdfast-retention",
+        ));
+    }
+    endpoint.topic.configure(who, &name, |_, limits| limits.lifecycle = rules).await?;
+    Ok(S3Response::new(Default::default()))
+}
+
+pub async fn delete(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::DeleteBucketLifecycleInput>,
+) -> Result<S3Response<dto::DeleteBucketLifecycleOutput>> {
+    endpoint.topic.configure(who, &request.input.bucket, |_, limits| limits.lifecycle.clear()).await?;
+    Ok(S3Response::new(Default::default()))
+}
+
+pub fn set_expiration(endpoint: &Endpoint, all: &mut http::HeaderMap, bucket: &Bucket, version: &Version) {
+    let imposed = retention(endpoint, bucket);
+    let rules = bucket.limits.rules(&version.name).chain(&imposed);
+    if let Some((days, id)) = rules.filter_map(|rule| Some((rule.expire_days?, &rule.id))).min() {
+        let date = time::http_date(version.created_ms.next_multiple_of(1_000) + u64::from(days) * DAY_MS);
+        headers::set(all, "x-amz-expiration", &format!("expiry-date=\"{date}\", rule-id=\"{}\"", headers::escape(id)));
+    }
+}
+
+fn retention(endpoint: &Endpoint, bucket: &Bucket) -> Option<LifecycleRule> {
+    let days = endpoint.topic.node.control().imposed_ms(bucket.tenant.id, bucket.id)?.div_ceil(DAY_MS);
+    Some(LifecycleRule {
+        id: RETENTION_ID.into(),
+        is_enabled: true,
+        expire_days: days.try_into().ok(),
+        ..LifecycleRule::default()
+    })
+}
+
+fn parse((rule, number): (dto::LifecycleRule, u32)) -> Result<LifecycleRule> {
+    let (mut filter, expiration, noncurrent) = (
+        rule.filter.unwrap_or_default(),
+        rule.expiration.unwrap_or_default(),
+        rule.noncurrent_version_expiration.unwrap_or_default(),
+    );
+    let mut prefixes = filter.prefix.take().into_iter().chain(rule.prefix).filter(|prefix| !prefix.is_empty());
+    let (prefix, None, "Enabled" | "Disabled") =
+        (prefixes.next().unwrap_or_default(), prefixes.next(), rule.status.as_str())
+    else {
+        return Err(Failure::new(Code::MalformedXML, "a rule has one Prefix, and its Status is Enabled or Disabled"));
+    };
+    if filter != Default::default()
+        || expiration.date.is_some()
+        || noncurrent.newer_noncurrent_versions.is_some()
+        || rule.transitions.is_some()
+        || rule.noncurrent_version_transitions.is_some()
+    {
+        return Err(Failure::new(
+            Code::NotImplemented,
+            "a rule goes by a prefix and by days: not by tags, sizes, dates or counts, and has no transitions",
+        ));
+    }
+    let abort_days = rule.abort_incomplete_multipart_upload.and_then(|abort| abort.days_after_initiation);
+    let [expire_days, noncurrent_days, abort_days] =
+        [expiration.days, noncurrent.noncurrent_days, abort_days].map(|days| days.map(i32::cast_unsigned));
+    Ok(LifecycleRule {
+        id: rule.id.filter(|id| !id.is_empty()).unwrap_or_else(|| format!("unnamed-{number}")),
+        prefix,
+        is_enabled: rule.status.as_str() == "Enabled",
+        expire_days,
+        noncurrent_days,
+        abort_days,
+        purges_markers: expiration.expired_object_delete_marker == Some(true),
+    })
+}
+
+fn show(rule: LifecycleRule) -> dto::LifecycleRule {
+    let [days, noncurrent_days, days_after_initiation] =
+        [rule.expire_days, rule.noncurrent_days, rule.abort_days].map(|days| days.map(u32::cast_signed));
+    let expiration = dto::LifecycleExpiration {
+        days,
+        date: None,
+        expired_object_delete_marker: rule.purges_markers.then_some(true),
+    };
+    dto::LifecycleRule {
+        id: Some(rule.id),
+        filter: Some(dto::LifecycleRuleFilter { prefix: Some(rule.prefix), ..Default::default() }),
+        status: dto::ExpirationStatus::from_static(if rule.is_enabled { "Enabled" } else { "Disabled" }),
+        expiration: (days.is_some() || rule.purges_markers).then_some(expiration),
+        noncurrent_version_expiration: noncurrent_days
+            .map(|_| dto::NoncurrentVersionExpiration { noncurrent_days, newer_noncurrent_versions: None }),
+        abort_incomplete_multipart_upload: days_after_initiation
+            .map(|_| dto::AbortIncompleteMultipartUpload { days_after_initiation }),
+        prefix: None,
+        transitions: None,
+        noncurrent_version_transitions: None,
+    }
+}
