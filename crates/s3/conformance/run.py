@@ -21,18 +21,25 @@ from xml.etree import ElementTree as ET
 TESTS = "s3tests/functional/test_s3.py"
 
 # A test does not apply if Amazon S3 fails it, or if it needs a feature that Holdfast answers with NotImplemented.
-MARKERS = re.compile(r"fails_on_aws|encryption|sse_s3|logging|policy|lifecycle|tagging|cloud_|ownership|iam_")
-NAMES = re.compile(r"acl|anon|post_object|cors|policy|public|logging|lifecycle|_tags|encrypt|sse_")
-CALLS = re.compile(r"_acl$|_policy$|_cors$|_tagging$|unauthenticated_client$")
+# Nor does one that needs the days of lifecycle rules to last seconds.
+MARKERS = re.compile(r"fails_on_aws|encryption|sse_s3|logging|policy|transition|cloud_|ownership|iam_")
+NAMES = re.compile(r"acl|anon|cors|policy|public|logging|encrypt|sse_|lifecycle.*(_date|_tags)")
+CALLS = re.compile(r"_acl$|_policy$|_cors$|put_bucket_tagging$|unauthenticated_client$|lc_debug_interval$")
+# These apply all the same: they are about the policy of a form, or about a bucket that stays private.
+PRIVATE = re.compile(r"^test_post_object.*policy|_acl_default$|_private_to_private$|^test_get_bucket_policy_status$")
 
 EXCEPTIONS = {
     "test_bucket_create_exists_nonowner": "each tenant has its own names of buckets",
     "test_get_object_torrent": "torrents are not implemented",
+    "test_lifecycle_get": "a rule's Prefix is returned inside Filter",
+    "test_lifecycle_get_no_id": "a rule's Prefix is returned inside Filter",
     "test_list_buckets_paginated": "expects no bucket at its start, and `holdfast dev` creates one",
     "test_multipart_resend_first_finishes_last": "a completion that lists a part number twice gets InvalidPartOrder",
     "test_object_copy_not_owned_bucket": "another tenant's bucket gets 404 like a missing one, not 403",
     "test_object_read_unreadable": "a name may have control characters, so a missing one gets 404, not 400",
     "test_object_set_get_unicode_metadata": "metadata that is not ASCII is returned as in RFC 2047, not in Latin-1",
+    "test_post_object_invalid_date_format": "the expiration of a policy may have a space in place of the T",
+    "test_post_object_upload_checksum": "the policy of a form must cover its checksum, like any other field",
 }
 
 
@@ -56,9 +63,9 @@ def select(checkout: Path) -> list[str]:
         name
         for name, function in functions.items()
         if name.startswith("test_")
-        and not NAMES.search(name)
         and not any(MARKERS.search(ast.unparse(marker)) for marker in function.decorator_list)
-        and not any(CALLS.search(callee) for callee in calls(name, functions, set()))
+        and not ("post_object" in name and "public-read-write" in ast.unparse(function))
+        and (PRIVATE.search(name) or not (NAMES.search(name) or any(map(CALLS.search, calls(name, functions, set())))))
     ]
 
 
@@ -69,7 +76,9 @@ def write_configuration(path: Path) -> None:
         "access_key": os.environ["AWS_ACCESS_KEY_ID"],
         "secret_key": os.environ["AWS_SECRET_ACCESS_KEY"],
         "api_name": os.environ["AWS_DEFAULT_REGION"],
-        **dict.fromkeys(["display_name", "user_id", "email", "tenant"], "unused"),
+        # The tenant owns the buckets.
+        **dict.fromkeys(["display_name", "user_id"], "acme"),
+        **dict.fromkeys(["email", "tenant"], "unused"),
     }
     settings = configparser.RawConfigParser()
     # The suite cannot be given a certificate authority.
@@ -86,6 +95,7 @@ def run(checkout: Path, names: list[str]) -> set[str]:
         settings, report = Path(folder, "s3tests.conf"), Path(folder, "report.xml")
         write_configuration(settings)
         environment = os.environ | {"S3TEST_CONF": str(settings), "AWS_EC2_METADATA_DISABLED": "true"}
+        environment |= {"PYTHONPATH": str(Path(__file__).resolve().parent), "PYTEST_PLUGINS": "sign_forms"}
         command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "--disable-warnings", f"--junitxml={report}"]
         subprocess.run([*command, *(f"{TESTS}::{name}" for name in names)], cwd=checkout, env=environment, check=False)
         cases = list(ET.parse(report).iter("testcase"))

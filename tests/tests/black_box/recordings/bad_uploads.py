@@ -99,15 +99,15 @@ class BadUploads(unittest.TestCase):
         cut.close()
         self.assertEqual(outcome(stalled), (400, "RequestTimeout"))
 
-    def test_an_oversized_chunk_is_refused_long_before_its_end(self):
+    def test_a_chunk_beyond_the_declared_size_is_refused_long_before_its_end(self):
         size = 1024 * MIB
-        connection = begin(size + 100, chunked(size))
+        connection = begin(size + 100, chunked(17 * MIB))
         connection.sendall(b"%x\r\n" % size)
         # The node may close the connection once it has responded.
         with contextlib.suppress(OSError):
             for _ in range(18):
                 connection.sendall(BODY)
-        self.assertEqual(outcome(connection), (400, "EntityTooLarge"))
+        self.assertEqual(outcome(connection), (400, "IncompleteBody"))
 
 
 if __name__ == "__main__":

@@ -131,7 +131,7 @@ class Defaults(unittest.TestCase):
         self.assertEqual(follow("PUT", link("put_object", key), b"sound")[0], 200)
         self.assertEqual(follow("GET", link("get_object", key, seconds=3_600)), (200, b"sound"))
         # The first has passed its own end, the second the node's limit.
-        for seconds, minutes in [(60, 2), (3_600, 16)]:
+        for seconds, minutes in [(60, 2), (86_400, 12 * 60 + 1)]:
             old = link("get_object", key, seconds, dt.timedelta(minutes=minutes))
             self.link_refused(follow("GET", old), 403, b"Request has expired")
         altered = link("get_object", "links/b").replace("links/b", key)
