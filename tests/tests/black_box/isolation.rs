@@ -26,6 +26,8 @@ fn body(path: &str, method: &str) -> Option<Value> {
         ("copy", "post") => Some(json!({"name": "copied"})),
         ("buckets", "post") => Some(json!({"name": "other"})),
         ("recordings", "post") => Some(json!({"name": "k", "content": ""})),
+        ("tags", "put") => Some(json!({"tags": {}})),
+        ("recording-key", "post") => Some(json!({})),
         ("lock", "put") => Some(json!({"hold": true})),
         ("{bucket}", "patch") => Some(json!({"versioning": "enabled"})),
         ("erasures", "post") => Some(json!({"records": {"contacts": ["k"]}})),
@@ -51,7 +53,7 @@ async fn probe(who: &Client, tenant: &str, seen: &str) -> Vec<(String, u16, Stri
             let verb = Method::from_bytes(method.to_uppercase().as_bytes()).unwrap();
             let query = match path.rsplit('/').next() {
                 Some("duplicates") => "?fields=name",
-                Some("recording" | "content" | "lock" | "links" | "listens") => "?name=k",
+                Some("recording" | "content" | "lock" | "links" | "listens" | "tags") => "?name=k",
                 _ => "",
             };
             let mut ask = who.ask(verb.clone(), &format!("{filled}{query}"));

@@ -122,7 +122,7 @@ mod tests {
             ![keys::META, keys::EVENT, keys::BUCKET].contains(keyspace)
                 && owner_of(*keyspace, &[*prefix, &[0; 8][..]].concat()).is_none()
         });
-        // Those of leased tasks and of received events, and the pieces of an import.
-        assert_eq!(staying.flat_map(|kind| kind.1).copied().collect::<BTreeSet<u8>>(), BTreeSet::from(*b"adilpru"));
+        // Those of leased tasks and of received events, the index of listens, and the pieces of an import.
+        assert_eq!(staying.flat_map(|kind| kind.1).copied().collect::<BTreeSet<u8>>(), BTreeSet::from(*b"adiklpru"));
     }
 }

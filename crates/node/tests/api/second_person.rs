@@ -63,7 +63,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("gives data to a machine, not a right to an account: see `topology`", &["/v1/join", "/v1/topology/"]),
     ("sends data to other machines, under the same control as a new node", &["/v1/settings"]),
     ("opens or closes a proposal, which only another person approves", &["/v1/access/plans"]),
-    ("replaces or revokes keys, which no route returns", &["/v1/trust/"]),
+    ("replaces or revokes keys, which no route returns", &["/v1/trust/", "/v1/tenants/{tenant}/recording-key"]),
     ("acts only in the tenant of the probes", &["/v1/controls/setup", "/v1/controls/probes"]),
     ("decides which granted roles count, and grants none", &["/v1/registers/"]),
     ("stores an analysis or a report, or gives a right only in the tenant of drills", &["/v1/bia"]),

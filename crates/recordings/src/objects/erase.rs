@@ -27,7 +27,7 @@ use tokio::time::Instant;
 const VERSIONS_AT_ONCE: usize = 100;
 
 /// The time for which one request searches for locks.
-const SEARCH_TIME: Duration = Duration::from_secs(5);
+const SEARCH_TIME: Duration = Duration::from_secs(3);
 /// The time for which a search for locks can be resumed.
 const SEARCH_KEPT: Duration = Duration::from_secs(180);
 

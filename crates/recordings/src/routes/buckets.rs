@@ -36,7 +36,8 @@ async fn create_bucket(
 ) -> ApiResult<Response> {
     let NewBucket { name, versioning, object_lock, default_retention, remote_copies, longest_lock_days } =
         request.value;
-    let limits = BucketLimits { longest_lock_days, ..BucketLimits::default() };
+    let limits =
+        BucketLimits { longest_lock_days: longest_lock_days.filter(|days| *days > 0), ..BucketLimits::default() };
     let usual = if object_lock { Versioning::Enabled } else { Versioning::Off };
     let settings = BucketSettings {
         versioning: versioning.map_or(usual, Versioning::from),
@@ -86,6 +87,9 @@ async fn change_bucket(
     let changes = request.value;
     if changes == BucketChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
+    }
+    if changes.longest_lock_days > Some(36_500) {
+        return Err(Problem::invalid("longest_lock_days", "it is at most 36,500"));
     }
     if changes.remove_default_retention && changes.default_retention.is_some() {
         return Err(Problem::invalid("default_retention", "it cannot be both set and removed"));

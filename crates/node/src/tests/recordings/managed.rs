@@ -144,8 +144,11 @@ async fn the_search_for_locks_resumes_and_a_bucket_that_they_keep_can_be_restore
     let tenant = pbx.rows(0).tenant;
     let search = async || pbx.topic(0).is_locked(&tenant, pbx.bucket).await;
     // The request has used up its time after the first pages.
-    let (first, ()) = tokio::join!(biased; search(), tokio::time::advance(Duration::from_secs(5)));
-    assert!(first.unwrap_err().to_string().contains("searched for locks"));
+    let mut first = Box::pin(search());
+    assert!(tokio::time::timeout(Duration::ZERO, &mut first).await.is_err());
+    sleep(Duration::from_secs(3)).await;
+    let refusal = first.await.unwrap_err().to_string();
+    assert!(refusal.contains("searched for locks"), "{refusal}");
     assert!(search().await.unwrap());
 
     pbx.retain(RetentionChange::Time(Kept::DroppedTables, 1_000)).await;
