@@ -6,7 +6,7 @@ use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::plain;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use holdfast_client::Kind;
+use holdfast_client::{Error, Kind};
 use topology::types::{NewTopologyChange, TopologyChange, TopologyPlan, TopologyView};
 
 /// The number of attempts to begin a change while others keep changing the topology.
@@ -75,7 +75,7 @@ async fn begin(
     mut current: TopologyPlan,
     options: &Options,
 ) -> Result<(u64, Response)> {
-    let mut is_confirmed = false;
+    let (mut is_confirmed, mut may_have_begun) = (false, false);
     for _ in 0..ATTEMPTS_MAX {
         if !is_confirmed {
             progress::say(remote, &view::plan(&current));
@@ -85,8 +85,20 @@ async fn begin(
         let request = NewTopologyChange { epoch: current.epoch, change: change.clone(), accept_losses };
         let conflict = match client.post("/v1/topology/changes", &request).await {
             Err(error) if kind(&error) == Some(Kind::Conflict) => error,
+            // A change can take the lead from the node that commits it. The epoch keeps it from beginning twice.
+            Err(error) if matches!(error.downcast_ref(), Some(Error::OutcomeUnknown(_))) && !may_have_begun => {
+                (is_confirmed, may_have_begun) = (true, true);
+                continue;
+            }
             begun => return Ok((current.epoch, begun?)),
         };
+        if may_have_begun {
+            let response = progress::follow(remote, client, |_| true).await?;
+            let TopologyView { running, finished, .. } = response.read()?;
+            if running.iter().chain(&finished).any(|one| one.id > current.epoch && one.title.contains(&current.title)) {
+                return Ok((current.epoch, response));
+            }
+        }
         let next: TopologyPlan = plan(client, change).await?.read()?;
         if next.epoch == current.epoch {
             return Err(conflict);
