@@ -275,3 +275,30 @@ correlation:
   timespan: 15m
   condition: {gte: 3}
 level: high
+---
+title: Records read by a service in any way
+name: service_any_read
+logsource: {product: holdfast, service: audit}
+detection:
+  selection:
+    class_uid: 6005
+    activity_id: [1, 4]
+    api.operation|startswith: record.
+    status_id: 1
+    actor.user.type: Service
+  condition: selection
+level: informational
+---
+title: Records read by a service in an hour
+name: unusual_reads
+references: [runbooks/unusual_reads.md]
+description: A service account reads far more records than in any hour of its last four weeks.
+tags: [attack.collection, attack.t1213, holdfast.shared]
+correlation:
+  type: value_sum
+  rules: [service_any_read]
+  group-by: [metadata.tenant_uid, actor.user.name]
+  defaults: {metadata.tenant_uid: platform, count: '1'}
+  timespan: 1h
+  condition: {field: count, gte: 2000, times_usual: 3}
+level: medium

@@ -19,6 +19,25 @@ detection:
   condition: selection
 level: informational
 ---
+title: Outbound call
+name: outbound_call
+logsource: {category: call}
+detection:
+  selection:
+    call.direction: outbound
+  condition: selection
+level: informational
+---
+title: Call with a charge
+name: priced_call
+logsource: {category: call}
+detection:
+  selection:
+    call.direction: outbound
+    call.cost|gt: 0
+  condition: selection
+level: informational
+---
 title: Call with a notable charge
 name: charged_call
 logsource: {category: call}
@@ -57,6 +76,7 @@ detection:
   selection:
     call.direction: outbound
     call.country|exists: true
+    call.is_continued|exists: false
   hours_night:
     call.start_hour: [22, 23, 0, 1, 2, 3, 4, 5]
   hours_weekend:
@@ -118,8 +138,8 @@ tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: event_count
   rules: [costly_call]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform, user.name: '-'}
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-'}
   timespan: 1h
   condition: {gte: 1}
 level: low
@@ -129,8 +149,9 @@ name: costly_calls_answered
 correlation:
   type: event_count
   rules: [costly_call_answered]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform, user.name: '-'}
+  # The later parts of a call are no further calls.
+  group-by: [metadata.tenant_uid, user.domain, user.name, call.is_continued]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-', call.is_continued: '-'}
   timespan: 1h
   condition: {gte: 3}
 level: informational
@@ -140,8 +161,8 @@ name: costly_numbers_tried
 correlation:
   type: value_count
   rules: [costly_call]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform, user.name: '-'}
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-'}
   timespan: 1h
   condition: {field: call.destination, gte: 5}
 level: informational
@@ -151,8 +172,8 @@ name: costly_minutes
 correlation:
   type: value_sum
   rules: [costly_call_answered]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform, user.name: '-'}
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-'}
   timespan: 4h
   condition: {field: call.seconds, gte: 1800}
 level: informational
@@ -165,8 +186,8 @@ tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: event_count
   rules: [costly_calls_answered, costly_numbers_tried, costly_minutes]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-'}
   timespan: 1h
   condition: {gte: 1}
 level: high
@@ -179,8 +200,8 @@ tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: value_count
   rules: [costly_call]
-  group-by: [metadata.tenant_uid]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-'}
   timespan: 1h
   condition: {field: user.name, gte: 5}
 level: high
@@ -193,8 +214,8 @@ tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: value_sum
   rules: [charged_call]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-'}
   timespan: 1h
   condition: {field: call.cost, gte: 50}
 level: high
@@ -207,8 +228,8 @@ tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: value_sum
   rules: [charged_call]
-  group-by: [metadata.tenant_uid]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-'}
   timespan: 1h
   condition: {field: call.cost, gte: 300}
 level: high
@@ -221,8 +242,8 @@ tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: value_sum
   rules: [unusual_call]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-'}
   timespan: 4h
   condition: {field: call.seconds, gte: 14400}
 level: high
@@ -235,8 +256,9 @@ tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: value_sum
   rules: [unusual_call]
-  group-by: [metadata.tenant_uid]
-  defaults: {metadata.tenant_uid: platform}
+  # A call that is stated again has been added already.
+  group-by: [metadata.tenant_uid, user.domain, call.is_restated]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', call.is_restated: '-'}
   timespan: 4h
   condition: {field: call.seconds, gte: 72000}
 level: medium
@@ -249,8 +271,8 @@ tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: event_count
   rules: [unusual_call_out_of_hours]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-'}
   timespan: 1h
   condition: {gte: 10}
 level: medium
@@ -263,8 +285,8 @@ tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: overlap
   rules: [unusual_call]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-'}
   timespan: 4h
   condition: {field: call.start_ms, gte: 4}
 level: high
@@ -274,8 +296,8 @@ name: long_calls_at_once
 correlation:
   type: overlap
   rules: [long_call_abroad]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-'}
   timespan: 4h
   condition: {field: call.start_ms, gte: 10}
 level: informational
@@ -285,8 +307,8 @@ name: long_calls_hours
 correlation:
   type: value_sum
   rules: [long_call_abroad]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-'}
   timespan: 4h
   condition: {field: call.seconds, gte: 72000}
 level: informational
@@ -296,8 +318,8 @@ name: one_number_at_once
 correlation:
   type: overlap
   rules: [call_abroad]
-  group-by: [metadata.tenant_uid, user.name, call.destination]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, user.name, call.destination]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-'}
   timespan: 4h
   condition: {field: call.start_ms, gte: 10}
 level: informational
@@ -310,11 +332,53 @@ tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: event_count
   rules: [long_calls_at_once, long_calls_hours, one_number_at_once]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', user.name: '-'}
   timespan: 1h
   condition: {gte: 1}
 level: high
+---
+title: Seconds abroad in an hour
+name: unusual_minutes_abroad
+references: [runbooks/unusual_minutes_abroad.md]
+description: An extension talks abroad for far longer than in any hour of its last four weeks.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: value_sum
+  rules: [call_abroad, outbound_call]
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', call.seconds: '0'}
+  timespan: 1h
+  condition: {field: call.seconds, gte: 5400, times_usual: 3}
+level: medium
+---
+title: Call charges in an hour
+name: unusual_spend
+references: [runbooks/unusual_spend.md]
+description: The calls of an extension cost far more than in any hour of its last four weeks.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: value_sum
+  rules: [priced_call, outbound_call]
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', call.cost: '0'}
+  timespan: 1h
+  condition: {field: call.cost, gte: 10, times_usual: 3}
+level: medium
+---
+title: Countries called in an hour
+name: unusual_destinations
+references: [runbooks/unusual_destinations.md]
+description: An extension calls far more countries than in any hour of its last four weeks.
+tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
+correlation:
+  type: value_count
+  rules: [call_abroad, outbound_call]
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', call.country: '-'}
+  timespan: 1h
+  condition: {field: call.country, gte: 5, times_usual: 3}
+level: medium
 ---
 title: First call to a country
 name: first_call_to_country
@@ -324,8 +388,8 @@ tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: first_seen
   rules: [international_call]
-  group-by: [metadata.tenant_uid, call.country]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, call.country]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-'}
   timespan: 30d
 level: low
 ---
@@ -336,12 +400,13 @@ description: Many calls from an unusual country or costly numbers end after a ri
 alerts: true
 tags: [attack.initial-access, attack.t1566.004, holdfast.shared]
 correlation:
-  type: event_count
+  type: value_count
   rules: [one_ring_call, one_ring_costly_call]
-  group-by: [metadata.tenant_uid, call.country]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, call.country]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-', call.id: '-'}
   timespan: 30m
-  condition: {gte: 10}
+  # The phones of a ring group have a record each, with one id and one end.
+  condition: {field: [call.id, time], gte: 10}
 level: medium
 ---
 title: One-ring call returned
@@ -352,8 +417,8 @@ tags: [attack.impact, attack.t1496, attack.t1657, holdfast.shared]
 correlation:
   type: temporal_ordered
   rules: [one_ring_calls, unusual_call, costly_call_answered]
-  group-by: [metadata.tenant_uid, call.country]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, call.country]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-'}
   timespan: 12h
   condition: one_ring_calls and (unusual_call or costly_call_answered)
 level: high

@@ -178,8 +178,8 @@ tags: [attack.credential-access, attack.t1110.001, holdfast.shared]
 correlation:
   type: value_count
   rules: [sip_password_refused]
-  group-by: [metadata.tenant_uid, user.name]
-  defaults: {metadata.tenant_uid: platform}
+  group-by: [metadata.tenant_uid, user.domain, user.name]
+  defaults: {metadata.tenant_uid: platform, user.domain: '-'}
   timespan: 1h
   condition: {field: src_endpoint.ip, gte: 5}
 level: medium
@@ -253,3 +253,27 @@ correlation:
   defaults: {metadata.tenant_uid: platform}
   timespan: 1h
 level: high
+---
+title: Call of a stranger rejected
+name: sip_call_rejected
+logsource: {category: sip}
+detection:
+  selection:
+    metadata.event_code: [ExtensionNotFound, UnknownPeer]
+    user.name|exists: false
+  condition: selection
+level: informational
+---
+title: Search for a dialling prefix
+name: sip_prefix_scan
+references: [runbooks/sip_prefix_scan.md]
+description: One address that has not logged in places many calls, which the exchange rejects.
+tags: [attack.discovery, attack.t1046, holdfast.shared]
+correlation:
+  type: event_count
+  rules: [sip_call_rejected]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 1h
+  condition: {gte: 20}
+level: medium

@@ -1,4 +1,4 @@
-//! Toll fraud as Asterisk logs it: guessed passwords, a registration and costly calls, which must become one incident.
+//! Toll fraud as Asterisk logs it: guessed passwords, a registration and forwarded calls, which must be one incident.
 
 use super::log;
 use super::tour::Tour;
@@ -43,7 +43,11 @@ pub(super) fn judge(tour: &mut Tour, incidents: &[&Value]) {
     let text = |value: &Value| value.as_str().unwrap_or("?").to_owned();
     let (addresses, numbers) = (named(incident, "address"), named(incident, "number"));
     tour.say(format!("{:<8} {}", text(&incident["severity"]), text(&incident["title"])));
-    tour.say(format!("           extension {EXTENSION} from {} to {}", addresses.join(", "), numbers.join(", ")));
+    tour.say(format!(
+        "           extension {EXTENSION}, taken from {}, forwards to {}",
+        addresses.join(", "),
+        numbers.join(", ")
+    ));
     let rules = incident["rules"].as_array().map(Vec::as_slice).unwrap_or_default();
     for rule in rules {
         tour.say(format!("           {}", text(&rule["title"])));
@@ -80,12 +84,13 @@ fn security(at_s: u64, event: &str, severity: &str) -> String {
     )
 }
 
+/// Returns the record of a call from outside that the extension forwards.
 fn record(start_s: u64, call: u64, number: &str) -> String {
     let duration_s = RING_S + CALL_S;
     let [start, answer, end] = [0, RING_S, duration_s].map(|after_s| stamp(start_s + after_s, ' '));
     format!(
-        "<134>1 {}Z pbx cdr - - - \"\",\"{EXTENSION}\",\"00{number}\",\"from-internal\",\"<{EXTENSION}>\",\
-         \"PJSIP/{EXTENSION}-{call:08x}\",\"PJSIP/trunk-{:08x}\",\"Dial\",\"PJSIP/00{number}@trunk\",\
+        "<134>1 {}Z pbx cdr - - - \"\",\"anonymous\",\"{EXTENSION}\",\"from-pstn\",\"\",\
+         \"PJSIP/voipco-{call:08x}\",\"PJSIP/voipco-{:08x}\",\"Dial\",\"PJSIP/00{number}@voipco\",\
          \"{start}\",\"{answer}\",\"{end}\",{duration_s},{CALL_S},\"ANSWERED\",\"DOCUMENTATION\",\
          \"{start_s}.{call}\",\"\"\n",
         stamp(start_s + duration_s, 'T'),

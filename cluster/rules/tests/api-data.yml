@@ -110,3 +110,15 @@
   events:
     - {count: 2, every_s: 60, audit: {action: denied, outcome: denied, reason: "purpose billing does not cover calls", user: ann, address: 203.0.113.9}}
     - {audit: {action: denied, outcome: denied, reason: scope, user: ann, address: 203.0.113.9}}
+- name: a service reads far more than usual, in short pages
+  expect: [unusual_reads]
+  events:
+    - {count: 9, every_s: 86400, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records", count: 50}}
+    - {count: 50, every_s: 30, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records", count: 50}}
+- name: a service reads twice as much as usual
+  expect: []
+  near: [unusual_reads]
+  events:
+    - {count: 25, every_s: 30, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records", count: 50}}
+    - {count: 9, every_s: 86400, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records", count: 50}}
+    - {count: 50, every_s: 30, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records", count: 50}}

@@ -139,3 +139,21 @@
   events:
     - {count: 10, json: {category: call, call.direction: inbound, call.caller: "+44701234500{n}", call.country: "44", call.outcome: cancelled, call.ring_seconds: 1}}
     - {after_s: 600, json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+447012345003", call.country: "44", call.outcome: answered}}
+- name: an extension that never called abroad does so for long
+  expect: [first_call_to_country, unusual_minutes_abroad, unusual_spend, unusual_destinations]
+  events:
+    - {count: 9, every_s: 86400, json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered}}
+    - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "31", call.seconds: 1200, call.cost: 3}}
+    - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "32", call.seconds: 1200, call.cost: 3}}
+    - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "33", call.seconds: 1200, call.cost: 3}}
+    - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "34", call.seconds: 1200, call.cost: 3}}
+    - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "39", call.seconds: 1200, call.cost: 3}}
+- name: a new extension has no baseline
+  expect: [first_call_to_country]
+  near: [unusual_minutes_abroad, unusual_spend, unusual_destinations]
+  events:
+    - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "31", call.seconds: 1200, call.cost: 3}}
+    - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "32", call.seconds: 1200, call.cost: 3}}
+    - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "33", call.seconds: 1200, call.cost: 3}}
+    - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "34", call.seconds: 1200, call.cost: 3}}
+    - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "39", call.seconds: 1200, call.cost: 3}}

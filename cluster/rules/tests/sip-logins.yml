@@ -103,3 +103,12 @@
   events:
     - {count: 16, every_s: 60, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, src_endpoint.ip: "203.0.113.9", sip.method: INVITE, call.to: "0301234{n}"}}
     - {count: 16, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, src_endpoint.ip: "203.0.113.9", sip.method: SUBSCRIBE}}
+- name: a stranger tries prefixes
+  expect: [sip_prefix_scan]
+  events:
+    - {count: 20, json: {category: sip, metadata.event_code: ExtensionNotFound, src_endpoint.ip: 203.0.113.9, call.to: "{n}005352345678"}}
+- name: some calls are rejected
+  expect: []
+  near: [sip_prefix_scan]
+  events:
+    - {count: 19, json: {category: sip, metadata.event_code: ExtensionNotFound, src_endpoint.ip: 203.0.113.9, call.to: "{n}005352345678"}}

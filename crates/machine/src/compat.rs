@@ -94,6 +94,8 @@ pub mod since {
     pub const SETTINGS: Edition = Fourth;
     /// The safeguards of a safe cluster bind, and the sessions of a deleted tenant end for good.
     pub const SAFE_SETUP: Edition = Fourth;
+    /// One node watches the sources of its region, and the others tell it what they receive.
+    pub const WATCHED_SOURCES: Edition = Fourth;
     /// Recordings have tags, lifecycle rules, a longest lock and a quota, their key rotates, and listens have an index.
     pub const MANAGED_BUCKETS: Edition = Fourth;
 }

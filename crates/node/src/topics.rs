@@ -236,6 +236,7 @@ impl Topics {
             (Some(Area::Pipeline), self.incidents.tasks()),
             (Some(Area::Rules), (0..of).map(|number| Arc::new(shard(number)) as Arc<dyn LeasedTask>).collect()),
             (Some(Area::Pipeline), self.ingestion.tasks()),
+            (None, siem::sources::region::tasks(&self.ingestion.sources)),
             (Some(Area::Rules), siem::blocks::task::tasks(&self.blocks)),
             (Some(Area::Backup), backup::schedule::task::tasks(&self.backups)),
             (None, controls::probes::tasks(&self.prober)),

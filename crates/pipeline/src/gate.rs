@@ -83,8 +83,11 @@ impl Sink for GatedSink {
     }
 
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+        self.deliver_for(&[], notifications).await
+    }
+    async fn deliver_for(&self, owners: &[String], notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         if self.gate.admits().await {
-            return self.sink.deliver(notifications).await;
+            return self.sink.deliver_for(owners, notifications).await;
         }
         let why = "strict mode refuses this sink without TLS and authentication: see `holdfast check-config`";
         (0, Err(Refused::Later(why.into())))

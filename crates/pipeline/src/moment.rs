@@ -10,7 +10,7 @@ use serde_json::Value;
 #[derive(Clone, Debug)]
 pub(crate) struct TimeParser {
     format: Option<String>,
-    zone: TimeZone,
+    pub(crate) zone: TimeZone,
 }
 
 impl TimeParser {

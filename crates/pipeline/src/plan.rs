@@ -220,12 +220,13 @@ impl Plan {
             },
         }
         for (index, step) in self.steps.iter().enumerate() {
-            let records = std::mem::take(&mut inboxes[index]);
+            let mut records = std::mem::take(&mut inboxes[index]);
             if records.is_empty() {
                 continue;
             }
             let mut counts = StepCounts { received: records.len() as u64, ..StepCounts::default() };
             let mut out = Outputs::default();
+            records.iter_mut().for_each(|(_, record)| step.transform.preview(record));
             for (path, record) in records {
                 step.transform.apply(record, &mut out);
                 counts.sent += out.passed.len() as u64;

@@ -1,13 +1,14 @@
 //! Sinks that are replaced while tasks deliver to them. A delivery that has begun ends at the old sink, and its retry
 //! goes to the new one, so nothing is interrupted.
 
-use crate::sink::{Notification, Refused, Sink};
+use crate::sink::{Bulk, Notification, Refused, Roll, Sink};
+use archive::export::Row;
 use async_trait::async_trait;
 use parking_lot::RwLock;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The current sink of one name. It offers no [`Sink::bulk`].
+/// The current sink of one name.
 pub(crate) struct Switch {
     name: String,
     sink: RwLock<Arc<dyn Sink>>,
@@ -46,8 +47,25 @@ impl Sink for Switch {
     }
 
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+        self.deliver_for(&[], notifications).await
+    }
+    async fn deliver_for(&self, owners: &[String], notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         let sink = self.current();
-        sink.deliver(notifications).await
+        sink.deliver_for(owners, notifications).await
+    }
+    fn bulk(&self) -> Option<&dyn Bulk> {
+        self.current().bulk().map(|_| self as &dyn Bulk)
+    }
+}
+
+#[async_trait]
+impl Bulk for Switch {
+    fn roll(&self) -> Roll {
+        self.current().bulk().map(|bulk| bulk.roll()).unwrap_or_default()
+    }
+    async fn put(&self, owners: &[String], rows: Arc<Vec<Row>>) -> Result<(), Refused> {
+        let sink = self.current();
+        sink.bulk().ok_or_else(|| Refused::Later("the sink has another type now".into()))?.put(owners, rows).await
     }
 }
 

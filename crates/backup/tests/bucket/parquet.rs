@@ -33,9 +33,9 @@ async fn the_sink_uploads_into_a_locked_bucket_with_a_session_token() {
     let entry = Entry { tenant: "acme".into(), source: raw.source, event: events::normalise::normalise(&raw).unwrap() };
     let rows = Arc::new(vec![Row { entry, line: None }]);
 
-    let refused = sink("another token").put(Arc::clone(&rows)).await;
+    let refused = sink("another token").put(&[], Arc::clone(&rows)).await;
     assert!(matches!(&refused, Err(Refused::Later(why)) if why.contains("InvalidToken")), "{refused:?}");
-    sink(key.token.as_ref().unwrap()).put(Arc::clone(&rows)).await.unwrap();
+    sink(key.token.as_ref().unwrap()).put(&[], Arc::clone(&rows)).await.unwrap();
     let expected = export::objects(&rows, false).unwrap().remove(0);
     let stored = SERVER.s3(&format!("GET /lake/events/{}", expected.path.replace('=', "%3D")), b"");
     assert_eq!((stored.header("x-amz-object-lock-mode"), &stored.body[..]), (Some("COMPLIANCE"), &expected.bytes[..]));

@@ -10,8 +10,10 @@ use pipeline::record::Record;
 use pipeline::runtime::dead_letters_folder;
 use pipeline::topology::graph::{self, draw};
 use pipeline::topology::{Finding, Topology};
+use pipeline::transform::exchange::survey;
 use serde_json::json;
 use siem::ingest::topology as intake;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 /// Commands for a topology and its dead letters.
@@ -43,6 +45,17 @@ pub enum Command {
         /// Print JSON.
         #[arg(long)]
         json: bool,
+    },
+    /// Show how a sample of a telephone exchange's logs or call records is read, and propose its description.
+    Describe {
+        /// The sample, of at most 64 MiB.
+        file: PathBuf,
+        /// Read it by the transform `exchange` in this topology.
+        #[arg(long, value_name = "FILE")]
+        exchange: Option<PathBuf>,
+        /// Print the events as lines of JSON instead, as `holdfast rules backtest` takes them.
+        #[arg(long)]
+        events: bool,
     },
     /// Manage dead letters: events that could not be processed.
     #[command(subcommand)]
@@ -121,6 +134,7 @@ pub fn run(command: &Command) -> Result<()> {
             print!("{}", draw(&read_valid(file)?, format));
             Ok(())
         }
+        Command::Describe { file, exchange, events } => describe(file, exchange.as_deref(), *events),
         Command::Test { file, json } => test(file, *json),
         Command::DeadLetters(command) => dead_letters(command),
     }
@@ -303,4 +317,26 @@ impl Chosen {
         letters.retain(|letter| wanted.has(letter));
         Ok(letters)
     }
+}
+
+fn describe(file: &Path, exchange: Option<&Path>, prints_events: bool) -> Result<()> {
+    let read = |path: &Path| -> Result<String> {
+        let (named, mut bytes) = (|| path.display().to_string(), Vec::new());
+        std::fs::File::open(path).and_then(|file| file.take(64 << 20).read_to_end(&mut bytes)).with_context(named)?;
+        anyhow::ensure!(bytes.len() < 64 << 20, "{}: a sample has less than 64 MiB; cut one with `tail`", named());
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    };
+    let (topology, now_ms) =
+        (exchange.map(read).transpose()?, model::time::Clock::wall_ms(&replica::world::SystemClock::new()));
+    let events =
+        survey::read(&read(file)?, topology.as_deref(), now_ms).map_err(anyhow::Error::msg).context("--exchange")?;
+    if prints_events {
+        events.iter().for_each(|event| println!("{}", json!(event)));
+        return Ok(());
+    }
+    survey::summary(&events).iter().for_each(|line| println!("# {}", crate::terminal::show::plain(line)));
+    if exchange.is_none() {
+        println!("\n{}", survey::propose(&events));
+    }
+    Ok(())
 }

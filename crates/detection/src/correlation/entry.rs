@@ -180,6 +180,8 @@ pub(super) struct Satisfied {
     pub(super) events: Arc<[Arc<EventSummary>]>,
     /// Whether the clock of one of the events was ahead.
     pub(super) is_clamped: bool,
+    /// Its measure and the usual one, if it was compared with a baseline.
+    pub(super) against: Option<(f64, f64)>,
 }
 
 impl Satisfied {
@@ -194,7 +196,7 @@ impl Satisfied {
         let mut events: Vec<_> = events.take(events_max).collect();
         events.sort_by_key(|event| (event.time_ms, event.id));
         events.dedup_by_key(|event| event.id);
-        Self { key, events: events.into(), is_clamped }
+        Self { key, events: events.into(), is_clamped, against: None }
     }
 }
 

@@ -11,6 +11,7 @@ use super::reading::{Context, Evaluator, Outcome};
 use super::window_state::{Chain, ExtraState};
 use crate::id::AlertId;
 use crate::rules::CorrelationPlan;
+use model::codec::{CodecError, decode, encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -60,8 +61,17 @@ pub(super) struct KeyRow {
     beyond: ExtraState,
 }
 
-#[cfg(test)]
 impl KeyRow {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        if self.beyond.baseline == Default::default() { encode(self) } else { encode(&(self, &self.beyond.baseline)) }
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        let with = |(row, baseline): (Self, _)| Self { beyond: ExtraState { baseline, ..row.beyond }, ..row };
+        decode(bytes).or_else(|_| decode(bytes).map(with))
+    }
+
+    #[cfg(test)]
     pub(super) fn example(alert: AlertId, judged: Option<OrderKey>) -> Self {
         Self {
             group: vec!["ann".into(), "b".into()],
@@ -71,7 +81,7 @@ impl KeyRow {
             touched_ms: 5_000,
             chain: (Some(400), 3),
             alert: Some(alert),
-            beyond: ExtraState { count: 2, sum: -1, judged },
+            beyond: ExtraState { count: 2, sum: -1, judged, ..ExtraState::default() },
         }
     }
 }

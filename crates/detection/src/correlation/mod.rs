@@ -11,6 +11,7 @@
 //! watermark. `plan.closes()` holds if the condition is closed or there is such a delay.
 
 mod absent;
+mod baseline;
 mod burst;
 mod delta;
 mod entry;
@@ -165,6 +166,8 @@ impl Correlator {
         let is_behind = state.is_behind(time_ms);
         let may_lack_entries = source.is_late || time_ms <= gap_ms;
         outcome.late = is_isolated || is_behind || (may_lack_entries && !state.is_complete_at(&self.plan, time_ms));
+        // Reprocessing has no baseline, and would withdraw its alerts.
+        outcome.late &= self.plan.shape.times_usual().is_none();
         outcome.isolated = is_isolated && !is_behind;
         outcome.add(if is_behind { state.add_late(ctx, &entry) } else { state.insert(ctx, entry) });
         if state.is_unsettled() {
@@ -224,7 +227,8 @@ impl Correlator {
         let slowest_ms = if self.plan.delay_ms > 0 { watermarks.slowest_ms } else { u64::MAX };
         let (plan, tenant) = (&self.plan, &self.tenant);
         let closes = plan.closes();
-        let abandoned_after_ms = plan.timespan_ms.saturating_add(plan.delay_ms).saturating_add(grace_ms);
+        let kept_ms = plan.timespan_ms + plan.shape.times_usual().map_or(0, |_| baseline::HISTORY_MS);
+        let abandoned_after_ms = kept_ms.saturating_add(plan.delay_ms).saturating_add(grace_ms);
         let (mut expired, mut swept) = (Vec::new(), Swept::default());
         for (group, state) in &mut self.keys {
             let watermark = state.watermark(closes, watermarks);
@@ -234,7 +238,7 @@ impl Correlator {
             let make = alert_maker(plan, tenant, group);
             let (mut outcome, changed) = state.fold(Context { plan, make: &make }, watermark_ms);
             // A key expires if no window can be completed any more, or if it has been silent too long by the clock.
-            let is_over = state.is_over(watermark_ms, plan.timespan_ms);
+            let is_over = state.is_over(watermark_ms, kept_ms);
             let is_abandoned = !is_over && state.is_abandoned(read_ms, abandoned_after_ms, closes);
             let (extended, is_reported) = state.growth(plan, read_ms, is_over || is_abandoned);
             outcome.extended = extended;
@@ -339,7 +343,7 @@ impl Stored {
     /// Decodes a row. `suffix` is the part of its key after the names of correlation and group key.
     pub(crate) fn read(&mut self, suffix: &[u8], bytes: &[u8]) -> Result<(), CodecError> {
         if suffix.is_empty() {
-            self.key = Some(decode(bytes)?);
+            self.key = Some(KeyRow::decode(bytes)?);
             return Ok(());
         }
         let key = OrderKey::from_bytes(suffix).ok_or(CodecError::Malformed)?;
@@ -441,7 +445,7 @@ impl Correlator {
                 });
                 rows.insert([&prefix[..], &key.to_bytes()].concat(), row);
             });
-            rows.insert(prefix, Some(encode(&state.row(&group))));
+            rows.insert(prefix, Some(state.row(&group).encode()));
             let bursts = Some(state.bursts()).filter(|bursts| !bursts.is_empty()).map(encode);
             let bursts = bursts.map(|row| (row_key(&self.bursts_name, &group), Some(row)));
             rows.extend(bursts);

@@ -163,7 +163,7 @@ impl Evaluator {
         let satisfied = match (begins, ctx.plan.feeds_others) {
             (true, _) => self.window_state.satisfied(entry.key, usize::MAX),
             (false, true) => self.window_state.satisfied(entry.key, EVIDENCE_MAX),
-            (false, false) => Satisfied { key: entry.key, events: Arc::new([]), is_clamped: false },
+            (false, false) => Satisfied { key: entry.key, events: Arc::new([]), is_clamped: false, against: None },
         };
         Some(self.build_match(ctx, begins, satisfied, previous))
     }
@@ -207,7 +207,7 @@ impl Evaluator {
 
     /// Turns a satisfied window into a match, with an alert if a burst `begins` with it.
     fn build_match(&mut self, ctx: Context<'_>, begins: bool, satisfied: Satisfied, previous: Option<&Match>) -> Match {
-        let Satisfied { key, events, is_clamped } = satisfied;
+        let Satisfied { key, events, is_clamped, against } = satisfied;
         let is_same = |alert: &&Arc<Alert>| {
             alert.clamped == is_clamped
                 && alert.events.len() == events.len()
@@ -215,7 +215,15 @@ impl Evaluator {
         };
         // The previous alert is reused if it has the same events, because building one from many events is slow.
         let reused = previous.and_then(|previous| previous.alert.as_ref()).filter(is_same).cloned();
-        let make = || Arc::new(Alert { clamped: is_clamped, ..(ctx.make)(&events) });
+        let make = || {
+            let mut alert = Alert { clamped: is_clamped, ..(ctx.make)(&events) };
+            if let Some((now, usual)) = against {
+                let round = |measure: f64| (measure * 100.0).round() / 100.0;
+                alert.rule.title =
+                    format!("{}: {}, usually at most {}", alert.rule.title, round(now), round(usual)).into();
+            }
+            Arc::new(alert)
+        };
         let alert = begins.then(|| reused.unwrap_or_else(make));
         self.alert = alert.as_ref().map(|alert| alert.id).or(self.alert);
         let events = if events.len() > EVIDENCE_MAX { events[..EVIDENCE_MAX].into() } else { events };

@@ -102,6 +102,12 @@ impl Shape {
         matches!(self, Self::Window { .. } | Self::Absent { .. })
     }
 
+    /// Returns the factor by which a window has to exceed the baseline of its key, if it is compared with one.
+    pub(crate) fn times_usual(&self) -> Option<f64> {
+        let Self::Window { bounds, .. } = self else { return None };
+        bounds.iter().find(|bound| bound.comparison == Comparison::TimesUsual).map(|bound| bound.value)
+    }
+
     /// Returns whether the condition needs numeric values.
     pub(crate) fn wants_numbers(&self) -> bool {
         let measure = match self {
@@ -139,6 +145,8 @@ pub(crate) fn within(bounds: &[Bound], measure: f64) -> bool {
         Comparison::LessOrEqual => measure <= bound.value,
         Comparison::Equal => measure == bound.value,
         Comparison::NotEqual => measure != bound.value,
+        // The baseline of the key decides.
+        Comparison::TimesUsual => true,
     })
 }
 

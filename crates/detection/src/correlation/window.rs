@@ -3,6 +3,7 @@
 //! Each window begins with the first entry after the previous window and lasts the timespan. State is bounded: entries
 //! beyond a limit are counted but not kept, and the caller learns how many were lost.
 
+use super::baseline::Baseline;
 use super::entry::{Amount, Entry, OrderKey, Satisfied};
 use super::shape::{Measure, from_fixed, within};
 use crate::rules::CorrelationPlan;
@@ -22,6 +23,7 @@ pub(super) struct Window {
     pub(super) count: u64,
     /// The sum of their values.
     pub(super) sum: i128,
+    pub(super) baseline: Baseline,
     /// The first entries, and those whose values are needed.
     kept: BTreeMap<OrderKey, Entry>,
     /// The number of entries for each value.
@@ -72,14 +74,24 @@ impl Window {
         if first.time_ms.saturating_add(plan.timespan_ms) >= until_ms {
             return None;
         }
-        let window = std::mem::take(self);
+        let mut window = std::mem::take(self);
+        self.baseline = std::mem::take(&mut window.baseline);
         window.kept.values().for_each(on_drop);
         let evidence: Vec<&Entry> = match measure {
             Measure::Share => window.with_share_within(bounds),
             _ if within(bounds, window.measure(measure, plan)) => window.kept.values().take(EVIDENCE_MAX).collect(),
             _ => Vec::new(),
         };
-        if evidence.is_empty() { None } else { Some(Satisfied::of(first, evidence)) }
+        let satisfied = (!evidence.is_empty()).then(|| Satisfied::of(first, evidence));
+        let Some(factor) = plan.shape.times_usual() else { return satisfied };
+        let (now, usual) = (window.measure(measure, plan), self.baseline.usual(first.time_ms));
+        let unusual = satisfied.zip(usual.filter(|usual| now > factor * usual));
+        // An unusual window counts little, so that one fraud does not hide the next, and a new habit is learned in days.
+        self.baseline.learn(
+            first.time_ms,
+            unusual.as_ref().map_or(now, |(_, usual)| (1.5 * usual).max(now / factor / 4.0).min(now)),
+        );
+        unusual.map(|(satisfied, usual)| Satisfied { against: Some((now, usual)), ..satisfied })
     }
 
     fn measure(&self, measure: Measure, plan: &CorrelationPlan) -> f64 {

@@ -5,6 +5,7 @@
 //! to the [`Shape`] of the same name; a term is a set of rules that fulfils the condition.
 
 use super::absent::Absent;
+use super::baseline::Baseline;
 use super::entry::{Amount, Entry, OrderKey, Satisfied};
 use super::shape::{Shape, from_fixed};
 use super::window::Window;
@@ -46,6 +47,9 @@ pub(super) struct ExtraState {
     pub(super) count: u64,
     pub(super) sum: i128,
     pub(super) judged: Option<OrderKey>,
+    /// Stored after the key's row, and only by a correlation that has one.
+    #[serde(skip)]
+    pub(super) baseline: Baseline,
 }
 
 /// The result of reading an entry.
@@ -163,6 +167,12 @@ impl WindowState {
             (Self::Overlap(newest), Shape::Overlap { at_least }) => {
                 add_interval(newest, entry, &within, on_drop) >= *at_least as usize
             }
+            // Further rules only show that the key was active.
+            (Self::Window(window), shape) if entry.key.slot > 0 && shape.times_usual().is_some() => {
+                window.baseline.learn(entry.key.time_ms, 0.0);
+                on_drop(entry);
+                false
+            }
             (Self::Window(window), Shape::Window { measure, .. }) => {
                 lost = window.step(*measure, entry, on_drop);
                 false
@@ -180,8 +190,8 @@ impl WindowState {
     /// entries dropped because of a limit.
     pub(super) fn add_late(&mut self, plan: &CorrelationPlan, entry: &Entry, on_drop: &mut dyn FnMut(&Entry)) -> u64 {
         match (&mut *self, &plan.shape) {
-            (Self::Window(window), Shape::Window { measure, .. }) if window.begins_before(&entry.key) => {
-                window.step(*measure, entry, on_drop)
+            (Self::Window(window), Shape::Window { .. }) if window.begins_before(&entry.key) => {
+                self.step(plan, entry, on_drop).lost
             }
             (Self::Absent(absent), Shape::Absent { .. }) if absent.may_need(plan, &entry.key) => {
                 absent.step(entry, on_drop)
@@ -285,6 +295,7 @@ impl WindowState {
         let newest = match self {
             Self::Count(newest) | Self::Overlap(newest) | Self::Sum { newest, .. } => newest.back(),
             Self::Distinct { newest, .. } => newest.values().next_back(),
+            Self::Window(window) if window.kept().is_empty() => return window.baseline.newest_ms(),
             Self::Window(window) => window.kept().values().next_back(),
             Self::Absent(absent) => absent.kept().values().next_back(),
             Self::Ordered { .. } | Self::Either { .. } => self.entries().max_by_key(|entry| entry.key),
@@ -306,7 +317,9 @@ impl WindowState {
     /// Returns the part of the state that cannot be derived from the kept entries.
     pub(super) fn extra_state(&self) -> ExtraState {
         match self {
-            Self::Window(window) => ExtraState { count: window.count, sum: window.sum, judged: None },
+            Self::Window(window) => {
+                ExtraState { count: window.count, sum: window.sum, judged: None, baseline: window.baseline.clone() }
+            }
             Self::Absent(absent) => ExtraState { judged: absent.judged, ..ExtraState::default() },
             _ => ExtraState::default(),
         }
@@ -315,7 +328,9 @@ impl WindowState {
     /// Restores that part after all kept entries were read.
     pub(super) fn restore(&mut self, beyond: &ExtraState) {
         match self {
-            Self::Window(window) => (window.count, window.sum) = (beyond.count, beyond.sum),
+            Self::Window(window) => {
+                (window.count, window.sum, window.baseline) = (beyond.count, beyond.sum, beyond.baseline.clone())
+            }
             Self::Absent(absent) => absent.judged = beyond.judged,
             _ => {}
         }

@@ -56,6 +56,12 @@ pub(super) fn correlation(file: &Arc<str>, line: u32, root: &Mapping, value: &Va
 
 fn correlation_kind(kind: &str, condition: Option<&Value>, rules: &[String]) -> Result<CorrelationKind, Failure> {
     let bounds = condition.and_then(Value::as_mapping).map(bounds).transpose()?;
+    if bounds.iter().flatten().any(|bound| {
+        bound.comparison == Comparison::TimesUsual
+            && (bound.value < 1.0 || !matches!(kind, "event_count" | "value_count" | "value_sum"))
+    }) {
+        return Err(wrong("times_usual", "at least 1, in event_count, value_count or value_sum"));
+    }
     let required_bounds = || bounds.clone().filter(|bounds| !bounds.is_empty()).ok_or_else(|| missing("condition"));
     let fields = || {
         let fields = condition.and_then(|condition| condition.get("field")).and_then(strings);
@@ -153,6 +159,7 @@ fn bounds(condition: &Mapping) -> Result<Vec<Bound>, Failure> {
             "lte" => Comparison::LessOrEqual,
             "eq" => Comparison::Equal,
             "neq" => Comparison::NotEqual,
+            "times_usual" => Comparison::TimesUsual,
             "field" | "percentile" | "expression" => continue,
             _ => return Err(wrong(key, "one of gt, gte, lt, lte, eq, neq, field, percentile and expression")),
         };

@@ -243,6 +243,8 @@ pub enum Comparison {
     Equal,
     /// `neq`
     NotEqual,
+    /// `times_usual`: above this multiple of the highest window of the last weeks.
+    TimesUsual,
 }
 
 impl Comparison {
@@ -254,6 +256,7 @@ impl Comparison {
             Self::Less => "<",
             Self::LessOrEqual => "≤",
             Self::Equal => "=",
+            Self::TimesUsual => "above the usual by a factor of",
             Self::NotEqual => "≠",
         }
     }

@@ -1,7 +1,7 @@
-//! Correlations beyond Sigma: first events, overlapping intervals, and defaults of fields.
+//! Correlations beyond Sigma: first events, overlapping intervals, baselines, and defaults of fields.
 
 use crate::support::{feed, plain, rules};
-use detection::engine::{Detector, Options};
+use detection::engine::{Detector, Effect, Input, Options};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -48,6 +48,34 @@ fn events_without_a_field_are_grouped_by_its_default() {
     let events = || [(1, json!({})), (2, json!({"tenant": "acme"})), (3, json!({}))];
     assert!(alerts(count, events()).is_empty());
     assert_eq!(alerts(&format!("{count}, defaults: {{tenant: platform}}"), events()), [[1, 3]]);
+}
+
+#[test]
+fn a_baseline_is_learnt_across_restarts_and_its_alert_says_what_was_usual() {
+    let rules = std::sync::Arc::new(rules(
+        "title: a\nname: a\nlogsource: {}\ndetection: {s: {kind: call}, condition: s}\n---\ntitle: Cost\n\
+         correlation: {type: value_sum, rules: [a], group-by: [user], timespan: 1h, condition: {field: cost, gte: 10, times_usual: 3}}",
+    ));
+    let (mut rows, mut effects) = (std::collections::BTreeMap::new(), Vec::new());
+    for day in 0..10 {
+        let mut detector = Detector::restore(rules.clone(), Options::default(), rows.clone()).unwrap().0;
+        let now_ms = crate::support::NOW_MS + day * 86_400_000;
+        let costs: &[_] =
+            if day < 9 { &[("quiet", 4), ("busy", 40)] } else { &[("quiet", 50), ("busy", 50), ("new", 50)] };
+        for (number, (user, cost)) in (day * 3..).zip(costs) {
+            let event = plain(number, now_ms, json!({"kind": "call", "user": user, "cost": cost}));
+            detector.step(now_ms, Input::Event(event), &mut effects);
+        }
+        (1..20).for_each(|hour| detector.step(now_ms + hour * 3_600_000, Input::Tick, &mut effects));
+        for (key, row) in detector.take_rows() {
+            rows.remove(&key);
+            rows.extend(row.map(|row| (key, row)));
+        }
+    }
+    let titles = effects
+        .iter()
+        .filter_map(|effect| if let Effect::Alert(alert) = effect { Some(&*alert.rule.title) } else { None });
+    assert_eq!(titles.collect::<Vec<_>>(), ["Cost: 50, usually at most 4"]);
 }
 
 proptest! {

@@ -28,7 +28,7 @@ pub struct Unread {
 #[derive(Debug, Default)]
 pub(super) struct Draft {
     pub(super) time_ms: u64,
-    /// Whether the time was written without a zone, so that a carrier's time is preferred.
+    /// Whether the time was written without a zone, which a carrier's time may reveal.
     pub(super) is_local_time: bool,
     pub(super) received_ms: u64,
     /// Whether it is an event of Windows' event log.
@@ -60,10 +60,23 @@ impl Draft {
         (self.time_ms, self.unread.time, self.is_local_time) = (time_ms, false, true);
     }
 
-    /// Uses the time of the carrier, unless the message has a better one.
+    /// Uses the time of the carrier if the message has none. A shipper stamps a line when it reads it, which may be days
+    /// later, so of a message with a local time it can only tell the zone.
     pub(super) fn carrier_time(&mut self, time_ms: Option<u64>) {
-        if let Some(time_ms) = time_ms.filter(|_| self.unread.time || self.is_local_time) {
-            self.time(time_ms);
+        let Some(time_ms) = time_ms else { return };
+        if self.unread.time {
+            return self.time(time_ms);
+        }
+        let behind_s = (time_ms.cast_signed() - self.time_ms.cast_signed()) / 1_000 + 5;
+        let (offset_s, delay_s) = (behind_s.div_euclid(900) * 900, behind_s.rem_euclid(900));
+        // A line cannot be from the future. West of Greenwich, only one that was read at once shows its zone.
+        let is_zone = (-14 * 3_600..0).contains(&offset_s)
+            || delay_s <= 35 && offset_s <= 11 * 3_600 && (offset_s % 3_600 == 0 || matches!(offset_s, 9_000 | 12_600));
+        if self.is_local_time && is_zone {
+            self.time(self.time_ms.saturating_add_signed(offset_s * 1_000));
+            if let Some(start_ms) = self.fields.get("call.start_ms").and_then(Value::as_u64) {
+                self.set("call.start_ms", start_ms.saturating_add_signed(offset_s * 1_000));
+            }
         }
     }
 

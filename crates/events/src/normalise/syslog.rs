@@ -39,8 +39,16 @@ pub(super) fn of_line(line: &Syslog, received_ms: u64) -> Draft {
     let draft = alone(line, received_ms);
     match (!draft.is_understood()).then(|| forwarded(&line.message, received_ms)).flatten() {
         Some(inner) => alone(&inner, received_ms).over(draft),
+        None if !draft.is_understood() => after_tag(line, received_ms).unwrap_or(draft),
         None => draft,
     }
+}
+
+/// Reads a message after a tag without a colon, as rsyslog writes it for files.
+fn after_tag(line: &Syslog, received_ms: u64) -> Option<Draft> {
+    let (tag, message) = line.message.split_once(' ').filter(|_| line.program.is_none() && line.host.is_some())?;
+    Some(alone(&Syslog { program: Some(tag.into()), message: message.into(), ..line.clone() }, received_ms))
+        .filter(Draft::is_understood)
 }
 
 /// Converts a line whose message is a product's, a JSON object, or plain text.

@@ -4,6 +4,7 @@
 
 use anyhow::{Context as _, bail, ensure};
 use identity::oidc::Flow;
+use pipeline::sink::webhook::open_proxy;
 use pipeline::tls::ClientTls;
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{RequestBuilder, StatusCode, Url};
@@ -39,6 +40,10 @@ pub struct ProviderConfig {
     pub client_secret: Option<PathBuf>,
     /// The authority of the provider's certificate; the system's authorities by default.
     pub ca: Option<PathBuf>,
+    /// The address of an HTTP proxy, through which the TLS connection is tunnelled.
+    pub proxy: Option<String>,
+    /// The file with `USER:PASSWORD` for the proxy.
+    pub proxy_login: Option<PathBuf>,
     /// The claim that names the person.
     #[serde(default = "subject")]
     pub claim: String,
@@ -97,7 +102,7 @@ struct Endpoints {
 impl ProviderConfig {
     /// Makes relative paths absolute.
     pub fn resolve(&mut self, folder: &Path) {
-        for path in self.client_secret.iter_mut().chain(&mut self.ca) {
+        for path in self.client_secret.iter_mut().chain(&mut self.ca).chain(&mut self.proxy_login) {
             *path = folder.join(&*path);
         }
     }
@@ -133,6 +138,8 @@ impl Provider {
         let secret = config.client_secret.as_deref().map(pipeline::resource::secret).transpose();
         let tls = ClientTls { ca: config.ca.clone(), ..ClientTls::default() }.load().context("ca")?;
         let http = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(CALL_TIMEOUT);
+        let proxy = open_proxy(config.proxy.as_deref(), config.proxy_login.as_deref(), &config.issuer)?;
+        let http = proxy.into_iter().fold(http, reqwest::ClientBuilder::proxy);
         Ok(Self {
             config: config.clone(),
             secret: secret.context("client_secret")?,
@@ -293,5 +300,16 @@ mod tests {
         let response = json!({"error": "invalid_client", "error_description": "AADSTS7000222: the secret has expired"});
         assert_eq!(error_of(&response), "invalid_client: AADSTS7000222: the secret has expired");
         assert_eq!(error_of(&json!({"error": "x".repeat(5000)})).len(), ERROR_CHARACTERS_MAX);
+    }
+
+    #[tokio::test]
+    async fn the_provider_is_called_through_the_proxy() {
+        use tokio::io::AsyncReadExt as _;
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (issuer, proxy) = (format!("https://{address}"), Some(format!("http://{address}")));
+        let provider = Provider::open(&ProviderConfig { issuer, proxy, ..config(false) }).unwrap();
+        let asked = async { listener.accept().await.unwrap().0.read_u64().await.unwrap() };
+        assert_eq!(&tokio::join!(provider.endpoints(), asked).1.to_be_bytes(), b"CONNECT ");
     }
 }

@@ -156,6 +156,8 @@ pub struct EscalationConfig {
     pub join_never: BTreeSet<Entity>,
     /// The longest time between an alert and an incident that it joins; `None` for the default.
     pub join_window_ms: Option<u64>,
+    /// The tenants whose shared alerts join incidents of that tenant, and none of the platform.
+    pub join_by_tenant: BTreeSet<Arc<str>>,
     /// The time after which an alert counts half; `None` for the default.
     pub half_life_ms: Option<u64>,
     /// The time at which the document took effect.

@@ -105,6 +105,8 @@ impl Reader<'_> {
             let entity = self.entity(text);
             self.config.join_never.extend(entity);
         }
+        self.config.join_by_tenant =
+            raw.joining.by_tenant.iter().filter_map(|one| self.name(one, "the tenant")).collect();
         let (window, half_life) = (raw.joining.window.as_ref(), raw.risk.half_life.as_ref());
         self.config.join_window_ms = window.and_then(|text| self.duration(text, "window", &JOIN_WINDOW_MS));
         self.config.half_life_ms = half_life.and_then(|text| self.duration(text, "half_life", &HALF_LIFE_MS));

@@ -15,6 +15,7 @@ mod machines;
 mod pages;
 mod passkeys;
 mod past;
+mod receivers;
 mod recordings;
 mod recovery_point;
 mod sessions;

@@ -64,7 +64,9 @@ async fn what_was_held_back_for_long_does_not_hide_what_was_stored_before_it() {
     tokio::time::sleep(Duration::from_secs(700)).await;
     let now_ms = fixture.now_ms();
     let other = |time_ms: u64| knock("-", time_ms).replace("doors", "other");
-    fixture.ingest_of(begin_ms - 3_600_000, [other(begin_ms - 3_600_000)]).await;
+    for _ in 0..66 {
+        fixture.ingest_of(begin_ms - 3_600_000, (0..TURN).map(|_| other(begin_ms - 3_600_000))).await;
+    }
     fixture.ingest((0..TURN as u64).map(|_| other(now_ms))).await;
     fixture.ingest([knock("c", now_ms), knock("a", begin_ms + 2)]).await;
     fixture.until(|fixture| fixture.alerts().iter().any(|alert| alert.late && alert.group_key["door"] == "a")).await;

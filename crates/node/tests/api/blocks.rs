@@ -3,10 +3,12 @@
 use crate::fixture::{Client, HOME, until};
 use identity::{Grant, Role};
 use machine::command::Command;
-use machine::control::platform::BLOCKS;
+use machine::control::platform::{BLOCKS, SEARCHES};
+use machine::keys;
 use serde_json::{Value, json};
 use siem::config::BlocksConfig;
 use siem::rules::snapshot::RuleSnapshot;
+use std::ops::Bound::Unbounded;
 use std::time::Duration;
 use transport::MemoryNetwork;
 
@@ -184,4 +186,48 @@ async fn a_block_by_hand_needs_one_address_an_end_and_a_reason() {
     }
     let added = carol.post("/v1/blocks", by_hand(&carol, "2001:DB8:0::1")).await.json();
     assert_eq!((&added["address"], &added["by"]), (&json!("2001:db8::1"), &json!("carol")));
+}
+
+fn search() -> Value {
+    json!({"name": "scanner", "language": "words", "text": BAD})
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenant_of_one_region_is_refused_what_would_go_to_all_but_its_alerts_block() {
+    let [carol, _us] = start(["eu", "us"], ON).await;
+    let created =
+        carol.post("/v1/tenants", json!({"name": "bolt", "continuity_class": 1, "allowed_regions": ["eu"]})).await;
+    assert_eq!(created.status, 201, "{}", created.text());
+    let sven = carol.add_user("sven", "bolt", Grant::whole(Role::Soc)).await;
+    assert_eq!(sven.post("/v1/events/searches", search()).await.status, 200);
+    crate::safeguards::turn_on(&carol, "baseline").await;
+    for (path, body) in [("/v1/blocks", by_hand(&sven, BAD)), ("/v1/events/searches", search())] {
+        let refused = sven.post(path, body).await;
+        assert!(refused.status == 409 && refused.text().contains("allowed_regions lacks us"), "{}", refused.text());
+    }
+    assert_eq!(block(&sven, LAST).await, [LAST]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erased_tenant_leaves_no_saved_search_and_no_blocked_address_in_the_audit_log() {
+    let (network, rules) = (MemoryNetwork::new(7), RuleSnapshot::of(std::sync::Arc::default()));
+    let [alice] = Client::start_grouped(&network, ["eu"], 4, model::Planted::NONE, rules).await;
+    let (carol, node) = (alice.of("carol"), &alice.node);
+    assert_ne!(node.group_of(node.control().tenant("acme").unwrap().id), node.home_id());
+    let sven = carol.add_user("sven", "acme", Grant::whole(Role::Soc)).await;
+    assert_eq!(sven.post("/v1/blocks", by_hand(&sven, BAD)).await.status, 201);
+    assert_eq!(sven.post("/v1/events/searches", search()).await.status, 200);
+    let left = || {
+        let space = node.home().machine.read_space();
+        let log = [keys::AUDIT_LEAF, keys::AUDIT_DETAIL]
+            .map(|of| space.scan(of, Unbounded, Unbounded, false, 9_999).unwrap());
+        let naming = log.iter().flatten().filter(|(_, row)| String::from_utf8_lossy(row).contains(BAD));
+        (naming.count(), node.json_records::<Value>(SEARCHES, "").unwrap().len())
+    };
+    assert_eq!(left(), (2, 1));
+    let shortened = carol.json("PATCH", "/v1/retention", &[], json!({"logs": {"deleted-tenants": 80}})).await;
+    assert_eq!(shortened.status, 200);
+    assert_eq!(carol.send("DELETE", "/v1/tenants/acme", &[], "").await.status, 202);
+    tokio::time::sleep(Duration::from_secs(240)).await;
+    assert_eq!(left(), (0, 0));
 }

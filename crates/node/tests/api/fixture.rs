@@ -124,14 +124,25 @@ impl Client {
         defect: model::Planted,
         rules: RuleSnapshot,
     ) -> [Self; N] {
-        let head = "name = 'test'\nenvironment = 'development'\npartitions = 4\ngroups = 1\ndetection_shards = 1\n";
+        Self::start_grouped(network, regions, 1, defect, rules).await
+    }
+
+    /// Like [`Client::start_detecting`], with this number of data groups.
+    pub async fn start_grouped<const N: usize>(
+        network: &MemoryNetwork,
+        regions: [&str; N],
+        groups: u16,
+        defect: model::Planted,
+        rules: RuleSnapshot,
+    ) -> [Self; N] {
+        let head = "name = 'test'\nenvironment = 'development'\npartitions = 4\ndetection_shards = 1\n";
         let region = |(id, name)| {
             let addresses = format!("link = '127.0.0.{id}:1'\napi = '127.0.0.{id}:2'\nmetrics = '127.0.0.{id}:3'");
             format!(
                 "[[regions]]\nid = {id}\nname = '{name}'\n[[regions.nodes]]\nid = {id}\nname = '{name}-1'\n{addresses}\n"
             )
         };
-        let cluster = head.to_owned() + &(1..).zip(regions).map(region).collect::<String>();
+        let cluster = format!("{head}groups = {groups}\n") + &(1..).zip(regions).map(region).collect::<String>();
         let cluster = Arc::new(Cluster::parse(&cluster).unwrap());
         let (clock, mut clients) = (Arc::new(VirtualClock(Instant::now())), Vec::new());
         for region in regions {

@@ -9,7 +9,7 @@ use serde_json::Value::Null;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-async fn turn_on(client: &Client, safeguard: &str) {
+pub async fn turn_on(client: &Client, safeguard: &str) {
     put(client, "platform", ("safeguard", safeguard), "").await;
 }
 

@@ -12,9 +12,9 @@ async fn send(client: &Client, source: &str, count: usize, event: Value) {
     assert_eq!(sent.status, 202, "{}", sent.text());
 }
 
-/// Lets a minute pass, and returns the resource and the reason of each entry about a source.
+/// Lets two minutes pass, and returns the resource and the reason of each entry about a source.
 async fn degraded(client: &Client) -> Value {
-    tokio::time::sleep(Duration::from_secs(60)).await;
+    tokio::time::sleep(Duration::from_secs(120)).await;
     let found = client.get("/v1/audit/entries?action=source.degrade").await.json();
     let entries = found["entries"].as_array().unwrap().iter();
     entries.map(|entry| json!([entry["event"]["resource"], entry["event"]["reason"]])).collect()
@@ -53,4 +53,16 @@ async fn a_fallen_share_is_recorded_once_and_a_tenant_sees_only_its_own_sources(
     let notes = json!(["acme", "api/notes", 200, 0, false]);
     assert_eq!(rows(&carol).await, json!([notes, ["platform", "api/pbx", 200, 100, true]]));
     assert_eq!(rows(&sven).await, json!([notes]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_steady_host_that_stops_is_recorded() {
+    let carol = Client::start("carol").await;
+    for minute in 0..27 {
+        for host in if minute < 17 { &["a", "b"][..] } else { &["a"] } {
+            send(&carol, "pbx", 1, json!({"device": {"hostname": host}})).await;
+        }
+        tokio::time::sleep(Duration::from_secs(60)).await;
+    }
+    assert_eq!(degraded(&carol).await, json!([["sources/api/pbx", "silent: no more events of b"]]));
 }

@@ -83,11 +83,14 @@ impl BulkDelivery {
 
     /// Delivers from the queue in memory. Collected events still occupy the queue, so a batch is at most half of it.
     pub(super) async fn drain_queue(&self, queue: &mut queue::Receiver) {
-        let Roll { events, bytes, time } = self.roll();
-        let (events, bytes) = (events.min(queue::EVENTS_MAX as usize / 2), bytes.min(queue::BYTES_MAX as usize / 2));
-        let roll = Roll { events, bytes, time };
-        let mut batches = pin!(gather(queue, time, |batch, records| self.add_records(batch, records, roll)));
-        while let Some((batch, receipts)) = batches.next().await {
+        loop {
+            // A reload may have changed the limits.
+            let Roll { events, bytes, time } = self.roll();
+            let (events, bytes) =
+                (events.min(queue::EVENTS_MAX as usize / 2), bytes.min(queue::BYTES_MAX as usize / 2));
+            let roll = Roll { events, bytes, time };
+            let mut batches = pin!(gather(&mut *queue, time, |batch, records| self.add_records(batch, records, roll)));
+            let Some((batch, receipts)) = batches.next().await else { return };
             self.deliver_all(batch).await;
             receipts.into_iter().for_each(queue::Receipt::mark_durable);
         }
@@ -164,7 +167,10 @@ impl BulkDelivery {
             let refused = self.take_refused(&mut records, &mut rows);
             self.dead_letters.append_records(&self.name, &refused).await;
             let Some(bulk) = self.sink.bulk().filter(|_| !rows.is_empty()) else { return };
-            match bulk.put(Arc::clone(&rows)).await {
+            let named = records.iter().zip(rows.iter());
+            let owners: Vec<String> =
+                named.map(|(record, row)| record.tenant.as_deref().unwrap_or(&row.entry.tenant).into()).collect();
+            match bulk.put(&owners, Arc::clone(&rows)).await {
                 Ok(()) => return self.counters.send(records.len() as u64),
                 Err(Refused::Never(why)) => {
                     let letters = records.into_iter().map(|record| (record, Refusal::Sink(why.clone())));

@@ -8,7 +8,7 @@ use super::host::NotStarted;
 use super::pump::{self, Shared};
 use super::queue;
 use super::supervise::{self, Supervisor, supervised};
-use crate::buffer::BufferConfig;
+use crate::buffer::{self, BufferConfig, WhenFull};
 use crate::exposure;
 use crate::gate::{Gate, GatedSource};
 use crate::resource::OpenError;
@@ -33,6 +33,9 @@ const DISK_LOOKS_MAX: usize = 1_000;
 
 /// The folder with a disk buffer for each component that has ever had one.
 pub(super) const BUFFERS: &str = "buffers";
+/// The settings of a buffer that the topology no longer has.
+pub(super) const LEFT_OVER: BufferConfig =
+    BufferConfig { max_bytes: 64 * 1024 * 1024, when_full: WhenFull::Block, sync: buffer::Sync::Batch };
 
 /// A function that opens a source again.
 type Reopen = Box<dyn Fn() -> BoxFuture<'static, Result<Box<dyn Source>, OpenError>> + Send>;
@@ -52,7 +55,7 @@ pub(super) struct RunningSource {
     pub(super) entry: Option<SourceEntry>,
     pub(super) token: Option<blake3::Hash>,
     pub(super) task: JoinSet<()>,
-    pumps: Tasks,
+    pub(super) pumps: Tasks,
 }
 
 impl RunningSource {
@@ -67,13 +70,12 @@ impl RunningSource {
 #[derive(Clone)]
 pub(super) enum Outlet {
     Builtin(Arc<dyn Inlet>),
-    Bulk(Arc<dyn Sink>),
     Switched(Arc<Switch>),
 }
 
 pub(super) struct RunningSink {
     outlet: Outlet,
-    pub(super) buffer: Option<BufferConfig>,
+    buffer: Option<BufferConfig>,
     pub(super) queue: queue::Sender,
     pub(super) tasks: Tasks,
 }
@@ -84,13 +86,26 @@ impl RunningSink {
         match (&self.outlet, outlet) {
             _ if self.buffer.as_ref() != buffer => false,
             (Outlet::Builtin(_), Outlet::Builtin(_)) => true,
-            (Outlet::Bulk(old), Outlet::Bulk(new)) => Arc::ptr_eq(old, new),
-            (Outlet::Switched(old), Outlet::Switched(new)) => {
+            // Events that are collected from a disk may wait for an hour. New tasks apply new limits at once.
+            (Outlet::Switched(old), Outlet::Switched(new)) if old.bulk().is_some() && self.tasks.has_disk() => {
+                Arc::ptr_eq(&old.current(), &new.current())
+            }
+            (Outlet::Switched(old), Outlet::Switched(new)) if old.bulk().is_some() == new.bulk().is_some() => {
                 old.set(new.current());
                 true
             }
             _ => false,
         }
+    }
+
+    /// Returns the tasks of an external sink that gets a buffer. They empty the old queue into `outlet`, however long
+    /// that takes.
+    pub(super) fn hand_over(&mut self, outlet: &mut Outlet) -> JoinSet<()> {
+        if self.tasks.has_disk() || matches!(outlet, Outlet::Builtin(_)) || !self.switch_to(outlet, None) {
+            return JoinSet::new();
+        }
+        *outlet = self.outlet.clone();
+        std::mem::take(&mut self.tasks.set)
     }
 }
 
@@ -101,6 +116,16 @@ pub(super) struct Tasks {
     stop: watch::Sender<bool>,
     disk: Option<Arc<Disk>>,
     counters: Arc<Counters>,
+}
+
+impl Tasks {
+    pub(super) fn has_disk(&self) -> bool {
+        self.disk.is_some()
+    }
+
+    pub(super) fn adopt(&mut self, mut others: JoinSet<()>) {
+        self.set.spawn(async move { while others.join_next().await.is_some() {} });
+    }
 }
 
 /// Waits for tasks until the deadline, and then aborts them. Returns whether all ended by themselves.
@@ -137,16 +162,25 @@ pub(super) struct Starter {
 }
 
 impl Starter {
+    /// Opens a component's buffer. One that was removed from the topology stays in use if it has events.
     pub(super) fn open_disk(
         &self,
         name: &Arc<str>,
         config: Option<&BufferConfig>,
     ) -> Result<Option<Arc<Disk>>, NotStarted> {
-        let Some(config) = config else { return Ok(None) };
         let path = self.folder.join(BUFFERS).join(&**name);
+        if config.is_none() && !path.exists() {
+            return Ok(None);
+        }
         let (counters, dead_letters) = (self.shared.metrics.of(name), Arc::clone(&self.shared.dead_letters));
-        let opened = Disk::open(name, (&path, &self.files), config, counters, dead_letters);
-        opened.map(Some).map_err(|error| NotStarted::Disk { path, error })
+        let opened =
+            Disk::open(name, (&path, &self.files), config.unwrap_or(&LEFT_OVER), Arc::clone(&counters), dead_letters);
+        let disk = opened.map_err(|error| NotStarted::Disk { path, error })?;
+        if config.is_none() && disk.is_empty() {
+            counters.set_on_disk(0, 0);
+            return Ok(None);
+        }
+        Ok(Some(disk))
     }
 
     fn tasks(&self, name: &str, disk: Option<Arc<Disk>>) -> Tasks {
@@ -159,13 +193,12 @@ impl Starter {
         name: &Arc<str>,
         outlet: Outlet,
         (sender, mut queue): (queue::Sender, queue::Receiver),
-        buffer: Option<(BufferConfig, Arc<Disk>)>,
+        (buffer, disk): (Option<BufferConfig>, Option<Arc<Disk>>),
     ) -> RunningSink {
-        let (buffer, disk) = buffer.unzip();
+        let buffer = buffer.filter(|_| disk.is_some());
         let (mut tasks, tenant) = (self.tasks(name, disk.clone()), Arc::clone(&self.tenant));
         let destination = match outlet.clone() {
             Outlet::Builtin(inlet) => Destination::Builtin(inlet, tenant),
-            Outlet::Bulk(sink) => Destination::External(sink, tenant),
             Outlet::Switched(switch) => Destination::External(switch, tenant),
         };
         let (counters, dead_letters) = (Arc::clone(&tasks.counters), Arc::clone(&self.shared.dead_letters));

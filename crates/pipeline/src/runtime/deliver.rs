@@ -127,7 +127,10 @@ impl Destination {
                 }
             }
             (Self::External(sink, _), Payload::Notifications(notifications)) => {
-                let (taken, result) = sink.deliver(&notifications[at..end]).await;
+                let named = prepared.records[at..end].iter().zip(&notifications[at..end]);
+                let owners: Vec<String> =
+                    named.map(|(record, one)| record.tenant.as_deref().unwrap_or(&one.tenant).into()).collect();
+                let (taken, result) = sink.deliver_for(&owners, &notifications[at..end]).await;
                 (taken.min(end - at), end - at, result)
             }
             _ => unreachable!("a sink sorts records into its own form"),

@@ -68,6 +68,10 @@ impl Disk {
         Ok(Arc::new(Self { name, buffer, when_full, counters, dead_letters, taken_until, appended, freed }))
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.buffer.lock().waiting() == 0
+    }
+
     fn update_gauges(&self, buffer: &Buffer) {
         self.counters.set_on_disk(buffer.waiting(), buffer.size_bytes());
     }

@@ -27,13 +27,13 @@ pub use deliver::Inlet;
 pub use host::{Host, NotStarted, Sinks, dead_letters_folder};
 pub use monitor::{Monitor, Status};
 
-use crate::buffer::{Buffer, BufferConfig};
+use crate::buffer::Buffer;
 use crate::dead::DeadLetters;
 use crate::plan::Plan;
 use crate::switch::Switch;
 use crate::topology::DETECTOR;
 use crate::topology::parts::{SinkEntry, SourceEntry, Topology};
-use components::{BUFFERS, Opened, Outlet, RunningSink, RunningSource, Starter, finish};
+use components::{BUFFERS, LEFT_OVER, Opened, Outlet, RunningSink, RunningSource, Starter, finish};
 use dead_letters::DeadLetterQueue;
 use pump::{Routes, Shared};
 use std::collections::{BTreeMap, BTreeSet};
@@ -179,11 +179,9 @@ impl Pipeline {
         let (folder, mut found) = (self.starter.folder.join(BUFFERS), BTreeMap::new());
         for entry in folder.exists().then(|| std::fs::read_dir(&folder)).transpose()?.into_iter().flatten() {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            let source = self.sources.get(&*name).and_then(|source| source.entry.as_ref()?.buffer.as_ref());
-            if source.or_else(|| self.sinks.get(&*name)?.buffer.as_ref()).is_none() {
-                let config =
-                    BufferConfig { max_bytes: u64::MAX, when_full: Default::default(), sync: Default::default() };
-                let buffer = Buffer::open_with(&folder.join(&name), config, &self.starter.files)?;
+            let tasks = self.sources.get(&*name).map(|source| &source.pumps);
+            if !tasks.or_else(|| Some(&self.sinks.get(&*name)?.tasks)).is_some_and(|tasks| tasks.has_disk()) {
+                let buffer = Buffer::open_with(&folder.join(&name), LEFT_OVER, &self.starter.files)?;
                 found.insert(name, buffer.waiting());
             }
         }
@@ -227,7 +225,6 @@ impl Pipeline {
         for entry in version.topology.sinks.iter().filter(|sink| reached.contains(&sink.name)) {
             let outlet = match (self.inlets.get(&entry.name), version.sinks.get(&entry.name)) {
                 (Some(inlet), _) => Outlet::Builtin(Arc::clone(inlet)),
-                (None, Some(sink)) if sink.bulk().is_some() => Outlet::Bulk(Arc::clone(sink)),
                 (None, Some(sink)) => Outlet::Switched(Switch::new(Arc::clone(sink))),
                 (None, None) => return Err(NotStarted::NoInlet { name: Arc::clone(&entry.name) }),
             };
@@ -301,7 +298,7 @@ impl Pipeline {
     /// Puts the plan into use. The new queue of a sink fills while its old tasks finish.
     async fn swap_sinks(&mut self, version: &Version, outlets: Vec<(SinkEntry, Outlet)>) -> Result<(), NotStarted> {
         let (mut old, mut queues, mut waiting) = (std::mem::take(&mut self.sinks), BTreeMap::new(), Vec::new());
-        for (SinkEntry { name, buffer, .. }, outlet) in outlets {
+        for (SinkEntry { name, buffer, .. }, mut outlet) in outlets {
             let is_kept = old.get(&name).is_some_and(|sink| sink.switch_to(&outlet, buffer.as_ref()));
             if is_kept && let Some(sink) = old.remove(&name) {
                 queues.insert(Arc::clone(&name), sink.queue.clone());
@@ -309,7 +306,8 @@ impl Pipeline {
             } else {
                 let queue = queue::queue(&self.monitor.metrics.of(&name));
                 queues.insert(Arc::clone(&name), queue.0.clone());
-                waiting.push((name, outlet, queue, buffer));
+                let earlier = old.get_mut(&name).map(|sink| sink.hand_over(&mut outlet)).unwrap_or_default();
+                waiting.push((name, outlet, queue, buffer, earlier));
             }
         }
         let sources = &version.topology.sources;
@@ -319,13 +317,14 @@ impl Pipeline {
         let ending = old.into_values().map(|sink| sink.tasks).collect();
         finish(ending, Instant::now() + DRAIN_MAX).await;
         let mut result = Ok(());
-        for (name, outlet, queue, buffer) in waiting {
+        for (name, outlet, queue, buffer, earlier) in waiting {
             // The queue may have events already, so the sink starts even if its buffer does not open.
             let disk = self.starter.open_disk(&name, buffer.as_ref()).unwrap_or_else(|error| {
                 result = Err(error);
                 None
             });
-            let sink = self.starter.start_sink(&name, outlet, queue, buffer.zip(disk));
+            let mut sink = self.starter.start_sink(&name, outlet, queue, (buffer, disk));
+            sink.tasks.adopt(earlier);
             self.sinks.insert(name, sink);
         }
         result

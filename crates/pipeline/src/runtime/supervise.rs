@@ -117,15 +117,19 @@ pub(super) async fn run_configured(
     }
 }
 
-/// Runs a built-in source, which cannot be reopened here.
+/// Runs a built-in source, and after each failure its successor.
 pub(super) async fn run_builtin(mut supervisor: Supervisor, source: Box<dyn Source>, out: mpsc::Sender<Batch>) {
-    let why = match catch_panic(source.run(out)).await {
-        Ok(Ok(())) => return,
-        Ok(Err(error)) => error.to_string(),
-        Err(panic) => panic,
-    };
-    supervisor.mark_down();
-    tracing::error!(component = %supervisor.name, why, "a source has ended");
+    let mut next = Some(source);
+    while let Some(source) = next {
+        next = source.successor();
+        supervisor.mark_up();
+        let why = match catch_panic(source.run(out.clone())).await {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(panic) => panic,
+        };
+        supervisor.fail_and_wait(&why).await;
+    }
 }
 
 #[cfg(test)]
@@ -138,6 +142,9 @@ mod tests {
     /// A source that returns, fails or panics as its text says, or otherwise runs for ever.
     struct Ends(&'static str);
     impl Source for Ends {
+        fn successor(&self) -> Option<Box<dyn Source>> {
+            Some(Box::new(Self("well")))
+        }
         fn counters(&self) -> Arc<crate::source::Counters> {
             Arc::default()
         }
@@ -187,12 +194,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_own_source_that_breaks_is_seen_to_be_down() {
+    async fn an_own_source_that_panics_is_restarted() {
         let counters = Arc::<Counters>::default();
         let (out, _listens) = mpsc::channel(1);
         run_builtin(Supervisor::new(&"audit".into(), &counters), Box::new(Ends("well")), out.clone()).await;
         assert_eq!(counters.read().running, 1, "it came to its end");
         run_builtin(Supervisor::new(&"audit".into(), &counters), Box::new(Ends("panic")), out).await;
-        assert_eq!(counters.read().running, 0);
+        assert_eq!((counters.read().running, counters.read().restarts), (1, 1));
     }
 }

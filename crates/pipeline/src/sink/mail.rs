@@ -34,6 +34,8 @@ pub const SUBJECT_CHARACTERS_MAX: usize = 200;
 pub const TEXT_CHARACTERS_MAX: usize = 64 * 1024;
 /// The latest date of a mail: the end of the year 9999.
 const TIME_MS_MAX: u64 = 253_402_300_799_000;
+/// The enhanced status codes for a recipient that does not exist, and for a mail that is too large.
+const FINAL_STATUSES: [&str; 8] = ["5.1.1", "5.1.2", "5.1.3", "5.1.4", "5.1.6", "5.1.10", "5.2.3", "5.3.4"];
 
 /// The encryption of the connection to the mail server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -294,19 +296,25 @@ fn parameters(config: &SmtpConfig) -> Result<TlsParameters, OpenError> {
     builder.build_rustls().map_err(|error| OpenError::File { path: named, error: std::io::Error::other(error) })
 }
 
-/// Converts an SMTP error: `Never` is permanent, `Aside` delays only this mail, and `Later` all of them. A refused
-/// login is a configuration error, so the notification is tried again.
+/// Converts an SMTP error: `Never` is permanent, `Aside` delays only this mail, and `Later` all of them. Servers also
+/// call the errors of an account permanent, so a mail is given up only if it is clearly at fault itself.
 fn failure(error: &lettre::transport::smtp::Error) -> Failure {
     let code = error.status().map(|code| code.to_string());
     let is_login = code.as_deref().is_some_and(|code| login::is_refusal(code, &error.to_string()));
     // 421 refers to the whole connection.
     let is_rejection = code.is_some_and(|code| !is_login && code != "421");
-    let refused = match (error.is_permanent() && !is_login, is_rejection) {
+    let refused = match (error.is_permanent() && !is_login && blames_mail(&error.to_string()), is_rejection) {
         (true, _) => Refused::Never(error.to_string()),
         (false, true) => Refused::Aside(error.to_string()),
         (false, false) => Refused::Later(error.to_string()),
     };
     Failure { refused, is_rejection }
+}
+
+/// Returns whether the enhanced status code of a reply (RFC 3463) blames the recipient, the size or the content.
+fn blames_mail(reply: &str) -> bool {
+    let is_final = |word: &str| FINAL_STATUSES.contains(&word) || word.starts_with("5.6.");
+    !reply.to_lowercase().contains("sender") && reply.split_whitespace().any(is_final)
 }
 
 /// The header that marks a mail as sent by a machine and so prevents automatic replies (RFC 3834).

@@ -120,6 +120,11 @@ pub trait Sink: Send + Sync + 'static {
     }
     /// Delivers notifications in order. Returns how many were accepted, and the error of the next one.
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>);
+    /// Like [`Self::deliver`], with the tenant that owns each event, whose name a transform may have hidden from the
+    /// receiver. Without `owners`, each belongs to the tenant that it names.
+    async fn deliver_for(&self, _owners: &[String], notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+        self.deliver(notifications).await
+    }
     /// Delivers a test page, as far as that wakes nobody.
     async fn test(&self, page: &Notification) -> Result<(), Refused> {
         self.deliver(std::slice::from_ref(page)).await.1
@@ -146,11 +151,11 @@ pub struct Roll {
 pub trait Bulk: Send + Sync {
     /// Returns the limits at which collected events are delivered.
     fn roll(&self) -> Roll;
-    /// Takes events, all or none. They are durable when this returns.
+    /// Takes events, all or none, with the tenant that owns each. They are durable when this returns.
     ///
     /// # Errors
     /// The sink cannot take the events now, or never will. In the second case they become dead letters.
-    async fn put(&self, rows: Arc<Vec<Row>>) -> Result<(), Refused>;
+    async fn put(&self, owners: &[String], rows: Arc<Vec<Row>>) -> Result<(), Refused>;
 }
 
 /// A filter for notifications. A notification must match all fields.

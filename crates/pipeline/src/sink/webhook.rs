@@ -9,8 +9,8 @@
 mod config;
 mod format;
 
-pub use config::{Header, WebhookConfig};
-pub use format::Format;
+pub use config::{Header, WebhookConfig, open_proxy};
+pub use format::{Format, dedup_key};
 
 use super::http::{self, Secrets};
 use super::{Notification, Refused, Sink, Wants};
@@ -18,7 +18,9 @@ use crate::resource::{Invalid, OpenError, secret};
 use async_trait::async_trait;
 use keyring::MacKey;
 use model::time::Clock;
+use parking_lot::Mutex;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,6 +30,8 @@ pub const SIGNATURE_HEADER: &str = "holdfast-signature";
 pub const KEY_HEADER: &str = "idempotency-key";
 /// The minimum length of a secret, in bytes.
 pub const SECRET_SIZE_BYTES_MIN: usize = 16;
+/// The maximum number of partly sent notifications that are remembered. Beyond it, one begins again at its retry.
+const PARTIAL_MAX: usize = 1_024;
 
 pub struct Webhook {
     name: String,
@@ -43,6 +47,8 @@ pub struct Webhook {
     quoted_key: bool,
     wants: Wants,
     tested_ms: AtomicU64,
+    /// For each partly sent notification, by key, the requests that were accepted.
+    accepted: Mutex<BTreeMap<String, Vec<String>>>,
 }
 
 impl Webhook {
@@ -54,6 +60,7 @@ impl Webhook {
         let headers = config.read_headers(&mut secrets)?;
         let routing_key = config.routing_key.as_deref().map(secret).transpose()?.unwrap_or_default();
         secrets.add(&routing_key);
+        let proxy = open_proxy(config.proxy.as_deref(), config.proxy_login.as_deref(), &url)?;
         Ok(Self {
             name: name.to_owned(),
             url,
@@ -62,19 +69,38 @@ impl Webhook {
             headers,
             key,
             secrets,
-            client: http::client_through(config.read_proxy()?, &config.tls, config.timeout_seconds)?,
+            client: http::client_through(proxy, &config.tls, config.timeout_seconds)?,
             clock,
             quoted_key: config.quoted_key,
             wants: config.wants.clone(),
             tested_ms: AtomicU64::new(0),
+            accepted: Mutex::default(),
         })
     }
 
+    /// Sends the requests of a notification. A retry leaves out the accepted ones, which could use up a rate limit.
     async fn post(&self, notification: &Notification) -> Result<(), Refused> {
+        let mut done = self.accepted.lock().remove(&notification.key).unwrap_or_default();
+        let mut bodies = self.format.bodies(notification, &self.routing_key)?;
+        bodies.retain(|body| !done.contains(body));
+        for body in bodies {
+            if let Err(refused) = self.request(notification, body.clone()).await {
+                let mut accepted = self.accepted.lock();
+                accepted.extend((!done.is_empty()).then(|| (notification.key.clone(), done)));
+                if accepted.len() > PARTIAL_MAX {
+                    accepted.pop_first();
+                }
+                return Err(refused);
+            }
+            done.push(body);
+        }
+        Ok(())
+    }
+
+    async fn request(&self, notification: &Notification, body: String) -> Result<(), Refused> {
         let key = if self.quoted_key { quoted(&notification.key) } else { notification.key.clone() };
         let key = HeaderValue::from_str(&key)
             .map_err(|_| Refused::Never("the key has characters that no header may have".to_owned()))?;
-        let body = self.format.body(notification, &self.routing_key)?;
         let mut headers = self.headers.clone();
         headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
         headers.insert(KEY_HEADER, key);
@@ -119,7 +145,8 @@ impl Sink for Webhook {
         &self.name
     }
     fn wants(&self, notification: &Notification) -> bool {
-        self.wants.admit(notification) && self.format.reports(notification)
+        (self.wants.admit(notification) || self.format.ends_alerts(notification, &self.wants))
+            && self.format.reports(notification)
     }
     fn can_page(&self) -> bool {
         true

@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The names of the counters that can also shrink.
-pub const GAUGES: [&str; 2] = ["open", "files"];
+pub const GAUGES: [&str; 3] = ["open", "files", "unread_files"];
 
 #[derive(Debug, Default)]
 pub struct Counters {
@@ -38,11 +38,13 @@ pub struct Counters {
     pub refused: AtomicU64,
     /// Files open now.
     pub files: AtomicU64,
+    /// Files that cannot be read now, or have waited for more than a minute.
+    pub unread_files: AtomicU64,
 }
 
 impl Counters {
     /// Returns all counters with their names.
-    pub fn read(&self) -> [(&'static str, u64); 14] {
+    pub fn read(&self) -> [(&'static str, u64); 15] {
         [
             ("events", &self.events),
             ("bytes", &self.bytes),
@@ -58,6 +60,7 @@ impl Counters {
             ("unread", &self.unread),
             ("refused", &self.refused),
             ("files", &self.files),
+            ("unread_files", &self.unread_files),
         ]
         .map(|(name, count)| (name, count.load(Ordering::Relaxed)))
     }

@@ -100,6 +100,10 @@ pub trait Source: Send + 'static {
     fn addresses(&self) -> Vec<SocketAddr> {
         Vec::new()
     }
+    /// Returns the source that takes over if this one fails. Only built-in ones need it: others are opened again.
+    fn successor(&self) -> Option<Box<dyn Source>> {
+        None
+    }
     /// Sends events until the input ends or the receiver is dropped. Dropping the future stops the source immediately.
     fn run(self: Box<Self>, out: mpsc::Sender<Batch>) -> BoxFuture<'static, std::io::Result<()>>;
 }

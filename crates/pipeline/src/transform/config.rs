@@ -1,6 +1,6 @@
 //! Settings of transforms in the topology file.
 
-use super::{BadTransform, Transform, enrich, filter, normalise, parse, redact, route, sample};
+use super::{BadTransform, Transform, enrich, exchange, filter, normalise, parse, redact, route, sample};
 use serde::Deserialize;
 use std::path::Path;
 use std::sync::Arc;
@@ -23,10 +23,12 @@ pub enum TransformConfig {
     Redact(redact::RedactConfig),
     /// Passes on a share of the records.
     Sample(sample::SampleConfig),
+    /// Reads the records of a telephone exchange as calls.
+    Exchange(Box<exchange::ExchangeConfig>),
 }
 
 /// The names of all transforms, for messages.
-pub const TYPES: [&str; 7] = ["parse", "normalise", "enrich", "filter", "route", "redact", "sample"];
+pub const TYPES: [&str; 8] = ["parse", "normalise", "enrich", "filter", "route", "redact", "sample", "exchange"];
 
 impl TransformConfig {
     /// Compiles the transform. Paths of files are relative to `folder`.
@@ -41,6 +43,7 @@ impl TransformConfig {
             Self::Filter(config) => Box::new(config.open()?),
             Self::Route(config) => Box::new(config.open()?),
             Self::Redact(config) => Box::new(config.open(folder)?),
+            Self::Exchange(config) => Box::new(config.open()?),
             Self::Sample(config) => Box::new(config.open()?),
         })
     }
@@ -53,6 +56,7 @@ impl TransformConfig {
             Self::Filter(_) => "filter",
             Self::Route(_) => "route",
             Self::Redact(_) => "redact",
+            Self::Exchange(_) => "exchange",
             Self::Sample(_) => "sample",
         }
     }

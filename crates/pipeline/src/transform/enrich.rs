@@ -78,7 +78,7 @@ impl EnrichConfig {
         if list::is_database(&list.to_string_lossy()) && columns.is_empty() && field.starts_with(&prefix) {
             return Err(BadTransform::Setting { key: "columns", why: "is needed if `into` has other fields" });
         }
-        let shape = Shape { key, key_end, header, columns, numbers, matches, may_shrink, is_countries: false };
+        let shape = Shape { key, key_end, header, columns, numbers, matches, may_shrink, ..Shape::default() };
         Ok(Enrich { field, prefix, file: lists.open(&folder.join(list), shape)? })
     }
 }

@@ -2,11 +2,12 @@
 //!
 //! Start at [`Transform`]; [`TransformConfig`] lists the implementations. Pure, except for the files that settings
 //! name. A transform turns a record into records, refuses it with a reason, or leaves it out as configured. Transforms
-//! never wait and keep no state between records.
+//! never wait, and only `exchange` remembers earlier records.
 
 pub mod condition;
 mod config;
 pub mod enrich;
+pub mod exchange;
 pub mod filter;
 pub mod normalise;
 pub mod parse;
@@ -59,6 +60,9 @@ pub enum BadTransform {
 pub trait Transform: Send + Sync {
     /// Processes a record and adds the result to `out`.
     fn apply(&self, record: Record, out: &mut Outputs);
+
+    /// Sees each record of a batch before the first is processed.
+    fn preview(&self, _: &mut Record) {}
 }
 
 /// The results of processing records.

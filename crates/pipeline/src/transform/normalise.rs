@@ -10,7 +10,7 @@ use crate::moment::TimeParser;
 use crate::record::{Record, labelled};
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields, PARSER_FIELD};
-use events::normalise::products::DialPlan;
+use events::normalise::products::telephony::{DialPlan, clock};
 use events::normalise::{OCSF_VERSION, Unread, category_of, class, is_own_product, when};
 use serde::Deserialize;
 use serde_json::Value;
@@ -158,6 +158,9 @@ impl Normalise {
         if let Some(origin) = &config.time {
             let value = from.get(origin).or_else(|| fields.get(origin));
             time_ms = value.and_then(|value| self.times.read(value, record.received_ms));
+        }
+        if let Some(((end_ms, length_ms), _)) = time_ms.zip(clock::length_ms(&fields)).zip(config.time.as_ref()) {
+            clock::set_start(&mut fields, end_ms.saturating_sub(length_ms), &self.times.zone);
         }
         fields.insert("time".into(), time_ms.unwrap_or(record.received_ms).into());
         let entry_of = |name: &str, value: Option<Value>| value.map(|value| (name.to_owned(), value));

@@ -251,3 +251,21 @@ fn a_description_that_cannot_be_says_what_to_do() {
     assert!(findings(&text("audit", ""))[0].contains("buffer"), "until a file is written its sources wait");
     assert!(findings(&text("alerts", "roll_seconds = 15"))[0].contains("events only"));
 }
+
+#[tokio::test]
+async fn events_that_cannot_be_written_go_to_the_new_settings() {
+    let folder = tempfile::tempdir().unwrap();
+    let settings = |name: &str| format!("folder = '{name}'\nroll_events = 1\nroll_seconds = 15");
+    let mut world = World::start(folder.path(), &settings("blocked")).await;
+    std::fs::create_dir_all(folder.path().join("blocked")).unwrap();
+    std::fs::write(folder.path().join("blocked/tenant=platform"), "no folder").unwrap();
+    let told = world.give(&[line(1, NOW_MS)]).await;
+    while world.pipeline.monitor().status().components["lake"].received == 0 {
+        tokio::task::yield_now().await;
+    }
+    let text = format!("[sinks.lake]\ntype = 'parquet'\ninputs = ['audit']\n{}", settings("lake"));
+    let topology = feed::topology(folder.path(), &text);
+    world.pipeline.reload(&topology, open_sinks(&topology, &clock()).unwrap()).await.unwrap();
+    soon(told).await.unwrap();
+    assert_eq!(files(&folder.path().join("lake")).len(), 1);
+}

@@ -79,7 +79,8 @@ async fn a_connection_outlives_new_transforms_new_sources_and_a_port_that_is_tak
 
 #[tokio::test]
 async fn events_that_wait_for_a_sink_reach_its_successor_once() {
-    for buffer in ["", "buffer = { max_bytes = 1048576 }"] {
+    let on_disk = "buffer = { max_bytes = 1048576 }";
+    for (buffer, then) in [("", ""), (on_disk, on_disk), ("", on_disk), (on_disk, "")] {
         let folder = tempfile::tempdir().unwrap();
         let topology = feed::topology(folder.path(), &(out("'audit'") + buffer));
         let ((down, mut tried), (up, mut seen)) = (sink(false), sink(true));
@@ -87,7 +88,8 @@ async fn events_that_wait_for_a_sink_reach_its_successor_once() {
         let mut pipeline = Pipeline::start(&topology, host).await.unwrap();
         let acknowledged = feed.give(SourceKind::Ndjson, 0, &[r#"{"a":"waits"}"#]).await;
         next(&mut tried).await;
-        pipeline.reload(&topology, up).await.unwrap();
+        pipeline.reload(&feed::topology(folder.path(), &(out("'audit'") + then)), up).await.unwrap();
+        assert!(pipeline.abandoned_events().unwrap().is_empty());
         assert!(next(&mut seen).await.contains("waits"));
         feed::soon(acknowledged).await.unwrap();
         assert!(pipeline.stop().await && seen.try_recv().is_err());

@@ -23,6 +23,7 @@ use tokio::sync::{Notify, oneshot};
 #[derive(Default)]
 struct Seen {
     bodies: Mutex<Vec<String>>,
+    owners: Mutex<Vec<String>>,
     is_closed: Mutex<bool>,
     hates: Mutex<Option<&'static str>>,
     wants: Mutex<Option<Wants>>,
@@ -66,6 +67,10 @@ impl Sink for Outside {
     }
     fn wants(&self, notice: &Notification) -> bool {
         self.0.wants.lock().as_ref().is_none_or(|wants| wants.admit(notice))
+    }
+    async fn deliver_for(&self, owners: &[String], notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+        self.0.owners.lock().extend_from_slice(owners);
+        self.deliver(notifications).await
     }
     fn admit(&self, tenant: &str) -> Result<(), String> {
         if tenant == "closed" { Err("not instructed".into()) } else { Ok(()) }
@@ -477,6 +482,7 @@ inputs = ['nameless']
     soon(world.feed.give(SourceKind::Audit, 0, &entries).await).await.unwrap();
     let told = world.outside.wait_for(1).await;
     assert!(told.len() == 1 && told[0].contains("bob") && !told[0].contains("acme"), "{told:?}");
+    assert_eq!(*world.outside.owners.lock(), ["acme"]);
     assert_eq!(world.pipeline.monitor().status().components["outside"].dead_lettered, 1);
     world.pipeline.stop().await;
 }

@@ -478,3 +478,37 @@ async fn a_mail_waits_while_the_account_is_refused_and_then_has_a_new_token() {
     assert_eq!([&mails[0].hello, &mails[3].hello], ["example.org", "soc.example.org"]);
     assert!(mails[0].text.lines().any(|line| line.starts_with("Date: ")));
 }
+
+#[tokio::test]
+async fn a_mail_is_given_up_only_if_it_or_its_recipient_is_at_fault() {
+    let authority = Authority::new();
+    for (reply, expected) in [
+        ("554 5.2.0 STOREDRV.Submission.Exception:SubmissionQuotaExceededException", "not now"),
+        ("554 5.2.2 mailbox full", "not now"),
+        ("554 5.2.252 SendAsDenied", "not now"),
+        ("550 5.1.8 Access denied, bad outbound sender", "not this one now"),
+        ("550 5.1.1 Sender address rejected", "not this one now"),
+        ("554 Sending paused for this account", "not this one now"),
+        ("550 5.1.10 Recipient not found", "refused"),
+        ("552 5.3.4 Message too big", "refused"),
+    ] {
+        let (_server, sink) = mail(&authority, "tls", vec![Some(reply)]).await;
+        let refused = sink.deliver(&[notice("k")]).await.1.unwrap_err().to_string();
+        assert!(refused.starts_with(expected), "{refused}");
+    }
+}
+
+#[tokio::test]
+async fn the_token_for_a_mail_is_asked_for_through_the_proxy() {
+    let (authority, proxy) = (Authority::new(), tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
+    std::fs::write(authority.path("secret"), SECRET).unwrap();
+    let address = proxy.local_addr().unwrap();
+    let sink = open(&format!(
+        "type = 'smtp'\nhost = 'localhost'\nport = {}\nusername = 'soc'\nfrom = 'soc@example.org'\n[oauth]\n\
+         url = 'https://{address}'\nclient_id = 'app'\nclient_secret = '{}'\nscope = 'mail'\nproxy = 'http://{address}'",
+        address.port(),
+        authority.path("secret").display()
+    ));
+    let (page, asked) = (notice("k"), async { proxy.accept().await.unwrap().0.read_u64().await.unwrap() });
+    assert_eq!(&tokio::join!(sink.test(&page), asked).1.to_be_bytes(), b"CONNECT ");
+}

@@ -77,4 +77,39 @@ mod tests {
         }
         assert_eq!(listed.matches(" expires ").count(), 2, "{listed}");
     }
+
+    /// A host publishes the port 5060 of a container. Nothing listens, so a packet that arrives is refused at once.
+    const FORWARDING: &str = r#"
+        mount -t tmpfs none /run
+        for side in 1 2; do
+          ip netns add n$side
+          ip link add v$side up type veth peer name eth netns n$side
+          ip address add 10.0.$side.1/24 dev v$side
+          ip -n n$side address add 10.0.$side.2/24 dev eth
+          ip -n n$side link set eth up
+          ip -n n$side route add default via 10.0.$side.1
+        done
+        echo 1 >/proc/sys/net/ipv4/ip_forward
+        nft 'table ip nat { chain published { type nat hook prerouting priority dstnat; tcp dport 5060 dnat to 10.0.2.2; }; }'
+        knock() { for port in 22 5060; do ip netns exec n1 timeout $1 bash -c "</dev/tcp/10.0.1.1/$port" || echo $?; done; }
+        printf '#!/bin/sh\necho "$LIST"' >/run/holdfast
+        chmod +x /run/holdfast
+        export PATH=/run:$PATH HOLDFAST_BLOCKS_FOLDER=/run
+        ./update nftables || echo unloaded
+        knock 30
+        nft -f ./blocks.nft
+        ./update nftables 2>&1
+        knock 1
+    "#;
+
+    #[test]
+    fn a_block_protects_the_host_and_its_containers_and_an_update_without_rules_fails() {
+        let mut command = Command::new("unshare");
+        command
+            .args(["-nm", "sh", "-ec", FORWARDING])
+            .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/blocks"));
+        let output =
+            command.env("LIST", write(BlockFormat::Nftables, &ends(&[("10.0.1.2", 600_000)]), 0)).output().unwrap();
+        assert_eq!(output.stdout, b"unloaded\n1\n1\n124\n124\n", "root, nftables and iproute2 are needed: {output:?}");
+    }
 }

@@ -5,6 +5,7 @@ use super::formats::{self, Ends};
 use super::stored::{self, BLOCKS_MAX, Block, Cause};
 use crate::config::BLOCK_MINUTES_MAX;
 use crate::list::resource;
+use crate::permission::may_store_everywhere;
 use crate::types::{BlockFormat, BlockList, BlockView, NewBlock};
 use api::ApiResult;
 use api::problem::Problem;
@@ -88,6 +89,7 @@ impl Blocks {
         if node.control().edition < since::REGISTERS {
             return Err(Problem::conflict("some nodes run an earlier version: upgrade them first"));
         }
+        may_store_everywhere(node, tenant.id, "blocks by hand")?;
         if self.in_force(tenant)?.len() >= BLOCKS_MAX {
             return Err(Problem::conflict(format!("{BLOCKS_MAX} blocks are in force already: lift one")));
         }

@@ -39,14 +39,19 @@ impl Block {
         format!("{}/{}/{}", self.tenant.get(), self.address, self.id)
     }
 
-    /// Returns its name in the audit log.
+    /// Returns its name in the audit log. A tenant's address is only among the values, which its erasure removes.
     pub fn resource(&self) -> String {
-        format!("blocks/{}/{}", self.address, self.id)
+        match self.tenant {
+            TenantId::PLATFORM => format!("blocks/{}/{}", self.address, self.id),
+            _ => format!("blocks/{}", self.id),
+        }
     }
 
     /// Returns the operation that stores the block, unless it was stored before.
     pub fn set(&self) -> RecordOperation {
-        let cause = Value::Text(serde_json::json!(self.cause).to_string());
+        let mut cause = serde_json::json!(self.cause);
+        cause["address"] = self.address.to_string().into();
+        let cause = Value::Text(cause.to_string());
         self.operation(Condition::BeAbsent, vec![(ONLY, Merge::Lww, cause), end(self.until_ms)])
     }
 

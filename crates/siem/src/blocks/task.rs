@@ -12,12 +12,13 @@ use async_trait::async_trait;
 use detection::Alert;
 use machine::command::{Command, RecordOperation, Transact};
 use machine::compat::since;
-use machine::control::platform::{ALERTS, BLOCKS, ONLY};
+use machine::control::erasure::Subject;
+use machine::control::platform::{ALERTS, BLOCKS, ONLY, SEARCHES};
 use machine::draft::AuditDraft;
 use machine::retention::forget::{Expired, PurgeCommand};
 use model::duration::{HOUR_MS, MINUTE_MS};
 use model::limit::TRANSACTION_OPERATIONS_MAX;
-use model::{Hlc, TenantId};
+use model::{Hlc, TableId, TenantId};
 use replica::Node;
 use replica::audit_log::record::draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask, certainly};
@@ -170,6 +171,7 @@ impl Blocks {
     }
 
     /// Lifts the blocks of addresses that are spared by now, and deletes old blocks and those of erased tenants.
+    /// Their saved searches go too: they are the only other records that the platform keeps for a tenant's analysts.
     async fn sweep(&self, lease: &mut LeaseHandle) -> Result<(), Stop> {
         let (node, now_ms) = (&*self.node, self.node.world.clock.wall_ms());
         let (mut lifts, mut keys) = (Vec::new(), Vec::new());
@@ -184,19 +186,24 @@ impl Blocks {
         if !lifts.is_empty() {
             lease.report(Vec::new(), lifts).await?;
         }
-        // Unlike a transaction, a purge does not copy the values into the audit log.
-        for some in keys.chunks(TRANSACTION_OPERATIONS_MAX) {
-            let expired = Expired {
-                tenant: TenantId::PLATFORM,
-                table: BLOCKS,
-                schema_version: 1,
-                keys: some.to_vec(),
-                before: Hlc::new(now_ms, 0),
-                draft: draft(node, audit::Action::BlockPurge, "blocks".to_owned()),
-            };
-            certainly(node, &Command::Purge(PurgeCommand::Records(expired))).await;
+        purge(node, BLOCKS, &keys, draft(node, audit::Action::BlockPurge, "blocks".to_owned())).await;
+        let mut searches = Vec::new();
+        for erasure in node.control().erasures.values().filter(|one| one.subject == Subject::Tenant) {
+            if is_erased(node, erasure.tenant) {
+                node.each_record(SEARCHES, &format!("{}/", erasure.tenant.get()), |key, _| searches.push(key))?;
+            }
         }
+        purge(node, SEARCHES, &searches, draft(node, audit::Action::SearchDelete, "events/searches".to_owned())).await;
         Ok(())
+    }
+}
+
+/// Deletes records of the platform. Unlike a transaction, a purge does not copy the values into the audit log.
+async fn purge(node: &Node, table: TableId, keys: &[String], draft: AuditDraft) {
+    let (tenant, before) = (TenantId::PLATFORM, Hlc::new(node.world.clock.wall_ms(), 0));
+    for some in keys.chunks(TRANSACTION_OPERATIONS_MAX) {
+        let expired = Expired { tenant, table, schema_version: 1, keys: some.to_vec(), before, draft: draft.clone() };
+        certainly(node, &Command::Purge(PurgeCommand::Records(expired))).await;
     }
 }
 

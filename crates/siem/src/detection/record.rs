@@ -1,9 +1,10 @@
 //! Converts the detector's results into transactions on the platform's tables of alerts and match records.
 
 use crate::defects;
+use crate::ingest::streams;
 use detection::engine::{Effect, coverage_degraded};
 use detection::{Alert, Entity, EntityCounts, EntityKind, MatchRecord};
-use machine::command::{Condition, Transact, record};
+use machine::command::{Condition, Select, Transact, record};
 use machine::compat::since;
 use machine::control::platform::{self, ONLY};
 use model::{FieldId, Merge, Value};
@@ -70,7 +71,24 @@ pub fn alert_transaction(node: &Node, alert: &Alert) -> Option<Transact> {
     let draft = draft(node, audit::Action::AlertRaised, format!("alerts/{}", alert.id));
     let older = (node.edition() < since::REGISTERS).then(|| without_numbers(alert));
     let set = vec![(ONLY, Merge::Lww, Value::Text(fitted_json(older.as_ref().unwrap_or(alert))?))];
-    Some(record(platform::ALERTS, alert.id.to_string(), Condition::BeAbsent, set, draft))
+    // A region's sinks get only what it stores itself, so it does that even if another region was faster.
+    let is_due = is_of_control(node, alert) && !is_stored_here(node, alert);
+    let condition = if is_due { Condition::Nothing } else { Condition::BeAbsent };
+    Some(record(platform::ALERTS, alert.id.to_string(), condition, set, draft))
+}
+
+/// Returns whether an alert is about the control plane's audit log, which several regions read. Only the last day
+/// counts, because a new region reads all of that log.
+pub(crate) fn is_of_control(node: &Node, alert: &Alert) -> bool {
+    streams::has_match_records(node)
+        && alert.entities.iter().any(|entity| entity.kind == EntityKind::Region && &*entity.name == "control")
+        && node.now_ms().saturating_sub(alert.last_ms) < model::duration::DAY_MS
+}
+
+fn is_stored_here(node: &Node, alert: &Alert) -> bool {
+    let found = node.platform_records(platform::ALERTS, &Select::Key(alert.id.to_string())).ok();
+    let stamp = found.and_then(|found| Some(found.records.first()?.1.fields.get(&ONLY)?.stamp()));
+    stamp.is_some_and(|stamp| stamp.origin.region == node.region.id)
 }
 
 /// Returns an alert that nodes of older releases can decode: they do not know telephone numbers as entities.

@@ -21,6 +21,10 @@ use std::time::Duration;
 use tokio::task::{JoinError, JoinHandle};
 
 const SPAN_PREFIX: &[u8] = b"l";
+/// The row with the marks of the event log.
+const MARKS: &[u8] = b"k";
+/// The minimum number of events between two marks.
+const MARK_EVERY: u64 = 16_384;
 const WAITING_MAX: usize = 1_024;
 /// Spans that ended longer ago are refused, so that a stopped clock does not cause the whole past to be read again.
 const AGE_MS_MAX: u64 = 7 * 24 * 3_600_000;
@@ -28,8 +32,8 @@ const AGE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 const READ_MAX: usize = 2_000_000;
 /// The maximum number of matching events in one span. They are evaluated in one go.
 const EVENTS_MAX: usize = 20_000;
-/// Reading backwards stops after this many consecutive turns (batches) with only events from before the span. One is
-/// not enough: delayed events, such as replayed dead letters, keep their old time of receipt among newer ones.
+/// Reading a stream without marks stops after this many consecutive turns (batches) with only events from before the
+/// span. One is not enough, because a clock may have been set back.
 const TURNS_BEFORE: usize = 64;
 /// The maximum time by which an event's clock may be ahead of its receipt. Events that were received earlier than that
 /// before a span do not belong to it.
@@ -46,6 +50,31 @@ pub(crate) struct Reprocessor {
     waiting: BTreeMap<Vec<u8>, ReprocessSpans>,
     changed: BTreeSet<Vec<u8>>,
     running: Option<Running>,
+    marks: Marks,
+}
+
+/// Positions in the event log, each with a time by which all events before it were stored. The events do not tell:
+/// a backlog keeps its old times of receipt, and may lie behind any number of newer events.
+#[derive(Default)]
+struct Marks {
+    times_ms: BTreeMap<u64, u64>,
+    is_changed: bool,
+}
+
+impl Marks {
+    /// Notes a position that was reached, and forgets those that lie too far back to be read again.
+    fn note(&mut self, position: u64, now_ms: u64) {
+        if self.times_ms.last_key_value().map_or(0, |(last, _)| *last).abs_diff(position) >= MARK_EVERY {
+            self.times_ms.retain(|at, _| (position.saturating_sub(READ_MAX as u64)..position).contains(at));
+            self.times_ms.insert(position, now_ms);
+            self.is_changed = true;
+        }
+    }
+
+    /// Returns a position before which no event is from this time or later. The receiving node may be ahead too.
+    fn first_since(&self, from_ms: u64) -> u64 {
+        self.times_ms.iter().rfind(|(_, at_ms)| **at_ms + 2 * AHEAD_MS < from_ms).map_or(0, |(at, _)| *at)
+    }
 }
 
 /// The span that is being processed.
@@ -70,7 +99,9 @@ impl Reprocessor {
         let parse = |(key, row): (Vec<u8>, Vec<u8>)| Some((key, serde_json::from_slice(&row).ok()?));
         let waiting: BTreeMap<Vec<u8>, ReprocessSpans> = rows.into_iter().filter_map(parse).collect();
         let unreadable = count - waiting.len();
-        (Self { waiting, ..Self::default() }, unreadable)
+        let times_ms = lease.stored(MARKS).await.pop().and_then(|(_, row)| serde_json::from_slice(&row).ok());
+        let marks = Marks { times_ms: times_ms.unwrap_or_default(), is_changed: false };
+        (Self { waiting, marks, ..Self::default() }, unreadable)
     }
 
     pub fn waiting(&self) -> usize {
@@ -104,11 +135,15 @@ impl Reprocessor {
         rules: &Arc<RuleSet>,
         positions: &BTreeMap<String, u64>,
     ) {
+        if let Some((_, position)) = positions.iter().find(|(stream, _)| is_event_log(stream)) {
+            self.marks.note(*position, node.world.clock.wall_ms());
+        }
         if self.running.is_some() {
             return;
         }
         let Some(span) = self.waiting.first_key_value().map(|(_, span)| span.clone()) else { return };
-        let work = reprocess(Arc::clone(node), addresses, Arc::clone(rules), span.clone(), positions.clone());
+        let first = self.marks.first_since(span.from_ms);
+        let work = reprocess(Arc::clone(node), addresses, Arc::clone(rules), span.clone(), positions.clone(), first);
         let task = tokio::spawn(work);
         self.running = Some(Running { span, task, result: None });
     }
@@ -142,11 +177,13 @@ impl Reprocessor {
 
     pub(crate) fn take_rows(&mut self) -> Vec<Row> {
         let changed = std::mem::take(&mut self.changed);
+        let are_marks_changed = std::mem::take(&mut self.marks.is_changed);
         let row = |key: Vec<u8>| {
             let value = self.waiting.get(&key).and_then(|span| serde_json::to_vec(span).ok());
             (key, value)
         };
-        changed.into_iter().map(row).collect()
+        let marks = are_marks_changed.then(|| (MARKS.to_vec(), serde_json::to_vec(&self.marks.times_ms).ok()));
+        changed.into_iter().map(row).chain(marks).collect()
     }
 }
 
@@ -157,6 +194,7 @@ async fn reprocess(
     rules: Arc<RuleSet>,
     span: ReprocessSpans,
     positions: BTreeMap<String, u64>,
+    first_event: u64,
 ) -> Option<Vec<Effect>> {
     let mut worker = rules.program().worker();
     let options = Options::default();
@@ -191,7 +229,8 @@ async fn reprocess(
             let mut received = all().map(|stored| stored.raw.received_ms).chain(turn.last_ms);
             let is_before = received.all(|received_ms| received_ms.saturating_add(AHEAD_MS) < span.from_ms);
             turns_before = if is_before { turns_before + 1 } else { 0 };
-            if turns_before >= TURNS_BEFORE {
+            let is_done = if is_event_log(&stream) { before <= first_event } else { turns_before >= TURNS_BEFORE };
+            if is_done {
                 break;
             }
             if events.len() > EVENTS_MAX || read > READ_MAX {
@@ -203,6 +242,10 @@ async fn reprocess(
     }
     events.sort_by_key(|event| (event.time_ms, event.id));
     Some(judge_again(&rules, &options, &span, &events))
+}
+
+fn is_event_log(stream: &str) -> bool {
+    stream.starts_with("events/")
 }
 
 fn key_of(span: &ReprocessSpans) -> Vec<u8> {
@@ -238,5 +281,13 @@ mod tests {
         assert_eq!(late.waiting(), WAITING_MAX);
         assert_eq!(late.add(now_ms, vec![span(now_ms - 1, 4)]), [], "what waits already may grow");
         assert_eq!(late.take_rows().len(), WAITING_MAX);
+    }
+
+    #[test]
+    fn reading_ends_at_the_last_mark_before_the_span_and_marks_are_few() {
+        let mut marks = Marks::default();
+        (0..=1_000).for_each(|hour| marks.note(hour * MARK_EVERY / 2, hour * 3_600_000));
+        assert_eq!([1, 1_000, 1_001].map(|hour| marks.first_since(hour * 3_600_000) / MARK_EVERY), [0, 499, 500]);
+        assert_eq!(marks.times_ms.len() as u64, READ_MAX as u64 / MARK_EVERY + 1);
     }
 }

@@ -4,13 +4,13 @@
 //! settled incidents are evicted, and reloaded on demand. Stored alerts are not cached; see [`Stored`].
 
 use super::escalation::policy::policy_document;
-use crate::detection::record::{COUNT, ENTITIES, LAST_MS, SUPERSEDED_BY, decode_entities};
+use crate::detection::record::{COUNT, ENTITIES, LAST_MS, SUPERSEDED_BY, decode_entities, is_of_control};
 use api::ApiResult;
 use api::problem::Problem;
 use detection::rules::TENANT_FIELD;
 use detection::{Alert, AlertId, Entity, EntityCounts, EntityKind, IncidentId, entity};
 use incidents::{Change, ChangeKind, Effect, Incident, IncidentEngine, IncidentIndex, Input};
-use machine::command::{Condition, Row, Select, Transact};
+use machine::command::{Condition, RecordOperation, Row, Select, Transact};
 use machine::control::platform::{self, ONLY};
 use machine::draft::AuditDraft;
 use model::{FieldState, Record, TenantId, Value, VersionVector};
@@ -31,6 +31,8 @@ pub struct CacheState {
     read_at: Option<VersionVector>,
     /// The revision of the policy document that configures how alerts join incidents.
     policy: Option<u64>,
+    /// The tenants that this policy gives the incidents of their shared alerts.
+    by_tenant: BTreeSet<Arc<str>>,
     /// The maximum number of settled incidents in memory, if a test sets it.
     settled_max: Option<usize>,
 }
@@ -81,6 +83,7 @@ impl CacheState {
             if let Ok(config) = document.config() {
                 let window_ms = config.join_window_ms.unwrap_or(incidents::JOIN_WINDOW_MS);
                 self.refresh(node)?.join_by(config.join_never, window_ms);
+                self.by_tenant = config.join_by_tenant;
             }
         }
         Ok(())
@@ -106,6 +109,30 @@ impl CacheState {
         self.refresh(node)
     }
 
+    /// Gives a shared alert to its tenant if the policy says so. No incident has alerts of two owners.
+    fn with_owner(&mut self, node: &Node, mut input: Input) -> ApiResult<Input> {
+        match &mut input {
+            Input::Alert(alert) => {
+                let shared = shared_with(alert, alert.events.len() as u64 + alert.events_left_out);
+                if let Some(tenant) = shared.and_then(|tenant| self.by_tenant.get(tenant)) {
+                    alert.tenant = Arc::clone(tenant);
+                }
+            }
+            // The burst of a rule that does not group by tenant may go on with the events of others.
+            Input::Extended { alert, whom, .. } => {
+                let incidents = self.refresh(node)?.incidents();
+                if let Some(home) = incidents.home(*alert).and_then(|id| incidents.get(id))
+                    && &*home.tenant != "platform"
+                    && stored_alert(node, *alert)?.is_some_and(|stored| !stored.is_for(&home.tenant))
+                {
+                    *whom = EntityCounts::default();
+                }
+            }
+            _ => {}
+        }
+        Ok(input)
+    }
+
     /// Applies inputs to the incidents in memory, as if the results were stored already. A caller that cannot store
     /// them must discard this cache.
     pub(crate) fn decide(&mut self, node: &Node, inputs: &[Input], draft: &AuditDraft) -> ApiResult<Decided> {
@@ -116,6 +143,7 @@ impl CacheState {
         }
         for input in inputs {
             let mut effects = Vec::new();
+            let owned = self.with_owner(node, input.clone())?;
             let engine = match input {
                 Input::Command { incident, command: incidents::IncidentCommand::Merge { from }, .. } => {
                     self.refresh_with(node, *incident)?;
@@ -124,11 +152,11 @@ impl CacheState {
                 Input::Command { incident, .. } => self.refresh_with(node, *incident)?,
                 _ => self.refresh(node)?,
             };
-            engine.step(now_ms, input.clone(), &mut effects);
+            engine.step(now_ms, owned, &mut effects);
             if let (Input::Alert(alert), [Effect::Refused { .. }]) = (input, effects.as_slice()) {
                 decided.oversized.push(alert.id);
             }
-            let mut operations = Vec::new();
+            let mut operations = Vec::from_iter(repeated(node, engine, input));
             for effect in &effects {
                 let Effect::Changed { incident, change } = effect else { continue };
                 let json = change
@@ -149,6 +177,21 @@ impl CacheState {
     }
 }
 
+/// Returns the change by which another region has grouped an alert about the control plane first. It is stored again
+/// as it is, because this region's sinks get only what its own change log has.
+fn repeated(node: &Node, engine: &IncidentEngine, input: &Input) -> Option<RecordOperation> {
+    let Input::Alert(raised) = input else { return None };
+    let incident = engine.get(engine.incidents().home(raised.id).filter(|_| is_of_control(node, raised))?)?;
+    let entry = incident.history.iter().rfind(|entry| match &entry.change.kind {
+        ChangeKind::Opened { alert, .. } | ChangeKind::AlertJoined { alert, .. } => *alert == raised.id,
+        _ => false,
+    })?;
+    // A change from a clock that was ahead is ordered by the time of its record, which must stay.
+    let change = Some(&entry.change).filter(|change| change.region != node.region.id && change.counts.is_none())?;
+    let resource = format!("incidents/{}/{}", incident.id, entry.revision);
+    Some(put_json(platform::INCIDENTS, change.key(), Condition::Nothing, change.encode().ok()?, resource))
+}
+
 fn concerns(change: &Change) -> Vec<IncidentId> {
     match &change.kind {
         ChangeKind::Merged { from } => vec![change.incident, *from],
@@ -162,7 +205,7 @@ fn has_known(known: &BTreeSet<String>, id: IncidentId) -> bool {
     known.range(prefix.clone()..).next().is_some_and(|key| key.starts_with(&prefix))
 }
 
-/// Returns the changes of incidents whose keys are wanted. Each is a record that is never written again.
+/// Returns the changes of incidents whose keys are wanted. Each is a record whose content never changes.
 fn changes(node: &Node, wanted: impl Fn(&str) -> bool) -> ApiResult<Vec<(String, Change)>> {
     let mut all = Vec::new();
     node.each_record(platform::INCIDENTS, "", |key, record| {

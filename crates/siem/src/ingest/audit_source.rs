@@ -35,6 +35,7 @@ pub(super) fn open(addresses: Option<Arc<Addresses>>) -> (AuditStream, AuditRead
 }
 
 /// The source in the pipeline. It only hands the pipeline's channel to the [`AuditReader`].
+#[derive(Clone)]
 pub(super) struct AuditStream {
     publish: watch::Sender<Option<mpsc::Sender<Batch>>>,
     counters: Arc<Counters>,
@@ -43,6 +44,9 @@ pub(super) struct AuditStream {
 impl Source for AuditStream {
     fn counters(&self) -> Arc<Counters> {
         Arc::clone(&self.counters)
+    }
+    fn successor(&self) -> Option<Box<dyn Source>> {
+        Some(Box::new(self.clone()))
     }
     fn run(self: Box<Self>, out: mpsc::Sender<Batch>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {

@@ -18,8 +18,19 @@ use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
 /// The members of a page's body that say who is called for which incident, and nothing about the tenant.
-const PAGE_MEMBERS: [&str; 8] =
-    ["incident", "key", "severity", "target", "person", "receiver", "due_ms", "acknowledge_by_ms"];
+const PAGE_MEMBERS: [&str; 11] = [
+    "incident",
+    "key",
+    "severity",
+    "target",
+    "person",
+    "receiver",
+    "cause",
+    "round",
+    "step",
+    "due_ms",
+    "acknowledge_by_ms",
+];
 const NOT_RUNNING: &str = "the node is not running";
 
 /// The checks in front of a node's sinks. Sinks are opened before the node exists, and wait for [`Egress::open`].
@@ -81,12 +92,16 @@ impl Sink for CheckedSink {
         Err(reason)
     }
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+        self.deliver_for(&[], notifications).await
+    }
+    async fn deliver_for(&self, owners: &[String], notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         let Some(node) = self.node().await else { return (0, Err(Refused::Later(NOT_RUNNING.into()))) };
         let (mut ready, mut outgoing, mut refusal) = (Vec::new(), Vec::new(), None);
-        for notification in notifications {
+        for (index, notification) in notifications.iter().enumerate() {
+            let owner = owners.get(index);
             let is_page = notification.topic == Topic::Page && self.sink.can_page();
             let mut tenants = also_about(notification);
-            tenants.insert(notification.tenant.clone());
+            tenants.insert(owner.unwrap_or(&notification.tenant).clone());
             let mut one = match tenants.iter().find_map(|tenant| Some((tenant, self.refusal(&node, tenant)?))) {
                 None => notification.clone(),
                 Some((tenant, reason)) if is_page => {
@@ -98,7 +113,7 @@ impl Sink for CheckedSink {
                     break;
                 }
             };
-            let (tenant, mut inspection) = self.inspection(&node.control(), &one.tenant);
+            let (tenant, mut inspection) = self.inspection(&node.control(), owner.unwrap_or(&one.tenant));
             inspect::notification(&mut one, &mut inspection);
             outgoing.push(Outgoing { tenant, bytes: one.subject.len() + one.body.len(), masked: inspection.summary() });
             ready.push(one);
@@ -129,19 +144,19 @@ impl Bulk for CheckedSink {
     fn roll(&self) -> Roll {
         self.sink.bulk().map(|bulk| bulk.roll()).unwrap_or_default()
     }
-    async fn put(&self, mut rows: Arc<Vec<Row>>) -> Result<(), Refused> {
+    async fn put(&self, owners: &[String], mut rows: Arc<Vec<Row>>) -> Result<(), Refused> {
         let node = self.node().await;
         let (Some(node), Some(bulk)) = (node, self.sink.bulk()) else { return Err(Refused::Later(NOT_RUNNING.into())) };
         let (control, mut outgoing) = (node.control(), Vec::with_capacity(rows.len()));
-        for index in 0..rows.len() {
-            let (tenant, mut inspection) = self.inspection(&control, &rows[index].entry.tenant);
+        for (index, owner) in owners.iter().enumerate() {
+            let (tenant, mut inspection) = self.inspection(&control, owner);
             // The caller keeps its rows for a retry, so they are copied, but only if something may be masked.
             if !inspection.is_idle() {
                 inspect::row(&mut Arc::make_mut(&mut rows)[index], &mut inspection);
             }
             outgoing.push(Outgoing { tenant, bytes: rows[index].entry.event.raw.len(), masked: inspection.summary() });
         }
-        bulk.put(rows).await?;
+        bulk.put(owners, rows).await?;
         self.count(&node, outgoing);
         Ok(())
     }

@@ -142,6 +142,7 @@ impl Intake {
             fault,
             retry: (Instant::now() + RETRY_MIN, RETRY_MIN),
             recorded: BTreeMap::new(),
+            abandoned: BTreeMap::new(),
         };
         running.begin(loaded).await;
         Ok(running)
@@ -169,6 +170,8 @@ pub struct RunningIntake {
     retry: (Instant, Duration),
     /// The version of each file that the audit log knows, and whether it was bad.
     recorded: BTreeMap<String, (String, bool)>,
+    /// The number of events in each buffer whose component was removed.
+    abandoned: BTreeMap<String, u64>,
 }
 
 impl RunningIntake {
@@ -306,6 +309,7 @@ impl RunningIntake {
         self.publish(Arc::clone(&loaded));
         // A node without any topology leaves the copies alone: they may serve again.
         if self.is_whole {
+            self.abandoned = self.pipeline.abandoned_events().unwrap_or_default();
             let _ = self.blocking(move |loader| loader.keep(&loaded)).await;
         }
         Ok(())
@@ -327,6 +331,7 @@ impl RunningIntake {
         let Topology { sources, sinks, .. } = &loaded.topology;
         self.ingestion.buffers.lock().are_configured =
             sources.iter().any(|source| source.buffer.is_some()) || sinks.iter().any(|sink| sink.buffer.is_some());
+        self.ingestion.sources.follow(self.pipeline.monitor(), &loaded.topology);
         self.topologies.send_replace(loaded.topology.clone());
         self.current = loaded;
     }
@@ -341,6 +346,11 @@ impl RunningIntake {
             if all.get(&name).is_none_or(|other| other.fault.is_none()) {
                 all.insert(name, list.verdict());
             }
+        }
+        for (name, count) in self.abandoned.iter().filter(|(_, count)| **count > 0) {
+            let advice = format!("add it again, or delete pipeline/buffers/{name} in the data folder and send SIGHUP");
+            let fault = Some(format!("{count} events wait in the buffer of the removed component {name}: {advice}"));
+            all.insert(format!("buffers/{name}"), Verdict { version: String::new(), fault });
         }
         for fault in all.values_mut().filter_map(|verdict| verdict.fault.as_mut()) {
             *fault = fault.replace('\n', "; ").chars().take(FAULT_CHARACTERS_MAX).collect();

@@ -159,9 +159,8 @@ pub(super) fn check_is_whole(text: &str, before: &str) -> anyhow::Result<()> {
 /// Refuses a topology that brings a list without a good version.
 pub(super) fn check_new_lists(loaded: &Loaded, before: &Loaded) -> anyhow::Result<()> {
     let (all, known) = (loaded.topology.lists.all(), before.topology.lists.all());
-    let bad = all
-        .iter()
-        .find(|list| list.is_missing() && !known.iter().any(|old| old.path() == list.path() && old.is_missing()));
+    let bad =
+        all.iter().find(|list| !list.is_good() && !known.iter().any(|old| old.path() == list.path() && !old.is_good()));
     match bad.and_then(|list| list.verdict().fault) {
         Some(fault) => bail!("{fault}"),
         None => Ok(()),

@@ -28,6 +28,8 @@ use std::sync::Arc;
 
 /// The time limit of one attempt to call the webhook, in seconds.
 const WEBHOOK_SECONDS: u64 = 5;
+/// The maximum number of streams whose events are proposed at once.
+const STREAMS_AT_ONCE: usize = 128;
 /// The tenant that owns the pipeline's events by default.
 pub(super) const TENANT: &str = "platform";
 
@@ -224,8 +226,21 @@ impl Inlet for RegionLog {
             let dedup = Dedup::Each(others.iter().map(|event| Some(identity(event))).collect());
             append(&self.node, with_tenant(tenant, others), dedup, &draft).await.map_err(later)?;
         }
-        for (stream, events) in streams {
-            append(&self.node, with_tenant(tenant, events), Dedup::Position(&stream), &draft).await.map_err(later)?;
+        // A folder with a file for each event has as many streams, which share a sync if they are proposed together.
+        let mut streams: Vec<_> = streams.into_iter().collect();
+        // Puts file 9 before file 10.
+        streams.sort_by_key(|(stream, _)| stream.len());
+        for some in streams.chunks_mut(STREAMS_AT_ONCE) {
+            let mut appends = Vec::new();
+            for (stream, events) in some {
+                appends.push(append(
+                    &self.node,
+                    with_tenant(tenant, events.drain(..)),
+                    Dedup::Position(stream),
+                    &draft,
+                ));
+            }
+            futures::future::try_join_all(appends).await.map_err(later)?;
         }
         Ok(())
     }

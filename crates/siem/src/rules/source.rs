@@ -134,6 +134,7 @@ runbooks!(
     "site_sender_unknown",
     "site_sensor_out_of_range",
     "source_degraded",
+    "source_stopped",
     "ssh_brute_force",
     "ssh_brute_force_succeeded",
     "strict_mode_disabled",

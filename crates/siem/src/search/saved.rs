@@ -2,6 +2,7 @@
 
 use super::Search;
 use crate::list::resource;
+use crate::permission::may_store_everywhere;
 use crate::types::{NewSavedSearch, SavedSearch, SavedSearchList};
 use api::ApiResult;
 use api::problem::Problem;
@@ -29,6 +30,7 @@ impl Search {
     pub async fn save_search(&self, who: &Who, request: NewSavedSearch) -> ApiResult<SavedSearch> {
         let NewSavedSearch { name, language, text } = request;
         let existing = self.own_searches(who).await?;
+        may_store_everywhere(&self.node, who.session.tenant(), "saved searches")?;
         if existing.iter().filter(|search| search.name != name).count() >= SEARCHES_MAX {
             return Err(Problem::conflict(format!("{SEARCHES_MAX} searches are saved already: delete one")));
         }

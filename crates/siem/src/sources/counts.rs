@@ -1,21 +1,27 @@
 //! The counts of a node's sources, in memory. Every tenant has its own bounds, so none can crowd out another.
 
 use super::fields::Fields;
-use super::share::Share;
+use super::rhythm::{HOSTS_MAX, Heard};
+use super::share::{Share, Usual};
 use crate::types::SourceView;
 use detection::{Event, LogSource};
-use model::duration::DAY_MS;
+use model::duration::{DAY_MS, MINUTE_MS};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most sources of a tenant. Further ones are counted together as [`OTHERS`].
-const SOURCES_MAX: usize = 100;
+pub(super) const SOURCES_MAX: usize = 100;
 const OTHERS: &str = "(others)";
 /// The most log sources in all sources of a tenant, and their longest labels. Others count as not arriving.
 const LOG_SOURCES_MAX: usize = 2_000;
 const LABELS_BYTES_MAX: usize = 512;
 /// The most field names in all log sources of a tenant. Beyond it, all fields of a log source count as arriving.
 const NAMES_MAX: usize = 20_000;
+const HOST_FIELD: &str = "device.hostname";
+/// The longest name of a host. Events with a longer one count as having none.
+const HOST_BYTES_MAX: usize = 255;
+/// The time for which a fault is among the news, since a response can be lost.
+const FAULT_KEPT_MS: u64 = 10 * MINUTE_MS;
 
 #[derive(Default)]
 pub(super) struct SourceCounts {
@@ -27,6 +33,8 @@ struct Tenant {
     sources: BTreeMap<String, Source>,
     log_sources: usize,
     names: usize,
+    /// The number of hosts in the news of all sources.
+    hosts: usize,
 }
 
 #[derive(Default)]
@@ -34,6 +42,21 @@ struct Source {
     last_ms: u64,
     share: Share,
     log_sources: BTreeMap<LogSource, Fields>,
+    heard: Heard,
+    /// The time and the reason of each kind of fault.
+    faults: BTreeMap<String, (u64, String)>,
+}
+
+/// The part of a source's counts that a node gives to the watcher of its region.
+#[derive(Serialize, Deserialize)]
+pub(super) struct News {
+    pub tenant: String,
+    pub source: String,
+    /// The hosts since the last news.
+    pub heard: Heard,
+    pub usual: Usual,
+    /// The reason of each kind of fault.
+    pub faults: Vec<(String, String)>,
 }
 
 /// The part of the counts that a node shows to the others of its region.
@@ -65,6 +88,15 @@ impl SourceCounts {
         source.last_ms = now_ms;
         source.share.count(now_ms, event.is_some_and(Event::is_understood));
         let Some(event) = event else { return };
+        let has_room = |host: &&str| host.len() <= HOST_BYTES_MAX && tenant.hosts < HOSTS_MAX;
+        let host = event.text(HOST_FIELD).filter(has_room).unwrap_or_default();
+        let delay = u32::try_from(now_ms.saturating_sub(event.time_ms) / MINUTE_MS).unwrap_or(u32::MAX);
+        if let Some(least) = source.heard.get_mut(host) {
+            *least = delay.min(*least);
+        } else {
+            source.heard.insert(host.to_owned(), delay);
+            tenant.hosts += 1;
+        }
         let room = NAMES_MAX.saturating_sub(tenant.names);
         if let Some(fields) = source.log_sources.get_mut(&event.logsource) {
             tenant.names += fields.count(now_ms, event, room);
@@ -74,11 +106,38 @@ impl SourceCounts {
         }
     }
 
+    /// Adds a fault to the news. The region records one of each kind an hour.
+    pub fn note_fault(&mut self, now_ms: u64, (tenant, source): (&str, &str), kind: String, reason: String) {
+        entry(&mut entry(&mut self.tenants, tenant).sources, source).faults.insert(kind, (now_ms, reason));
+    }
+
+    /// Returns the news since the last call. `shares` are those of earlier news, by tenant and source.
+    pub fn take_news(&mut self, now_ms: u64, shares: Vec<(String, String, Usual)>) -> Vec<News> {
+        for (tenant, source, usual) in shares {
+            if let Some(source) = self.tenants.get_mut(&tenant).and_then(|tenant| tenant.sources.get_mut(&source)) {
+                source.share.recall(usual);
+            }
+        }
+        let mut news = Vec::new();
+        for (tenant, of_tenant) in &mut self.tenants {
+            of_tenant.hosts = 0;
+            for (name, source) in &mut of_tenant.sources {
+                let faults = source.faults.iter().map(|(kind, (_, reason))| (kind.clone(), reason.clone())).collect();
+                source.faults.retain(|_, (at_ms, _)| *at_ms + FAULT_KEPT_MS > now_ms);
+                let (heard, usual) = (std::mem::take(&mut source.heard), source.share.history());
+                news.push(News { tenant: tenant.clone(), source: name.clone(), heard, usual, faults });
+            }
+        }
+        news
+    }
+
     /// Returns the sources of one tenant or of all.
     pub fn read(&self, now_ms: u64, node: &str, only: Option<&str>) -> Reading {
         let (mut sources, mut samples) = (Vec::new(), BTreeMap::<LogSource, BTreeSet<String>>::new());
         for (tenant, of_tenant) in self.tenants.iter().filter(|(name, _)| only.is_none_or(|only| only == *name)) {
-            for (name, source) in &of_tenant.sources {
+            for (name, source) in
+                of_tenant.sources.iter().filter(|(_, source)| source.share.of_day(source.last_ms).0 > 0)
+            {
                 let (events, understood) = source.share.of_day(now_ms);
                 sources.push(SourceView {
                     tenant: tenant.clone(),
@@ -104,7 +163,7 @@ impl SourceCounts {
         self.tenants.retain(|name, tenant| {
             tenant.sources.retain(|_, source| {
                 source.log_sources.retain(|_, fields| fields.expire(now_ms));
-                source.last_ms + DAY_MS > now_ms
+                source.last_ms + DAY_MS > now_ms || !source.faults.is_empty()
             });
             let all = || tenant.sources.values().flat_map(|source| source.log_sources.values());
             let (log_sources, names) = (all().count(), all().map(Fields::size).sum::<usize>());

@@ -1,11 +1,14 @@
 //! Sources: the share of their events that parsers understand, and the rules whose events or fields never arrive.
 //!
 //! Start at [`Sources::count`]. Each node keeps `counts` of the events that it receives, in memory and without their
-//! values. [`report`] collects the counts of the region, and [`watch`] records when a source gets worse.
+//! values. [`report`] collects the counts of the region, and [`watch`] notices when a source of this node gets worse.
+//! One node of the [`region`] records that, and misses the senders that break their `rhythm`.
 
 mod counts;
 mod fields;
+pub mod region;
 pub mod report;
+mod rhythm;
 pub mod routes;
 mod share;
 pub mod watch;
@@ -14,6 +17,8 @@ use crate::rules::snapshot::RuleSnapshot;
 use counts::SourceCounts;
 use detection::Event;
 use parking_lot::Mutex;
+use pipeline::runtime::Monitor;
+use pipeline::topology::Topology;
 use replica::Node;
 use std::sync::Arc;
 
@@ -27,11 +32,17 @@ pub struct Sources {
     node: Arc<Node>,
     rules: tokio::sync::watch::Receiver<RuleSnapshot>,
     counts: Mutex<SourceCounts>,
+    pipeline: Mutex<Option<(Monitor, Topology)>>,
 }
 
 impl Sources {
     pub fn new(node: Arc<Node>, rules: tokio::sync::watch::Receiver<RuleSnapshot>) -> Self {
-        Self { node, rules, counts: Mutex::default() }
+        Self { node, rules, counts: Mutex::default(), pipeline: Mutex::default() }
+    }
+
+    /// Watches the sources of the topology that runs from now on.
+    pub(crate) fn follow(&self, monitor: Monitor, topology: &Topology) {
+        *self.pipeline.lock() = Some((monitor, topology.clone()));
     }
 
     /// Counts an event on its way to detection, or with `None` one that became a dead letter.

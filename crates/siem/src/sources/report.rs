@@ -22,11 +22,13 @@ use transport::Service;
 
 /// The request, with the version of the response. Nodes that do not know it refuse it.
 const REQUEST: &str = "tally of sources 1";
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Responds to the request of another node of the region, or returns `None` if the request is a different one.
 pub fn answer(topic: &Sources, request: &[u8]) -> Option<Bytes> {
-    let (_, tenant) = decode::<(String, Option<String>)>(request).ok().filter(|(text, _)| text == REQUEST)?;
+    let Some((_, tenant)) = decode::<(String, Option<String>)>(request).ok().filter(|(text, _)| text == REQUEST) else {
+        return super::region::answer(topic, request);
+    };
     serde_json::to_vec(&topic.own(tenant.as_deref())).ok().map(Bytes::from)
 }
 

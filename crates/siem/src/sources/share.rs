@@ -16,6 +16,9 @@ const USUAL_MIN: f64 = 0.5;
 const FALLEN: f64 = 0.5;
 const RECOVERED: f64 = 0.75;
 
+/// A usual share, and the milliseconds that it is the mean of.
+pub(super) type Usual = (f64, u64);
+
 #[derive(Default)]
 pub(super) struct Share {
     /// The number of each hour of the last day, with its events and the understood ones.
@@ -79,6 +82,17 @@ impl Share {
         (self.usual_ms > 0).then_some(self.usual)
     }
 
+    /// Adopts a usual share that is the mean of a longer time, such as the one from before a restart.
+    pub fn recall(&mut self, (usual, usual_ms): Usual) {
+        if usual_ms > self.usual_ms {
+            (self.usual, self.usual_ms) = (usual, usual_ms);
+        }
+    }
+
+    pub fn history(&self) -> Usual {
+        (self.usual, self.usual_ms)
+    }
+
     pub fn has_fallen(&self) -> bool {
         self.fallen_since_ms.is_some()
     }
@@ -123,6 +137,15 @@ mod tests {
         send(&mut share, 4 * HOUR_MS, 0);
         assert!(share.take_fall(5 * HOUR_MS), "a new fall");
         assert_eq!(share.of_day(DAY_MS + 3 * HOUR_MS), (100, 0));
+    }
+
+    #[test]
+    fn a_fall_during_a_restart_is_reported() {
+        let mut share = Share::default();
+        send(&mut share, 0, 0);
+        share.recall((1.0, HOUR_MS));
+        send(&mut share, MINUTE_MS, 0);
+        assert!(share.take_fall(2 * MINUTE_MS));
     }
 
     #[test]

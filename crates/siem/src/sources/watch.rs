@@ -1,4 +1,4 @@
-//! The task that writes an audit log entry when a source of this node gets worse. A rule makes an alert of it.
+//! The task that notices when a source of this node gets worse. A rule makes an alert of the audit log entry.
 
 use super::counts::{Change, Loss};
 use super::report::with_samples;
@@ -10,33 +10,90 @@ use detection::sigma::Audience;
 use machine::command::Command;
 use machine::compat::since;
 use machine::draft::AuditDraft;
+use replica::Node;
 use replica::audit_log::record::draft;
 use replica::leases::handle::certainly;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The most fields that an entry names.
 const FIELDS_NAMED_MAX: usize = 8;
+/// The number of checks in a row after which unread input is a fault (two minutes), and one again (a day).
+const UNREAD_CHECKS: u64 = 12;
+const REMINDER_CHECKS: u64 = 8_640;
 
-/// Checks the sources until the node stops.
-pub async fn run(topic: Arc<Sources>) {
-    let node = &*topic.node;
-    loop {
-        tokio::time::sleep(node.world.until_beat(CHECK_INTERVAL)).await;
-        for change in topic.changes() {
-            let (tenant, resource) = (Some(change.tenant.clone()), format!("sources/{}", change.source));
-            let rules = Arc::clone(&topic.rules.borrow().rules);
-            let judged = node.world.background.spawn(async move { reason(&rules, change) });
-            let Ok(Some(why)) = judged.await else { continue };
-            let entry = draft(node, audit::Action::SourceDegrade, resource);
-            certainly(node, &Command::Audit(AuditDraft { tenant, refused: Some(why), ..entry })).await;
+/// The input that a source of the pipeline has not read.
+#[derive(Default)]
+struct Unread {
+    checks: u64,
+    lost: u64,
+}
+
+impl Unread {
+    /// Returns the kinds and the descriptions of the faults that begin.
+    fn check(&mut self, is_down: bool, files: u64, lost: u64) -> Vec<(&'static str, String)> {
+        self.checks = if is_down || files > 0 { self.checks + 1 } else { 0 };
+        let (lost, mut faults) = (lost.saturating_sub(std::mem::replace(&mut self.lost, lost)), Vec::new());
+        if self.checks % REMINDER_CHECKS == UNREAD_CHECKS {
+            let what =
+                if is_down { "the source is down".into() } else { format!("{files} files wait or cannot be read") };
+            faults.push(("unread", what));
         }
+        faults.extend((lost > 0).then(|| ("lost", format!("{lost} files or datagrams were lost"))));
+        faults
     }
 }
 
+/// Checks the sources until the node stops.
+pub async fn run(topic: Arc<Sources>) {
+    let (node, mut unread) = (&*topic.node, BTreeMap::new());
+    loop {
+        tokio::time::sleep(node.world.until_beat(CHECK_INTERVAL)).await;
+        for change in topic.changes() {
+            let (tenant, source) = (change.tenant.clone(), change.source.clone());
+            let is_share = matches!(change.loss, Loss::Share { .. });
+            let rules = Arc::clone(&topic.rules.borrow().rules);
+            let judged = node.world.background.spawn(async move { reason(&rules, change) });
+            let Ok(Some(why)) = judged.await else { continue };
+            topic.raise(&tenant, &source, if is_share { "share".into() } else { why.clone() }, why).await;
+        }
+        topic.check_pipeline(&mut unread).await;
+    }
+}
+
+pub(super) async fn record(node: &Node, tenant: &str, source: &str, why: String) {
+    let entry = draft(node, audit::Action::SourceDegrade, format!("sources/{source}"));
+    certainly(node, &Command::Audit(AuditDraft { tenant: Some(tenant.into()), refused: Some(why), ..entry })).await;
+}
+
 impl Sources {
+    /// Leaves a fault to the watcher of the region, or records it while there is none. Only the watcher
+    /// records losses, which can recur at every check.
+    async fn raise(&self, tenant: &str, source: &str, kind: String, why: String) {
+        let edition = self.node.control().edition;
+        if edition >= since::WATCHED_SOURCES {
+            self.counts.lock().note_fault(self.node.world.clock.wall_ms(), (tenant, source), kind, why);
+        } else if edition >= since::REGISTERS && kind != "lost" {
+            record(&self.node, tenant, source, why).await;
+        }
+    }
+
+    async fn check_pipeline(&self, unread: &mut BTreeMap<Arc<str>, Unread>) {
+        let Some((monitor, topology)) = self.pipeline.lock().clone() else { return };
+        let (counters, down) = (monitor.status().sources, monitor.down());
+        unread.retain(|name, _| counters.contains_key(name));
+        for source in &topology.sources {
+            let Some(counts) = counters.get(&source.name) else { continue };
+            let state = unread.entry(Arc::clone(&source.name)).or_default();
+            for (kind, what) in state.check(down.contains(&source.name), counts["unread_files"], counts["lost"]) {
+                let why = format!("unread: {what} on {}", self.node.local.name);
+                self.raise(source.tenant.as_deref().unwrap_or(PLATFORM), &source.name, kind.into(), why).await;
+            }
+        }
+    }
+
     fn changes(&self) -> Vec<Change> {
         let (now_ms, control) = (self.node.world.clock.wall_ms(), self.node.control());
         let mut counts = self.counts.lock();
@@ -79,4 +136,17 @@ fn needed(
     };
     let after = judge(fields).into_iter().filter(|one| applies(&one.header.audience));
     after.filter(|one| !before.contains(&(&one.header.file, one.header.line))).flat_map(|one| one.fields).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_stay_unread_and_new_losses_are_faults_once() {
+        let mut unread = Unread::default();
+        assert!((0..100).all(|check| unread.check(false, check % UNREAD_CHECKS / 4, 0).is_empty()));
+        let faults: Vec<_> = (0..100).flat_map(|_| unread.check(false, 48, 2)).map(|(_, what)| what).collect();
+        assert_eq!(faults, ["2 files or datagrams were lost", "48 files wait or cannot be read"]);
+    }
 }

@@ -78,9 +78,12 @@ fn finding(tool: &Tool<'_>, result: &Value) -> Result<Finding, String> {
     let logical = &location["logicalLocations"][0];
     let file = &location["physicalLocation"]["artifactLocation"]["uri"];
     let title = first_text([&rule["shortDescription"]["text"], &result["message"]["text"]]);
+    let place = first_text([file, &logical["fullyQualifiedName"], &logical["name"]]);
+    // SARIF has no member for a package. Trivy's place is a whole image or lock file, and its message names the package.
+    let package = result["message"]["text"].as_str().and_then(|text| text.lines().next()?.strip_prefix("Package: "));
     Ok(Finding {
         advisory: advisory.to_owned(),
-        component: first_text([file, &logical["fullyQualifiedName"], &logical["name"]]).unwrap_or_default().to_owned(),
+        component: place.into_iter().chain(package).collect::<Vec<_>>().join(" "),
         title: title.unwrap_or(advisory).to_owned(),
         severity: scores.into_iter().flatten().next().unwrap_or(by_level),
         source: tool.name.to_owned(),

@@ -162,4 +162,13 @@ mod tests {
         assert!(summary("{\"results\": [{\"check_id\": 1}]}")[0].contains("missing field `packages`"));
         assert!(read("[\n{\"id\": ").is_err_and(|reason| reason.contains("line 2")));
     }
+
+    #[test]
+    fn each_package_of_an_image_is_a_finding_of_its_own() {
+        let at = json!([{"physicalLocation": {"artifactLocation": {"uri": "library/edge"}}}]);
+        let results = ["Package: a\nInstalled Version: 1", "Package: b\nInstalled Version: 2"]
+            .map(|text| json!({"ruleId": "CVE-1", "message": {"text": text}, "locations": at}));
+        let text = json!({"version": "2.1.0", "runs": [{"tool": {}, "results": results}]}).to_string();
+        assert_eq!(summary(&text), ["medium CVE-1 library/edge a", "medium CVE-1 library/edge b"]);
+    }
 }

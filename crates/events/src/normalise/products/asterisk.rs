@@ -4,6 +4,7 @@
 
 mod records;
 
+use super::telephony::number::is_public;
 use super::telephony::text::{field, is_digits, percent_decoded, set_time, unless_cut, without_colours};
 use super::telephony::{FAILED, FORBIDDEN, Request, UNKNOWN_USER, Verdict, WRONG_PASSWORD};
 use crate::normalise::draft::Draft;
@@ -60,7 +61,7 @@ fn without_prefix(line: &str) -> Option<(&str, &str)> {
     let rest = LEVELS.iter().find_map(|level| rest.strip_prefix(*level))?;
     let (thread, rest) = rest.trim_start().strip_prefix('[')?.split_once(']')?;
     let (place, message) = rest.split_once(' ')?.1.split_once(": ")?;
-    (is_digits(thread) && place.contains(".c")).then_some((time, message.trim()))
+    (is_digits(thread) && (place.contains(".c") || place.starts_with("Ext. "))).then_some((time, message.trim()))
 }
 
 /// An event of the security log.
@@ -96,6 +97,12 @@ impl Security<'_> {
             call_id: if self.service == "PJSIP" { self.session } else { "" },
             ..Request::default()
         };
+        // For a call, chan_sip writes the dialled number in the place of the account.
+        let is_dialled = (self.service, self.name) == ("SIP", "InvalidPassword")
+            && is_public(self.account)
+            && (self.account.len() >= 10 || self.account.starts_with(['0', '+']));
+        let request =
+            if is_dialled { Request { user: "", to: self.account, method: "INVITE", ..request } } else { request };
         request.write(PRODUCT, verdict, draft);
         draft.label(None, None, &["security"]);
         set_time(draft, self.time);
@@ -172,17 +179,37 @@ fn other(message: &str) -> Option<Notice<'_>> {
         let request = Request { code: "ExtensionNotFound", method: "INVITE", user, address, to, ..Request::default() };
         return Some(("", request, Verdict::Signalling));
     }
+    let freepbx = ["Rejecting unknown SIP connection from ", "Friendly Scanner from "];
+    if let Some(address) = freepbx.iter().find_map(|prefix| message.trim_matches('"').strip_prefix(prefix)) {
+        return Some((
+            "",
+            Request { code: "UnknownPeer", method: "INVITE", address, ..Request::default() },
+            Verdict::Signalling,
+        ));
+    }
+    let unregistered = message.strip_prefix("No registration for peer '").and_then(|rest| rest.rsplit_once("' (from "));
+    let no_record = || message.strip_prefix("AOR '")?.rsplit_once("' not found for endpoint '")?.1.rsplit_once("' (");
+    if let Some((user, address)) = unregistered.or_else(no_record) {
+        let (service, detail) = if unregistered.is_some() { ("IAX2", UNKNOWN_USER) } else { ("", FORBIDDEN) };
+        return Some((
+            "",
+            Request { service, user, address: address.strip_suffix(')')?, ..Request::default() },
+            Verdict::Failure(detail),
+        ));
+    }
     let (service, rest) = message.strip_prefix("Host ").map_or(("AMI", message), |rest| ("IAX2", rest));
     let (address, rest) = rest.split_once(' ')?;
     let (said, rest) = rest.split_once(" '")?;
     let detail = match said {
         "failed to authenticate as" => FAILED,
-        "failed MD5 authentication for" => WRONG_PASSWORD,
+        "failed to pass IP ACL as" | "denied access to register peer" => FORBIDDEN,
+        "failed MD5 authentication for" | "did not provide proper plaintext password for" => WRONG_PASSWORD,
         "tried to authenticate with nonexistent user" => UNKNOWN_USER,
         _ => return None,
     };
     // The manager interface follows each failure with the general line.
-    let verdict = if detail == UNKNOWN_USER { Verdict::Duplicate(detail) } else { Verdict::Failure(detail) };
+    let verdict =
+        if service == "AMI" && detail != FAILED { Verdict::Duplicate(detail) } else { Verdict::Failure(detail) };
     Some(("", Request { service, address, user: rest.rsplit_once('\'')?.0, ..Request::default() }, verdict))
 }
 

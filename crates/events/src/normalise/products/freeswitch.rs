@@ -66,7 +66,10 @@ fn without_prefix(line: &str) -> Option<(&str, &str)> {
     let head = head.trim();
     let head = head.split_once(' ').filter(|(id, _)| id.len() == UUID_BYTES).map_or(head, |(_, time)| time);
     let time = head.rsplit_once(' ').filter(|(_, idle)| idle.ends_with('%')).map_or(head, |(time, _)| time);
-    file.trim_start_matches('[').starts_with("sofia").then_some((time, message.trim()))
+    ["sofia", "mod_event_socket"]
+        .iter()
+        .any(|name| file.trim_start_matches('[').starts_with(name))
+        .then_some((time, message.trim()))
 }
 
 fn request(message: &str) -> Option<(Request<'_>, Verdict)> {

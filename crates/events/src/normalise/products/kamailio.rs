@@ -2,11 +2,13 @@
 //!
 //! Only the first kind escapes what a caller wrote. In the others, a value that a caller could have added is left out.
 
-use super::telephony::text::{address, is_digits, percent_decoded, set_time, unless_cut};
+use super::telephony::text::{address, field, is_digits, percent_decoded, set_time, unless_cut};
 use super::telephony::{Call, FAILED, FORBIDDEN, Outcome, Request, UNKNOWN_USER, Verdict, WRONG_PASSWORD};
 use crate::normalise::draft::Draft;
 use crate::source::syslog::Syslog;
 
+/// A field of the JSON log engine.
+pub(super) const MARKERS: &[&str] = &["logprefix"];
 const PRODUCT: &str = "kamailio";
 const LEVELS: [&str; 8] = ["NOTICE", "INFO", "WARNING", "ERROR", "ALERT", "CRITICAL", "BUG", "DEBUG"];
 
@@ -19,6 +21,15 @@ pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
     if message.contains("} ") {
         return false;
     }
+    read_message(message, bare, draft)
+}
+
+pub(super) fn read_object(draft: &mut Draft) -> bool {
+    let message = field(draft, &["message"]);
+    read_message(message.trim_end(), &message, draft)
+}
+
+fn read_message(message: &str, bare: &str, draft: &mut Draft) -> bool {
     let found = if let Some(rest) = message.strip_prefix("holdfast: ") {
         own(rest, draft)
     } else if let Some(rest) = message.strip_prefix("ACC: ") {
@@ -71,8 +82,8 @@ impl<'a> Pairs<'a> {
 fn own(message: &str, draft: &mut Draft) -> Option<()> {
     let (kind, pairs) = message.split_once(' ')?;
     let pairs = Pairs(pairs, ' ');
-    let [user, domain, method, call_id, agent, from, to, account] =
-        ["user", "domain", "method", "call_id", "agent", "from", "to", "account"]
+    let [user, domain, method, call_id, agent, from, to, account, sent, peer, by] =
+        ["user", "domain", "method", "call_id", "agent", "from", "to", "account", "sent", "peer", "by"]
             .map(|key| percent_decoded(pairs.get(key)));
     let (user, address) = (user.as_str(), pairs.get("ip"));
     match kind {
@@ -89,6 +100,10 @@ fn own(message: &str, draft: &mut Draft) -> Option<()> {
                 from: &from,
                 // Callers may encode a `+` in the URI themselves.
                 to: &percent_decoded(&to),
+                sent: &percent_decoded(&sent),
+                callee_endpoint: &peer,
+                by: &by,
+                domain: &domain,
                 direction: if stated.is_empty() && user.is_empty() { "inbound" } else { stated },
                 user,
                 address,
@@ -136,6 +151,9 @@ fn extras(pairs: Pairs<'_>) -> Call<'_> {
         id: pairs.any(&["call_id", "callid"]),
         from: user_of(pairs.any(&["src_user", "caller", "from_user", "src", "from"])),
         to: user_of(pairs.any(&["dst_ouser", "dst_user", "callee", "to_user", "dst", "to"])),
+        sent: user_of(pairs.get("dst_user")),
+        callee_endpoint: pairs.get("dst_domain"),
+        domain: pairs.get("domain"),
         direction: pairs.get("direction"),
         user: pairs.get("auth_user"),
         address: pairs.any(&["src_ip", "source_ip"]),

@@ -38,7 +38,7 @@ fn pam<'a>(program: &'a str, message: &'a str) -> Option<(&'a str, Login<'a>)> {
     let (module, service) = head.split_once('(').filter(|_| !head.contains(' '))?;
     // `su-l` and `sudo-i` are the services of login shells.
     let service = service.split([':', '-']).next().filter(|service| !service.is_empty())?;
-    let mut login = pam_message(message, module == "unix").unwrap_or(Login::NOTE);
+    let mut login = pam_message(message, module == "unix").or_else(|| pam_refusal(message)).unwrap_or(Login::NOTE);
     let is_attempt = match login.succeeded {
         // These two report each failure themselves, pam_unix only the first of a process.
         Some(false) => !matches!(service, "sshd" | "login"),
@@ -49,6 +49,30 @@ fn pam<'a>(program: &'a str, message: &'a str) -> Option<(&'a str, Login<'a>)> {
         login.activity_id = OTHER;
     }
     Some((service, login))
+}
+
+/// Parses a module's reason for a refusal. The service reports the attempt.
+fn pam_refusal(message: &str) -> Option<Login<'_>> {
+    let around_user = [
+        ("account ", " has expired"),
+        ("expired password for user ", " ("),
+        ("auth could not identify password for [", "]"),
+        ("bad username [", "]"),
+        ("Consecutive login failures for user ", " account temporarily locked"),
+        ("access denied for user `", "' from `"),
+        ("Refused user ", " for service "),
+        ("user `", "' denied access"),
+        ("user ", " rejected"),
+    ];
+    let (user, _) = around_user.iter().find_map(|(before, after)| message.strip_prefix(before)?.rsplit_once(after))?;
+    let host =
+        message.strip_prefix("access denied").and_then(|rest| rest.rsplit_once("' from `")?.1.strip_suffix('\''));
+    Some(Login {
+        succeeded: Some(false),
+        user: Some(user),
+        origin: host.filter(|host| host.contains(['.', ':'])),
+        ..Login::NOTE
+    })
 }
 
 /// Parses the text of a module. `names_accounts` says that it writes only the names of existing users.

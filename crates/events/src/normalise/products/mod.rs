@@ -12,7 +12,7 @@ mod freeswitch;
 mod kamailio;
 mod logins;
 mod objects;
-mod telephony;
+pub mod telephony;
 mod web;
 
 pub(super) use freeswitch::restore_call;

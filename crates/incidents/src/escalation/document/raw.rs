@@ -33,6 +33,8 @@ pub(super) struct RawJoining {
     #[serde(default)]
     pub never: Vec<Text>,
     pub window: Option<Text>,
+    #[serde(default)]
+    pub by_tenant: Vec<Text>,
 }
 
 #[derive(Default, Deserialize)]

@@ -4,6 +4,7 @@
 
 use super::super::Refused;
 use super::super::http::{self, Secrets};
+use super::super::webhook::open_proxy;
 use crate::resource::{Invalid, OpenError, resolve, secret};
 use crate::tls::ClientTls;
 use lettre::transport::smtp::AsyncSmtpTransportBuilder;
@@ -34,6 +35,10 @@ pub struct OauthConfig {
     /// The file with the client's secret.
     pub client_secret: PathBuf,
     pub scope: String,
+    /// The address of an HTTP proxy, through which the TLS connection is tunnelled.
+    pub proxy: Option<String>,
+    /// The file with `USER:PASSWORD` for the proxy.
+    pub proxy_login: Option<PathBuf>,
     #[serde(default)]
     pub tls: ClientTls,
 }
@@ -41,6 +46,7 @@ pub struct OauthConfig {
 impl OauthConfig {
     pub(super) fn resolve(&mut self, folder: &Path) {
         resolve(&mut self.client_secret, folder);
+        self.proxy_login.iter_mut().for_each(|path| resolve(path, folder));
         self.tls.resolve(folder);
     }
 
@@ -83,11 +89,12 @@ impl Login {
             .append_pair("scope", &config.scope);
         let mut secrets = Secrets::default();
         secrets.add(&client_secret);
+        let proxy = open_proxy(config.proxy.as_deref(), config.proxy_login.as_deref(), &config.url)?;
         Ok(Self::Client(TokenClient {
             url: config.url.clone(),
             form: form.query().unwrap_or_default().to_owned(),
             secrets,
-            client: http::client(&config.tls, timeout_seconds)?,
+            client: http::client_through(proxy, &config.tls, timeout_seconds)?,
             token: Mutex::default(),
         }))
     }
@@ -142,5 +149,10 @@ impl TokenClient {
 pub(super) fn is_refusal(code: &str, text: &str) -> bool {
     // Google's relay uses general codes, and says the cause in words.
     let is_relay = ["Mail relay denied", "Invalid credentials for relay"].iter().any(|cause| text.contains(cause));
-    is_relay || REFUSAL_CODES.contains(&code) || text.split_whitespace().any(|word| REFUSAL_STATUSES.contains(&word))
+    // Microsoft stores a mail in the sender's mailbox first, and reports that mailbox's errors so.
+    let is_own_mailbox = code == "554" && text.contains("5.2.");
+    is_relay
+        || is_own_mailbox
+        || REFUSAL_CODES.contains(&code)
+        || text.split_whitespace().any(|word| REFUSAL_STATUSES.contains(&word))
 }

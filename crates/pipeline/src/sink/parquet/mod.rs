@@ -157,7 +157,7 @@ impl Bulk for Parquet {
     fn roll(&self) -> Roll {
         self.roll
     }
-    async fn put(&self, rows: Arc<Vec<Row>>) -> Result<(), Refused> {
+    async fn put(&self, _owners: &[String], rows: Arc<Vec<Row>>) -> Result<(), Refused> {
         let with_lines = self.raw;
         let encoded = tokio::task::spawn_blocking(move || export::objects(&rows, with_lines));
         let objects = match encoded.await {

@@ -99,26 +99,9 @@ impl WebhookConfig {
             Header::Text(text) => header(name, text).err(),
             Header::File { .. } => header(name, "").err(),
         }));
-        problems.extend(self.proxy_problem(&self.url));
+        problems.extend(proxy_problem(self.proxy.as_deref(), self.proxy_login.as_deref(), &self.url));
         problems.extend(self.tls.problems());
         problems
-    }
-
-    fn proxy_problem(&self, url: &str) -> Option<Invalid> {
-        let Some(proxy) = &self.proxy else {
-            return self.proxy_login.is_some().then(|| Invalid::new("proxy", "`proxy_login` needs `proxy`"));
-        };
-        let advice = match Url::parse(proxy).ok().filter(|proxy| matches!(proxy.scheme(), "http" | "https")) {
-            None => "write http://HOST:PORT or https://HOST:PORT",
-            Some(proxy) if !proxy.username().is_empty() || proxy.password().is_some() => {
-                "take the login out of the address, and name a file with it in `proxy_login`"
-            }
-            Some(_) if Url::parse(url).is_ok_and(|url| url.scheme() != "https") => {
-                "the proxy could read requests: write https in the webhook's address"
-            }
-            Some(_) => return None,
-        };
-        Some(Invalid::new("proxy", advice))
     }
 
     pub(super) fn read_url(&self, secrets: &mut Secrets) -> Result<String, OpenError> {
@@ -129,7 +112,7 @@ impl WebhookConfig {
             return Err(Invalid::new("url_file", advice).into());
         }
         secrets.add(&url);
-        self.proxy_problem(&url).map_or(Ok(url), |problem| Err(problem.into()))
+        Ok(url)
     }
 
     pub(super) fn read_headers(&self, secrets: &mut Secrets) -> Result<HeaderMap, OpenError> {
@@ -144,16 +127,35 @@ impl WebhookConfig {
         }
         Ok(headers)
     }
+}
 
-    pub(super) fn read_proxy(&self) -> Result<Option<reqwest::Proxy>, OpenError> {
-        let Some(address) = &self.proxy else { return Ok(None) };
-        let proxy = reqwest::Proxy::all(address.as_str()).map_err(|error| Invalid::new("proxy", error.to_string()))?;
-        let Some(path) = &self.proxy_login else { return Ok(Some(proxy)) };
-        let login = secret(path)?;
-        let (user, password) =
-            login.split_once(':').ok_or_else(|| Invalid::new("proxy_login", "write USER:PASSWORD into the file"))?;
-        Ok(Some(proxy.basic_auth(user, password)))
-    }
+fn proxy_problem(proxy: Option<&str>, login: Option<&Path>, url: &str) -> Option<Invalid> {
+    let Some(proxy) = proxy else {
+        return login.is_some().then(|| Invalid::new("proxy", "`proxy_login` needs `proxy`"));
+    };
+    let advice = match Url::parse(proxy).ok().filter(|proxy| matches!(proxy.scheme(), "http" | "https")) {
+        None => "write http://HOST:PORT or https://HOST:PORT",
+        Some(proxy) if !proxy.username().is_empty() || proxy.password().is_some() => {
+            "take the login out of the address, and name a file with it in `proxy_login`"
+        }
+        Some(_) if Url::parse(url).is_ok_and(|url| url.scheme() != "https") => {
+            "the proxy could read requests: write https in the address behind it"
+        }
+        Some(_) => return None,
+    };
+    Some(Invalid::new("proxy", advice))
+}
+
+/// Checks the settings `proxy` and `proxy_login` for requests to `url`, and reads the login.
+pub fn open_proxy(address: Option<&str>, login: Option<&Path>, url: &str) -> Result<Option<reqwest::Proxy>, OpenError> {
+    proxy_problem(address, login, url).map_or(Ok(()), Err)?;
+    let Some(address) = address else { return Ok(None) };
+    let proxy = reqwest::Proxy::all(address).map_err(|error| Invalid::new("proxy", error.to_string()))?;
+    let Some(path) = login else { return Ok(Some(proxy)) };
+    let login = secret(path)?;
+    let (user, password) =
+        login.split_once(':').ok_or_else(|| Invalid::new("proxy_login", "write USER:PASSWORD into the file"))?;
+    Ok(Some(proxy.basic_auth(user, password)))
 }
 
 fn header(name: &str, text: &str) -> Result<(HeaderName, HeaderValue), Invalid> {

@@ -2,7 +2,7 @@
 //!
 //! Pure. Subjects and names may be chosen by an attacker, so they never become markup.
 
-use super::super::{Notification, Refused, Topic, message};
+use super::super::{Notification, Refused, Topic, Wants, message};
 use detection::Severity;
 use detection::rules::TENANT_FIELD;
 use serde::{Deserialize, Serialize};
@@ -41,12 +41,24 @@ impl Format {
             || !serde_json::from_str::<Value>(&notification.body).is_ok_and(is_routine)
     }
 
-    pub(super) fn body(self, notification: &Notification, routing_key: &str) -> Result<String, Refused> {
-        match self {
-            Self::Holdfast => message::json(notification),
-            Self::Slack => Ok(slack(notification).to_string()),
-            Self::Pagerduty => Ok(pagerduty(notification, routing_key).to_string()),
+    /// Returns whether a notification ends alerts that a sink with this filter may have opened in PagerDuty.
+    pub(super) fn ends_alerts(self, notification: &Notification, wants: &Wants) -> bool {
+        if self != Self::Pagerduty || notification.topic != Topic::Incident {
+            return false;
         }
+        let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
+        let Ok(severity) = Severity::deserialize(&details["unmapped"]["alarm_severity"]) else { return false };
+        let admits = |topic| wants.admit(&Notification { topic, severity, ..notification.clone() });
+        admits(Topic::Incident) || admits(Topic::Page) && paged_steps(&details).next().is_some()
+    }
+
+    /// Returns the bodies of a notification's requests.
+    pub(super) fn bodies(self, notification: &Notification, routing_key: &str) -> Result<Vec<String>, Refused> {
+        Ok(match self {
+            Self::Holdfast => vec![message::json(notification)?],
+            Self::Slack => vec![slack(notification).to_string()],
+            Self::Pagerduty => for_all_steps(notification, pagerduty(notification, routing_key)),
+        })
     }
 
     /// Corrects the outcome where a service reports wrong settings with a status that otherwise ends the attempts.
@@ -109,7 +121,7 @@ fn pagerduty(notification: &Notification, routing_key: &str) -> Value {
         (Topic::Page, _) if details["test"] == true => "resolve",
         _ => "trigger",
     };
-    let dedup_key = dedup_key(notification, &details);
+    let dedup_key = dedup_key(notification);
     let mut event = json!({ "routing_key": routing_key, "event_action": action, "dedup_key": dedup_key });
     if action != "trigger" {
         return event;
@@ -137,15 +149,44 @@ fn pagerduty(notification: &Notification, routing_key: &str) -> Value {
     event
 }
 
-/// Returns one key for all changes and pages of an incident, and for anything else the notification's own.
-fn dedup_key(notification: &Notification, details: &Value) -> String {
-    let incident = match notification.topic {
-        Topic::Incident => notification.key.split('/').nth(1),
-        // The reminder of a deadline must wake somebody even if the incident is acknowledged.
-        Topic::Page if details["clock"].is_null() => details["incident"].as_str(),
+/// Returns an event, and the same for each step of the escalation if it acknowledges or resolves an incident.
+fn for_all_steps(notification: &Notification, mut event: Value) -> Vec<String> {
+    let mut events = vec![event.to_string()];
+    if event["event_action"] != "trigger" {
+        let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
+        let own = event["dedup_key"].take();
+        for key in paged_steps(&details).filter(|key| **key != own) {
+            event["dedup_key"] = key.clone();
+            events.push(event.to_string());
+        }
+    }
+    events
+}
+
+fn paged_steps(details: &Value) -> impl Iterator<Item = &Value> {
+    details["unmapped"]["paged_steps"].as_array().into_iter().flatten()
+}
+
+/// Returns the key of a page's step. PagerDuty wakes nobody for a key that is open, so only the very first step has
+/// the key of its incident.
+fn step_key(page: &Value) -> Option<String> {
+    let (incident, cause) = (page["incident"].as_str()?, &page["cause"]);
+    let alarm = cause["severity"].as_str().or(cause["change"].as_str());
+    Some(match (alarm, page["round"].as_u64()?, page["step"].as_u64()?) {
+        (None, 1, 1) => format!("incident/{incident}"),
+        (_, round, step) => format!("incident/{incident}/{}/{round}/{step}", alarm.unwrap_or("opened")),
+    })
+}
+
+/// Returns PagerDuty's key: one for all changes of an incident, one for all pages of a step, and for anything else,
+/// such as the reminder of a deadline, the notification's own.
+pub fn dedup_key(notification: &Notification) -> String {
+    let shared = match notification.topic {
+        Topic::Incident => notification.key.split('/').nth(1).map(|id| format!("incident/{id}")),
+        Topic::Page => step_key(&serde_json::from_str(&notification.body).unwrap_or_default()),
         _ => None,
     };
-    let key = incident.map_or_else(|| notification.key.clone(), |id| format!("incident/{id}"));
+    let key = shared.unwrap_or_else(|| notification.key.clone());
     if key.len() > DEDUP_KEY_BYTES_MAX { blake3::hash(key.as_bytes()).to_hex().to_string() } else { key }
 }
 
@@ -235,7 +276,7 @@ mod tests {
     fn an_incident_is_triggered_acknowledged_and_resolved_under_one_key() {
         for (topic, key, body, action) in [
             (Topic::Incident, "incident/7/a", json!({"status_id": 1}), "trigger"),
-            (Topic::Page, "page/b", json!({"incident": "7"}), "trigger"),
+            (Topic::Page, "page/b", json!({"incident": "7", "round": 1, "step": 1}), "trigger"),
             (Topic::Incident, "incident/7/c", json!({"status_id": 2}), "acknowledge"),
             (Topic::Incident, "incident/7/d", json!({"status_id": 5}), "resolve"),
             (Topic::Incident, "incident/7/e", json!({"status_id": 1, "unmapped": {"merged_into": "8"}}), "resolve"),

@@ -101,17 +101,21 @@ impl Checkpoint {
         }
     }
 
-    /// Writes the checkpoint. After a crash, either the old or the new one exists completely.
     pub(super) fn store(&self, path: &Path, files: &Files) -> io::Result<()> {
-        let folder = path.parent().unwrap_or(Path::new("."));
-        std::fs::create_dir_all(folder)?;
-        let new = path.with_extension("new");
-        let mut file = File::create(&new)?;
-        file.write_all(&files.seal(serde_json::to_vec_pretty(self)?))?;
-        file.sync_all()?;
-        std::fs::rename(&new, path)?;
-        File::open(folder)?.sync_all()
+        replace(path, &files.seal(serde_json::to_vec_pretty(self)?))
     }
+}
+
+/// Writes a file. After a crash, either the old or the new one exists completely.
+pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let folder = path.parent().unwrap_or(Path::new("."));
+    std::fs::create_dir_all(folder)?;
+    let new = path.with_extension("new");
+    let mut file = File::create(&new)?;
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    std::fs::rename(&new, path)?;
+    File::open(folder)?.sync_all()
 }
 
 #[cfg(test)]

@@ -2,28 +2,95 @@
 //!
 //! This module opens no files.
 
-use std::collections::BTreeMap;
+use glob::Pattern;
+use std::fs::{Metadata, ReadDir};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-/// The maximum number of files of one source. Further ones are not read, which is logged.
+/// The maximum number of open files of one source. Further ones wait until others are read to their end.
 pub(super) const FILES_MAX: usize = 256;
-/// The maximum number of paths checked in one search.
+/// The maximum number of paths among which a renamed file is sought.
 const ENTRIES_MAX: usize = 10_000;
 
-/// Returns the matching files by device and inode. If several paths lead to a file, the first one counts.
-pub(super) fn matching(patterns: &[String]) -> BTreeMap<(u64, u64), PathBuf> {
-    let mut found = BTreeMap::new();
-    // The patterns were checked with the settings. Unreadable folders count as empty.
-    let paths = patterns.iter().filter_map(|pattern| glob::glob(pattern).ok()).flatten().flatten();
-    for path in paths.take(ENTRIES_MAX) {
-        if let Ok(metadata) = std::fs::metadata(&path)
-            && metadata.is_file()
-        {
-            found.entry((metadata.dev(), metadata.ino())).or_insert(path);
+/// One pass over the paths of some patterns, in small steps. Unlike `glob`, it never holds the listing of a folder.
+pub(super) struct Walk {
+    stack: Vec<Place>,
+    /// Whether the other files in the folders of matching ones are found too, since rotation may have renamed them.
+    with_neighbours: bool,
+}
+
+/// A path that matches the parts of a pattern before `at`.
+struct Place {
+    path: PathBuf,
+    parts: Arc<[Pattern]>,
+    at: usize,
+    entries: Option<ReadDir>,
+}
+
+pub(super) enum Step {
+    File { path: PathBuf, metadata: Metadata, is_match: bool },
+    Failed(PathBuf, io::Error),
+    Nothing,
+}
+
+impl Step {
+    fn of(path: PathBuf, is_match: bool) -> Self {
+        match std::fs::metadata(&path) {
+            Ok(metadata) if metadata.is_file() => Self::File { path, metadata, is_match },
+            Err(error) if is_match => Self::Failed(path, error),
+            _ => Self::Nothing,
         }
     }
-    found
+}
+
+impl Walk {
+    pub(super) fn new(patterns: &[String], with_neighbours: bool) -> Self {
+        // The patterns were checked with the settings.
+        let start = |pattern: &String| {
+            let parts = Path::new(pattern).iter().map(|part| Pattern::new(part.to_str()?).ok());
+            Some(Place { path: ".".into(), parts: parts.collect::<Option<_>>()?, at: 0, entries: None })
+        };
+        Self { stack: patterns.iter().rev().filter_map(start).collect(), with_neighbours }
+    }
+
+    fn visit(&mut self, Place { path, parts, at, entries }: Place) -> io::Result<Step> {
+        let Some(part) = parts.get(at) else { return Ok(Step::of(path, true)) };
+        let mut push = |path, at, entries| self.stack.push(Place { path, parts: Arc::clone(&parts), at, entries });
+        let (is_deep, wants_all) = (part.as_str() == "**", self.with_neighbours && at + 1 == parts.len());
+        let Some(mut entries) = entries else {
+            if wants_all || part.as_str().contains(['*', '?', '[']) {
+                push(path.clone(), at, Some(std::fs::read_dir(&path)?));
+            } else {
+                push(path.join(part.as_str()), at + 1, None);
+            }
+            if is_deep {
+                push(path, at + 1, None);
+            }
+            return Ok(Step::Nothing);
+        };
+        let Some(entry) = entries.next().transpose()? else { return Ok(Step::Nothing) };
+        push(path, at, Some(entries));
+        let is_match = entry.file_name().to_str().map(|name| part.matches(name));
+        match is_match {
+            Some(_) if is_deep && entry.file_type()?.is_file() => {}
+            Some(_) if is_deep => push(entry.path(), at, None),
+            Some(true) if at + 1 < parts.len() => push(entry.path(), at + 1, None),
+            Some(is_match) if is_match || wants_all => return Ok(Step::of(entry.path(), is_match)),
+            _ => {}
+        }
+        Ok(Step::Nothing)
+    }
+}
+
+impl Iterator for Walk {
+    type Item = Step;
+    fn next(&mut self) -> Option<Step> {
+        let place = self.stack.pop()?;
+        let path = place.path.clone();
+        Some(self.visit(place).unwrap_or_else(|error| Step::Failed(path, error)))
+    }
 }
 
 /// Finds a file that was renamed within its folder.

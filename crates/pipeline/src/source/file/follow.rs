@@ -20,10 +20,10 @@ use tokio::sync::mpsc::Sender;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 /// The maximum number of unacknowledged batches. Reading pauses at this limit.
-const PENDING_MAX: usize = 64;
+const PENDING_MAX: usize = 256;
 /// The maximum number and size of batches read before the files are checked again. Unacknowledged batches can take up
 /// to twice this size plus one batch.
-const ROUND_MAX: usize = 16;
+const ROUND_MAX: usize = 128;
 const ROUND_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The number of durable batches after which the checkpoint is stored even if there is more to read.
 const STORE_AFTER_BATCHES: u32 = 64;
@@ -67,7 +67,7 @@ impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Source for Follow<T> {
                 let pending_bytes: usize = pending.iter().map(|pending| pending.size_bytes).sum();
                 let may_read = !must_pause && pending_bytes <= ROUND_BYTES_MAX;
                 let batches_max = if may_read { ROUND_MAX.min(PENDING_MAX - pending.len()) } else { 0 };
-                let (now, must_store) = (clock.monotonic(), unstored >= STORE_AFTER_BATCHES);
+                let (now, must_store) = ((clock.monotonic(), clock.wall_ms()), unstored >= STORE_AFTER_BATCHES);
                 let read = tokio::task::spawn_blocking(move || read_round(tail, now, batches_max, must_store));
                 let chunks;
                 (tail, chunks) = read.await.map_err(io::Error::other)?;
@@ -76,7 +76,8 @@ impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Source for Follow<T> {
                 }
                 counters.files.store(tail.count(), Ordering::Relaxed);
                 counters.lost.store(tail.lost, Ordering::Relaxed);
-                let pause = if chunks.is_empty() { poll } else { Duration::ZERO };
+                counters.unread_files.store(tail.unread(), Ordering::Relaxed);
+                let pause = if chunks.is_empty() && !tail.is_hurried() { poll } else { Duration::ZERO };
                 for chunk in chunks {
                     let (done, durable) = oneshot::channel();
                     let (file, end, size_bytes) = (chunk.file, chunk.end.clone(), chunk.size_bytes);
@@ -120,8 +121,13 @@ impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Source for Follow<T> {
 }
 
 /// Checks the files and reads batches. Stores the checkpoint if there was nothing to read or if `must_store` is set.
-fn read_round(mut tail: Tail, now: Duration, batches_max: usize, must_store: bool) -> (Tail, Vec<Chunk>) {
-    tail.scan(now);
+fn read_round(
+    mut tail: Tail,
+    (now, wall_ms): (Duration, u64),
+    batches_max: usize,
+    must_store: bool,
+) -> (Tail, Vec<Chunk>) {
+    tail.scan(now, wall_ms);
     let (mut chunks, mut bytes) = (Vec::new(), 0);
     let mut failed = None;
     while chunks.len() < batches_max && bytes < ROUND_BYTES_MAX && failed.is_none() {

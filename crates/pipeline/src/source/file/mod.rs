@@ -6,6 +6,7 @@
 //! reader.
 
 mod checkpoint;
+mod closed;
 mod cut;
 mod find;
 mod follow;

@@ -11,17 +11,21 @@
 //! A last record without a newline is returned when the file has not changed for a while. If it continues later, the
 //! whole record is returned again as another one. A last record of joined lines also ends then. That end is stored
 //! first, because the record would otherwise be read again, after a crash, with more lines under the same position.
+//!
+//! Each scan takes a bounded part of a pass over the patterns. The unread files that a pass has found are opened oldest
+//! first, in the place of files that are read to their end. Those are `closed`, and opened again if they change.
 
 use super::checkpoint::{Checkpoint, Cursor, Digest, FileEntry};
+use super::closed::{Closed, ClosedFile};
 use super::cut::{Framing, trimmed};
-use super::find;
+use super::find::{self, FILES_MAX, Step, Walk};
 use super::join::Joiner;
 use super::open::{HEAD_SIZE_BYTES, OpenFile, TAIL_SIZE_BYTES, read_at};
 use super::split::{Record, Splitter};
 use bytes::Bytes;
 use encryption::Files;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -31,6 +35,25 @@ use std::time::Duration;
 /// The number of bytes read at once, and the factor by which it grows while a record does not end within them.
 const CHUNK_SIZE_BYTES: usize = 256 * 1024;
 const CHUNK_GROWTH: usize = 8;
+/// The maximum number of paths that one scan looks at.
+const STEPS_MAX: usize = 8_192;
+/// The maximum number of unread files that a pass keeps. Newer ones are left to the next pass.
+const WAITING_MAX: usize = 65_536;
+/// The time since its last write after which a file that waits for room counts as unread.
+const OVERDUE: Duration = Duration::from_secs(60);
+
+/// The findings of one pass over the patterns.
+#[derive(Default)]
+struct Pass {
+    /// The tracked files that match, by device and inode. If several paths lead to a file, the first one counts.
+    listed: BTreeMap<(u64, u64), PathBuf>,
+    /// The files to open, by the time of their last write, each with whether it matches.
+    waiting: BTreeSet<(Duration, PathBuf, bool)>,
+    /// The number of further files to open.
+    left: u64,
+    /// The number of files and folders that cannot be read.
+    failed: u64,
+}
 
 pub(crate) struct Settings {
     pub(crate) name: String,
@@ -67,7 +90,15 @@ pub(crate) struct Tail {
     files: BTreeMap<u64, OpenFile>,
     /// The number of the file that was read last. Files are read round robin.
     last_file: u64,
-    is_first_scan: bool,
+    closed: Closed,
+    /// The pass under way, the last whole one, and the number of whole ones.
+    walk: Option<(Walk, Pass)>,
+    pass: Pass,
+    passes: u64,
+    /// Whether the source has never run before.
+    is_new: bool,
+    /// The time of the last scan, since 1970.
+    wall: Duration,
     /// Whether `state` differs from the checkpoint file.
     is_changed: bool,
     /// Whether a new file's number must be stored before any record is returned.
@@ -83,11 +114,16 @@ impl Tail {
     pub(crate) fn open(settings: Settings, now_ms: u64) -> io::Result<Self> {
         let (state, is_new) = Checkpoint::load(&settings.checkpoint, &settings.files, now_ms)?;
         Ok(Self {
+            closed: Closed::open(&settings.checkpoint, settings.files.clone(), is_new)?,
             settings,
             state,
             files: BTreeMap::new(),
             last_file: 0,
-            is_first_scan: is_new,
+            walk: None,
+            pass: Pass::default(),
+            passes: 0,
+            is_new,
+            wall: Duration::ZERO,
             is_changed: is_new,
             must_store: is_new,
             unreadable: BTreeSet::new(),
@@ -100,14 +136,151 @@ impl Tail {
         self.files.len() as u64
     }
 
-    /// Finds new, renamed and removed files.
-    pub(crate) fn scan(&mut self, now: Duration) {
-        let mut listed = find::matching(&self.settings.patterns);
+    /// Returns the number of files that cannot be read, or are overdue.
+    pub(crate) fn unread(&self) -> u64 {
+        let Pass { waiting, left, failed, .. } = &self.pass;
+        let is_overdue = waiting.first().is_some_and(|(written, ..)| *written + OVERDUE < self.wall);
+        failed + left + if is_overdue { waiting.len() as u64 } else { 0 }
+    }
+
+    /// Returns whether the next scan should follow without a pause: at the start, and during a backlog.
+    pub(crate) fn is_hurried(&self) -> bool {
+        let has_backlog =
+            self.walk.as_ref().is_some_and(|(_, next)| self.pass.left > 0 || next.waiting.len() > STEPS_MAX);
+        self.passes == 0 || has_backlog && self.pass.failed < STEPS_MAX as u64
+    }
+
+    /// Finds new, renamed and removed files. `now` is monotonic.
+    pub(crate) fn scan(&mut self, now: Duration, wall_ms: u64) {
+        self.wall = Duration::from_millis(wall_ms);
+        if self.closed.load() && self.pass.waiting.is_empty() {
+            self.walk(now);
+        }
+        if self.passes == 0 {
+            return;
+        }
+        self.check_tracked(now);
+        if let Err(error) = self.make_room() {
+            self.note_failure(&self.settings.checkpoint.clone(), &error);
+            self.pass.failed += std::mem::take(&mut self.pass.waiting).len() as u64;
+        }
+        for _ in 0..STEPS_MAX {
+            let next = (self.files.len() < FILES_MAX).then(|| self.pass.waiting.pop_first());
+            let Some((_, path, is_match)) = next.flatten() else { break };
+            if let Err(error) = self.admit(&path, is_match, now) {
+                self.pass.failed += self.note_failure(&path, &error);
+            }
+        }
+        if self.settings.join.is_some() {
+            self.end_joined(now);
+        }
+    }
+
+    /// Continues the pass over the patterns.
+    fn walk(&mut self, now: Duration) {
+        let begin = || (Walk::new(&self.settings.patterns, !self.closed.is_empty()), Pass::default());
+        let (mut walk, mut pass) = self.walk.take().unwrap_or_else(begin);
+        let tracked: BTreeSet<(u64, u64)> = self.state.files.values().map(FileEntry::key).collect();
+        for _ in 0..STEPS_MAX {
+            match walk.next() {
+                Some(Step::File { path, metadata, is_match }) => {
+                    let is_unread = self.closed.has_changed(&path, &metadata).unwrap_or(is_match);
+                    if tracked.contains(&key(&metadata)) {
+                        if is_match {
+                            pass.listed.entry(key(&metadata)).or_insert(path);
+                        }
+                    } else if is_unread {
+                        pass.waiting.insert((written(&metadata), path, is_match));
+                        pass.left += u64::from(pass.waiting.len() > WAITING_MAX && pass.waiting.pop_last().is_some());
+                    }
+                }
+                Some(Step::Failed(path, error)) => pass.failed += self.note_failure(&path, &error),
+                Some(Step::Nothing) => {}
+                None => {
+                    (self.pass, self.passes) = (pass, self.passes + 1);
+                    return self.closed.sweep(now);
+                }
+            }
+        }
+        self.walk = Some((walk, pass));
+    }
+
+    /// Opens a file that is new, or has changed since it was closed.
+    fn admit(&mut self, path: &Path, is_match: bool, now: Duration) -> io::Result<()> {
+        let file = File::open(path)?;
+        let (metadata, path) = (file.metadata()?, path.to_owned());
+        let (device, inode) = key(&metadata);
+        self.unreadable.remove(&path);
+        if self.state.files.values().any(|entry| entry.key() == (device, inode)) {
+            return Ok(());
+        }
+        let (is_crowded, mut number) = (!self.closed.is_empty(), self.state.next);
+        if let Some(closed) = self.closed.get(&path, &metadata)? {
+            match OpenFile::at(file.try_clone()?, closed.place.clone())? {
+                Some(open) => {
+                    let (path, place, ends) = (path.clone(), closed.place, BTreeSet::new());
+                    (number, self.is_changed) = (closed.number, true);
+                    self.state.files.insert(number, FileEntry { device, inode, path, size: 0, place, ends });
+                    self.files.insert(number, open);
+                }
+                None => self.track(file, path.clone(), (device, inode), false),
+            }
+        } else if is_match {
+            // The first pass may not have had room for all files of the first start.
+            let is_older = is_crowded && metadata.ctime() < (self.state.born_ms / 1000) as i64;
+            let from_end = self.settings.from_end && (self.is_new && self.passes == 1 || is_older);
+            self.track(file, path.clone(), (device, inode), from_end);
+        }
+        if let Some((open, entry)) = self.files.get_mut(&number).zip(self.state.files.get_mut(&number)) {
+            entry.size = metadata.len();
+            // Files without a last newline would otherwise each keep their place for seconds.
+            if is_crowded {
+                open.stable = (entry.size, now.saturating_sub(self.wall.saturating_sub(written(&metadata))));
+                open.flush = open.is_flush_due(now);
+            }
+            self.pass.listed.extend(is_match.then_some(((device, inode), path)));
+        }
+        Ok(())
+    }
+
+    /// Closes files that are read to their end, if others wait. Those that were written last stay open if they can.
+    fn make_room(&mut self) -> io::Result<()> {
+        if self.files.len() < FILES_MAX || self.pass.waiting.is_empty() {
+            return Ok(());
+        }
+        let mut finished: Vec<_> = self.files.keys().filter_map(|number| self.finished(*number)).collect();
+        finished.sort_by_key(|(written, _)| *written);
+        finished.truncate(self.pass.waiting.len().max(FILES_MAX / 2));
+        self.close(finished.into_iter().map(|(_, file)| file).collect())
+    }
+
+    /// Returns a file with the time of its last write, if all its records are durable.
+    fn finished(&self, number: u64) -> Option<(Duration, ClosedFile)> {
+        let (open, entry) = self.files.get(&number).zip(self.state.files.get(&number))?;
+        let metadata = open.file.metadata().ok()?;
+        // A pass finds the latest writes again, unless the file is deleted.
+        let size = if metadata.nlink() == 0 { metadata.len() } else { entry.size };
+        let is_finished = entry.place == open.cursor && entry.place.offset >= size && open.is_same_file().ok()?;
+        is_finished.then(|| (written(&metadata), ClosedFile::new(&entry.path, &metadata, number, entry.place.clone())))
+    }
+
+    fn close(&mut self, files: Vec<ClosedFile>) -> io::Result<()> {
+        let numbers: Vec<u64> = files.iter().map(|file| file.number).collect();
+        if !numbers.is_empty() {
+            // After a crash, the checkpoint must not lead back to earlier positions or numbers.
+            self.store()?;
+            self.closed.add(files)?;
+        }
+        numbers.into_iter().for_each(|number| self.untrack(number));
+        Ok(())
+    }
+
+    /// Compares the tracked files with the last pass.
+    fn check_tracked(&mut self, now: Duration) {
         let known: Vec<u64> = self.state.files.keys().copied().collect();
-        // Tracked files are taken out of `listed` by device and inode, so that only new ones remain in it.
         for number in known {
             let Some(entry) = self.state.files.get_mut(&number) else { continue };
-            match listed.remove(&entry.key()) {
+            match self.pass.listed.get(&entry.key()).cloned() {
                 Some(path) => {
                     if entry.path != path {
                         entry.path.clone_from(&path);
@@ -129,20 +302,6 @@ impl Tail {
                     }
                 },
             }
-        }
-        for ((device, inode), path) in listed {
-            if self.files.len() >= find::FILES_MAX {
-                tracing::warn!(path = %path.display(), "too many files match: this one is not read");
-                break;
-            }
-            if let Some(file) = self.open_checked(&path, (device, inode)) {
-                let from_end = self.settings.from_end && self.is_first_scan;
-                self.track(file, path, (device, inode), from_end);
-            }
-        }
-        self.is_first_scan = false;
-        if self.settings.join.is_some() {
-            self.end_joined(now);
         }
     }
 
@@ -204,8 +363,11 @@ impl Tail {
         // The file is quiet: its unterminated rest is read first, and a later scan closes it.
         if size > open.cursor.offset && !open.flush {
             open.flush = true;
-        } else if size == open.cursor.offset {
+        } else if size == open.cursor.offset && self.closed.is_empty() {
             self.untrack(number);
+        } else if let Some((_, file)) = self.finished(number) {
+            // It may have been closed before, at an earlier position. After a failure, the next scan tries again.
+            let _ = self.close(vec![file]);
         }
     }
 
@@ -223,13 +385,19 @@ impl Tail {
                 ((metadata.dev(), metadata.ino()) == key).then_some(file)
             }
             Err(error) => {
-                let is_first = self.unreadable.len() < find::FILES_MAX && self.unreadable.insert(path.to_owned());
-                if is_first && error.kind() != io::ErrorKind::NotFound {
-                    tracing::warn!(%error, path = %path.display(), "a file cannot be read");
-                }
+                self.pass.failed = self.note_failure(path, &error).max(self.pass.failed);
                 None
             }
         }
+    }
+
+    /// Logs an error once for each path. Returns 1, or 0 if there only is no such file.
+    fn note_failure(&mut self, path: &Path, error: &io::Error) -> u64 {
+        let is_fault = !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
+        if is_fault && self.unreadable.len() < FILES_MAX && self.unreadable.insert(path.to_owned()) {
+            tracing::warn!(%error, path = %path.display(), "a file cannot be read");
+        }
+        u64::from(is_fault)
     }
 
     /// Adds a file under a new number.
@@ -268,6 +436,7 @@ impl Tail {
                 Ok(None) => {}
                 Err(error) => {
                     tracing::warn!(%error, file = number, "a file cannot be read: it will be reopened");
+                    self.pass.failed = self.pass.failed.max(1);
                     self.files.remove(&number);
                 }
             }
@@ -363,6 +532,15 @@ impl Tail {
         }
         Ok(())
     }
+}
+
+fn key(metadata: &Metadata) -> (u64, u64) {
+    (metadata.dev(), metadata.ino())
+}
+
+/// Returns the time of the last write, since 1970.
+fn written(metadata: &Metadata) -> Duration {
+    Duration::new(metadata.mtime().max(0) as u64, metadata.mtime_nsec() as u32)
 }
 
 #[cfg(test)]

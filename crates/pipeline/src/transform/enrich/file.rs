@@ -110,7 +110,12 @@ impl ListFile {
         &self.path
     }
 
-    /// Returns whether there has been no good version so far.
+    /// Returns whether a version without a fault is in use.
+    pub fn is_good(&self) -> bool {
+        !self.state.lock().in_use.is_empty()
+    }
+
+    /// Returns whether there has been no usable version so far.
     pub fn is_missing(&self) -> bool {
         self.list.load().is_none()
     }
@@ -165,11 +170,21 @@ impl ListFile {
         let path = self.path.display().to_string();
         let bad = |(line, why): BadLine| BadTransform::Line { path: path.clone(), line, why };
         let version = Verdict::version_of(&bytes);
-        let list = List::parse(&path, bytes, &self.shape).map_err(bad)?;
+        let (list, fault) = match List::parse(&path, bytes.clone(), &self.shape) {
+            // A node without a good version uses what it can of this one, and reports the fault.
+            Err(fault) if self.copies.is_some() && self.state.lock().in_use.is_empty() => {
+                let lenient = Shape { is_lenient: true, ..self.shape.clone() };
+                (List::parse(&path, bytes, &lenient).map_err(bad)?, Some(fault))
+            }
+            parsed => (parsed.map_err(bad)?, None),
+        };
         if let Some(before) = self.list.load_full().filter(|_| !self.shape.may_shrink) {
             list.check_follows(&before).map_err(|why| bad((1, why)))?;
         }
         self.list.store(Some(Arc::new(list)));
+        if let Some(fault) = fault {
+            return Err(bad(fault));
+        }
         self.state.lock().in_use = version;
         Ok(())
     }

@@ -18,6 +18,8 @@ const KEY_WORDS: [&str; 12] =
     ["ip", "addr", "subnet", "netblock", "network", "cidr", "range", "start", "from", "prefix", "code", "number"];
 /// The names that a hosts file has for the machine itself, besides those that begin with `ip6-`.
 const LOCAL_NAMES: [&str; 6] = ["localhost", "localhost4", "localhost6", "local", "broadcasthost", "0.0.0.0"];
+/// The number of rows by which a table is told from a list of values.
+const SAMPLE_ROWS: usize = 20;
 const KEY_ADVICE: &str = "if the list has a title or a header, set key to the name of the column to compare";
 
 /// The rest of a text, and the number of its first line.
@@ -99,7 +101,11 @@ pub(super) fn read(text: &[u8], shape: &Shape) -> Result<Index, BadLine> {
         }
         is_first = false;
     }
-    let mut named = shape.columns.iter().chain(&shape.numbers).filter(|_| !is_first && !shape.is_basic());
+    let mut named = shape
+        .columns
+        .iter()
+        .chain(&shape.numbers)
+        .filter(|_| !is_first && !shape.is_countries && !shape.is_forgiving());
     match named.find(|name| *name != LISTED && !layout.names.contains(*name)) {
         Some(name) => Err((1, no_column(name))),
         None => builder.finish(layout.has_header),
@@ -151,6 +157,12 @@ fn without_header<'a>(text: &'a [u8], shape: &Shape) -> Result<Layout<'a>, BadLi
     // A value that is a text may contain delimiters, as URLs do.
     let is_whole = shape.is_text() && shape.key.is_none() && shape.header.is_empty();
     let delimiter = delimiter_of(without_comment(&text::line(first))).filter(|_| !is_whole);
+    if is_whole && !shape.is_lenient && is_table(first, after) {
+        return Err((
+            1,
+            "has columns: set key to the one to compare, or put each line in quotes if it is one value".into(),
+        ));
+    }
     let names = shape.header.clone();
     let mut layout = Layout { rows, names, key: 0, delimiter, skipped, has_header: false, is_numbered: false };
     let cells = layout.cells(first, shape);
@@ -184,6 +196,15 @@ fn without_header<'a>(text: &'a [u8], shape: &Shape) -> Result<Layout<'a>, BadLi
         }
     }
     Ok(layout)
+}
+
+/// Returns whether the first rows all have the same columns, and are not URLs or distinguished names.
+fn is_table(first: &[u8], mut rest: Cursor<'_>) -> bool {
+    let Some(delimiter) = delimiter_of(without_comment(&text::line(first))) else { return false };
+    let cells = split(first, delimiter);
+    let mut rows = std::iter::from_fn(|| rest.next_row(Some(delimiter), COMMENTS)).take(SAMPLE_ROWS);
+    cells.first().is_some_and(|cell| !cell.contains(['/', '=']) && hosts(&text::line(first)).is_none())
+        && rows.all(|(_, row)| split(row, delimiter).len() == cells.len())
 }
 
 /// Returns whether the first row names the columns, in words that the settings need not know. Any other row is data,

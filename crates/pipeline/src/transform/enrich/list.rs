@@ -40,7 +40,7 @@ impl List {
         let bytes = if is_packed { unpack(&bytes).map_err(|why| (1, why))? } else { bytes };
         if is_database(name) {
             let database = Database::open(bytes).map_err(|why| (1, why))?;
-            if !shape.is_countries {
+            if !shape.is_countries && !shape.is_lenient {
                 database.check_has(&shape.columns).map_err(|why| (1, why))?;
             }
             return Ok(Self { content: Content::Database(database), ends_in_line: false });
@@ -50,7 +50,7 @@ impl List {
             toml_rows(&text::line(&text), shape)?
         } else {
             check_is_list(text.trim_ascii_start(), shape).map_err(|why| (1, why))?;
-            check_encoding(name, &text, shape)?;
+            check_encoding(&text, shape)?;
             if text.starts_with(b"{\"") { json_rows(&text, shape)? } else { lines::read(&text, shape)? }
         };
         Ok(Self { content: Content::Rows(index), ends_in_line: !is_packed && !text.ends_with(b"\n") })
@@ -128,18 +128,14 @@ fn check_is_list(text: &[u8], shape: &Shape) -> Result<(), String> {
 }
 
 /// Refuses rows that would be garbled if they were read as Windows-1252.
-fn check_encoding(name: &str, text: &[u8], shape: &Shape) -> Result<(), BadLine> {
-    if std::str::from_utf8(text).is_ok() {
+fn check_encoding(text: &[u8], shape: &Shape) -> Result<(), BadLine> {
+    // Addresses and the codes of countries are the same in all these encodings.
+    if shape.is_countries || shape.is_forgiving() || std::str::from_utf8(text).is_ok() {
         return Ok(());
     }
     let lines = (1_u64..).zip(text.split(|byte| *byte == b'\n'));
     let Some(line) = Encoding::foreign_line(lines.filter(|(_, row)| !row.starts_with(b"#"))) else { return Ok(()) };
-    let why = "is not UTF-8, and does not look like Windows-1252: save the list as UTF-8";
-    if !shape.is_basic() {
-        return Err((line, why.to_owned()));
-    }
-    tracing::warn!(list = name, line, why, "a list may be misread");
-    Ok(())
+    Err((line, "is not UTF-8, and does not look like Windows-1252: save the list as UTF-8".to_owned()))
 }
 
 fn add_object(

@@ -10,9 +10,8 @@ use std::collections::{BTreeSet, HashSet};
 
 /// The places of the country's code: at MaxMind and DB-IP, and in the two layouts of IPinfo.
 const COUNTRY_PATHS: [&[&str]; 3] = [&["country", "iso_code"], &["country_code"], &["country"]];
-/// The maximum numbers of networks and of distinct records in which a column is sought. Beyond them it may exist.
+/// The maximum number of networks in which a column is sought. One that none of them has counts as missing.
 const SOUGHT_NETWORKS_MAX: usize = 20_000_000;
-const SOUGHT_RECORDS_MAX: usize = 500_000;
 /// The maximum number of columns that an error names.
 const NAMED_COLUMNS_MAX: usize = 30;
 
@@ -27,12 +26,13 @@ impl Database {
     /// Checks that each of `columns` is in some record. A database has no list of them.
     pub(super) fn check_has(&self, columns: &[String]) -> Result<(), String> {
         let damaged = |error: maxminddb::MaxMindDbError| format!("not a whole MaxMind database: {error}");
-        let mut networks =
-            self.0.networks(WithinOptions::default().include_networks_without_data()).map_err(damaged)?;
+        let mut networks = self
+            .0
+            .networks(WithinOptions::default().include_networks_without_data())
+            .map_err(damaged)?
+            .take(SOUGHT_NETWORKS_MAX);
         let (mut seen, mut offsets) = (BTreeSet::<String>::new(), HashSet::new());
-        for _ in 0..SOUGHT_NETWORKS_MAX {
-            let missing = columns.iter().find(|column| *column != LISTED && !seen.contains(*column));
-            let Some(missing) = missing.filter(|_| offsets.len() < SOUGHT_RECORDS_MAX) else { break };
+        while let Some(missing) = columns.iter().find(|column| *column != LISTED && !seen.contains(*column)) {
             let Some(found) = networks.next().transpose().map_err(damaged)? else {
                 let names: Vec<String> = seen.iter().take(NAMED_COLUMNS_MAX).map(|name| quoted(name)).collect();
                 return Err(format!("{}: the database has {}", no_column(missing), names.join(", ")));

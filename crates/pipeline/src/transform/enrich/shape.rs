@@ -37,6 +37,8 @@ pub(super) struct Shape {
     pub(super) may_shrink: bool,
     /// Whether this is the list of `detection.addresses`.
     pub(super) is_countries: bool,
+    /// Whether faults are overlooked that leave the rest of the list usable.
+    pub(super) is_lenient: bool,
 }
 
 impl Shape {
@@ -54,10 +56,10 @@ impl Shape {
         matches!(self.matches, Matches::Same | Matches::Exactly)
     }
 
-    /// Returns whether every version of Holdfast takes these settings. Doubts about such a list do not refuse it.
-    pub(super) fn is_basic(&self) -> bool {
+    /// Returns whether a missing column or a foreign encoding is overlooked, as earlier releases did with these settings.
+    pub(super) fn is_forgiving(&self) -> bool {
         let has_more = self.key_end.is_some() || !self.header.is_empty() || !self.numbers.is_empty();
-        self.key_name().is_some() && !has_more && self.matches != Matches::Prefix
+        self.is_lenient && self.key_name().is_some() && !has_more && self.matches != Matches::Prefix
     }
 
     pub(super) fn wants(&self, column: &str) -> bool {

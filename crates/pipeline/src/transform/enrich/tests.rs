@@ -152,12 +152,17 @@ fn a_list_that_would_be_misread_is_refused_with_line_and_advice() {
         (&b"Cuba,0.9\n44,0.1\n"[..], PREFIX, ":1: 'Cuba'", "set key"),
         (&b"l92.0.2.1\n192.0.2.2\n"[..], NETWORK, ":1: 'l92.0.2.1'", "set key"),
         (&b"Prefix,r\n44,1\n"[..], "matches = 'prefix'\ncolumns = ['rate']", ":1: ", "no column 'rate'"),
+        (&b"user,dept\nann,it\n"[..], "key = 'user'\ncolumns = ['detp']", ":1: ", "no column 'detp'"),
+        (&b"user;town\nann;\xa3\xf3d\x9f\n"[..], "key = 'user'", ":2: ", "as UTF-8"),
+        (&b"user,dept\nann,it\n"[..], "", ":1: ", "set key"),
     ] {
         let error = open_list(content, "f", settings).err().unwrap();
         assert!(error.starts_with(line) && error.contains(advice), "{error}");
     }
     assert!(open_list(b"Prefix;to\n262;R\xe9union\n", "f", PREFIX).is_ok());
-    assert!(open_list(b"login;fee\nann;GB\xa35\n", "f", "key = 'login'").is_ok());
+    for values in ["\"Doe, Jo\"\n", "http://a.example/1,2\n", "0.0.0.0\ta.example\n", "a,b\nc\n"] {
+        assert!(open_list(values, "f", "").is_ok(), "{values}");
+    }
 }
 
 #[test]
@@ -213,4 +218,20 @@ fn a_list_of_addresses_says_where_they_are_or_is_not_taken() {
     let toml = folder.path().join("addresses.toml");
     std::fs::write(&toml, "[[row]]\nnetwork = '192.0.2.0/24'\ncountry = 276\n").unwrap();
     assert!(matches!(Addresses::open(&toml), Err(BadTransform::Line { line: 1, .. })));
+}
+
+#[test]
+fn a_node_reports_a_missing_column_and_uses_the_others_until_it_has_a_good_version() {
+    let folder = tempfile::tempdir().unwrap();
+    let write = |text: &str| std::fs::write(folder.path().join("l.csv"), text).unwrap();
+    let lists = Lists::kept_in(crate::last_good::LastGood::new(folder.path().join("copies"), Default::default()));
+    let config = "list = 'l.csv'\nkey = 'user'\nfield = 'f'\ninto = 'i'\ncolumns = ['a', 'b']";
+    write("user,a\nann,x\n");
+    let enrich = toml::from_str::<EnrichConfig>(config).unwrap().open_in(folder.path(), &lists).unwrap();
+    for (text, is_good, found) in
+        [("user,a\nann,x\n", false, "x"), ("user,a,b\nann,y,\n", true, "y"), ("user,a\nann,z\n", false, "y")]
+    {
+        write(text);
+        assert_eq!((reloads(&enrich.file), look_up(&enrich, "f", json!("ann"))), (is_good, json!({"i.a": found})));
+    }
 }

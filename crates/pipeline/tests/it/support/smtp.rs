@@ -103,7 +103,7 @@ async fn talk<S: AsyncRead + AsyncWrite + Unpin>(
         } else if let Some(to) = line.strip_prefix("RCPT TO:") {
             mail.to.push(to.to_owned());
             match to {
-                to if to.contains("nobody") => "550 nobody of that name",
+                to if to.contains("nobody") => "550 5.1.1 nobody of that name",
                 to if to.contains("full") => "452 4.2.2 mailbox full",
                 _ => "250 ok",
             }

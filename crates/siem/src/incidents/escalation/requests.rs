@@ -10,6 +10,7 @@ use api::problem::{Problem, Violation};
 use api::types::{Etag, Precondition, Who};
 use incidents::escalation::{EscalationConfig, Run, RunStatus, Stop};
 use machine::command::Condition;
+use machine::compat::since;
 use machine::control::platform;
 use machine::draft::AuditDraft;
 
@@ -23,7 +24,7 @@ impl PolicyDocument {
         let config = self.config().unwrap_or_default();
         let unreached = unreached(&config, &topic.sinks.current()).into_iter();
         let unreached = unreached.map(|(policy, who)| format!("policy {policy}: no sink can page {who}"));
-        let unknown = config.policies.iter().flat_map(|policy| &policy.tenants);
+        let unknown = config.policies.iter().flat_map(|policy| &policy.tenants).chain(&config.join_by_tenant);
         let unknown = unknown.filter(|tenant| topic.node.control().tenant(tenant).is_none());
         let unknown = unknown.map(|tenant| format!("there is no tenant {tenant}"));
         let warnings = config.warnings().into_iter().chain(unreached).chain(unknown).take(WARNINGS_MAX).collect();
@@ -114,13 +115,17 @@ impl Incidents {
             at_ms: self.node.now_ms(),
             why: request.why,
         };
-        document.config().map_err(|errors| {
+        let config = document.config().map_err(|errors| {
             let violation = |error: &incidents::escalation::PolicyError| Violation {
                 at: format!("line {}", error.line),
                 message: error.reason.to_string(),
             };
             Problem::Invalid { violations: errors.iter().map(violation).collect() }
         })?;
+        // An earlier version cannot read such a policy, and would page nobody.
+        if !config.join_by_tenant.is_empty() && self.node.control().edition < since::SETTINGS {
+            return Err(Problem::conflict("by_tenant: some nodes run an earlier version: upgrade them first"));
+        }
         let resource = Some(format!("escalation/policy/{}", document.revision));
         let draft = AuditDraft { resource, ..self.node.draft(who, audit::Action::EscalationPolicy) };
         let key = PolicyDocument::key(document.revision);

@@ -1,20 +1,25 @@
 //! Builds notifications from the platform's stored records: alerts, changes of incidents, and stored notifications.
 //!
 //! A shared alert has a second form, as an alert of the tenant that it is about, so that this tenant's checks apply to
-//! its delivery. An incident has none: it may hold alerts about other tenants, and holds the platform's own work.
+//! its delivery. An incident has none: one of the platform may hold alerts about other tenants.
 
+use super::page::PAGE;
 use super::queue::Source;
 use crate::incidents::cache::{Cache, shared_with};
 use crate::incidents::change_log::ChangeLogEntry;
 use api::ApiResult;
 use detection::Alert;
-use incidents::Change;
+use incidents::escalation::State;
+use incidents::{Change, ChangeKind, Entry, Incident, IncidentEngine};
 use machine::command::Select;
 use machine::control::platform::{self, ONLY};
 use model::{FieldState, Value};
+use pipeline::sink::webhook::dedup_key;
 use pipeline::sink::{Notification, Topic};
+use replica::Node;
+use std::collections::BTreeSet;
 
-/// The notifications about one record. A sink gets at most one of them.
+/// The forms of one notification. A sink gets at most one of them.
 struct Forms {
     own: Notification,
     shared: Option<Notification>,
@@ -48,29 +53,28 @@ impl Forms {
     }
 }
 
-/// Returns the notification about a new record, if the sink wants one.
+/// Returns the notifications about a new record that the sink wants.
 pub(super) async fn from_entry(
     cache: &Cache,
     entry: &ChangeLogEntry,
     wants: impl Fn(&Notification) -> bool,
-) -> ApiResult<Option<Notification>> {
-    let Some(json) = entry.text(ONLY) else { return Ok(None) };
+) -> ApiResult<Vec<Notification>> {
+    let Some(json) = entry.text(ONLY) else { return Ok(Vec::new()) };
     let forms = from_json(cache, &Source { table: entry.table, key: entry.key.clone() }, json).await?;
-    Ok(forms.and_then(|forms| forms.wanted(wants)))
+    Ok(forms.into_iter().filter_map(|forms| forms.wanted(&wants)).collect())
 }
 
 /// Rebuilds a postponed or rejected notification, unless its record is gone.
 pub(super) async fn from_source(cache: &Cache, source: &Source, key: &str) -> ApiResult<Option<Notification>> {
     let found = cache.node.platform_records(source.table, &Select::Key(source.key.clone()))?;
     let field = found.records.first().and_then(|(_, record)| record.fields.get(&ONLY)).map(FieldState::value);
-    match field {
-        Some(Value::Text(json)) => Ok(from_json(cache, source, &json).await?.map(|forms| forms.with_key(key))),
-        _ => Ok(None),
-    }
+    let Some(Value::Text(json)) = field else { return Ok(None) };
+    let all = from_json(cache, source, &json).await?;
+    Ok(all.into_iter().map(|forms| forms.with_key(key)).find(|one| one.key == key))
 }
 
 /// Converts a record into notifications. Logs and skips records that cannot be decoded, since retrying is useless.
-async fn from_json(cache: &Cache, source: &Source, json: &str) -> ApiResult<Option<Forms>> {
+async fn from_json(cache: &Cache, source: &Source, json: &str) -> ApiResult<Vec<Forms>> {
     let node = &*cache.node;
     let unreadable = |error: &dyn std::fmt::Display| {
         tracing::error!(%error, key = source.key, "a record to notify about cannot be decoded");
@@ -78,18 +82,23 @@ async fn from_json(cache: &Cache, source: &Source, json: &str) -> ApiResult<Opti
     match source.table {
         platform::ALERTS => {
             let alert = serde_json::from_str::<Alert>(json).inspect_err(|error| unreadable(error));
-            Ok(alert.ok().map(|alert| Forms::of_alert(&alert)))
+            Ok(alert.iter().map(Forms::of_alert).collect())
         }
         platform::INCIDENTS => {
             let Ok(change) = Change::decode(json.as_bytes()).inspect_err(|error| unreadable(error)) else {
-                return Ok(None);
+                return Ok(Vec::new());
             };
-            let mut state = cache.state.lock().await;
-            let Some(incident) = state.refresh_with(node, change.incident)?.get(change.incident) else {
-                return Ok(None);
-            };
-            let entry = incident.history.iter().find(|entry| entry.id == change.id());
-            Ok(entry.map(|entry| Forms::only(Notification::of_incident(incident, entry))))
+            let (mut state, id) = (cache.state.lock().await, change.id());
+            let engine = &*state.refresh_with(node, change.incident)?;
+            let Some(incident) = engine.get(change.incident) else { return Ok(Vec::new()) };
+            let Some(entry) = incident.history.iter().find(|entry| entry.id == id) else { return Ok(Vec::new()) };
+            let mut all = vec![of_incident(node, incident, entry)?];
+            for other in also_changed(engine, incident, entry) {
+                let earlier = other.history.iter().filter(|one| one.change.counts_at() < entry.change.counts_at());
+                let entry = Entry { revision: earlier.count() as u64 + 1, reopens: false, ..entry.clone() };
+                all.push(of_incident(node, other, &entry)?);
+            }
+            Ok(all)
         }
         platform::NOTICES => {
             let notification = serde_json::from_str(json).inspect_err(|error| unreadable(error));
@@ -98,10 +107,44 @@ async fn from_json(cache: &Cache, source: &Source, json: &str) -> ApiResult<Opti
                 Topic::Access => Notification { to: node.email_addresses(&notification.to), ..notification },
                 _ => notification,
             });
-            Ok(addressed.map(Forms::only))
+            Ok(addressed.into_iter().map(Forms::only).collect())
         }
-        _ => Ok(None),
+        _ => Ok(Vec::new()),
     }
+}
+
+/// Returns the incidents that a change ends or revives without being in their history: the other side of a merge.
+fn also_changed<'a>(engine: &'a IncidentEngine, incident: &'a Incident, entry: &'a Entry) -> Vec<&'a Incident> {
+    let undone = |entry: &&'a Entry| match &entry.change.kind {
+        ChangeKind::Undone { change } => incident.history.iter().find(|one| one.id == *change),
+        _ => None,
+    };
+    let first = match std::iter::successors(Some(entry), undone).last().map(|entry| &entry.change.kind) {
+        Some(ChangeKind::Merged { from }) => Some(*from),
+        Some(ChangeKind::Acknowledged | ChangeKind::StatusSet { .. } | ChangeKind::Closed { .. }) => {
+            incident.merged_into
+        }
+        _ => None,
+    };
+    let merged = std::iter::successors(first.and_then(|id| engine.get(id)), |one| engine.get(one.merged_into?));
+    merged.take_while(|one| one.id != incident.id).collect()
+}
+
+/// Returns the notification of a change. Once the alarm is over, it names the steps that a pager has to end.
+fn of_incident(node: &Node, incident: &Incident, entry: &Entry) -> ApiResult<Forms> {
+    let mut notification = Notification::of_incident(incident, entry);
+    let mut body: serde_json::Value = serde_json::from_str(&notification.body).unwrap_or_default();
+    if body["unmapped"]["news"].is_string() && State::of(incident).stop.is_some() {
+        let mut steps = BTreeSet::new();
+        for id in &incident.notified {
+            let page = node.json_record::<Notification>(platform::NOTICES, &format!("{PAGE}{id}"))?;
+            steps.extend(page.map(|(_, page)| dedup_key(&page)));
+        }
+        body["unmapped"]["paged_steps"] = steps.into_iter().collect();
+        body["unmapped"]["alarm_severity"] = serde_json::json!(incident.alarm.severity);
+        notification.body = body.to_string();
+    }
+    Ok(Forms::only(notification))
 }
 
 #[cfg(test)]

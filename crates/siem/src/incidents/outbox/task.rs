@@ -207,7 +207,7 @@ impl<'a> NotificationSender<'a> {
         // All pages are in the table of notifications, so their lane skips the other tables.
         let may_be_of_lane = |one: &&ChangeLogEntry| self.outbox.lane == Lane::Other || one.table == platform::NOTICES;
         for one in entries.iter().filter(may_be_of_lane).filter(|one| one.at_ms >= self.since_ms) {
-            if let Some(found) = from_entry(&outbox.cache, one, |found| outbox.wants(found)).await? {
+            for found in from_entry(&outbox.cache, one, |found| outbox.wants(found)).await? {
                 let source = Source { table: one.table, key: one.key.clone() };
                 items.push(Item::new(source, found, node.now_ms()));
             }
@@ -223,7 +223,14 @@ impl<'a> NotificationSender<'a> {
     async fn deliver(&mut self, items: Vec<Item>) {
         let node = Arc::clone(&self.lease.node);
         let mut wanted = Vec::with_capacity(items.len());
-        for item in items {
+        for mut item in items {
+            // Later changes may have overtaken a postponed one, which must not bring an earlier status back.
+            if item.notification.topic == Topic::Incident
+                && self.postponed.contains(&item.notification.key)
+                && let Ok(Some(present)) = from_source(&self.outbox.cache, &item.source, &item.notification.key).await
+            {
+                item.notification = present;
+            }
             match self.obsolete_reason(&item).await {
                 None => wanted.push(item),
                 Some(why) => self.on_withdrawn(&node, &item, &why),

@@ -3,6 +3,7 @@
 use super::task::{ErasureError, Work};
 use super::values::{Matcher, find, removal};
 use machine::command::Command;
+use machine::control::erasure::Subject;
 use machine::retention::forget::PurgeCommand;
 use model::GroupId;
 use replica::Node;
@@ -54,6 +55,8 @@ impl Work<'_> {
     pub(super) async fn purge_former_values(&self) -> Result<u64, ErasureError> {
         let (node, mut count) = (self.node, 0);
         let mut groups = node.home().machine.former_groups(node.partition_of(self.owner.id));
+        // The platform's group has the entries of a tenant's blocks and saved searches.
+        groups.extend((self.erasure.subject == Subject::Tenant).then(|| node.home_id()));
         groups.remove(&self.data.group.id());
         for group in groups {
             let mut position = Some(0);

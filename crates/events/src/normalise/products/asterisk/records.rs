@@ -1,12 +1,15 @@
 //! Asterisk's call records: `Master.csv` of `cdr_csv` and of `cdr_custom`'s sample, AMI's `Cdr`, and rows as JSON.
 
 use crate::normalise::draft::Draft;
+use crate::normalise::products::telephony::parties::LOCAL;
 use crate::normalise::products::telephony::text::{field, is_digits};
 use crate::normalise::products::telephony::{Call, Outcome};
 
 const COLUMNS_MAX: usize = 21;
+/// The length at which Asterisk cuts the arguments of an application.
+const DATA_BYTES_MAX: usize = 79;
 /// The values that are used, by their names in AMI and in databases, with their columns in `cdr_csv` and `cdr_custom`.
-const VALUES: [(&[&str], [usize; 2]); 12] = [
+const VALUES: [(&[&str], [usize; 2]); 13] = [
     (&["AccountCode", "accountcode"], [0, 15]),
     (&["Source", "src"], [1, 1]),
     (&["Destination", "dst"], [2, 2]),
@@ -19,6 +22,7 @@ const VALUES: [(&[&str], [usize; 2]); 12] = [
     (&["BillableSeconds", "billsec"], [13, 12]),
     (&["Disposition", "disposition"], [14, 13]),
     (&["UniqueID", "uniqueid"], [16, 16]),
+    (&["LastData", "lastdata"], [8, 7]),
 ];
 
 pub(super) fn read(line: &str, draft: &mut Draft) -> bool {
@@ -39,8 +43,11 @@ pub(super) fn read_object(draft: &mut Draft) -> bool {
     write(values.each_ref().map(String::as_str), cost, draft).is_some()
 }
 
-fn write(values: [&str; 12], cost: Option<f64>, draft: &mut Draft) -> Option<()> {
-    let [account, from, to, context, channel, callee, start, end, duration, billed, disposition, id] = values;
+fn write(values: [&str; 13], cost: Option<f64>, draft: &mut Draft) -> Option<()> {
+    let [account, from, to, context, channel, callee, start, end, duration, billed, disposition, id, dialled] = values;
+    let (peer, sent) = (endpoint(callee), sent(dialled, endpoint(callee)));
+    // After a transfer and in a conference, the two channels only talk to each other.
+    let is_dialled = dialled.is_empty() || dialled.len() >= DATA_BYTES_MAX || dialled.contains(peer);
     let outcome = match disposition {
         "ANSWERED" => Outcome::Answered,
         "NO ANSWER" => Outcome::Unanswered,
@@ -54,8 +61,13 @@ fn write(values: [&str; 12], cost: Option<f64>, draft: &mut Draft) -> Option<()>
         from,
         to,
         context,
-        endpoint: endpoint(channel),
-        callee_endpoint: endpoint(callee),
+        // The lines of a card have no names.
+        endpoint: if channel.starts_with("DAHDI") { "" } else { endpoint(channel) },
+        callee_endpoint: if is_dialled { peer } else { "" },
+        sent,
+        // The halves of a local channel end with `;1` and `;2`.
+        channels: [channel, callee, ""].map(|name| name.split(';').next().unwrap_or(name)),
+        is_leg: channel.starts_with(LOCAL) && callee.starts_with(LOCAL),
         account,
         start,
         end,
@@ -69,10 +81,22 @@ fn write(values: [&str; 12], cost: Option<f64>, draft: &mut Draft) -> Option<()>
     Some(())
 }
 
+/// Returns the number for a device in the arguments of `Dial`: `PJSIP/N@DEVICE`, `SIP/DEVICE/N` or `DAHDI/g0/N`.
+fn sent<'a>(arguments: &'a str, device: &str) -> &'a str {
+    let number = |target: &'a str| {
+        let (kind, rest) = target.split_once('/')?;
+        let (named, number) =
+            rest.split_once('/').or_else(|| rest.split_once('@').map(|(number, named)| (named, number)))?;
+        (named == device || kind == device).then(|| number.trim_start_matches("sip:").split(['@', '/']).next())?
+    };
+    arguments.split(',').next().unwrap_or_default().split('&').find_map(number).unwrap_or_default()
+}
+
 /// Returns `2001` for `PJSIP/2001-0000001d`. Other channels, such as local ones, name no device.
 fn endpoint(channel: &str) -> &str {
     match channel.split_once('/') {
         Some(("PJSIP" | "SIP" | "IAX2", name)) => name.rsplit_once('-').map_or(name, |(name, _)| name),
+        Some((kind @ "DAHDI", _)) => kind,
         _ => "",
     }
 }

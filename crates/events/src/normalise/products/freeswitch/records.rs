@@ -1,6 +1,8 @@
 //! FreeSWITCH's call records: the templates of `mod_cdr_csv`, `mod_json_cdr`, and the event `CHANNEL_HANGUP_COMPLETE`.
 
 use crate::normalise::draft::Draft;
+use crate::normalise::products::telephony::number::{is_extension, is_public, is_same};
+use crate::normalise::products::telephony::parties::LOCAL;
 use crate::normalise::products::telephony::text::{field, is_digits, percent_decoded};
 use crate::normalise::products::telephony::{Call, Outcome};
 use serde_json::{Map, Value};
@@ -13,7 +15,10 @@ const USERS_CONTEXT: &str = "default";
 /// The variables that [`read_object`] needs.
 const VARIABLES: &str = "uuid hangup_cause duration billsec accountcode call_direction direction originator \
     originating_leg_uuid sip_from_user sip_req_user sip_network_ip sip_auth_username user_context start_epoch \
-    start_stamp answer_epoch answer_stamp end_epoch end_stamp nibble_total_billed cost";
+    start_stamp answer_epoch answer_stamp end_epoch end_stamp nibble_total_billed cost domain_name bridge_uuid \
+    last_arg sip_gateway_name channel_name other_loopback_from_uuid cc_member_session_uuid cc_side";
+/// The numbers that a call was transferred to, the latest first.
+const DESTINATIONS: &str = "callflow.caller_profile.destination_number";
 /// The members of a caller's profile that it needs.
 const PROFILE: [&str; 4] = ["caller_id_number", "destination_number", "context", "network_addr"];
 
@@ -71,6 +76,11 @@ pub(in crate::normalise) fn restore_call(record: &Map<String, Value>, draft: &mu
             restore("callflow.caller_profile", profile, name);
         }
     }
+    let numbers = record.get("callflow").and_then(Value::as_array).into_iter().flatten().take(32);
+    let numbers: Vec<Value> = numbers.map(|flow| flow["caller_profile"]["destination_number"].clone()).collect();
+    if !numbers.is_empty() {
+        draft.set(DESTINATIONS, numbers);
+    }
 }
 
 pub(super) fn read_object(draft: &mut Draft) -> bool {
@@ -89,9 +99,25 @@ pub(super) fn read_object(draft: &mut Draft) -> bool {
         return false;
     }
     // The leg that the exchange made for a call has a record too, which would count the call twice.
-    if !value(&["originator", "originating_leg_uuid"]).is_empty() {
-        draft.label(Some(PRODUCT), None, &[]);
-        return true;
+    let originator = value(if value(&["cc_side"]) == "agent" {
+        &["cc_member_session_uuid"]
+    } else {
+        &["originating_leg_uuid", "originator"]
+    });
+    let [domain, bridged, arguments, gateway, channel, parent] =
+        ["domain_name", "bridge_uuid", "last_arg", "sip_gateway_name", "channel_name", "other_loopback_from_uuid"]
+            .map(|name| value(&[name]));
+    let mut flow: Vec<String> = draft
+        .fields
+        .get(DESTINATIONS)
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .map(percent_decoded)
+        .collect();
+    if flow.is_empty() {
+        flow = vec![value(&["Caller-Destination-Number", DESTINATIONS]), value(&["Caller-RDNIS"])];
     }
     let id = value(&["uuid", "Unique-ID"]);
     let from = value(&["sip_from_user", "Caller-Caller-ID-Number", "callflow.caller_profile.caller_id_number"]);
@@ -104,8 +130,34 @@ pub(super) fn read_object(draft: &mut Draft) -> bool {
     let cost = value(&["nibble_total_billed", "cost"]).parse().ok();
     // A program has made this call, and the address is the callee's.
     let is_originated = value(&["direction", "Call-Direction"]) == "outbound";
+    let (is_leg, is_looped) = (
+        !originator.is_empty(),
+        arguments.contains("loopback/") || channel.starts_with("loopback/") && parent.is_empty(),
+    );
+    // With phones beside it, a gateway may not be the one that answered: its own leg tells.
+    let dialled = arguments
+        .split_once("sofia/gateway/")
+        .filter(|_| !arguments.contains("user/"))
+        .and_then(|(_, rest)| rest.split([',', '|', '@']).next()?.split_once('/'));
+    let is_sent = !is_looped && is_public(&flow[0]) && (is_leg || !is_same(&flow[0], &to));
+    let (peer, sent) = dialled.unwrap_or((if is_leg { &gateway } else { "" }, if is_sent { &flow[0] } else { "" }));
+    let callee = if is_looped {
+        LOCAL
+    } else if is_leg {
+        &id
+    } else if is_public(&flow[0]) || !sent.is_empty() {
+        &bridged
+    } else {
+        ""
+    };
     let call = Call {
         id: &id,
+        sent,
+        callee_endpoint: peer,
+        domain: &domain,
+        is_leg,
+        by: flow.iter().find(|number| is_extension(number) && *number != sent).map_or("", String::as_str),
+        channels: [if is_leg { &originator } else { &id }, callee, &parent],
         from: &from,
         to: &to,
         direction: &stated,

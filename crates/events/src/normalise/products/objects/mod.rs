@@ -35,6 +35,7 @@ const PRODUCTS: &[Product] = &[
     Product { name: "osquery", markers: &["hostIdentifier"], read: sensors::osquery },
     Product { name: "asterisk", markers: super::asterisk::MARKERS, read: super::asterisk::read_object },
     Product { name: "freeswitch", markers: super::freeswitch::MARKERS, read: super::freeswitch::read_object },
+    Product { name: "kamailio", markers: super::kamailio::MARKERS, read: super::kamailio::read_object },
     Product { name: "web", markers: super::web::MARKERS, read: super::web::read_object },
 ];
 

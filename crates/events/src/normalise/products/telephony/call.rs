@@ -1,18 +1,9 @@
-//! Records of finished calls, and the decision about their direction.
+//! Records of finished calls.
 
-use super::number::{country, international, is_extension, is_public};
+use super::parties;
 use super::text::{SenderTime, set_address, set_time};
 use crate::normalise::draft::Draft;
 use model::duration::DAY_MS;
-
-/// Words in the names of contexts for calls from outside, and for calls of the exchange's own phones.
-const INBOUND_WORDS: [&str; 6] = ["inbound", "incoming", "public", "did", "guest", "guests"];
-const INSIDE_WORDS: [&str; 8] = ["internal", "outbound", "outgoing", "out", "phones", "users", "agents", "extensions"];
-/// Words in the names of devices and contexts that face the public network.
-const TRUNK_WORDS: [&str; 9] =
-    ["trunk", "pstn", "provider", "carrier", "itsp", "gateway", "external", "outside", "anonymous"];
-/// Names in place of a caller's number.
-const WITHHELD: [&str; 6] = ["anonymous", "unknown", "restricted", "unavailable", "private", "withheld"];
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum Outcome {
@@ -36,19 +27,21 @@ impl Outcome {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Direction {
-    Outbound,
-    Inbound,
-    Internal,
-}
-
 /// The values of a record as the exchange wrote them.
 #[derive(Default)]
 pub struct Call<'a> {
     pub id: &'a str,
     pub from: &'a str,
     pub to: &'a str,
+    /// The number that the exchange passed on, after forwarding or rewriting.
+    pub sent: &'a str,
+    /// The extension that forwarded the call.
+    pub by: &'a str,
+    pub domain: &'a str,
+    /// The ids by which records are joined: of the calling channel, of the called one, and of the one that made the first.
+    pub channels: [&'a str; 3],
+    /// Whether another record stands for the call.
+    pub is_leg: bool,
     /// The direction, if the record states one.
     pub direction: &'a str,
     /// The user who authenticated the call.
@@ -77,7 +70,7 @@ pub struct Call<'a> {
 
 impl Call<'_> {
     pub fn write(&self, product: &str, draft: &mut Draft) {
-        draft.label(Some(product), Some("call"), &[]);
+        draft.label(Some(product), Some(if self.is_leg { super::LEG } else { "call" }), &[]);
         set_address(draft, self.address);
         for (field, value) in [
             ("call.id", self.id),
@@ -87,6 +80,15 @@ impl Call<'_> {
             ("call.account", self.account),
             ("call.context", self.context),
             ("call.endpoint", self.endpoint),
+            ("call.sent", self.sent),
+            ("call.forwarded_by", self.by),
+            ("call.peer", self.callee_endpoint),
+            ("call.user", self.user),
+            ("call.stated_direction", self.direction),
+            ("call.channel", self.channels[0]),
+            ("call.peer_channel", self.channels[1]),
+            ("call.parent_channel", self.channels[2]),
+            ("user.domain", &self.domain.to_ascii_lowercase()),
         ] {
             draft.text(field, Some(value));
         }
@@ -94,7 +96,10 @@ impl Call<'_> {
             draft.set("call.cost", cost);
         }
         self.write_times(draft);
-        self.write_parties(draft);
+        if self.is_inside_context {
+            draft.set("call.is_inside", true);
+        }
+        parties::decide(&mut draft.fields, &[]);
     }
 
     fn write_times(&self, draft: &mut Draft) {
@@ -110,75 +115,19 @@ impl Call<'_> {
         let has_end = set_time(draft, self.end);
         let Some(start) = SenderTime::read(self.start, draft.received_ms) else { return };
         if !has_end {
+            draft.set("call.original_start", self.start);
             SenderTime { ms: start.ms.saturating_add(duration.or(billed).unwrap_or(0) * 1_000), ..start }.write(draft);
         }
         let clock_ms = SenderTime::read(self.local_start, draft.received_ms).unwrap_or(start).clock_ms;
-        draft.set("call.start_ms", start.ms);
+        // The clocks may have been changed during the call.
+        draft.set(
+            "call.start_ms",
+            duration
+                .filter(|_| !start.has_zone)
+                .map_or(start.ms, |seconds| draft.time_ms.saturating_sub(seconds * 1_000)),
+        );
         draft.set("call.start_hour", clock_ms % DAY_MS / (DAY_MS / 24));
         // The first day of 1970 was a Thursday.
         draft.set("call.start_weekday", (clock_ms / DAY_MS + 3) % 7 + 1);
     }
-
-    fn write_parties(&self, draft: &mut Draft) {
-        let direction = self.direction();
-        let (name, party) = match direction {
-            Direction::Outbound => ("outbound", Some(("call.destination", self.to))),
-            Direction::Inbound => ("inbound", Some(("call.caller", self.from))),
-            Direction::Internal => ("internal", None),
-        };
-        draft.set("call.direction", name);
-        if let Some((field, written)) = party {
-            let number = international(written);
-            draft.text(field, number.as_deref().or(Some(written)));
-            draft.text("call.country", number.as_deref().and_then(country));
-        }
-        if direction != Direction::Inbound {
-            let endpoint = if has_word(self.endpoint, &TRUNK_WORDS) { "" } else { self.endpoint };
-            draft.text("user.name", [self.user, endpoint, self.from].into_iter().find(|name| !name.is_empty()));
-        }
-        // A topology that corrects the direction to outbound takes the destination from these.
-        if direction != Direction::Outbound && is_public(self.to) {
-            let number = international(self.to);
-            draft.optional("call.dialled.number", number.as_deref().unwrap_or(self.to));
-            if let Some(code) = number.as_deref().and_then(country) {
-                draft.optional("call.dialled.country", code);
-            }
-        }
-    }
-
-    fn direction(&self) -> Direction {
-        let is_to_trunk = has_word(self.callee_endpoint, &TRUNK_WORDS);
-        match self.direction {
-            "outbound" => Direction::Outbound,
-            "inbound" => Direction::Inbound,
-            "internal" | "local" => Direction::Internal,
-            _ if !self.is_from_inside(is_to_trunk) => Direction::Inbound,
-            _ if is_to_trunk || is_public(self.to) => Direction::Outbound,
-            _ => Direction::Internal,
-        }
-    }
-
-    /// Weighs the evidence, the most reliable first. The calling number is last, because the caller writes it.
-    fn is_from_inside(&self, is_to_trunk: bool) -> bool {
-        let is_inside_context = self.is_inside_context || has_word(self.context, &INSIDE_WORDS);
-        let is_from_trunks = has_word(self.context, &["from"]) && has_word(self.context, &TRUNK_WORDS);
-        // A call that leaves through a trunk costs money wherever it came from.
-        if !self.user.is_empty() || is_to_trunk && is_public(self.to) {
-            return true;
-        }
-        if has_word(self.context, &INBOUND_WORDS) || is_from_trunks {
-            return false;
-        }
-        if has_word(self.endpoint, &TRUNK_WORDS) {
-            return is_inside_context && is_extension(self.from);
-        }
-        let is_name = self.from.starts_with(char::is_alphabetic) && !has_word(self.from, &WITHHELD);
-        is_extension(self.endpoint) || is_extension(self.from) || (is_inside_context || is_name) && is_public(self.to)
-    }
-}
-
-/// Returns whether a name such as `from-trunk2` has one of the words.
-fn has_word(name: &str, words: &[&str]) -> bool {
-    let mut parts = name.split(|character: char| !character.is_ascii_alphabetic());
-    parts.any(|part| words.iter().any(|word| part.eq_ignore_ascii_case(word)))
 }

@@ -1,13 +1,18 @@
 //! The events that all telephone exchanges give: SIP requests and calls. An empty text stands for an absent value.
 
 mod call;
-mod number;
+pub mod clock;
+pub mod number;
+pub mod parties;
 mod plan;
 mod request;
 #[cfg(test)]
 mod tests;
-pub mod text;
+pub(super) mod text;
 
-pub use call::{Call, Outcome};
+pub(super) use call::{Call, Outcome};
 pub use plan::DialPlan;
-pub use request::{FAILED, FORBIDDEN, Request, UNKNOWN_USER, Verdict, WRONG_PASSWORD};
+pub(super) use request::{FAILED, FORBIDDEN, Request, UNKNOWN_USER, Verdict, WRONG_PASSWORD};
+
+/// The category of a record that rules about calls do not count, because another stands for its call.
+pub const LEG: &str = "call_leg";

@@ -16,7 +16,21 @@ pub fn is_extension(number: &str) -> bool {
 
 /// Returns whether a number has too many digits for an extension or a feature code.
 pub fn is_public(number: &str) -> bool {
+    let number = without_code(number);
     !number.starts_with('*') && number.bytes().filter(u8::is_ascii_digit).count() > EXTENSION_DIGITS_MAX
+}
+
+/// Returns whether two public numbers differ in their prefixes at most.
+pub fn is_same(one: &str, other: &str) -> bool {
+    let end = |number: &str| {
+        number.bytes().rev().filter(u8::is_ascii_digit).take(EXTENSION_DIGITS_MAX + 1).collect::<Vec<_>>()
+    };
+    is_public(one) && end(one) == end(other)
+}
+
+/// Removes a code that withholds or shows the caller's number. Others, such as `*72`, only store the number.
+fn without_code(number: &str) -> &str {
+    ["*67", "*82", "#31#", "*31#", "*31*"].iter().find_map(|code| number.strip_prefix(code)).unwrap_or(number)
 }
 
 /// Returns `+` and the digits of a number that is international in the usual dial plans.
@@ -30,7 +44,9 @@ pub fn international(number: &str) -> Option<String> {
 
 pub fn without_punctuation(number: &str) -> String {
     // Parameters may follow the number, and `#` ends dialling.
-    number.split([';', '#']).next().unwrap_or(number).replace([' ', '-', '.', '(', ')'], "")
+    let number = without_code(number).split(';').next().unwrap_or(number);
+    // A trunk may want an account before a `#`.
+    number.split('#').max_by_key(|part| part.len()).unwrap_or(number).replace([' ', '-', '.', '(', ')'], "")
 }
 
 /// Returns the international form of digits that can be a calling code and a number.

@@ -1,6 +1,7 @@
 //! The dial plan of an exchange, which decides about numbers that are ambiguous without it.
 
 use super::number::{country, with_plus, without_punctuation};
+use super::parties::left;
 use super::text::is_digits;
 use crate::event::Fields;
 use serde::Deserialize;
@@ -12,8 +13,12 @@ use serde_json::Value;
 pub struct DialPlan {
     /// The calling code of the exchange's country.
     country: String,
-    /// The prefix of calls abroad.
-    international: String,
+    /// The prefixes of calls abroad.
+    #[serde(deserialize_with = "one_or_more")]
+    international: Vec<String>,
+    /// The codes that may be dialled before a number. `X` is any digit.
+    #[serde(default)]
+    skip: Vec<String>,
     /// The prefix of national calls, if the country has one.
     #[serde(default)]
     national: String,
@@ -23,6 +28,11 @@ pub struct DialPlan {
     /// The length of a national number without any prefix. Longer numbers begin with a calling code.
     #[serde(default = "ten")]
     national_digits: usize,
+}
+
+fn one_or_more<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    let value = Value::deserialize(from)?;
+    serde_json::from_value(if value.is_array() { value } else { vec![value].into() }).map_err(serde::de::Error::custom)
 }
 
 fn ten() -> usize {
@@ -36,7 +46,9 @@ impl DialPlan {
         let mut optional = [&self.national, &self.outside_line].into_iter();
         is_code
             && is_digits(&self.country)
-            && is_digits(&self.international)
+            && !self.international.is_empty()
+            && self.international.iter().all(|prefix| is_digits(prefix))
+            && !self.skip.contains(&String::new())
             && optional.all(|prefix| prefix.is_empty() || is_digits(prefix))
     }
 
@@ -44,14 +56,33 @@ impl DialPlan {
     pub fn apply(&self, fields: &mut Fields) {
         let text = |name: &str| fields.get(name).and_then(Value::as_str);
         let (field, written, outside_line) = match text("call.direction") {
-            Some("outbound") => ("call.destination", text("call.to"), self.outside_line.as_str()),
+            Some("outbound") => (
+                "call.destination",
+                Some(left(fields)),
+                if Some(left(fields)) == text("call.to") { self.outside_line.as_str() } else { "" },
+            ),
             Some("inbound") => ("call.caller", text("call.from"), ""),
             _ => return,
         };
-        let Some(written) = written.map(str::to_owned) else { return };
+        let Some(written) = written.filter(|number| !number.is_empty()).map(str::to_owned) else { return };
         let plain = without_punctuation(&written);
-        let number = self.international_form(plain.strip_prefix(outside_line).unwrap_or(&plain));
-        let code = number.as_deref().and_then(country);
+        let mut dialled = plain.strip_prefix(outside_line).unwrap_or(&plain);
+        let begins = |number: &str, code: &str| {
+            number.len() > code.len()
+                && code
+                    .bytes()
+                    .zip(number.bytes())
+                    .all(|(wanted, own)| wanted == own || wanted == b'X' && own.is_ascii_digit())
+        };
+        let is_outbound = field == "call.destination";
+        while is_outbound && let Some(code) = self.skip.iter().find(|code| begins(dialled, code)) {
+            dialled = &dialled[code.len()..];
+        }
+        // A code that the plan does not list may precede the international prefix.
+        let after_code = || (1..8).find_map(|at| with_plus(self.after_prefix(dialled.get(at..)?)?));
+        let is_long = is_outbound && dialled.bytes().filter(u8::is_ascii_digit).count() > self.national_digits;
+        let number = self.international_form(dialled).or_else(|| is_long.then(after_code)?);
+        let code = number.as_deref().and_then(country).or(is_long.then_some("unknown"));
         fields.insert("call.is_abroad".into(), code.is_some_and(|code| code != self.country).into());
         match code {
             Some(code) => fields.insert("call.country".into(), code.into()),
@@ -60,17 +91,36 @@ impl DialPlan {
         fields.insert(field.into(), number.unwrap_or(written).into());
     }
 
+    fn after_prefix<'a>(&self, number: &'a str) -> Option<&'a str> {
+        self.international
+            .iter()
+            .map(String::as_str)
+            .chain(["+"])
+            .filter_map(|prefix| number.strip_prefix(prefix))
+            .min_by_key(|rest| rest.len())
+    }
+
     fn international_form(&self, number: &str) -> Option<String> {
-        if let Some(digits) = number.strip_prefix('+').or_else(|| number.strip_prefix(self.international.as_str())) {
+        if let Some(digits) = self.after_prefix(number) {
             return with_plus(digits);
         }
         let national = match number.strip_prefix(self.national.as_str()).filter(|_| !self.national.is_empty()) {
+            Some(national) if national.starts_with('0') => return None,
             Some(national) => national,
-            None if number.len() > self.national_digits && !number.starts_with('0') => return with_plus(number),
+            None if number.len() > self.national_digits && !number.starts_with('0') => {
+                return with_plus(number).filter(|_| number.len() <= 15);
+            }
             // A local number lacks its area code.
             None if number.len() < self.national_digits => return None,
             None => number,
         };
-        with_plus(&format!("{}{national}", self.country))
+        // Numbers in Germany and Austria go on with the extension of a company.
+        let digits_max = self.national_digits
+            + match self.country.as_str() {
+                "1" => 0,
+                "43" | "49" => 3,
+                _ => 1,
+            };
+        with_plus(&format!("{}{national}", self.country)).filter(|_| national.len() <= digits_max)
     }
 }

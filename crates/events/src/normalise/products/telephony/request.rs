@@ -51,6 +51,8 @@ impl Request<'_> {
             ("user.name", user),
             ("metadata.event_code", self.code),
             ("sip.domain", domain),
+            // Asterisk ignores the domain, so a caller could vary it freely.
+            ("user.domain", &if product == "asterisk" { String::new() } else { domain.to_ascii_lowercase() }),
             ("sip.method", self.method),
             ("sip.call_id", self.call_id),
             ("sip.user_agent", self.agent),

@@ -114,6 +114,9 @@ fn a_dial_plan_decides_about_ambiguous_numbers() {
         (&usa, "inbound", "9175550100", "+19175550100", Some("1"), false),
         (&usa, "inbound", "919876543210", "+919876543210", Some("91"), true),
         (&usa, "inbound", "anonymous", "anonymous", None, false),
+        (&usa, "outbound", "*670115352345678", "+5352345678", Some("53"), true),
+        (&usa, "outbound", "910102880115352345678", "+5352345678", Some("53"), true),
+        (&china, "outbound", "0179515352345678", "0179515352345678", Some("unknown"), true),
         (&china, "outbound", "18765550100", "+8618765550100", Some("86"), false),
     ] {
         let plan: DialPlan = serde_json::from_value(plan.clone()).unwrap();
@@ -169,6 +172,38 @@ fn a_call_with_more_variables_than_an_event_has_fields_is_read() {
     assert_eq!(fields["user.name"], "2001");
     assert_eq!(fields["call.destination"], "+5352345678");
     assert_eq!(fields["call.seconds"], 60);
+}
+
+#[test]
+fn refusals_name_their_user_and_address_whatever_precedes_them() {
+    let apache = |text| format!("[Tue Jun 16 10:00:00.000001 2026] [a:error] [pid 1] [remote 203.0.113.9:1] {text}");
+    for line in [
+        apache("AH01794: user kim: password mismatch: /"),
+        apache("AH01790: user `kim' in realm `r' not found: /"),
+        apache("AH01808: user 'kim' not found: /"),
+        "NOTICE[1] chan_iax2.c: No registration for peer 'kim' (from 203.0.113.9)".into(),
+        "pam_access(sshd:account): access denied for user `kim' from `203.0.113.9'".into(),
+        r#"{"logprefix": "", "message": "holdfast: auth code=-2 ip=203.0.113.9 user=kim\n"}"#.into(),
+        LINES[5].replace('§', "kim"),
+    ] {
+        for tag in ["tag:", "tag"] {
+            let found = fields(&format!("<133>2026-06-16T10:00:00+00:00 pbx {tag} {line}"));
+            assert_eq!(
+                serde_json::json!(["user.name", "src_endpoint.ip", "status_id"].map(|name| found.get(name))),
+                serde_json::json!(["kim", "203.0.113.9", 2]),
+                "{tag} {line}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_carrier_tells_the_zone_of_a_fresh_line_and_nothing_about_an_old_one() {
+    for (read_at, hours) in [("10:00:09-04:00", 4), ("10:00:09+02:00", -2), ("13:41:00+00:00", 0)] {
+        let line = format!("<133>2026-06-16T{read_at} pbx fs: 2026-06-16 10:00:00.000000 {}", LINES[5]);
+        let time_ms = syslog::draft(line.as_bytes(), 1_781_700_000_000).unwrap().time_ms;
+        assert_eq!(time_ms.cast_signed(), 1_781_604_000_000 + hours * 3_600_000, "{read_at}");
+    }
 }
 
 proptest! {

@@ -9,6 +9,19 @@ use crate::source::time;
 const LEVELS: [(&str, u32); 8] =
     [("debug", 1), ("info", 1), ("notice", 2), ("warn", 3), ("error", 4), ("crit", 5), ("alert", 5), ("emerg", 6)];
 
+/// The texts after the user's name in Apache's refusals, and the beginnings of those that name none.
+const APACHE_AFTER_USER: [&str; 7] = [
+    ": authentication failure",
+    ": password mismatch",
+    ": authorization failure",
+    " not found",
+    " in realm ",
+    " authentication failed",
+    " to access ",
+];
+const APACHE_NAMELESS: [&str; 4] =
+    ["client used wrong authentication scheme", "realm mismatch", "invalid nonce", "authorization failure"];
+
 struct Entry<'a> {
     service: &'static str,
     /// The time as written. A line through syslog may have none.
@@ -53,6 +66,10 @@ fn nginx(text: &str) -> Option<Entry<'_>> {
     // The client chooses texts on both sides of its address, so of several none is believed.
     let client = message.split_once(", client: ").filter(|(_, rest)| !rest.contains(", client: "));
     let user = message.split_once(' ').and_then(|(_, rest)| rest.strip_prefix("user \""));
+    let is_uncertified = message.split_once(' ').is_some_and(|(_, rest)| {
+        rest.starts_with("client SSL certificate verify error")
+            || rest.starts_with("client sent no required SSL certificate")
+    });
     let refused =
         user.and_then(|rest| rest.split_once("\": password mismatch").or(rest.split_once("\" was not found")));
     Some(Entry {
@@ -60,7 +77,7 @@ fn nginx(text: &str) -> Option<Entry<'_>> {
         at,
         severity_id: severity(level)?,
         client: client.and_then(|(_, rest)| rest.split(',').next()),
-        refused: refused.map(|(user, _)| user),
+        refused: refused.map(|(user, _)| user).or(is_uncertified.then_some("")),
     })
 }
 
@@ -72,11 +89,21 @@ fn apache(text: &str) -> Option<Entry<'_>> {
     let (level, rest) = if has_time { rest.strip_prefix('[')?.split_once("] ")? } else { (first, rest) };
     let has_process = rest.starts_with("[pid ");
     let severity_id = severity(level.rsplit(':').next()?).filter(|_| has_time || has_process)?;
-    let (client, message) = rest.split_once("[client ").and_then(|(_, rest)| rest.split_once("] ")).unzip();
+    let after = ["[client ", "[remote "]
+        .iter()
+        .filter_map(|mark| Some(rest.split_once(mark)?.1))
+        .max_by_key(|after| after.len());
+    let (client, message) = after.and_then(|rest| rest.split_once("] ")).unzip();
     let refused = message.and_then(|message| {
-        let user = message.strip_prefix("AH01617: ").or(message.strip_prefix("AH01618: ")).unwrap_or(message);
-        let user = user.strip_prefix("user ")?;
-        user.split_once(": authentication failure").or(user.split_once(" not found")).map(|(user, _)| user)
+        let text = message.strip_prefix("AH0").and_then(|rest| rest.split_once(": ")).map_or(message, |(_, text)| text);
+        if APACHE_NAMELESS.iter().any(|start| text.starts_with(start)) {
+            return Some("");
+        }
+        let user = ["user ", "auth_ldap authenticate: user ", "Authorization of user "]
+            .iter()
+            .find_map(|start| text.strip_prefix(start))?;
+        let end = APACHE_AFTER_USER.iter().filter_map(|end| user.find(end)).min()?;
+        Some(user[..end].trim_matches(['`', '\'']))
     });
     let client = client.map(|client| client.rsplit_once(':').filter(|_| has_process).map_or(client, |(host, _)| host));
     Some(Entry { service: "apache", at: has_time.then_some(first), severity_id, client, refused })

@@ -97,7 +97,7 @@ impl World {
     }
     fn read(&mut self, chunks: usize) {
         let now = self.now;
-        self.tail().scan(now);
+        self.tail().scan(now, u64::MAX);
         for _ in 0..chunks {
             match self.tail().next().unwrap() {
                 Some(chunk) => self.pending.push(chunk),
@@ -434,4 +434,88 @@ fn two_patterns_and_a_link_to_one_file_read_it_once() {
     std::os::unix::fs::symlink(world.path("log"), world.path("link")).unwrap();
     world.read(9);
     assert_eq!(world.pending.iter().flat_map(|chunk| &chunk.records).count(), 1);
+}
+
+impl World {
+    /// Writes a file for each of some calls, one a second, without a last newline.
+    fn calls(&mut self, count: usize) {
+        for _ in 0..count {
+            self.written += 1;
+            let mut file = File::create(self.path(&format!("{}.log", self.written))).unwrap();
+            write!(file, "line {}", self.written).unwrap();
+            file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(self.written)).unwrap();
+        }
+    }
+    /// Reads until no file waits. Returns the number of records, including duplicates.
+    fn catch_up(&mut self) -> usize {
+        let (mut records, mut idle) = (0, 0);
+        while idle < 4 {
+            self.now += FLUSH_AFTER;
+            self.read(usize::MAX);
+            assert!(self.tail().count() <= FILES_MAX as u64);
+            idle = if self.pending.is_empty() { idle + 1 } else { 0 };
+            records += self.pending.iter().map(|chunk| chunk.records.len()).sum::<usize>();
+            self.take();
+        }
+        self.store();
+        records
+    }
+}
+
+#[test]
+fn a_file_for_each_call_is_read_once_and_oldest_first_across_crashes() {
+    let mut world = World::new("**/*.log");
+    world.calls(STEPS_MAX);
+    for round in 0..40 {
+        world.now += FLUSH_AFTER;
+        world.read(100);
+        if round % 9 == 6 { world.crash(round % 2 == 0) } else { world.take() }
+    }
+    let lines = world.lines();
+    assert!(lines.len() > FILES_MAX && lines.iter().all(|line| *line as usize <= lines.len() + FILES_MAX));
+    assert!(world.tail().unread() > 0);
+    world.catch_up();
+    world.crash(false);
+    world.calls(3);
+    assert_eq!((world.catch_up(), world.tail().unread(), world.tail().lost), (3, 0, 0));
+    assert_eq!(world.lines(), (1..=world.written).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_closed_file_goes_on_where_it_ended_even_if_it_was_rotated() {
+    let mut world = World::new("*.log");
+    world.calls(2 * FILES_MAX);
+    world.catch_up();
+    world.crash(false);
+    for (name, more) in [("1.log", "\nline 513\n"), ("2.log", "\nline 514\n")] {
+        File::options().append(true).open(world.path(name)).unwrap().write_all(more.as_bytes()).unwrap();
+    }
+    std::fs::rename(world.path("2.log"), world.path("2.old")).unwrap();
+    std::fs::write(world.path("3.log"), "line 515\n").unwrap();
+    assert_eq!((world.catch_up(), world.catch_up()), (3, 0));
+    assert_eq!(world.lines(), (1..=515).collect::<Vec<_>>());
+}
+
+#[test]
+fn all_files_of_the_first_start_are_skipped_from_the_end_and_forgotten_once_they_are_gone() {
+    let mut world = World::new("*.log");
+    world.calls(3 * FILES_MAX);
+    world.tail().settings.from_end = true;
+    assert_eq!(world.catch_up(), 0);
+    world.calls(1);
+    assert_eq!(world.catch_up(), 1);
+    (1..=world.written).for_each(|call| std::fs::remove_file(world.path(&format!("{call}.log"))).unwrap());
+    for _ in 0..3 {
+        world.catch_up();
+        world.now += Duration::from_secs(24 * 3600);
+    }
+    assert_eq!(std::fs::read_dir(world.path("checkpoint.closed")).unwrap().count(), 0);
+}
+
+#[test]
+fn a_path_that_cannot_be_read_counts_as_unread() {
+    let mut world = World::new("*.log");
+    std::os::unix::fs::symlink("loop.log", world.path("loop.log")).unwrap();
+    world.drain();
+    assert_eq!(world.tail().unread(), 1);
 }

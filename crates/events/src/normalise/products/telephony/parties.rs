@@ -1,0 +1,154 @@
+//! Decides from the fields of one record where its call went, and who caused that.
+
+use super::number::{country, international, is_extension, is_public, is_same};
+use crate::event::Fields;
+use serde_json::Value;
+
+/// Words in the names of contexts for calls from outside, and for calls of the exchange's own phones.
+const INBOUND_WORDS: [&str; 6] = ["inbound", "incoming", "public", "did", "guest", "guests"];
+const INSIDE_WORDS: [&str; 8] = ["internal", "outbound", "outgoing", "out", "phones", "users", "agents", "extensions"];
+/// Words in the names of devices and contexts that face the public network.
+const TRUNK_WORDS: [&str; 9] =
+    ["trunk", "pstn", "provider", "carrier", "itsp", "gateway", "external", "outside", "anonymous"];
+/// Names in place of a caller's number.
+const WITHHELD: [&str; 6] = ["anonymous", "unknown", "restricted", "unavailable", "private", "withheld"];
+
+/// The beginning of the name of a channel that connects the exchange with itself.
+pub const LOCAL: &str = "Local/";
+
+/// Returns a field's text, or an empty one.
+pub fn text<'a>(fields: &'a Fields, name: &str) -> &'a str {
+    fields.get(name).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// Returns whether the exchange made the calling channel itself, on behalf of another.
+pub fn is_relayed(fields: &Fields) -> bool {
+    text(fields, "call.channel").starts_with(LOCAL) || fields.contains_key("call.parent_channel")
+}
+
+/// Returns the number that left the exchange. A trunk may want it without prefix, so the dialled form is preferred then.
+pub fn left(fields: &Fields) -> &str {
+    let (to, sent) = (text(fields, "call.to"), text(fields, "call.sent"));
+    let has_prefix = ["+", "00", "011"].iter().any(|prefix| sent.starts_with(prefix));
+    if sent.is_empty() || to.ends_with(sent) && !has_prefix { to } else { sent }
+}
+
+/// Sets direction, user and other party. Without `trunks`, names are taken for those of trunks by their words.
+pub fn decide(fields: &mut Fields, trunks: &[String]) {
+    let record = Record { fields, trunks };
+    let (direction, to) = (record.direction(), record.get("call.to"));
+    let party = match direction {
+        "outbound" => Some(("call.destination", left(fields))),
+        "inbound" => Some(("call.caller", record.get("call.from"))),
+        _ => None,
+    };
+    let mut found = vec![("call.direction", direction.to_owned())];
+    let mut add = |[name, code]: [&'static str; 2], written: &str| {
+        let number = international(written);
+        found.push((code, number.as_deref().and_then(country).unwrap_or_default().into()));
+        found.push((name, number.unwrap_or_else(|| written.into())));
+    };
+    if let Some((field, written)) = party {
+        add([field, "call.country"], written);
+    }
+    // A topology that corrects the direction to outbound takes the destination from these.
+    if direction != "outbound" && is_public(to) {
+        add(["call.dialled.number", "call.dialled.country"], to);
+    }
+    if direction != "inbound" {
+        found.push(("user.name", record.user(direction == "outbound").into()));
+    }
+    for name in
+        ["call.destination", "call.caller", "call.country", "call.dialled.number", "call.dialled.country", "user.name"]
+    {
+        fields.remove(name);
+    }
+    fields.extend(
+        found.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name.into(), value.into())),
+    );
+}
+
+struct Record<'a> {
+    fields: &'a Fields,
+    trunks: &'a [String],
+}
+
+impl<'a> Record<'a> {
+    fn get(&self, name: &str) -> &'a str {
+        text(self.fields, name)
+    }
+
+    fn is_trunk(&self, field: &str) -> bool {
+        let name = self.get(field);
+        name == "anonymous"
+            || self.trunks.iter().any(|trunk| trunk.eq_ignore_ascii_case(name))
+            || self.trunks.is_empty() && has_word(name, &TRUNK_WORDS)
+    }
+
+    fn direction(&self) -> &'static str {
+        match self.get("call.stated_direction") {
+            // It costs money wherever it came from, and a forwarded call often keeps the direction with which it came.
+            _ if self.leaves() => "outbound",
+            "outbound" => "outbound",
+            "inbound" => "inbound",
+            "internal" | "local" => "internal",
+            _ if !self.is_from_inside() => "inbound",
+            _ if self.is_trunk("call.peer") || is_public(left(self.fields)) => "outbound",
+            _ => "internal",
+        }
+    }
+
+    fn leaves(&self) -> bool {
+        let (to, sent) = (self.get("call.to"), self.get("call.sent"));
+        // An incoming call may be passed to a customer's own exchange, under the number that was called.
+        let is_passed_on = is_same(to, sent) && is_public(self.get("call.from")) && !is_relayed(self.fields);
+        // A trunk that was forgotten in the list must not hide calls abroad.
+        let is_outside = is_public(sent) && (self.trunks.is_empty() || international(sent).is_some());
+        self.is_trunk("call.peer") && is_public(left(self.fields)) || is_outside && !is_passed_on
+    }
+
+    /// Weighs the evidence, the most reliable first. The calling number is last, because the caller writes it.
+    fn is_from_inside(&self) -> bool {
+        let [context, endpoint, from] = ["call.context", "call.endpoint", "call.from"].map(|name| self.get(name));
+        let is_inside_context = self.fields.contains_key("call.is_inside") || has_word(context, &INSIDE_WORDS);
+        let is_from_trunk = self.is_trunk("call.endpoint") || self.is_trunk("src_endpoint.ip");
+        if !self.get("call.user").is_empty() {
+            return true;
+        }
+        if !self.trunks.is_empty() && (is_from_trunk || !endpoint.is_empty()) {
+            return !is_from_trunk;
+        }
+        if has_word(context, &INBOUND_WORDS) || has_word(context, &["from"]) && has_word(context, &TRUNK_WORDS) {
+            return false;
+        }
+        if is_from_trunk {
+            return is_inside_context && is_extension(from);
+        }
+        let is_name = from.starts_with(char::is_alphabetic) && !has_word(from, &WITHHELD);
+        is_extension(endpoint) || is_extension(from) || (is_inside_context || is_name) && is_public(self.get("call.to"))
+    }
+
+    /// Returns the extension or number that forwarded the call, or else the caller if that is known.
+    fn user(&self, is_outbound: bool) -> &'a str {
+        let [by, to, sent, from] =
+            ["call.forwarded_by", "call.to", "call.sent", "call.from"].map(|name| self.get(name));
+        let is_inside = self.is_from_inside()
+            || self.get("call.stated_direction") != "inbound" && sent.is_empty() && !self.leaves();
+        let is_forwarded = is_public(sent) && !is_same(to, sent) && (is_extension(to) || !is_inside && is_public(to));
+        let endpoint = if self.is_trunk("call.endpoint") { "" } else { self.get("call.endpoint") };
+        let candidates = [
+            (by, is_outbound),
+            (to, is_outbound && is_forwarded),
+            (self.get("call.user"), true),
+            (endpoint, is_inside),
+            (from, is_inside && (is_extension(from) || !is_relayed(self.fields))),
+        ];
+        candidates.into_iter().find(|(name, counts)| *counts && !name.is_empty()).map_or("", |(name, _)| name)
+    }
+}
+
+/// Returns whether a name such as `from-trunk2` has one of the words.
+fn has_word(name: &str, words: &[&str]) -> bool {
+    let mut parts = name.split(|character: char| !character.is_ascii_alphabetic());
+    parts.any(|part| words.iter().any(|word| part.eq_ignore_ascii_case(word)))
+}

@@ -1,0 +1,120 @@
+//! The transform `exchange`: reads the lines of a telephone exchange by its description, and joins records to calls.
+
+mod join;
+pub mod survey;
+#[cfg(test)]
+mod tests;
+
+use super::{BadTransform, Outputs, Transform};
+use crate::moment::TimeParser;
+use crate::record::Record;
+use events::event::Fields;
+use events::normalise::products::telephony::parties::{self, text};
+use events::normalise::products::telephony::{DialPlan, clock};
+use jiff::tz::TimeZone;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ExchangeConfig {
+    time_zone: String,
+    /// Whether the records of calls have UTC, although the logs have local times.
+    #[serde(default)]
+    records_in_utc: bool,
+    dial_plan: Option<DialPlan>,
+    /// The devices, gateways and addresses that lead to the public network.
+    #[serde(default)]
+    trunks: Vec<String>,
+    /// The tenants, by domain, account code or context.
+    #[serde(default)]
+    domains: BTreeMap<String, String>,
+}
+
+pub struct Exchange {
+    config: ExchangeConfig,
+    local: TimeParser,
+    of_records: TimeParser,
+    calls: Mutex<join::Calls>,
+}
+
+impl ExchangeConfig {
+    pub(super) fn open(&self) -> Result<Exchange, BadTransform> {
+        let wrong = |key, why| Err(BadTransform::Setting { key, why });
+        let Ok(local) = TimeParser::new(None, &self.time_zone) else {
+            return wrong("time_zone", "is written as \"Europe/Berlin\"");
+        };
+        if self.dial_plan.as_ref().is_some_and(|plan| !plan.is_valid()) {
+            return wrong("dial_plan", "has a calling code such as \"49\" as its country, and digits as its prefixes");
+        }
+        if self.domains.iter().any(|(domain, tenant)| domain.is_empty() || model::schema::check_name(tenant).is_err()) {
+            return wrong("domains", "has the name of a tenant for each domain");
+        }
+        if self.trunks.contains(&String::new()) {
+            return wrong("trunks", "has names and addresses");
+        }
+        let mut of_records = local.clone();
+        if self.records_in_utc {
+            of_records.zone = TimeZone::UTC;
+        }
+        let domains =
+            self.domains.iter().map(|(domain, tenant)| (domain.to_ascii_lowercase(), tenant.clone())).collect();
+        Ok(Exchange { config: Self { domains, ..self.clone() }, local, of_records, calls: Mutex::default() })
+    }
+}
+
+fn is_call(fields: &Fields) -> bool {
+    fields.contains_key("call.outcome")
+}
+
+impl Transform for Exchange {
+    fn preview(&self, record: &mut Record) {
+        let view = record.view();
+        if !matches!(text(&view, events::event::PARSER_FIELD), "asterisk" | "freeswitch" | "kamailio") {
+            return;
+        }
+        let mut fields = view.into_owned();
+        let (times, length_ms) =
+            (if is_call(&fields) { &self.of_records } else { &self.local }, clock::length_ms(&fields));
+        let read = |name: &str| times.read(fields.get(name)?, record.received_ms);
+        if let Some(time_ms) =
+            read("metadata.original_time").or_else(|| Some(read("call.original_start")? + length_ms?))
+        {
+            fields.insert("time".into(), time_ms.into());
+            fields
+                .extend(length_ms.map(|length_ms| ("call.start_ms".into(), time_ms.saturating_sub(length_ms).into())));
+        }
+        let names = ["user.domain", "sip.domain", "call.account", "call.context"]
+            .map(|name| text(&fields, name).to_ascii_lowercase());
+        fields.extend(
+            names
+                .into_iter()
+                .find(|name| self.config.domains.contains_key(name))
+                .map(|name| ("user.domain".into(), name.into())),
+        );
+        if is_call(&fields) {
+            parties::decide(&mut fields, &self.config.trunks);
+        }
+        record.fields = Some(fields);
+        self.calls.lock().observe(record);
+    }
+
+    fn apply(&self, mut record: Record, out: &mut Outputs) {
+        self.calls.lock().complete(&mut record);
+        if let Some(fields) = &mut record.fields {
+            if let Some(start_ms) = fields.get("call.start_ms").and_then(serde_json::Value::as_u64) {
+                clock::set_start(fields, start_ms, &self.local.zone);
+            }
+            self.config.dial_plan.iter().for_each(|plan| plan.apply(fields));
+            if let Some(tenant) = self.config.domains.get(text(fields, "user.domain")) {
+                record.tenant = Some(tenant.as_str().into());
+                // Tenants are stored one after the other, and positions reveal duplicates only in their order.
+                if let Some(position) = &mut record.position {
+                    position.stream = format!("{}#{tenant}", position.stream).into();
+                }
+            }
+        }
+        out.pass(record);
+    }
+}

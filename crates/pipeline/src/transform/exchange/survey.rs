@@ -1,0 +1,155 @@
+//! Reads a sample of an exchange's lines as its transform would, and proposes a description.
+
+use super::is_call;
+use crate::record::Record;
+use crate::transform::{Outputs, TransformConfig};
+use events::SourceKind;
+use events::event::{Fields, PARSER_FIELD, TENANT_FIELD};
+use events::normalise::products::telephony::number::{country, international, is_extension, is_public};
+use events::normalise::products::telephony::parties::text;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns the events of some lines. `topology` has a transform `exchange`.
+pub fn read(lines: &str, topology: Option<&str>, now_ms: u64) -> Result<Vec<Fields>, String> {
+    let record = |line: &str| {
+        let source = if line.starts_with('{') { SourceKind::Ndjson } else { SourceKind::Syslog };
+        Record { source, received_ms: now_ms, position: None, tenant: None, raw: line.to_owned().into(), fields: None }
+    };
+    let mut records: Vec<Record> = lines
+        .lines()
+        .map(|line| line.trim_start_matches('\u{feff}').trim())
+        .filter(|line| !line.is_empty())
+        .map(record)
+        .collect();
+    if let Some(topology) = topology {
+        let all: toml::Table = topology.parse().map_err(|error| format!("{error}"))?;
+        let mut tables = all
+            .get("transforms")
+            .and_then(toml::Value::as_table)
+            .into_iter()
+            .flatten()
+            .filter_map(|(_, one)| one.as_table());
+        let mut table = tables
+            .find(|one| one.get("type") == Some(&"exchange".into()))
+            .ok_or("it has no transform of the type exchange")?
+            .clone();
+        table.remove("inputs");
+        let config: TransformConfig = table.try_into().map_err(|error| format!("{error}"))?;
+        let (exchange, mut out) = (config.open(".".as_ref()).map_err(|error| error.to_string())?, Outputs::default());
+        for batch in records.chunks_mut(1_024) {
+            batch.iter_mut().for_each(|record| exchange.preview(record));
+            batch.iter().for_each(|record| exchange.apply(record.clone(), &mut out));
+        }
+        records = out.passed.into_iter().map(|(_, record)| record).collect();
+    }
+    let event = |record: Record| {
+        record
+            .view()
+            .into_owned()
+            .into_iter()
+            .chain(record.tenant.map(|name| (TENANT_FIELD.into(), (*name).into())))
+            .collect()
+    };
+    Ok(records.into_iter().map(event).collect())
+}
+
+/// Returns the texts with their numbers, the most frequent first.
+fn ranked<'a>(all: impl Iterator<Item = &'a str>) -> Vec<(&'a str, usize)> {
+    let mut counts = BTreeMap::new();
+    all.filter(|one| !one.is_empty()).for_each(|one| *counts.entry(one).or_default() += 1);
+    let mut counts = Vec::from_iter(counts);
+    counts.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
+    counts
+}
+
+/// Returns lines that say what was understood.
+pub fn summary(events: &[Fields]) -> Vec<String> {
+    let calls: Vec<&Fields> = events.iter().filter(|one| text(one, "logsource.category") == "call").collect();
+    let outbound: Vec<&Fields> =
+        calls.iter().copied().filter(|one| text(one, "call.direction") == "outbound").collect();
+    let (known, unknown): (Vec<&Fields>, Vec<&Fields>) = events.iter().partition(|one| one.contains_key(PARSER_FIELD));
+    let mut lines = vec![format!("{} of {} lines are understood.", known.len(), events.len())];
+    let parts = [
+        ("products", PARSER_FIELD, &known),
+        ("categories", "logsource.category", &known),
+        ("tenants", TENANT_FIELD, &known),
+        ("calls", "call.direction", &calls),
+        ("outbound, by calling code", "call.country", &outbound),
+        ("outbound, by cause", "user.name", &outbound),
+        ("outbound, through", "call.peer", &outbound),
+    ];
+    for (title, field, of) in parts.into_iter().filter(|(.., of)| !of.is_empty()) {
+        let all = ranked(of.iter().map(|one| one.get(field).and_then(|value| value.as_str()).unwrap_or("none")));
+        lines.push(format!(
+            "{title}: {}",
+            all.iter().take(12).map(|(name, count)| format!("{name} ({count})")).collect::<Vec<_>>().join(", ")
+        ));
+    }
+    lines.extend(unknown.iter().take(3).map(|one| format!("not understood: {:.100}", text(one, "message"))));
+    lines
+}
+
+/// Returns a transform for events that were read without one.
+pub fn propose(events: &[Fields]) -> String {
+    let calls = || events.iter().filter(|one| is_call(one));
+    let of = |direction: &'static str, field: &'static str| {
+        calls().filter(move |one| text(one, "call.direction") == direction).map(move |one| text(one, field))
+    };
+    let trunks: BTreeSet<&str> = of("outbound", "call.peer")
+        .chain(of("inbound", "call.endpoint"))
+        .filter(|name| !["", "anonymous"].contains(name) && !is_extension(name))
+        .collect();
+    // The exchange's own numbers tell its country best.
+    let own = of("inbound", "call.to").chain(of("outbound", "call.from")).filter(|number| is_public(number));
+    let own: Vec<String> = own.filter_map(international).collect();
+    let home =
+        ranked(own.iter().filter_map(|number| country(number))).first().map_or("YOUR CALLING CODE", |(code, _)| code);
+    let usual = match home {
+        "1" => "011",
+        "61" => "0011",
+        "81" => "010",
+        "7" => "810",
+        _ => "00",
+    };
+    let national = match home {
+        "1" => "1",
+        "7" => "8",
+        "30" | "34" | "39" | "45" | "47" | "48" | "351" | "420" => "",
+        _ => "0",
+    };
+    // An id of Asterisk begins with the Unix time, and FreeSWITCH writes both times.
+    let offset = |one: &Fields| {
+        let start_ms = one.get("call.start_ms")?.as_i64()?;
+        let start_s = text(one, "call.id")
+            .split_once('.')
+            .and_then(|(start, _)| start.rsplit('-').next()?.parse().ok())
+            .unwrap_or(start_ms / 1_000);
+        Some(format!("{:+}", (one.get("call.start_hour")?.as_i64()? - start_s / 3_600 + 11).rem_euclid(24) - 11))
+    };
+    let offsets: Vec<String> = calls().filter_map(offset).collect();
+    let offset = ranked(offsets.iter().map(String::as_str)).first().map_or("+0", |(hours, _)| hours);
+    let zone = match (home, offset) {
+        ("1", "-4" | "-5") => "America/New_York",
+        ("1", "-7" | "-8") => "America/Los_Angeles",
+        ("1", "-6") => "America/Chicago",
+        ("44", _) => "Europe/London",
+        ("61", "+10" | "+11") => "Australia/Sydney",
+        ("31" | "32" | "33" | "34" | "39" | "41" | "43" | "48" | "49", _) => "Europe/Berlin",
+        _ => "YOUR/ZONE",
+    };
+    let is_utc = offset == "+0"
+        && calls().any(|one| text(one, PARSER_FIELD) == "asterisk" && text(one, "call.id").contains('.'));
+    let mut lines = vec![
+        "[transforms.pbx]\ntype = \"exchange\"\ninputs = [\"calls\"]".to_owned(),
+        format!(
+            "time_zone = \"{zone}\"  # a guess: the records are about {offset} hours from UTC\nrecords_in_utc = {is_utc}"
+        ),
+        format!("trunks = {}", serde_json::json!(trunks)),
+        format!("dial_plan = {{ country = \"{home}\", international = [\"{usual}\"], national = \"{national}\" }}"),
+    ];
+    let domains = ranked(calls().flat_map(|one| [text(one, "user.domain"), text(one, "call.account")]));
+    lines.extend(
+        domains.iter().take(100).map(|(name, _)| format!("# domains.{} = \"TENANT\"", serde_json::json!(name))),
+    );
+    lines.join("\n")
+}

@@ -1,0 +1,74 @@
+use super::*;
+use proptest::prelude::*;
+
+/// Returns a record of Asterisk that ends at 08:05 in Berlin.
+fn record([to, channel, callee, dialled]: [&str; 4], is_answered: bool) -> Record {
+    let (answer, rest) =
+        if is_answered { ("\"2026-06-15 08:00:00\"", "304,300,\"ANSWERED\"") } else { ("", "304,0,\"NO ANSWER\"") };
+    let line = format!(
+        r#""acme","03023122001","{to}","x","","{channel}","{callee}","Dial","{dialled}","2026-06-15 07:59:56",{answer},"2026-06-15 08:05:00",{rest},"DOCUMENTATION""#
+    );
+    let source = events::SourceKind::Syslog;
+    Record { source, received_ms: 1_781_600_000_000, position: None, tenant: None, raw: line.into(), fields: None }
+}
+
+fn exchange() -> Exchange {
+    let text = "time_zone = 'Europe/Berlin'\ntrunks = ['voipco']\ndomains.acme = 'acme-gmbh'";
+    toml::from_str::<ExchangeConfig>(text).unwrap().open().unwrap()
+}
+
+/// Returns the events that rules read.
+fn calls(exchange: &Exchange, records: &[Record], batch: usize) -> Vec<Fields> {
+    let mut out = Outputs::default();
+    for batch in records.to_vec().chunks_mut(batch) {
+        batch.iter_mut().for_each(|record| exchange.preview(record));
+        batch.iter().for_each(|record| exchange.apply(record.clone(), &mut out));
+    }
+    assert_eq!(out.passed.len(), records.len());
+    assert!(out.passed.iter().all(|(_, record)| record.tenant.as_deref() == Some("acme-gmbh")));
+    out.passed
+        .into_iter()
+        .filter_map(|(_, record)| record.fields)
+        .filter(|one| one["logsource.category"] == "call")
+        .collect()
+}
+
+/// Extension 101 rings its phone and a number in Cuba, which answers.
+fn follow_me() -> Vec<Record> {
+    vec![
+        record(["101", "PJSIP/voipco-00000001", "PJSIP/101-00000002", "PJSIP/101&Local/005352342004@x"], false),
+        record(
+            ["101", "PJSIP/voipco-00000001", "Local/005352342004@x-00000001;1", "PJSIP/101&Local/005352342004@x"],
+            true,
+        ),
+        record(
+            ["005352342004", "Local/005352342004@x-00000001;2", "PJSIP/voipco-00000003", "PJSIP/005352342004@voipco"],
+            true,
+        ),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn a_forward_counts_once_for_its_extension_in_any_order(records in Just(follow_me()).prop_shuffle(), batch in 1..4_usize) {
+        let exchange = exchange();
+        let first = calls(&exchange, &records, batch);
+        let outbound = || first.iter().filter(|one| one["call.direction"] == "outbound");
+        let shown = |one: &Fields| ["user.name", "call.destination", "call.seconds", "call.start_hour", "time"].map(|name| one[name].to_string()).join(" ");
+        let named: Vec<_> = outbound().filter(|one| one.contains_key("user.name")).map(shown).collect();
+        prop_assert_eq!(named, [r#""101" "+5352342004" 300 7 1781503500000"#]);
+        prop_assert_eq!(outbound().filter(|one| !one.contains_key("call.is_restated")).count(), 1);
+        prop_assert_eq!(calls(&exchange, &records, batch), first, "a batch that is retried");
+    }
+}
+
+#[test]
+fn a_ring_group_is_one_call_that_was_answered_if_any_phone_was() {
+    for (answered, outcome) in [(7, "answered"), (99, "unanswered")] {
+        let ring = |phone| {
+            record(["600", "PJSIP/voipco-00000001", &format!("PJSIP/10{phone}-0000001{phone}"), ""], phone == answered)
+        };
+        let found = calls(&exchange(), &Vec::from_iter((0..10).map(ring)), 10);
+        assert_eq!(Vec::from_iter(found.iter().map(|one| text(one, "call.outcome"))), [outcome]);
+    }
+}

@@ -1,0 +1,186 @@
+//! The leased task that watches the sources of a whole region, so that it does not matter which node a sender uses.
+//!
+//! Each minute it collects the news of all nodes, and writes an audit log entry for each trouble that begins. Its rows
+//! keep what is usual across restarts.
+
+use super::counts::{News, SOURCES_MAX};
+use super::report::RESPONSE_TIMEOUT;
+use super::rhythm::{Habits, Heard};
+use super::share::Usual;
+use super::watch::record;
+use super::{PLATFORM, Sources};
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::join_all;
+use machine::command::Row;
+use machine::compat::since;
+use model::NodeId;
+use model::codec::{decode, encode};
+use model::duration::HOUR_MS;
+use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use transport::Service;
+
+/// The request, with the version of the response.
+const REQUEST: &str = "news of sources 1";
+const ROUND: Duration = Duration::from_secs(60);
+/// The number of rounds after which a source is stored even if nothing has happened.
+const STORE_ROUNDS: u32 = 5;
+/// The first byte of the rows' keys, which names their format.
+const ROW: u8 = b'h';
+
+/// The state of a source, by tenant and name.
+type State = BTreeMap<String, BTreeMap<String, Watched>>;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Watched {
+    habits: Habits,
+    rounds: u32,
+    /// The usual share of understood events on each node.
+    shares: BTreeMap<NodeId, Usual>,
+    /// The time at which each kind of fault was recorded, within the last hour.
+    recorded_ms: BTreeMap<String, u64>,
+    /// The news of this round.
+    #[serde(skip)]
+    heard: Heard,
+    #[serde(skip)]
+    faults: BTreeMap<String, String>,
+}
+
+pub fn tasks(sources: &Arc<Sources>) -> Vec<Arc<dyn LeasedTask>> {
+    vec![Arc::clone(sources) as Arc<dyn LeasedTask>]
+}
+
+/// Responds to the request of the leaseholder, or returns `None` if the request is a different one.
+pub(super) fn answer(topic: &Sources, request: &[u8]) -> Option<Bytes> {
+    let (_, shares) = decode::<(String, Vec<_>)>(request).ok().filter(|(text, _)| text == REQUEST)?;
+    let news = topic.counts.lock().take_news(topic.node.world.clock.wall_ms(), shares);
+    Some(encode(&news).into())
+}
+
+#[async_trait]
+impl LeasedTask for Sources {
+    fn task(&self) -> String {
+        "sources".to_owned()
+    }
+
+    async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
+        let mut state = State::new();
+        for (key, row) in lease.stored(&[ROW]).await {
+            if let (Ok((tenant, source)), Ok(watched)) = (decode(&key[1..]), decode(&row)) {
+                state.entry(tenant).or_default().insert(source, watched);
+            }
+        }
+        loop {
+            tokio::time::sleep(ROUND).await;
+            // An older node does not say what it receives, and a node that is cut off hears no other.
+            if self.node.control().edition < since::WATCHED_SOURCES || !self.collect(&mut state).await {
+                continue;
+            }
+            let mut rows = Vec::new();
+            for (tenant, sources) in &mut state {
+                rows.extend(self.judge(tenant, sources).await);
+            }
+            state.retain(|_, sources| !sources.is_empty());
+            if !rows.is_empty() && lease.report(rows, Vec::new()).await.is_err() {
+                return LeaseLost;
+            }
+        }
+    }
+}
+
+impl Sources {
+    /// Adds the news of the region's nodes. Returns whether most of them have responded.
+    async fn collect(&self, state: &mut State) -> bool {
+        let members = self.node.region_nodes();
+        let responses = join_all(members.iter().map(|member| self.news(member.id, state))).await;
+        let is_majority = responses.iter().flatten().count() * 2 > members.len();
+        for (member, news) in members.iter().zip(responses) {
+            for News { tenant, source, heard, usual, faults } in news.unwrap_or_default() {
+                let sources = state.entry(tenant).or_default();
+                if sources.len() > SOURCES_MAX * members.len() && !sources.contains_key(&source) {
+                    continue;
+                }
+                let watched = sources.entry(source).or_default();
+                for (host, delay) in heard {
+                    watched.heard.entry(host).and_modify(|least| *least = delay.min(*least)).or_insert(delay);
+                }
+                watched.shares.insert(member.id, usual);
+                watched.faults.extend(faults);
+            }
+        }
+        is_majority
+    }
+
+    /// Asks a node for its news, and reminds it of its usual shares.
+    async fn news(&self, of: NodeId, state: &State) -> Option<Vec<News>> {
+        let mut shares = Vec::new();
+        for (tenant, sources) in state {
+            shares.extend(sources.iter().filter_map(|(name, source)| Some((tenant, name, source.shares.get(&of)?))));
+        }
+        let request = encode(&(REQUEST, shares));
+        if of == self.node.local.id {
+            return decode(&answer(self, &request)?).ok();
+        }
+        decode(&self.node.world.link.call(of, Service::Status, request.into(), RESPONSE_TIMEOUT).await.ok()?).ok()
+    }
+
+    /// Ends the round for the sources of a tenant. Returns the rows to store.
+    async fn judge(&self, tenant: &str, sources: &mut BTreeMap<String, Watched>) -> Vec<Row> {
+        let (node, mut rows) = (&*self.node, Vec::new());
+        let is_here = tenant == PLATFORM || node.control().tenant(tenant).is_some_and(|one| one.allows(node.region.id));
+        for name in sources.keys().cloned().collect::<Vec<_>>() {
+            let key = [vec![ROW], encode(&(tenant, &name))].concat();
+            let Some(mut source) = sources.remove(&name).filter(|one| is_here && !one.habits.is_forgotten()) else {
+                rows.push((key, None));
+                continue;
+            };
+            let others: Vec<&Habits> = sources.values().map(|other| &other.habits).collect();
+            let reasons = source.end_round(node.world.clock.wall_ms(), &others);
+            if !reasons.is_empty() || source.rounds.is_multiple_of(STORE_ROUNDS) {
+                rows.push((key, Some(encode(&source))));
+            }
+            for reason in reasons {
+                record(node, tenant, &name, reason).await;
+            }
+            sources.insert(name, source);
+        }
+        rows
+    }
+}
+
+impl Watched {
+    /// Returns the reasons to record.
+    fn end_round(&mut self, now_ms: u64, others: &[&Habits]) -> Vec<String> {
+        self.rounds += 1;
+        self.recorded_ms.retain(|_, at_ms| *at_ms + HOUR_MS > now_ms);
+        let mut reasons = self.habits.pass(&std::mem::take(&mut self.heard), others);
+        for (kind, reason) in std::mem::take(&mut self.faults) {
+            self.recorded_ms.entry(kind).or_insert_with(|| {
+                reasons.push(reason);
+                now_ms
+            });
+        }
+        reasons
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_source_is_missed_after_a_restart_and_no_fault_is_recorded_twice() {
+        let (mut source, mut reasons) = (Watched::default(), Vec::new());
+        for round in 0..40 {
+            source.heard.extend((round < 20).then(|| ("pbx".to_owned(), 0)));
+            source.faults.insert("share".into(), format!("fallen in round {round}"));
+            reasons.extend(source.end_round(0, &[]));
+            source = decode(&encode(&source)).unwrap();
+        }
+        assert_eq!(reasons, ["fallen in round 0", "silent: no event for 10 minutes"]);
+    }
+}

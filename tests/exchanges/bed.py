@@ -1,0 +1,34 @@
+"""Runs programs."""
+# ruff: noqa: ANN001, ANN002, ANN003, ANN201, D103, INP001, S101, S603
+
+import contextlib
+import os
+import subprocess
+import time
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+BINARY = os.environ["HOLDFAST_BINARY"]
+
+
+def holdfast(*arguments, **more):
+    done = subprocess.run([BINARY, *arguments], capture_output=True, text=True, timeout=300, check=False, **more)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+@contextlib.contextmanager
+def running(*command, **more):
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, **more) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+
+
+def until(ask, seconds=30):
+    """Return the first answer that is true, or the last one."""
+    deadline = time.monotonic() + seconds
+    while not (answer := ask()) and time.monotonic() < deadline:
+        time.sleep(seconds / 100)
+    return answer
