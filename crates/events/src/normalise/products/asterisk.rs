@@ -7,6 +7,7 @@ mod records;
 use super::telephony::number::is_public;
 use super::telephony::text::{field, is_digits, percent_decoded, set_time, unless_cut, without_colours};
 use super::telephony::{FAILED, FORBIDDEN, Request, UNKNOWN_USER, Verdict, WRONG_PASSWORD};
+use super::template;
 use crate::normalise::draft::Draft;
 use crate::source::syslog::Syslog;
 
@@ -18,6 +19,32 @@ const LEVELS: [&str; 3] = ["SECURITY", "NOTICE", "WARNING"];
 /// The account of a request that matched no endpoint.
 const NO_ACCOUNT: &str = "<unknown>";
 const FAILED_FOR: &str = "' failed for '";
+/// The notices that need no parser of their own: format, service, the event's code, and meaning.
+const NOTICES: [(&str, &str, &str, Verdict); 21] = [
+    ("AOR '%s' not found for endpoint '%u' (%a)", "", "", Verdict::Failure(FORBIDDEN)),
+    ("Registration attempt from endpoint '%u' (%a) to AOR '", "", "SessionLimit", Verdict::Signalling),
+    ("Call from peer '%u' rejected due to usage limit", "", "SessionLimit", Verdict::Signalling),
+    ("SIP ACL: Rejecting '%a'", "", "", Verdict::Duplicate(FORBIDDEN)),
+    ("SIP Peer ACL: Rejecting '%a'", "", "", Verdict::Duplicate(FORBIDDEN)),
+    // The address may be that of the header Contact.
+    ("Incoming SIP message from %s did not pass ACL test", "", "", Verdict::Duplicate(FORBIDDEN)),
+    ("Registration denied because of contact ACL", "", "", Verdict::Duplicate(FORBIDDEN)),
+    ("Peer '%u' is trying to register, but not configured", "", "", Verdict::Duplicate(FORBIDDEN)),
+    ("username mismatch, have <%u>, digest has <", "", "", Verdict::Duplicate(FAILED)),
+    ("DISA on chan %s got bad password", "DISA", "", Verdict::Failure(WRONG_PASSWORD)),
+    ("No registration for peer '%u' (from %a)", "IAX2", "", Verdict::Failure(UNKNOWN_USER)),
+    ("Peer '%u' is not dynamic (from %a)", "IAX2", "", Verdict::Failure(FORBIDDEN)),
+    ("Host %a failed to authenticate as %u", "IAX2", "", Verdict::Failure(FAILED)),
+    ("Host %u failed RSA authentication", "IAX2", "", Verdict::Failure(FAILED)),
+    ("Host '%u' trying to do RSA authentication", "IAX2", "", Verdict::Failure(FAILED)),
+    ("Address %a failed CallToken hash inspection", "IAX2", "RequestBadFormat", Verdict::Signalling),
+    ("Rejected connect attempt from %a, who was trying to reach", "IAX2", "UnknownPeer", Verdict::Signalling),
+    ("Rejected connect attempt from %a,", "IAX2", "RequestNotAllowed", Verdict::Signalling),
+    ("Rejected dial attempt from %a,", "IAX2", "RequestNotAllowed", Verdict::Signalling),
+    // The dialplan of FreePBX writes these.
+    ("Rejecting unknown SIP connection from %a", "", "UnknownPeer", Verdict::Signalling),
+    ("Friendly Scanner from %a", "", "UnknownPeer", Verdict::Signalling),
+];
 
 pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
     let text = without_colours(&line.message);
@@ -124,7 +151,8 @@ fn security(message: &str, draft: &mut Draft) -> Option<()> {
 }
 
 fn notice(message: &str, draft: &mut Draft) -> Option<()> {
-    let (from, request, verdict) = pjsip(message).or_else(|| chan_sip(message)).or_else(|| other(message))?;
+    let (from, request, verdict) =
+        pjsip(message).or_else(|| chan_sip(message)).or_else(|| other(message)).or_else(|| listed(message))?;
     let (user, domain) = account_of(from).unwrap_or_default();
     let user = if from.is_empty() { request.user.to_owned() } else { percent_decoded(user) };
     Request { user: &user, domain, ..request }.write(PRODUCT, verdict, draft);
@@ -179,24 +207,6 @@ fn other(message: &str) -> Option<Notice<'_>> {
         let request = Request { code: "ExtensionNotFound", method: "INVITE", user, address, to, ..Request::default() };
         return Some(("", request, Verdict::Signalling));
     }
-    let freepbx = ["Rejecting unknown SIP connection from ", "Friendly Scanner from "];
-    if let Some(address) = freepbx.iter().find_map(|prefix| message.trim_matches('"').strip_prefix(prefix)) {
-        return Some((
-            "",
-            Request { code: "UnknownPeer", method: "INVITE", address, ..Request::default() },
-            Verdict::Signalling,
-        ));
-    }
-    let unregistered = message.strip_prefix("No registration for peer '").and_then(|rest| rest.rsplit_once("' (from "));
-    let no_record = || message.strip_prefix("AOR '")?.rsplit_once("' not found for endpoint '")?.1.rsplit_once("' (");
-    if let Some((user, address)) = unregistered.or_else(no_record) {
-        let (service, detail) = if unregistered.is_some() { ("IAX2", UNKNOWN_USER) } else { ("", FORBIDDEN) };
-        return Some((
-            "",
-            Request { service, user, address: address.strip_suffix(')')?, ..Request::default() },
-            Verdict::Failure(detail),
-        ));
-    }
     let (service, rest) = message.strip_prefix("Host ").map_or(("AMI", message), |rest| ("IAX2", rest));
     let (address, rest) = rest.split_once(' ')?;
     let (said, rest) = rest.split_once(" '")?;
@@ -211,6 +221,15 @@ fn other(message: &str) -> Option<Notice<'_>> {
     let verdict =
         if service == "AMI" && detail != FAILED { Verdict::Duplicate(detail) } else { Verdict::Failure(detail) };
     Some(("", Request { service, address, user: rest.rsplit_once('\'')?.0, ..Request::default() }, verdict))
+}
+
+fn listed(message: &str) -> Option<Notice<'_>> {
+    NOTICES.into_iter().find_map(|(format, service, code, verdict)| {
+        let (user, address) = template::read(format, message.trim_matches('"'))?;
+        let method = if (service, code) == ("", "UnknownPeer") { "INVITE" } else { "" };
+        let address = unless_cut(address, message);
+        Some(("", Request { service, code, user, address, method, ..Request::default() }, verdict))
+    })
 }
 
 fn detail(reason: &str) -> &'static str {

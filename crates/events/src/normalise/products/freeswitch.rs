@@ -6,6 +6,7 @@ pub(in crate::normalise) use records::restore_call;
 
 use super::telephony::text::{address, field, set_time, unless_cut, without_colours};
 use super::telephony::{FAILED, FORBIDDEN, Request, UNKNOWN_USER, Verdict};
+use super::template;
 use crate::normalise::draft::Draft;
 use crate::source::syslog::Syslog;
 
@@ -15,6 +16,17 @@ pub(super) const MARKERS: &[&str] = &["Event-Name", "variables.uuid"];
 const PRODUCT: &str = "freeswitch";
 /// The length of a session's id.
 const UUID_BYTES: usize = 36;
+/// The lines that are no attempts of their own. Most are followed by `SIP auth failure` with the address.
+const NOTES: [(&str, Verdict); 7] = [
+    // The address may be from a header.
+    ("IP %s Rejected by user acl", Verdict::Duplicate(FORBIDDEN)),
+    ("Empty password denied for user %u", Verdict::Duplicate(FORBIDDEN)),
+    ("SIP auth failure (REGISTER) due to ", Verdict::Duplicate(FORBIDDEN)),
+    ("SIP auth hash algorithm explicitly not allowed", Verdict::Duplicate(FORBIDDEN)),
+    ("Error Authenticating user %u", Verdict::Duplicate(UNKNOWN_USER)),
+    ("Invalid Authorization header", Verdict::Routine),
+    ("Can not do authorization without a complete header in REGISTER request from %a", Verdict::Signalling),
+];
 
 pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
     let text = without_colours(&line.message);
@@ -32,15 +44,16 @@ pub(super) fn read_object(draft: &mut Draft) -> bool {
     let code = field(draft, &["Event-Subclass"]);
     let verdict = match code.as_str() {
         "sofia::register" => Verdict::Success,
-        "sofia::register_failure" => Verdict::Failure(FAILED),
-        // One of the two above follows an attempt that decides something.
+        "verto::login" if field(draft, &["verto_success"]) == "1" => Verdict::Success,
+        "sofia::register_failure" | "verto::login" => Verdict::Failure(FAILED),
+        // One of those above follows an attempt that decides something.
         "sofia::register_attempt" | "sofia::pre_register" => Verdict::Routine,
         "sofia::unregister" | "sofia::expire" | "sofia::wrong_call_state" => Verdict::Signalling,
         _ => return records::read_object(draft),
     };
-    let user = field(draft, &["username", "from-user", "to-user", "from_user", "user"]);
+    let user = field(draft, &["username", "from-user", "to-user", "from_user", "user", "verto_login"]);
     let domain = field(draft, &["from-host", "to-host", "from_host", "host"]);
-    let address = field(draft, &["network-ip", "network_ip"]);
+    let address = field(draft, &["network-ip", "network_ip", "verto_client_address"]);
     let [method, call_id, agent] = ["registration-type", "call-id", "user-agent"].map(|name| field(draft, &[name]));
     let request = Request {
         code: &code,
@@ -73,6 +86,11 @@ fn without_prefix(line: &str) -> Option<(&str, &str)> {
 }
 
 fn request(message: &str) -> Option<(Request<'_>, Verdict)> {
+    for (format, verdict) in NOTES {
+        if let Some((user, address)) = template::read(format, message) {
+            return Some((Request { user, address, ..Request::default() }, verdict));
+        }
+    }
     if let Some(rest) = message.strip_prefix("SIP auth ") {
         let (result, rest) = rest.split_once(" (")?;
         let (method, rest) = rest.split_once(") on sofia profile '")?;
@@ -98,7 +116,6 @@ fn request(message: &str) -> Option<(Request<'_>, Verdict)> {
     let verdict = match list.split(' ').next()? {
         _ if list.ends_with("Falling back to Digest auth.") => Verdict::Routine,
         "acl" | "register" => Verdict::Failure(FORBIDDEN),
-        // A user's list is followed by `SIP auth failure`, and its line may have the address from a header.
         _ => return None,
     };
     Some((Request { address, ..Request::default() }, verdict))

@@ -53,7 +53,8 @@ fn without_prefix(line: &str) -> Option<&str> {
     if let Some(message) = rest.strip_prefix("<script>: ") {
         return Some(message.trim_end());
     }
-    let rest = ["acc [", "pike ["].iter().find_map(|module| rest.strip_prefix(*module))?.split_once("]: ")?.1;
+    let rest =
+        ["acc [", "pike [", "secfilter ["].iter().find_map(|module| rest.strip_prefix(*module))?.split_once("]: ")?.1;
     let function = rest.split_once("(): ").filter(|(function, _)| !function.contains(' '));
     Some(function.map_or(rest, |(_, message)| message).trim_end())
 }
@@ -218,6 +219,9 @@ fn script(message: &str) -> Option<(Request<'_>, Verdict)> {
     }
     if let Some(source) = message.strip_prefix("Malformed SIP ") {
         return signalling("malformed", without_port(source.split_once(" from ")?.1));
+    }
+    if message.starts_with("Possible SQL injection found in ") {
+        return signalling("malformed", "");
     }
     // `Auth error for $fU@$fd from $si cause $rc`
     let prefixes = ["Auth error for ", "Authentication failed for ", "Auth failed for ", "Failed authentication for "];

@@ -6,10 +6,35 @@
 mod login;
 mod sshd;
 
+use super::template;
 use crate::normalise::draft::{Draft, LOGOFF, LOGON, OTHER};
 use crate::normalise::source::AUTH_PROGRAMS;
 use crate::source::syslog::Syslog;
 use login::Login;
+
+/// The reasons that PAM's modules give for a refusal. The service reports the attempt.
+const PAM_REFUSALS: [&str; 20] = [
+    "account %u has expired",
+    "expired password for user %u (",
+    "auth could not identify password for [%u]",
+    "bad username [%u]",
+    "could not identify user (from getpwnam(%u))",
+    "password check failed for user (%u)",
+    "Consecutive login failures for user %u account temporarily locked",
+    "User unknown: %u",
+    "unknown user %u",
+    "access denied for user `%u' from `%a'",
+    "access denied: tty ",
+    "denied access to %s as %u",
+    "Refused user %u for service ",
+    "user `%u' denied access",
+    "user %u rejected",
+    "user %u inactive for %s - denied",
+    "Too many logins (max %s) for %u",
+    "Too many system logins",
+    "User %u processes are running",
+    "Security context %s is not allowed for %u",
+];
 
 pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
     let message = line.message.as_str();
@@ -19,6 +44,7 @@ pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
     let own = match program {
         "su" => su(message),
         "login" => console(message),
+        "unix_chkpwd" => listed(&PAM_REFUSALS, message),
         _ => None,
     };
     if let Some((service, login)) = own.map(|login| (program, login)).or_else(|| pam(program, message)) {
@@ -38,7 +64,8 @@ fn pam<'a>(program: &'a str, message: &'a str) -> Option<(&'a str, Login<'a>)> {
     let (module, service) = head.split_once('(').filter(|_| !head.contains(' '))?;
     // `su-l` and `sudo-i` are the services of login shells.
     let service = service.split([':', '-']).next().filter(|service| !service.is_empty())?;
-    let mut login = pam_message(message, module == "unix").or_else(|| pam_refusal(message)).unwrap_or(Login::NOTE);
+    let mut login =
+        pam_message(message, module == "unix").or_else(|| listed(&PAM_REFUSALS, message)).unwrap_or(Login::NOTE);
     let is_attempt = match login.succeeded {
         // These two report each failure themselves, pam_unix only the first of a process.
         Some(false) => !matches!(service, "sshd" | "login"),
@@ -51,28 +78,11 @@ fn pam<'a>(program: &'a str, message: &'a str) -> Option<(&'a str, Login<'a>)> {
     Some((service, login))
 }
 
-/// Parses a module's reason for a refusal. The service reports the attempt.
-fn pam_refusal(message: &str) -> Option<Login<'_>> {
-    let around_user = [
-        ("account ", " has expired"),
-        ("expired password for user ", " ("),
-        ("auth could not identify password for [", "]"),
-        ("bad username [", "]"),
-        ("Consecutive login failures for user ", " account temporarily locked"),
-        ("access denied for user `", "' from `"),
-        ("Refused user ", " for service "),
-        ("user `", "' denied access"),
-        ("user ", " rejected"),
-    ];
-    let (user, _) = around_user.iter().find_map(|(before, after)| message.strip_prefix(before)?.rsplit_once(after))?;
-    let host =
-        message.strip_prefix("access denied").and_then(|rest| rest.rsplit_once("' from `")?.1.strip_suffix('\''));
-    Some(Login {
-        succeeded: Some(false),
-        user: Some(user),
-        origin: host.filter(|host| host.contains(['.', ':'])),
-        ..Login::NOTE
-    })
+/// Parses a refusal that has one of the formats, and is no attempt of its own.
+fn listed<'a>(formats: &[&str], message: &'a str) -> Option<Login<'a>> {
+    let (user, host) = formats.iter().find_map(|format| template::read(format, message))?;
+    let origin = host.contains(['.', ':']).then_some(host);
+    Some(Login { succeeded: Some(false), user: Some(user), origin, ..Login::NOTE })
 }
 
 /// Parses the text of a module. `names_accounts` says that it writes only the names of existing users.

@@ -13,6 +13,9 @@ mod kamailio;
 mod logins;
 mod objects;
 pub mod telephony;
+mod template;
+#[cfg(test)]
+mod tests;
 mod web;
 
 pub(super) use freeswitch::restore_call;

@@ -16,7 +16,8 @@ const USERS_CONTEXT: &str = "default";
 const VARIABLES: &str = "uuid hangup_cause duration billsec accountcode call_direction direction originator \
     originating_leg_uuid sip_from_user sip_req_user sip_network_ip sip_auth_username user_context start_epoch \
     start_stamp answer_epoch answer_stamp end_epoch end_stamp nibble_total_billed cost domain_name bridge_uuid \
-    last_arg sip_gateway_name channel_name other_loopback_from_uuid cc_member_session_uuid cc_side";
+    last_arg sip_gateway_name channel_name other_loopback_from_uuid cc_member_session_uuid cc_side \
+    profile_start_epoch profile_start_stamp bridge_epoch";
 /// The numbers that a call was transferred to, the latest first.
 const DESTINATIONS: &str = "callflow.caller_profile.destination_number";
 /// The members of a caller's profile that it needs.
@@ -175,8 +176,21 @@ pub(super) fn read_object(draft: &mut Draft) -> bool {
         cost,
         ..Call::default()
     };
-    call.write(PRODUCT, draft);
+    let times =
+        ["answer_epoch", "profile_start_epoch", "bridge_epoch", "profile_start_stamp"].map(|name| value(&[name]));
+    let onward = since_transfer(&call, &times, &cause).filter(|_| is_sent && !is_leg);
+    onward.unwrap_or(call).write(PRODUCT, draft);
     true
+}
+
+/// Returns the part of a call after its last transfer, if a phone or a menu had answered it before.
+fn since_transfer<'a>(call: &Call<'a>, times: &'a [String; 4], cause: &str) -> Option<Call<'a>> {
+    let [answer, start, bridge, local_start] = times;
+    let seconds_since = |time: &str| Some(call.end.parse::<f64>().ok()? - time.parse::<f64>().ok()?);
+    let (duration, is_answered) = (seconds_since(start)?, bridge != "0");
+    (answer != "0" && seconds_since(answer)? > duration).then_some(())?;
+    let billed = Some(if is_answered { seconds_since(bridge)? } else { 0.0 });
+    Some(Call { start, local_start, duration: Some(duration), billed, outcome: outcome(is_answered, cause), ..*call })
 }
 
 fn outcome(is_answered: bool, cause: &str) -> Outcome {

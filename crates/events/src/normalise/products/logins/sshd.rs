@@ -26,8 +26,22 @@ const CONNECTIONS: [&str; 15] = [
     "refused connect from ",
     "ROOT LOGIN REFUSED FROM ",
 ];
+/// The reasons for which an account, a key or a certificate is refused.
+const REFUSALS: [&str; 11] = [
+    "Account %u has expired",
+    "User %u password has expired",
+    "/%s: Authentication tried for %u with correct key but not from a permitted host (host=%s, ip=%a,",
+    "/%s: Authentication tried for %u with valid certificate but not from a permitted source address (%a)",
+    "public key %s signature for %u from %a port %s rejected: ",
+    "Authentication key %s revoked by file ",
+    "WARNING: revoked key for ",
+    "Refusing certificate ID ",
+    "refusing previously-used ",
+    "GSSAPI MIC check failed",
+    "Rhosts authentication refused for %u: ",
+];
 /// The beginnings of messages that report no attempt. Some of them follow one that has its own line.
-const ROUTINE: [&str; 29] = [
+const ROUTINE: [&str; 32] = [
     "Server listening on ",
     "Received signal ",
     "Received SIGHUP",
@@ -41,6 +55,9 @@ const ROUTINE: [&str; 29] = [
     "subsystem request for ",
     "input_userauth_request: ",
     "userauth_pubkey: ",
+    "userauth_hostbased mismatch: ",
+    "refused local port forward: ",
+    "refused streamlocal port forward: ",
     "kex_exchange_identification: ",
     "kex_protocol_error: ",
     "Protocol major versions differ",
@@ -73,6 +90,7 @@ pub(super) fn read(line: &Syslog, message: &str, draft: &mut Draft) -> bool {
     let text = message.trim_end().trim_end_matches(" [preauth]").trim_end_matches(" [postauth]");
     let text = text.strip_prefix("error: ").or_else(|| text.strip_prefix("fatal: ")).unwrap_or(text);
     let login = attempt(text).or_else(|| refusal(text)).or_else(|| connection(text)).or_else(|| dropped(text));
+    let login = login.or_else(|| super::listed(&REFUSALS, text));
     // Other servers close connections in the same words.
     let is_certain = |login: &Login<'_>| {
         let has_address = login.origin.is_some_and(is_address);

@@ -1,5 +1,6 @@
 //! The times of a call, which all follow from its end.
 
+use super::text::SenderTime;
 use crate::event::Fields;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -9,6 +10,20 @@ use serde_json::Value;
 pub fn length_ms(fields: &Fields) -> Option<u64> {
     let number = |name: &str| fields.get(name).and_then(Value::as_u64);
     Some(number("time")?.saturating_sub(number("call.start_ms")?))
+}
+
+/// Returns the Unix time with which an id of Asterisk begins, after the name of the system.
+pub fn id_seconds(fields: &Fields) -> Option<u32> {
+    fields.get("call.id")?.as_str()?.rsplit_once('.')?.0.rsplit('-').next()?.parse().ok()
+}
+
+/// Returns the meaning of a time that is nearest to `near_ms`. When the clocks go back, `time_ms` is the first of two.
+pub fn nearest(written: &str, time_ms: u64, near_ms: u64, zone: &TimeZone) -> u64 {
+    let shown = |ms: u64| Timestamp::from_millisecond(ms.cast_signed()).ok().map(|at| zone.to_datetime(at));
+    let later_ms = time_ms.saturating_add(3_600_000);
+    let is_ambiguous =
+        shown(later_ms) == shown(time_ms) && SenderTime::read(written, near_ms).is_some_and(|time| !time.has_zone);
+    if is_ambiguous && later_ms.abs_diff(near_ms) < time_ms.abs_diff(near_ms) { later_ms } else { time_ms }
 }
 
 /// Sets the start of a call, with its hour and weekday in the exchange's zone.

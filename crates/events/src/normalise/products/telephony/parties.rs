@@ -132,8 +132,9 @@ impl<'a> Record<'a> {
     fn user(&self, is_outbound: bool) -> &'a str {
         let [by, to, sent, from] =
             ["call.forwarded_by", "call.to", "call.sent", "call.from"].map(|name| self.get(name));
-        let is_inside = self.is_from_inside()
-            || self.get("call.stated_direction") != "inbound" && sent.is_empty() && !self.leaves();
+        // A stranger may give an extension as the calling number.
+        let is_stranger = self.get("call.stated_direction") == "inbound" && self.get("call.user").is_empty();
+        let is_inside = !is_stranger && (self.is_from_inside() || sent.is_empty() && !self.leaves());
         let is_forwarded = is_public(sent) && !is_same(to, sent) && (is_extension(to) || !is_inside && is_public(to));
         let endpoint = if self.is_trunk("call.endpoint") { "" } else { self.get("call.endpoint") };
         let candidates = [

@@ -175,6 +175,26 @@ fn a_call_with_more_variables_than_an_event_has_fields_is_read() {
 }
 
 #[test]
+fn a_stranger_cannot_blame_an_extension() {
+    let call = fields("NOTICE: <script>: holdfast: call end=1781489099 start=1781489090 from=101 sent=005352345678");
+    assert_eq!((call["call.direction"].as_str(), call.get("user.name")), (Some("outbound"), None));
+}
+
+#[test]
+fn a_transferred_call_leaves_without_the_talk_before_it() {
+    for (bridged, outcome, seconds) in [(1_781_489_840, "answered", 60), (0, "unanswered", 0)] {
+        let record = serde_json::json!({
+            "variables": {"uuid": "a-1", "hangup_cause": "NORMAL_CLEARING", "billsec": 900, "sip_req_user": "101",
+                "answer_epoch": 1_781_489_000, "profile_start_epoch": 1_781_489_830, "bridge_epoch": bridged,
+                "end_epoch": 1_781_489_900},
+            "callflow": [{"caller_profile": {"destination_number": "005352345678"}}],
+        });
+        let call = crate::normalise::shipper::draft(record.to_string().as_bytes(), ANY_MS).unwrap().fields;
+        assert_eq!((call["call.outcome"].as_str(), call["call.seconds"].as_u64()), (Some(outcome), Some(seconds)));
+    }
+}
+
+#[test]
 fn refusals_name_their_user_and_address_whatever_precedes_them() {
     let apache = |text| format!("[Tue Jun 16 10:00:00.000001 2026] [a:error] [pid 1] [remote 203.0.113.9:1] {text}");
     for line in [

@@ -2,6 +2,7 @@
 
 use crate::normalise::draft::{Draft, OTHER};
 use crate::normalise::ocsf::class;
+use crate::normalise::products::template;
 use crate::source::syslog::Syslog;
 use crate::source::time;
 
@@ -9,7 +10,7 @@ use crate::source::time;
 const LEVELS: [(&str, u32); 8] =
     [("debug", 1), ("info", 1), ("notice", 2), ("warn", 3), ("error", 4), ("crit", 5), ("alert", 5), ("emerg", 6)];
 
-/// The texts after the user's name in Apache's refusals, and the beginnings of those that name none.
+/// The texts after the user's name in Apache's refusals.
 const APACHE_AFTER_USER: [&str; 7] = [
     ": authentication failure",
     ": password mismatch",
@@ -19,8 +20,33 @@ const APACHE_AFTER_USER: [&str; 7] = [
     " authentication failed",
     " to access ",
 ];
-const APACHE_NAMELESS: [&str; 4] =
-    ["client used wrong authentication scheme", "realm mismatch", "invalid nonce", "authorization failure"];
+/// The beginnings of both servers' refusals of credentials that name no user.
+const NAMELESS: [&str; 13] = [
+    "client used wrong authentication scheme",
+    "realm mismatch",
+    "uri mismatch",
+    "invalid nonce",
+    "invalid nc ",
+    "invalid uri <",
+    "missing user, realm, ",
+    "authorization failure",
+    "bearer token ",
+    "Certificate Verification: Error",
+    "client SSL certificate verify error",
+    "client sent no required SSL certificate",
+    "client login failed",
+];
+/// The formats of their refusals that have nothing to do with credentials.
+const DENIALS: [&str; 8] = [
+    "client denied by server configuration",
+    "client method denied by server configuration",
+    "access to %s failed, reason: ",
+    "Access to %s denied for ",
+    "access forbidden by rule",
+    "directory index of %s is forbidden",
+    "limiting requests, excess",
+    "limiting connections by zone",
+];
 
 struct Entry<'a> {
     service: &'static str,
@@ -28,6 +54,8 @@ struct Entry<'a> {
     at: Option<&'a str>,
     severity_id: u32,
     client: Option<&'a str>,
+    /// The message without its number.
+    text: &'a str,
     /// The user whose password was refused.
     refused: Option<&'a str>,
 }
@@ -40,12 +68,15 @@ pub(super) fn read(line: &Syslog, draft: &mut Draft) -> Option<()> {
     draft.label(None, None, &[entry.service]);
     draft.severity_id = entry.severity_id;
     draft.origin(entry.client);
-    if entry.refused.is_some() {
+    if entry.refused.is_some() || NAMELESS.iter().any(|start| entry.text.starts_with(start)) {
         // The access log has the attempt.
         draft.classify(class::AUTHENTICATION, OTHER);
         draft.text("service.name", Some("http"));
         draft.user(entry.refused);
         draft.outcome(false);
+    } else if DENIALS.iter().any(|format| template::read(format, entry.text).is_some()) {
+        draft.outcome(false);
+        draft.text("status_detail", Some("forbidden"));
     }
     Some(())
 }
@@ -65,11 +96,8 @@ fn nginx(text: &str) -> Option<Entry<'_>> {
     ids.split_once('#').filter(|(process, thread)| process.parse::<u32>().is_ok() && thread.parse::<u64>().is_ok())?;
     // The client chooses texts on both sides of its address, so of several none is believed.
     let client = message.split_once(", client: ").filter(|(_, rest)| !rest.contains(", client: "));
-    let user = message.split_once(' ').and_then(|(_, rest)| rest.strip_prefix("user \""));
-    let is_uncertified = message.split_once(' ').is_some_and(|(_, rest)| {
-        rest.starts_with("client SSL certificate verify error")
-            || rest.starts_with("client sent no required SSL certificate")
-    });
+    let text = message.split_once(' ').map_or("", |(_, text)| text);
+    let user = text.strip_prefix("user \"");
     let refused =
         user.and_then(|rest| rest.split_once("\": password mismatch").or(rest.split_once("\" was not found")));
     Some(Entry {
@@ -77,7 +105,8 @@ fn nginx(text: &str) -> Option<Entry<'_>> {
         at,
         severity_id: severity(level)?,
         client: client.and_then(|(_, rest)| rest.split(',').next()),
-        refused: refused.map(|(user, _)| user).or(is_uncertified.then_some("")),
+        text,
+        refused: refused.map(|(user, _)| user),
     })
 }
 
@@ -94,17 +123,13 @@ fn apache(text: &str) -> Option<Entry<'_>> {
         .filter_map(|mark| Some(rest.split_once(mark)?.1))
         .max_by_key(|after| after.len());
     let (client, message) = after.and_then(|rest| rest.split_once("] ")).unzip();
-    let refused = message.and_then(|message| {
-        let text = message.strip_prefix("AH0").and_then(|rest| rest.split_once(": ")).map_or(message, |(_, text)| text);
-        if APACHE_NAMELESS.iter().any(|start| text.starts_with(start)) {
-            return Some("");
-        }
-        let user = ["user ", "auth_ldap authenticate: user ", "Authorization of user "]
-            .iter()
-            .find_map(|start| text.strip_prefix(start))?;
+    let message = message.unwrap_or_default();
+    let text = message.strip_prefix("AH").and_then(|rest| rest.split_once(": ")).map_or(message, |(_, text)| text);
+    let starts = ["user ", "auth_ldap authenticate: user ", "Authorization of user "];
+    let refused = starts.iter().find_map(|start| text.strip_prefix(start)).and_then(|user| {
         let end = APACHE_AFTER_USER.iter().filter_map(|end| user.find(end)).min()?;
         Some(user[..end].trim_matches(['`', '\'']))
     });
     let client = client.map(|client| client.rsplit_once(':').filter(|_| has_process).map_or(client, |(host, _)| host));
-    Some(Entry { service: "apache", at: has_time.then_some(first), severity_id, client, refused })
+    Some(Entry { service: "apache", at: has_time.then_some(first), severity_id, client, text, refused })
 }

@@ -1,0 +1,18 @@
+//! Reads a message by its format in a product's source.
+
+/// Returns the user (`%u`) and the address (`%a`) of a message that begins like the format. `%s` is any other text.
+///
+/// An address ends as early as it can and all else as late, so that a client's text cannot imitate an address after it.
+pub(super) fn read<'a>(format: &str, message: &'a str) -> Option<(&'a str, &'a str)> {
+    let mut parts = format.split('%');
+    let (mut rest, mut user, mut address) = (message.strip_prefix(parts.next()?)?, "", "");
+    for part in parts {
+        match part.split_at_checked(1)? {
+            ("a", "") => address = rest,
+            ("a", after) => (address, rest) = rest.split_once(after)?,
+            ("u", after) => (user, rest) = rest.rsplit_once(after)?,
+            (_, after) => (_, rest) = rest.rsplit_once(after)?,
+        }
+    }
+    Some((user, address))
+}
