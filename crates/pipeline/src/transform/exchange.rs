@@ -9,6 +9,7 @@ use super::{BadTransform, Outputs, Transform};
 use crate::moment::TimeParser;
 use crate::record::Record;
 use events::event::Fields;
+use events::normalise::products::telephony::number::is_extension;
 use events::normalise::products::telephony::parties::{self, text};
 use events::normalise::products::telephony::{DialPlan, clock};
 use jiff::tz::TimeZone;
@@ -62,6 +63,21 @@ impl ExchangeConfig {
             self.domains.iter().map(|(domain, tenant)| (domain.to_ascii_lowercase(), tenant.clone())).collect();
         Ok(Exchange { config: Self { domains, ..self.clone() }, local, of_records, calls: Mutex::default() })
     }
+
+    /// Turns a device such as `acme-101` into the extension of its customer, by which forwards name it too.
+    fn name_extensions(&self, fields: &mut Fields) {
+        let Some(customer) = self.domains.get_key_value(text(fields, "user.domain")) else { return };
+        for field in ["call.endpoint", "call.peer"] {
+            let device = text(fields, field).to_ascii_lowercase();
+            let is_trunk = self.trunks.iter().any(|trunk| trunk.eq_ignore_ascii_case(&device));
+            let extension = [customer.0, customer.1]
+                .into_iter()
+                .filter_map(|name| device.strip_prefix(name).or_else(|| device.strip_suffix(name)))
+                .map(|rest| rest.trim_matches(['-', '_']))
+                .find(|rest| is_extension(rest) && !is_trunk && !is_extension(&device));
+            fields.extend(extension.map(|extension| (field.into(), extension.into())));
+        }
+    }
 }
 
 fn is_call(fields: &Fields) -> bool {
@@ -77,9 +93,14 @@ impl Transform for Exchange {
         let mut fields = view.into_owned();
         let (times, length_ms) =
             (if is_call(&fields) { &self.of_records } else { &self.local }, clock::length_ms(&fields));
-        let read = |name: &str| times.read(fields.get(name)?, record.received_ms);
-        if let Some(time_ms) =
-            read("metadata.original_time").or_else(|| Some(read("call.original_start")? + length_ms?))
+        let id_ms = clock::id_seconds(&fields).map(|seconds| u64::from(seconds) * 1_000);
+        let read = |name: &str, after_start_ms: u64| {
+            let time_ms = times.read(fields.get(name)?, record.received_ms)?;
+            let near_ms = id_ms.map_or(record.received_ms, |id_ms| id_ms.saturating_add(after_start_ms));
+            Some(clock::nearest(text(&fields, name), time_ms, near_ms, &times.zone))
+        };
+        if let Some(time_ms) = read("metadata.original_time", length_ms.unwrap_or(0))
+            .or_else(|| Some(read("call.original_start", 0)? + length_ms?))
         {
             fields.insert("time".into(), time_ms.into());
             fields
@@ -94,6 +115,7 @@ impl Transform for Exchange {
                 .map(|name| ("user.domain".into(), name.into())),
         );
         if is_call(&fields) {
+            self.config.name_extensions(&mut fields);
             parties::decide(&mut fields, &self.config.trunks);
         }
         record.fields = Some(fields);

@@ -19,7 +19,7 @@ const CALL_BYTES_MAX: usize = 2_048;
 /// The pause after which an id means another channel. Asterisk counts from 0 at each start.
 const GAP_MS: u64 = 60_000;
 /// The fields that only the record which dialled a channel has.
-const DIALLED: [&str; 9] = [
+const DIALLED: [&str; 12] = [
     "call.id",
     "call.to",
     "call.sent",
@@ -27,6 +27,9 @@ const DIALLED: [&str; 9] = [
     "call.destination",
     "call.country",
     "call.outcome",
+    "call.cost",
+    "src_endpoint.ip",
+    "src_endpoint.name",
     "user.name",
     "user.domain",
 ];
@@ -49,7 +52,11 @@ impl<T: Default> Recent<T> {
 
 #[derive(Default)]
 struct Channel {
+    /// The earliest start in its own records, and the latest end in any.
+    start_ms: Option<u64>,
     end_ms: u64,
+    /// The latest end in the records that called it and have been passed on.
+    passed_ms: u64,
     /// The channel that called it, and the outbound one that waits for a record of this one.
     parent: Option<u64>,
     waiting: Option<u64>,
@@ -131,6 +138,7 @@ impl Calls {
         if !ids.is_second {
             (own.is_known, own.is_answered, own.parent) =
                 (true, own.is_answered || is_answered, own.parent.or(ids.parent));
+            own.start_ms = own.start_ms.into_iter().chain((start_ms > 0).then_some(start_ms)).min();
             let [user, to, by, peer] =
                 ["user.name", "call.to", "call.forwarded_by", "call.peer"].map(|name| text(fields, name));
             let evidence = [
@@ -184,6 +192,14 @@ impl Calls {
         let own = self.channels.at(ids.own);
         let is_repeated = ids.is_second && own.dialled.as_ref().is_some_and(|first| is_same(left(first), left(fields)));
         let called = ids.callee.or(ids.is_outbound.then_some(ids.own)).filter(|_| !is_repeated);
+        let leg = Fields::from([("logsource.category".into(), LEG.into())]);
+        if let Some(channel) = called.map(|id| self.channels.at(id)) {
+            channel.passed_ms = channel.passed_ms.max(number(fields, "time"));
+            // A later record of this batch ends the call. Told now, that time would make the events between them late.
+            if channel.dialled.is_some() && channel.talk_ms.is_some_and(|[.., end_ms]| end_ms > channel.passed_ms) {
+                return leg;
+            }
+        }
         if let Some(news) = called.and_then(|id| self.outbound(id)) {
             return news;
         }
@@ -202,9 +218,10 @@ impl Calls {
             && text(fields, "call.direction") != "outbound"
         {
             own.told = Some((is_answered.then_some(0), true));
-            return Fields::new();
+            // The record of a mailbox begins when the phone has stopped ringing.
+            return own.start_ms.into_iter().map(|start_ms| ("call.start_ms".into(), start_ms.into())).collect();
         }
-        Fields::from([("logsource.category".into(), LEG.into())])
+        leg
     }
 
     /// Returns what rules do not know yet about a channel, if it is an outbound call.
@@ -236,6 +253,10 @@ impl Calls {
         let before = told.and_then(|(seconds, _)| seconds).filter(|_| !is_restated);
         let mut all = json!({"logsource.category": "call", "call.direction": "outbound", "call.caller": null, "call.is_restated": is_restated.then_some(true), "call.is_continued": before.map(|_| true)});
         DIALLED.into_iter().for_each(|name| all[name] = news.remove(name).unwrap_or_default());
+        // The charge of the dialling record is told once. Otherwise a record keeps its own.
+        if told.is_some() || all["call.cost"].is_null() {
+            all.as_object_mut()?.remove("call.cost");
+        }
         all["call.seconds"] = (seconds.unwrap_or(0) - before.unwrap_or(0)).into();
         if let Some([start_ms, answer_ms, end_ms]) = talk_ms {
             all["call.start_ms"] = before.map_or(start_ms, |before| answer_ms + before * 1_000).into();

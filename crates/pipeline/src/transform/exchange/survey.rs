@@ -5,6 +5,7 @@ use crate::record::Record;
 use crate::transform::{Outputs, TransformConfig};
 use events::SourceKind;
 use events::event::{Fields, PARSER_FIELD, TENANT_FIELD};
+use events::normalise::products::telephony::clock::id_seconds;
 use events::normalise::products::telephony::number::{country, international, is_extension, is_public};
 use events::normalise::products::telephony::parties::text;
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,8 +100,9 @@ pub fn propose(events: &[Fields]) -> String {
         .chain(of("inbound", "call.endpoint"))
         .filter(|name| !["", "anonymous"].contains(name) && !is_extension(name))
         .collect();
-    // The exchange's own numbers tell its country best.
-    let own = of("inbound", "call.to").chain(of("outbound", "call.from")).filter(|number| is_public(number));
+    // The exchange's own numbers tell its country best. A number to which a caller was transferred is none of them.
+    let called = of("inbound", "call.to").zip(of("inbound", "call.peer")).filter(|(_, peer)| !trunks.contains(peer));
+    let own = called.map(|(to, _)| to).chain(of("outbound", "call.from")).filter(|number| is_public(number));
     let own: Vec<String> = own.filter_map(international).collect();
     let home =
         ranked(own.iter().filter_map(|number| country(number))).first().map_or("YOUR CALLING CODE", |(code, _)| code);
@@ -120,10 +122,7 @@ pub fn propose(events: &[Fields]) -> String {
     // An id of Asterisk begins with the Unix time, and FreeSWITCH writes both times.
     let offset = |one: &Fields| {
         let start_ms = one.get("call.start_ms")?.as_i64()?;
-        let start_s = text(one, "call.id")
-            .split_once('.')
-            .and_then(|(start, _)| start.rsplit('-').next()?.parse().ok())
-            .unwrap_or(start_ms / 1_000);
+        let start_s = id_seconds(one).map_or(start_ms / 1_000, i64::from);
         Some(format!("{:+}", (one.get("call.start_hour")?.as_i64()? - start_s / 3_600 + 11).rem_euclid(24) - 11))
     };
     let offsets: Vec<String> = calls().filter_map(offset).collect();

@@ -72,3 +72,42 @@ fn a_ring_group_is_one_call_that_was_answered_if_any_phone_was() {
         assert_eq!(Vec::from_iter(found.iter().map(|one| text(one, "call.outcome"))), [outcome]);
     }
 }
+
+#[test]
+fn a_device_is_an_extension_only_of_its_own_customer() {
+    for (device, user) in [("acme-101", "101"), ("101_Acme-GmbH", "101"), ("birch-101", "birch-101")] {
+        let call = record(["005352342004", &format!("PJSIP/{device}-00000001"), "PJSIP/voipco-00000002", ""], true);
+        assert_eq!(calls(&exchange(), &[call], 1)[0]["user.name"], user);
+    }
+}
+
+#[test]
+fn a_line_in_the_hour_that_repeats_gets_the_time_nearest_to_its_receipt() {
+    let (first_ms, second_ms) = (1_761_438_600_000_u64, 1_761_442_200_000);
+    for (zone, received_ms, time_ms) in
+        [("", first_ms, first_ms), ("", second_ms, second_ms), ("+0200", second_ms, first_ms)]
+    {
+        let line = format!("[2025-10-26 02:30:00{zone}] NOTICE[1] manager.c: ::2 failed to authenticate as 'kim'");
+        let mut record = Record { received_ms, raw: line.into(), ..record([""; 4], false) };
+        exchange().preview(&mut record);
+        assert_eq!(record.fields()["time"], time_ms);
+    }
+}
+
+#[test]
+fn a_transferred_call_keeps_its_charge_and_its_place_in_time() {
+    let row = |(to, channel, trunk, minute): (&str, &str, u8, u8)| {
+        let row = serde_json::json!({"accountcode": "acme", "dcontext": "x", "dst": to, "channel": channel,
+            "dstchannel": format!("PJSIP/voipco-0{trunk}"), "lastdata": format!("PJSIP/{to}"), "billsec": 60,
+            "disposition": "ANSWERED", "end": format!("2026-06-15 08:0{minute}:00"), "cost": (minute == 1).then_some(2)});
+        Record { source: events::SourceKind::Ndjson, raw: row.to_string().into(), ..record([""; 4], false) }
+    };
+    let rows = [
+        ("005352342004", "PJSIP/101-01", 2, 1),
+        ("005352342005", "PJSIP/102-03", 4, 3),
+        ("101", "PJSIP/voipco-05", 2, 9),
+    ];
+    let found = calls(&exchange(), &rows.map(row), 3);
+    assert_eq!(Vec::from_iter(found.iter().map(|one| text(one, "user.name"))), ["102", "101"]);
+    assert_eq!(found[1]["call.cost"], 2.0);
+}
