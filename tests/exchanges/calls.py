@@ -173,6 +173,6 @@ class Traffic:
         return [self.call(start + n * 150, "out", tenant, "101", USUAL[n % 8], 800, fraud=fraud) for n in range(16)]
 
     def minute(self, start):
-        """Return short calls of all kinds."""
-        plain = [self.call(start + index, kind, "acme", "103", HOME, 4) for index, kind in enumerate(KINDS)]
-        return [*plain, *self.lookalikes(start, 4), *self.frauds(start, 0, 4)]
+        """Return short calls of all kinds. They go on for three seconds after a transfer, the least that counts."""
+        plain = [self.call(start + index, kind, "acme", "103", HOME, 5) for index, kind in enumerate(KINDS)]
+        return [*plain, *self.lookalikes(start, 5), *self.frauds(start, 0, 5)]

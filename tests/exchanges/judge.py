@@ -25,20 +25,30 @@ def describe(folder, form, lines):
 
 def owner(event):
     """Return the tenant, with the extension or the caller's country."""
-    call = event.get("call", {})
-    who = call.get("country") if call.get("direction") == "inbound" else event.get("user", {}).get("name")
-    return event["metadata"].get("tenant_uid", "platform"), who or "-"
+    who = event.get("call.country" if event.get("call.direction") == "inbound" else "user.name", "-")
+    return event.get("metadata.tenant_uid", "platform"), who
+
+
+def add(told, call):
+    """Add an event to those of its number. Only the three documented kinds of news amend an earlier one."""
+    last = told[-1] if told else None
+    if last and call.get("is_continued") and all(call[key] == last[key] for key in ["tenant", "who"]):
+        last |= {"seconds": last["seconds"] + call["seconds"], "end": call["end"]}
+    elif last and (last["who"] == "-" if call.get("is_restated") else call["answered"] > last["answered"]):
+        told[-1] = call
+    else:
+        told.append(call)
 
 
 def wrong_calls(place, calls, events):
     """Return a description of each call over the trunk that is missing, repeated, invented or misread."""
     seen, wrong = defaultdict(list), []
     for event in events:
-        call = event.get("call", {})
-        if call.get("direction") in {"inbound", "outbound"}:
+        call = {key.removeprefix("call."): value for key, value in event.items() if key.startswith("call.")}
+        if event["logsource.category"] == "call" and call["direction"] != "internal":
             facts = {"answered": call["outcome"] == "answered", "end": event["time"] // 1000}
             facts |= dict(zip(["tenant", "who"], owner(event), strict=True))
-            seen[call["direction"], call.get("destination") or call.get("caller")].append(call | facts)
+            add(seen[call["direction"], call.get("destination") or call.get("caller")], call | facts)
     for call in calls:
         start = place.local(call.dial)
         meant = {"tenant": call.tenant, "answered": call.talk > 0, "seconds": call.talk, "end": call.end}

@@ -212,6 +212,8 @@ class FusionPbx(Form):
         whole = (call.start, call.start + 3, call.end) if kind in TRANSFERS else span
         first = self.arrive(self.caller, TRUNK, flow, whole, "outbound" if number in onward else "inbound")
         variables = first["variables"]
+        if number in onward:
+            variables |= {"profile_start_epoch": call.dial, "bridge_epoch": span[1]}
         if kind in TRANSFERS or kind in {"follow", "voicemail"}:
             desk = (*whole[:2], handover(call)) if kind in TRANSFERS else (call.start, 0, call.answer)
             self.ring(first | {"callflow": first["callflow"][-2:]}, extension, desk)

@@ -62,6 +62,7 @@ def credentials(challenge, uri):
         ("1%20by=2@", {PHONE: 200}, f"domain=a.example sent=1%2520by%3d2 peer={PHONE}"),
         pytest.param("1" * 8000 + "@", {PHONE: 200}, f"sent={'1' * 64} peer={PHONE}", id="long"),
         ("login@", {PHONE: 200}, f"user=102 domain=realm.example sent=login peer={PHONE}"),
+        ("managed@", {PHONE: 200}, f"sent=managed peer={PHONE}"),
         ("refused@", {}, "to=refused domain=a.example"),
         ("rewrite@", {TRUNK: 200}, f"to=rewrite domain=a.example sent=%2b53 peer={TRUNK}"),
         ("fork@", {TRUNK: 180, PHONE: 200}, f"sent=fork peer={PHONE}"),
@@ -93,3 +94,15 @@ def test_the_line_names_what_left(log, parties, user, replies, fields):
     assert [line[-len(fields) :] for line in lines] == [fields], log()
     assert "ERROR" not in log()
     assert "own onsend_route" in log() or not replies
+
+
+@pytest.mark.parametrize(
+    "uri", [f"{'1' * 9000}@a.example", f"0053@a.example;x={'1' * 9000}"], ids=["user", "parameter"]
+)
+def test_a_call_that_would_get_no_line_is_refused(log, parties, uri):
+    for name, target in [("long", uri), ("plain", "101@a.example")]:
+        own = [f"Via: SIP/2.0/UDP {CALLER};branch=z9hG4bK{name}", "From: <sip:102@c.example>;tag=a", f"Call-ID: {name}"]
+        send(parties[CALLER], f"INVITE sip:{target} SIP/2.0", *own, "To: <sip:1@a.example>", "CSeq: 1 INVITE")
+        receive(parties[CALLER], "SIP/2.0 500" if name == "long" else "SIP/2.0 100")
+    assert "Call-ID: plain" in receive(parties[PHONE], "INVITE")
+    assert f"Malformed SIP request from {CALLER}:5060" in log()

@@ -69,9 +69,20 @@ def node(folder, role):
         yield lambda command: json.loads(holdfast(*command.split(), "--json", env=variables))
 
 
+def flat(tree, prefix=""):
+    for key, value in tree.items():
+        name = (prefix + key).removeprefix("unmapped.")
+        yield from flat(value, f"{name}.") if isinstance(value, dict) else [(name, value)]
+
+
 def copies(folder):
-    lines = [line for path in folder.glob("copies/event/*.ndjson") for line in path.read_text().split("\n")[:-1]]
-    return [json.loads(line)["body"] for line in lines]
+    """Return the events that the node has passed on, with the keys that `describe` prints."""
+    paths = sorted(folder.glob("copies/event/*.ndjson"))
+    lines = [line for path in paths for line in path.read_text().split("\n")[:-1]]
+    return [
+        dict(flat(copy["body"])) | {"metadata.tenant_uid": copy.get("tenant") or "platform"}
+        for copy in map(json.loads, lines)
+    ]
 
 
 def alerts(ask):

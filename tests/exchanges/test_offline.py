@@ -1,13 +1,14 @@
 """Three weeks through `pipeline describe` and `rules backtest`."""
 # ruff: noqa: ANN001, ANN201, D103, INP001, S101
 
+import shutil
 import tomllib
 
 import pytest
 from bed import holdfast
-from calls import PLACES, TENANTS
-from judge import attributed, backtest, describe, wrong_alerts, wrong_calls
-from records import FORMS, TRUNK, Kamailio
+from calls import FRAUDS, PLACES
+from judge import RULES, attributed, backtest, describe, wrong_alerts, wrong_calls
+from records import FORMS, TRUNK, FreePbx, Kamailio
 
 
 @pytest.fixture(params=[f"{form}-{place}" for form in FORMS for place in PLACES])
@@ -34,3 +35,39 @@ def test_every_form_gives_the_same_calls_and_alerts(tmp_path, reference, form, j
 def test_honest_calls_raise_nothing_above_low(tmp_path, form):
     honest = [call for call in form.place.weeks() if not call.fraud]
     assert not backtest(describe(tmp_path, form, form.lines(honest)))
+
+
+def test_the_proposal_names_the_trunk_and_no_wrong_country(tmp_path, form):
+    log = tmp_path / "sample.log"
+    log.write_text("".join(f"{line}\n" for _, line in form.lines(form.place.weeks())))
+    proposal = tomllib.loads(holdfast("pipeline", "describe", log).partition("[transforms.pbx]")[2])
+    assert proposal["trunks"] == [TRUNK if isinstance(form, Kamailio) else "voipco"]
+    # These records of Asterisk have none of the exchange's own numbers.
+    assert proposal["dial_plan"]["country"] == ("YOUR CALLING CODE" if form.in_utc else form.place.plan["country"])
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong", "complaint"),
+    [
+        ("Australia/Sydney", "UTC", "'start_ms': ("),
+        ('"voipco", ', "", ": 0 events"),
+        ('"birch"', '"acme"', "'tenant': ("),
+    ],
+    ids=["zone", "trunk", "tenant"],
+)
+def test_a_wrong_description_is_noticed(tmp_path, right, wrong, complaint):
+    form = FreePbx(PLACES["sydney"])
+    calls, description = form.place.weeks(), form.description()
+    form.description = lambda: description.replace(right, wrong)
+    assert any(complaint in one for one in wrong_calls(form.place, calls, describe(tmp_path, form, form.lines(calls))))
+
+
+def test_a_removed_rule_is_noticed(tmp_path, monkeypatch):
+    path = shutil.copytree(RULES, tmp_path / "rules") / "calls.yml"
+    kept = [rule for rule in path.read_text().split("\n---\n") if "name: toll_fraud_parallel_calls" not in rule]
+    path.write_text("\n---\n".join(kept))
+    monkeypatch.setattr("judge.RULES", path.parent)
+    form = Kamailio(PLACES["berlin"])
+    calls = form.place.weeks()
+    alerts = attributed(describe(tmp_path, form, form.lines(calls)))
+    assert wrong_alerts(calls, alerts) == [("missing", FRAUDS["parallel"])]
