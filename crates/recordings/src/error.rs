@@ -56,7 +56,7 @@ pub enum Error {
     Locked(String),
     #[error("the disks of this region have no room for more recordings")]
     DiskFull,
-    #[error("the tenant's quota of stored bytes has no room for this upload: delete recordings, or have it raised")]
+    #[error("the tenant's quota of stored bytes has no room for this upload: delete what is not held, or raise it")]
     OverQuota,
     #[error("a recording has at most 10 tags, with distinct keys of 1 to 128 characters and values of at most 256")]
     InvalidTag,

@@ -22,6 +22,7 @@ pub mod repair;
 pub mod routes;
 pub mod row;
 pub mod rows;
+mod tags;
 pub mod types;
 
 pub use blobs::Id;
@@ -40,9 +41,8 @@ pub struct Recordings {
     /// The socket of the scanner that uploads have to pass.
     pub scanner: std::sync::OnceLock<std::path::PathBuf>,
     replaced: lifecycle::collect::Replaced,
-    counted: Option<Counted>,
-    reserved: quota::Reserved,
-    lock_searches: objects::LockSearches,
+    quotas: Arc<quota::Quotas>,
+    lock_searches: lifecycle::home::LockSearches,
 }
 
 impl Recordings {
@@ -53,13 +53,13 @@ impl Recordings {
         let copies = Arc::new(copies::Copies::new(Arc::clone(&node), files));
         let repair = Arc::new(repair::Repair::new(Arc::clone(&node), Arc::clone(&copies)));
         Self {
+            quotas: Arc::new(quota::Quotas::new(Arc::clone(&node), counted)),
             node,
             copies,
             repair,
             scanner: Default::default(),
             replaced: Default::default(),
-            counted,
-            reserved: Default::default(),
+
             lock_searches: Default::default(),
         }
     }
@@ -71,7 +71,7 @@ impl Recordings {
         lifecycle::home::register(calls, &self.node);
         routes::register(calls, &self.node);
         encrypted::register(calls, &self.node, &self.copies);
-        quota::register(calls, self);
+        quota::register(calls, &self.quotas);
         self.copies.register(calls);
         self.repair.register(calls);
     }

@@ -18,9 +18,9 @@ mod rotate;
 mod scan;
 mod tags;
 
+pub use crate::tags::Tags;
 pub use buckets::Bucket;
 pub use delete::Deleted;
-pub(crate) use erase::LockSearches;
 pub use incoming::{BLOB_BYTES_MAX, Incoming};
 pub use list::{Listed, Listing, Page};
 pub(crate) use listen::resolve;
@@ -28,4 +28,3 @@ pub use listen::{Download, pace};
 pub use multipart::Assembly;
 pub use put::{NewObject, Precondition};
 pub use restore::{RestoreStep, RestoredPart};
-pub use tags::Tags;

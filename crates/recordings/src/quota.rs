@@ -2,12 +2,13 @@
 //!
 //! A node knows only its own running uploads. Those on other nodes can exceed the quota by their sizes.
 
-use crate::Recordings;
 use crate::error::{Error, Result};
+use blobs::files::Counted;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use model::TenantId;
 use parking_lot::Mutex;
+use replica::Node;
 use replica::call::{Call, Calls};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -15,8 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use transport::Peer;
 
+/// The pauses after which an upload without room counts again.
+const PAUSES_MS: [u64; 4] = [200, 400, 800, 1_600];
+
 /// The bytes of this node's running uploads.
-pub(crate) type Reserved = Arc<Mutex<BTreeMap<TenantId, u64>>>;
+type Reserved = Arc<Mutex<BTreeMap<TenantId, u64>>>;
 
 /// The room of one upload, until its files count.
 pub(crate) struct Reservation {
@@ -53,14 +57,24 @@ impl Call for Count {
     type Response = Vec<u64>;
 }
 
-pub(crate) fn register(calls: &mut Calls, topic: &Arc<Recordings>) {
+pub(crate) fn register(calls: &mut Calls, topic: &Arc<Quotas>) {
     calls.on(topic, |topic, _: Peer, Count(tenant)| async move {
         let files = topic.counted.clone()?;
         replica::wait::aside(move || files.bytes(tenant)).await.ok()?.ok()
     });
 }
 
-impl Recordings {
+pub(crate) struct Quotas {
+    node: Arc<Node>,
+    counted: Option<Counted>,
+    reserved: Reserved,
+}
+
+impl Quotas {
+    pub(crate) fn new(node: Arc<Node>, counted: Option<Counted>) -> Self {
+        Self { node, counted, reserved: Reserved::default() }
+    }
+
     pub(crate) fn quota(&self, tenant: TenantId) -> Option<u64> {
         self.node.control().quotas.get(&tenant)?.stored_bytes
     }
@@ -85,7 +99,18 @@ impl Recordings {
             .ok_or_else(|| Error::unavailable("too few nodes have counted the tenant's recordings"))
     }
 
+    /// Waits a moment for room, because files go only after their deletion was acknowledged.
     pub(crate) async fn reserve(&self, tenant: TenantId, bytes: u64) -> Result<Option<Reservation>> {
+        for pause_ms in PAUSES_MS {
+            match self.try_reserve(tenant, bytes).await {
+                Err(Error::OverQuota) => tokio::time::sleep(Duration::from_millis(pause_ms)).await,
+                other => return other,
+            }
+        }
+        self.try_reserve(tenant, bytes).await
+    }
+
+    async fn try_reserve(&self, tenant: TenantId, bytes: u64) -> Result<Option<Reservation>> {
         let Some(quota) = self.quota(tenant) else { return Ok(None) };
         let others = *self.reserved.lock().entry(tenant).and_modify(|all| *all += bytes).or_insert(bytes) - bytes;
         let mut reservation = Reservation { all: Arc::clone(&self.reserved), tenant, bytes, room: 0 };

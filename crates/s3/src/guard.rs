@@ -130,7 +130,11 @@ impl Guard {
         }
         head.extensions.insert(Arc::clone(exchange));
         let response = if signature::is_form(&head) {
-            self.post(head, exchange).await.or_else(|failure| failure.0.to_http_response()).ok()
+            self.access
+                .post(&*self.operations, head, exchange)
+                .await
+                .or_else(|failure| failure.0.to_http_response())
+                .ok()
         } else {
             signature::check(&mut head, self.access.host.wall_ms(), &self.access.options)?;
             self.service.call(http::Request::from_parts(head, s3s::Body::http_body(exchange.intake.clone()))).await.ok()

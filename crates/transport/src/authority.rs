@@ -377,7 +377,7 @@ mod tests {
         assert!(Identity::of_certificate(&der).is_err());
         let (_, certificate) = X509Certificate::from_der(&der).expect("DER");
         let names = certificate.subject_alternative_name().expect("parses").expect("is there");
-        assert_eq!(names.value.general_names.len(), 4);
+        assert_eq!(names.value.general_names.len(), 7, "with localhost, s3.localhost and two wildcards");
     }
 
     proptest! {

@@ -277,7 +277,8 @@ async fn failed_logins_lock_their_client_out_and_no_other_client_of_the_proxy() 
 #[test]
 fn the_setting_of_the_page_is_accepted_and_one_that_trusts_everybody_is_not() {
     let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
-    let [section] = blocks::<1>("toml");
+    // The second one is tried with real proxies, in `tests/s3`.
+    let [section, _] = blocks::<2>("toml");
     trust(&bed, &section);
     let accepted = holdfast(&["check-config", &bed.config(NODE)]);
     assert!(accepted.status.success(), "{}", said(&accepted));

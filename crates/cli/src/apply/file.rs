@@ -62,6 +62,7 @@ pub(super) struct Bucket {
     pub object_lock: Option<bool>,
     pub default_retention: Option<BucketRetention>,
     pub remote_copies: Option<u8>,
+    pub longest_lock_days: Option<u32>,
 }
 
 pub(super) struct File {

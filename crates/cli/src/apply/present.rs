@@ -229,7 +229,7 @@ fn table(view: TableView) -> (String, Table) {
 }
 
 fn bucket(
-    BucketView { name, versioning, object_lock, default_retention, remote_copies, .. }: BucketView,
+    BucketView { name, versioning, object_lock, default_retention, remote_copies, longest_lock_days, .. }: BucketView,
 ) -> (String, Bucket) {
     (
         name,
@@ -238,6 +238,7 @@ fn bucket(
             object_lock: Some(object_lock),
             default_retention,
             remote_copies: Some(remote_copies),
+            longest_lock_days,
         },
     )
 }

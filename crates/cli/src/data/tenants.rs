@@ -31,7 +31,7 @@ pub enum Command {
     },
     /// Replace a tenant's quota: a limit that is not given is removed.
     ///
-    /// It applies on each node, to all users together; requests beyond it get 429.
+    /// Rates apply on each node, to all users together; requests beyond them get 429.
     #[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
     Change {
         /// The tenant.

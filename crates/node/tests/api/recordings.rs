@@ -155,6 +155,13 @@ async fn listens_to_purged_versions_are_found_by_name_and_only_in_their_bucket()
         assert_eq!(json!([list["id"], list["listens"][0]["requests"], list["incomplete_regions"]]), json!([id, 1, []]));
         assert_eq!(alice.get(&format!("{BUCKET}2/recording/listens?{query}")).await.status, 404);
     }
-    upload(&alice, NAME, "audio/wav", b"y").await;
-    assert_eq!(accepted(&alice.get(&format!("{BUCKET}/recording/listens?name={NAME}")).await)["versions"], json!([id]));
+    let second = upload(&alice, NAME, "audio/wav", b"y").await["id"].as_str().unwrap().to_owned();
+    let path = format!("{BUCKET}/recording/listens?name={NAME}");
+    assert_eq!(accepted(&alice.get(&path).await)["versions"], json!([id]));
+
+    accepted(&send(&alice, &format!("DELETE {BUCKET}/recording?name={NAME}&version={second}"), &Null).await);
+    accepted(&send(&alice, &format!("DELETE {BUCKET}"), &Null).await);
+    for (login, role, status) in [("ivy", Role::Auditor, 200), ("rita", Role::Reader, 404)] {
+        assert_eq!(alice.add_user(login, "acme", Grant::whole(role)).await.get(&path).await.status, status);
+    }
 }

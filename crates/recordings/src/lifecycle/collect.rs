@@ -97,6 +97,8 @@ async fn run_rounds(node: &Node) {
                 let is_done = take_turn(node, tenant, bucket).await;
                 *state = (Instant::now(), is_done);
             }
+            // A hold leaves work for the round after its release.
+            state.1 &= !node.control().retention.holds.contains_key(&tenant);
             next = next.min(due(*state));
         }
         let _ = timeout_at(next, changes.changed()).await;

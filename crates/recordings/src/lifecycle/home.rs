@@ -16,6 +16,7 @@ use replica::Node;
 use replica::call::{Call, Calls};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use store::replication::home;
@@ -27,6 +28,10 @@ use transport::Peer;
 const TURN_PAGES: usize = 20;
 /// The time after which a rotation pauses, so that its request gets a response.
 const TURN: Duration = Duration::from_secs(2);
+
+/// The searches for locks that take several requests, by bucket and by whether it is discarded: the time of the last
+/// request, and the key after which the next goes on, unless all are read.
+pub(crate) type LockSearches = parking_lot::Mutex<BTreeMap<(TenantId, TableId, bool), (Instant, Option<String>)>>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Act {

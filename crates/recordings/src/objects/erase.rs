@@ -12,8 +12,7 @@ use machine::compat::since;
 use machine::control::restriction::parse_id;
 use machine::draft::AuditDraft;
 use machine::retention::fence::Fence;
-use model::{TableId, Tenant, TenantId};
-use std::collections::BTreeMap;
+use model::{TableId, Tenant};
 use std::sync::Arc;
 use std::time::Duration;
 use store::replication::fence;
@@ -30,10 +29,6 @@ const VERSIONS_AT_ONCE: usize = 100;
 const SEARCH_TIME: Duration = Duration::from_secs(3);
 /// The time for which a search for locks can be resumed.
 const SEARCH_KEPT: Duration = Duration::from_secs(180);
-
-/// The searches for locks that take several requests, by bucket and by whether it is discarded: the time of the last
-/// request, and the key after which the next goes on, unless all are read.
-pub(crate) type LockSearches = parking_lot::Mutex<BTreeMap<(TenantId, TableId, bool), (Instant, Option<String>)>>;
 
 #[async_trait::async_trait]
 impl Buckets for Recordings {

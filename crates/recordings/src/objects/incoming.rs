@@ -103,7 +103,7 @@ impl Recordings {
         if size.is_some_and(|size| size > BLOB_BYTES_MAX) {
             return Err(Error::TooLarge);
         }
-        let reservation = Box::pin(self.reserve(bucket.tenant.id, sealed_size(size.unwrap_or(0)))).await?;
+        let reservation = Box::pin(self.quotas.reserve(bucket.tenant.id, sealed_size(size.unwrap_or(0)))).await?;
         let entropy = &*self.node.world.entropy;
         let name = self.rows(bucket, Action::RecordWrite)?.blob_name(Id::generate(entropy));
         let (secret, writer) = (Secret::generate(entropy), self.copies.create(name, size.map(sealed_size)).await?);

@@ -71,11 +71,11 @@ pub(super) fn check_name(name: &str) -> Result<()> {
 }
 
 pub(super) fn check_metadata(metadata: &Metadata) -> Result<()> {
-    super::tags::check(&metadata.tags())?;
+    crate::tags::check(&metadata.tags())?;
     let given = metadata
         .headers
         .iter()
-        .filter(|(name, _)| *name != lineage::SOURCES && !name.starts_with(super::tags::PREFIX))
+        .filter(|(name, _)| *name != lineage::SOURCES && !name.starts_with(crate::tags::PREFIX))
         .chain(&metadata.user);
     if given.map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX {
         return Err(Error::MetadataTooLarge);

@@ -59,8 +59,8 @@ async fn buckets(topic: State<Recordings>, who: Who, InTenant(tenant): InTenant,
     let visible = topic.buckets(&who).await?;
     let is_counted = visible
         .first()
-        .is_some_and(|one| topic.quota(one.tenant.id).is_some() && topic.node.resident(&one.tenant).is_ok());
-    let stored_bytes = if is_counted { topic.stored_bytes(who.session.tenant()).await.ok() } else { None };
+        .is_some_and(|one| topic.quotas.quota(one.tenant.id).is_some() && topic.node.resident(&one.tenant).is_ok());
+    let stored_bytes = if is_counted { topic.quotas.stored_bytes(who.session.tenant()).await.ok() } else { None };
     json(StatusCode::OK, &BucketList { stored_bytes, buckets: visible.iter().map(views::bucket).collect() })
 }
 

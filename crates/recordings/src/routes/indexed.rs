@@ -67,7 +67,7 @@ pub(crate) async fn index_listens(node: &Node) {
 /// Returns the versions of a name that have listens, and the regions that may know of more.
 pub(super) async fn heard(
     rows: &Rows<'_>,
-    bucket: &str,
+    (bucket, with_deleted): (&str, bool),
     name: &str,
     id: Option<Id>,
 ) -> (BTreeSet<Id>, BTreeSet<String>) {
@@ -75,7 +75,7 @@ pub(super) async fn heard(
     let dropped_ms = node
         .control()
         .dropped_tables(tenant)
-        .filter(|(one, _)| one.name == bucket && one.id < rows.table)
+        .filter(|(one, _)| !with_deleted && one.name == bucket && one.id < rows.table)
         .map(|(_, at_ms)| at_ms)
         .max();
     for region in regions(node, &rows.tenant) {
@@ -83,7 +83,7 @@ pub(super) async fn heard(
             let request = Heard {
                 tenant,
                 group,
-                resource: rows.resource(""),
+                resource: format!("tenants/{}/tables/{bucket}/records/", rows.tenant.name),
                 from_ms: dropped_ms.unwrap_or(0),
                 name: name.into(),
                 id,

@@ -22,6 +22,9 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+/// Stands for a deleted bucket: only a grant on all tables covers it.
+const ANY_TABLE: TableId = TableId::new(u32::MAX);
+
 pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
     OpenApiRouter::new().routes(routes!(recording_listens))
 }
@@ -41,27 +44,37 @@ async fn recording_listens(
     let ((name, id), node) = (query.checked()?, &*topic.node);
     let gate = Gate::open(node, &who);
     let rows = permitted_rows(&topic, &who, &at).await?;
-    let live = resolve(&rows, name, id).await?.filter(|version| version.content().is_some());
+    let live = if rows.table == ANY_TABLE { None } else { resolve(&rows, name, id).await? };
+    let resource = |key: &str| Some(format!("tenants/{}/tables/{}/records/{key}", at.tenant, at.bucket));
+    let live = live.filter(|version| version.content().is_some());
     let (heard, unsure) = if live.is_some() && id.is_some() {
         Default::default()
     } else {
-        indexed::heard(&rows, &at.bucket, name, id.and_then(crate::Id::parse)).await
+        indexed::heard(
+            &rows,
+            (&at.bucket, may_audit(node, &who, &rows.tenant, ANY_TABLE)),
+            name,
+            id.and_then(crate::Id::parse),
+        )
+        .await
     };
     let Some((version, created_ms)) = live.map(|one| (one.id, one.created_ms)).or(heard.first().map(|id| (*id, 0)))
     else {
         let draft = topic.draft(&who, audit::Action::RecordingView, &rows, "*");
-        node.record(rows.tenant.id, AuditDraft { refused: Some("not found".into()), ..draft }).await?;
+        node.record(rows.tenant.id, AuditDraft { refused: Some("not found".into()), resource: resource("*"), ..draft })
+            .await?;
         if let Some(region) =
             unsure.first().filter(|_| node.control().edition >= machine::compat::since::MANAGED_BUCKETS)
         {
             return Err(crate::Error::unavailable(format!(
-                "region {region} cannot tell yet whether a purged version had listens"
+                "region {region} is unreachable or still indexes its log: a purged version may have listens"
             ))
             .into());
         }
         return Err(Problem::not_found("recording"));
     };
     let mut draft = topic.draft(&who, audit::Action::RecordingView, &rows, &version.to_string());
+    draft.resource = resource(&version.to_string());
     draft.values = Some((None, Some(serde_json::json!({"recording": {"shown": "listens"}}).to_string())));
     node.record(rows.tenant.id, draft).await?;
     let mut list = search::listens(node, &rows.tenant, version, created_ms).await;
@@ -78,20 +91,21 @@ async fn recording_listens(
 /// Returns the rows of a bucket that the session may audit or read.
 async fn permitted_rows<'a>(topic: &'a Recordings, who: &Who, at: &InBucket) -> ApiResult<Rows<'a>> {
     let (node, tenant) = (&*topic.node, enter(topic, who, &at.tenant).await?);
-    let Some(table) = audited(node, who, &tenant, &at.bucket) else {
+    let table = tenant.bucket(&at.bucket).map_or(ANY_TABLE, |bucket| bucket.id);
+    if !may_audit(node, who, &tenant, table) {
         let bucket = topic.bucket(who, Action::RecordRead, &at.bucket).await?;
         return Ok(topic.rows(&bucket, Action::RecordRead)?);
-    };
+    }
     node.resident(&tenant)?;
     let resource = format!("tenants/{}/tables/{}", at.tenant, at.bucket);
     node.permit(who, Action::AuditRead, tenant.id, &resource).await?;
     Ok(Rows::new(node, tenant, table))
 }
 
-/// Returns a bucket if the session may see its entries of the audit log with their values, which have the names.
-fn audited(node: &Node, who: &Who, tenant: &Tenant, bucket: &str) -> Option<TableId> {
-    let (table, capability) = (tenant.bucket(bucket)?.id, node.capability(&who.session));
+/// Returns whether the session may see a bucket's entries of the audit log with their values, which have the names.
+fn may_audit(node: &Node, who: &Who, tenant: &Tenant, table: TableId) -> bool {
+    let capability = node.capability(&who.session);
     let covers = |grant: &Grant| grant.mask(table).allows(FIELD);
     let may = |action: Action| capability.permitting(action, tenant.id).any(covers);
-    (may(Action::AuditRead) && may(Action::AuditValues)).then_some(table)
+    may(Action::AuditRead) && may(Action::AuditValues)
 }

@@ -44,3 +44,7 @@ impl Exchange {
         self.is_long.load(Ordering::Relaxed)
     }
 }
+
+/// The extension of a request whose size is not known in advance.
+#[derive(Clone, Copy)]
+pub struct Form;

@@ -1,29 +1,32 @@
 //! An upload from a form (PostObject): verifies its signed policy, and passes it on as a PutObject.
 
+use super::access::Access;
+use super::exchange::{Exchange, Form};
 use super::form_data::FormData;
 use super::hosts::Style;
-use super::{Exchange, Guard, signature, support};
+use super::{signature, support};
 use crate::error::{Failure, Result};
 use crate::{headers, time};
-use aws_lc_rs::hmac;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use keyring::mac::{MacKey, Tag};
 use s3s::post_policy::{PostPolicy, PostPolicyCondition as Condition};
 use s3s::xml::Deserialize as _;
 use s3s::{HttpResponse, S3ErrorCode as Code, S3Request, dto};
 use std::collections::BTreeMap;
 
-/// The extension of a request whose size is not known in advance.
-#[derive(Clone, Copy)]
-pub struct Form;
-
 struct Fields(BTreeMap<String, String>);
 
-impl Guard {
-    pub(super) async fn post(&self, mut head: Parts, exchange: &Exchange) -> Result<HttpResponse> {
+impl Access {
+    pub(super) async fn post(
+        &self,
+        operations: &dyn s3s::S3,
+        mut head: Parts,
+        exchange: &Exchange,
+    ) -> Result<HttpResponse> {
         let (host, path) =
             (headers::text(&head.headers, "host").unwrap_or_default(), head.uri.path().trim_end_matches('/'));
-        let bucket = match (self.access.options.style(host), path.strip_prefix('/')) {
+        let bucket = match (self.options.style(host), path.strip_prefix('/')) {
             (Style::Bucket(bucket), None) => bucket,
             (Style::Path | Style::Unknown(_), Some(bucket)) if !bucket.contains('/') => bucket.into(),
             _ => return Err(Failure::new(Code::MethodNotAllowed, "a form is posted to its bucket")),
@@ -33,7 +36,7 @@ impl Guard {
         let mut fields = Fields(data.fields().await?);
         let access_key = self.verify(&fields)?;
         exchange.operation.get_or_init(|| "PostObject");
-        self.access.authenticate(access_key, true, (host, path), &mut head.extensions).await?;
+        self.authenticate(access_key, true, (host, path), &mut head.extensions).await?;
         fields.0.insert("bucket".into(), bucket.clone());
         let (least, most) = self.check_policy(&fields)?;
         let headers = fields.headers()?;
@@ -66,7 +69,7 @@ impl Guard {
             service: None,
             trailing_headers: None,
         };
-        Ok(fields.respond(self.operations.put_object(request).await.map_err(Failure)?.output, location))
+        Ok(fields.respond(operations.put_object(request).await.map_err(Failure)?.output, location))
     }
 
     /// Returns the access key that has signed the policy.
@@ -84,17 +87,12 @@ impl Guard {
         if fields.get("x-amz-signature").is_empty() {
             return Err(signature::malformed("x-amz-signature"));
         }
-        let secret = self.access.host.secret(access_key)?.ok_or_else(|| Failure(Code::InvalidAccessKeyId.into()))?;
-        let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
-        let signing = scope.split('/').fold(key(format!("AWS4{secret}").as_bytes()), |last, part| {
-            key(hmac::sign(&last, part.as_bytes()).as_ref())
-        });
-        let verified = hmac::verify(
-            &signing,
-            fields.get("policy").as_bytes(),
-            &hex::decode(fields.get("x-amz-signature")).unwrap_or_default(),
-        );
-        verified.map(|()| access_key.into()).map_err(|_| Failure(Code::SignatureDoesNotMatch.into()))
+        let secret = self.host.secret(access_key)?.ok_or_else(|| Failure(Code::InvalidAccessKeyId.into()))?;
+        let derive = |last: MacKey, part: &str| MacKey::of_bytes(last.sign(part.as_bytes()).as_bytes());
+        let signing = scope.split('/').fold(MacKey::of_bytes(format!("AWS4{secret}").as_bytes()), derive);
+        let tag = Tag::from_slice(&hex::decode(fields.get("x-amz-signature")).unwrap_or_default());
+        let is_signed = tag.is_ok_and(|tag| signing.verify(fields.get("policy").as_bytes(), &tag).is_ok());
+        is_signed.then(|| access_key.into()).ok_or_else(|| Failure(Code::SignatureDoesNotMatch.into()))
     }
 
     /// Returns the bounds of the file's size.
@@ -105,8 +103,8 @@ impl Guard {
             signature::parse_date(fields.get("x-amz-date")).ok_or_else(|| denied("x-amz-date is malformed"))?;
         signature::check_age(
             signed_ms..time::unix_ms(&policy.expiration),
-            self.access.host.wall_ms(),
-            self.access.options.link_minutes,
+            self.host.wall_ms(),
+            self.options.link_minutes,
         )?;
         let (mut covered, mut sizes) = (vec!["policy", "x-amz-signature"], (0, u64::MAX));
         for condition in &policy.conditions {

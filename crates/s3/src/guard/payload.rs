@@ -1,6 +1,6 @@
 //! Verifies bodies against what their requests declare. `s3s` checks only signatures and `x-amz-content-sha256`.
 
-use super::exchange::Exchange;
+use super::exchange::{Exchange, Form};
 use super::intake::Intake;
 use crate::checksum::{Algorithm, Hasher};
 use crate::error::{Failure, Result};
@@ -45,7 +45,7 @@ impl Payload {
             return Err(invalid("a body in aws-chunked needs an x-amz-content-sha256 that begins with STREAMING-"));
         }
         let size = body.remaining_length().exact().map(|size| size as u64);
-        if size.is_none() && request.extensions.get::<super::form::Form>().is_none() {
+        if size.is_none() && request.extensions.get::<Form>().is_none() {
             return Err(Failure::new(Code::MissingContentLength, "an upload declares its size: send Content-Length"));
         }
         let trailer = headers::text(headers, "x-amz-trailer").map(Algorithm::parse).transpose()?;

@@ -4,7 +4,7 @@ use crate::error::{Failure, Result};
 use crate::{checksum, headers, time};
 use http::HeaderMap;
 use model::bucket::LockMode;
-use recordings::objects::{NewObject, Precondition};
+use recordings::objects::{NewObject, Precondition, Tags};
 use recordings::row::{Checksum, Content, Lock, Metadata, Retention, Version};
 use s3s::S3ErrorCode as Code;
 use s3s::dto::{self, ETag, ETagCondition, ServerSideEncryption, TimestampFormat};
@@ -27,7 +27,7 @@ pub fn new_object(name: &str, sent: &HeaderMap, user: Option<dto::Metadata>) -> 
     let headers = STORED_HEADERS.into_iter().filter_map(stored).collect();
     let mut metadata = Metadata { headers, user: user.into_iter().flatten().collect() };
     let tags = form_urlencoded::parse(headers::text(sent, "x-amz-tagging").unwrap_or_default().as_bytes());
-    metadata.set_tags(&super::tags::distinct(tags.into_owned().collect())?);
+    metadata.set_tags(&distinct(tags.into_owned().collect())?);
     Ok(NewObject { name: name.into(), metadata, lock: lock(sent)?, checksum: None })
 }
 
@@ -140,6 +140,11 @@ pub fn describe(all: &mut HeaderMap, version: &Version) {
     if version.lock.is_held {
         headers::set(all, HOLD, hold_name(true));
     }
+}
+
+pub fn distinct(pairs: Vec<(String, String)>) -> Result<Tags> {
+    let (count, tags) = (pairs.len(), Tags::from_iter(pairs));
+    if tags.len() == count { Ok(tags) } else { Err(recordings::Error::InvalidTag.into()) }
 }
 
 #[cfg(test)]

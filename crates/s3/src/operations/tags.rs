@@ -2,7 +2,7 @@
 
 use super::attributes::view;
 use super::endpoint::Endpoint;
-use super::metadata::{content, own_id};
+use super::metadata::{content, distinct, own_id};
 use crate::error::Result;
 use api::types::Who;
 use identity::Action;
@@ -47,9 +47,4 @@ pub async fn delete(
     let bucket = endpoint.topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
     let version = endpoint.topic.tag(who, &bucket, (&input.key, input.version_id.as_deref()), Tags::new()).await?;
     Ok(S3Response::new(dto::DeleteObjectTaggingOutput { version_id: own_id(&version) }))
-}
-
-pub fn distinct(pairs: Vec<(String, String)>) -> Result<Tags> {
-    let (count, tags) = (pairs.len(), Tags::from_iter(pairs));
-    if tags.len() == count { Ok(tags) } else { Err(recordings::Error::InvalidTag.into()) }
 }

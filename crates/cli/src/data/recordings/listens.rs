@@ -34,7 +34,9 @@ pub async fn run(
 
 fn describe(Listens { versions }: Listens) -> String {
     let row = |id: &str, one: &Listen| {
-        cells![id, one.account, one.address, one.via, one.region, time(one.first_ms), time(one.last_ms), one.bytes]
+        // An erasure removes the way and the range.
+        let bytes = one.via.as_ref().map(|_| one.bytes);
+        cells![id, one.account, one.address, one.via, one.region, time(one.first_ms), time(one.last_ms), bytes]
     };
     let (mut rows, mut unreachable, mut incomplete) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for version in &versions {

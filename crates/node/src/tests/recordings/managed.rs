@@ -39,8 +39,14 @@ async fn the_quota_counts_stored_running_and_unannounced_bytes_until_they_are_go
     assert_eq!(other.write(&[2; 4_000]).await, Err(Error::OverQuota));
     drop((one, other));
     pbx.delete("a").await;
-    pbx.has_files(0).await;
     pbx.put(named("b"), &[1; 9_000]).await;
+    let hold = |why: Option<&str>| RetentionChange::Hold(pbx.tenant, why.map(Into::into));
+    pbx.retain(hold(Some("file 7"))).await;
+    pbx.delete("b").await;
+    sleep(2 * MINUTE).await;
+    pbx.retain(hold(None)).await;
+    sleep(MINUTE).await;
+    pbx.put(named("c"), &[1; 9_000]).await;
     pbx.stop().await;
 }
 
