@@ -95,6 +95,7 @@ impl Handler for Router {
                     let response = response.or_else(|| status::answer(&topics.backups, &request));
                     // Tenants' sources stay in their region.
                     let sources = (topics.node.region.id == peer.region).then_some(&topics.ingestion.sources);
+                    let response = response.or_else(|| siem::sources::region::answer(sources?, &request));
                     response.or_else(|| siem::sources::report::answer(sources?, &request))
                 };
                 match self.running().and_then(of_node) {

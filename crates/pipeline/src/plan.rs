@@ -87,6 +87,16 @@ pub enum PlanError {
 }
 
 impl Plan {
+    pub(crate) fn inherit(&self, earlier: &Self) {
+        for step in &self.steps {
+            earlier
+                .steps
+                .iter()
+                .filter(|one| one.name == step.name)
+                .for_each(|one| step.transform.inherit(&*one.transform));
+        }
+    }
+
     /// Prepares a topology that was checked without findings.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! What is usual for one key: the highest window of each of its last days.
+//! The baseline of one key: the highest window of each of its last days.
 
 use super::shape::{from_fixed, to_fixed};
 use serde::{Deserialize, Serialize};

@@ -24,6 +24,8 @@ pub(super) struct Window {
     /// The sum of their values.
     pub(super) sum: i128,
     pub(super) baseline: Baseline,
+    /// Its first entry, once it was reported as unusual.
+    pub(super) judged: Option<OrderKey>,
     /// The first entries, and those whose values are needed.
     kept: BTreeMap<OrderKey, Entry>,
     /// The number of entries for each value.
@@ -72,26 +74,42 @@ impl Window {
         let (first, _) = self.kept.first_key_value()?;
         let first = *first;
         if first.time_ms.saturating_add(plan.timespan_ms) >= until_ms {
-            return None;
+            return self.unusual(plan, (measure, bounds), first);
         }
+        let unusual = self.unusual(plan, (measure, bounds), first);
         let mut window = std::mem::take(self);
         self.baseline = std::mem::take(&mut window.baseline);
         window.kept.values().for_each(on_drop);
+        if let Some(factor) = plan.shape.times_usual() {
+            let (now, usual) = (window.measure(measure, plan), window.judged.and(self.baseline.usual(first.time_ms)));
+            // An unusual window counts little, so that one fraud does not hide the next, and a new habit is learned in days.
+            self.baseline
+                .learn(first.time_ms, usual.map_or(now, |usual| (1.5 * usual).max(now / factor / 4.0).min(now)));
+            return unusual;
+        }
         let evidence: Vec<&Entry> = match measure {
             Measure::Share => window.with_share_within(bounds),
             _ if within(bounds, window.measure(measure, plan)) => window.kept.values().take(EVIDENCE_MAX).collect(),
             _ => Vec::new(),
         };
-        let satisfied = (!evidence.is_empty()).then(|| Satisfied::of(first, evidence));
-        let Some(factor) = plan.shape.times_usual() else { return satisfied };
-        let (now, usual) = (window.measure(measure, plan), self.baseline.usual(first.time_ms));
-        let unusual = satisfied.zip(usual.filter(|usual| now > factor * usual));
-        // An unusual window counts little, so that one fraud does not hide the next, and a new habit is learned in days.
-        self.baseline.learn(
-            first.time_ms,
-            unusual.as_ref().map_or(now, |(_, usual)| (1.5 * usual).max(now / factor / 4.0).min(now)),
-        );
-        unusual.map(|(satisfied, usual)| Satisfied { against: Some((now, usual)), ..satisfied })
+        (!evidence.is_empty()).then(|| Satisfied::of(first, evidence))
+    }
+
+    /// Reports a window once, as soon as it exceeds its baseline: a fraud must not have the rest of the hour.
+    fn unusual(
+        &mut self,
+        plan: &CorrelationPlan,
+        (measure, bounds): (Measure, &[Bound]),
+        first: OrderKey,
+    ) -> Option<Satisfied> {
+        let factor = plan.shape.times_usual().filter(|_| self.judged.is_none())?;
+        let now = Some(self.measure(measure, plan)).filter(|now| within(bounds, *now))?;
+        let usual = self.baseline.usual(first.time_ms).filter(|usual| now > factor * usual)?;
+        self.judged = Some(first);
+        Some(Satisfied {
+            against: Some((now, usual)),
+            ..Satisfied::of(first, self.kept.values().take(EVIDENCE_MAX).collect())
+        })
     }
 
     fn measure(&self, measure: Measure, plan: &CorrelationPlan) -> f64 {

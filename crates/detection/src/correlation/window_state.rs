@@ -317,9 +317,12 @@ impl WindowState {
     /// Returns the part of the state that cannot be derived from the kept entries.
     pub(super) fn extra_state(&self) -> ExtraState {
         match self {
-            Self::Window(window) => {
-                ExtraState { count: window.count, sum: window.sum, judged: None, baseline: window.baseline.clone() }
-            }
+            Self::Window(window) => ExtraState {
+                count: window.count,
+                sum: window.sum,
+                judged: window.judged,
+                baseline: window.baseline.clone(),
+            },
             Self::Absent(absent) => ExtraState { judged: absent.judged, ..ExtraState::default() },
             _ => ExtraState::default(),
         }
@@ -329,6 +332,7 @@ impl WindowState {
     pub(super) fn restore(&mut self, beyond: &ExtraState) {
         match self {
             Self::Window(window) => {
+                window.judged = beyond.judged;
                 (window.count, window.sum, window.baseline) = (beyond.count, beyond.sum, beyond.baseline.clone())
             }
             Self::Absent(absent) => absent.judged = beyond.judged,

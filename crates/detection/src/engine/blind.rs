@@ -3,6 +3,7 @@
 use super::{Detector, Effect, Loss};
 use crate::alert::{Alert, RuleReference, Severity};
 use crate::correlation::EvictionCounts;
+use crate::entity::{Entity, EntityKind};
 use crate::id::{Digest, EventId, SemanticHash};
 use crate::summary::EventSummary;
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,7 +85,8 @@ pub fn coverage_degraded(tenant: Arc<str>, now_ms: u64, subject: &str, text: Str
         class_uid: 0,
         activity_id: 0,
         text,
-        entities: BTreeSet::new(),
+        // It joins the alerts about several rules to one incident.
+        entities: BTreeSet::from([Entity { kind: EntityKind::User, name: "detector".into() }]),
     };
     let reference = RuleReference {
         id: COVERAGE_DEGRADED.into(),

@@ -60,7 +60,10 @@ impl Detector {
             None => (self.worker.product(), Some(self.worker.host())),
         };
         let name = name_of(raw.position.as_ref(), product);
-        let (stream, delay) = self.streams.arrive(raw.received_ms, name, host.unwrap_or_default(), time_ms);
+        // A batch is stored tenant by tenant, so a host's events are in order only within a tenant.
+        let host = host.unwrap_or_default();
+        let of_tenant = if let Owner::Tenant(tenant) = owner { Some([tenant, host].join("/")) } else { None };
+        let (stream, delay) = self.streams.arrive(raw.received_ms, name, of_tenant.as_deref().unwrap_or(host), time_ms);
         let arrival = self.arrival(raw.received_ms, stream, delay, is_clamped);
         let has_hits = self.worker.hits().len() > 0;
         if has_hits && scanned.event.is_none() && (raw.source, owner) == (SourceKind::Audit, Owner::Itself) {

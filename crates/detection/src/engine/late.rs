@@ -7,7 +7,7 @@ use crate::correlation::{EvictionCounts, GroupKey};
 use crate::id::{AlertId, EventId};
 use crate::rules::{RuleSet, feeders};
 use events::Event;
-use events::event::HOST_FIELD;
+use events::event::{HOST_FIELD, TENANT_FIELD};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -116,8 +116,8 @@ pub fn judge_again<'a>(rules: &RuleSet, options: &Options, span: &ReprocessSpans
             !plan.shape.is_closed() || late_ms.iter().any(|late_ms| (alert.first_ms..=end_ms).contains(late_ms))
         })
     };
-    let streams: BTreeMap<EventId, (&str, &str)> = if span.apart {
-        let pair = |event: &'a Event| (name_of(event), event.text(HOST_FIELD).unwrap_or_default());
+    let streams: BTreeMap<EventId, _> = if span.apart {
+        let pair = |event: &'a Event| (name_of(event), event.text(HOST_FIELD), event.text(TENANT_FIELD));
         events.iter().map(|event| (event.id, pair(event))).collect()
     } else {
         BTreeMap::new()

@@ -25,7 +25,7 @@ pub(super) fn findings(rules: &RuleSet, known: &Known, dead: &[bool]) -> Vec<(us
                 Origin::Correlation(other) => !dead_correlations[other],
             };
             matching.extend(matches.then_some(feed.slot));
-            let absent = unknown_fields(feed, rules, known);
+            let absent = unknown_fields(plan, feed, rules, known);
             live.extend((matches && absent.is_empty()).then_some(feed.slot));
             unknown.extend(absent);
         }
@@ -44,13 +44,16 @@ pub(super) fn findings(rules: &RuleSet, known: &Known, dead: &[bool]) -> Vec<(us
 }
 
 /// Returns the fields that a correlation uses and that the rule's events do not have.
-fn unknown_fields(feed: &Feed, rules: &RuleSet, known: &Known) -> Vec<String> {
+fn unknown_fields(plan: &CorrelationPlan, feed: &Feed, rules: &RuleSet, known: &Known) -> Vec<String> {
     // Windows of another correlation have the fields by which that one groups.
     let Origin::Rule(rule) = feed.origin else { return Vec::new() };
     let Some(schema) = schema_of(&rules.rules[rule], known) else { return Vec::new() };
     let fields = feed.group_fields.iter().chain(&feed.value_fields);
     let is_there = |names: &&Vec<String>| names.iter().any(|name| name == TENANT_FIELD || is_known(&schema, name));
-    fields.filter(|names| !is_there(names)).map(|names| names.join(" or ")).collect()
+    fields
+        .filter(|names| !is_there(names) && plan.default_of(names).is_none())
+        .map(|names| names.join(" or "))
+        .collect()
 }
 
 /// Returns whether a correlation can fire if only the `live` rules match.

@@ -64,9 +64,11 @@ fn a_baseline_is_learnt_across_restarts_and_its_alert_says_what_was_usual() {
             if day < 9 { &[("quiet", 4), ("busy", 40)] } else { &[("quiet", 50), ("busy", 50), ("new", 50)] };
         for (number, (user, cost)) in (day * 3..).zip(costs) {
             let event = plain(number, now_ms, json!({"kind": "call", "user": user, "cost": cost}));
-            detector.step(now_ms, Input::Event(event), &mut effects);
+            detector.step(now_ms, Input::Event(events::Event { received_ms: now_ms, ..event }), &mut effects);
         }
-        (1..20).for_each(|hour| detector.step(now_ms + hour * 3_600_000, Input::Tick, &mut effects));
+        // The last hour has not ended.
+        (1..if day < 9 { 120 } else { 3 })
+            .for_each(|step| detector.step(now_ms + step * 600_000, Input::Tick, &mut effects));
         for (key, row) in detector.take_rows() {
             rows.remove(&key);
             rows.extend(row.map(|row| (key, row)));

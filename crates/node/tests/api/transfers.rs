@@ -179,7 +179,7 @@ async fn a_sink_gets_masked_events_of_the_tenants_that_allow_it_and_every_page()
 async fn an_event_that_does_not_name_its_tenant_counts_as_the_tenants() {
     let carol = Client::start("carol").await;
     let (pager, egress) = (Arc::new(Pager::default()), Egress::default());
-    let sink = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, None);
+    let sink = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, Some("soc".into()));
     egress.open(&carol.node);
     assert_eq!(sink.deliver_for(&["acme".into()], &[notification(Topic::Event, "platform")]).await, (1, Ok(())));
     assert_eq!(pager.0.lock().unwrap()[0].tenant, "platform");

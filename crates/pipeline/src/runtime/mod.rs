@@ -313,6 +313,7 @@ impl Pipeline {
         let sources = &version.topology.sources;
         let tenants = sources.iter().filter_map(|entry| Some((entry.name.clone(), entry.tenant.clone()?))).collect();
         let (plan, detector) = (Arc::clone(&version.plan), self.inlets.get(DETECTOR).cloned());
+        self.starter.shared.routes.load().iter().for_each(|earlier| plan.inherit(&earlier.plan));
         self.starter.shared.routes.store(Some(Arc::new(Routes { plan, queues, tenants, detector })));
         let ending = old.into_values().map(|sink| sink.tasks).collect();
         finish(ending, Instant::now() + DRAIN_MAX).await;

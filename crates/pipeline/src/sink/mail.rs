@@ -337,7 +337,8 @@ impl Header for AutoSubmitted {
 /// duplicates.
 pub fn message(notification: &Notification, from: &Mailbox, to: &[Mailbox]) -> Result<Message, Refused> {
     let id = hex::encode(&blake3::hash(notification.key.as_bytes()).as_bytes()[..16]);
-    let subject = plain(&format!("[{}] {}", notification.severity.name(), notification.subject));
+    let mark = format!("[{}] ", notification.severity.name());
+    let subject = plain(&format!("{mark}{}", notification.subject.trim_start_matches(&mark)));
     let mut builder = Message::builder()
         .from(from.clone())
         .subject(subject.chars().take(SUBJECT_CHARACTERS_MAX).collect::<String>())

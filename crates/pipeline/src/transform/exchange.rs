@@ -8,6 +8,7 @@ mod tests;
 use super::{BadTransform, Outputs, Transform};
 use crate::moment::TimeParser;
 use crate::record::Record;
+use arc_swap::ArcSwap;
 use events::event::Fields;
 use events::normalise::products::telephony::number::is_extension;
 use events::normalise::products::telephony::parties::{self, text};
@@ -37,7 +38,7 @@ pub struct Exchange {
     config: ExchangeConfig,
     local: TimeParser,
     of_records: TimeParser,
-    calls: Mutex<join::Calls>,
+    calls: ArcSwap<Mutex<join::Calls>>,
 }
 
 impl ExchangeConfig {
@@ -61,7 +62,7 @@ impl ExchangeConfig {
         }
         let domains =
             self.domains.iter().map(|(domain, tenant)| (domain.to_ascii_lowercase(), tenant.clone())).collect();
-        Ok(Exchange { config: Self { domains, ..self.clone() }, local, of_records, calls: Mutex::default() })
+        Ok(Exchange { config: Self { domains, ..self.clone() }, local, of_records, calls: ArcSwap::default() })
     }
 
     /// Turns a device such as `acme-101` into the extension of its customer, by which forwards name it too.
@@ -85,6 +86,12 @@ fn is_call(fields: &Fields) -> bool {
 }
 
 impl Transform for Exchange {
+    fn inherit(&self, earlier: &dyn std::any::Any) {
+        if let Some(earlier) = earlier.downcast_ref::<Self>() {
+            self.calls.store(earlier.calls.load_full());
+        }
+    }
+
     fn preview(&self, record: &mut Record) {
         let view = record.view();
         if !matches!(text(&view, events::event::PARSER_FIELD), "asterisk" | "freeswitch" | "kamailio") {
@@ -119,11 +126,11 @@ impl Transform for Exchange {
             parties::decide(&mut fields, &self.config.trunks);
         }
         record.fields = Some(fields);
-        self.calls.lock().observe(record);
+        self.calls.load().lock().observe(record);
     }
 
     fn apply(&self, mut record: Record, out: &mut Outputs) {
-        self.calls.lock().complete(&mut record);
+        self.calls.load().lock().complete(&mut record);
         if let Some(fields) = &mut record.fields {
             if let Some(start_ms) = fields.get("call.start_ms").and_then(serde_json::Value::as_u64) {
                 clock::set_start(fields, start_ms, &self.local.zone);

@@ -105,9 +105,7 @@ mod tests {
     #[test]
     fn a_block_protects_the_host_and_its_containers_and_an_update_without_rules_fails() {
         let mut command = Command::new("unshare");
-        command
-            .args(["-nm", "sh", "-ec", FORWARDING])
-            .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/blocks"));
+        command.args(["-nm", "sh", "-ec", FORWARDING]).current_dir("../../deploy/blocks");
         let output =
             command.env("LIST", write(BlockFormat::Nftables, &ends(&[("10.0.1.2", 600_000)]), 0)).output().unwrap();
         assert_eq!(output.stdout, b"unloaded\n1\n1\n124\n124\n", "root, nftables and iproute2 are needed: {output:?}");

@@ -199,8 +199,11 @@ impl RegionLog {
 impl Inlet for RegionLog {
     fn count(&self, tenant: Option<&str>, source: &str, event: Option<&Event>) {
         // Events that `take` will refuse become dead letters.
-        let is_admitted = tenant.is_none_or(|tenant| self.admit(tenant).is_ok());
-        self.sources.count(tenant, source, event.filter(|_| is_admitted));
+        let admitted = tenant.map_or(Ok(()), |tenant| self.admit(tenant));
+        if let Err(Refused::Never(why)) = &admitted {
+            self.sources.note_refusal(source, why);
+        }
+        self.sources.count(tenant, source, event.filter(|_| admitted.is_ok()));
     }
 
     async fn take(&self, tenant: &str, events: Vec<RawEvent>) -> Result<(), Refused> {

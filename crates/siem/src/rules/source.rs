@@ -126,6 +126,7 @@ runbooks!(
     "sip_guessing_succeeded",
     "sip_login_flood",
     "sip_many_phones_refused",
+    "sip_prefix_scan",
     "sip_scan_succeeded",
     "site_device_silent",
     "site_entry_without_grant",
@@ -150,7 +151,11 @@ runbooks!(
     "toll_fraud_volume",
     "topology_stalled",
     "transfer_refused",
-    "workflow_bypassed"
+    "unusual_destinations",
+    "unusual_minutes_abroad",
+    "unusual_reads",
+    "unusual_spend",
+    "workflow_bypassed",
 );
 
 /// The built-in pack, a folder, or both. A file in the folder replaces the pack's file of the same name.

@@ -40,6 +40,16 @@ impl Sources {
         Self { node, rules, counts: Mutex::default(), pipeline: Mutex::default() }
     }
 
+    /// Reports that the events of a source become dead letters because of their tenant.
+    pub(crate) fn note_refusal(&self, source: &str, why: &str) {
+        self.counts.lock().note_fault(
+            self.node.now_ms(),
+            (PLATFORM, source),
+            "tenant".into(),
+            format!("unread: {why}"),
+        );
+    }
+
     /// Watches the sources of the topology that runs from now on.
     pub(crate) fn follow(&self, monitor: Monitor, topology: &Topology) {
         *self.pipeline.lock() = Some((monitor, topology.clone()));

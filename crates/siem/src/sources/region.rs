@@ -29,6 +29,8 @@ const REQUEST: &str = "news of sources 1";
 const ROUND: Duration = Duration::from_secs(60);
 /// The number of rounds after which a source is stored even if nothing has happened.
 const STORE_ROUNDS: u32 = 5;
+/// The rounds of a new source that are all stored, so that restarts do not keep it from becoming steady.
+const FIRST_ROUNDS: u32 = 60;
 /// The first byte of the rows' keys, which names their format.
 const ROW: u8 = b'h';
 
@@ -55,7 +57,7 @@ pub fn tasks(sources: &Arc<Sources>) -> Vec<Arc<dyn LeasedTask>> {
 }
 
 /// Responds to the request of the leaseholder, or returns `None` if the request is a different one.
-pub(super) fn answer(topic: &Sources, request: &[u8]) -> Option<Bytes> {
+pub fn answer(topic: &Sources, request: &[u8]) -> Option<Bytes> {
     let (_, shares) = decode::<(String, Vec<_>)>(request).ok().filter(|(text, _)| text == REQUEST)?;
     let news = topic.counts.lock().take_news(topic.node.world.clock.wall_ms(), shares);
     Some(encode(&news).into())
@@ -140,7 +142,7 @@ impl Sources {
             };
             let others: Vec<&Habits> = sources.values().map(|other| &other.habits).collect();
             let reasons = source.end_round(node.world.clock.wall_ms(), &others);
-            if !reasons.is_empty() || source.rounds.is_multiple_of(STORE_ROUNDS) {
+            if !reasons.is_empty() || source.rounds <= FIRST_ROUNDS || source.rounds.is_multiple_of(STORE_ROUNDS) {
                 rows.push((key, Some(encode(&source))));
             }
             for reason in reasons {

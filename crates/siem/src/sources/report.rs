@@ -26,9 +26,7 @@ pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Responds to the request of another node of the region, or returns `None` if the request is a different one.
 pub fn answer(topic: &Sources, request: &[u8]) -> Option<Bytes> {
-    let Some((_, tenant)) = decode::<(String, Option<String>)>(request).ok().filter(|(text, _)| text == REQUEST) else {
-        return super::region::answer(topic, request);
-    };
+    let (_, tenant) = decode::<(String, Option<String>)>(request).ok().filter(|(text, _)| text == REQUEST)?;
     serde_json::to_vec(&topic.own(tenant.as_deref())).ok().map(Bytes::from)
 }
 

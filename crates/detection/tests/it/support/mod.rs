@@ -149,7 +149,7 @@ impl Case {
                     }
                     (None, None, Some(body)) => {
                         let mut body: Value = serde_json::from_str(&fill(body.to_string())).unwrap();
-                        body["time"] = json!(NOW_MS - 10_000_000 + at_ms);
+                        body["time"] = json!(start_ms + at_ms);
                         from(SourceKind::Ndjson, sequence, body.to_string())
                     }
                     _ => panic!("{}: each event is one of audit, syslog and json", self.name),

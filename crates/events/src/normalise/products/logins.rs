@@ -6,11 +6,10 @@
 mod login;
 mod sshd;
 
-use super::template;
 use crate::normalise::draft::{Draft, LOGOFF, LOGON, OTHER};
 use crate::normalise::source::AUTH_PROGRAMS;
 use crate::source::syslog::Syslog;
-use login::Login;
+use login::{Login, listed};
 
 /// The reasons that PAM's modules give for a refusal. The service reports the attempt.
 const PAM_REFUSALS: [&str; 20] = [
@@ -76,13 +75,6 @@ fn pam<'a>(program: &'a str, message: &'a str) -> Option<(&'a str, Login<'a>)> {
         login.activity_id = OTHER;
     }
     Some((service, login))
-}
-
-/// Parses a refusal that has one of the formats, and is no attempt of its own.
-fn listed<'a>(formats: &[&str], message: &'a str) -> Option<Login<'a>> {
-    let (user, host) = formats.iter().find_map(|format| template::read(format, message))?;
-    let origin = host.contains(['.', ':']).then_some(host);
-    Some(Login { succeeded: Some(false), user: Some(user), origin, ..Login::NOTE })
 }
 
 /// Parses the text of a module. `names_accounts` says that it writes only the names of existing users.

@@ -60,7 +60,12 @@ impl Walk {
         let mut push = |path, at, entries| self.stack.push(Place { path, parts: Arc::clone(&parts), at, entries });
         let (is_deep, wants_all) = (part.as_str() == "**", self.with_neighbours && at + 1 == parts.len());
         let Some(mut entries) = entries else {
-            if wants_all || part.as_str().contains(['*', '?', '[']) {
+            let is_wild = |part: &Pattern| part.as_str().contains(['*', '?', '[']);
+            // A file may come later, but a missing folder is mostly a typo.
+            if !parts[..at].iter().any(is_wild) && !path.try_exists()? {
+                return Err(io::Error::other("there is no such folder"));
+            }
+            if wants_all || is_wild(part) {
                 push(path.clone(), at, Some(std::fs::read_dir(&path)?));
             } else {
                 push(path.join(part.as_str()), at + 1, None);

@@ -10,6 +10,8 @@ use events::normalise::products::telephony::number::{country, international, is_
 use events::normalise::products::telephony::parties::text;
 use std::collections::{BTreeMap, BTreeSet};
 
+const UNKNOWN: &str = "YOUR CALLING CODE";
+
 /// Returns the events of some lines. `topology` has a transform `exchange`.
 pub fn read(lines: &str, topology: Option<&str>, now_ms: u64) -> Result<Vec<Fields>, String> {
     let record = |line: &str| {
@@ -104,9 +106,9 @@ pub fn propose(events: &[Fields]) -> String {
     let called = of("inbound", "call.to").zip(of("inbound", "call.peer")).filter(|(_, peer)| !trunks.contains(peer));
     let own = called.map(|(to, _)| to).chain(of("outbound", "call.from")).filter(|number| is_public(number));
     let own: Vec<String> = own.filter_map(international).collect();
-    let home =
-        ranked(own.iter().filter_map(|number| country(number))).first().map_or("YOUR CALLING CODE", |(code, _)| code);
+    let home = ranked(own.iter().filter_map(|number| country(number))).first().map_or(UNKNOWN, |(code, _)| code);
     let usual = match home {
+        UNKNOWN => "YOUR PREFIX FOR ABROAD",
         "1" => "011",
         "61" => "0011",
         "81" => "010",
@@ -114,6 +116,7 @@ pub fn propose(events: &[Fields]) -> String {
         _ => "00",
     };
     let national = match home {
+        UNKNOWN => "YOUR NATIONAL PREFIX",
         "1" => "1",
         "7" => "8",
         "30" | "34" | "39" | "45" | "47" | "48" | "351" | "420" => "",
@@ -136,15 +139,22 @@ pub fn propose(events: &[Fields]) -> String {
         ("31" | "32" | "33" | "34" | "39" | "41" | "43" | "48" | "49", _) => "Europe/Berlin",
         _ => "YOUR/ZONE",
     };
+    let dialled: BTreeSet<&str> =
+        of("outbound", "call.to").filter(|to| is_public(to) && !to.starts_with('+')).collect();
+    let outside = if dialled.len() > 2 && dialled.iter().all(|to| to.starts_with('9')) { "9" } else { "" };
     let is_utc = offset == "+0"
+        && home != "44"
         && calls().any(|one| text(one, PARSER_FIELD) == "asterisk" && text(one, "call.id").contains('.'));
     let mut lines = vec![
         "[transforms.pbx]\ntype = \"exchange\"\ninputs = [\"calls\"]".to_owned(),
         format!(
-            "time_zone = \"{zone}\"  # a guess: the records are about {offset} hours from UTC\nrecords_in_utc = {is_utc}"
+            "time_zone = \"{zone}\"  # a guess: the records are about {offset} hours from UTC\nrecords_in_utc = {is_utc}  # true only with usegmtime=yes"
         ),
         format!("trunks = {}", serde_json::json!(trunks)),
-        format!("dial_plan = {{ country = \"{home}\", international = [\"{usual}\"], national = \"{national}\" }}"),
+        format!(
+            "dial_plan = {{ country = \"{home}\", international = [\"{usual}\"], national = \"{national}\", \
+             outside_line = \"{outside}\" }}  # a guess: check it with --exchange"
+        ),
     ];
     let domains = ranked(calls().flat_map(|one| [text(one, "user.domain"), text(one, "call.account")]));
     lines.extend(

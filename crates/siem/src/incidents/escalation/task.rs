@@ -217,13 +217,15 @@ impl Planner {
                 steps.push((Step { run, previous: stored.map(|known| known.status), notifications, missed }, item));
             }
         }
-        // Each page says how many go to its channel at once, so that the outbox can combine them.
-        let mut together: BTreeMap<&Channel, usize> = BTreeMap::new();
-        for one in steps.iter().flat_map(|(step, _)| &step.notifications) {
-            *together.entry(&one.channel).or_default() += 1;
+        // Each page says how many of its owner go to its channel at once, so that the outbox can combine them.
+        let mut together: BTreeMap<(&str, &Channel), usize> = BTreeMap::new();
+        for (step, item) in &steps {
+            for one in &step.notifications {
+                *together.entry((&item.state.tenant, &one.channel)).or_default() += 1;
+            }
         }
         let pages_of = |(step, item): &(Step, Candidate)| {
-            let page = |one: &DuePage| page_notification(item, one, together.get(&one.channel).copied().unwrap_or(1));
+            let page = |one: &DuePage| page_notification(item, one, together[&(&*item.state.tenant, &one.channel)]);
             step.notifications.iter().map(page).collect()
         };
         let pages: Vec<Vec<Notification>> = steps.iter().map(pages_of).collect();

@@ -2,6 +2,7 @@
 
 use crate::normalise::draft::{Draft, OTHER};
 use crate::normalise::ocsf::class;
+use crate::normalise::products::template;
 
 #[derive(Clone, Copy)]
 pub(super) struct Login<'a> {
@@ -45,4 +46,11 @@ impl Login<'_> {
         draft.text("auth_protocol", self.method);
         draft.text("status_detail", self.detail);
     }
+}
+
+/// Parses a refusal that has one of the formats, and is no attempt of its own.
+pub(super) fn listed<'a>(formats: &[&str], message: &'a str) -> Option<Login<'a>> {
+    let (user, host) = formats.iter().find_map(|format| template::read(format, message))?;
+    let origin = host.contains(['.', ':']).then_some(host);
+    Some(Login { succeeded: Some(false), user: Some(user), origin, ..Login::NOTE })
 }

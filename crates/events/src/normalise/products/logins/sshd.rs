@@ -3,7 +3,7 @@
 //! The client chooses the user's name, which may imitate an address, and texts that follow the address after a colon.
 //! sshd cuts the name at its first colon, so the real address is the last one before that colon.
 
-use super::login::Login;
+use super::login::{Login, listed};
 use crate::normalise::draft::{Draft, LOGON, OTHER};
 use crate::source::syslog::Syslog;
 use std::net::IpAddr;
@@ -90,7 +90,7 @@ pub(super) fn read(line: &Syslog, message: &str, draft: &mut Draft) -> bool {
     let text = message.trim_end().trim_end_matches(" [preauth]").trim_end_matches(" [postauth]");
     let text = text.strip_prefix("error: ").or_else(|| text.strip_prefix("fatal: ")).unwrap_or(text);
     let login = attempt(text).or_else(|| refusal(text)).or_else(|| connection(text)).or_else(|| dropped(text));
-    let login = login.or_else(|| super::listed(&REFUSALS, text));
+    let login = login.or_else(|| listed(&REFUSALS, text));
     // Other servers close connections in the same words.
     let is_certain = |login: &Login<'_>| {
         let has_address = login.origin.is_some_and(is_address);
