@@ -10,6 +10,7 @@
 use crate::batch::{Batch, Keyspace, Update, Write};
 use crate::engine::{Checkpoint, Install, StateStore, Visitor, visit_scanned};
 use parking_lot::Mutex;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::{Bound, RangeBounds};
@@ -32,6 +33,17 @@ const ZSTD_LEVEL: i32 = 1;
 /// Size limit of one scan of the inner store. A row limit is not enough, since a chunk has an unknown number of rows.
 const PAGE_BYTES: usize = 32 << 10;
 
+thread_local! {
+    // A new context costs more than a small chunk.
+    static COMPRESSOR: RefCell<zstd::bulk::Compressor<'static>> = RefCell::default();
+    static DECOMPRESSOR: RefCell<zstd::bulk::Decompressor<'static>> = RefCell::default();
+}
+
+fn compress(rows: &[u8]) -> io::Result<Vec<u8>> {
+    COMPRESSOR
+        .with_borrow_mut(|context| context.set_compression_level(ZSTD_LEVEL).and_then(|()| context.compress(rows)))
+}
+
 fn key_bytes(logs: Logs, keyspace: Keyspace) -> Option<usize> {
     logs.iter().find(|(log, _)| *log == keyspace).map(|(_, key_bytes)| *key_bytes)
 }
@@ -45,7 +57,7 @@ pub fn pack(batch: Batch, logs: Logs, rows_min: usize) -> io::Result<Batch> {
     if batch.writes().filter(is_log_put).count() < rows_min {
         return Ok(batch);
     }
-    let mut compressor = zstd::bulk::Compressor::new(ZSTD_LEVEL)?;
+
     let mut chunked = Batch::default();
     let mut writes = batch.writes().peekable();
     while let Some(first) = writes.next() {
@@ -64,7 +76,7 @@ pub fn pack(batch: Batch, logs: Logs, rows_min: usize) -> io::Result<Batch> {
             run.writes().for_each(|write| chunked.push(write));
         } else {
             let key = [last, &first.1[last.len() - 1..]].concat();
-            chunked.put(keyspace, key, [&[FORMAT], &compressor.compress(run.as_bytes())?[..]].concat());
+            chunked.put(keyspace, key, [&[FORMAT], &compress(run.as_bytes())?[..]].concat());
         }
     }
     Ok(chunked)
@@ -80,7 +92,10 @@ fn unpack(chunk: &[u8]) -> io::Result<Batch> {
     let damaged =
         |why: String| io::Error::new(io::ErrorKind::InvalidData, format!("a chunk of rows is damaged: {why}"));
     let [FORMAT, frame @ ..] = chunk else { return Err(damaged("its format is unknown".into())) };
-    zstd::bulk::decompress(frame, CHUNK_BYTES_MAX).and_then(Batch::decode).map_err(|error| damaged(error.to_string()))
+    DECOMPRESSOR
+        .with_borrow_mut(|context| context.decompress(frame, CHUNK_BYTES_MAX))
+        .and_then(Batch::decode)
+        .map_err(|error| damaged(error.to_string()))
 }
 
 /// Returns the key of the first row of a chunk, or the key itself if it is that of a single row.

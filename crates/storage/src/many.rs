@@ -1,5 +1,6 @@
 //! Reads the values of many keys with bounded memory: sequentially, or in parallel if the reads wait for the disk.
 
+use std::cell::Cell;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
@@ -28,9 +29,18 @@ pub(crate) fn adaptive(keys: &[Vec<u8>], bytes_max: usize, get: Get<'_>) -> Valu
     let ((first, rest), start) = (keys.split_at(keys.len().min(SAMPLE_KEYS)), Instant::now());
     let mut values = sequentially(first, bytes_max, get)?;
     let left_bytes = bytes_max.saturating_sub(values.iter().flatten().map(Vec::len).sum());
-    let threads = if start.elapsed() < SAMPLE_SLOW { 0 } else { THREADS_MAX.min(rest.len() / KEYS_EACH_MIN) };
+    let threads = THREADS_MAX.min(rest.len() / KEYS_EACH_MIN);
+    let threads = if threads > 0 && start.elapsed() >= SAMPLE_SLOW && has_read_disk() { threads } else { 0 };
     values.extend(in_parallel(rest, left_bytes, get, threads)?);
     Ok(values)
+}
+
+/// Returns whether this thread may have read from a disk since it last asked. A busy processor is slow too.
+fn has_read_disk() -> bool {
+    thread_local!(static READ_BYTES: Cell<u64> = const { Cell::new(0) });
+    let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+    let now = counts.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok());
+    now.is_none_or(|now| READ_BYTES.replace(now) != now)
 }
 
 /// Reads on the caller's thread and `threads` more. Each takes the next unread key, so they read a prefix of `keys`.

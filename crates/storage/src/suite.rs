@@ -359,16 +359,19 @@ fn a_snapshot_outlasts_writes_and_a_checkpoint<B: Fixture>(fixture: &mut B) {
     let keys: Vec<Vec<u8>> = (0..=100_u32).map(|key| key.to_be_bytes().to_vec()).collect();
     let read = |store: &dyn StateStore| {
         let each: Vec<_> = keys.iter().map(|key| store.get(DATA, key).expect("a row")).collect();
-        (each, store.get_many(DATA, &keys, usize::MAX).expect("rows"), all(store, DATA), all(store, META))
+        let range = store.scan(META, Included(b"a"), Included(b"z"), false, usize::MAX).expect("rows");
+        let meta = (all(store, META), range, store.get(META, b"key").expect("a row"));
+        (each, store.get_many(DATA, &keys, usize::MAX).expect("rows"), all(store, DATA), meta)
     };
     let (before, snapshot) = (read(&*space), space.snapshot().expect("a snapshot"));
+    assert!(read(&*snapshot) == before);
     let mut batch = Batch::default();
     batch.delete_range(DATA, keys[10].clone(), keys[20].clone());
     batch.put(META, "key", "value");
     space.write(batch.clone()).expect("the space takes writes");
     put(&*space, DATA, [(1, "new"), (100, "new")]);
     // This fills an engine's cache with the new rows, and the snapshot must not put the old ones there.
-    let after = read(&*space);
+    let after = read(&*space.snapshot().expect("a snapshot"));
     assert!(after != before && read(&*snapshot) == before && read(&*space) == after);
     assert!(snapshot.write(batch).is_err(), "a snapshot takes no writes");
     put(&*other, DATA, [(1, "other")]);

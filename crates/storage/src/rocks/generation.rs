@@ -3,7 +3,7 @@
 
 use super::disk::{self, Removal};
 use super::error::{OpenError, Part, io_error};
-use super::options::Shared;
+use super::options::{CACHED, Shared};
 use super::row_cache::RowCache;
 use super::stream_file::StreamFile;
 use crate::engine::FileMeta;
@@ -30,8 +30,7 @@ pub(super) struct Generation {
     pub(super) db: DB,
     pub(super) directory: Removal,
     pub(super) number: u64,
-    /// The cache of the keyspace that is read at random.
-    pub(super) rows: RowCache,
+    pub(super) rows: [RowCache; CACHED.len()],
     /// Cached digests of immutable files, by name and size.
     digests: Mutex<BTreeMap<(String, u64), [u8; 32]>>,
 }
@@ -80,7 +79,13 @@ impl Generation {
             DB::open_cf_descriptors(&options, directory.path(), families)
         };
         let db = opened.map_err(|error| OpenError::of(part.clone(), error))?;
-        Ok(Self { db, directory, number, rows: RowCache::new(), digests: Mutex::default() })
+        Ok(Self {
+            db,
+            directory,
+            number,
+            rows: CACHED.map(|(_, slots)| RowCache::new(slots)),
+            digests: Mutex::default(),
+        })
     }
 
     pub(super) fn family(&self, name: &str) -> Arc<BoundColumnFamily<'_>> {

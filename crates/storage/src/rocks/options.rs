@@ -76,7 +76,13 @@ const BLOCK_BYTES: usize = 16 << 10;
 /// The keyspace whose rows are read one by one, in any order. Each read unpacks a whole block, which LZ4 does several
 /// times faster than Zstandard.
 pub(super) const READ_AT_RANDOM: &str = "data";
-/// Size of a block in that keyspace.
+/// The keyspace with the entries of indexes, which are read at random too.
+const INDEXES: &str = "duty";
+/// The keyspace with the positions of a group, which every request reads.
+pub(super) const POSITIONS: &str = "meta";
+/// The keyspaces that have a row cache, and its number of rows.
+pub(super) const CACHED: [(&str, usize); 3] = [(READ_AT_RANDOM, 16 << 10), (INDEXES, 1 << 10), (POSITIONS, 1 << 10)];
+/// Size of a block in the keyspaces that are read at random.
 const SMALL_BLOCK_BYTES: usize = 4 << 10;
 /// The keyspace whose values do not compress.
 const HASHES: &str = "audit_node";
@@ -215,8 +221,11 @@ impl Shared {
     /// Returns the options of a keyspace in a state store with these options.
     pub(super) fn keyspace(&self, space: &rocksdb::Options, name: &str) -> rocksdb::Options {
         let mut options = space.clone();
-        if name == READ_AT_RANDOM {
+        let is_read_at_random = [READ_AT_RANDOM, INDEXES].contains(&name);
+        if is_read_at_random {
             options.set_block_based_table_factory(&self.filtered_table(SMALL_BLOCK_BYTES));
+        }
+        if name == READ_AT_RANDOM {
             // Creating a record first looks up a key that does not exist; the filter makes that miss cheap.
             options.set_memtable_whole_key_filtering(true);
             options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_SHARE);
@@ -232,7 +241,7 @@ impl Shared {
         if name == HASHES {
             options.set_compression_type(DBCompressionType::None);
             options = options.get_options_from_string(SPLIT_BY_LEVEL).expect("RocksDB has this option");
-        } else if name != READ_AT_RANDOM {
+        } else if !is_read_at_random {
             options.set_bottommost_compression_type(DBCompressionType::Zstd);
             // Not for keyspaces with LZ4, for which a level means its slow variant, LZ4HC.
             options.set_bottommost_compression_options(WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);

@@ -7,13 +7,17 @@
 
 use crate::batch::Update;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-/// The number of rows. Each key has one slot, and replaces the row that is there.
-const SLOTS: usize = 16 << 10;
 /// The largest row that is kept, in bytes of key and value.
 const ROW_BYTES_MAX: usize = 2 << 10;
+
+/// The number of ranges that are kept until the next write.
+const RANGES_MAX: usize = 256;
+
+pub(super) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// The cache of one keyspace.
 pub(super) struct RowCache {
@@ -22,6 +26,8 @@ pub(super) struct RowCache {
     begun: AtomicU64,
     /// The number of writes that have ended.
     ended: AtomicU64,
+    /// Small ranges by their first and last key, as they are in one version.
+    ranges: Mutex<(u64, BTreeMap<[Vec<u8>; 2], Rows>)>,
 }
 
 struct Row {
@@ -30,13 +36,14 @@ struct Row {
 }
 
 impl RowCache {
-    pub(super) fn new() -> Self {
-        let slots = std::iter::repeat_with(Mutex::default).take(SLOTS).collect();
-        Self { slots, begun: AtomicU64::new(0), ended: AtomicU64::new(0) }
+    /// Each key has one slot, and replaces the row that is there.
+    pub(super) fn new(slots: usize) -> Self {
+        let slots = std::iter::repeat_with(Mutex::default).take(slots).collect();
+        Self { slots, begun: AtomicU64::new(0), ended: AtomicU64::new(0), ranges: Mutex::default() }
     }
 
     fn slot(&self, key: &[u8]) -> &Mutex<Option<Box<Row>>> {
-        &self.slots[crc32c::crc32c(key) as usize % SLOTS]
+        &self.slots[crc32c::crc32c(key) as usize % self.slots.len()]
     }
 
     /// Returns the value of a key from the cache, or else from `read`.
@@ -59,6 +66,41 @@ impl RowCache {
             }
         }
         Ok(value)
+    }
+
+    /// Returns the version of a snapshot that is taken next. It shares the cache until another write has begun.
+    pub(super) fn version(&self) -> u64 {
+        self.ended.load(SeqCst)
+    }
+
+    /// Returns the result of a read of the latest state, if that was the state of a version throughout.
+    pub(super) fn while_at<T>(&self, version: u64, read: impl FnOnce() -> T) -> Option<T> {
+        let is_latest = || self.begun.load(SeqCst) == version;
+        is_latest().then(read).filter(|_| is_latest())
+    }
+
+    /// Returns a range of the snapshot with this version from the cache, or else from `read`.
+    pub(super) fn range(
+        &self,
+        version: u64,
+        ends: [Vec<u8>; 2],
+        read: impl FnOnce() -> io::Result<Rows>,
+    ) -> io::Result<Rows> {
+        if self.begun.load(SeqCst) != version {
+            return read();
+        }
+        let known = Some(self.ranges.lock()).filter(|all| all.0 == version).and_then(|all| all.1.get(&ends).cloned());
+        if let Some(rows) = known {
+            return Ok(rows);
+        }
+        let (rows, mut all) = (read()?, self.ranges.lock());
+        if all.0 != version || all.1.len() >= RANGES_MAX {
+            *all = (version, BTreeMap::new());
+        }
+        if rows.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() <= ROW_BYTES_MAX {
+            all.1.insert(ends, rows.clone());
+        }
+        Ok(rows)
     }
 
     /// Evicts the keys of `updates`, or everything for a range deletion, then runs `write`, which applies them.
@@ -86,6 +128,8 @@ impl RowCache {
 mod tests {
     use super::*;
 
+    const SLOTS: usize = 16 << 10;
+
     /// Returns what a reader gets while the database has this value.
     fn get(cache: &RowCache, key: &[u8], stored: Option<&[u8]>) -> Option<Vec<u8>> {
         cache.get(key, || Ok(stored.map(<[u8]>::to_vec))).unwrap()
@@ -97,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_row_or_its_absence_is_read_once_until_it_is_written() {
-        let cache = RowCache::new();
+        let cache = RowCache::new(SLOTS);
         for (key, stored) in [(b"a", Some(&b"old"[..])), (b"b", None)] {
             get(&cache, key, stored);
             put(&cache, b"another", || {});
@@ -109,7 +153,7 @@ mod tests {
 
     #[test]
     fn nothing_is_kept_that_was_read_beside_a_write() {
-        let cache = RowCache::new();
+        let cache = RowCache::new(SLOTS);
         get(&cache, b"a", Some(b"old"));
         put(&cache, b"a", || {
             assert_eq!(get(&cache, b"a", Some(b"old")).unwrap(), b"old");
@@ -125,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_deleted_range_takes_its_rows_with_it() {
-        let cache = RowCache::new();
+        let cache = RowCache::new(SLOTS);
         get(&cache, b"m", Some(b"old"));
         cache.write([(&b"a"[..], Update::DeleteTo(b"z"))].into_iter(), || {});
         assert_eq!(get(&cache, b"m", None), None);
@@ -133,7 +177,7 @@ mod tests {
 
     #[test]
     fn keys_that_share_a_slot_are_told_apart_and_large_rows_are_left_out() {
-        let cache = RowCache::new();
+        let cache = RowCache::new(SLOTS);
         let keys = || (0..3 * SLOTS).map(usize::to_be_bytes);
         for key in keys().chain(keys()) {
             assert_eq!(get(&cache, &key, Some(&key)).unwrap(), key);

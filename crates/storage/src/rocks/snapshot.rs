@@ -1,16 +1,21 @@
 //! The state of a store at one moment, for the reads of one request.
 //!
-//! Never uses the row cache, which holds the latest rows.
+//! The snapshots between two writes are equal, and share the row cache.
 
 use super::core::{Core, Scan, read_only};
 use super::error::io_error;
 use super::generation::Generation;
+use super::options::{CACHED, POSITIONS};
+use super::row_cache::RowCache;
 use crate::batch::{Batch, Keyspace};
 use crate::engine::{Checkpoint, Install, StateStore, Visitor};
-use rocksdb::{ReadOptions, Snapshot};
+use rocksdb::{Range, ReadOptions, Snapshot};
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
+
+/// A scan whose compressed size exceeds this part of the block cache leaves that alone.
+const CACHE_PARTS: u64 = 8;
 
 self_cell::self_cell!(
     /// A snapshot with its database, which stays open even if a checkpoint replaces it.
@@ -45,15 +50,28 @@ impl Drop for Reader {
     }
 }
 
-/// A snapshot. The order of the parts matters: RocksDB's snapshot is released before it stops counting as open.
+/// A snapshot, and its version in each row cache.
+/// The order of the parts matters: RocksDB's snapshot is released before it stops counting as open.
 #[derive(Clone)]
-pub(super) struct RocksSnapshot(Arc<(OwnedSnapshot, Reader)>);
+pub(super) struct RocksSnapshot(Arc<(OwnedSnapshot, Reader)>, [u64; CACHED.len()]);
 
 impl RocksSnapshot {
     pub(super) fn of(space: Arc<Core>) -> Self {
         let reader = Reader::of(space);
         let generation = Arc::clone(&reader.space.generation.read());
-        Self(Arc::new((OwnedSnapshot::new(generation, |generation| generation.db.snapshot()), reader)))
+        let versions = generation.rows.each_ref().map(RowCache::version);
+        Self(Arc::new((OwnedSnapshot::new(generation, |generation| generation.db.snapshot()), reader)), versions)
+    }
+
+    fn cache(&self, name: &str) -> Option<(&RowCache, u64)> {
+        let at = CACHED.iter().position(|one| one.0 == name)?;
+        Some((&self.0.0.borrow_owner().rows[at], self.1[at]))
+    }
+
+    fn get_uncached(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        let (generation, name, options) = self.read_context(keyspace)?;
+        let found = generation.db.get_pinned_cf_opt(&generation.family(name), key, &options).map_err(io_error)?;
+        Ok(found.map(|value| value.to_vec()))
     }
 
     /// Returns the database, the name of a keyspace in it, and the options with which it is read.
@@ -66,13 +84,14 @@ impl RocksSnapshot {
 
 impl StateStore for RocksSnapshot {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let (generation, name, options) = self.read_context(keyspace)?;
-        let found = generation.db.get_pinned_cf_opt(&generation.family(name), key, &options).map_err(io_error)?;
-        Ok(found.map(|value| value.to_vec()))
+        let (generation, name) = (self.0.0.borrow_owner(), self.0.1.space.name_of(keyspace)?);
+        let latest =
+            |(rows, version): (&RowCache, u64)| rows.while_at(version, || rows.get(key, || generation.get(name, key)));
+        self.cache(name).and_then(latest).unwrap_or_else(|| self.get_uncached(keyspace, key))
     }
 
     fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
-        crate::many::adaptive(keys, bytes_max, &|key| self.get(keyspace, key))
+        crate::many::adaptive(keys, bytes_max, &|key| self.get_uncached(keyspace, key))
     }
 
     fn scan_within(
@@ -85,7 +104,14 @@ impl StateStore for RocksSnapshot {
         bytes_max: usize,
     ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let (generation, name, options) = self.read_context(keyspace)?;
-        Scan { from, to, reverse, limit, bytes_max }.run(generation, name, options)
+        let read = || Scan { from, to, reverse, limit, bytes_max }.run(generation, name, options);
+        let is_shared = name == POSITIONS && !reverse && limit.min(bytes_max) == usize::MAX;
+        match (self.cache(name).filter(|_| is_shared), from, to) {
+            (Some((rows, version)), Bound::Included(from), Bound::Included(to)) => {
+                rows.range(version, [from.to_vec(), to.to_vec()], read)
+            }
+            _ => read(),
+        }
     }
 
     fn visit(&self, keyspace: Keyspace, from: &[u8], to: &[u8], each: &mut Visitor<'_>) -> io::Result<()> {
@@ -95,7 +121,8 @@ impl StateStore for RocksSnapshot {
         let (generation, name, mut options) = self.read_context(keyspace)?;
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(to);
-        options.fill_cache(false);
+        let sizes = generation.db.get_approximate_sizes_cf(&generation.family(name), &[Range::new(from, to)]);
+        options.fill_cache(sizes.iter().sum::<u64>() < self.0.1.space.shared.options.cache_bytes as u64 / CACHE_PARTS);
         let mut rows = generation.db.raw_iterator_cf_opt(&generation.family(name), options);
         rows.seek_to_first();
         while rows.item().is_some_and(|(key, value)| each(key, value).is_continue()) {

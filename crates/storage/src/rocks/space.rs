@@ -6,7 +6,7 @@ use super::disk::{self, Removal};
 use super::error::{OpenError, Part, io_error};
 use super::generation::{self, Generation};
 use super::install::RocksInstall;
-use super::options::{READ_AT_RANDOM, Shared};
+use super::options::{CACHED, Shared};
 use super::snapshot::RocksSnapshot;
 use crate::batch::{Batch, Keyspace, Update};
 use crate::engine::{Checkpoint, Install, StateStore, scanned_bytes};
@@ -98,7 +98,7 @@ impl StateStore for RocksSpace {
         let name = self.0.name_of(keyspace)?;
         let generation = self.0.generation.read();
         let read = || generation.get(name, key);
-        if name == READ_AT_RANDOM { generation.rows.get(key, read) } else { read() }
+        CACHED.iter().position(|one| one.0 == name).map_or_else(read, |at| generation.rows[at].get(key, read))
     }
 
     fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
@@ -138,10 +138,13 @@ impl StateStore for RocksSpace {
         }
         let mut options = WriteOptions::default();
         options.disable_wal(true);
-        let cached = self.0.keyspaces.iter().position(|name| *name == READ_AT_RANDOM);
-        let updates = batch.writes().filter(|(keyspace, ..)| Some(usize::from(keyspace.0)) == cached);
-        let updates = updates.map(|(_, key, update)| (key, update));
-        let written = generation.rows.write(updates, || generation.db.write_opt(writes, &options));
+        let [first, second, third] = CACHED.map(|(cached, _)| {
+            let cached = self.0.keyspaces.iter().position(|name| *name == cached);
+            let updates = batch.writes().filter(move |(keyspace, ..)| Some(usize::from(keyspace.0)) == cached);
+            updates.map(|(_, key, update)| (key, update))
+        });
+        let (rows, write) = (&generation.rows, || generation.db.write_opt(writes, &options));
+        let written = rows[0].write(first, || rows[1].write(second, || rows[2].write(third, write)));
         self.0.fail_on_error("writing", written.map_err(io_error))
     }
 
