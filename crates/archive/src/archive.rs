@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The number of open events at which they are written to files.
 pub const OPEN_ROWS_MAX: usize = 50_000;
@@ -107,6 +108,7 @@ pub struct Archive {
     pub(crate) commit: Mutex<Commit>,
     broken: Mutex<BTreeMap<PathBuf, String>>,
     files_max: usize,
+    is_short: AtomicBool,
 }
 
 /// The files that a commit wrote.
@@ -152,6 +154,7 @@ impl Archive {
             commit: Mutex::new(commit),
             broken: Mutex::default(),
             files_max: FILES_MAX,
+            is_short: AtomicBool::new(false),
         })
     }
 
@@ -183,10 +186,16 @@ impl Archive {
         self.take_row(stream, sequence, entry.as_ref().map(Row::of), now_ms);
     }
 
+    /// Stores audit log entries without `fields` from now on, which releases cannot read. Files that are not encrypted
+    /// stay whole, because other programs may read them.
+    pub fn shorten(&self) {
+        self.is_short.store(self.files.key().is_some(), Relaxed);
+    }
+
     /// A faster [`Self::take`] for an audit log entry. Its owner is the tenant that it names if that one `exists`, else
     /// the platform.
     pub fn take_audit(&self, stream: &str, sequence: u64, raw: &RawEvent, exists: impl Fn(&str) -> bool, now_ms: u64) {
-        let row = Row::of_audit(raw, |name| layout::is_tenant(name) && exists(name));
+        let row = Row::of_audit(raw, |name| layout::is_tenant(name) && exists(name), self.is_short.load(Relaxed));
         self.take_row(stream, sequence, row, now_ms);
     }
 
@@ -355,8 +364,8 @@ impl Archive {
             let wanted = |entry: &&Arc<Row>| tenants.has(&entry.tenant) && span.contains(entry.time_ms);
             (files, open.filter(wanted).cloned().collect::<Vec<_>>())
         };
-        let open =
-            sorted(&entries).into_values().map(|entries| row::columns(entries.iter().map(Arc::as_ref))).collect();
+        let open = sorted(&entries).into_values().map(|entries| row::columns(entries.iter().map(Arc::as_ref)));
+        let open = open.map(|batch| row::completed(batch).expect("the rows were made of valid entries")).collect();
         Snapshot { files, open }
     }
 

@@ -131,7 +131,7 @@ fn read_all(file: &FileEntry) -> Result<Vec<RecordBatch>, ArchiveError> {
     let opened = Opened::open(file)?;
     let mut batches = Vec::new();
     for group in opened.groups(None)? {
-        for batch in opened.read(group, &columns, None)? {
+        for batch in opened.stored(group, &columns, None)? {
             batches.push(batch?);
         }
     }

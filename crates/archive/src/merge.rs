@@ -96,7 +96,7 @@ impl<'a> Merge<'a> {
             let next = match run.batches.as_mut().and_then(Iterator::next) {
                 Some(batch) => batch.map(Some),
                 None => match groups.pop_front() {
-                    Some(group) => opened.read(group, &columns(), None).map(|batches| {
+                    Some(group) => opened.stored(group, &columns(), None).map(|batches| {
                         run.batches = Some(batches);
                         None
                     }),

@@ -5,7 +5,7 @@ use crate::ArchiveError;
 use crate::archive::FileEntry;
 use crate::descriptor::Descriptor;
 use crate::disk::unopened;
-use crate::row::schema;
+use crate::row::{completed, schema};
 use crate::write::TENANT_KEY;
 use arrow_array::{ArrayRef, BooleanArray, RecordBatch, UInt64Array};
 use arrow_schema::ArrowError;
@@ -106,6 +106,18 @@ impl Opened {
         columns: &[usize],
         filter: Option<Arc<dyn Predicate>>,
     ) -> Result<Batches, ArchiveError> {
+        let mut batches = self.stored(group, &with_sources(columns), filter)?;
+        batches.wanted = Some(columns.len());
+        Ok(batches)
+    }
+
+    /// Like [`Self::read`], but leaves `fields` empty where the file does.
+    pub(crate) fn stored(
+        &self,
+        group: usize,
+        columns: &[usize],
+        filter: Option<Arc<dyn Predicate>>,
+    ) -> Result<Batches, ArchiveError> {
         let group_metadata = self.metadata.metadata().row_group(group);
         let size_bytes = usize::try_from(group_metadata.total_byte_size()).unwrap_or(usize::MAX);
         let row_bytes = (size_bytes / usize::try_from(group_metadata.num_rows()).unwrap_or(0).max(1)).max(1);
@@ -116,25 +128,40 @@ impl Opened {
             .with_batch_size((BATCH_BYTES / row_bytes).clamp(BATCH_ROWS_MIN, BATCH_ROWS_MAX))
             .with_projection(ProjectionMask::roots(parquet, columns.iter().copied()));
         if let Some(filter) = filter {
-            let mask = ProjectionMask::roots(parquet, filter.columns().iter().copied());
-            let predicate = ArrowPredicateFn::new(mask, move |batch| filter.evaluate(&batch));
+            let mask = ProjectionMask::roots(parquet, with_sources(filter.columns()));
+            let predicate =
+                ArrowPredicateFn::new(mask, move |batch| filter.evaluate(&derived(batch, filter.columns().len())?));
             builder = builder.with_row_filter(RowFilter::new(vec![Box::new(predicate)]));
         }
         let reader = guarded(&self.name, || builder.build())?;
-        Ok(Batches { name: self.name.clone(), reader })
+        Ok(Batches { name: self.name.clone(), reader, wanted: None })
     }
+}
+
+/// Adds `raw`, which is the last column, to those that have `fields`.
+fn with_sources(columns: &[usize]) -> Vec<usize> {
+    let [fields, raw] = ["fields", "raw"].map(|name| schema().index_of(name).expect("a column of the schema"));
+    columns.iter().copied().chain((columns.contains(&fields) && !columns.contains(&raw)).then_some(raw)).collect()
+}
+
+/// Completes a batch that was read [`with_sources`], and keeps the wanted number of columns.
+fn derived(batch: RecordBatch, wanted: usize) -> Result<RecordBatch, ArrowError> {
+    let kept: Vec<usize> = (0..wanted.min(batch.num_columns())).collect();
+    completed(batch)?.project(&kept)
 }
 
 /// Iterates over the batches of a row group.
 pub struct Batches {
     name: String,
     reader: ParquetRecordBatchReader,
+    wanted: Option<usize>,
 }
 
 impl Iterator for Batches {
     type Item = Result<RecordBatch, ArchiveError>;
     fn next(&mut self) -> Option<Self::Item> {
-        guarded(&self.name, || self.reader.next().transpose()).transpose()
+        let whole = |batch| self.wanted.into_iter().try_fold(batch, derived);
+        guarded(&self.name, || self.reader.next().map(|batch| whole(batch?)).transpose()).transpose()
     }
 }
 

@@ -7,7 +7,7 @@ use arrow_array::builder::{Int32Builder, Int64Builder, StringBuilder, TimestampM
 use arrow_array::cast::AsArray as _;
 use arrow_array::types::{Int64Type, TimestampMillisecondType};
 use arrow_array::{Array as _, ArrayRef, RecordBatch};
-use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
+use arrow_schema::{ArrowError, DataType, Field, Schema, SchemaRef, TimeUnit};
 use bytes::Bytes;
 use detection::EntityKind;
 use detection::alert::fields_of;
@@ -94,20 +94,7 @@ pub(crate) struct Row {
     pub(crate) time_ms: u64,
     pub(crate) received_ms: u64,
     pub(crate) position: Option<Position>,
-    content: Content,
-}
 
-#[derive(Debug)]
-enum Content {
-    Values(Box<Values>),
-    /// The JSON of a valid audit log entry. Its column values are much larger and cheap to derive, so they are not
-    /// kept.
-    Audit(Bytes),
-}
-
-/// The values of an event's columns.
-#[derive(Debug)]
-struct Values {
     numbers: [u32; NUMBERS.len()],
     /// The values of all [`TEXTS`] columns, concatenated.
     texts: String,
@@ -129,33 +116,39 @@ impl Row {
             fields: &json(&event.fields),
             raw: &event.raw,
         };
-        let texts = TEXTS.map(|(_, text)| text(&parts));
-        let values = Values {
-            numbers: [event.class_uid, event.activity_id, event.severity_id],
-            texts: texts.each_ref().map(|text| text.as_deref().unwrap_or_default()).concat(),
-            lengths: texts.map(|text| text.as_deref().map(str::len)),
-        };
-        Self {
-            tenant: Arc::clone(tenant),
-            time_ms: entry.time_ms(),
-            received_ms: event.received_ms,
-            position: event.position.clone(),
-            content: Content::Values(Box::new(values)),
-        }
+        let numbers = [event.class_uid, event.activity_id, event.severity_id];
+        Self::new(Arc::clone(tenant), (entry.time_ms(), event.received_ms), numbers, &parts)
+    }
+
+    fn new(tenant: Arc<str>, (time_ms, received_ms): (u64, u64), numbers: [u32; 3], parts: &Parts<'_>) -> Self {
+        let values = TEXTS.map(|(_, text)| text(parts));
+        let texts = values.each_ref().map(|text| text.as_deref().unwrap_or_default()).concat();
+        let lengths = values.map(|text| text.as_deref().map(str::len));
+        Self { tenant, time_ms, received_ms, position: parts.position.cloned(), numbers, texts, lengths }
     }
 
     /// Returns the row of an audit log's entry, with the same columns as [`Self::of`], or `None` if it is invalid. It
-    /// belongs to the tenant that it names, if that one `exists`.
-    pub(crate) fn of_audit(raw: &RawEvent, exists: impl Fn(&str) -> bool) -> Option<Self> {
+    /// belongs to the tenant that it names, if that one `exists`. A row that `is_short` leaves `fields` to [`completed`].
+    pub(crate) fn of_audit(raw: &RawEvent, exists: impl Fn(&str) -> bool, is_short: bool) -> Option<Self> {
         let event = audit::parse(&raw.bytes).ok()?;
-        Some(Self {
-            tenant: event.tenant.as_deref().filter(|name| exists(name)).unwrap_or(PLATFORM).into(),
-            time_ms: event.time_ms,
-            // Such an event is received when it happens.
-            received_ms: event.time_ms,
-            position: raw.position.clone(),
-            content: Content::Audit(raw.bytes.clone()),
-        })
+        let (fields, mut json) = (AuditFields::of(&event), Vec::new());
+        // The column `raw` may spell other characters differently.
+        if !is_short || !raw.bytes.is_ascii() {
+            fields.write_json(&mut json);
+        }
+        let parts = Parts {
+            tenant: event.tenant.as_deref().filter(|name| exists(name)).unwrap_or(PLATFORM),
+            position: raw.position.as_ref(),
+            source: SourceKind::Audit,
+            text: &|name| fields.text(name),
+            product: Some(OWN_PRODUCT),
+            service: Some(SERVICE),
+            fields: std::str::from_utf8(&json).expect("JSON is text"),
+            raw: &raw.bytes,
+        };
+        let numbers = [fields.class_uid, fields.activity_id, fields.severity_id];
+        // Such an event is received when it happens.
+        Some(Self::new(parts.tenant.into(), (event.time_ms, event.time_ms), numbers, &parts))
     }
 
     /// Returns the sort key, as [`Entry::order`] does.
@@ -165,11 +158,7 @@ impl Row {
 
     /// Estimates the size of the row as columns, in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
-        size_of::<Self>()
-            + match &self.content {
-                Content::Values(values) => size_of::<Values>() + values.texts.len(),
-                Content::Audit(entry) => 3 * entry.len(),
-            }
+        size_of::<Self>() + self.texts.len()
     }
 }
 
@@ -177,8 +166,6 @@ impl Row {
 struct Builders {
     numbers: [Int32Builder; NUMBERS.len()],
     texts: [StringBuilder; TEXTS.len()],
-    /// A reused buffer for the JSON of one row.
-    json: Vec<u8>,
 }
 
 impl Builders {
@@ -187,47 +174,41 @@ impl Builders {
         Self {
             numbers: NUMBERS.map(|_| Int32Builder::with_capacity(rows)),
             texts: TEXTS.map(|(name, _)| StringBuilder::with_capacity(rows, rows * size_bytes(name))),
-            json: Vec::new(),
         }
     }
 
     fn append(&mut self, row: &Row) {
-        let numbers = match &row.content {
-            Content::Values(values) => self.append_texts(values),
-            Content::Audit(entry) => self.append_audit(row, entry),
-        };
-        self.numbers.iter_mut().zip(numbers).for_each(|(column, value)| column.append_value(to_i32(value)));
-    }
-
-    fn append_texts(&mut self, values: &Values) -> [u32; NUMBERS.len()] {
-        let mut rest = values.texts.as_str();
-        for (column, length) in self.texts.iter_mut().zip(values.lengths) {
+        self.numbers.iter_mut().zip(row.numbers).for_each(|(column, value)| column.append_value(to_i32(value)));
+        let mut rest = row.texts.as_str();
+        for (column, length) in self.texts.iter_mut().zip(row.lengths) {
             let text;
             (text, rest) = rest.split_at(length.unwrap_or(0));
             column.append_option(length.map(|_| text));
         }
-        values.numbers
     }
+}
 
-    /// Parses an audit log entry, appends its text columns and returns its number columns.
-    fn append_audit(&mut self, row: &Row, entry: &[u8]) -> [u32; NUMBERS.len()] {
-        let event = audit::parse(entry).expect("the row was made of a valid entry");
-        let fields = AuditFields::of(&event);
-        self.json.clear();
-        fields.write_json(&mut self.json);
-        let parts = Parts {
-            tenant: &row.tenant,
-            position: row.position.as_ref(),
-            source: SourceKind::Audit,
-            text: &|name| fields.text(name),
-            product: Some(OWN_PRODUCT),
-            service: Some(SERVICE),
-            fields: std::str::from_utf8(&self.json).expect("JSON is text"),
-            raw: entry,
-        };
-        self.texts.iter_mut().zip(TEXTS).for_each(|(column, (_, text))| column.append_option(text(&parts)));
-        [fields.class_uid, fields.activity_id, fields.severity_id]
+/// Fills in the empty `fields` of audit log entries from `raw`, if the batch has both columns.
+pub(crate) fn completed(batch: RecordBatch) -> Result<RecordBatch, ArrowError> {
+    let (Ok(at), Some(raw)) = (batch.schema().index_of("fields"), batch.column_by_name("raw")) else {
+        return Ok(batch);
+    };
+    let (stored, raw) = (batch.column(at).as_string::<i32>(), raw.as_string::<i32>());
+    if stored.iter().all(|fields| fields != Some("")) {
+        return Ok(batch);
     }
+    let (mut whole, mut json) = (StringBuilder::new(), Vec::new());
+    for (stored, raw) in stored.iter().flatten().zip(raw.iter().flatten()) {
+        stored.as_bytes().clone_into(&mut json);
+        if stored.is_empty() {
+            let event = audit::parse(raw.as_bytes()).map_err(|reason| ArrowError::ParseError(reason.to_string()))?;
+            AuditFields::of(&event).write_json(&mut json);
+        }
+        whole.append_value(std::str::from_utf8(&json)?);
+    }
+    let mut columns = batch.columns().to_vec();
+    columns[at] = Arc::new(whole.finish());
+    RecordBatch::try_new(batch.schema(), columns)
 }
 
 fn order(time_ms: u64, position: Option<&Position>) -> (u64, &str, u64) {
@@ -442,7 +423,11 @@ pub(crate) mod tests {
                 let position = Some(Position { stream: "audit/eu-0".into(), sequence: 1 });
                 let raw = RawEvent { source: SourceKind::Audit, received_ms: 7, position, bytes };
                 let entry = Entry { tenant: tenant.into(), source: raw.source, event: normalise(&raw).unwrap() };
-                assert_eq!(columns(Row::of_audit(&raw, |_| true).into_iter()), batch([&entry].into_iter()));
+                let [whole, short] =
+                    [false, true].map(|is_short| columns(Row::of_audit(&raw, |_| true, is_short).into_iter()));
+                assert_eq!(whole, batch([&entry].into_iter()));
+                assert_eq!(short != whole, more.is_ascii());
+                assert_eq!(completed(short).unwrap(), whole);
             }
         }
     }

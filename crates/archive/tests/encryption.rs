@@ -107,3 +107,23 @@ fn a_file_of_an_erased_tenant_does_not_open_if_it_is_put_back() {
     let report = check(folder.path(), &encrypted(1), |_| true);
     assert!(report.rows == 1 && report.broken[path.to_str().unwrap()].contains("destroyed"), "{report:?}");
 }
+
+#[test]
+fn an_entry_that_is_stored_once_is_read_with_its_fields() {
+    let [whole, short] = [false, true].map(|is_short| {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::open_with(folder.path(), &encrypted(1)).unwrap();
+        is_short.then(|| archive.shorten());
+        let entry = common::leaf("acme", 0);
+        let raw =
+            events::RawEvent { source: entry.source, received_ms: NOW_MS, position: None, bytes: entry.event.raw };
+        archive.take_audit("audit/eu-0", 0, &raw, |_| true, NOW_MS);
+        let open = archive.snapshot(&Tenants::All, archive::Span::ALL).open;
+        let size_bytes = archive.roll(NOW_MS).unwrap().size_bytes;
+        let file = archive::read::Opened::open(&archive.files()[0]).unwrap();
+        let columns = [0, archive::row::schema().index_of("fields").unwrap()];
+        (size_bytes, open, file.read(0, &columns, None).unwrap().next().unwrap().unwrap())
+    });
+    assert!(short.0 < whole.0);
+    assert_eq!((short.1, short.2), (whole.1, whole.2));
+}

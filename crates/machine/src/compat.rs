@@ -96,6 +96,8 @@ pub mod since {
     pub const SAFE_SETUP: Edition = Fourth;
     /// One node watches the sources of its region, and the others tell it what they receive.
     pub const WATCHED_SOURCES: Edition = Fourth;
+    /// Archives, which nodes copy from each other, store an audit log entry once.
+    pub const SHORT_ARCHIVE: Edition = Fourth;
     /// Recordings have tags, lifecycle rules, a longest lock and a quota, their key rotates, and listens have an index.
     pub const MANAGED_BUCKETS: Edition = Fourth;
 }
