@@ -75,7 +75,7 @@ pub(crate) struct Source<'a> {
 }
 
 /// The value of an entry that a correlation counts, compares or sums.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) enum Amount {
     /// The text of the counted fields.
     Text(Arc<str>),

@@ -162,8 +162,12 @@ impl Evaluator {
         // An alert names all events of its window. Other correlations get only as many events as they may keep.
         let satisfied = match (begins, ctx.plan.feeds_others) {
             (true, _) => self.window_state.satisfied(entry.key, usize::MAX),
+            // A large window has passed on its first events when the burst began. Each later one stands for its last.
+            (false, true) if self.window_state.is_large() => {
+                Satisfied::with_limit(entry.key, vec![entry], EVIDENCE_MAX)
+            }
             (false, true) => self.window_state.satisfied(entry.key, EVIDENCE_MAX),
-            (false, false) => Satisfied { key: entry.key, events: Arc::new([]), is_clamped: false, against: None },
+            (false, false) => Satisfied { key: entry.key, events: Arc::default(), is_clamped: false, against: None },
         };
         Some(self.build_match(ctx, begins, satisfied, previous))
     }

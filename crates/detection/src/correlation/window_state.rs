@@ -8,11 +8,13 @@ use super::absent::Absent;
 use super::baseline::Baseline;
 use super::entry::{Amount, Entry, OrderKey, Satisfied};
 use super::shape::{Shape, from_fixed};
-use super::window::Window;
+use super::window::{EVIDENCE_MAX, Window};
 use crate::rules::CorrelationPlan;
 use crate::sigma::INTERVALS_MAX;
+use rustc_hash::FxBuildHasher;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::BuildHasher as _;
 
 /// The maximum number of values kept for a sum. Beyond it the oldest are dropped.
 const SUMMED_MAX: usize = 100_000;
@@ -28,7 +30,7 @@ pub(super) enum WindowState {
     /// The intervals that ended last.
     Overlap(VecDeque<Entry>),
     /// The newest entry of each of the K newest distinct values.
-    Distinct { newest: BTreeMap<OrderKey, Entry>, by_value: BTreeMap<Amount, OrderKey> },
+    Distinct { newest: BTreeMap<OrderKey, Entry>, by_value: BTreeMap<(u64, Amount), OrderKey> },
     /// The partial sequences of each term, and the index of the term that was satisfied last.
     Ordered { terms: Vec<Prefixes>, hit: usize },
     /// The newest entry of each rule, by slot, and the term that was satisfied last.
@@ -96,7 +98,7 @@ impl WindowState {
             }
             (Self::Distinct { newest, by_value }, Shape::Distinct { at_least }) => {
                 let at_least = *at_least as usize;
-                let value = entry.value.clone().unwrap_or(Amount::Number(0));
+                let value = hashed(entry);
                 if let Some(before) = by_value.insert(value, entry.key) {
                     newest.remove(&before).iter().for_each(&mut *on_drop);
                 }
@@ -107,7 +109,7 @@ impl WindowState {
                         break;
                     }
                     let first = first.remove();
-                    by_value.remove(first.value.as_ref().unwrap_or(&Amount::Number(0)));
+                    by_value.remove(&hashed(&first));
                     on_drop(&first);
                 }
                 newest.len() == at_least
@@ -215,7 +217,7 @@ impl WindowState {
     pub(super) fn patch(&mut self, plan: &CorrelationPlan, entry: &Entry, last: OrderKey) {
         let Self::Distinct { newest, by_value } = self else { return };
         let is_over = last.time_ms.saturating_sub(entry.key.time_ms) > plan.timespan_ms;
-        let value = entry.value.clone().unwrap_or(Amount::Number(0));
+        let value = hashed(entry);
         // The state would not keep an entry that has expired, or whose value occurs again later.
         if is_over || by_value.get(&value).is_some_and(|newer| *newer > entry.key) {
             return;
@@ -290,6 +292,11 @@ impl WindowState {
         }
     }
 
+    /// Returns whether a satisfied window has more events than it can pass on.
+    pub(super) fn is_large(&self) -> bool {
+        matches!(self, Self::Count(_) | Self::Distinct { .. } | Self::Sum { .. }) && self.len() > EVIDENCE_MAX
+    }
+
     /// Returns the time of the newest kept entry, or 0.
     pub(super) fn newest_ms(&self) -> u64 {
         let newest = match self {
@@ -339,6 +346,12 @@ impl WindowState {
             _ => {}
         }
     }
+}
+
+/// Returns the value of an entry after its hash, so that a search need not read other texts.
+fn hashed(entry: &Entry) -> (u64, Amount) {
+    let value = entry.value.clone().unwrap_or(Amount::Number(0));
+    (FxBuildHasher.hash_one(&value), value)
 }
 
 /// Extends the partial sequences of an ordered term by an entry, longest first, so that the entry is used once in each.
