@@ -126,3 +126,15 @@ pub fn read_frame(input: &mut impl Read) -> io::Result<Vec<u8>> {
     input.read_exact(&mut bytes)?;
     Ok(bytes)
 }
+
+impl Scan {
+    /// The number of rows in the first batch, and the cap up to which it doubles. All rows that the node sends count as
+    /// read, so a query that ends early should have asked for few.
+    pub const ROWS: (usize, usize) = (128, 8_192);
+
+    /// Returns the request that follows this one.
+    #[must_use]
+    pub fn next(self, after: Vec<u8>) -> Self {
+        Self { after: Some(after), rows_max: self.rows_max.saturating_mul(2).min(Self::ROWS.1), ..self }
+    }
+}

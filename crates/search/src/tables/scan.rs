@@ -20,10 +20,6 @@ use model::sql::{Batch, Scan, Schema};
 use std::sync::Arc;
 use std::{fmt, io};
 
-/// The number of rows in the first batch, and the cap up to which it doubles. All rows that the node sends count as
-/// read, so a query that ends early should have asked for few.
-const BATCH_ROWS: (usize, usize) = (128, 8_192);
-
 /// The node that has started the query.
 pub trait Node: fmt::Debug + Send + Sync {
     /// Returns the schema of each table.
@@ -74,7 +70,7 @@ impl TableProvider for Table {
             Boundedness::Bounded,
         ));
         let conditions = filters.iter().flat_map(|filter| conditions::of(filter, &self.schema)).collect();
-        let rows_max = limit.unwrap_or(usize::MAX).clamp(1, BATCH_ROWS.0);
+        let rows_max = limit.unwrap_or(usize::MAX).clamp(1, Scan::ROWS.0);
         let first = Scan { table: self.number, columns, conditions, after: None, rows_max };
         Ok(Arc::new(ScanExec { first, size_rows: self.size_rows, node: Arc::clone(&self.node), properties }))
     }
@@ -127,7 +123,6 @@ impl ExecutionPlan for ScanExec {
 /// Reads a batch, and stores the request for the next one.
 fn step(node: &dyn Node, schema: &SchemaRef, scan: Scan, next: &mut Option<Scan>) -> Result<RecordBatch> {
     let (Batch { rows, more }, cells) = node.rows(&scan)?;
-    let rows_max = (scan.rows_max * 2).min(BATCH_ROWS.1);
-    *next = more.map(|after| Scan { after: Some(after), rows_max, ..scan });
+    *next = more.map(|after| scan.next(after));
     columns::batch(schema, rows, &cells)
 }

@@ -17,6 +17,7 @@ use machine::control::table::TableDetails;
 use machine::reads::reader::Reader;
 use machine::records::index::{IndexState, Phase};
 use model::codec::encode;
+use model::column::Form;
 use model::filter::Filter;
 use model::{Column, FieldId, Index, Record};
 use planner::Planner;
@@ -194,4 +195,19 @@ fn whole_table() -> Plan {
 
 fn building() -> Problem {
     Problem::conflict("the required index is being built: retry when it is ready")
+}
+
+/// Returns the range of an index that a filter on nothing but its first field selects.
+pub(crate) fn plain_range(reader: &Reader, target: &Target, filter: &Filter) -> Option<IndexRange> {
+    let mut states = reader.indexes(target.tenant.id, target.table.id).ok()?;
+    let is_plain = |column: &Column| {
+        column.form == Form::Plain
+            && target.table.field_by_id(column.field).is_some_and(|field| !field.kind.is_nested())
+    };
+    states.retain(|state| state.index.fields.iter().all(is_plain));
+    let query = Query { filter: filter.clone(), order: Order::default() };
+    let finder = Finder { target, states: &states, query: &query };
+    let (range, index) = finder.range(None).ok()??;
+    let first = index.fields.first()?.field;
+    (!range.descending && range.conditions.iter().all(|condition| condition.field == first)).then_some(range)
 }

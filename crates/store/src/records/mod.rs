@@ -22,6 +22,7 @@ mod replay;
 mod report;
 pub mod routes;
 mod slots;
+mod spare;
 mod sql;
 mod validity;
 mod versions;
@@ -38,6 +39,7 @@ pub struct Records {
     exports: pins::Pins<pins::Snapshot>,
     /// Finds the program for queries in SQL, which may be installed while the node runs.
     locate_engine: OnceLock<fn() -> Option<PathBuf>>,
+    spare_engine: Arc<spare::Spare>,
     query_slots: slots::Slots,
     node: Arc<Node>,
     patterns: Patterns,
@@ -49,6 +51,7 @@ impl Records {
         Self {
             exports: pins::Pins::new(),
             locate_engine: OnceLock::new(),
+            spare_engine: Arc::default(),
             query_slots: Default::default(),
             recovery_points: recovery_limits::RecoveryPoints::new(&node),
             node,

@@ -28,6 +28,7 @@ use rows::Source;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The time of a query that names none, and the longest one, which leaves a margin to the limit of all requests.
@@ -110,7 +111,13 @@ impl Records {
             return Err(Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER));
         };
         let slot = self.query_slots.take(tenant.id).await?;
-        self.in_background(move || Program::start(&path, query, slot)).await?
+        let (spare, threads) = (Arc::clone(&self.spare_engine), self.node.world.background.clone());
+        let start = move || {
+            let program = Program::start(&spare, &path, query, slot);
+            threads.spawn_blocking(move || spare.refill(&path));
+            program
+        };
+        self.in_background(start).await?
     }
 
     /// Checks that the session may read the tables.

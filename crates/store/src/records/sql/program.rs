@@ -2,6 +2,7 @@
 
 use super::rows::{self, Source};
 use crate::records::slots::Slot;
+use crate::records::spare::Spare;
 use api::ApiResult;
 use api::problem::Problem;
 use machine::reads::reader::Reader;
@@ -10,7 +11,7 @@ use parking_lot::Mutex;
 use replica::problems::internal;
 use std::io;
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout};
 use std::sync::Arc;
 
 /// Dropping this kills the program.
@@ -41,11 +42,8 @@ impl Drop for Program {
 }
 
 impl Program {
-    pub(super) fn start(path: &Path, query: Query, slot: Slot) -> ApiResult<Self> {
-        let mut command = Command::new(path);
-        // The message of a panic could quote a value, which must not be in the node's log.
-        command.arg(sql::ARGUMENT).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut child = command.spawn().map_err(|error| internal("holdfast-search cannot be started", &error))?;
+    pub(super) fn start(spare: &Spare, path: &Path, query: Query, slot: Slot) -> ApiResult<Self> {
+        let mut child = spare.get(path).map_err(|error| internal("holdfast-search cannot be started", &error))?;
         let (input, output) = child.stdin.take().zip(child.stdout.take()).expect("both pipes were asked for");
         Ok(Self { child: Arc::new(Mutex::new(child)), input, output, query, _slot: slot })
     }
@@ -68,15 +66,21 @@ impl Program {
     pub(super) fn serve(&mut self, reader: &Reader, sources: &mut [Source]) -> ApiResult<Answer> {
         let schemas = rows::schemas(reader, sources)?;
         sql::send(&mut self.input, &schemas).map_err(|error| self.lost(&error))?;
+        let mut ahead = None;
         loop {
             let scan = match self.receive()? {
                 Request::Rows(scan) => scan,
                 Request::Done(result) => return result.map_err(|failure| self.problem(failure)),
                 Request::Tables(_) => return Err(unexpected()),
             };
-            let (batch, cells) = sources.get_mut(scan.table).ok_or_else(unexpected)?.read(reader, &scan)?;
+            let source = sources.get_mut(scan.table).ok_or_else(unexpected)?;
+            let known = ahead.take().filter(|(expected, _)| *expected == scan);
+            let (batch, cells) = known.map_or_else(|| source.read(reader, &scan), |(_, rows)| rows)?;
+            source.note_sent(&scan, &batch);
             let sent = sql::send(&mut self.input, &batch).and_then(|()| sql::write_frame(&mut self.input, &cells));
             sent.map_err(|error| self.lost(&error))?;
+            // Reads on while the program works.
+            ahead = batch.more.map(|after| scan.next(after)).map(|next| (next.clone(), source.read(reader, &next)));
         }
     }
 

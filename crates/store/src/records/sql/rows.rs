@@ -5,6 +5,7 @@
 
 use crate::records::{filter, find};
 use api::ApiResult;
+use machine::command::IndexRange;
 use machine::reads::reader::Reader;
 use machine::records::index::{IndexState, Phase};
 use model::cells::Rows;
@@ -53,18 +54,23 @@ impl Source {
         Self { target, fields: BTreeSet::new(), count: 0 }
     }
 
-    /// Returns the next rows of a scan with their cells.
-    pub(super) fn read(&mut self, reader: &Reader, scan: &Scan) -> ApiResult<(Batch, Vec<u8>)> {
-        let columns = scan.columns.iter().map(|column| self.field(*column).map(|field| field.id)).collect();
+    /// Counts rows as read. Those that were read ahead and never sent are not.
+    pub(super) fn note_sent(&mut self, scan: &Scan, batch: &Batch) {
         let names: Vec<String> =
             scan.columns.iter().filter_map(|column| Some(self.field(*column)?.name.clone())).collect();
         self.fields.extend(names);
+        self.count += batch.rows as u64;
+    }
+
+    /// Returns the next rows of a scan with their cells.
+    pub(super) fn read(&self, reader: &Reader, scan: &Scan) -> ApiResult<(Batch, Vec<u8>)> {
+        let columns = scan.columns.iter().map(|column| self.field(*column).map(|field| field.id)).collect();
         let mut rows = Rows::new(columns, visible_ids(&self.target));
         let more = match self.indexed_filter(reader, &scan.conditions)? {
             Some(filter) => self.by_index(reader, &filter, scan, &mut rows)?,
             None => self.by_key(reader, scan, &mut rows)?,
         };
-        self.count += rows.count as u64;
+
         Ok((Batch { rows: rows.count, more }, rows.cells))
     }
 
@@ -110,7 +116,20 @@ impl Source {
     }
 
     fn by_index(&self, reader: &Reader, filter: &Filter, scan: &Scan, rows: &mut Rows) -> ApiResult<Option<Vec<u8>>> {
-        let mut after = scan.after.clone();
+        let (target, mut after) = (&self.target, scan.after.clone());
+        let is_plain = target.evolved().is_empty() && target.restricted.keys().is_empty();
+        if let Some(range) = find::plain_range(reader, target, filter).filter(|_| is_plain) {
+            let range = IndexRange { after, limit: scan.rows_max.clamp(1, BATCH_RECORDS_MAX) as u32, ..range };
+            let mut decoded = Ok(());
+            let more = reader.visit_index((target.tenant.id, target.table.id), &range, |key, stored| {
+                if rows.push_stored(key, stored).is_none() {
+                    decoded = decode(stored).map(|record| rows.push(key, &masked(target, key, &record)));
+                }
+                if decoded.is_err() || is_full(rows, scan) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            });
+            decoded.map_err(|error| internal("a record is damaged", &error))?;
+            return more.map_err(|error| internal("records cannot be read", &error));
+        }
         for _ in 0..BATCH_STEPS_MAX {
             let limit = scan.rows_max.saturating_sub(rows.count).max(1);
             let (records, more) = find::scan(reader, &self.target, Some(filter), after.as_deref(), limit)?;

@@ -1,0 +1,42 @@
+//! A `holdfast-search` that waits for the next query in SQL. Like any other, it serves one and exits.
+
+use model::sql;
+use parking_lot::Mutex;
+use std::io;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+#[derive(Default)]
+pub(super) struct Spare(Mutex<Option<Child>>);
+
+impl Spare {
+    /// Returns the waiting program, or a new one.
+    pub(super) fn get(&self, path: &Path) -> io::Result<Child> {
+        self.take().map_or_else(|| spawn(path), Ok)
+    }
+
+    fn take(&self) -> Option<Child> {
+        let mut child = self.0.lock().take()?;
+        matches!(child.try_wait(), Ok(None)).then_some(child)
+    }
+
+    /// A failure is left to the next query to report.
+    pub(super) fn refill(&self, path: &Path) {
+        let mut spare = self.0.lock();
+        *spare = spare.take().or_else(|| spawn(path).ok());
+    }
+}
+
+impl Drop for Spare {
+    fn drop(&mut self) {
+        if let Some(mut child) = self.take() {
+            let _ = child.kill().and_then(|()| child.wait());
+        }
+    }
+}
+
+fn spawn(path: &Path) -> io::Result<Child> {
+    let mut command = Command::new(path);
+    // The message of a panic could quote a value, which must not be in the node's log.
+    command.arg(sql::ARGUMENT).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()
+}
