@@ -51,6 +51,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 use stream::QuicStream;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -143,6 +144,8 @@ impl QuicLink {
             entropy: options.entropy,
             slots: Mutex::new(slots.map(|(node, address)| (node, Slot::new(node, Some(address)))).collect()),
             handler: OnceLock::new(),
+            threads: Handle::current(),
+            bulk_threads: OnceLock::new(),
             tasks: Mutex::new(JoinSet::new()),
             services: (0..=u8::MAX)
                 .filter_map(crate::frame::service_from_number)
@@ -165,6 +168,11 @@ impl QuicLink {
         let (_, identity, _) = tls::read_credentials(certificate_pem, key_pem)?;
         tls::read_roots(roots_pem)?;
         Ok(identity)
+    }
+
+    /// Runs later bulk connections on other threads: their encryption, their sending and their handlers.
+    pub fn run_bulk_on(&self, threads: Handle) {
+        self.shared.bulk_threads.get_or_init(|| threads);
     }
 
     pub fn identity(&self) -> &Identity {
@@ -279,7 +287,7 @@ impl Link for QuicLink {
 
     fn serve(&self, handler: Arc<dyn Handler>) {
         if self.shared.handler.set(handler).is_ok() {
-            self.shared.spawn(serve::accept(self.shared.clone()));
+            self.shared.spawn(false, serve::accept(self.shared.clone()));
         }
     }
 

@@ -1,6 +1,6 @@
-//! Threads beside those of Raft, the links to other nodes and the Core API, which must never run here.
+//! Threads beside those of Raft, its links and the Core API, which must never run here.
 //!
-//! The archive, backups and the S3 endpoint have a low priority, so the kernel gives them all the time that requests
+//! The archive, backups and recordings have a low priority, so the kernel gives them all the time that requests
 //! leave, and little else. Detection has to keep up, so its threads get the same share as those that serve requests.
 
 use node::host::Threads;

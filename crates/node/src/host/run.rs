@@ -129,6 +129,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     if blobs.is_none() && (is_joining || has_lost_disk) {
         s3_server::refuse_buckets(&*link, &known.get(), own).await?;
     }
+    link.run_bulk_on(s3_threads.clone());
     let world =
         World { clock, entropy, engine, background, detection, link: Arc::clone(&link) as Arc<dyn transport::Link> };
     let (rules_sender, rules) = watch::channel(RuleSnapshot {

@@ -3,7 +3,7 @@
 use super::error::Code;
 use super::hello::{reason, refuse};
 use super::serve::serve_connection;
-use super::shared::Shared;
+use super::shared::{BULK_ID_BYTES, Shared};
 use super::slot::{Established, Route, Slot};
 use crate::frame::{Decoder, HELLO_BYTES_MAX, Hello, length, welcome_decode};
 use crate::identity::{Identity, IdentityError};
@@ -53,7 +53,7 @@ pub(super) async fn connection(shared: &Arc<Shared>, slot: &Arc<Slot>) -> Result
             Route::Closed => return Err(LinkError::Unreachable(slot.node())),
             Route::Dialling => {}
             // Dials in a separate task, because the caller may time out before a handshake over a long distance ends.
-            Route::Dial(address) => shared.spawn(run(shared.clone(), slot.clone(), address)),
+            Route::Dial(address) => shared.spawn(slot.is_bulk(), run(shared.clone(), slot.clone(), address)),
         }
         // A caller waits for one dial at most: if that fails, the next round returns `Closed`.
         may_dial = false;
@@ -98,7 +98,12 @@ fn choose(found: impl Iterator<Item = SocketAddr>, local: SocketAddr) -> Option<
 async fn dial(shared: &Shared, slot: &Slot, address: &Address) -> Result<(Identity, Established), DialError> {
     let to = slot.node();
     let address = look_up(address, shared.endpoint.local_addr().map_err(DialError::Local)?).await?;
-    let client = quinn::ClientConfig::clone(&shared.client.load());
+    let mut client = quinn::ClientConfig::clone(&shared.client.load());
+    if slot.is_bulk() {
+        let mut id = [0; BULK_ID_BYTES];
+        shared.entropy.fill(&mut id);
+        client.initial_dst_cid_provider(Arc::new(move || quinn::ConnectionId::new(&id)));
+    }
     let connection = shared.endpoint.connect_with(client, address, SERVER_NAME)?.await?;
     let identity = shared.authenticate(&connection).and_then(|identity| {
         let found = identity.node;

@@ -4,7 +4,7 @@
 
 use super::error::Code;
 use super::hello::{read_hello, reason, refuse};
-use super::shared::{Limits, Shared, log_panic};
+use super::shared::{BULK_ID_BYTES, Limits, Shared, log_panic};
 use super::slot::{Established, Slot};
 use super::stream::{self, COPY_BYTES_MAX, QuicStream, ReadError, SendHalf};
 use crate::frame::{Decoder, FrameError, LENGTH_BYTES, Opening, Response, length, welcome_encode};
@@ -55,14 +55,16 @@ pub(super) async fn accept(shared: Arc<Shared>) {
                 let _ = incoming.retry();
             }
             Ok(permit) => {
-                let shared = shared.clone();
-                tasks.spawn(async move {
+                let (threads, shared) =
+                    (shared.threads(incoming.orig_dst_cid().len() == BULK_ID_BYTES), shared.clone());
+                let serving = async move {
                     let welcomed = timeout(HANDSHAKE_TIMEOUT, welcome(&shared, incoming)).await;
                     drop(permit);
                     if let Ok(Some((slot, peer, connection))) = welcomed {
                         serve_connection(shared, slot, peer, connection).await;
                     }
-                });
+                };
+                tasks.spawn_on(serving, &threads);
             }
             Err(_) => incoming.refuse(),
         }

@@ -12,11 +12,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinError, JoinSet};
 
 /// Maximum number of refusals in the status.
 const REFUSALS_MAX: usize = 16;
+
+/// The size of the first connection id of a bulk connection; others have 20 bytes. `quinn` drives a connection on the
+/// threads that accept it, which is before its hello.
+pub(super) const BULK_ID_BYTES: usize = 19;
 
 /// State shared by the tasks of a link.
 pub(super) struct Shared {
@@ -33,6 +38,10 @@ pub(super) struct Shared {
     pub(super) boot: u64,
     pub(super) slots: Mutex<BTreeMap<NodeId, Arc<Slot>>>,
     pub(super) handler: OnceLock<Arc<dyn Handler>>,
+    /// The threads of connections. Those of the caller that dials may have a low priority.
+    pub(super) threads: Handle,
+    /// The threads of bulk connections, if they have their own.
+    pub(super) bulk_threads: OnceLock<Handle>,
     pub(super) tasks: Mutex<JoinSet<()>>,
     pub(super) services: BTreeMap<Service, Limits>,
     pub(super) accepted: AtomicU64,
@@ -97,12 +106,16 @@ impl Shared {
         refusals.push_back((address, reason));
     }
 
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+    pub(super) fn threads(&self, is_bulk: bool) -> Handle {
+        self.bulk_threads.get().filter(|_| is_bulk).cloned().unwrap_or_else(|| self.threads.clone())
+    }
+
+    pub(super) fn spawn(&self, is_bulk: bool, task: impl Future<Output = ()> + Send + 'static) {
         let mut tasks = self.tasks.lock().expect("no holder panics");
         while let Some(done) = tasks.try_join_next() {
             log_panic(done);
         }
-        tasks.spawn(task);
+        tasks.spawn_on(task, &self.threads(is_bulk));
     }
 }
 
