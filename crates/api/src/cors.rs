@@ -16,7 +16,7 @@ pub struct Origins(Arc<[HeaderValue]>);
 
 /// Response headers that pages may read, in addition to those that are always readable.
 const EXPOSED: &str = "etag, location, retry-after, www-authenticate, holdfast-session, holdfast-request, idempotency-replayed, \
-     holdfast-warning, holdfast-topology, preference-applied";
+     holdfast-warning, holdfast-topology, holdfast-leader, preference-applied";
 const METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE";
 /// The time in seconds for which a browser may cache the permission: the longest that browsers accept.
 const MAX_AGE_SECONDS: &str = "7200";

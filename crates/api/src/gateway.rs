@@ -46,6 +46,11 @@ pub trait Gateway: Send + Sync + 'static {
         false
     }
 
+    /// Returns the URL of the node that leads a tenant's group, unless the client has asked that one itself.
+    fn leader(&self, _tenant: TenantId, _is_relayed: bool) -> Option<String> {
+        None
+    }
+
     /// Returns where the requests for a tenant of this name are served.
     fn place(&self, _tenant: &str) -> Place {
         Place::Here { version: (0, 0, 0), may_move: false }

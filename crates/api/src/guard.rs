@@ -42,6 +42,9 @@ const TRACE_PARENT: HeaderName = HeaderName::from_static("traceparent");
 /// The epoch of the topology. When it rises, clients ask for the nodes again.
 const TOPOLOGY: HeaderName = HeaderName::from_static("holdfast-topology");
 
+/// The node that serves the records of the session's tenant without asking another.
+const LEADER: HeaderName = HeaderName::from_static("holdfast-leader");
+
 /// A route behind the guard. Axum's `from_fn` would box and clone the route once more for each request.
 #[derive(Clone)]
 pub(crate) struct Guarded {
@@ -154,6 +157,11 @@ async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> R
     if epoch > 0 {
         headers.insert(TOPOLOGY, epoch.into());
     }
+    if let Some((tenant, _)) = total.filter(|_| has_records(route_name(route.as_ref())))
+        && let Some(url) = guard.gateway.leader(tenant, is_relayed).and_then(|url| url.try_into().ok())
+    {
+        headers.insert(LEADER, url);
+    }
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     let elapsed = guard.gateway.monotonic().saturating_sub(started);
@@ -253,6 +261,10 @@ fn hex(id: u128) -> HeaderValue {
 fn method_name(method: &Method) -> &'static str {
     const KNOWN: [&str; 7] = ["GET", "PUT", "PATCH", "POST", "DELETE", "HEAD", "OPTIONS"];
     KNOWN.into_iter().find(|known| *known == method.as_str()).unwrap_or("OTHER")
+}
+
+fn has_records(route: &str) -> bool {
+    route.starts_with("/v1/tenants/{tenant}/tables/{table}/records") || route == "/v1/tenants/{tenant}/transactions"
 }
 
 fn route_name(route: Option<&MatchedPath>) -> &str {

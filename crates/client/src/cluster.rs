@@ -215,7 +215,8 @@ impl Cluster {
                     continue;
                 }
                 if let Next::Done(answer) = course.judge(request, region, &node, result)? {
-                    self.nodes.answered(region, &node);
+                    let leader = answer.header("holdfast-leader").filter(|_| self.discovers);
+                    self.nodes.answered(region, &node, leader, &asked);
                     return Ok(answer);
                 }
             }

@@ -50,6 +50,8 @@ struct State {
     has_gone_back: bool,
     /// The addresses that any list has had.
     named: BTreeSet<String>,
+    /// The leaders that have failed while another node responded. This client may have no route to them.
+    avoided: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -72,7 +74,14 @@ impl Nodes {
         };
         let regions = regions.into_iter().map(known).collect();
         let first = (0, Instant::now());
-        Self(Mutex::new(State { regions, first, epoch: 0, has_gone_back: false, named: BTreeSet::new() }))
+        Self(Mutex::new(State {
+            regions,
+            first,
+            epoch: 0,
+            has_gone_back: false,
+            named: BTreeSet::new(),
+            avoided: BTreeSet::new(),
+        }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -93,11 +102,15 @@ impl Nodes {
         })
     }
 
-    /// Makes the node that answered the first choice.
-    pub(crate) fn answered(&self, region: usize, node: &str) {
+    /// Makes the node that answered the first choice, or the leader that it has named.
+    pub(crate) fn answered(&self, region: usize, node: &str, leader: Option<&str>, asked: &[(usize, String)]) {
         let mut state = self.state();
+        state.avoided.extend(asked.iter().map(|(_, url)| url).filter(|url| Some(url.as_str()) == leader).cloned());
+        state.avoided.remove(node);
+        let leader = leader.filter(|url| !state.avoided.contains(*url));
         let nodes = &mut state.regions[region].nodes;
-        let at = nodes.iter().position(|known| known == node).unwrap_or(0);
+        let place = |url: &str| nodes.iter().position(|known| known == url);
+        let at = leader.and_then(place).or_else(|| place(node)).unwrap_or(0);
         nodes.rotate_left(at);
         if state.first.0 != region {
             state.first = (region, Instant::now());
@@ -170,6 +183,19 @@ mod tests {
         }
         let hosts: Vec<String> = asked.iter().map(|(place, url)| url.replace("https://", &place.to_string())).collect();
         hosts.join(" ")
+    }
+
+    #[test]
+    fn a_known_leader_is_preferred_until_it_fails() {
+        let nodes = Nodes::new(vec![vec!["https://a".into(), "https://b".into()]]);
+        let after = |leader, asked: &[_]| {
+            nodes.answered(0, "https://a", Some(leader), asked);
+            order(&nodes)
+        };
+        assert_eq!(after("https://stranger", &[]), "0a 0b");
+        assert_eq!(after("https://b", &[]), "0b 0a");
+        assert_eq!(after("https://b", &[(0, "https://b".into())]), "0a 0b");
+        assert_eq!(after("https://b", &[]), "0a 0b");
     }
 
     #[test]

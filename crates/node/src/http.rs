@@ -124,6 +124,12 @@ impl api::Gateway for Gateway {
         self.node.known.with(|topology| topology.regions.get(&self.node.region.id) == Some(&RegionState::Leaving))
     }
 
+    fn leader(&self, tenant: TenantId, is_relayed: bool) -> Option<String> {
+        let (node, group) = (&self.node, &self.node.data_of(tenant).group);
+        let leader = group.leader().filter(|id| (is_relayed || *id != node.local.id) && node.holds(group.id()))?;
+        node.known.with(|topology| Some(format!("https://{}", topology.cluster.node(leader)?.1.api)))
+    }
+
     fn place(&self, tenant: &str) -> Place {
         // An unknown tenant is refused here. If it is created meanwhile, its place differs, and a read is repeated.
         let unknown = Place::Here { version: (u16::MAX, 0, 0), may_move: true };

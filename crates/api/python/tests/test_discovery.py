@@ -46,6 +46,12 @@ class Order(unittest.TestCase):
             nodes.learn(0, listing(epoch, names))
             self.assertEqual(" ".join(url.removeprefix("https://") for _, url in nodes.walk()), order, epoch)
 
+    def test_a_known_leader_is_preferred_until_it_fails(self) -> None:
+        nodes = Nodes.of([["a", "b"]])
+        for leader, asked, first in [("stranger", [], "a"), ("b", [], "b"), ("b", ["b"], "a"), ("b", [], "a")]:
+            nodes.prefer(0, "a", leader, asked)
+            self.assertEqual(next(nodes.walk()), (0, first))
+
 
 class Requests(unittest.TestCase):
     """A client that was given one node."""

@@ -62,7 +62,9 @@ export class Delivery {
     async #round() {
         const { nodes } = this.#route;
         const isWrite = !isRead(this.#request);
+        const asked = [];
         for (const [region, url] of nodes.walk()) {
+            asked.push(url);
             if (this.#leftMs <= 0)
                 break;
             // Nothing was changed. After an attempt that ends too early, nobody could say so.
@@ -80,7 +82,7 @@ export class Delivery {
                 this.#elsewhere = result;
             }
             else if ("status" in result && !PASSING.includes(result.status)) {
-                nodes.prefer(region, url);
+                nodes.prefer(region, url, (this.#route.discover && result.headers.get("holdfast-leader")) || "", asked);
                 return result;
             }
             else {

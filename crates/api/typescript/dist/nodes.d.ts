@@ -14,8 +14,8 @@ export declare class Nodes {
     get count(): number;
     /** Yields each node once, also those that are learnt meanwhile. */
     walk(): Generator<[Region, string]>;
-    /** Begins the next request with the node that has responded. */
-    prefer(region: Region, url: string): void;
+    /** Begins the next request with the node that has responded, or with the leader that it has named. */
+    prefer(region: Region, url: string, leader?: string, asked?: readonly string[]): void;
     note(url: string, hasResponded: boolean): void;
     isAlive(url: string): boolean;
     /** Takes the list that a node of `from` has sent. An address that no list has had stays: it may be a load balancer. */

@@ -11,6 +11,8 @@ export class Nodes {
     #regions;
     /** The addresses that any list has had. */
     #named = new Set();
+    /** The leaders that have failed while another node responded. This client may have no route to them. */
+    #avoided = new Set();
     #heardMs = new Map();
     #first;
     constructor(regions) {
@@ -34,9 +36,13 @@ export class Nodes {
             yield next;
         }
     }
-    /** Begins the next request with the node that has responded. */
-    prefer(region, url) {
-        region.urls.sort((one, other) => Number(one !== url) - Number(other !== url));
+    /** Begins the next request with the node that has responded, or with the leader that it has named. */
+    prefer(region, url, leader = "", asked = []) {
+        if (asked.includes(leader))
+            this.#avoided.add(leader);
+        this.#avoided.delete(url);
+        const first = region.urls.includes(leader) && !this.#avoided.has(leader) ? leader : url;
+        region.urls.sort((one, other) => Number(one !== first) - Number(other !== first));
         if (region !== this.#first?.region)
             this.#first = { region, sinceMs: performance.now() };
     }

@@ -76,7 +76,9 @@ export class Delivery {
   async #round(): Promise<Answer | undefined> {
     const { nodes } = this.#route;
     const isWrite = !isRead(this.#request);
+    const asked: string[] = [];
     for (const [region, url] of nodes.walk()) {
+      asked.push(url);
       if (this.#leftMs <= 0) break;
       // Nothing was changed. After an attempt that ends too early, nobody could say so.
       if (isWrite && this.#refusal && !this.#tiedTo && this.#leftMs < REFUSAL_MS) return this.#refusal;
@@ -89,7 +91,7 @@ export class Delivery {
       if ("status" in result && (await this.#discover(region, url, result))) {
         this.#elsewhere = result;
       } else if ("status" in result && !PASSING.includes(result.status)) {
-        nodes.prefer(region, url);
+        nodes.prefer(region, url, (this.#route.discover && result.headers.get("holdfast-leader")) || "", asked);
         return result;
       } else {
         this.#note(region, url, result);

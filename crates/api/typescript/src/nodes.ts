@@ -23,6 +23,8 @@ export class Nodes {
   readonly #regions: Region[];
   /** The addresses that any list has had. */
   readonly #named = new Set<string>();
+  /** The leaders that have failed while another node responded. This client may have no route to them. */
+  readonly #avoided = new Set<string>();
   readonly #heardMs = new Map<string, number>();
   #first?: { region: Region; sinceMs: number };
 
@@ -48,9 +50,12 @@ export class Nodes {
     }
   }
 
-  /** Begins the next request with the node that has responded. */
-  prefer(region: Region, url: string) {
-    region.urls.sort((one, other) => Number(one !== url) - Number(other !== url));
+  /** Begins the next request with the node that has responded, or with the leader that it has named. */
+  prefer(region: Region, url: string, leader = "", asked: readonly string[] = []) {
+    if (asked.includes(leader)) this.#avoided.add(leader);
+    this.#avoided.delete(url);
+    const first = region.urls.includes(leader) && !this.#avoided.has(leader) ? leader : url;
+    region.urls.sort((one, other) => Number(one !== first) - Number(other !== first));
     if (region !== this.#first?.region) this.#first = { region, sinceMs: performance.now() };
   }
 

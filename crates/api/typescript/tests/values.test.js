@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { Cluster } from "../dist/index.js";
+import { Nodes } from "../dist/nodes.js";
 
 /** Returns a client that records its requests, and gets this body for each. */
 function client(body = {}) {
@@ -110,4 +111,13 @@ test("a stale feed warns, and goes on", async ({ mock }) => {
   const { calls } = client({ changes: [{ id: "1", key: "c" }], stale: true });
   assert.equal((await calls.follow("Ag", { filter: "a = 1" }).next()).value.key, "c");
   assert.match(warn.mock.calls[0].arguments[0], /calls may be wrong/);
+});
+
+test("a known leader is preferred until it fails", () => {
+  const nodes = new Nodes([["a", "b"]]);
+  const after = (leader, asked) => {
+    nodes.prefer(nodes.walk().next().value[0], "a", leader, asked);
+    return nodes.walk().next().value[1];
+  };
+  assert.deepEqual([after("stranger"), after("b"), after("b", ["b"]), after("b")], ["a", "b", "a", "a"]);
 });

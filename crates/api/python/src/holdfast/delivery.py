@@ -87,7 +87,9 @@ class Delivery:
         raise UnavailableError(self._why)
 
     async def _round(self) -> Answer | None:
+        asked = []
         for region, url in self.nodes.walk():
+            asked.append(url)
             # A copy may have learnt them. With an unreadable one, the earlier ones stay.
             with contextlib.suppress(OSError, ValueError, TypeError):
                 self.pool.trust(self.nodes.authorities)
@@ -102,7 +104,7 @@ class Delivery:
                     continue
                 self._tied_to = region
             if answer := await self._attempt(region, url, left):
-                self.nodes.prefer(region, url)
+                self.nodes.prefer(region, url, answer.headers.get("holdfast-leader") if self.discover else None, asked)
                 return answer
         return None
 

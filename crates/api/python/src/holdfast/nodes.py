@@ -44,6 +44,8 @@ class Nodes:
     """The authorities of the last list."""
     has_gone_back: bool = False
     """Whether `epoch` is lower than the one before: its node lags, or the cluster was restored."""
+    avoided: frozenset[str] = frozenset()
+    """The leaders that have failed while another node responded. This client may have no route to them."""
 
     @classmethod
     def of(cls, regions: Sequence[Sequence[str]]) -> Nodes:
@@ -64,11 +66,13 @@ class Nodes:
             places = sorted(range(len(self.regions)), key=lambda at: (self.regions[at].has_left, at != self.first[0]))
             return [(place, url) for place in places for url in self.regions[place].urls]
 
-    def prefer(self, place: int, url: str) -> None:
-        """Begin the next request with the node that answered."""
+    def prefer(self, place: int, url: str, leader: str | None = None, asked: Sequence[str] = ()) -> None:
+        """Begin the next request with the node that answered, or with the leader that it has named."""
         with LOCK:
             region = self.regions[place]
-            region.urls = tuple(sorted(region.urls, key=lambda other: other != url))
+            self.avoided = self.avoided.union(one for one in asked if one == leader) - {url}
+            first = leader if leader in region.urls and leader not in self.avoided else url
+            region.urls = tuple(sorted(region.urls, key=lambda other: other != first))
             if place != self.first[0]:
                 self.first = (place, time.monotonic())
 
