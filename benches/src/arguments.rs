@@ -161,6 +161,12 @@ pub enum Which {
     HoldfastPlain,
     /// With reads that ask for `/healthz` instead of a record, to show what HTTPS and the clients cost.
     HoldfastEmpty,
+    /// Without detection rules.
+    HoldfastNoRules,
+    /// Without the archive of events.
+    HoldfastNoArchive,
+    /// With clients that are spread over the nodes, as behind a load balancer.
+    HoldfastSpread,
     /// A primary and two standbys, with quorum commit, TLS, row-level security and pgaudit.
     Postgres,
     /// With TLS, as in Holdfast.

@@ -27,6 +27,11 @@ pub const PLAIN: &str = "Holdfast, plain disks";
 /// Its name if reads ask for `/healthz` instead of a record, which shows what HTTPS and the clients cost.
 pub const EMPTY: &str = "Holdfast, empty responses";
 
+/// Its names without rules, without an archive, and with clients that ignore the leader.
+pub const NO_RULES: &str = "Holdfast, no rules";
+pub const NO_ARCHIVE: &str = "Holdfast, no archive";
+pub const SPREAD: &str = "Holdfast, clients spread";
+
 /// A cluster with tenants.
 pub struct Holdfast {
     name: &'static str,
@@ -46,9 +51,11 @@ impl Holdfast {
         tenants: usize,
         rules: Option<&Path>,
     ) -> Result<Self> {
-        let mut lab = Lab::init(binary, folder, "eu", 3, rules)?;
-        if name == PLAIN {
-            lab.leave_disks_plain()?;
+        let mut lab = Lab::init(binary, folder, "eu", 3, rules.filter(|_| name != NO_RULES))?;
+        match name {
+            PLAIN => lab.leave_disks_plain()?,
+            NO_ARCHIVE => lab.configure("\n[archive]\nenabled = false\n")?,
+            _ => {}
         }
         lab.start().await?;
         Ok(Self { name, ..Self::over(lab, tenants).await? })
@@ -121,6 +128,15 @@ impl Holdfast {
         Ok(HoldfastClient { connection, target: self.target(address, tenancy)?, durability: None, level: "" })
     }
 
+    /// Opens a client of the node that this one names as the leader, as the client libraries do.
+    async fn client_of_leader(&self, node: usize, tenancy: usize) -> Result<HoldfastClient> {
+        let mut client = self.client(node, tenancy, Protocol::Http1).await?;
+        let answer = client.ask(Method::GET, "none", Bytes::new()).await?;
+        let Some(url) = answer.headers.get("holdfast-leader") else { return Ok(client) };
+        let leader = self.lab.nodes().iter().position(|one| *url == format!("https://{}", one.api));
+        self.client(leader.context("the leader is no node")?, tenancy, Protocol::Http1).await
+    }
+
     /// Sums a metric over the nodes.
     async fn total(&self, name: &str, label: &str) -> Result<f64> {
         let mut total = 0.0;
@@ -155,14 +171,16 @@ impl Product for Holdfast {
         let protocol = if sharing > 1 { Protocol::Http2 } else { Protocol::Http1 };
         let mut clients: Vec<HoldfastClient> = Vec::with_capacity(count);
         for i in 0..count {
-            let shared = if i % sharing == 0 { None } else { clients[i - 1].connection.share() };
             let tenancy = self.store_of(i);
+            let shared = clients.last().filter(|_| i % sharing != 0).and_then(|last| last.connection.share());
             clients.push(match shared {
                 Some(connection) => {
                     let address = local(&self.lab.nodes()[i / sharing % self.lab.nodes().len()].api)?;
                     HoldfastClient { connection, target: self.target(address, tenancy)?, durability: None, level: "" }
                 }
-                None => self.client(i / sharing, tenancy, protocol).await?,
+                // A shared connection serves tenants with different leaders.
+                None if sharing > 1 || self.name == SPREAD => self.client(i / sharing, tenancy, protocol).await?,
+                None => self.client_of_leader(i, tenancy).await?,
             });
         }
         Ok(clients)

@@ -2,7 +2,7 @@
 
 use crate::arguments::{Arguments, Part, Which};
 use crate::etcd::Wire;
-use crate::holdfast::{EMPTY, Holdfast, NAME, PLAIN};
+use crate::holdfast::{EMPTY, Holdfast, NAME, NO_ARCHIVE, NO_RULES, PLAIN, SPREAD};
 use crate::lineup::{Lineup, say};
 use crate::load::{Operation, Plan};
 use crate::report::{self, Machine, Report};
@@ -135,7 +135,14 @@ async fn beside_others(
 
 fn lineup<'a>(arguments: &'a Arguments, binary: &'a Path, rules: Option<&'a Path>) -> Result<Lineup<'a>> {
     let has = |which| arguments.products.contains(&which);
-    let kinds = [(Which::Holdfast, NAME), (Which::HoldfastPlain, PLAIN), (Which::HoldfastEmpty, EMPTY)];
+    let kinds = [
+        (Which::Holdfast, NAME),
+        (Which::HoldfastPlain, PLAIN),
+        (Which::HoldfastEmpty, EMPTY),
+        (Which::HoldfastNoRules, NO_RULES),
+        (Which::HoldfastNoArchive, NO_ARCHIVE),
+        (Which::HoldfastSpread, SPREAD),
+    ];
     let own = kinds.into_iter().filter(|(which, _)| has(*which)).map(|(_, name)| (name, binary));
     let others = arguments.beside.iter().map(|program| (&*program.display().to_string().leak(), program.as_path()));
     let wires = [(Which::Etcd, Wire::Tls), (Which::EtcdPlain, Wire::Plain)];

@@ -4,6 +4,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -180,6 +181,18 @@ pub fn sample(text: &str, name: &str, label: &str) -> f64 {
     samples.sum()
 }
 
+/// Returns the processor seconds that the running threads of some processes have used so far, by their names.
+pub fn thread_seconds(processes: &[u32]) -> BTreeMap<String, f64> {
+    let mut seconds = BTreeMap::new();
+    for id in processes {
+        for thread in std::fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten() {
+            let name = std::fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
+            *seconds.entry(name.trim().to_owned()).or_default() +=
+                cpu_seconds(&format!("{id}/task/{}", thread.file_name().display())).unwrap_or(0.0);
+        }
+    }
+    seconds
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,11 +2,12 @@
 
 use crate::holdfast::NAME;
 use crate::load::{FAILURE_PAUSE, FAILURES_MAX, LATENCY_US_MAX, Plan, Product, middle, rest};
-use crate::process::{busy_seconds, cpu_seconds, cpu_seconds_of, stolen_seconds};
+use crate::process::{busy_seconds, cpu_seconds, cpu_seconds_of, stolen_seconds, thread_seconds};
 use crate::sync::{Probe, SyncLatency};
 use anyhow::{Context as _, Result};
 use hdrhistogram::Histogram;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -34,6 +35,8 @@ pub struct Turn {
     /// The processor seconds that the servers used after the last request.
     deferred_cpu_s: f64,
     cores: Cores,
+    /// The cores that the servers' threads used, by their names.
+    threads: BTreeMap<String, f64>,
     /// The share of the clients' time for which the servers delayed them on purpose.
     paced_share: f64,
     /// The syncs of one server's log in a second.
@@ -109,6 +112,7 @@ pub async fn run<P: Product, W: Worker>(
 ) -> Result<Turn> {
     let (servers, clients, probe) = (product.processes(), workers.len() as f64, Probe::new(folder)?);
     let (syncs, paced_s) = (product.syncs().await?, product.paced_seconds().await?);
+    let threads_before = thread_seconds(&servers);
     let (before, start) = (Cores::so_far(&servers)?, Instant::now());
     let begin = start + Duration::from_secs_f64(plan.warm_up_s);
     let times = Times { start, begin, end: begin + Duration::from_secs_f64(plan.seconds) };
@@ -118,6 +122,11 @@ pub async fn run<P: Product, W: Worker>(
     let mut tasks: JoinSet<Result<Counts>> = workers.into_iter().map(|worker| drive(worker, times)).collect();
     tokio::time::sleep_until(times.end.into()).await;
     let (after, seconds) = (Cores::so_far(&servers)?, start.elapsed().as_secs_f64());
+    let mut threads = thread_seconds(&servers);
+    threads.retain(|name, used| {
+        *used = (*used - threads_before.get(name).unwrap_or(&0.0)) / seconds;
+        *used >= 0.005
+    });
     let mut counts = Counts::new(times)?;
     while let Some(done) = tasks.join_next().await {
         counts.add(done?.with_context(|| format!("{}, {workload}", product.name()))?)?;
@@ -134,6 +143,7 @@ pub async fn run<P: Product, W: Worker>(
         per_cpu_second: counts.done as f64 / (at_rest - before.servers).max(0.01),
         deferred_cpu_s: at_rest - after.servers,
         cores: after.since(before, seconds),
+        threads,
         paced_share: (product.paced_seconds().await? - paced_s) / (clients * seconds),
         syncs_per_second: (product.syncs().await? - syncs) / servers.len() as f64 / seconds,
         sync: probing.await??,
@@ -184,6 +194,7 @@ impl Turn {
             self.paced_share * 100.0,
             self.syncs_per_second
         );
+        eprintln!("        threads: {:.2?}", self.threads);
         eprintln!("        each second: {:?}", self.each_second);
     }
 }

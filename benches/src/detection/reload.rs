@@ -2,7 +2,7 @@
 //! reload changes no alert.
 
 use super::RawEvent;
-use super::rate::{feed, thread_seconds};
+use super::rate::{TICK_EVERY, feed, thread_seconds};
 use anyhow::{Result, bail, ensure};
 use detection::engine::{Detector, Effect, Options};
 use detection::rules::RuleSet;
@@ -37,7 +37,8 @@ pub(super) fn run(
     let mut detector = Detector::new(load()?.0, Options::default());
     feed(&mut detector, raws, &mut |effect| count(effect, &mut undisturbed))?;
 
-    let (first, second) = raws.split_at(raws.len() / 2);
+    // At a tick, so that both runs report the growth of bursts at the same times.
+    let (first, second) = raws.split_at(raws.len() / 2 / TICK_EVERY * TICK_EVERY);
     let mut changed = BTreeMap::new();
     let mut detector = Detector::new(load()?.0, Options::default());
     feed(&mut detector, first, &mut |effect| count(effect, &mut changed))?;
