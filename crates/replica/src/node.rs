@@ -6,11 +6,11 @@ use crate::auth::Auth;
 use crate::call::Calls;
 use crate::ledger::Ledger;
 use crate::locate::Locator;
-use crate::problems::failed;
+use crate::problems::{failed, failed_in_control};
 use crate::raft::batch::ProposeFailed;
 use crate::raft::clocks::Clocks;
 use crate::raft::log_clock::LogClock;
-use crate::raft::proposer::Proposer;
+use crate::raft::proposer::{LEADER_WAIT, Proposer, RETRY_PAUSE};
 use crate::shape::{OwnRegion, Shape};
 use crate::telemetry::metrics::Metrics;
 use crate::world::World;
@@ -116,6 +116,18 @@ impl Node {
         let (now_ms, group) = (self.world.clock.wall_ms(), &self.control.group);
         let confirmed = async { group.wait_applied(group.read_index().await?).await.ok() };
         tokio::time::timeout(APPLY_WAIT, confirmed).await.ok().flatten().map(|_| now_ms)
+    }
+
+    /// Like [`Self::confirmed_now`] before a change, which waits for an election as its proposal would.
+    pub async fn confirm_control(&self) -> ApiResult<()> {
+        let deadline = tokio::time::Instant::now() + LEADER_WAIT;
+        while self.confirmed_now().await.is_none() {
+            if tokio::time::Instant::now() >= deadline {
+                return Err(failed_in_control(ProposeFailed::NoLeader));
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        Ok(())
     }
 
     /// Returns the group that holds a tenant.

@@ -93,9 +93,7 @@ impl Manager {
     /// Returns the present control plane.
     async fn confirmed_control(&self) -> ApiResult<Arc<Control>> {
         self.require_edition()?;
-        if self.node.confirmed_now().await.is_none() {
-            return Err(replica::problems::failed_in_control(replica::raft::batch::ProposeFailed::NoLeader));
-        }
+        self.node.confirm_control().await?;
         Ok(self.node.control())
     }
 

@@ -95,9 +95,7 @@ impl StoredSettings {
             return Err(Problem::invalid("reason", format!("at most {REASON_BYTES_MAX} bytes")));
         }
         // On a node that lags, a change back would look like none.
-        node.confirmed_now()
-            .await
-            .ok_or_else(|| replica::problems::failed_in_control(replica::raft::batch::ProposeFailed::NoLeader))?;
+        node.confirm_control().await?;
         self.require_upgraded()?;
         let number = node.control().settings_version();
         let outdated = || Problem::conflict("the settings have changed meanwhile: repeat the command");

@@ -178,6 +178,8 @@ async fn a_sink_gets_masked_events_of_the_tenants_that_allow_it_and_every_page()
 #[tokio::test(start_paused = true)]
 async fn an_event_that_does_not_name_its_tenant_counts_as_the_tenants() {
     let carol = Client::start("carol").await;
+    put(&carol, "platform", ("nda", "n"), "categories=security-events").await;
+    put(&carol, "platform", ("recipient", "soc"), "country=DE purpose=work nda=n categories=security-events").await;
     let (pager, egress) = (Arc::new(Pager::default()), Egress::default());
     let sink = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, Some("soc".into()));
     egress.open(&carol.node);

@@ -37,10 +37,10 @@ const IN_FLIGHT_MAX: usize = 8;
 /// The largest size in bytes of the results in a response to another node. 64 KiB remain for the frame's own fields.
 const RESULTS_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * 1024;
 /// The time that a batch looks for a leader before it fails.
-const LEADER_WAIT: Duration = Duration::from_secs(3);
+pub(crate) const LEADER_WAIT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before the leader is looked up again. A change of leader ends it early.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Commands that another node forwards to the leader.
 #[derive(Debug, PartialEq)]
