@@ -38,7 +38,8 @@ pub(super) fn run(
     feed(&mut detector, raws, &mut |effect| count(effect, &mut undisturbed))?;
 
     // At a tick, so that both runs report the growth of bursts at the same times.
-    let (first, second) = raws.split_at(raws.len() / 2 / TICK_EVERY * TICK_EVERY);
+    let half = raws.len() / 2;
+    let (first, second) = raws.split_at(if half < TICK_EVERY { half } else { half - half % TICK_EVERY });
     let mut changed = BTreeMap::new();
     let mut detector = Detector::new(load()?.0, Options::default());
     feed(&mut detector, first, &mut |effect| count(effect, &mut changed))?;
