@@ -11,6 +11,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// The age from which a file without a row is removed. No row is committed that late. A bucket keeps its tombstones for
+/// as long, so that a node that has missed a purge can tell a younger file from one whose row is yet to come.
+pub const ORPHAN_MS: u64 = model::duration::DAY_MS;
+
 /// Returns the buckets whose bytes a region keeps: also dropped ones, and those of deleted or arriving tenants.
 pub fn buckets(control: &Control, region: RegionId) -> BTreeSet<(TenantId, TableId)> {
     let is_kept = |(tenant, table): &(TenantId, TableId)| {

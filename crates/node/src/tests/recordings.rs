@@ -24,6 +24,7 @@ use model::entropy::Entropy;
 use model::{NodeId, RegionId, TableId, TenantId};
 use recordings::lifecycle::lock::LockChange;
 use recordings::objects::{Bucket, Incoming, Listing, NewObject, Precondition};
+use recordings::repair::Repair;
 use recordings::row::{Lock, Metadata, Retention, Version};
 use recordings::{Error, Recordings};
 use replica::Node;
@@ -254,6 +255,26 @@ async fn replaced_and_deleted_recordings_leave_no_file_and_no_route_for_records_
     let heard = download.try_collect::<Vec<_>>().await.unwrap().concat();
     assert!(heard == [&large[..], &b"end"[..]].concat(), "a download outlasts the purge of its version");
     pbx.has_files(0).await;
+    pbx.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_missed_a_purge_removes_the_file_after_tombstones_of_tables_have_expired() {
+    let pbx = Exchange::start(1, BucketSettings::default()).await;
+    pbx.retain(RetentionChange::Time(Kept::Deletions, 1_000)).await;
+    let version = pbx.put(named("call"), b"hello").await;
+    let (name, bytes) = pbx.files[0].contents().remove(0);
+    pbx.purge(0, &version).await.unwrap();
+    pbx.has_files(0).await;
+    sleep(10 * MINUTE).await;
+
+    let mut file = pbx.files[0].create(name, None).unwrap();
+    file.write(&bytes).unwrap();
+    file.commit(true).unwrap();
+    let restarted = Repair::new(Arc::clone(&pbx.nodes[0].node), Arc::clone(&pbx.topic(0).copies));
+    let repair = tokio::spawn(Arc::new(restarted).run());
+    pbx.has_files(0).await;
+    repair.abort();
     pbx.stop().await;
 }
 

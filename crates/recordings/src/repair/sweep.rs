@@ -12,18 +12,15 @@ use blobs::files::Entry;
 use blobs::format::sealed_size;
 use blobs::place::holders;
 use model::NodeId;
-use model::duration::DAY_MS;
 use parking_lot::Mutex;
 use replica::Node;
-use replica::backlog::{self, Amount, Left};
+use replica::backlog::{self, Amount, Left, ORPHAN_MS};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// The age from which a file without a row is removed. No row is committed that late.
-const ORPHAN_MS: u64 = DAY_MS;
 /// The pause between two sweeps of a slot that this node holds, and of another one, which should be empty.
 const HELD_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 const FOREIGN_INTERVAL: Duration = Duration::from_secs(600);

@@ -10,7 +10,8 @@ use machine::control::erasure::Subject;
 use machine::control::retention::Kept;
 use machine::keys;
 use machine::retention::forget::{PurgeCommand, is_forgettable};
-use model::{PartitionId, RegionId, TableId, TenantId, VersionVector};
+use model::{Hlc, PartitionId, RegionId, TableId, TenantId, VersionVector};
+use replica::backlog::ORPHAN_MS;
 use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
 use std::io;
@@ -112,6 +113,7 @@ impl Sweep {
     ) -> io::Result<(Vec<PurgeCommand>, Keys)> {
         let (control, before, nothing) =
             (node.control(), cutoff_at(node, Kept::Deletions, now_ms), VersionVector::new());
+        let before_in_buckets = Hlc::new(now_ms.saturating_sub(ORPHAN_MS), 0);
         let open: Vec<_> = control.erasures.values().filter(|erasure| erasure.ended_ms.is_none()).collect();
         // An open erasure keeps its tombstones: each has its record's last stamp, and older changes may arrive.
         let is_erased = |tenant, table, key: &str| {
@@ -128,6 +130,8 @@ impl Sweep {
                 continue;
             }
             let stable = self.stable.get(&partition).unwrap_or(&nothing);
+            let is_bucket = || control.table_details.get(&(tenant, table)).is_some_and(|of| of.bucket.is_some());
+            let before = if !record.exists() && is_bucket() { before.min(before_in_buckets) } else { before };
             // Forgettable: only a tombstone is left, which `stable` covers and which is older than `before`.
             if is_forgettable(&record, stable, before) && !is_erased(tenant, table, key) {
                 deletions.entry(partition).or_default().push(row.clone());
