@@ -10,10 +10,10 @@ use machine::draft::AuditDraft;
 use machine::retention::fence::Fence;
 use model::limit::PAGE_RECORDS_MAX;
 use model::{Record, Stamp, TableId, Tenant, TenantId, VersionVector, bucket};
-use replica::Node;
 use replica::call::{Call, Calls};
 use replica::problems::{failed, internal};
 use replica::wait::{SEEN_WAIT, reach, until};
+use replica::{DataGroup, Node};
 use replication::Op;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -22,12 +22,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use store::replication::{fence, home};
+use tokio::time::{Instant, sleep};
 use transport::Peer;
 
 /// The number of times that a handler decides anew because other writers were first.
 pub const ATTEMPTS_MAX: usize = 64;
 /// The time for which a request waits until a new bucket has its index.
 const INDEX_WAIT: Duration = Duration::from_secs(3);
+const ELECTION_WAIT: Duration = Duration::from_secs(3);
+const ELECTION_POLL: Duration = Duration::from_millis(50);
 /// The number of rows that a scan reads first. Each further read has four times as many.
 const SCAN_ROWS_MIN: usize = 4;
 /// The number of rows that one query reads by their ids. A response has room for so many of the largest.
@@ -89,6 +92,18 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(node, |node, _: Peer, query: Query| async move { Some(query.run(&node, false).await) });
 }
 
+/// Returns a read index, after an election if need be. Refusing at once would waste the bytes of an upload.
+async fn read_index(data: &DataGroup) -> Option<u64> {
+    let deadline = Instant::now() + ELECTION_WAIT;
+    loop {
+        let index = data.group.read_index().await;
+        if index.is_some() || Instant::now() >= deadline {
+            return index;
+        }
+        sleep(ELECTION_POLL).await;
+    }
+}
+
 impl Query {
     /// With `is_current`, this node is known to have all that the region had acknowledged when the request began.
     async fn run(&self, node: &Node, is_current: bool) -> Result<Vec<Found>, String> {
@@ -98,7 +113,7 @@ impl Query {
             return Err(MOVING.into());
         }
         if !is_current {
-            let index = data.group.read_index().await.ok_or("no majority of this region can be reached")?;
+            let index = read_index(data).await.ok_or("no majority of this region can be reached")?;
             reach(data, index).await.map_err(|problem| problem.to_string())?;
         }
         if !self.seen.is_empty() && !node.has_seen(self.tenant, &self.seen, SEEN_WAIT).await {

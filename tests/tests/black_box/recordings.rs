@@ -89,6 +89,7 @@ async fn three_nodes_keep_recordings_whole_private_and_on_record() {
     only_readers_listen_and_each_is_on_record(&bed, &admin, &acme.admin, &s3).await;
     a_damaged_copy_is_never_served(&bed, &s3, &id).await;
     a_node_gets_what_it_missed(&mut bed, &s3).await;
+    a_read_waits_for_the_successor_of_the_leader_that_followers_name(&mut bed, &s3, &acme.agent).await;
     full_disks_stop_only_uploads(&mut bed, &s3, &acme.agent).await;
     assert_no_plaintext(bed, &NODES);
 }
@@ -153,6 +154,25 @@ async fn a_node_gets_what_it_missed(bed: &mut Bed, s3: &S3) {
     // Nobody reads it, so only repair can bring it.
     let (first, repaired) = (copy(bed, "eu-1", &id).await, copy(bed, "eu-3", &id).await);
     assert!(fs::read(first).unwrap() == fs::read(repaired).unwrap());
+}
+
+async fn a_read_waits_for_the_successor_of_the_leader_that_followers_name(bed: &mut Bed, s3: &S3, agent: &Client) {
+    let named = until("both followers name the third node", async || {
+        let mut named = Vec::new();
+        for node in NODES {
+            let mut client = bed.client(node);
+            client.token.clone_from(&agent.token);
+            named.push(client.get(&people::record("acme", "none")).await.header("holdfast-leader").to_owned());
+        }
+        let leader = named.iter().position(String::is_empty)?;
+        named.remove(leader);
+        named.iter().all(|url| url == bed.client(NODES[leader]).base()).then_some(leader)
+    });
+    let leader = named.await;
+    let follower = s3.at(bed, NODES[(leader + 1) % 3]).await;
+    bed.kill(NODES[leader]);
+    follower.get("/recordings/missed").await.is(200);
+    bed.restart(NODES[leader]).await;
 }
 
 async fn full_disks_stop_only_uploads(bed: &mut Bed, s3: &S3, agent: &Client) {
