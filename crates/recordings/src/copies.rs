@@ -1,11 +1,13 @@
 //! The way of blobs to and from the nodes that keep them. It reads no row, and only ciphertext leaves a node here.
 //!
-//! - `write` sends an upload to the holders of its slot, through `queues` and `transfer`;
+//! - `write` sends an upload to the holders of its slot, through `queues` and `transfer`, and each has to
+//!   `give_way` to records;
 //! - `read` returns verified plaintext, and `fetch` whole files, both from the nearest of the `sources` that responds;
 //! - `pins` keep files for the downloads that read them;
 //! - `serve` is the other end of all, and `wire` their protocol.
 
 mod fetch;
+mod give_way;
 mod pinned;
 mod pins;
 mod queues;
@@ -18,6 +20,7 @@ mod transfer;
 mod wire;
 mod write;
 
+pub use give_way::THREAD_NAME;
 pub use write::Writer;
 
 use crate::row::Blob;

@@ -22,7 +22,11 @@ pub struct Runtimes {
 impl Runtimes {
     pub fn start() -> io::Result<Self> {
         let detection = Builder::new_multi_thread().thread_name("detection").enable_all().build()?;
-        Ok(Self { background: low_priority("background")?, detection, s3: low_priority("s3")? })
+        Ok(Self {
+            background: low_priority("background")?,
+            detection,
+            s3: low_priority(recordings::copies::THREAD_NAME)?,
+        })
     }
 
     pub fn threads(&self) -> Threads {

@@ -1,5 +1,6 @@
 //! A file that is being written on this node. Every copy passes here, so this is the check of residency on arrival.
 
+use super::give_way::give_way;
 use super::shared::{Arrival, Shared, blocking};
 use super::wire::Failure;
 use crate::defects;
@@ -51,6 +52,7 @@ impl Receiving {
             if frame.is_empty() {
                 return self.commit(file);
             }
+            give_way(&*self.shared.node.world.clock, frame.len());
             file.write(frame)?;
             self.shared.count("written", frame.len() as u64);
         }

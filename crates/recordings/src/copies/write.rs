@@ -1,6 +1,7 @@
 //! Writes a new blob to the holders of its slot in this region, and waits for a majority of them.
 
 use super::Copies;
+use super::give_way::give_way;
 use super::queues::Queues;
 use super::shared::Shared;
 use super::transfer::{Event, Transfer};
@@ -69,6 +70,11 @@ impl Copies {
 }
 
 impl Writer {
+    /// Lets records run before this many bytes are hashed and encrypted.
+    pub(crate) fn give_way(&self, bytes: usize) {
+        give_way(&*self.shared.node.world.clock, bytes);
+    }
+
     /// Appends a frame. Waits while a majority is behind.
     pub async fn write(&mut self, frame: Bytes) -> Result<()> {
         if frame.is_empty() || self.queues.push(frame).await { Ok(()) } else { Err(self.acknowledgements.error()) }

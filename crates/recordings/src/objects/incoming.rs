@@ -71,6 +71,7 @@ impl Incoming {
         if let Some(reservation) = &mut self.reservation {
             reservation.extend_to(self.size)?;
         }
+        self.writer.give_way(plaintext.len());
         self.md5.update(plaintext);
         while let Some(frame) = self.sealer.push(&mut plaintext) {
             self.writer.write(frame).await?;

@@ -1,0 +1,55 @@
+//! Lets the threads of records run between two pieces of an upload.
+//!
+//! A low priority bounds a thread's share of the processor, but Linux still lets it finish a slice of milliseconds. A
+//! write waits for such a slice at each of its steps, unless the thread yields.
+
+use model::time::Clock;
+use std::cell::Cell;
+use std::time::Duration;
+
+/// The name of the threads that give way. Small uploads run on those of the Core API, which must not.
+pub const THREAD_NAME: &str = "s3";
+const PIECE_BYTES: u64 = 64 << 10;
+/// Yielding alone never holds a thread below this rate, so that busy records do not starve recordings.
+const FLOOR_BYTES_PER_SECOND: f64 = 10e6;
+
+thread_local! {
+    /// The bytes that this thread handles before it yields again.
+    static CREDIT: Cell<u64> = const { Cell::new(PIECE_BYTES) };
+}
+
+/// Counts bytes that this thread is about to handle, and yields after each piece. No lock may be held.
+pub(super) fn give_way(clock: &dyn Clock, bytes: usize) {
+    spend(bytes as u64, || {
+        let start = clock.monotonic();
+        if std::thread::current().name() == Some(THREAD_NAME) {
+            std::thread::yield_now();
+        }
+        clock.monotonic().saturating_sub(start)
+    });
+}
+
+fn spend(bytes: u64, pause: impl FnOnce() -> Duration) {
+    let earn = || PIECE_BYTES.max((pause().as_secs_f64() * FLOOR_BYTES_PER_SECOND) as u64);
+    CREDIT.set(CREDIT.get().checked_sub(bytes).unwrap_or_else(earn));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_yields_less_often_the_longer_it_has_to_wait() {
+        let pauses_in_ten_megabytes = |pause_ms| {
+            let mut count = 0;
+            for _ in 0..1_000 {
+                spend(10_000, || {
+                    count += 1;
+                    Duration::from_millis(pause_ms)
+                });
+            }
+            count
+        };
+        assert_eq!([0, 100].map(pauses_in_ten_megabytes), [142, 10]);
+    }
+}
