@@ -9,7 +9,7 @@ use archive::question::{Ask, Limits, Progress};
 use archive::searcher::{Counts, Message, PROGRESS_INTERVAL, Work, read_line, write_line};
 use model::sql::{self, Batch, Query, Request, Scan, Schema};
 use parking_lot::Mutex;
-use rustix::process::{DumpableBehavior, Resource, Rlimit, set_dumpable_behavior, setrlimit};
+use rustix::process::{DumpableBehavior, Resource, Rlimit, getppid, set_dumpable_behavior, setrlimit};
 use search::tables::Node;
 use std::io::{self, StdinLock, Stdout};
 use std::process::ExitCode;
@@ -111,11 +111,18 @@ impl Node for Pipes {
 }
 
 /// Ends the program in time, also in the middle of a join, and if the node is gone.
-#[expect(clippy::disallowed_methods, reason = "a program of its own, whose one other thread this is")]
+#[expect(clippy::disallowed_methods, reason = "a program of its own, whose two other threads these are")]
 fn exit_after(time: Duration) {
     std::thread::spawn(move || {
         std::thread::sleep(time);
         std::process::exit(sql::TIMEOUT_STATUS);
+    });
+    let node = getppid();
+    std::thread::spawn(move || {
+        while getppid() == node {
+            std::thread::sleep(PROGRESS_INTERVAL);
+        }
+        std::process::exit(1);
     });
 }
 

@@ -5,8 +5,10 @@ use crate::client::{Answer, Client};
 use crate::people::{self, Tenant, record};
 use reqwest::Method;
 use serde_json::{Value, json};
+use std::path::Path;
 
 const SQL: &str = "/v1/tenants/acme/sql";
+const ENDLESS: &str = "SELECT sum(a.secs * b.secs * c.secs * d.secs) FROM calls a, calls b, calls c, calls d";
 const CALLS: &str = "/v1/tenants/acme/tables/calls";
 
 async fn ask(client: &Client, sql: &str) -> Answer {
@@ -53,7 +55,7 @@ async fn load(acme: &Tenant, tables: &Value) {
 
 #[tokio::test]
 async fn queries_answer_as_sqlite_does_with_what_the_caller_may_see_and_within_limits() {
-    let bed = Bed::start("eu", "1").await;
+    let mut bed = Bed::start("eu", "1").await;
     let made = std::process::Command::new("python3").arg("tests/black_box/sql_queries.py").output().unwrap();
     assert!(made.status.success(), "{}", said(&made));
     let made: Value = serde_json::from_slice(&made.stdout).unwrap();
@@ -82,7 +84,36 @@ async fn queries_answer_as_sqlite_does_with_what_the_caller_may_see_and_within_l
     let readers = holdfast(&[&["subjects", "readers", "t-1"][..], &remote].concat());
     let is_rita = |line: &str| line.contains("rita") && line.contains("perhaps: the log has no keys for SQL");
     assert!(readers.status.success() && said(&readers).lines().any(is_rita), "{}", said(&readers));
+    a_query_ends_with_its_node(&mut bed, &acme.agent).await;
     bed.assert_no_panic();
+}
+
+/// Returns the parent and the hundredths of a second of processor time of a process that has not ended.
+fn usage(process: &Path) -> Option<(u32, u32)> {
+    let stat = std::fs::read_to_string(process.join("stat")).ok()?;
+    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
+    (fields[0] != "Z").then(|| (fields[1].parse().unwrap(), fields[11].parse().unwrap()))
+}
+
+async fn a_query_ends_with_its_node(bed: &mut Bed, agent: &Client) {
+    let node = bed.process_id("eu-1");
+    let working = until("the program works", async || {
+        let mut processes = std::fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
+        processes.find(|process| usage(process).is_some_and(|(parent, used)| parent == node && used > 100))
+    });
+    let mut query = std::pin::pin!(ask(agent, ENDLESS));
+    let program = tokio::select! {
+        biased;
+        program = working => program,
+        answer = &mut query => panic!("{}", answer.text),
+    };
+    bed.kill("eu-1");
+    until("the program ends", async || {
+        let left = usage(&program);
+        assert!(left.is_none_or(|(_, used)| used < 600), "it works on without its node");
+        left.is_none().then_some(())
+    })
+    .await;
 }
 
 async fn hidden_data_stays_hidden(admin: &Client, acme: &Tenant, globex: &Tenant) {
@@ -125,8 +156,7 @@ async fn a_restricted_record_is_left_out(acme: &Tenant, rita: &Client) {
 }
 
 async fn limits_refuse_clearly(agent: &Client) {
-    let endless = "SELECT sum(a.secs * b.secs * c.secs * d.secs) FROM calls a, calls b, calls c, calls d";
-    let slow = refusal(agent.post(SQL, json!({"sql": endless, "timeout_ms": 200})).await);
+    let slow = refusal(agent.post(SQL, json!({"sql": ENDLESS, "timeout_ms": 200})).await);
     assert!(slow.contains("longer than its 200 ms"), "{slow}");
     agent.put(&record("acme", "k"), json!({"fields": {"name": "x".repeat(60_000)}})).await.is(201);
     let large = "SELECT a.key, b.key, n.name FROM contacts n, calls a, calls b ORDER BY a.key, b.key";
