@@ -14,7 +14,7 @@ use std::path::PathBuf;
     name = "benches",
     after_help = "Examples:\n  benches --quick                        a first impression, in a few minutes\n  \
         benches --only ycsb,lookups,sums       applications beside PostgreSQL\n  \
-        benches --report bench.json --write-readme\n  \
+        benches --sustained --report bench.json --write-readme\n  \
         benches --only detection --rsigma --rsigma-agree --sigma-rules DIR --sigma-events FILE\n  \
         benches --only writes --products holdfast --clients 64 --seconds 60    something to attach perf to"
 )]
@@ -35,11 +35,14 @@ pub struct Arguments {
     #[arg(long, value_enum, value_delimiter = ',')]
     pub only: Vec<Part>,
     /// The products to measure with writes, reads and YCSB; the latter leaves etcd-plain out.
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "holdfast,postgres,etcd,etcd-plain")]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "holdfast,postgres,etcd")]
     pub products: Vec<Which>,
     /// A short run: one round of two seconds (one for YCSB), fewer records and samples.
     #[arg(long)]
     pub quick: bool,
+    /// The published run: all parts, with one round of two minutes for YCSB, writes, look-ups and fairness.
+    #[arg(long, conflicts_with = "quick")]
+    pub sustained: bool,
     /// Numbers of concurrent clients, one row for each.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 16, 64, 256])]
     pub clients: Vec<usize>,
@@ -71,7 +74,7 @@ pub struct Arguments {
     #[arg(long, value_name = "COUNT", default_value_t = 21_600, requires = "recovery")]
     pub increments: usize,
     /// Duration of the load while the lag of detection is measured.
-    #[arg(long, default_value_t = 600.0)]
+    #[arg(long, default_value_t = 120.0)]
     pub lag_seconds: f64,
     /// The megabytes of the tenant that is moved, one cluster for each. Default: 100,1000; 1,10 with --quick.
     #[arg(long, value_name = "MB", value_delimiter = ',')]

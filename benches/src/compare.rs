@@ -8,10 +8,16 @@ use crate::report::{Report, Row};
 use anyhow::{Context as _, Result};
 use std::path::Path;
 
-pub async fn run(lineup: &Lineup<'_>, home: &Path, operations: &[Operation], report: &mut Report) -> Result<()> {
+pub async fn run(
+    lineup: &Lineup<'_>,
+    home: &Path,
+    operation: Operation,
+    plan: &Plan,
+    report: &mut Report,
+) -> Result<()> {
     let (ours, postgres) = lineup.start(home, report.tenants).await?;
     report.groups = ours.first().map_or(0, Holdfast::groups_used);
-    if operations.iter().any(|operation| *operation != Operation::Write) {
+    if operation != Operation::Write {
         say("writing the records that will be read");
         for ours in &ours {
             load::prepare(ours).await?;
@@ -20,37 +26,34 @@ pub async fn run(lineup: &Lineup<'_>, home: &Path, operations: &[Operation], rep
             load::prepare(postgres).await?;
         }
     }
-    for &operation in operations {
-        // etcd 3.4 reads more slowly after a burst of writes, so each workload gets a new one.
-        let folder = tempfile::tempdir_in(home)?;
-        let mut theirs = Vec::new();
-        for &wire in &lineup.wires {
-            say(&format!("starting three members of etcd, {wire:?}"));
-            let etcd = Etcd::start(lineup.etcd, &folder.path().join(format!("{wire:?}")), wire).await?;
-            if operation != Operation::Write {
-                load::prepare(&etcd).await?;
+
+    let mut theirs = Vec::new();
+    for &wire in &lineup.wires {
+        say(&format!("starting three members of etcd, {wire:?}"));
+        let etcd = Etcd::start(lineup.etcd, &home.join(format!("{wire:?}")), wire).await?;
+        if operation != Operation::Write {
+            load::prepare(&etcd).await?;
+        }
+        theirs.push(etcd);
+    }
+    for ours in &ours {
+        ours.set_up_for(operation).await?;
+    }
+    for &clients in &plan.clients {
+        let mut readings = Vec::new();
+        for round in 1..=plan.rounds {
+            let label = format!("w{clients}r{round}");
+            for ours in &ours {
+                readings.push(measured(ours, operation, clients, plan, &label).await?);
             }
-            theirs.push(etcd);
-        }
-        for ours in &ours {
-            ours.set_up_for(operation).await?;
-        }
-        for &clients in &report.plan.clients {
-            let mut readings = Vec::new();
-            for round in 1..=report.plan.rounds {
-                let label = format!("w{clients}r{round}");
-                for ours in &ours {
-                    readings.push(measured(ours, operation, clients, &report.plan, &label).await?);
-                }
-                if let Some(postgres) = &postgres {
-                    readings.push(measured(postgres, operation, clients, &report.plan, &label).await?);
-                }
-                for theirs in &theirs {
-                    readings.push(measured(theirs, operation, clients, &report.plan, &label).await?);
-                }
+            if let Some(postgres) = &postgres {
+                readings.push(measured(postgres, operation, clients, plan, &label).await?);
             }
-            report.load.push(Row::new(operation, clients, readings));
+            for theirs in &theirs {
+                readings.push(measured(theirs, operation, clients, plan, &label).await?);
+            }
         }
+        report.load.push(Row::new(operation, clients, plan, readings));
     }
     Ok(())
 }

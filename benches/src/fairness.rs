@@ -41,6 +41,8 @@ const READ: &str = "read";
 const LEAD: Duration = Duration::from_millis(100);
 /// The lowest priority of a thread.
 const NICE: i32 = 19;
+/// The longest time of the phases other than calm and flood.
+const SIDE_PHASE_MAX: Duration = Duration::from_secs(10);
 const LATENCY_US_MAX: u64 = 60_000_000;
 
 /// The measurements.
@@ -133,10 +135,11 @@ pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, quiet: usiz
     };
     let mut clients: Vec<_> = futures::stream::iter(0..quiet).map(connect).buffered(CONNECTING).try_collect().await?;
     let (readers, lasting) = (quiet.min(READERS), Duration::from_secs_f64(plan.seconds));
+    let short = lasting.min(SIDE_PHASE_MAX);
     let (mut rates, mut phases) = (Vec::new(), Vec::new());
     for round in 0..plan.rounds {
-        let alone = rate(&store, &mut [], &format!("alone-{round}"), lasting).await?;
-        let beside = rate(&store, &mut clients[..readers], &format!("beside-{round}"), lasting).await?;
+        let alone = rate(&store, &mut [], &format!("alone-{round}"), short).await?;
+        let beside = rate(&store, &mut clients[..readers], &format!("beside-{round}"), short).await?;
         eprintln!("    the flood: {alone:.0}/s alone, {beside:.0}/s beside {readers} tenants that read once a second");
         rates.push(Rate { alone, beside });
     }
@@ -149,6 +152,7 @@ pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, quiet: usiz
             Beside::Entitled => json!({"requests_per_second": 1_000 * QUOTA}),
         };
         store.limit(quiet, &quota).await?;
+        let lasting = if matches!(beside, Beside::Nothing | Beside::Flood) { lasting } else { short };
         let phase = measure(&store, &mut clients, beside, number, lasting).await?;
         eprintln!(
             "    beside {beside:?}: p50 {:.2} ms, p99 {:.2} ms; the flood: {:.0}/s answered, {:.0}/s refused; {:.2} cores stolen",

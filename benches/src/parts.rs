@@ -23,10 +23,27 @@ const OPERATIONS: [(Part, Operation); 4] = [
 
 /// The round trip times between regions that are measured, in milliseconds.
 const ROUND_TRIPS_MS: [u64; 2] = [0, 80];
+const SUSTAINED_SECONDS: f64 = 120.0;
 
 pub async fn run(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path) -> Result<()> {
     let mut report = empty(arguments, Probe::new(home)?.at_rest()?);
-    alone(arguments, binary, home, rules, &mut report).await?;
+    let measured = measure(arguments, binary, home, rules, &mut report).await;
+    if measured.is_err() {
+        // A run takes up to two hours, so the parts that have ended are not thrown away.
+        println!("Incomplete.\n{}", report.markdown());
+    }
+    measured?;
+    publish(arguments, &report)
+}
+
+/// Returns the plan of the parts that `--sustained` makes longer.
+fn long_plan(arguments: &Arguments, plan: &Plan) -> Plan {
+    if arguments.sustained { Plan { seconds: SUSTAINED_SECONDS, rounds: 1, ..plan.clone() } } else { plan.clone() }
+}
+
+async fn measure(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path, report: &mut Report) -> Result<()> {
+    // Look-ups need the room that these parts' clusters have taken.
+    alone(arguments, binary, tempfile::tempdir_in(home)?.path(), rules, report).await?;
     let _spinners = if arguments.spinners { Some(spin::Spinners::start()?) } else { None };
     let watched = (!arguments.no_rules).then_some(rules);
     if is_wanted(arguments, Part::Remote) {
@@ -45,13 +62,12 @@ pub async fn run(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path
         let store = Holdfast::start(NAME, binary, &folder, arguments.tenants, watched).await?;
         report.index = indexed::run(&store, &report.plan).await?;
     }
-    beside_others(arguments, binary, home, watched, &mut report).await?;
-    publish(arguments, &report)
+    beside_others(arguments, binary, home, watched, report).await
 }
 
 fn is_wanted(arguments: &Arguments, part: Part) -> bool {
     // These parts need too much time and disk to be done unasked.
-    let is_default = !matches!(part, Part::Lookups | Part::Sums | Part::Objects);
+    let is_default = arguments.sustained || !matches!(part, Part::Lookups | Part::Sums | Part::Objects);
     arguments.only.contains(&part) || (arguments.only.is_empty() && is_default)
 }
 
@@ -71,8 +87,10 @@ async fn alone(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path, 
     if wanted(Part::Fairness) {
         say("fairness: one region of three nodes, and a tenant that floods");
         let folder = home.join("fairness");
-        report.fairness =
-            Some(fairness::run(binary, &folder, watched, arguments.quiet_tenants.get(), &report.plan).await?);
+        report.fairness = Some(
+            fairness::run(binary, &folder, watched, arguments.quiet_tenants.get(), &long_plan(arguments, &report.plan))
+                .await?,
+        );
     }
     if wanted(Part::Shares) {
         say("shares: clients beside detection, catching up and backups");
@@ -107,13 +125,19 @@ async fn beside_others(
     report: &mut Report,
 ) -> Result<()> {
     let wanted = |part| is_wanted(arguments, part);
+    let plan = long_plan(arguments, &report.plan);
+    for (_, operation) in OPERATIONS.into_iter().filter(|(part, _)| wanted(*part)) {
+        let plan = if operation == Operation::Write { plan.clone() } else { report.plan.clone() };
+        compare::run(&lineup(arguments, binary, rules)?, tempfile::tempdir_in(home)?.path(), operation, &plan, report)
+            .await?;
+    }
     if wanted(Part::Ycsb) {
         say("ycsb: three servers of each product");
         let (lineup, folder) = (lineup(arguments, binary, rules)?, tempfile::tempdir_in(home)?);
-        report.ycsb = Some(ycsb::run(&lineup, &arguments.ycsb, &report.plan, arguments.quick, folder.path()).await?);
+        report.ycsb = Some(ycsb::run(&lineup, &arguments.ycsb, &plan, arguments.quick, folder.path()).await?);
     }
     if wanted(Part::Lookups) || wanted(Part::Sums) {
-        let (postgres, plan) = (postgres::programs(arguments.postgres.as_deref())?, report.plan.clone());
+        let postgres = postgres::programs(arguments.postgres.as_deref())?;
         let (options, quick) = (&arguments.centre, arguments.quick);
         let asked = centre::Asked { binary, rules, postgres: &postgres, options, plan: &plan, quick, home };
         if wanted(Part::Sums) {
@@ -125,11 +149,7 @@ async fn beside_others(
             report.lookups = Some(centre::lookups(&asked).await?);
         }
     }
-    let operations: Vec<Operation> =
-        OPERATIONS.into_iter().filter_map(|(part, operation)| wanted(part).then_some(operation)).collect();
-    if !operations.is_empty() {
-        compare::run(&lineup(arguments, binary, rules)?, home, &operations, report).await?;
-    }
+
     Ok(())
 }
 
@@ -176,6 +196,7 @@ fn empty(arguments: &Arguments, sync: SyncLatency) -> Report {
     while let Some(argument) = given.next() {
         match argument.as_str() {
             "--binary" | "--report" | "--folder" | "--postgres" | "--peers" => drop(given.next()),
+            "--sigma-rules" | "--sigma-events" => command.extend(given.next().map(|_| format!("{argument} PATH"))),
             _ => command.push(argument),
         }
     }

@@ -87,6 +87,7 @@ pub struct Machine {
 #[derive(Clone, Debug, Serialize)]
 pub struct Row {
     pub operation: Operation,
+    pub plan: Plan,
     /// The number of clients.
     pub clients: usize,
     /// The medians of all products, with Holdfast first.
@@ -109,7 +110,7 @@ pub struct Compared {
 
 impl Row {
     /// Computes the medians and ratios of a row.
-    pub fn new(operation: Operation, clients: usize, readings: Vec<(&'static str, Reading)>) -> Self {
+    pub fn new(operation: Operation, clients: usize, plan: &Plan, readings: Vec<(&'static str, Reading)>) -> Self {
         let mut names: Vec<&'static str> = Vec::new();
         for (name, _) in &readings {
             if !names.contains(name) {
@@ -132,7 +133,7 @@ impl Row {
                 ratio_per_cpu: ours.map(|ours| ours.per_cpu_second / reading.per_cpu_second),
             }
         });
-        Self { operation, clients, products: products.collect(), readings }
+        Self { operation, plan: plan.clone(), clients, products: products.collect(), readings }
     }
 }
 
@@ -238,7 +239,7 @@ impl Report {
             Operation::LocalRead => "Reads that may be old, each with its own audit log entry (100-byte values)",
             Operation::CombinedRead => "Reads that may be old, from tables with `combine_reads` (100-byte values)",
         };
-        let plan = &self.plan;
+        let plan = &rows[0].plan;
         writeln!(out, "\n### {title}\n")?;
         let connections = if plan.sharing == 1 {
             "a connection for each client".into()

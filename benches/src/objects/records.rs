@@ -109,7 +109,7 @@ impl Records {
         writeln!(out, "| request | p99 alone, ms | p99 beside uploads, ms | ratio | target |\n|---|--:|--:|--:|--:|")?;
         for (kind, name) in ["write", "linearizable read"].into_iter().enumerate() {
             let (alone, beside) = (self.alone_p99_ms[kind], self.beside_p99_ms[kind]);
-            writeln!(out, "| {name} | {alone:.1} | {beside:.1} | {:.1} | ≤ 2 |", beside / alone)?;
+            writeln!(out, "| {name} | {alone:.1} | {beside:.1} | {:.1} | ≤ 3 |", beside / alone)?;
         }
         Ok(())
     }

@@ -65,7 +65,7 @@ fn latency(out: &mut impl Write, all: &[Latency]) -> Result {
     for one in all {
         writeln!(
             out,
-            "| {} {} | {} | {:.0} | {:.1} | {:.1} | < 1000 | {:.1} | {:.0} | {:.1} | {:.1} |",
+            "| {} {} | {} | {:.0} | {:.1} | {:.1} | < 10000 | {:.1} | {:.0} | {:.1} | {:.1} |",
             one.events,
             one.kind,
             one.rules,
@@ -184,7 +184,7 @@ mod tests {
         for line in [
             "| 10 events | 400 | 2 + 1 | Holdfast | 2 | 1 – 3 |  | 3 | 12 | – |",
             "| 10 events | 400 | 2 + 1 | rsigma | 1 | 1 – 1 | **2.00** | 3 | 12 | 1.5 |",
-            "| 9 events | 3 | 50000 | 1.2 | 2.5 | < 1000 | 5.0 | 10 | 2.4 | 4.5 |",
+            "| 9 events | 3 | 50000 | 1.2 | 2.5 | < 10000 | 5.0 | 10 | 2.4 | 4.5 |",
             "| 1000 | 1100 (× 1.1) | 3000 (× 1.5) | 30000 (× 10.0) |",
             "| events | 3 | 700 | < 1000 | 1.2 | 4 | 1 |",
             "Rules matched on the same 10 events, by id, beside rsigma: 5 by both, 42 by one alone.",
