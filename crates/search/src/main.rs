@@ -90,6 +90,7 @@ fn serve_tables() -> io::Result<()> {
     // A failed allocation aborts, and a core dump would put records on the disk.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     exit_after(query.time);
+    exit_with_node();
     let node: Arc<dyn Node> = Arc::new(Pipes);
     sql::send(&mut io::stdout(), &Request::Done(search::tables::run(&query, &node)))
 }
@@ -110,13 +111,18 @@ impl Node for Pipes {
     }
 }
 
-/// Ends the program in time, also in the middle of a join, and if the node is gone.
-#[expect(clippy::disallowed_methods, reason = "a program of its own, whose two other threads these are")]
+/// Ends the program in time, also in the middle of a join.
+#[expect(clippy::disallowed_methods, reason = "a program of its own, whose engine cannot be interrupted")]
 fn exit_after(time: Duration) {
     std::thread::spawn(move || {
         std::thread::sleep(time);
         std::process::exit(sql::TIMEOUT_STATUS);
     });
+}
+
+/// Ends the program once nobody waits for its result. A parent-death signal would follow the thread that started it.
+#[expect(clippy::disallowed_methods, reason = "a program of its own, whose engine cannot be interrupted")]
+fn exit_with_node() {
     let node = getppid();
     std::thread::spawn(move || {
         while getppid() == node {
