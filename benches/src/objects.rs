@@ -32,15 +32,15 @@ pub struct Options {
     /// Measure the rates of Holdfast alone.
     #[arg(long)]
     alone: bool,
-    /// The sizes of objects. Default: 100,2048,102400; without the last with --quick.
+    /// The sizes of objects. Default: 100,2048,102400; without the last with --quick; 2048 with --sustained.
     #[arg(long, value_name = "KIB", value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     object_kib: Vec<u64>,
-    /// The longest turn of puts or gets. Default: 2; 1 with --quick.
+    /// The longest turn of puts or gets. Default: 2; 1 with --quick; 120 with --sustained.
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
     object_seconds: Option<u64>,
-    /// The gibibytes that each product gets in all turns together; the disk needs nine times as much, or three --alone.
-    #[arg(long, value_name = "GIB", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
-    object_gib: u64,
+    /// The most that each product gets; the disk needs three times as much. Default: 3; 24 with --sustained.
+    #[arg(long, value_name = "GIB", value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
+    object_gib: Option<u64>,
     /// The size of the object by which memory is measured. Default: 5000; 200 with --quick.
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u64).range(1..=5_368))]
     large_mb: Option<u64>,
@@ -76,18 +76,23 @@ pub struct Asked<'a> {
     pub rules: Option<&'a Path>,
     pub options: &'a Options,
     pub quick: bool,
+    pub sustained: bool,
     pub rounds: usize,
     /// The duration of one measurement of records.
     pub seconds: f64,
+}
+
+impl Asked<'_> {
+    fn bytes_max(&self) -> u64 {
+        self.options.object_gib.unwrap_or(if self.sustained { 24 } else { 3 }) << 30
+    }
 }
 
 pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
     let (options, mut objects) = (asked.options, Objects::default());
     let wanted = |part| options.object_parts.is_empty() || options.object_parts.contains(&part);
     if wanted(Part::Rates) {
-        // Garage keeps deleted blocks for ten minutes, so room is made by deleting whole clusters.
-        let folder = tempfile::tempdir_in(home)?;
-        objects.rates = compare(&asked, folder.path()).await?;
+        objects.rates = compare(&asked, home).await?;
     }
     if ![Part::Memory, Part::Records, Part::Repair].into_iter().any(wanted) {
         return Ok(objects);
@@ -100,7 +105,7 @@ pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
     }
     if wanted(Part::Records) {
         let lasting = Duration::from_secs_f64(asked.seconds);
-        objects.records = Some(records::run(&store, &endpoint, asked.rounds, lasting).await?);
+        objects.records = Some(records::run(&store, &endpoint, asked.rounds, lasting, asked.bytes_max()).await?);
     }
     if wanted(Part::Repair) {
         objects.repair = Some(repair::run(store.into_lab(), endpoint, if asked.quick { 32 } else { 256 }).await?);
@@ -108,27 +113,44 @@ pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
     Ok(objects)
 }
 
-async fn compare(asked: &Asked<'_>, folder: &Path) -> Result<Vec<rates::Rate>> {
-    let (options, mut others) = (asked.options, Vec::new());
-    if !options.alone {
-        let programs =
-            options.peers.as_deref().context("name the folder of garage and minio by --peers, or say --alone")?;
-        for name in ["garage", "minio"] {
-            ensure!(programs.join(name).is_file(), "{}: no such program", programs.join(name).display());
-        }
-        others.push(peers::garage(&programs.join("garage"), &folder.join("garage")).await?);
-        others.push(peers::minio(&programs.join("minio"), &folder.join("minio"), options.minio_drives).await?);
+/// Measures one product after the other. Garage keeps deleted blocks for ten minutes, so room is made by deleting clusters.
+async fn compare(asked: &Asked<'_>, home: &Path) -> Result<Vec<rates::Rate>> {
+    let (options, mut programs) = (asked.options, Vec::new());
+    for name in ["garage", "minio"].into_iter().filter(|_| !options.alone) {
+        let program = options
+            .peers
+            .as_deref()
+            .context("name the folder of garage and minio by --peers, or say --alone")?
+            .join(name);
+        ensure!(program.is_file(), "{}: no such program", program.display());
+        programs.push(program);
     }
-    let (_store, ours) = start(asked, &folder.join("holdfast")).await?;
-    let endpoints: Vec<&Endpoint> = [&ours].into_iter().chain(others.iter().map(|peer| &peer.endpoint)).collect();
-    let default: &[u64] = if asked.quick { &[100, 2_048] } else { &[100, 2_048, 102_400] };
-    let plan = rates::Plan {
-        sizes_kib: if options.object_kib.is_empty() { default } else { options.object_kib.as_slice() },
-        rounds: asked.rounds,
-        lasting: Duration::from_secs(options.object_seconds.unwrap_or(if asked.quick { 1 } else { 2 })),
-        bytes_max: options.object_gib << 30,
+    let (sizes_kib, seconds): (&[u64], _) = match (asked.sustained, asked.quick) {
+        (true, _) => (&[2_048], asked.seconds as u64),
+        (_, true) => (&[100, 2_048], 1),
+        _ => (&[100, 2_048, 102_400], 2),
     };
-    rates::run(&endpoints, &plan).await
+    let plan = rates::Plan {
+        sizes_kib: if options.object_kib.is_empty() { sizes_kib } else { options.object_kib.as_slice() },
+        rounds: asked.rounds,
+        lasting: Duration::from_secs(options.object_seconds.unwrap_or(seconds)),
+        bytes_max: asked.bytes_max(),
+    };
+    let mut all = {
+        let folder = tempfile::tempdir_in(home)?;
+        let (_store, ours) = start(asked, folder.path()).await?;
+        rates::run(&ours, &plan).await?
+    };
+    for program in programs {
+        let folder = tempfile::tempdir_in(home)?;
+        let peer = match program.ends_with("garage") {
+            true => peers::garage(&program, &folder.path().join("garage")).await?,
+            false => peers::minio(&program, &folder.path().join("minio"), options.minio_drives).await?,
+        };
+        all.extend(rates::run(&peer.endpoint, &plan).await?);
+    }
+    all.sort_by_key(|rate| rate.size_kib);
+    Ok(all)
 }
 
 /// Starts one region of three nodes, with a bucket.

@@ -109,8 +109,9 @@ async fn alone(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path, 
     }
     if wanted(Part::Objects) {
         say("objects: recordings over S3");
-        let Arguments { objects: ref options, quick, rounds, seconds, .. } = *arguments;
-        let asked = objects::Asked { binary, rules: watched, options, quick, rounds, seconds };
+        let Arguments { objects: ref options, quick, sustained, .. } = *arguments;
+        let Plan { rounds, seconds, .. } = long_plan(arguments, &report.plan);
+        let asked = objects::Asked { binary, rules: watched, options, quick, sustained, rounds, seconds };
         report.objects = Some(objects::run(asked, home).await?);
     }
     Ok(())

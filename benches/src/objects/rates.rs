@@ -1,4 +1,4 @@
-//! Measures puts, gets and the first byte of a range, with the products in turn.
+//! Measures puts, gets and the first byte of a range.
 
 use super::client::Endpoint;
 use super::content::mix;
@@ -26,7 +26,7 @@ pub struct Plan<'a> {
 #[derive(Clone, Debug, Serialize)]
 pub struct Rate {
     product: &'static str,
-    size_kib: u64,
+    pub size_kib: u64,
     puts: Vec<Turn>,
     gets: Vec<Turn>,
     /// The median time until the first byte of a range, for each round.
@@ -40,22 +40,20 @@ struct Turn {
     per_cpu_second: f64,
 }
 
-pub async fn run(endpoints: &[&Endpoint], plan: &Plan<'_>) -> Result<Vec<Rate>> {
+pub async fn run(endpoint: &Endpoint, plan: &Plan<'_>) -> Result<Vec<Rate>> {
     let (mut all, turn_bytes) = (Vec::new(), plan.bytes_max / (plan.sizes_kib.len() * plan.rounds) as u64);
     for &size_kib in plan.sizes_kib {
-        let empty = |product| Rate { product, size_kib, puts: Vec::new(), gets: Vec::new(), first_byte_ms: Vec::new() };
-        let mut rates: Vec<Rate> = endpoints.iter().map(|endpoint| empty(endpoint.name)).collect();
+        let mut rate =
+            Rate { product: endpoint.name, size_kib, puts: Vec::new(), gets: Vec::new(), first_byte_ms: Vec::new() };
         for _ in 0..plan.rounds {
-            for (endpoint, rate) in endpoints.iter().zip(&mut rates) {
-                let mut load = Load::new(size_kib << 10, turn_bytes);
-                let (stored, puts) = turn(endpoint, load, Direction::Put, plan.lasting).await?;
-                load.count = stored;
-                rate.puts.push(puts);
-                rate.gets.push(turn(endpoint, load, Direction::Get, plan.lasting).await?.1);
-                rate.first_byte_ms.push(first_byte_ms(endpoint, load).await?);
-            }
+            let mut load = Load::new(size_kib << 10, turn_bytes);
+            let (stored, puts) = turn(endpoint, load, Direction::Put, plan.lasting).await?;
+            load.count = stored;
+            rate.puts.push(puts);
+            rate.gets.push(turn(endpoint, load, Direction::Get, plan.lasting).await?.1);
+            rate.first_byte_ms.push(first_byte_ms(endpoint, load).await?);
         }
-        all.extend(rates);
+        all.push(rate);
     }
     Ok(all)
 }

@@ -20,8 +20,7 @@ const CLIENTS: u32 = 24;
 /// The interval between two requests of all clients together.
 const EVERY: Duration = Duration::from_millis(5);
 const UPLOAD_BYTES: u64 = 2 << 20;
-/// The bytes of all uploads. A round ends early once it has uploaded its share.
-const UPLOADED_BYTES_MAX: u64 = 2 << 30;
+
 const READ: &str = "read";
 
 /// The latencies of writes and of reads, in milliseconds.
@@ -35,15 +34,21 @@ pub struct Records {
     uploads_mb_per_second: f64,
 }
 
-pub async fn run(store: &Holdfast, endpoint: &Endpoint, rounds: usize, lasting: Duration) -> Result<Records> {
+/// A round ends early once it has uploaded its share of `bytes_max`.
+pub async fn run(
+    store: &Holdfast,
+    endpoint: &Endpoint,
+    rounds: usize,
+    lasting: Duration,
+    bytes_max: u64,
+) -> Result<Records> {
     store.client(0, 0, Protocol::Http1).await?.write(READ, &value(0)).await?;
     let (mut alone, mut beside, mut rates) = (Samples::default(), Samples::default(), Vec::new());
     for round in 0..rounds {
         rest(&endpoint.processes).await?;
         let pause = tokio::time::sleep(lasting);
         measure(store, &format!("alone{round}"), &mut alone, pause).await?;
-        let uploads =
-            Load::new(UPLOAD_BYTES, UPLOADED_BYTES_MAX / rounds as u64).run(endpoint, Direction::Put, lasting);
+        let uploads = Load::new(UPLOAD_BYTES, bytes_max / rounds as u64).run(endpoint, Direction::Put, lasting);
         let done = measure(store, &format!("beside{round}"), &mut beside, uploads).await??;
         rates.push((done.count * UPLOAD_BYTES) as f64 / 1e6 / done.seconds);
     }
