@@ -63,7 +63,11 @@ impl Operator {
         let mut lab = Lab::with_groups(binary, folder, "eu", 3, rules, groups)?;
         lab.start().await?;
         let (admin, tenancies) = tenancy::create(&lab, tenants).await?;
-        Ok(Self { lab, tenancies, admin: admin.within(REQUEST_WITHIN) })
+        let mut operator = Self { lab, tenancies, admin: admin.within(REQUEST_WITHIN) };
+        // Only the measured change may run.
+        operator.change(&json!({"type": "set_healing", "enabled": false})).await?;
+        operator.settled().await?;
+        Ok(operator)
     }
 
     /// Returns a client of a tenant that begins with one of the first three nodes.

@@ -65,7 +65,18 @@ pub(crate) struct NotHere;
 
 /// Returns whether a path is served on a node that has its tenant: the one that it names, or else the session's.
 pub(crate) fn is_routed(path: &str) -> bool {
-    path.starts_with("/v1/tenants/") || path.starts_with("/v1/subject-requests/")
+    path.starts_with("/v1/tenants/") || path.starts_with("/v1/subject-requests/") || reads_archive(path)
+}
+
+/// Takes the place of a tenant's name for the requests that need the archive of events.
+pub const ARCHIVE: &str = "/archive";
+
+pub(crate) fn reads_archive(target: &str) -> bool {
+    let mut parts = target.split(['/', '?']).skip(2);
+    matches!(
+        [parts.next(), parts.next(), parts.next()],
+        [Some("events"), Some("search" | "hunt" | "jobs" | "archive"), _] | [Some("alerts"), _, Some("events")]
+    )
 }
 
 fn pairs(headers: &HeaderMap) -> Vec<(String, Vec<u8>)> {

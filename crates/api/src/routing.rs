@@ -5,7 +5,7 @@
 
 use crate::gateway::Arrival;
 use crate::limit::BODY_BYTES_MAX;
-use crate::relay::{NotHere, Place, RelayFailed, Relayed, RelayedRequest};
+use crate::relay::{ARCHIVE, NotHere, Place, RelayFailed, Relayed, RelayedRequest, reads_archive};
 use crate::{Gateway, Problem, Unavailable};
 use axum::body::to_bytes;
 use axum::extract::Request;
@@ -36,7 +36,8 @@ pub(crate) async fn serve(gateway: &dyn Gateway, mut route: Route, request: Requ
     let Some(caller) = request.extensions().get::<Arrival>().map(|arrival| arrival.caller.clone()) else {
         return call(&mut route, request).await;
     };
-    let mut tenant = tenant_of(request.uri().path());
+    let mut tenant =
+        tenant_of(request.uri().path()).or_else(|| reads_archive(request.uri().path()).then(|| ARCHIVE.into()));
     if tenant.is_none() {
         tenant = gateway.own_tenant(&caller).await;
     }
@@ -78,7 +79,7 @@ pub(crate) async fn serve(gateway: &dyn Gateway, mut route: Route, request: Requ
             None => tokio::time::sleep(RETRY_PAUSE).await,
         }
     }
-    let detail = "no node of this region that has the tenant can be reached; nothing was done";
+    let detail = "no node of this region that has the data can be reached; nothing was done";
     let mut response = Problem::unavailable(Unavailable::Moved, detail, Duration::from_secs(1)).into_response();
     response.extensions_mut().insert(NotHere);
     response

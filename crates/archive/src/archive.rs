@@ -353,6 +353,19 @@ impl Archive {
         done
     }
 
+    /// Makes the archive a new one. Without a commit no file counts, so a crash leaves all or nothing.
+    pub fn clear(&self) -> Result<(), ArchiveError> {
+        let (mut commit, path) = (self.commit.lock(), self.root.join(COMMIT));
+        if path.exists() {
+            fs::remove_file(&path).map_err(failed(&path))?;
+        }
+        fs::File::open(&self.root).and_then(|folder| folder.sync_all()).map_err(failed(&self.root))?;
+        *commit = Commit::default();
+        let old = std::mem::take(&mut *self.state.write());
+        old.files.values().flatten().for_each(|file| file.mark_obsolete());
+        Ok(())
+    }
+
     /// Returns the current events of some tenants and a span.
     pub fn snapshot(&self, tenants: &Tenants, span: Span) -> Snapshot {
         let (files, entries) = {

@@ -4,6 +4,7 @@ use crate::catalog::Catalog;
 use crate::manifest::{Manifest, ManifestError};
 use crate::segment::Segment;
 use crate::time;
+use model::{GroupId, PartitionId};
 use std::collections::BTreeMap;
 
 /// The backups that lead to a point in time. A week has over 100,000, so only the last manifest is kept whole.
@@ -12,6 +13,8 @@ pub struct Chain {
     /// The backups in order. A restore reads the whole state from the first one, and the increments from the others.
     pub links: Vec<Link>,
     pub last: Manifest,
+    /// The places of partitions in the first one, as in [`Manifest::moved`].
+    pub moved: BTreeMap<u16, u16>,
     /// The archive of events in the first one.
     pub archive: Option<Segment>,
 }
@@ -53,6 +56,11 @@ impl<T: Into<ManifestError>> From<T> for Broken {
 }
 
 impl Chain {
+    /// Returns the group into which a partition is restored.
+    pub fn group_of(&self, partition: PartitionId, groups: u16) -> GroupId {
+        self.moved.get(&partition.get()).map_or_else(|| partition.group(groups), |group| GroupId::new(*group))
+    }
+
     /// Returns the segments in order, each with its index in `links`.
     pub fn segments(&self) -> impl Iterator<Item = (usize, &Segment)> {
         let steps =
@@ -109,26 +117,27 @@ impl Catalog {
             true => read(number - 1)?.full,
             false => last.full,
         };
+        let mut moved = BTreeMap::new();
         let (mut links, mut archive, mut before) = (Vec::new(), None, None::<Manifest>);
         for (number, manifest) in self.manifests(base..=number) {
             let manifest = manifest.map_err(|cause| self.broken(number, cause))?;
             // Each manifest names the digest of the one before, so that no backup of another history gets in between.
             match &before {
-                None => archive.clone_from(&manifest.archive),
+                None => (archive, moved) = (manifest.archive.clone(), manifest.moved.clone()),
                 Some(before) if manifest.previous == Some(before.digest()) => {}
                 Some(_) => return Err(self.broken(number, ManifestError::Gap(self.name(number)))),
             }
             links.push(link(before.as_ref(), &manifest));
             before = Some(manifest);
         }
-        Ok(Chain { links, last, archive })
+        Ok(Chain { links, last, moved, archive })
     }
 
     fn uncovered_error(&self, after: &Manifest) -> ManifestError {
         let before = self.manifest(after.number - 1).map(|before| format!("up to {}, or ", time(before.moment_ms)));
         ManifestError::Nothing(format!(
             "what happened between the backups {} and {} is in neither, since the region was restored, began anew, joined \
-             a snapshot or took part in a move: choose a moment {}from {} on",
+             a snapshot or got or left a tenant: choose a moment {}from {} on",
             after.number - 1,
             after.number,
             before.unwrap_or_default(),

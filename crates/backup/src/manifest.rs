@@ -7,7 +7,6 @@ use crate::segment::Segment;
 use crate::signed::{self, Refused};
 use crate::store::Store;
 use keyring::{SigningKey, VerifyingKey};
-use model::{GroupId, PartitionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -52,13 +51,17 @@ pub struct Manifest {
     /// The archive of events, in a full backup. Later events are in the groups' parts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub archive: Option<Segment>,
-    /// The group of each partition that is not in the group `partition mod groups`. It is the same in a whole chain.
+    /// The group of each partition that is not in the group `partition mod groups`. Only a full backup changes it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub moved: BTreeMap<u16, u16>,
     /// The [tag](crate::blob::file::Tag) of the recipients, if there are buckets. Programs that would restore their
     /// rows without their bytes do not know this member, and so refuse the manifest.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recipients: Option<u32>,
+    /// Whether this full backup continues the one before although data has moved. Its increments then have each
+    /// partition's changes in the part of its new group, and do not lead to its state.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub bridges: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -112,12 +115,16 @@ pub struct State {
     /// The digest of the control plane's objects, in hexadecimal; empty for other groups.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub objects: String,
+    /// A digest for each tenant that has come to the region as a copy, or has left it. No increment leads across a change.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub copies: BTreeMap<u64, String>,
 }
 
 impl State {
     /// Returns a digest that is equal for equal states.
     pub fn digest(&self) -> [u8; 32] {
-        blake3::hash(&serde_json::to_vec(self).expect("a state has only types that JSON has")).into()
+        let rows = Self { copies: BTreeMap::new(), ..self.clone() };
+        blake3::hash(&serde_json::to_vec(&rows).expect("a state has only types that JSON has")).into()
     }
 }
 
@@ -162,11 +169,6 @@ impl Manifest {
 
     pub fn is_full(&self) -> bool {
         self.number == self.full
-    }
-
-    /// Returns the group whose part has a partition.
-    pub fn group_of(&self, partition: PartitionId, groups: u16) -> GroupId {
-        self.moved.get(&partition.get()).map_or_else(|| partition.group(groups), |group| GroupId::new(*group))
     }
 
     pub fn size_bytes(&self) -> u64 {

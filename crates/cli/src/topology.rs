@@ -110,6 +110,25 @@ pub enum Planned {
         #[command(flatten)]
         options: Options,
     },
+    /// Add empty groups, so that the next rebalance can use more nodes. Healing does this by itself.
+    AddGroups {
+        /// The number of groups afterwards.
+        #[arg(long)]
+        total: u16,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Let the cluster rebuild the copies of dead nodes and rebalance by itself, or pause that.
+    Healing {
+        /// Whether it does.
+        #[arg(value_parser = ["on", "off"])]
+        state: String,
+        /// The time without a response after which a node counts as dead, such as 30m. Default: as before, at first 10m.
+        #[arg(long, value_name = "TIME", value_parser = model::duration::parse)]
+        dead_after: Option<u64>,
+        #[command(flatten)]
+        options: Options,
+    },
     /// Move the partition of a tenant, with all its tenants, to another group.
     MovePartition {
         /// A tenant in the partition.
@@ -160,6 +179,10 @@ impl Planned {
             }
             Self::SetRack { node, rack, options } => (TopologyChange::SetRack { node, rack }, options),
             Self::Rebalance { options } => (TopologyChange::Rebalance {}, options),
+            Self::AddGroups { total, options } => (TopologyChange::AddGroups { total }, options),
+            Self::Healing { state, dead_after, options } => {
+                (TopologyChange::SetHealing { enabled: state == "on", dead_after_ms: dead_after }, options)
+            }
             Self::MovePartition { tenant, group, options } => {
                 (TopologyChange::MovePartition { tenant, group }, options)
             }

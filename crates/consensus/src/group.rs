@@ -387,9 +387,9 @@ impl Group {
             return;
         }
         // Closes the stream if another snapshot is being received; the leader retries.
-        let Ok(_one_at_a_time) = inner.receiving.try_lock() else { return };
+        let Ok(mut partial) = inner.inbound.snapshot.try_lock() else { return };
         let space = inner.machine.space();
-        serve::receive_snapshot(&inner.raft, &*space, self.id(), peer, &first, &mut *stream).await;
+        serve::receive_snapshot(&inner.raft, &*space, &mut partial, self.id(), peer, &first, &mut *stream).await;
     }
 
     /// Requests a checkpoint now. The log may then be purged up to it.

@@ -42,8 +42,6 @@ pub(crate) struct Instance {
     pub applied: watch::Receiver<Option<u64>>,
     /// The last log index at the start of this node.
     pub last_at_start: Option<u64>,
-    /// Held while a snapshot is received, so that only one is received at a time.
-    pub receiving: tokio::sync::Mutex<()>,
     pub tasks: Mutex<JoinSet<()>>,
 }
 
@@ -68,7 +66,8 @@ impl Instance {
         let last_at_start = store.last();
         let gate = Arc::new(Gate::default());
         let shipping = Arc::new(AtomicUsize::new(0));
-        let factory = Factory::new(&options, Arc::clone(&link), Arc::clone(&gate), Arc::clone(&shipping));
+        let factory =
+            Factory::new(&options, Arc::clone(&machine), Arc::clone(&link), Arc::clone(&gate), Arc::clone(&shipping));
         let (commits, lease) = (Arc::clone(&factory.commits), Arc::clone(&factory.lease));
         let voting = Arc::new(Voting::new(&options, last_at_start.is_some(), store.lease_ms()?));
         let raft = Raft::new(options.node.get(), Arc::new(config), factory, store.clone(), state).await;
@@ -115,7 +114,7 @@ impl Instance {
             commits,
             applied,
             last_at_start,
-            receiving: tokio::sync::Mutex::default(),
+
             tasks: Mutex::new(tasks),
         })
     }

@@ -27,6 +27,7 @@ mod serve;
 mod shipment;
 mod state;
 mod status;
+mod throttle;
 mod types;
 mod upkeep;
 mod voting;
@@ -41,6 +42,7 @@ pub use promise::broken_promise;
 pub use restored::begin_restored;
 pub use runtime::seed;
 pub use status::{GroupStatus, Pulse, Role};
+pub use throttle::throttled;
 pub use wire::{asks_for_vote, group_of};
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ pub struct Committed<'a> {
     pub is_awaited: bool,
 }
 
-/// The state machine of one group. Its methods are called in order and never concurrently, except `last_change`.
+/// The state machine of one group. Its methods are called in order and never concurrently, except the two counters.
 pub trait Machine: Send + Sync + 'static {
     /// Applies committed commands in order and returns one result for each. An error stops the group: it must mean a
     /// disk failure, never a refused command, which is a result.
@@ -32,6 +32,11 @@ pub trait Machine: Send + Sync + 'static {
     /// not wait for the entries after it. It must rise before the change is visible. `None` means the applied index.
     fn last_change(&self) -> Option<u64> {
         None
+    }
+
+    /// Returns a number that rises with each request of a client. Snapshots are throttled by it.
+    fn served(&self) -> u64 {
+        0
     }
 
     /// Returns the state store, for checkpoints and installs.

@@ -6,11 +6,14 @@
 use crate::gate::Gate;
 use crate::load::{Commits, MergedAppend, merge, results};
 use crate::log::size_of_entry;
+use crate::machine::Machine;
 use crate::options::{
     APPENDS_IN_FLIGHT_MAX, GroupOptions, LARGE_APPEND_BYTES, LOST_LOG_PAUSE, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IDLE,
+    SNAPSHOT_STEP_BYTES,
 };
 use crate::read_index::Lease;
 use crate::shipment::{Shipment, blocking, files_of};
+use crate::throttle::throttled;
 use crate::types::{Snapshot, Types, Vote};
 use crate::wire::{Body, FileChunk, Offer, Order, Receipt, Request, Response};
 use bytes::Bytes;
@@ -35,6 +38,7 @@ use transport::{FrameStream, Link, LinkError, Service};
 
 /// Creates a [`Network`] for each other member.
 pub(crate) struct Factory {
+    machine: Arc<dyn Machine>,
     link: Arc<dyn Link>,
     gate: Arc<Gate>,
     group: GroupId,
@@ -49,10 +53,17 @@ pub(crate) struct Factory {
 
 impl Factory {
     /// Creates a factory. `shipping` counts the snapshots being sent.
-    pub fn new(options: &GroupOptions, link: Arc<dyn Link>, gate: Arc<Gate>, shipping: Arc<AtomicUsize>) -> Self {
+    pub fn new(
+        options: &GroupOptions,
+        machine: Arc<dyn Machine>,
+        link: Arc<dyn Link>,
+        gate: Arc<Gate>,
+        shipping: Arc<AtomicUsize>,
+    ) -> Self {
         Self {
             link,
             gate,
+            machine,
             group: options.group,
             node: options.node,
             // Longer than openraft's own limit of one heartbeat, which a slow sync would exceed.
@@ -68,6 +79,7 @@ impl Factory {
     fn client(&self, target: u64, pipelined: bool) -> Network {
         Network {
             link: Arc::clone(&self.link),
+            machine: Arc::clone(&self.machine),
             gate: Arc::clone(&self.gate),
             group: self.group,
             node: self.node.get(),
@@ -98,6 +110,7 @@ impl RaftNetworkFactory<Types> for Factory {
 
 /// The client for requests to one other member.
 pub(crate) struct Network {
+    machine: Arc<dyn Machine>,
     link: Arc<dyn Link>,
     gate: Arc<Gate>,
     group: GroupId,
@@ -379,19 +392,35 @@ impl Network {
             };
             let mut offset = 0;
             while offset < meta.size_bytes {
-                let bytes = blocking(|| checkpoint.read(&meta.name, offset, SNAPSHOT_CHUNK_BYTES));
-                let bytes = bytes.map_err(|error| NetworkError::new(&error))?;
-                if bytes.is_empty() {
-                    return Err(NetworkError::from_string("a file of the checkpoint is too short").into());
-                }
-                offset += bytes.len() as u64;
-                self.send(&mut *frames, codec::encode(&FileChunk { file, bytes: bytes.into() })).await?;
+                let step = self.send_chunks(&mut *frames, &*checkpoint, (file, meta), offset);
+                offset = throttled(|| self.machine.served(), step).await?;
             }
         }
         match self.receipt(&mut *frames).await? {
             Receipt::Done(vote) => Ok(vote),
             Receipt::Want(_) | Receipt::Working => Err(NetworkError::from_string("the receiver asked twice").into()),
         }
+    }
+
+    /// Sends the next chunks of a file, and returns the offset after them.
+    async fn send_chunks(
+        &self,
+        frames: &mut dyn FrameStream,
+        checkpoint: &dyn Checkpoint,
+        (file, meta): (u32, &storage::FileMeta),
+        mut offset: u64,
+    ) -> Result<u64, StreamingError<Types>> {
+        let end = meta.size_bytes.min(offset + SNAPSHOT_STEP_BYTES);
+        while offset < end {
+            let bytes = blocking(|| checkpoint.read(&meta.name, offset, SNAPSHOT_CHUNK_BYTES));
+            let bytes = bytes.map_err(|error| NetworkError::new(&error))?;
+            if bytes.is_empty() {
+                return Err(NetworkError::from_string("a file of the checkpoint is too short").into());
+            }
+            offset += bytes.len() as u64;
+            self.send(frames, codec::encode(&FileChunk { file, bytes: bytes.into() })).await?;
+        }
+        Ok(offset)
     }
 
     async fn send(&self, frames: &mut dyn FrameStream, frame: Vec<u8>) -> Result<(), StreamingError<Types>> {

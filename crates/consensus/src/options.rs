@@ -26,6 +26,10 @@ pub(crate) const APPLY_ENTRIES_MAX: usize = 1024;
 pub(crate) const APPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Maximum size in bytes of one snapshot frame's content.
 pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
+/// Size in bytes sent between two pauses. It exceeds the buffers, so its time includes the receiver's work.
+pub(crate) const SNAPSHOT_STEP_BYTES: u64 = 8 * 1024 * 1024;
+/// Time for which the files of an interrupted snapshot are kept for the next one.
+pub(crate) const SNAPSHOT_RESUME: Duration = Duration::from_secs(300);
 /// Maximum length in bytes of a file name in a snapshot.
 pub(crate) const SNAPSHOT_NAME_BYTES_MAX: usize = 255;
 /// Maximum size in bytes of a snapshot.

@@ -35,7 +35,12 @@ pub(crate) struct Inbound {
     committed: AtomicU64,
     /// Whether the replica has been level with a leader since its start.
     pub has_caught_up: AtomicBool,
+    /// Locked while a snapshot is received.
+    pub snapshot: tokio::sync::Mutex<Partial>,
 }
+
+/// The files of an unfinished snapshot, and the time at which the last bytes arrived.
+pub(crate) type Partial = Option<(Box<dyn storage::Install>, Instant)>;
 
 /// The next expected append of a peer. Pipelined appends are separate calls and may arrive out of order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -176,10 +181,11 @@ async fn append(
 }
 
 /// Receives a snapshot after its offer, which must come from an elected leader and list files within the limits. On any
-/// error the stream ends, the received files are dropped, and the leader retries.
+/// error the stream ends, and the leader retries; complete files need not be sent again.
 pub(crate) async fn receive_snapshot(
     raft: &Raft,
     space: &dyn StateStore,
+    partial: &mut Partial,
     group: GroupId,
     peer: &Peer,
     offer: &[u8],
@@ -194,7 +200,7 @@ pub(crate) async fn receive_snapshot(
         tracing::warn!(%group, peer = %peer.node, "a snapshot was refused");
         return;
     }
-    match receive_files(space, &offer, frames).await {
+    match receive_files(space, partial, &offer, frames).await {
         Ok(shipment) => {
             let snapshot = Snapshot { meta: offer.meta, snapshot: shipment };
             match with_keep_alive(frames, raft.install_full_snapshot(offer.vote, snapshot)).await {
@@ -208,11 +214,15 @@ pub(crate) async fn receive_snapshot(
 
 async fn receive_files(
     space: &dyn StateStore,
+    partial: &mut Partial,
     offer: &Offer,
     frames: &mut dyn FrameStream,
 ) -> Result<Shipment, &'static str> {
     let disk = |_: std::io::Error| "the disk failed";
-    let mut install = blocking(|| space.install()).map_err(disk)?;
+    let mut install =
+        partial.take().map_or_else(|| blocking(|| space.install()), |(earlier, _)| Ok(earlier)).map_err(disk)?;
+    blocking(|| install.retain(&offer.files)).map_err(disk)?;
+    let (install, arrived) = partial.insert((install, Instant::now()));
     let (mut wanted, mut last_sent) = (Vec::new(), Instant::now());
     for (index, file) in offer.files.iter().enumerate() {
         // Hashing files that already exist here may take long.
@@ -241,8 +251,10 @@ async fn receive_files(
             }
             blocking(|| install.append(&file.name, &chunk.bytes)).map_err(disk)?;
             missing -= length;
+            *arrived = Instant::now();
         }
     }
+    let (install, _) = partial.take().expect("it was inserted above");
     Ok(Shipment::Received { install, files: offer.files.clone() })
 }
 

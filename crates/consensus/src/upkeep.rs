@@ -5,7 +5,7 @@ use crate::gate::{Gate, is_silent};
 use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::members::abandoned_step;
-use crate::options::{GroupOptions, SNAPSHOT_KEEP_BYTES};
+use crate::options::{GroupOptions, SNAPSHOT_KEEP_BYTES, SNAPSHOT_RESUME};
 use crate::serve::Inbound;
 use crate::shipment::blocking;
 use crate::state::Raft;
@@ -80,6 +80,13 @@ impl Upkeep {
         self.inbound.has_caught_up.store(has_all, Ordering::Relaxed);
     }
 
+    fn expire_partial_snapshot(&self) {
+        let Ok(mut partial) = self.inbound.snapshot.try_lock() else { return };
+        if let Some(expired) = partial.take_if(|(_, arrived)| arrived.elapsed() > SNAPSHOT_RESUME) {
+            blocking(|| drop(expired));
+        }
+    }
+
     /// Purges log entries that a checkpoint covers, except for the last `keep_bytes`.
     async fn purge(&self, snapshot: u64) {
         let is_shipping = self.shipping.load(Ordering::Relaxed) > 0;
@@ -111,6 +118,7 @@ pub(crate) async fn maintain(upkeep: Upkeep, mut applied: watch::Receiver<Option
         let alive = tokio::select! {
             biased;
             _ = beats.tick() => {
+                upkeep.expire_partial_snapshot();
                 if !options.defect.has(defects::COMMIT_FORGOTTEN) {
                     committed = store.save_commit_if_idle(committed);
                 }

@@ -100,6 +100,8 @@ pub mod since {
     pub const SHORT_ARCHIVE: Edition = Fourth;
     /// Recordings have tags, lifecycle rules, a longest lock and a quota, their key rotates, and listens have an index.
     pub const MANAGED_BUCKETS: Edition = Fourth;
+    /// The topology has its extension and added groups, moves resume, and backups bridge them.
+    pub const HEALING: Edition = Fourth;
 }
 
 impl Edition {

@@ -198,7 +198,7 @@ impl ControlMachine {
         match command {
             // The first administrator's roles are not audited as grants, because nobody granted them.
             ControlCommand::Bootstrap { key, account, draft } => {
-                (begin::bootstrap(control, view, key, account, since), draft)
+                (begin::bootstrap(control, view, key, account, since, edition), draft)
             }
             ControlCommand::CreateTenant { name, allowed_regions, continuity_class, draft } => {
                 (Self::create_tenant(control, view, name, allowed_regions, continuity_class), draft)

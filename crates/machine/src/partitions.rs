@@ -12,5 +12,5 @@ mod step;
 
 pub use crate::command::partition::{Closing, Move, MoveCommand, MoveOutcome};
 pub use crate::state::ownership::{Import, Ownership, Route, Stage};
-pub use export::Export;
+pub use export::{Export, Imported, Span};
 pub use query::{MOVED, owned_in};

@@ -31,7 +31,7 @@ pub struct Cluster {
     /// Number of partitions of the tenants' data. Never changes after creation.
     #[serde(default = "default_partitions")]
     pub partitions: u16,
-    /// Number of Raft groups per region. Partition `p` belongs to group `p mod groups`.
+    /// Number of Raft groups per region at the creation. Partition `p` begins in group `p mod groups`.
     #[serde(default = "default_groups")]
     pub groups: u16,
     /// Number of detection shards per region, which its nodes divide among themselves.

@@ -9,6 +9,7 @@ use siem::incidents::Incidents;
 use siem::ingest::Ingestion;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use transport::Peer;
 
 pub(crate) struct Holders {
@@ -32,7 +33,13 @@ impl Holders {
             folder.is_some_and(|data| pipeline::runtime::dead_letters_folder(&data.join("pipeline")).exists());
         Ok(Holdings {
             has_backups: self.backups.is_configured(),
-            has_archive: self.backups.events.get().is_some_and(Option::is_some),
+            has_archive: self
+                .backups
+                .events
+                .get()
+                .into_iter()
+                .flatten()
+                .any(|events| !events.is_awaited.load(Ordering::Acquire)),
             has_buffers: self.ingestion.has_buffers(),
             events: has_pipeline.then(|| self.ingestion.held_events()).transpose()?.unwrap_or_default(),
             notifications: self.incidents.undelivered()?,

@@ -54,14 +54,19 @@ pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
 
 /// Returns the router of a node, which web pages of `origins` may call too, and its gateway.
 pub fn router(topics: &Topics, origins: Origins) -> (Router, Arc<dyn api::Gateway>) {
-    let gateway =
-        Arc::new(Gateway { node: Arc::clone(&topics.node), request_ids: Mutex::default(), pace: Pace::default() });
+    let gateway = Arc::new(Gateway {
+        search: Arc::clone(&topics.search),
+        node: Arc::clone(&topics.node),
+        request_ids: Mutex::default(),
+        pace: Pace::default(),
+    });
     let router = ROUTES.router(topics, Arc::clone(&gateway) as _, origins);
     topics.relays.open(&router);
     (router, gateway)
 }
 
 struct Gateway {
+    search: Arc<siem::search::Search>,
     node: Arc<Node>,
     request_ids: Mutex<Vec<u128>>,
     pace: Pace,
@@ -131,6 +136,13 @@ impl api::Gateway for Gateway {
     }
 
     fn place(&self, tenant: &str) -> Place {
+        if tenant == api::relay::ARCHIVE {
+            return if self.search.is_remote() {
+                Place::Elsewhere
+            } else {
+                Place::Here { version: (0, 0, 0), may_move: false }
+            };
+        }
         // An unknown tenant is refused here. If it is created meanwhile, its place differs, and a read is repeated.
         let unknown = Place::Here { version: (u16::MAX, 0, 0), may_move: true };
         self.node.control().tenant_ids.get(tenant).map_or(unknown, |tenant| self.node.place(*tenant))
@@ -150,6 +162,10 @@ impl api::Gateway for Gateway {
     }
 
     async fn relay(&self, tenant: &str, request: &RelayedRequest) -> Result<RelayedResponse, RelayFailed> {
+        if tenant == api::relay::ARCHIVE {
+            let keeper = self.search.keeper().await.ok_or(RelayFailed::NothingDone)?;
+            return crate::relay::send_to(&self.node, keeper, request).await;
+        }
         let tenant = self.node.control().tenant_ids.get(tenant).copied().ok_or(RelayFailed::NothingDone)?;
         crate::relay::send(&self.node, tenant, request).await
     }

@@ -74,7 +74,21 @@ pub(crate) async fn send(
     if node.holds(group) {
         return Err(RelayFailed::NothingDone);
     }
-    let applied = (node.control.group.applied(), node.home().group.applied());
-    let response = node.call_other_holder(group, &Relay { request: request.clone(), applied }).await;
-    response.map_err(|error| if has_done_nothing(&error) { RelayFailed::NothingDone } else { RelayFailed::Unknown })
+    node.call_other_holder(group, &relay(node, request)).await.map_err(|error| failure(&error))
+}
+
+pub(crate) async fn send_to(
+    node: &Node,
+    to: model::NodeId,
+    request: &RelayedRequest,
+) -> Result<RelayedResponse, RelayFailed> {
+    node.call(to, &relay(node, request)).await.map_err(|error| failure(&error))
+}
+
+fn relay(node: &Node, request: &RelayedRequest) -> Relay {
+    Relay { request: request.clone(), applied: (node.control.group.applied(), node.home().group.applied()) }
+}
+
+const fn failure(error: &transport::LinkError) -> RelayFailed {
+    if has_done_nothing(error) { RelayFailed::NothingDone } else { RelayFailed::Unknown }
 }

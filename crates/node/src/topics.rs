@@ -116,7 +116,9 @@ impl Topics {
         replica::audit_log::holder::register(&mut calls, &self.node);
         crate::cluster::groups::register(&mut calls, &self.node);
         store::retention::erasure::register(&mut calls, &self.retention);
+        store::retention::lagging::register(&mut calls, &self.node);
         self.recordings.register(&mut calls);
+        self.search.register(&mut calls);
         self.accounts.register(&mut calls);
         crate::proof::register(&mut calls, &self.recordings);
         self.backups.register(&mut calls);

@@ -22,15 +22,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use store::replication::{fence, home};
-use tokio::time::{Instant, sleep};
 use transport::Peer;
 
 /// The number of times that a handler decides anew because other writers were first.
 pub const ATTEMPTS_MAX: usize = 64;
 /// The time for which a request waits until a new bucket has its index.
 const INDEX_WAIT: Duration = Duration::from_secs(3);
-const ELECTION_WAIT: Duration = Duration::from_secs(3);
-const ELECTION_POLL: Duration = Duration::from_millis(50);
+
 /// The number of rows that a scan reads first. Each further read has four times as many.
 const SCAN_ROWS_MIN: usize = 4;
 /// The number of rows that one query reads by their ids. A response has room for so many of the largest.
@@ -94,14 +92,7 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
 
 /// Returns a read index, after an election if need be. Refusing at once would waste the bytes of an upload.
 async fn read_index(data: &DataGroup) -> Option<u64> {
-    let deadline = Instant::now() + ELECTION_WAIT;
-    loop {
-        let index = data.group.read_index().await;
-        if index.is_some() || Instant::now() >= deadline {
-            return index;
-        }
-        sleep(ELECTION_POLL).await;
-    }
+    replica::node::after_election(|| data.group.read_index()).await
 }
 
 impl Query {

@@ -66,6 +66,8 @@ pub enum Course {
     Mixed(Vec<Round>),
     /// One node becomes three and then five, two regions join, the tenants move, and the first region is removed.
     Walk,
+    /// With impatient healing: a node is cut off from a minority, dies or is away, others join, and operations follow.
+    Healing(Vec<Operation>),
     /// The cluster grows to this many regions with this many nodes each, and is rebalanced.
     Grow {
         regions: usize,
@@ -148,6 +150,8 @@ pub enum Hazard {
     LastCopies(Vec<String>, Node),
     /// A node is stopped.
     Away(Node),
+    /// The leader of the control group does not reach one of these nodes, which all others do.
+    Unseen(Vec<Node>),
     /// A node runs behind a slow link.
     SlowLink(Node),
     /// All nodes have acknowledged events for a sink that is down.

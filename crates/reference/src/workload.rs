@@ -14,6 +14,7 @@ mod discard;
 mod draw;
 mod follow;
 mod hazards;
+mod healing;
 mod history;
 mod judge;
 mod mixed;

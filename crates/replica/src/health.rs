@@ -32,11 +32,14 @@ impl Node {
         if !topology.is_serving(self.region.id) {
             return not_ready(Unavailable::ShuttingDown, "the region is joining, fenced or being removed".into());
         }
-        if let Some(data) = self.held().find(|data| !data.group.is_led()) {
+        // The first election of an added group concerns no client.
+        let is_used =
+            |data: &&crate::DataGroup| data.group.id().get() < self.shape.groups || data.machine.audit_head().0 > 0;
+        if let Some(data) = self.held().filter(is_used).find(|data| !data.group.is_led()) {
             let group = data.group.id().get();
             return not_ready(Unavailable::NoQuorum, format!("group {group} has no leader with a majority"));
         }
-        if let Some(data) = self.held().find(|data| !data.group.has_caught_up()) {
+        if let Some(data) = self.held().filter(is_used).find(|data| !data.group.has_caught_up()) {
             let (group, applied) = (data.group.id().get(), data.group.applied().unwrap_or(0));
             return not_ready(
                 Unavailable::Starting,

@@ -16,6 +16,7 @@ pub mod caller;
 pub mod control;
 pub mod defects;
 pub mod exposure;
+pub mod groups;
 pub mod health;
 pub mod holdings;
 pub mod leases;

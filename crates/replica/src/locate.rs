@@ -52,7 +52,7 @@ pub struct Locator {
 
 impl Locator {
     pub fn new(link: Arc<dyn Link>, topology: KnownTopology, region: RegionId, local: NodeId) -> Self {
-        let found = (0..topology.get().cluster.groups).map(|group| (GroupId::new(group), Mutex::default())).collect();
+        let found = (0..model::topology::GROUPS_MAX).map(|group| (GroupId::new(group), Mutex::default())).collect();
         Self { link, topology, region, local, found }
     }
 

@@ -4,6 +4,7 @@ use crate::audit_log::pending::PendingReads;
 use crate::audit_log::refusals::Refusals;
 use crate::auth::Auth;
 use crate::call::Calls;
+use crate::groups::Groups;
 use crate::ledger::Ledger;
 use crate::locate::Locator;
 use crate::problems::{failed, failed_in_control};
@@ -28,7 +29,6 @@ use model::cluster::{Cluster, Node as NodeConfig};
 use model::codec::{decode, encode, encode_sized};
 use model::{GroupId, NodeId, TenantId};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -41,6 +41,18 @@ const APPLY_WAIT: Duration = Duration::from_secs(2);
 /// Waits at most [`APPLY_WAIT`] until the entry is applied here. It is durable, so a timeout is no error.
 async fn await_applied(group: &Group, index: u64) {
     let _ = tokio::time::timeout(APPLY_WAIT, group.wait_applied(index)).await;
+}
+
+/// Retries a request to a leader for as long as a proposal would wait for an election.
+pub async fn after_election<T, F: Future<Output = Option<T>>>(request: impl Fn() -> F) -> Option<T> {
+    let deadline = tokio::time::Instant::now() + LEADER_WAIT;
+    loop {
+        let response = request().await;
+        if response.is_some() || tokio::time::Instant::now() >= deadline {
+            return response;
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
 }
 
 fn outcome(result: &[u8]) -> Result<Outcome, ProposeFailed> {
@@ -86,7 +98,7 @@ pub struct Node {
     /// The control group, which spans all regions.
     pub control: ControlGroup,
     /// The data groups of this node's region, also those that it does not hold: see [`crate::placement`].
-    pub data: BTreeMap<GroupId, DataGroup>,
+    pub data: Groups<DataGroup>,
     pub metrics: Arc<Metrics>,
     /// The key that signs this region's audit checkpoints.
     pub audit_key: Arc<SigningKey>,
@@ -120,14 +132,10 @@ impl Node {
 
     /// Like [`Self::confirmed_now`] before a change, which waits for an election as its proposal would.
     pub async fn confirm_control(&self) -> ApiResult<()> {
-        let deadline = tokio::time::Instant::now() + LEADER_WAIT;
-        while self.confirmed_now().await.is_none() {
-            if tokio::time::Instant::now() >= deadline {
-                return Err(failed_in_control(ProposeFailed::NoLeader));
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-        Ok(())
+        after_election(|| self.confirmed_now())
+            .await
+            .map(drop)
+            .ok_or_else(|| failed_in_control(ProposeFailed::NoLeader))
     }
 
     /// Returns the group that holds a tenant.
@@ -159,14 +167,19 @@ impl Node {
         group: GroupId,
         command: &Command,
     ) -> Result<Outcome, ProposeFailed> {
-        let group = self.data.get(&group).expect("a node has every data group of its region");
+        let group = self.data.get(&group).ok_or(ProposeFailed::NoLeader)?;
+        if let Some(delay_ms) = self.known.with(|topology| topology.write_delay_ms(tenant))
+            && matches!(command, Command::Write(_) | Command::Guarded(_) | Command::Exact(_))
+        {
+            Box::pin(tokio::time::sleep(Duration::from_millis(delay_ms))).await;
+        }
         let done = group.proposer.propose(tenant, encode_sized(command, COMMAND_BYTES).into()).await?;
         outcome(&done.result)
     }
 
     /// Like [`Node::propose`], and waits until this node has applied the command, so that the next request sees it.
     pub async fn propose_and_apply(&self, group: GroupId, command: &Command) -> Result<Outcome, ProposeFailed> {
-        let group = self.data.get(&group).expect("a node has every data group of its region");
+        let group = self.data.get(&group).ok_or(ProposeFailed::NoLeader)?;
         let done = group.proposer.propose(command.tenant(), Bytes::from(encode(command))).await?;
         if self.holds(group.group.id()) {
             await_applied(&group.group, done.index).await;

@@ -56,7 +56,12 @@ impl Node {
 
     /// Returns the group that has a partition in this region, as the home group has recorded it.
     pub fn group_of_partition(&self, partition: PartitionId) -> GroupId {
-        self.home().machine.route(partition).unwrap_or_else(|| partition.group(self.shape.groups))
+        // Until this node has opened an added group, it acts like one whose route is outdated.
+        self.home()
+            .machine
+            .route(partition)
+            .filter(|group| self.data.contains_key(group))
+            .unwrap_or_else(|| partition.group(self.shape.groups))
     }
 
     /// Returns the id of [`Node::home`]. The platform's partition never moves.
@@ -72,6 +77,18 @@ impl Node {
         // A node that was removed from a group may never be told.
         let is_wanted = || self.known.with(|topology| topology.voters(self.region.id, group).contains(&self.local.id));
         self.data.get(&group).is_some_and(|data| data.group.is_member() && (is_wanted() || data.group.is_led()))
+    }
+
+    /// Returns the nodes that keep this region's archive: the voters of the home group, or all if healing was never set.
+    pub fn archive_keepers(&self) -> Vec<NodeId> {
+        let topology = self.topology();
+        let voters = topology.voters(self.region.id, self.home_id());
+        let is_shared = self.control().heals_by_default || topology.extension.healing.is_on.is_some();
+        if is_shared && voters.len() >= model::topology::COPIES {
+            voters.to_vec()
+        } else {
+            topology.nodes_in(self.region.id)
+        }
     }
 
     /// Returns the data groups that this node holds.

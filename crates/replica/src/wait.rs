@@ -1,5 +1,7 @@
 //! Bounded waiting for the state of a group.
 
+pub use consensus::throttled;
+
 use crate::node::{DataGroup, Node};
 use crate::problems::{RETRY_AFTER, failed, internal};
 use crate::raft::batch::ProposeFailed;

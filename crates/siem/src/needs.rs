@@ -61,7 +61,10 @@ impl Consumers for Needs {
     }
 
     fn first_event_for_node(&self) -> u64 {
-        self.search.archive().map_or(u64::MAX, |worker| worker.archive.written(&self.event_stream()))
+        self.search
+            .archive()
+            .filter(|_| !self.search.is_remote())
+            .map_or(u64::MAX, |worker| worker.archive.written(&self.event_stream()))
     }
 
     fn first_event_for_region(&self) -> io::Result<u64> {
@@ -71,6 +74,10 @@ impl Consumers for Needs {
 
     fn received_ms(&self, event: &[u8]) -> Option<u64> {
         Taken::read(event).ok().map(|event| event.raw.received_ms)
+    }
+
+    async fn archive_keeper(&self) -> Option<model::NodeId> {
+        if self.search.is_remote() { self.search.keeper().await } else { None }
     }
 
     async fn search_events(&self, owner: &Tenant, person: &Fingerprints, from: u64) -> Option<(Found, Option<u64>)> {

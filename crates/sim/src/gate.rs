@@ -208,6 +208,12 @@ pub fn slice(number: u64, count: u64, seconds: Option<u64>) -> anyhow::Result<bo
         let few = logs.div_ceil(2);
         vec![(1, 2 * logs), (RECORDINGS_FROM, few), (QUERIES_FROM, few), (MIXED_FROM, own)]
     };
+    if !is_short {
+        let healing = Load::Topology(Scenario::of(Script::Healing));
+        for first in [1, RECORDINGS_FROM] {
+            is_good &= seeds(healing, first + number * logs, logs, &unlimited)?.is_some();
+        }
+    }
     let drawn = Load::Topology(Scenario::of(Script::Drawn));
     for (first, count) in changes {
         is_good &= seeds(drawn, first + number * count, count, &unlimited)?.is_some();

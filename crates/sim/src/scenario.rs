@@ -17,6 +17,8 @@ pub enum Script {
     Learners,
     /// A tenant leaves one of three regions, and goes on writing.
     Leaver,
+    /// Nodes fail and join, and the cluster heals by itself; an operation follows.
+    Healing,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +59,7 @@ impl Scenario {
             Script::Drawn if seed >= reference::MIXED_FROM && regions > 1 => (regions, 1, 2),
             Script::Drawn => (regions, nodes, groups),
             Script::Walk => (1, 1, 3),
+            Script::Healing => (if seed.is_multiple_of(4) { 2 } else { 1 }, 3, groups - 1),
             Script::Seals | Script::Learners => (1, 3, 2),
             Script::Leaver => (3, 1, 2),
         }
@@ -66,6 +69,10 @@ impl Scenario {
         match self.script {
             Script::Drawn => Course::draw(seed, &self.operations().into_iter().map(|(one, _)| one).collect::<Vec<_>>()),
             Script::Walk => Course::Walk,
+            Script::Healing => {
+                let all = self.operations();
+                Course::Healing(vec![all[seed as usize % all.len()].0])
+            }
             Script::Seals => Course::Operations(vec![Operation::MovePartition; 2]),
             Script::Learners => Course::Operations(vec![Operation::AddNode, Operation::Drain]),
             Script::Leaver => Course::Operations(vec![Operation::ShrinkTenant]),
@@ -75,7 +82,7 @@ impl Scenario {
     pub(crate) const fn aim(&self) -> Aim {
         match self.script {
             _ if !self.has_faults => Aim::Nothing,
-            Script::Drawn | Script::Walk => Aim::Anything,
+            Script::Drawn | Script::Walk | Script::Healing => Aim::Anything,
             Script::Seals => Aim::Seals,
             Script::Learners => Aim::Learners,
             Script::Leaver => Aim::Nothing,

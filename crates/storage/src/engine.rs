@@ -218,6 +218,9 @@ pub trait Checkpoint: Send + Sync + 'static {
 
 /// A checkpoint that is being received.
 pub trait Install: Send {
+    /// Resumes after an interruption: drops the received files that are incomplete, or not among `files`.
+    fn retain(&mut self, files: &[FileMeta]) -> io::Result<()>;
+
     /// Returns whether this node already has an identical file, so that the peer need not send it.
     fn has(&mut self, file: &FileMeta) -> io::Result<bool>;
     /// Appends bytes to a received file, and creates it on the first call.

@@ -38,6 +38,7 @@ pub fn check_all<B: Fixture>(mut new_fixture: impl FnMut() -> B) {
     a_batch_takes_effect_in_order_and_as_a_whole(&mut new_fixture());
     flushed_state_survives_a_restart(&mut new_fixture());
     a_checkpoint_is_frozen_and_can_be_installed(&mut new_fixture());
+    an_interrupted_install_keeps_its_complete_files(&mut new_fixture());
     a_checkpoint_without_files_empties_the_store(&mut new_fixture());
     a_range_is_measured_before_and_after_a_flush(&mut new_fixture());
     a_broken_checkpoint_changes_nothing(&mut new_fixture());
@@ -304,6 +305,21 @@ fn a_checkpoint_is_frozen_and_can_be_installed<B: Fixture>(fixture: &mut B) {
     let target = open(fixture, "g1");
     assert_eq!(all(&*target, DATA), frozen[0], "an installed checkpoint is durable");
     assert_eq!(all(&*target, META).len(), 2);
+}
+
+fn an_interrupted_install_keeps_its_complete_files<B: Fixture>(fixture: &mut B) {
+    let (source, target) = (open(fixture, "g0"), open(fixture, "g1"));
+    put(&*source, DATA, (0..500).map(|key| (key, "from the source")));
+    put(&*source, META, [(1, "m")]);
+    let (checkpoint, mut install) = (source.checkpoint().expect("a checkpoint"), target.install().expect("an install"));
+    let mut files = checkpoint.files().expect("its files");
+    files.sort_by_key(|file| std::cmp::Reverse(file.size_bytes));
+    send(&*checkpoint, &mut *install, &files[0]).expect("a whole file");
+    install.append("of-another-leader", b"x").and_then(|()| install.append(&files[1].name, b"x")).expect("parts");
+    install.retain(&files).expect("it resumes");
+    let sent = ship(&*checkpoint, install).expect("the rest arrives");
+    assert!(sent <= files[1..].iter().map(|file| file.size_bytes).sum());
+    assert_eq!([all(&*target, DATA), all(&*target, META)], [all(&*source, DATA), all(&*source, META)]);
 }
 
 fn a_checkpoint_without_files_empties_the_store<B: Fixture>(fixture: &mut B) {

@@ -10,7 +10,6 @@ mod recover;
 
 pub(crate) use durable::is_durable;
 
-use futures::future::join_all;
 use model::PartitionId;
 use replica::Node;
 use replica::call::Calls;
@@ -24,8 +23,8 @@ pub fn register(calls: &mut Calls, node: &Arc<Node>) {
 
 /// Runs until the node stops.
 pub async fn run(node: Arc<Node>) {
-    let recovering: Vec<_> = node.data.values().map(|data| recover::run(&node, data)).collect();
-    futures::future::join(join_all(recovering), mover::run(&node)).await;
+    let recovering = node.data.run_each(|group| recover::run(&node, &node.data[&group]));
+    futures::future::join(recovering, mover::run(&node)).await;
 }
 
 /// Waits until the routes of this region are those of the topology.

@@ -5,6 +5,7 @@
 
 use crate::place::{GROUP_BYTES_MIN, active_nodes, rack_mates, refill};
 use crate::plan::{Facts, Plan, Refusal, unsettle};
+use crate::room::Room;
 use model::topology::COPIES;
 use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
 use std::collections::BTreeMap;
@@ -32,22 +33,66 @@ pub(crate) fn plan(facts: Facts<'_>) -> Plan {
             sizes.insert(*region, of_region);
         }
     }
-    spread_over_racks(&mut next, &regions);
+    let mut room = Room::of(facts);
+    spread_over_racks(&mut next, &regions, facts, &room);
+    let relieved = relieve(facts, &mut next, &mut room);
     for (region, of_region) in &sizes {
-        while move_replica(&mut next, *region, of_region) {}
+        while move_replica(facts, &mut next, &mut room, *region, of_region) {}
     }
-    empty_home(&mut next, &sizes);
-    while move_partition(&mut next, &sizes) {}
+    empty_home(&mut next, &room, &sizes);
+    while move_partition(&mut next, &mut room, &sizes) {}
     let leaders: usize = regions.iter().map(|region| spread_leaders(&mut next, *region)).sum();
     unsettle(facts.topology, &mut next);
-    let groups = usize::from(next.cluster.groups);
+    let groups = usize::from(next.groups());
     let is_large = |region: &&RegionId| active_nodes(&next, **region).len() > COPIES * (groups - 1).max(1);
     let large: Vec<String> = regions.iter().filter(is_large).map(|region| next.region_name(*region)).collect();
     let mut plan = Plan::new("rebalance".into(), next);
+    plan.steps = relieved;
     plan.steps.extend((leaders > 0).then(|| format!("move {leaders} leaders")));
-    let unused = |name: &String| format!("region {name} has more nodes than its {groups} groups can use for records");
+    let unused = |name: &String| {
+        format!("region {name} has more nodes than its {groups} groups can use for records: see `cluster add-groups`")
+    };
     plan.warnings.extend(large.iter().map(unused));
     plan
+}
+
+/// Plans to move only leaders, if that leaves the busiest node of a region fewer groups to lead.
+pub(crate) fn plan_leaders(facts: Facts<'_>) -> Option<Plan> {
+    let (mut next, mut helps) = (facts.topology.next(), false);
+    let most = |all: Vec<NodeId>| all.iter().map(|one| all.iter().filter(|other| *other == one).count()).max();
+    for region in facts.topology.cluster.regions.iter().map(|region| region.id) {
+        spread_leaders(&mut next, region);
+        let present = next.group_ids().filter_map(|group| Some(facts.survey.leader(&next, region, group)?.0));
+        let planned = next.group_ids().filter_map(|group| next.voters(region, group).first().copied());
+        helps |= most(planned.collect()) < most(present.collect());
+    }
+    helps.then(|| Plan::new("spread the leaders".into(), next))
+}
+
+/// Moves the largest replicas off the disks that are nearly full. Returns that in words.
+fn relieve(facts: Facts<'_>, next: &mut Topology, room: &mut Room) -> Vec<String> {
+    let mut steps = Vec::new();
+    for (node, mut excess) in room.excess.clone() {
+        let Some(region) = next.region_of(node).filter(|region| next.is_serving(*region)) else { continue };
+        let size_of = |group: &GroupId| facts.survey.group_bytes(facts.topology, region, *group);
+        let mut groups = spread_groups(next);
+        groups.retain(|group| next.voters(region, *group).contains(&node));
+        groups.sort_by_key(size_of);
+        while let Some(group) = groups.pop().filter(|_| excess > 0) {
+            let mut voters: Vec<NodeId> =
+                next.voters(region, group).iter().copied().filter(|one| *one != node).collect();
+            let free = active_nodes(next, region)
+                .into_iter()
+                .filter(|to| !voters.contains(to) && room.fits(*to, size_of(&group)));
+            let Some(to) = free.min_by_key(|to| rack_mates(next, *to, &voters)) else { continue };
+            room.take(to, size_of(&group));
+            excess = excess.saturating_sub(size_of(&group));
+            voters.push(to);
+            next.layout.replicas.insert((region, group), voters);
+            steps.push(format!("relieve the disk of {} of group {}", next.node_name(node), group.get()));
+        }
+    }
+    steps
 }
 
 pub(crate) fn plan_partition(facts: Facts<'_>, partition: PartitionId, to: GroupId) -> Result<Plan, Refusal> {
@@ -55,8 +100,8 @@ pub(crate) fn plan_partition(facts: Facts<'_>, partition: PartitionId, to: Group
     if partition == cluster.partition(TenantId::PLATFORM) {
         return Err("this partition has the platform's own records, and stays in the home group".into());
     }
-    if to.get() >= cluster.groups {
-        return Err(format!("there is no group {}: the groups are 0 to {}", to.get(), cluster.groups - 1));
+    if to.get() >= facts.topology.groups() {
+        return Err(format!("there is no group {}: the groups are 0 to {}", to.get(), facts.topology.groups() - 1));
     }
     let mut next = facts.topology.next();
     assign(&mut next, partition, to);
@@ -74,18 +119,20 @@ fn assign(next: &mut Topology, partition: PartitionId, to: GroupId) {
 
 /// Returns the groups that only their voters store.
 fn spread_groups(topology: &Topology) -> Vec<GroupId> {
-    (0..topology.cluster.groups).map(GroupId::new).filter(|group| *group != topology.cluster.home()).collect()
+    topology.group_ids().filter(|group| *group != topology.cluster.home()).collect()
 }
 
 /// Leaves each group [`COPIES`] voters in each region, in as many racks as possible.
-fn spread_over_racks(next: &mut Topology, regions: &[RegionId]) {
-    let spread = |topology: &Topology, region, mut voters: Vec<NodeId>| {
+fn spread_over_racks(next: &mut Topology, regions: &[RegionId], facts: Facts<'_>, room: &Room) {
+    let spread = |topology: &Topology, region, size_bytes, mut voters: Vec<NodeId>| {
         while let Some(at) = (0..voters.len()).max_by_key(|at| rack_mates(topology, voters[*at], &voters)) {
             let worst = voters.remove(at);
             if voters.len() >= COPIES {
                 continue;
             }
-            let free = active_nodes(topology, region).into_iter().filter(|node| !voters.contains(node));
+            let free = active_nodes(topology, region)
+                .into_iter()
+                .filter(|node| !voters.contains(node) && room.fits(*node, size_bytes));
             let mates = |node: &NodeId| rack_mates(topology, *node, &voters);
             let better = free.min_by_key(mates).filter(|node| mates(node) < mates(&worst));
             voters.insert(at, better.unwrap_or(worst));
@@ -97,12 +144,17 @@ fn spread_over_racks(next: &mut Topology, regions: &[RegionId]) {
     };
     let mut control = Vec::new();
     for region in regions {
-        for group in (0..next.cluster.groups).map(GroupId::new) {
-            let voters = spread(next, *region, next.voters(*region, group).to_vec());
+        for group in next.group_ids() {
+            let voters = spread(
+                next,
+                *region,
+                facts.survey.group_bytes(next, *region, group),
+                next.voters(*region, group).to_vec(),
+            );
             next.layout.replicas.insert((*region, group), voters);
         }
         let own = next.layout.control.iter().copied().filter(|node| next.region_of(*node) == Some(*region));
-        control.extend(spread(next, *region, own.collect()));
+        control.extend(spread(next, *region, 0, own.collect()));
     }
     next.layout.control = control;
 }
@@ -125,14 +177,21 @@ fn loads(topology: &Topology, region: RegionId, sizes: &BTreeMap<PartitionId, u6
 }
 
 /// Makes the best move of a replica. Returns `false` if none is worth its copying.
-fn move_replica(next: &mut Topology, region: RegionId, sizes: &BTreeMap<PartitionId, u64>) -> bool {
+fn move_replica(
+    facts: Facts<'_>,
+    next: &mut Topology,
+    room: &mut Room,
+    region: RegionId,
+    sizes: &BTreeMap<PartitionId, u64>,
+) -> bool {
     let (loads, active) = (loads(next, region, sizes), active_nodes(next, region));
+    let size_of = |group| facts.survey.group_bytes(facts.topology, region, group);
     let mut best: Option<(i128, GroupId, usize, NodeId)> = None;
     for (group, weight) in weights(next, sizes) {
-        let voters = next.voters(region, group);
+        let (voters, size_bytes) = (next.voters(region, group), size_of(group));
         for (at, from) in voters.iter().enumerate() {
             let others: Vec<NodeId> = voters.iter().copied().filter(|node| node != from).collect();
-            for to in active.iter().filter(|to| !voters.contains(to)) {
+            for to in active.iter().filter(|to| !voters.contains(to) && room.fits(**to, size_bytes)) {
                 let gap = loads[from] - loads[to] - weight;
                 let keeps_racks = rack_mates(next, *to, &others) <= rack_mates(next, *from, &others);
                 if keeps_racks && gap > weight / 4 && best.is_none_or(|(gain, ..)| gap * weight > gain) {
@@ -143,6 +202,7 @@ fn move_replica(next: &mut Topology, region: RegionId, sizes: &BTreeMap<Partitio
     }
     let Some((_, group, at, to)) = best else { return false };
     next.layout.replicas.entry((region, group)).and_modify(|voters| voters[at] = to);
+    room.take(to, size_of(group));
     true
 }
 
@@ -161,6 +221,16 @@ fn cost(topology: &Topology, all: &[(RegionId, Loads)], sizes: &Sizes, partition
     cost
 }
 
+/// Returns the nodes that store a partition in a group, each with its size there.
+fn arrivals(topology: &Topology, sizes: &Sizes, partition: PartitionId, to: GroupId) -> Vec<(NodeId, u64)> {
+    let regions = sizes.iter().filter_map(|(region, all)| Some((*region, *all.get(&partition)?)));
+    regions.flat_map(|(region, size)| topology.voters(region, to).iter().map(move |node| (*node, size))).collect()
+}
+
+fn fits(room: &Room, arrivals: &[(NodeId, u64)]) -> bool {
+    arrivals.iter().all(|(node, size_bytes)| room.fits(*node, *size_bytes))
+}
+
 fn all_loads(topology: &Topology, sizes: &Sizes) -> Vec<(RegionId, Loads)> {
     sizes.iter().map(|(region, of_region)| (*region, loads(topology, *region, of_region))).collect()
 }
@@ -177,21 +247,23 @@ fn movable(topology: &Topology, sizes: &Sizes) -> Vec<PartitionId> {
 
 /// Moves the tenants out of the home group, which every node stores, if there are several other groups. A single one
 /// would leave its nodes as full as before, and give all tenants one leader.
-fn empty_home(next: &mut Topology, sizes: &Sizes) {
+fn empty_home(next: &mut Topology, room: &Room, sizes: &Sizes) {
     if spread_groups(next).len() < 2 {
         return;
     }
     for partition in movable(next, sizes) {
         if next.group_of(partition) == next.cluster.home() {
             let all = all_loads(next, sizes);
-            let best = spread_groups(next).into_iter().min_by_key(|to| cost(next, &all, sizes, partition, *to));
+            let best = spread_groups(next).into_iter().min_by_key(|to| {
+                (!fits(room, &arrivals(next, sizes, partition, *to)), cost(next, &all, sizes, partition, *to))
+            });
             best.into_iter().for_each(|to| assign(next, partition, to));
         }
     }
 }
 
 /// Makes the best move of a partition. Returns `false` if the loads are even enough, or no move helps.
-fn move_partition(next: &mut Topology, sizes: &Sizes) -> bool {
+fn move_partition(next: &mut Topology, room: &mut Room, sizes: &Sizes) -> bool {
     let all = all_loads(next, sizes);
     let is_even = |loads: &Loads| {
         let (total, count) = (loads.values().sum::<i128>(), loads.len() as i128);
@@ -202,8 +274,14 @@ fn move_partition(next: &mut Topology, sizes: &Sizes) -> bool {
     }
     let groups = spread_groups(next);
     let moves = movable(next, sizes).into_iter().flat_map(|partition| groups.iter().map(move |to| (partition, *to)));
-    let best = moves.map(|(partition, to)| (cost(next, &all, sizes, partition, to), partition, to)).min();
-    let Some((_, partition, to)) = best.filter(|(cost, ..)| *cost < 0) else { return false };
+    let mut gains: Vec<_> = moves
+        .map(|(partition, to)| (cost(next, &all, sizes, partition, to), partition, to))
+        .filter(|(cost, ..)| *cost < 0)
+        .collect();
+    gains.sort_unstable();
+    let best = gains.into_iter().find(|(_, partition, to)| fits(room, &arrivals(next, sizes, *partition, *to)));
+    let Some((_, partition, to)) = best else { return false };
+    arrivals(next, sizes, partition, to).into_iter().for_each(|(node, size_bytes)| room.take(node, size_bytes));
     assign(next, partition, to);
     true
 }

@@ -5,11 +5,12 @@
 
 use crate::manager::{Manager, Progress};
 use crate::only_copies::Inquiry;
-use crate::plan::{Facts, Plan, Refusal, Step, end, partition_waits, region_waits, review, unsettle};
+use crate::plan::{Facts, Plan, Refusal, Step, end, partition_waits, region_waits, review, unsettle, without_healing};
 use crate::survey::Survey;
 use crate::types::OnlyCopy;
 use crate::{balance, nodes, recordings, regions, tenants};
 use api::ApiResult;
+use machine::compat::since;
 use machine::control::ControlCommand;
 use machine::control::topology::Update;
 use machine::draft::AuditDraft;
@@ -74,6 +75,11 @@ pub(crate) fn plan(facts: Facts<'_>, change: &Change) -> Result<Plan, Refusal> {
         }
         Change::SetRack(node, rack) => nodes::plan_rack(facts, *node, rack.as_ref()),
         Change::Rebalance => Ok(balance::plan(facts)),
+        Change::AddGroups(_) | Change::SetHealing(_) if facts.control.edition < since::HEALING => {
+            Err(replica::control::OLD_NODES.into())
+        }
+        Change::AddGroups(total) => crate::groups::plan(facts, *total),
+        Change::SetHealing(healing) => Ok(plan_healing(facts, *healing)),
         Change::MovePartition(partition, to) => balance::plan_partition(facts, *partition, *to),
         Change::MoveTenant(tenant, regions) => tenants::plan(facts, *tenant, regions),
         Change::FenceRegion(_) | Change::UnfenceRegion(_) | Change::ForgetRegion { .. } | Change::RemoveRegion(_) => {
@@ -82,6 +88,18 @@ pub(crate) fn plan(facts: Facts<'_>, change: &Change) -> Result<Plan, Refusal> {
     }?;
     review(facts, &mut plan)?;
     Ok(plan)
+}
+
+fn plan_healing(facts: Facts<'_>, healing: model::topology::Healing) -> Plan {
+    let (mut next, time) = (facts.topology.next(), model::duration::format(healing.dead_after_ms));
+    next.extension.healing = healing;
+    let (title, step) = match healing.is_on {
+        Some(true) => {
+            (format!("heal after {time}"), "rebuild the copies of dead nodes, add groups and rebalance unasked")
+        }
+        _ => ("pause healing".into(), "begin no change unasked; copies that are under way go on"),
+    };
+    Plan { steps: vec![step.into()], ..Plan::new(title, next) }
 }
 
 /// Returns the update with which a planned change begins, or the running one goes on under a new title.
@@ -99,6 +117,7 @@ pub(crate) fn begin(facts: Facts<'_>, change: Change, plan: Plan, by: String) ->
 pub(crate) fn cancel(facts: Facts<'_>, running: &Running) -> Result<Update, Refusal> {
     let mut update = match running.change {
         Change::MoveTenant(..) => tenants::cancel(facts, running)?,
+        Change::SetHealing(_) => return Err("it has taken effect already".into()),
         Change::FenceRegion(_) | Change::UnfenceRegion(_) | Change::ForgetRegion { .. } | Change::RemoveRegion(_) => {
             regions::cancel(facts, running)?
         }
@@ -148,7 +167,8 @@ async fn step(manager: &Manager, facts: Facts<'_>, running: &Running) -> Step {
             };
             nodes::step_remove(facts, running, *node, *is_dead).after(waits)
         }
-        Change::SetRack(..) => finish(),
+        Change::SetRack(..) | Change::SetHealing(_) => finish(),
+        Change::AddGroups(_) => crate::groups::step(facts),
         Change::Rebalance => Step::unless(rebalance_waits(facts), finish),
         Change::MovePartition(..) => Step::unless(partition_waits(facts), finish),
         Change::MoveTenant(..) => tenants::step(manager, facts, running).await,
@@ -258,7 +278,14 @@ async fn round(manager: &Manager) -> ApiResult<Vec<String>> {
         return Ok([admit(manager, facts).await?, partition_waits(facts)].concat());
     };
     let (action, mut update, text) = match step(manager, facts, running).await {
-        Step::Wait(waiting) => return Ok(waiting),
+        Step::Wait(waiting) => {
+            // A change of healing may be waiting for the very node that joins.
+            let topology = &without_healing(facts.topology, now_ms);
+            if topology.running.is_none() {
+                admit(manager, Facts { topology, ..facts }).await?;
+            }
+            return Ok(waiting);
+        }
         Step::Advance(update, text) => (audit::Action::TopologyAdvance, *update, text),
         Step::Finish(mut update) => {
             end(&mut update.topology, now_ms, false);

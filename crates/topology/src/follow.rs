@@ -10,6 +10,8 @@ use std::time::Duration;
 use transport::{Link, Peer};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// The number of peers that are asked in one round. All nodes ask at once if the control group has no leader.
+const PEERS_MAX: usize = 8;
 
 /// Asks for the topology, if it is later than this epoch.
 #[derive(Serialize, Deserialize)]
@@ -30,10 +32,13 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
 
 /// Asks all known peers once. It works before the node has started.
 pub async fn fetch(link: &dyn Link, known: &KnownTopology, own: NodeId) {
-    let topology = known.get();
-    let request = Later(topology.epoch);
-    let mut asked = Vec::new();
-    for peer in topology.members.keys().filter(|peer| **peer != own) {
+    let peers: Vec<NodeId> = known.get().members.keys().copied().filter(|peer| *peer != own).collect();
+    fetch_from(link, known, &peers).await;
+}
+
+async fn fetch_from(link: &dyn Link, known: &KnownTopology, peers: &[NodeId]) {
+    let (request, mut asked) = (Later(known.get().epoch), Vec::new());
+    for peer in peers {
         asked.push(send(link, *peer, &request));
     }
     for later in futures::future::join_all(asked).await.into_iter().flatten().flatten() {
@@ -43,10 +48,13 @@ pub async fn fetch(link: &dyn Link, known: &KnownTopology, own: NodeId) {
 
 /// Fetches the topology while the control group has no leader here. Runs until the node stops.
 pub async fn run(node: Arc<Node>) {
-    loop {
+    for round in node.local.id.get() as usize.. {
         tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
         if !node.control.group.is_led() {
-            fetch(&*node.world.link, &node.known, node.local.id).await;
+            let peers: Vec<NodeId> =
+                node.topology().members.keys().copied().filter(|id| *id != node.local.id).collect();
+            let turn = round % peers.len().div_ceil(PEERS_MAX).max(1);
+            fetch_from(&*node.world.link, &node.known, peers.chunks(PEERS_MAX).nth(turn).unwrap_or_default()).await;
         }
     }
 }

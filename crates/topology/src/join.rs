@@ -73,7 +73,7 @@ pub(crate) fn register(next: &mut Topology, token: &JoinToken, addresses: Addres
         let region = RegionId::new(last.map_or(1, |last| last.get().saturating_add(1)));
         next.cluster.regions.push(Region { id: region, name: token.region.clone(), incarnation: 0, nodes: vec![node] });
         next.regions.insert(region, RegionState::Joining { founder: id });
-        next.layout.replicas.extend((0..next.cluster.groups).map(|group| ((region, GroupId::new(group)), vec![id])));
+        next.layout.replicas.extend((0..next.groups()).map(|group| ((region, GroupId::new(group)), vec![id])));
     }
     let (rack, replaces) = (token.rack.clone(), token.replaces);
     next.members.insert(id, Member { state: NodeState::Joining, rack, replaces, destruction: None });

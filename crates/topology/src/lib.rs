@@ -4,6 +4,7 @@
 //!
 //! - `plan`: a pure function from the topology, a `survey` of the nodes and a change to the next topology;
 //! - `coordinator`: the leader of the control group takes the running change from stage to stage;
+//! - `heal`: the same leader begins changes by itself;
 //! - `only_copies`: what a change would delete for good, and waits for;
 //! - `reconcile`: the leader of each group moves its members towards the layout, whether or not a change runs.
 //!
@@ -15,6 +16,8 @@ mod coordinator;
 pub mod defects;
 mod enrolment;
 pub mod follow;
+mod groups;
+mod heal;
 pub mod join;
 pub mod leave;
 mod manager;
@@ -27,6 +30,7 @@ mod recordings;
 mod regions;
 mod release;
 mod requests;
+mod room;
 pub mod routes;
 mod survey;
 mod tenants;
@@ -56,22 +60,26 @@ pub fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     store::partitions::register(calls, &manager.node);
     store::residence::register(calls, &manager.node);
     coordinator::register(calls, manager);
+    heal::register(calls, manager);
     leave::register(calls, manager);
     regions::register(calls, manager);
     trust::register(calls, manager);
     enrolment::register(calls, &manager.node);
 }
 
-/// Runs the tasks that change the topology, until the node stops. They are idle until the cluster is adopted.
+/// Runs the tasks that change the topology, until the node stops.
 pub async fn run(manager: Arc<Manager>) {
+    futures::join!(heal::run(&manager), run_once_adopted(&manager));
+}
+
+async fn run_once_adopted(manager: &Manager) {
     let node = &manager.node;
     let _ = node.known.changes().wait_for(|epoch| *epoch > 0).await;
-    let groups = node.data.keys().copied().chain([GroupId::CONTROL]);
-    let reconciling = futures::future::join_all(groups.map(|group| reconcile::run(node, group)));
     futures::join!(
-        reconciling,
+        node.data.run_each(|group| reconcile::run(node, group)),
+        reconcile::run(node, GroupId::CONTROL),
         release::run(node),
-        coordinator::run(&manager),
+        coordinator::run(manager),
         store::partitions::run(Arc::clone(node)),
         store::residence::run(Arc::clone(node)),
     );

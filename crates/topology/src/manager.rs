@@ -32,6 +32,9 @@ pub struct Manager {
     pub(crate) only_copies: Mutex<(u64, Vec<OnlyCopy>)>,
     /// The time since which each node has missed all surveys of this node.
     pub(crate) silent_since: Mutex<BTreeMap<NodeId, Instant>>,
+    /// The reasons why healing does not act, while this node leads the control group.
+    pub(crate) unhealed: Mutex<Vec<String>>,
+    pub(crate) fill: Mutex<Option<FillSample>>,
     /// The certificates in use; none in the simulator.
     pub(crate) certificates: Mutex<Option<model::topology::HeldCertificates>>,
 }
@@ -43,6 +46,15 @@ pub(crate) struct Progress {
     pub is_stalled: bool,
 }
 
+/// The size of a moving tenant and of its copy at one time.
+#[derive(Clone, Copy)]
+pub(crate) struct FillSample {
+    pub move_id: u64,
+    pub at_ms: u64,
+    pub size_bytes: u64,
+    pub copied_bytes: u64,
+}
+
 impl Manager {
     pub fn new(node: Arc<Node>, links: Arc<Links>) -> Self {
         Self {
@@ -52,6 +64,8 @@ impl Manager {
             progress: Mutex::default(),
             only_copies: Mutex::default(),
             silent_since: Mutex::default(),
+            unhealed: Mutex::default(),
+            fill: Mutex::default(),
             certificates: Mutex::default(),
         }
     }

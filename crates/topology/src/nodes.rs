@@ -3,7 +3,7 @@
 use crate::place::{active_nodes, refill, refill_control};
 use crate::plan::{Facts, Plan, Refusal, Step, region_waits};
 use model::address::Host;
-use model::topology::{COPIES, Change, FormerNode, NodeState, Running};
+use model::topology::{COPIES, Change, FormerNode, NodeState, Outage, Running};
 use model::{GroupId, NodeId, RegionId, Topology};
 use std::time::Duration;
 
@@ -61,7 +61,10 @@ pub(crate) fn step_admit(
     let replicas = facts.survey.0.get(&node).map(|report| &report.replicas);
     let follows = |group| replicas.and_then(|all| all.get(&group)).is_some_and(|replica| replica.is_held);
     let mut waiting = [region_waits(facts, region), lacking].concat();
-    if waiting.is_empty() && !(follows(GroupId::CONTROL) && follows(facts.topology.cluster.home())) {
+    if waiting.is_empty()
+        && !facts.topology.is_evacuated(node)
+        && !(follows(GroupId::CONTROL) && follows(facts.topology.cluster.home()))
+    {
         waiting.push(format!("{name} copies the control plane and the platform's records"));
     }
     Step::unless(waiting, || {
@@ -137,6 +140,7 @@ pub(crate) fn plan_undrain(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refus
     }
     set_state(&mut next, node, NodeState::Active);
     refill(&mut next, facts.survey, region, None);
+    next.extension.outages.entry(node).and_modify(|outage| *outage = Outage::Ended { at_ms: facts.now_ms });
     let mut plan = Plan::new(format!("undrain node {name}"), next);
     plan.steps.push(format!("let {name} lead, run tasks and serve clients; the next rebalance gives it replicas"));
     Ok(plan)
@@ -230,6 +234,7 @@ pub(crate) fn strike_off(next: &mut Topology, node: NodeId, removed_ms: u64) {
     next.cluster.regions.iter_mut().for_each(|region| region.nodes.retain(|other| other.id != node));
     next.layout.control.retain(|voter| *voter != node);
     next.layout.replicas.values_mut().for_each(|voters| voters.retain(|voter| *voter != node));
+    next.extension.outages.remove(&node);
     crate::trust::forget_node(next, node);
 }
 
@@ -243,7 +248,10 @@ pub(crate) fn cancel(next: &mut Topology, running: &Running) {
             next.members.entry(node).and_modify(|member| member.replaces = None);
             set_state(next, node, NodeState::Draining);
         }
-        Change::Drain(node) => set_state(next, node, NodeState::Active),
+        Change::Drain(node) => {
+            next.extension.outages.remove(&node);
+            set_state(next, node, NodeState::Active);
+        }
         Change::Undrain(node) => set_state(next, node, NodeState::Draining),
         Change::RemoveNode { node, .. } if running.stage == 0 && votes(next, node) => {
             set_state(next, node, NodeState::Active);

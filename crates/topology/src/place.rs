@@ -22,7 +22,7 @@ pub(crate) fn rack_mates(topology: &Topology, node: NodeId, others: &[NodeId]) -
 /// Replaces the voters that are not active, and adds voters up to [`COPIES`], in the data groups of a region and in the
 /// control group. A draining node keeps a vote that no other can take, unless it is `evicted`.
 pub(crate) fn refill(next: &mut Topology, survey: &Survey, region: RegionId, evicted: Option<NodeId>) {
-    let groups: Vec<GroupId> = (0..next.cluster.groups).map(GroupId::new).collect();
+    let groups: Vec<GroupId> = next.group_ids().collect();
     let weights: Vec<u64> =
         groups.iter().map(|group| survey.group_bytes(next, region, *group) + GROUP_BYTES_MIN).collect();
     let mut loads = BTreeMap::<NodeId, u64>::new();
@@ -31,7 +31,7 @@ pub(crate) fn refill(next: &mut Topology, survey: &Survey, region: RegionId, evi
     }
     for (group, weight) in groups.into_iter().zip(weights) {
         let old = next.voters(region, group).to_vec();
-        let new = fill(next, survey, region, (&old, evicted), &loads);
+        let new = fill(next, survey, region, (&old, evicted), (&loads, weight));
         new.iter().filter(|node| !old.contains(node)).for_each(|node| *loads.entry(*node).or_default() += weight);
         next.layout.replicas.insert((region, group), new);
     }
@@ -44,7 +44,7 @@ pub(crate) fn refill_control(next: &mut Topology, survey: &Survey, evicted: Opti
     let of_region = |region| {
         let old: Vec<NodeId> =
             next.layout.control.iter().copied().filter(|node| next.region_of(*node) == Some(region)).collect();
-        fill(next, survey, region, (&old, evicted), &BTreeMap::new())
+        fill(next, survey, region, (&old, evicted), (&BTreeMap::new(), 0))
     };
     next.layout.control = serving.flat_map(of_region).collect();
 }
@@ -54,14 +54,22 @@ fn fill(
     survey: &Survey,
     region: RegionId,
     (old, evicted): (&[NodeId], Option<NodeId>),
-    loads: &BTreeMap<NodeId, u64>,
+    (loads, size_bytes): (&BTreeMap<NodeId, u64>, u64),
 ) -> Vec<NodeId> {
     let active = active_nodes(topology, region);
     let mut voters: Vec<NodeId> = old.iter().copied().filter(|node| active.contains(node)).collect();
     while voters.len() < COPIES {
         let free = active.iter().copied().filter(|node| !voters.contains(node));
         let cost = |node: &NodeId| {
-            (!survey.is_reachable(*node), rack_mates(topology, *node, &voters), loads.get(node).copied(), *node)
+            let is_short =
+                survey.0.get(node).and_then(|report| report.free_bytes).is_some_and(|free| free / 2 < size_bytes);
+            (
+                !survey.is_reachable(*node),
+                is_short,
+                rack_mates(topology, *node, &voters),
+                loads.get(node).copied(),
+                *node,
+            )
         };
         let Some(best) = free.min_by_key(cost) else { break };
         voters.push(best);

@@ -58,7 +58,8 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(node, |node, _: Peer, Inspect(id)| async move {
         let (group, topology) = (group_of(&node, id)?, node.topology());
         let is_wanted = |other: GroupId| topology.voters(node.region.id, other).contains(&node.local.id);
-        let is_copying = node.data.range(..id).any(|(other, data)| is_wanted(*other) && !data.group.has_joined());
+        let is_copying =
+            node.data.iter().take(id.get().into()).any(|(other, data)| is_wanted(*other) && !data.group.has_joined());
         Some(ReplicaStatus { applied: group.applied().filter(|_| group.has_joined()), is_turn: !is_copying })
     });
 }

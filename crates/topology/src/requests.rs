@@ -3,7 +3,7 @@
 use crate::coordinator::{self, Obstacles, resource};
 use crate::manager::{Manager, RESOURCE, outdated};
 use crate::only_copies::{ADVICE, Inquiry, accept, is_accepted};
-use crate::plan::{Facts, Plan};
+use crate::plan::{Facts, Plan, without_healing};
 use crate::survey::Survey;
 use crate::types::{NewDestruction, NewTopologyChange, TopologyChange, TopologyPlan, TopologyView};
 use api::types::Who;
@@ -11,6 +11,7 @@ use api::{ApiResult, Problem};
 use identity::Action;
 use machine::control::Control;
 use machine::control::topology::Update;
+use model::duration::{DAY_MS, SECOND_MS};
 use model::topology::{Change, KeyDestruction, Running};
 use model::{GroupId, TenantId};
 use replica::audit_log::record::described;
@@ -45,6 +46,14 @@ fn resolve(control: &Control, change: &TopologyChange) -> ApiResult<Change> {
             Change::SetRack(node(name)?, rack.clone())
         }
         TopologyChange::Rebalance {} => Change::Rebalance,
+        TopologyChange::AddGroups { total } => Change::AddGroups(*total),
+        TopologyChange::SetHealing { enabled, dead_after_ms } => {
+            let dead_after_ms = dead_after_ms.unwrap_or(control.topology.extension.healing.dead_after_ms);
+            if !(10 * SECOND_MS..=7 * DAY_MS).contains(&dead_after_ms) {
+                return Err(Problem::invalid("dead_after_ms", "between 10 seconds and 7 days"));
+            }
+            Change::SetHealing(model::topology::Healing { is_on: Some(*enabled), dead_after_ms })
+        }
         TopologyChange::MovePartition { tenant: name, group } => {
             Change::MovePartition(cluster.partition(tenant(name)?), GroupId::new(*group))
         }
@@ -136,7 +145,8 @@ impl Manager {
         let control = self.confirmed_control().await?;
         let (change, survey) = (resolve(&control, change)?, Survey::take(&self.node, &control.topology, true).await);
         let now_ms = self.node.world.clock.wall_ms();
-        let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
+        let topology = &without_healing(&control.topology, now_ms);
+        let facts = Facts { control: &control, topology, survey: &survey, now_ms };
         Ok(crate::view::plan(facts.topology, self.plan_request(facts, &change).await?))
     }
 
@@ -152,7 +162,7 @@ impl Manager {
         let mut control = self.confirmed_control().await?;
         let (change, now_ms) = (resolve(&control, &request.change)?, self.node.world.clock.wall_ms());
         if control.topology.epoch != request.epoch {
-            return Err(control.topology.running.as_ref().map_or_else(outdated, busy));
+            return Err(without_healing(&control.topology, now_ms).running.as_ref().map_or_else(outdated, busy));
         }
         let survey = Survey::take(&self.node, &control.topology, true).await;
         if !control.topology.is_adopted() {
@@ -162,7 +172,8 @@ impl Manager {
             self.adopt(who).await?;
             control = self.confirmed_control().await?;
         }
-        let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
+        let topology = &without_healing(&control.topology, now_ms);
+        let facts = Facts { control: &control, topology, survey: &survey, now_ms };
         let mut plan = self.plan_request(facts, &change).await?;
         accept_losses(&mut plan, &change, &request.accept_losses)?;
         if let Some(running) = facts.topology.running.as_ref().filter(|running| running.title == plan.title) {

@@ -5,6 +5,7 @@ use futures::future::join_all;
 use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls};
+use replica::wait::aside;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,12 +23,24 @@ impl Call for Look {
     type Response = Report;
 }
 
+#[derive(Serialize, Deserialize)]
+struct DiskSize;
+
+impl Call for DiskSize {
+    const NAME: &'static str = "topology.disk_size";
+    const CROSSES_REGIONS: bool = true;
+    type Response = u64;
+}
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
     pub epoch: u64,
     /// The digest of the description that it was started with.
     pub description: [u8; 32],
     pub free_bytes: Option<u64>,
+    /// The size of its disk, if sizes were asked for. It has a call of its own, which earlier releases refuse.
+    #[serde(skip)]
+    pub disk_bytes: Option<u64>,
     pub has_leases: bool,
     pub lacks_archive: bool,
     /// The groups of which it has any state.
@@ -61,7 +74,13 @@ pub(crate) struct Survey(pub BTreeMap<NodeId, Report>);
 
 impl Survey {
     pub async fn take(node: &Node, topology: &Topology, with_sizes: bool) -> Self {
-        let ask = |id: NodeId| async move { Some((id, node.call(id, &Look(with_sizes)).await.ok()?)) };
+        let ask = |id: NodeId| async move {
+            let mut report = node.call(id, &Look(with_sizes)).await.ok()?;
+            if with_sizes && report.free_bytes.is_some() {
+                report.disk_bytes = node.call(id, &DiskSize).await.ok();
+            }
+            Some((id, report))
+        };
         let asked: Vec<_> = topology.members.keys().copied().map(ask).collect();
         Self(join_all(asked).await.into_iter().flatten().collect())
     }
@@ -99,7 +118,13 @@ impl Survey {
 }
 
 pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
-    calls.on(manager, |manager, _: Peer, Look(with_sizes)| async move { Some(report(&manager, with_sizes)) });
+    calls.on(manager, |manager, _: Peer, Look(with_sizes)| async move {
+        // Small tenants are measured by reading them.
+        if with_sizes { aside(move || report(&manager, true)).await.ok() } else { Some(report(&manager, false)) }
+    });
+    calls.on(&manager.node, |node, _: Peer, _: DiskSize| async move {
+        Some(node.metrics.disk_bytes.with_label_values(&["size"]).get() as u64)
+    });
 }
 
 fn report(manager: &Manager, with_sizes: bool) -> Report {
@@ -128,6 +153,7 @@ fn report(manager: &Manager, with_sizes: bool) -> Report {
         epoch: topology.epoch,
         description: description(&topology),
         free_bytes: (free_bytes > 0).then_some(free_bytes),
+        disk_bytes: None,
         lacks_archive: manager.lacks_archive.get().is_some_and(|lacks| lacks()),
         has_leases: leases.values().any(|lease| lease.holder == node.local.id),
         replicas,

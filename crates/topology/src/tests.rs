@@ -1,13 +1,14 @@
 //! Plans for nodes and placement, on a region of three nodes with 100 tenants of equal size.
 
 use crate::coordinator;
+use crate::heal::outages;
 use crate::join::{Addresses, register};
 use crate::nodes::{step_admit, step_remove};
 use crate::plan::{Facts, Plan, Refusal, Step};
 use crate::survey::{Led, Replica, Report, Survey};
 use machine::control::Control;
 use model::cluster::Cluster;
-use model::topology::{Change, JoinToken, Running};
+use model::topology::{Change, JoinToken, Outage, Running};
 use model::{GroupId, NodeId, RegionId, TenantId, Topology};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,6 +20,8 @@ struct Case {
     topology: Topology,
     down: BTreeSet<NodeId>,
     free_bytes: Option<u64>,
+    /// The size of the disk of eu-1. The others are ten times as large.
+    small_disk: Option<u64>,
 }
 
 impl Case {
@@ -31,7 +34,7 @@ impl Case {
         let text =
             format!("name = 'test'\nenvironment = 'qa'\ngroups = {groups}\n[[regions]]\nid = 1\nname = 'eu'\n{node}");
         let topology = Topology::seed(&Cluster::parse(&text).unwrap()).next();
-        let mut case = Self { topology, down: BTreeSet::new(), free_bytes: None };
+        let mut case = Self { topology, down: BTreeSet::new(), free_bytes: None, small_disk: None };
         for number in 2..=count {
             let id = case.join(&format!("eu-{number}")).unwrap();
             case.apply(&Change::Admit(id));
@@ -57,16 +60,25 @@ impl Case {
                 *replica.partition_bytes.entry(partition).or_default() += TENANT_BYTES;
             }
         }
+        if let Some(size) = self.small_disk.map(|size| if node.get() == 1 { size } else { 10 * size }) {
+            let used: u64 = report.replicas.values().map(|replica| replica.size_bytes).sum();
+            (report.disk_bytes, report.free_bytes) = (Some(size), Some(size - used));
+        }
         report
     }
 
-    fn plan(&self, change: &Change) -> Result<Plan, Refusal> {
+    fn with_facts<T>(&self, decide: impl FnOnce(Facts<'_>) -> T) -> T {
         let up = self.topology.members.keys().filter(|node| !self.down.contains(node));
         let survey = Survey(up.map(|node| (*node, self.report(*node))).collect());
-        coordinator::plan(
-            Facts { control: &Control::default(), topology: &self.topology, survey: &survey, now_ms: 0 },
-            change,
-        )
+        decide(Facts { control: &Control::default(), topology: &self.topology, survey: &survey, now_ms: 0 })
+    }
+
+    fn plan(&self, change: &Change) -> Result<Plan, Refusal> {
+        self.with_facts(|facts| coordinator::plan(facts, change))
+    }
+
+    fn held(&self, node: u64) -> u64 {
+        self.report(NodeId::new(node)).replicas.values().map(|replica| replica.size_bytes).sum()
     }
 
     fn apply(&mut self, change: &Change) {
@@ -174,4 +186,52 @@ fn a_replaced_node_is_not_taken_for_dead_at_once_and_may_still_destroy_its_key()
     let (running, back) = (Running { stage: 1, ..running }, Survey([(old, Report::default())].into()));
     assert!(matches!(step_remove(Facts { survey: &back, ..facts }, &running, old, true), Step::Wait(_)));
     assert!(matches!(step_remove(facts, &running, old, true), Step::Finish(_)));
+}
+
+#[test]
+fn with_the_wanted_groups_each_further_node_adds_room() {
+    for nodes in 4..=8 {
+        let mut case = Case::with_groups(crate::groups::wanted(&Case::with_nodes(nodes).topology), nodes);
+        case.apply(&Change::Rebalance);
+        let fullest = (1..=nodes).map(|node| case.held(node)).max().unwrap();
+        assert!(fullest <= (330 / nodes + 1) * TENANT_BYTES, "{nodes}: {fullest}");
+    }
+}
+
+#[test]
+fn a_full_disk_is_relieved_and_not_filled_again() {
+    let mut case = Case::with_groups(6, 5);
+    case.apply(&Change::Rebalance);
+    let size = case.held(1) / 9 * 10;
+    case.small_disk = Some(size);
+    for _ in 0..4 {
+        case.apply(&Change::Rebalance);
+        assert!(case.held(1) <= size / 4 * 3, "{} of {size}", case.held(1));
+    }
+}
+
+#[test]
+fn a_node_is_dead_only_if_it_fails_alone_and_nobody_reaches_it() {
+    let confirm =
+        |nodes, reached: &[bool]| outages::confirm(&Case::with_nodes(nodes).topology, NodeId::new(1), reached);
+    assert_eq!((confirm(5, &[false; 4]), confirm(8, &[false; 6])), (Ok(()), Ok(())));
+    assert!(confirm(5, &[false, false, false, true]).unwrap_err().contains("reach it"));
+    assert!(confirm(5, &[false; 3]).unwrap_err().contains("2 of the 5"));
+}
+
+#[test]
+fn a_dead_node_is_drained_if_there_is_room_and_for_good_if_it_flaps() {
+    let node = NodeId::new(1);
+    let dead = |nodes| Case { down: [node].into(), ..Case::with_nodes(nodes) };
+    let heal = |case: &Case| case.with_facts(|facts| outages::plan(facts, node)).map(|plan| plan.update.topology);
+    assert!(heal(&dead(3)).unwrap_err().contains("add one"));
+    assert!(heal(&Case { free_bytes: Some(1_000), ..dead(4) }).unwrap_err().contains("free"));
+    let mut case = dead(4);
+    for outage in [Outage::First, Outage::Repeated] {
+        case.topology = heal(&case).unwrap();
+        assert_eq!(case.topology.extension.outages[&node], outage);
+        assert!(case.topology.layout.replicas.values().all(|voters| voters.len() == 3 && !voters.contains(&node)));
+        assert_eq!(model::codec::decode(&model::codec::encode(&case.topology)).as_ref(), Ok(&case.topology));
+        case.apply(&Change::Undrain(node));
+    }
 }

@@ -26,7 +26,8 @@ impl Manager {
             let leader = node.control.group.leader().filter(|_| node.control.group.is_led())?;
             node.call(leader, &Waiting).await.ok()
         };
-        let (survey, progress) = futures::join!(Survey::take(node, &topology, true), progress);
+        let (survey, progress, healing) =
+            futures::join!(Survey::take(node, &topology, true), progress, crate::heal::view(node));
         let unled =
             || Progress { waiting: vec!["the control group has no leader with a majority".into()], is_stalled: false };
         let Progress { waiting, is_stalled } =
@@ -39,6 +40,7 @@ impl Manager {
             running: topology.running.clone().map(running),
             waiting,
             stalled: is_stalled,
+            healing,
             finished: topology.finished.iter().rev().cloned().map(finished).collect(),
             invitations: open.cloned().map(invitation).collect(),
             description: topology.cluster.to_toml(),
@@ -108,7 +110,7 @@ fn node(topology: &Topology, survey: &Survey, region: &Region, node: &NodeConfig
         api: node.api.to_string(),
         reachable: report.is_some(),
         votes_in_control: topology.layout.control.contains(&node.id),
-        groups: (0..topology.cluster.groups).filter(votes).collect(),
+        groups: (0..topology.groups()).filter(votes).collect(),
         holds: having(|replica| replica.is_held),
         leads: having(|replica| replica.led.is_some()),
         record_bytes: report.map(|_| replicas().flat_map(|(_, replica)| replica.partition_bytes.values()).sum()),

@@ -2,6 +2,7 @@
 //! three and then five, two regions join, the tenants move, and the first region is removed.
 
 mod checks;
+mod healing;
 mod load;
 pub mod operator;
 
@@ -18,15 +19,18 @@ const FIRST_REGION: [&str; 5] = ["eu-1", "eu-2", "eu-3", "eu-4", "eu-5"];
 /// The exit status of a node that was removed.
 const REMOVED: i32 = 78;
 
+fn configure(bed: &Bed) {
+    fs::create_dir(bed.path("backups")).unwrap();
+    fs::write(bed.path("backup.key"), IDENTITY).unwrap();
+    let to = bed.path("backups");
+    let sections = format!("\n[backup]\nto = {to:?}\nrecipients = [{RECIPIENT:?}]\n\n[stop]\nnotice_ms = 0\n");
+    for path in bed.cluster.nodes().map(|(_, node)| bed.config(&node.name)) {
+        fs::write(&path, fs::read_to_string(&path).unwrap() + &sections).unwrap();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_grows_into_three_regions_and_the_first_one_is_removed() {
-    let configure = |bed: &Bed| {
-        fs::create_dir(bed.path("backups")).unwrap();
-        fs::write(bed.path("backup.key"), IDENTITY).unwrap();
-        let (path, to) = (bed.config("eu-1"), bed.path("backups"));
-        let sections = format!("\n[backup]\nto = {to:?}\nrecipients = [{RECIPIENT:?}]\n\n[stop]\nnotice_ms = 0\n");
-        fs::write(&path, fs::read_to_string(&path).unwrap() + &sections).unwrap();
-    };
     // Every node holds the home group, and a rebalance moves replicas only if there are two more.
     let arguments = ["--regions", "eu", "--nodes", "1", "--groups", "3"];
     let bed = Bed::start_changed(&arguments, configure).await;
@@ -42,6 +46,8 @@ pub async fn walk(bed: Bed, admin: &str) -> Bed {
     let load = Load::start(first.base(), &bed.path("ca.pem"), &tenant).await;
     let mut operator = Operator::new(bed, admin, load);
 
+    // The steps expect no changes but their own.
+    operator.done("cluster healing off --yes").await;
     operator.step("one node becomes three", three_nodes).await;
     operator.check("a plan that loses a copy is refused", checks::refused_plans).await;
     operator.check("the session key is rotated", checks::rotate_session_key).await;

@@ -162,6 +162,29 @@ async fn a_staying_region_replaces_its_damaged_file_before_the_last_good_one_is_
 }
 
 #[tokio::test]
+async fn a_moment_between_moves_to_added_groups_is_restored() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    site.write("eu-1", "before").await;
+    back_up(&site.bed, &site.admin);
+    done(&site.run("cluster add-groups --total 4 --yes"));
+    done(&site.run("cluster move-partition acme --group 2 --yes"));
+    site.write("eu-1", "between").await;
+    let at = now().await;
+    done(&site.run("cluster move-partition acme --group 3 --yes"));
+    site.write("eu-1", "after").await;
+    back_up(&site.bed, &site.admin);
+
+    destroy(&mut site.bed, "eu-1");
+    let said = done(&restore(&site.bed, "eu-1", &["--at", &at]));
+    assert!(!said.contains("gap"), "{said}");
+    site.bed.restart("eu-1").await;
+    site.has("eu-1", "before").await;
+    site.has("eu-1", "between").await;
+    site.app("eu-1").get(&record("acme", "after")).await.is(404);
+    site.write("eu-1", "anew").await;
+}
+
+#[tokio::test]
 async fn a_tenant_survives_the_loss_of_its_new_region_just_after_the_move() {
     let mut site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
     site.write("eu-1", "old").await;

@@ -102,7 +102,7 @@ impl<'a> Buckets<'a> {
         let cluster = Cluster::parse(&String::from_utf8(described)?)?;
         let (control, mut all) = (Control::load(&*space, &cluster)?, Vec::new());
         for (&(tenant, table), _) in control.table_details.iter().filter(|(_, details)| details.bucket.is_some()) {
-            let group = chain.last.group_of(cluster.partition(tenant), cluster.groups);
+            let group = chain.group_of(cluster.partition(tenant), cluster.groups);
             let has_keys = !control.is_deleted(tenant) && !control.topology.residences.contains_key(&tenant);
             all.push(Bucket { space: engine.space(&part_name(group), &KEYSPACES)?, tenant, table, has_keys });
         }

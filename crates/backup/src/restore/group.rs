@@ -97,6 +97,14 @@ impl Source {
         let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.catalog.region.as_str(), group);
         let mut rebuild = Rebuild::new(group, NO_ORIGIN, cluster.partitions, space, log_writer)?;
         let mut mark: Mark = rebuild.marked()?.as_deref().map(decode).transpose()?.unwrap_or_default();
+        // The backups before a group was added have no part for it.
+        mark.segment = mark.segment.max(
+            chain
+                .links
+                .iter()
+                .take_while(|link| group.get() >= cluster.groups && !link.steps.contains_key(&name))
+                .count(),
+        );
         let done = chain.links.iter().take(mark.segment).filter_map(|link| link.steps.get(&name)?.segment.as_ref());
         progress(done.map(|segment| segment.size_bytes).sum());
         self.steps(chain, (&name, mark.segment), |index, step, file| {
@@ -105,17 +113,21 @@ impl Source {
             let history = plane.history.get(&index).filter(|_| !self.defect.has(defects::VERSIONS_NOT_RESTORED));
             for ((tenant, table), days) in history.into_iter().flatten() {
                 let is_here = plane.control.tenants.get(tenant).is_some_and(|owner| owner.allows(here.region));
-                if is_here && chain.last.group_of(cluster.partition(*tenant), cluster.groups) == group {
+                if is_here && chain.group_of(cluster.partition(*tenant), cluster.groups) == group {
                     rebuild.keep_versions(*tenant, *table, *days)?;
                 }
             }
             // A backup can have changes from shortly after its time, but none from after that of the next one. So
             // only the last two links can have changes that must be cut off.
             let cut_ms = self.cut_ms(chain).filter(|_| index > 0 && index + 2 >= chain.links.len());
-            if let Some(file) = file {
+            let is_bridge = chain.last.bridges && index > 0 && index + 1 == chain.links.len();
+            if file.is_some() || is_bridge {
                 rebuild.begin(here, cut_ms.map(|at_ms| Hlc::new(at_ms, u16::MAX)));
                 let mut loader = Loader::new(&mut rebuild, index == 0, mark);
-                self.read(file, progress, |batch| loader.push(batch))?;
+                match file {
+                    Some(file) if !is_bridge => self.read(file, progress, |batch| loader.push(batch))?,
+                    _ => self.bridge(chain, (group, cluster.groups), progress, &mut loader)?,
+                }
                 loader.finish()?;
             }
             // A link that is cut off cannot match its manifest, whose hashes include the later changes.
@@ -127,9 +139,30 @@ impl Source {
             }
             mark = Mark { segment: index + 1, ..Mark::default() };
             // A link without rows needs no stored mark: repeating it changes nothing.
-            if step.segment.is_some() { rebuild.mark(&encode(&mark)) } else { Ok(()) }
+            if step.segment.is_some() || is_bridge { rebuild.mark(&encode(&mark)) } else { Ok(()) }
         })?;
         Ok(rebuild)
+    }
+
+    /// Reads a group's share of the last link, in which its partitions may be in other parts.
+    fn bridge(
+        &self,
+        chain: &Chain,
+        (group, groups): (GroupId, u16),
+        progress: Progress<'_>,
+        loader: &mut Loader<'_>,
+    ) -> io::Result<()> {
+        let place = |partition| chain.group_of(partition, groups);
+        for (name, part) in &chain.last.parts {
+            let is_own = *name == part_name(group);
+            let is_needed =
+                is_own || part.state.partitions.keys().any(|one| place(model::PartitionId::new(*one)) == group);
+            if let Some(segment) = part.increment.as_ref().filter(|_| is_needed) {
+                let share = |batch: &Batch| loader.push(&machine::backups::bridge::share(batch, group, is_own, place)?);
+                self.read(self.open(segment), if is_own { progress } else { &|_| {} }, share)?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -112,7 +112,7 @@ impl Source {
         locks: &mut BTreeMap<BlobName, Lock>,
     ) -> anyhow::Result<()> {
         let (last, cluster) = (self.catalog.chain_to(last, u64::MAX)?, &plane.cluster);
-        let part = |of: &Chain, tenant| part_name(of.last.group_of(cluster.partition(tenant), cluster.groups));
+        let part = |of: &Chain, tenant| part_name(of.group_of(cluster.partition(tenant), cluster.groups));
         let mut note = |name: BlobName, row: Option<Row>| -> io::Result<()> {
             locks.remove(&name);
             let Some(Row::Version(later)) = row else { return Ok(()) };

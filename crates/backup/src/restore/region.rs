@@ -29,6 +29,8 @@ use storage::{Batch, Engine};
 
 const OTHER_HISTORY: &str = "the backups of this region are from before or after another restore than the cluster's: restore \
                              all regions with the same --at, or empty this data folder to go on without these backups";
+const KNOWS_MORE: &str = "the backups of this region know of groups, tables, erasures or legal holds that the cluster \
+    lacks: stop all nodes, empty their data folders, restore the regions again, and start this one first";
 
 /// The result of a restore. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +42,8 @@ pub struct Restored {
     pub moment_ms: u64,
     /// The region's new incarnation, if it starts the cluster.
     pub incarnation: u16,
+    /// The number of data groups; 0 after a restore by an earlier release.
+    pub groups: u16,
     /// The time of the full backup that was used.
     pub full_ms: u64,
     /// The timeline of the region's last backup.
@@ -125,7 +129,7 @@ pub fn rebuild(
         defect: source.defect,
     };
     let begun = timeline::begin(&space, cluster, &beginning)?;
-    for group in (0..cluster.groups).map(GroupId::new) {
+    for group in begun.topology.group_ids() {
         let space = target.engine.space(&part_name(group), &KEYSPACES)?;
         drop(source.data((chain, &plane), group, Arc::clone(&space), progress)?);
         space.flush()?;
@@ -149,6 +153,7 @@ pub fn rebuild(
     let incarnation = incarnation + 1;
     Ok(Restored {
         number,
+        groups: begun.topology.groups(),
         moment_ms,
         incarnation,
         full_ms,
@@ -297,6 +302,9 @@ impl Restored {
     /// Returns why the region's data does not belong to the cluster that has this control plane, if it does not.
     pub fn misfit(&self, control: &Control) -> Option<String> {
         let local = &self.restore;
+        if self.groups > control.topology.groups() {
+            return Some(KNOWS_MORE.into());
+        }
         // Without a restore of the cluster since these backups, the data fits if it is of the cluster's timeline.
         let cluster = control.timeline.restores.last().filter(|cluster| cluster.id != local.from);
         let Some(cluster) = cluster else { return (control.timeline.id() != local.from).then(|| OTHER_HISTORY.into()) };
@@ -311,10 +319,6 @@ impl Restored {
             return Some(OTHER_HISTORY.into());
         }
         // The backups must not know more than the cluster, unless the region has already run in the new timeline.
-        (self.last_timeline != cluster.id && local.knowledge.is_beyond(&cluster.knowledge)).then(|| {
-            "the backups of this region know of tables, erasures or legal holds that the cluster lacks: stop all nodes, empty \
-             their data folders, restore the regions again, and start this one first"
-                .into()
-        })
+        (self.last_timeline != cluster.id && local.knowledge.is_beyond(&cluster.knowledge)).then(|| KNOWS_MORE.into())
     }
 }

@@ -143,7 +143,7 @@ impl Scratch {
             plane = source.control(&chain, &temporary.engine.space("earlier", &KEYSPACES)?, progress)?;
         }
         let tenant = find(source, &plane, tenant)?;
-        let group = chain.last.group_of(plane.cluster.partition(tenant.id), plane.cluster.groups);
+        let group = chain.group_of(plane.cluster.partition(tenant.id), plane.cluster.groups);
         let space = temporary.engine.space(&part_name(group), &KEYSPACES)?;
         let rebuild = source.data((&chain, &plane), group, space, progress)?;
         let tables = tenant.tables.iter().map(|table| (tenant.id, table.id)).collect();

@@ -13,8 +13,10 @@ use crate::blob::list::ListWriter;
 use crate::manifest::{Lists, Part, Partition, State};
 use crate::segment::Segment;
 use crate::{SegmentWriter, Store};
+use machine::backups::bridge;
 use machine::backups::dump::{self, Summary};
 use machine::backups::rebuild;
+use machine::compat::since;
 use machine::control::erasure::Subject;
 use machine::control::undo;
 use machine::keys;
@@ -54,7 +56,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn of_group(node: &Node, group: GroupId, before: State, is_full: bool) -> io::Result<Self> {
+    pub(super) fn of_group(node: &Node, group: GroupId, mut before: State, is_full: bool) -> io::Result<Self> {
         let data = node.data.get(&group).ok_or_else(|| io::Error::other("there is no such group"))?;
         let (deletions, mut space) = (data.group.deletions(), data.machine.read_space());
         check_held(node, group, deletions)?;
@@ -70,9 +72,17 @@ impl Source {
             true => partitions::owned_in(&*space, group, node.shape.partitions, node.shape.groups)?,
             false => BTreeSet::new(),
         };
+        let (mut now, control) = (state_of(&now), node.control());
+        for tenant in control.topology.residences.keys().filter(|_| control.edition >= since::HEALING) {
+            if owned.contains(&node.partition_of(*tenant)) {
+                let copy = bridge::copy_of(&*space, &control, *tenant, node.region.id)?;
+                now.copies.extend(copy.map(|digest| (tenant.get(), hex::encode(digest))));
+            }
+        }
+        before.partitions.retain(|partition, _| now.partitions.contains_key(partition));
         // Again, because a replica that was deleted meanwhile reads as an empty state, not as an error.
         check_held(node, group, deletions)?;
-        Ok(Self { group, space, before, now: state_of(&now), owned, deletions })
+        Ok(Self { group, space, before, now, owned, deletions })
     }
 
     pub(super) fn of_control(node: &Node, before: State) -> io::Result<Self> {
@@ -206,8 +216,13 @@ impl PartWriter<'_> {
     /// Writes the changes since the last backup. If an object of the control plane has changed, all are written.
     /// Also returns the list of their blobs.
     fn write_increment(&self, source: &Source) -> io::Result<(Segment, Option<Segment>)> {
-        let (before, now) = (summary_of(&source.before), summary_of(&source.now));
+        let (mut before, now) = (summary_of(&source.before), summary_of(&source.now));
         let mut out = self.create_segment(&part_name(source.group))?;
+        // An increment is wanted across a move only for a bridge.
+        if before.joins != now.joins && self.options.is_full && self.node.is_adopted() {
+            before.joins = now.joins;
+            bridge::routes(&*source.space, |row| out.push(row))?;
+        }
         if source.before.objects != source.now.objects {
             self.write_description(source, &mut out)?;
             rebuild::objects(&*source.space, |row| out.push(row))?;
@@ -253,7 +268,7 @@ pub(crate) fn state_of(summary: &Summary) -> State {
         audit_root: hex::encode(summary.audit_root),
         event_next: summary.event_next,
         joins: if summary.joins == [0; 32] { String::new() } else { hex::encode(summary.joins) },
-        objects: String::new(),
+        ..State::default()
     }
 }
 

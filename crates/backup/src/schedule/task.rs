@@ -88,6 +88,10 @@ struct Progress {
 
 #[async_trait]
 impl LeasedTask for BackupTask {
+    fn needs_archive(&self) -> bool {
+        true
+    }
+
     fn task(&self) -> String {
         TASK.into()
     }
@@ -392,7 +396,7 @@ async fn catch_up(node: &Node, remote: &[Remote]) -> io::Result<u64> {
     for _ in 0..CATCH_UP_ATTEMPTS {
         since_ms = node.world.clock.wall_ms();
         let mut others = Vec::new();
-        for (group, data) in &node.data {
+        for (group, data) in node.data.iter() {
             if let Some(other) = remote.iter().find(|other| other.group == *group) {
                 others.push(other.catch_up(node));
             } else if node.edition() >= since::READ_INDEX && !is_current(&data.group).await {

@@ -48,7 +48,7 @@ impl Delta {
             return Self::Data;
         }
         let mut most = Self::Nothing;
-        for (group, data) in &node.data {
+        for (group, data) in node.data.iter() {
             let now = match node.holds(*group) {
                 true => Some(Positions::of(data)),
                 false => node.call_other_holder(*group, &Look(*group)).await.ok(),
@@ -121,7 +121,7 @@ impl BackupWriter {
         // Two rounds: all nodes take their states, and write only after `check` has found that these fit together.
         let (mut manifest, mut states, mut taking) = (self.manifest(), States::new(), Vec::new());
         for remote in &self.remote {
-            taking.push(remote.take(&self.node, state_in(self.last.as_ref(), remote.group), self.is_full));
+            taking.push(remote.take(&self.node, self.before(remote.group), self.is_full));
         }
         let taken = try_join_all(taking).await?;
         states.extend(self.remote.iter().map(|remote| remote.group).zip(taken));
@@ -155,6 +155,19 @@ impl BackupWriter {
         Ok(Manifest { archive, recipients, ..manifest })
     }
 
+    /// Returns the state from which a group's increment begins. It may have any partition by now.
+    fn before(&self, group: GroupId) -> State {
+        let mut state = state_in(self.last.as_ref(), group);
+        if self.is_full {
+            state.partitions.extend(self.last_states().flat_map(|other| other.partitions.clone()));
+        }
+        state
+    }
+
+    fn last_states(&self) -> impl Iterator<Item = &State> {
+        self.last.iter().flat_map(|last| last.parts.values()).map(|part| &part.state)
+    }
+
     /// Returns the manifest without its parts.
     fn manifest(&self) -> Manifest {
         let (node, last) = (&self.node, self.last.as_ref());
@@ -179,6 +192,7 @@ impl BackupWriter {
             archive: None,
             moved: BTreeMap::new(),
             recipients: None,
+            bridges: false,
         }
     }
 
@@ -192,7 +206,7 @@ impl BackupWriter {
         }
         let (archive, mut sources) = (events.map(|events| events.archive.export()), Vec::new());
         for group in node.data.keys().filter(|group| self.remote.iter().all(|remote| remote.group != **group)) {
-            sources.push(Source::of_group(node, *group, state_in(last, *group), self.is_full)?);
+            sources.push(Source::of_group(node, *group, self.before(*group), self.is_full)?);
         }
         // The control plane comes last, so that it has every table whose records are there.
         let before = state_in(last, GroupId::CONTROL);
@@ -206,6 +220,12 @@ impl BackupWriter {
     fn check(&self, manifest: &mut Manifest, states: &States) -> io::Result<()> {
         let last = self.last.as_ref();
         if self.node.is_adopted() {
+            let (control, groups) = (self.node.control(), states.keys().filter(|id| **id != GroupId::CONTROL).count());
+            if groups != usize::from(control.topology.groups())
+                || manifest.continues && self.last_states().count() > groups + 1
+            {
+                return Err(delayed("groups are being added"));
+            }
             manifest.moved = moved(self.node.shape, states)?;
             // Rows have come or gone without changes in the log, so no increment leads here.
             let has_moved = last.is_some_and(|last| last.moved != manifest.moved)
@@ -213,11 +233,16 @@ impl BackupWriter {
             if has_moved && !self.is_full {
                 return Err(io::Error::new(io::ErrorKind::NotFound, "data has moved since the last backup"));
             }
-            manifest.continues &= !has_moved;
+            let before: BTreeMap<_, _> = self.last_states().flat_map(|state| &state.copies).collect();
+            let has_same_copies = before == states.values().flat_map(|(now, _)| &now.copies).collect();
+            manifest.continues &= !has_moved || has_same_copies && control.edition >= since::HEALING;
+            manifest.bridges = has_moved && manifest.continues;
         }
         // Another replica may have been further when it was backed up.
         let has_all = |(group, (now, _)): (&GroupId, &(State, BTreeSet<PartitionId>))| {
-            summary_of(now).has_all_of(&summary_of(&state_in(last, *group)))
+            let (own, mut before) = (state_in(last, *group).partitions, self.before(*group));
+            before.partitions.retain(|id, _| own.contains_key(id) || now.partitions.contains_key(id));
+            summary_of(now).has_all_of(&summary_of(&before))
         };
         if manifest.continues && !states.iter().all(has_all) {
             return Err(delayed("this node lacks entries that the last backup has"));

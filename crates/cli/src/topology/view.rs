@@ -47,9 +47,20 @@ pub(super) fn topology(view: TopologyView) -> String {
         show::section("Open tokens", ["node", "region", "expires"], tokens),
         show::section("Removed nodes", ["node", "region", "removed", "keys"], view.removed_nodes.iter().map(removed)),
         show::section("Last changes", ["id", "change", "by", "ended", ""], finished),
+        format!("\n{}", healing(&view.healing)),
         format!("\n{}", if progress.is_empty() { "No change is running." } else { progress.as_str() }),
     ]
     .concat()
+}
+
+fn healing(healing: &topology::types::HealingView) -> String {
+    let state = match healing.enabled {
+        true => {
+            format!("Healing is on: a node counts as dead after {}.", model::duration::format(healing.dead_after_ms))
+        }
+        false => "Healing is off.".into(),
+    };
+    show::lines([state].into_iter().chain(healing.waiting.iter().map(|reason| format!("  {reason}"))))
 }
 
 fn node(region: &TopologyRegion, node: &TopologyNode) -> [String; 11] {

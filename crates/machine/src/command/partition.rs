@@ -45,6 +45,8 @@ pub enum MoveCommand {
     Release(Move),
     /// To the home group: this group has had the partition in this generation.
     Route { partition: PartitionId, group: GroupId, generation: u64 },
+    /// Like `Begin`, but keeps the rows of an earlier import. The source has to compare them with its own.
+    Resume { partition: PartitionId, from: GroupId, generation: u64, epoch: u64 },
 }
 
 /// The state of a sealed partition beside its imported rows.

@@ -2,6 +2,7 @@
 
 use super::state::{Control, ControlOutcome};
 use super::user;
+use crate::compat::{Edition, since};
 use crate::keys;
 use crate::view::View;
 use identity::{Account, SessionKey};
@@ -15,12 +16,17 @@ pub(super) fn bootstrap(
     key: SessionKey,
     account: Account,
     since: user::Since,
+    edition: Edition,
 ) -> ControlOutcome {
     if !control.keys.is_empty() {
         return ControlOutcome::Exists;
     }
     view.put(keys::DATA, [b"k".as_slice(), &0u64.to_be_bytes()].concat(), encode(&key));
     control.keys.push(key);
+    if edition >= since::HEALING {
+        view.put(keys::DATA, b"H", encode(&()));
+        control.heals_by_default = true;
+    }
     user::create(control, view, account, since)
 }
 

@@ -104,6 +104,8 @@ pub struct Control {
     pub former_names: BTreeMap<(TenantId, TableId), BTreeSet<String>>,
     /// The topology as of this version. A node may know a later one.
     pub topology: Arc<model::Topology>,
+    /// Whether the release that created the cluster had healing.
+    pub heals_by_default: bool,
     /// The tables that each region has not got back since it lost its disks.
     pub(super) gaps: BTreeMap<RegionId, Arc<BTreeMap<(TenantId, TableId), Gap>>>,
     /// The ids of the files of recordings whose loss somebody has accepted.

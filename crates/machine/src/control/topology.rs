@@ -36,7 +36,7 @@ pub(super) fn replace(
     (edition, now_ms): (Edition, u64),
 ) -> ControlOutcome {
     let Update { topology, tenants, .. } = update;
-    if edition < since::TOPOLOGY {
+    if edition < if topology.extension == Default::default() { since::TOPOLOGY } else { since::HEALING } {
         return ControlOutcome::Invalid("this requires all nodes of the cluster to be upgraded".into());
     }
     if topology.epoch != control.topology.epoch + 1 {
@@ -64,6 +64,11 @@ pub(super) fn replace(
 }
 
 impl Control {
+    /// Returns whether the cluster changes its topology by itself.
+    pub fn heals(&self) -> bool {
+        self.topology.extension.healing.is_on.unwrap_or(self.heals_by_default)
+    }
+
     /// Sets the topology, and with it the regions of the platform's own tenant.
     pub(super) fn set_topology(&mut self, topology: Topology) {
         self.insert_tenant(platform::tenant(&topology.cluster));

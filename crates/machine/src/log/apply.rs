@@ -125,6 +125,10 @@ impl DataMachine {
 }
 
 impl Machine for DataMachine {
+    fn served(&self) -> u64 {
+        self.audit_head().0
+    }
+
     /// `position(n)` encodes the Raft position after the first `n` entries; every batch stores one.
     fn apply(&self, commands: &[Committed<'_>], position: &dyn Fn(usize) -> Vec<u8>) -> io::Result<Vec<Bytes>> {
         let mut state = self.state.lock();

@@ -66,6 +66,11 @@ impl Prepared {
 pub trait Prepare: Send + Sync + 'static {
     /// Prepares commands for the log. `base` is the index of the last applied entry, read before the call.
     fn prepare(&self, base: u64, entry: Entry) -> io::Result<Prepared>;
+
+    /// Returns whether the next entry should wait for the copy of a partition.
+    fn is_congested(&self) -> bool {
+        false
+    }
 }
 
 /// The reason why an evaluation has to be repeated. Contains the index of the command.
@@ -77,6 +82,10 @@ enum Retry {
 }
 
 impl Prepare for DataMachine {
+    fn is_congested(&self) -> bool {
+        self.applied.lock().tap.as_ref().is_some_and(|tap| tap.backlog_bytes > tap.backlog_bytes_max)
+    }
+
     fn prepare(&self, base: u64, mut entry: Entry) -> io::Result<Prepared> {
         entry.edition = edition(entry.edition, &*self.space)?;
         if entry.edition < since::EFFECTS {

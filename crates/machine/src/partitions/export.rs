@@ -17,18 +17,20 @@ use crate::state::values::{Applied, Values};
 use bytes::Bytes;
 use model::RegionId;
 use replication::convergence::Sum;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::ops::Bound;
 use storage::Batch;
 use storage::batch::Update;
 
-/// The size of the rewritten rows in one batch, in bytes. No more than this is left when the partition is sealed.
+/// The size of the rewritten rows in one batch, in bytes. About this much is left when the partition is sealed.
 const BACKLOG_BYTES: usize = 512 << 10;
 /// The limits for the size of the scanned rows in one batch, in bytes. The target's clients wait while it stores them.
 const SCAN_BYTES_MIN: usize = 4 << 10;
 const SCAN_BYTES_MAX: usize = 256 << 10;
 const SCAN_ROWS: usize = 2_000;
+/// The size of the rows that are compared at once, in bytes. It exceeds [`BACKLOG_BYTES`], so the comparison ends.
+const COMPARED_BYTES: usize = if cfg!(test) { 2 << 10 } else { 1 << 20 };
 /// The size limit of a piece, in bytes. A batch needs several only for large records, which may exceed a log entry.
 const PIECE_BYTES_MAX: usize = if cfg!(test) { 8 << 10 } else { 2 << 20 };
 
@@ -37,6 +39,9 @@ pub struct Export {
     attempt: Move,
     /// The rows that have not been scanned yet.
     ranges: VecDeque<Range>,
+    /// The ranges in which the target may have rows of an earlier attempt, and all that were ever among them.
+    doubtful: VecDeque<Range>,
+    listed: BTreeSet<Range>,
     /// The sequence number of the next piece.
     next_sequence: u64,
 }
@@ -44,8 +49,46 @@ pub struct Export {
 impl Export {
     /// Returns whether every row has been sent once.
     pub fn is_scanned(&self) -> bool {
-        self.ranges.is_empty()
+        self.ranges.is_empty() && self.doubtful.is_empty()
     }
+
+    /// Turns a new export into one that continues an earlier import.
+    pub fn resume(&mut self) {
+        self.doubtful = std::mem::take(&mut self.ranges);
+        self.listed.extend(self.doubtful.iter().cloned());
+    }
+
+    /// Returns the range for which the target's rows are needed next.
+    pub fn to_compare(&self) -> Option<Span> {
+        self.doubtful.front().cloned().map(|(keyspace, from, to)| (keyspace.0, from, to))
+    }
+
+    fn pieces(&mut self, batch: &Batch) -> Vec<MoveCommand> {
+        let (attempt, first, chunks) = (self.attempt, self.next_sequence, batch.as_bytes().chunks(PIECE_BYTES_MAX));
+        self.next_sequence += chunks.len() as u64;
+        let piece = |(chunk, sequence)| MoveCommand::Import {
+            attempt,
+            sequence,
+            bytes: Bytes::copy_from_slice(chunk),
+            is_last: sequence + 1 == self.next_sequence,
+        };
+        chunks.zip(first..).map(piece).collect()
+    }
+}
+
+/// A keyspace, the first key, and the one after the last.
+pub type Span = (u8, Vec<u8>, Vec<u8>);
+
+/// The tenants of an import, and the hashes of some of its rows.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub struct Imported {
+    tenants: BTreeSet<model::TenantId>,
+    hashes: BTreeMap<Vec<u8>, [u8; 32]>,
+}
+
+/// Returns the first key after this one.
+fn after(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
 }
 
 fn tap_of(applied: &mut Applied, attempt: Move) -> io::Result<&mut Tap> {
@@ -64,6 +107,8 @@ impl DataMachine {
         Ok(Export {
             attempt,
             ranges: ranges.chain(rows::of_partition(attempt.partition)).chain(rows::shared()).collect(),
+            doubtful: VecDeque::new(),
+            listed: BTreeSet::new(),
             next_sequence: 0,
         })
     }
@@ -86,7 +131,17 @@ impl DataMachine {
 
     /// Returns the commands with the next batch, all of which must reach the target; none if it has every row.
     pub fn next_pieces(&self, export: &mut Export) -> io::Result<Vec<MoveCommand>> {
-        let (ranges, written) = tap_of(&mut self.applied.lock(), export.attempt)?.take(BACKLOG_BYTES);
+        let mut batch = self.rewritten(export.attempt)?;
+        self.scan_into(&mut batch, &mut export.ranges)?;
+        if export.is_scanned() {
+            tap_of(&mut self.applied.lock(), export.attempt)?.backlog_bytes_max = BACKLOG_BYTES;
+        }
+        Ok(export.pieces(&batch))
+    }
+
+    /// Returns the next rewritten rows.
+    fn rewritten(&self, attempt: Move) -> io::Result<Batch> {
+        let (ranges, written) = tap_of(&mut self.applied.lock(), attempt)?.take(BACKLOG_BYTES);
         let mut batch = Batch::default();
         ranges.into_iter().for_each(|(keyspace, from, to)| batch.delete_range(keyspace, from, to));
         // The present value is sent, not the one that was written. If it changes again, its key is in the tap again.
@@ -94,27 +149,62 @@ impl DataMachine {
             let value = self.space.get(keyspace, &key)?;
             batch.push((keyspace, &key, value.as_deref().map_or(Update::Delete, Update::Put)));
         }
-        // The scan waits for the backlog, which costs memory and ends the attempt if it grows too large.
-        if !self.is_behind(export)? {
-            self.scan_into(&mut batch, &mut export.ranges)?;
+        Ok(batch)
+    }
+
+    /// Returns the first rows that an import has in a range, or `None` unless this replica has the attempt.
+    pub fn imported(&self, attempt: Move, (keyspace, from, to): &Span) -> io::Result<Option<Imported>> {
+        let space = self.space.snapshot()?;
+        let stage = Ownerships::load(&*space)?.ownership(attempt.partition, self.group, self.groups).stage;
+        let Stage::Importing(import) = stage else { return Ok(None) };
+        let (start, end) = (Bound::Included(from.as_slice()), Bound::Excluded(to.as_slice()));
+        let rows = space.scan_within(storage::Keyspace(*keyspace), start, end, false, SCAN_ROWS, COMPARED_BYTES)?;
+        let hashes = rows.into_iter().map(|(key, value)| (key, blake3::hash(&value).into())).collect();
+        Ok((import.attempt == attempt).then_some(Imported { tenants: import.tenants, hashes }))
+    }
+
+    /// Like [`Self::next_pieces`] while [`Export::to_compare`] names a range: sends only what differs from the target.
+    pub fn compare(
+        &self,
+        export: &mut Export,
+        Imported { tenants, mut hashes }: Imported,
+    ) -> io::Result<Vec<MoveCommand>> {
+        let mut batch = self.rewritten(export.attempt)?;
+        // The target may have rows in ranges that are empty here by now.
+        for range in tenants.into_iter().flat_map(rows::of_tenant) {
+            if export.listed.insert(range.clone()) {
+                export.doubtful.push_back(range);
+            }
         }
-        let (bytes, mut pieces) = (batch.as_bytes(), Vec::new());
-        let count = bytes.len().div_ceil(PIECE_BYTES_MAX);
-        for (piece, number) in bytes.chunks(PIECE_BYTES_MAX).zip(1..) {
-            let (bytes, is_last) = (Bytes::copy_from_slice(piece), number == count);
-            pieces.push(MoveCommand::Import {
-                attempt: export.attempt,
-                sequence: export.next_sequence,
-                bytes,
-                is_last,
-            });
-            export.next_sequence += 1;
+        let Some((keyspace, from, to)) = export.doubtful.pop_front() else { return Ok(export.pieces(&batch)) };
+        let Some(mut end) = hashes.last_key_value().map(|(last, _)| after(last)) else {
+            export.ranges.push_back((keyspace, from, to));
+            return Ok(export.pieces(&batch));
+        };
+        let rows = self.space.scan_within(
+            keyspace,
+            Bound::Included(&from),
+            Bound::Excluded(&end),
+            false,
+            SCAN_ROWS,
+            COMPARED_BYTES,
+        )?;
+        if let Some((last, _)) = rows.last().filter(|_| has_more(&rows, SCAN_ROWS, COMPARED_BYTES)) {
+            end = after(last);
         }
-        Ok(pieces)
+        for (key, value) in &rows {
+            if hashes.remove(key) != Some(blake3::hash(value).into()) {
+                batch.put(keyspace, key, value);
+            }
+        }
+        hashes.keys().filter(|key| **key < end).for_each(|key| batch.delete(keyspace, key));
+        export.doubtful.push_front((keyspace, end, to));
+        Ok(export.pieces(&batch))
     }
 
     fn scan_into(&self, batch: &mut Batch, ranges: &mut VecDeque<Range>) -> io::Result<()> {
-        let end_bytes = batch.as_bytes().len() + self.sizes.piece_bytes.clamp(SCAN_BYTES_MIN, SCAN_BYTES_MAX);
+        // More is scanned than was written, so the scan overtakes the rows that are inserted ahead of it.
+        let end_bytes = 2 * batch.as_bytes().len() + self.sizes.piece_bytes.clamp(SCAN_BYTES_MIN, SCAN_BYTES_MAX);
         while batch.as_bytes().len() < end_bytes
             && let Some((keyspace, from, to)) = ranges.pop_front()
         {
@@ -123,8 +213,7 @@ impl DataMachine {
             let rows = self.space.scan_within(keyspace, start, end, false, SCAN_ROWS, left_bytes)?;
             rows.iter().for_each(|(key, value)| batch.put(keyspace, key, value));
             if let Some((last, _)) = rows.last().filter(|_| has_more(&rows, SCAN_ROWS, left_bytes)) {
-                // A key with a zero byte appended is the first one after it.
-                ranges.push_front((keyspace, [last.as_slice(), &[0]].concat(), to));
+                ranges.push_front((keyspace, after(last), to));
             }
         }
         Ok(())

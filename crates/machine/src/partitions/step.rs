@@ -82,7 +82,10 @@ impl Step<'_> {
     pub(crate) fn execute_move(&mut self, command: MoveCommand) -> io::Result<Outcome> {
         Ok(Outcome::Move(match command {
             MoveCommand::Begin { partition, from, generation, epoch } => {
-                self.begin_import(partition, from, generation, epoch)
+                self.begin_import(partition, from, generation, epoch, false)
+            }
+            MoveCommand::Resume { partition, from, generation, epoch } => {
+                self.begin_import(partition, from, generation, epoch, true)
             }
             MoveCommand::Import { attempt, sequence, bytes, is_last } => {
                 self.import_piece(attempt, sequence, &bytes, is_last)?
@@ -109,17 +112,29 @@ impl Step<'_> {
         Arc::make_mut(&mut self.state.values.ownerships).rows.insert(partition, ownership);
     }
 
-    fn begin_import(&mut self, partition: PartitionId, from: GroupId, generation: u64, epoch: u64) -> MoveOutcome {
-        let old = self.ownership_of(partition);
+    fn begin_import(
+        &mut self,
+        partition: PartitionId,
+        from: GroupId,
+        generation: u64,
+        epoch: u64,
+        resumes: bool,
+    ) -> MoveOutcome {
+        let (old, mut tenants) = (self.ownership_of(partition), BTreeSet::new());
         match &old.stage {
             Stage::Open | Stage::Sealed(_) => return MoveOutcome::Refused,
+            Stage::Importing(earlier) if resumes => {
+                let (keyspace, from, to) = pieces(partition);
+                self.view.delete_range(keyspace, from, to);
+                tenants.clone_from(&earlier.tenants);
+            }
             Stage::Importing(earlier) => self.discard_import(earlier),
             Stage::Gone => {}
         }
         // Either group may have had the partition in a later generation than the other knows of.
         let (generation, number) = (generation.max(old.generation) + 1, old.last_attempt + 1);
         let attempt = Move { partition, from, to: self.machine.group, generation, number };
-        let stage = Stage::Importing(Import { attempt, epoch, next: 0, tenants: BTreeSet::new() });
+        let stage = Stage::Importing(Import { attempt, epoch, next: 0, tenants });
         self.put_ownership(partition, Ownership { last_attempt: number, stage, ..old });
         MoveOutcome::Begun(attempt)
     }

@@ -1,4 +1,4 @@
-//! The keys of a partition that were written while it is copied. They are only in memory: a new leader starts over.
+//! The keys of a partition that were written while it is copied. They are only in memory: a new leader compares all rows.
 
 use super::rows::{Range, owner_of};
 use crate::command::partition::Move;
@@ -11,6 +11,7 @@ use storage::{Batch, Keyspace};
 const MEMORY_BYTES_MAX: usize = 32 << 20;
 /// An estimate of the memory for a key beside its own bytes.
 const ENTRY_BYTES: usize = 96;
+const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) struct Tap {
     pub(crate) attempt: Move,
@@ -21,11 +22,21 @@ pub(crate) struct Tap {
     memory_bytes: usize,
     /// The size of the rows that have to be sent.
     pub(crate) backlog_bytes: usize,
+    /// The backlog above which the leader delays writes.
+    pub(crate) backlog_bytes_max: usize,
 }
 
 impl Tap {
     pub(crate) fn new(attempt: Move, partitions: u16) -> Self {
-        Self { attempt, partitions, keys: BTreeMap::new(), ranges: Vec::new(), memory_bytes: 0, backlog_bytes: 0 }
+        Self {
+            attempt,
+            partitions,
+            keys: BTreeMap::new(),
+            ranges: Vec::new(),
+            memory_bytes: 0,
+            backlog_bytes: 0,
+            backlog_bytes_max: BACKLOG_BYTES_MAX,
+        }
     }
 
     /// Notes the partition's writes in a batch. Returns false if the copy cannot follow them.

@@ -244,3 +244,55 @@ fn backups_leave_an_import_out_and_begin_anew_after_a_move() {
         assert_eq!(increment.unwrap_err().kind(), std::io::ErrorKind::NotFound);
     }
 }
+
+#[test]
+fn a_resumed_move_sends_only_what_differs() {
+    let ([mut source, mut target], tenant, partition) = (groups(), tenant(), partition());
+    for number in 0..100 {
+        write(&mut source, tenant, &format!("k{number}"), &"v".repeat(400));
+    }
+    write(&mut source, tenants().nth(1).unwrap(), "k", "goes");
+    let (attempt, mut export) = begin(&source, &mut target);
+    while send(&source, &mut target, &mut export) > 0 {}
+    source.machine.end_export(attempt);
+    write(&mut source, tenant, "k7", "unseen by any tap");
+    let mut purge = storage::Batch::default();
+    purge.delete_range(keys::IDEMPOTENCY, (tenant.get() + 1).to_be_bytes(), [255]);
+    source.machine.read_space().write(purge).unwrap();
+
+    let resume = MoveCommand::Resume { partition, from: attempt.from, generation: 0, epoch: 1 };
+    let Begun(attempt) = run(&mut target, resume) else { panic!("the target refuses") };
+    let (mut export, mut sent_bytes) = (source.machine.begin_export(attempt).unwrap(), 0);
+    export.resume();
+    while !export.is_scanned() {
+        let pieces = match export.to_compare() {
+            Some(span) => {
+                source.machine.compare(&mut export, target.machine.imported(attempt, &span).unwrap().unwrap())
+            }
+            None => source.machine.next_pieces(&mut export),
+        };
+        for piece in pieces.unwrap() {
+            sent_bytes += model::codec::encode(&piece).len();
+            assert!(matches!(run(&mut target, piece), Imported(_)));
+        }
+    }
+    let open = seal(&mut source, &mut target, (attempt, export));
+    assert_eq!((run(&mut target, open), rows(&target)), (Opened, rows(&source)));
+    assert!(sent_bytes < 2_000, "{sent_bytes}");
+}
+
+#[test]
+fn the_scan_overtakes_inserts_and_a_backlog_delays_writes() {
+    use crate::log::evaluate::Prepare;
+    let ([mut source, mut target], value) = (groups(), "v".repeat(10_000));
+    write(&mut source, tenant(), "a", &value);
+    let (_, mut export) = begin(&source, &mut target);
+    let ends = (0..40).any(|round| {
+        (0..3).for_each(|number| drop(write(&mut source, tenant(), &format!("k{round:02}{number}"), &value)));
+        send(&source, &mut target, &mut export);
+        export.is_scanned()
+    });
+    assert!(ends && !source.machine.is_congested());
+    (0..30).for_each(|number| drop(write(&mut source, tenant(), &format!("z{number}"), &value)));
+    assert!(source.machine.is_congested());
+}

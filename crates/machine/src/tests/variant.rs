@@ -358,8 +358,9 @@ fn variants_of_moves_keep_their_numbers() {
         MoveCommand::Unseal(attempt),
         MoveCommand::Release(attempt),
         MoveCommand::Route { partition, group: to, generation: 1 },
+        MoveCommand::Resume { partition, from: to, generation: 1, epoch: 1 },
     ];
-    assert_eq!(commands.map(number), [0, 1, 2, 4, 5, 6, 7]);
+    assert_eq!(commands.map(number), [0, 1, 2, 4, 5, 6, 7, 8]);
     let outcomes = [
         MoveOutcome::Done,
         MoveOutcome::Begun(attempt),

@@ -31,7 +31,13 @@ pub enum Change {
         accepts_loss: bool,
     },
     RemoveRegion(RegionId),
+    /// Adds empty groups to all regions, up to this number.
+    AddGroups(u16),
+    SetHealing(super::extension::Healing),
 }
+
+/// The author of the changes that the cluster begins by itself. It is no valid login.
+pub const HEALER: &str = "(healing)";
 
 /// The change that is in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +47,7 @@ pub struct Running {
     pub change: Change,
     /// A description for people, such as `remove node eu-2`.
     pub title: String,
-    /// The login of the person who began it.
+    /// The login of the person who began it, or [`HEALER`].
     pub by: String,
     pub began_ms: u64,
     /// The number of the present stage, from 0. Each kind of change has its own stages.

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 /// The number of voters of a data group, and of a region's voters in the control group, if it has enough nodes.
 pub const COPIES: usize = 3;
+/// The most data groups of a region.
+pub const GROUPS_MAX: u16 = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {

@@ -5,6 +5,7 @@
 //! themselves, so it says where data shall be, and never proves where it is.
 
 mod change;
+mod extension;
 mod layout;
 mod node;
 mod region;
@@ -12,8 +13,9 @@ mod reseed;
 mod residence;
 mod trust;
 
-pub use change::{Change, Finished, Running};
-pub use layout::{COPIES, Layout};
+pub use change::{Change, Finished, HEALER, Running};
+pub use extension::{Extension, Healing, Outage};
+pub use layout::{COPIES, GROUPS_MAX, Layout};
 pub use node::{FormerNode, JoinToken, KeyDestruction, Member, NodeState};
 pub use region::*;
 pub use residence::*;
@@ -21,12 +23,14 @@ pub use trust::*;
 
 use crate::cluster::{Cluster, Environment};
 use crate::{GroupId, NodeId, PartitionId, RegionId, TenantId};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Topology {
     /// The version; 0 until the cluster is adopted.
+    #[serde(skip)]
     pub epoch: u64,
     /// The present regions and nodes, also those that join or leave.
     pub cluster: Cluster,
@@ -50,6 +54,50 @@ pub struct Topology {
     pub former_regions: BTreeMap<RegionId, FormerRegion>,
     /// The known losses of the regions that were fenced, as of their last cut.
     pub losses: BTreeMap<RegionId, Losses>,
+    #[serde(skip)]
+    pub extension: Extension,
+}
+
+/// Begins the second format, in which the extension precedes all of the first. That begins with the epoch.
+const EXTENDED: u64 = u64::MAX;
+
+impl Serialize for Topology {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Rest<'a>(#[serde(with = "Topology")] &'a Topology);
+        match self.extension == Extension::default() {
+            true => (self.epoch, Rest(self)).serialize(serializer),
+            false => (EXTENDED, (&self.extension, self.epoch), Rest(self)).serialize(serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Topology {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_tuple(3, EitherFormat)
+    }
+}
+
+struct EitherFormat;
+
+impl<'de> de::Visitor<'de> for EitherFormat {
+    type Value = Topology;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a topology")
+    }
+
+    fn visit_seq<A: de::SeqAccess<'de>>(self, mut parts: A) -> Result<Topology, A::Error> {
+        #[derive(Deserialize)]
+        struct Rest(#[serde(with = "Topology")] Topology);
+        let short = || de::Error::custom("the topology ends early");
+        let (extension, epoch) = match parts.next_element()?.ok_or_else(short)? {
+            EXTENDED => parts.next_element()?.ok_or_else(short)?,
+            epoch => (Extension::default(), epoch),
+        };
+        let Rest(rest) = parts.next_element()?.ok_or_else(short)?;
+        Ok(Topology { epoch, extension, ..rest })
+    }
 }
 
 impl Default for Topology {
@@ -80,6 +128,7 @@ impl Topology {
             former_nodes: BTreeMap::new(),
             former_regions: BTreeMap::new(),
             losses: BTreeMap::new(),
+            extension: Extension::default(),
         }
     }
 
@@ -96,6 +145,11 @@ impl Topology {
     /// Returns the state of a node, or `None` if it is not in the cluster.
     pub fn state_of(&self, node: NodeId) -> Option<NodeState> {
         self.members.get(&node).map(|member| member.state)
+    }
+
+    /// Returns whether a node is drained because it was taken for dead.
+    pub fn is_evacuated(&self, node: NodeId) -> bool {
+        matches!(self.extension.outages.get(&node), Some(Outage::First | Outage::Repeated))
     }
 
     /// Returns whether the running change is to remove a node, alone or with its region.
@@ -126,6 +180,15 @@ impl Topology {
     pub fn region_name(&self, id: RegionId) -> String {
         let present = self.cluster.region(id).map(|region| &region.name);
         present.or_else(|| Some(&self.former_regions.get(&id)?.name)).map_or_else(|| id.to_string(), String::clone)
+    }
+
+    /// Returns the number of data groups in each region. The description has only those of the first day.
+    pub fn groups(&self) -> u16 {
+        self.layout.replicas.last_key_value().map_or(self.cluster.groups, |((_, last), _)| last.get() + 1)
+    }
+
+    pub fn group_ids(&self) -> impl Iterator<Item = GroupId> + use<> {
+        (0..self.groups()).map(GroupId::new)
     }
 
     /// Returns the group that shall have a partition, in every region.

@@ -20,13 +20,14 @@ impl Topology {
         for (id, member) in &mut next.members {
             member.rack = self.members.get(id).and_then(|before| before.rack.clone());
         }
-        next.layout = Layout { moved: self.layout.moved.clone(), ..next.spread() };
+        next.layout = Layout { moved: self.layout.moved.clone(), ..next.spread(self.groups().max(latest.groups())) };
+        next.extension.healing = latest.extension.healing;
         // Each region is back at another stage of its own moves, so a partition that has ever moved may be in any
         // group.
         let moved = [self, latest].into_iter().flat_map(|one| one.layout.moved.keys().chain(one.unsettled.keys()));
         for partition in moved.copied().collect::<BTreeSet<PartitionId>>() {
             let wanted = next.group_of(partition);
-            let others = (0..described.groups).map(GroupId::new).filter(|group| *group != wanted).collect();
+            let others = next.group_ids().filter(|group| *group != wanted).collect();
             next.unsettled.insert(partition, others);
         }
         next.finished.clone_from(&self.finished);
@@ -94,11 +95,11 @@ impl Topology {
     }
 
     /// Returns voters for all groups: in different racks if possible, and the same number of groups for each node.
-    fn spread(&self) -> Layout {
+    fn spread(&self, groups: u16) -> Layout {
         let (mut layout, mut loads) = (Layout::default(), BTreeMap::new());
         for region in self.cluster.regions.iter().map(|region| region.id) {
             layout.control.extend(self.choose(region, &mut BTreeMap::new()));
-            for group in (0..self.cluster.groups).map(GroupId::new) {
+            for group in (0..groups).map(GroupId::new) {
                 layout.replicas.insert((region, group), self.choose(region, &mut loads));
             }
         }

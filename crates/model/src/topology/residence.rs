@@ -42,6 +42,12 @@ pub struct Barrier {
 }
 
 impl Topology {
+    /// Returns the delay of a tenant's writes, while they would outpace its copy.
+    pub fn write_delay_ms(&self, tenant: TenantId) -> Option<u64> {
+        let (_, delay_ms) = self.extension.slowed.filter(|(slowed, _)| *slowed == tenant)?;
+        self.residences.get(&tenant)?.moving.as_ref().filter(|moving| moving.barrier.is_none()).map(|_| delay_ms)
+    }
+
     /// Returns whether a region gets the content of a tenant's changes.
     pub fn receives(&self, tenant: &Tenant, region: RegionId) -> bool {
         tenant.allows(region) || self.residences.get(&tenant.id).is_some_and(|moving| moving.filling.contains(&region))

@@ -40,7 +40,7 @@ impl Overview {
         metrics.held_groups.set(self.node.held().count() as f64);
         metrics.topology_epoch.set(topology.epoch as f64);
         metrics.change_running.set(f64::from(topology.running.is_some()));
-        for (id, data) in &self.node.data {
+        for (id, data) in self.node.data.iter() {
             let name = id.get().to_string();
             if !self.node.holds(*id) {
                 // Gauges that were never set cannot be removed, which is no error.
@@ -60,7 +60,7 @@ impl Overview {
         }
         // Groups and regions may have gone.
         metrics.exposure_seconds.reset();
-        for (id, data) in &self.node.data {
+        for (id, data) in self.node.data.iter() {
             for (region, age_ms) in self.node.exposure_ms(data) {
                 let labels = [id.get().to_string(), self.node.region_name(region)];
                 metrics

@@ -21,18 +21,11 @@ const FREE_PERCENT_MIN: u64 = 10;
 
 /// Watches groups, nodes, regions and the disk until the node stops.
 pub(crate) async fn run(node: Arc<Node>, links: Arc<Links>, data: PathBuf) {
-    let mut groups: Vec<Leadership> = node
-        .data
-        .values()
-        .map(|data| data.group.clone())
-        .chain([node.control.group.clone()])
-        .map(|group| Leadership { name: group.id().name(), group, leads: None, lost: None, is_logged: false })
-        .collect();
+    let mut groups = vec![Leadership::of(&node, &node.control.group)];
     let (mut nodes, mut regions) = (Silence::<NodeId>::default(), Silence::<RegionId>::default());
     let (mut disk_checked, mut is_full) = (None::<Instant>, false);
-    // The counters start at 0, because a first value of 1 would not show as an increase.
-    groups.iter().for_each(|led| node.metrics.leader_changes.with_label_values(&[&led.name]).inc_by(0));
     loop {
+        groups.extend(node.data.values().skip(groups.len() - 1).map(|data| Leadership::of(&node, &data.group)));
         groups.iter_mut().for_each(|led| led.check(&node));
         // A node or region that was removed does not respond again.
         let topology = node.topology();
@@ -71,6 +64,13 @@ struct Leadership {
 }
 
 impl Leadership {
+    fn of(node: &Node, group: &Group) -> Self {
+        let name = group.id().name();
+        // The counter starts at 0, because a first value of 1 would not show as an increase.
+        node.metrics.leader_changes.with_label_values(&[&name]).inc_by(0);
+        Self { name, group: group.clone(), leads: None, lost: None, is_logged: false }
+    }
+
     fn check(&mut self, node: &Node) {
         let status = self.group.status();
         if !self.group.is_leader() {

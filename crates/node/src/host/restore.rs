@@ -144,7 +144,7 @@ impl Job<'_> {
         fs::File::create(&marker)?.sync_all()?;
         let (_, member) = cluster.node_named(&config.node).context("the configuration was checked")?;
         // `true`: the node also becomes the only member of the control group.
-        region::lead(&engine, cluster.groups, member.id, true)?;
+        region::lead(&engine, restored.groups, member.id, true)?;
         drop(engine);
         fs::write(data.join(DONE), serde_json::to_vec(&restored)?)
             .and_then(|()| fs::File::open(data.join(DONE))?.sync_all())?;

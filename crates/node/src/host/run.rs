@@ -166,10 +166,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     };
     let (node, topics) = (Arc::clone(&running.node), Arc::clone(&running.topics));
     let search = Arc::clone(&topics.search);
-    let lacks_archive = move || {
-        let opened = search.opened.get();
-        opened.is_none_or(|opened| opened.as_ref().is_some_and(|one| one.is_awaited.load(Ordering::Acquire)))
-    };
+    let lacks_archive = move || search.opened.get().is_none() || search.is_awaited() && !search.is_remote();
     topics.topology.lacks_archive.get_or_init(|| Box::new(lacks_archive));
     let (manager, renewed) = (Arc::clone(&topics.topology), Arc::clone(&certificate));
     upkeep.spawn(certificates::watch(manager, Arc::clone(&link), renewed, config.clone())?);
@@ -227,6 +224,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     node.metrics.encrypted.set(if files.key().is_some() { 1.0 } else { 0.0 });
     tasks.spawn(data_keys::encrypt_old(Arc::clone(&rocks), Arc::clone(&node), Arc::clone(&topics.search)));
     tasks.spawn(tasks::measure(Arc::clone(&rocks), Arc::clone(&node)));
+    tasks.spawn(tasks::reclaim(Arc::clone(&rocks), Arc::clone(&node)));
     tasks.spawn(tasks::merge(Arc::clone(&rocks), Arc::clone(&node)));
     tasks.spawn(
         Keys {
@@ -424,11 +422,11 @@ fn open_engine(prepared: &Prepared, files: &Files) -> anyhow::Result<Arc<RocksEn
     if let StartMode::Kept(Found::Name(_)) = prepared.folder_state.mode {
         check_groups(data, prepared.cluster.groups, &*engine.log())?;
     }
-    if let (StartMode::Restored(_), Some((_, member))) =
+    if let (StartMode::Restored(restored), Some((_, member))) =
         (&prepared.folder_state.mode, prepared.cluster.node_named(&prepared.config.node))
     {
         // Makes this node the only member of the restored data groups, but not (`false`) of the control group.
-        region::lead(&engine, prepared.cluster.groups, member.id, false)?;
+        region::lead(&engine, restored.groups.max(prepared.cluster.groups), member.id, false)?;
     }
     Ok(Arc::new(engine))
 }

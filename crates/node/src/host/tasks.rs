@@ -90,11 +90,25 @@ pub(crate) async fn merge(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
     }
 }
 
+/// Gives the space of large deletions back, such as that of a partition that has moved. Runs until the node stops.
+pub(crate) async fn reclaim(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
+    loop {
+        tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
+        for (id, data) in node.data.iter() {
+            let (engine, name) = (Arc::clone(&engine), format!("data-{}", id.get()));
+            if tokio::task::spawn_blocking(move || engine.reclaim(&name)).await.unwrap_or(false) {
+                // The last checkpoint has links to the old files.
+                let _ = data.group.checkpoint().await;
+            }
+        }
+    }
+}
+
 /// Waits until this node must stop, and returns the reason: a group has stopped because of a fault, or this region has
 /// lost changes that another region has from it.
 pub async fn fault(node: &Node, links: &Links) -> String {
-    let groups: Vec<_> = node.data.values().map(|data| &data.group).chain([&node.control.group]).collect();
     loop {
+        let groups: Vec<_> = node.data.values().map(|data| &data.group).chain([&node.control.group]).collect();
         if let Some(other) = links.forgotten.get() {
             let region = &node.region.name;
             return format!(

@@ -117,7 +117,7 @@ impl Keys {
         let control = &self.node.control.group;
         let mut groups = vec![(control, control.applied().unwrap_or(0))];
         // Once a node has applied its own note, it has also applied every deletion that was committed before.
-        for (id, data) in &self.node.data {
+        for (id, data) in self.node.data.iter() {
             if !self.node.holds(*id) {
                 ensure!(data.group.status().last_log.is_none(), "group {} is being copied or deleted", id.name());
                 continue;

@@ -2,6 +2,7 @@
 //!
 //! Nothing here depends on RocksDB or QUIC, so the simulator starts the same node in its own environment.
 
+mod groups;
 mod parameters;
 
 pub use parameters::{Disk, Keep, Start, StartFailed};
@@ -12,32 +13,27 @@ use crate::rejoin::gates::{Gate, Gates};
 use crate::rejoin::{Rejoin, region};
 use crate::topics::{Settings, Topics};
 use crate::zones::Zones;
-use consensus::{Group, GroupOptions, StartError, Timing};
+use consensus::Group;
+use groups::{Opener, initialize_group};
 use identity::{Account, SessionKey};
-use machine::control::ControlMachine;
-use machine::data::{DataMachine, Observer};
-use machine::keys::KEYSPACES;
-use machine::log::evaluate::Prepare;
-use machine::state::log_writer::AuditLogWriter;
-use model::cluster::{Cluster, Node as NodeConfig, Region};
+use model::NodeId;
+use model::cluster::{Cluster, Region};
 use model::time::Clock;
 use model::topology::RegionState;
-use model::{GroupId, NodeId};
 use parameters::Recovery;
 use recordings::Recordings;
-use replica::audit_log::pending::PendingReads;
 use replica::audit_log::refusals::Refusals;
 use replica::audit_log::{anchor, reads, record};
+use replica::groups::Groups;
 use replica::locate::Locator;
 use replica::raft::clocks::Clocks;
 use replica::raft::edition;
 use replica::raft::log_clock::LogClock;
-use replica::raft::proposer::{BatchSender, Proposer};
 use replica::shape::{OwnRegion, Shape};
 use replica::telemetry::metrics::Metrics;
 use replica::telemetry::watcher::Watcher;
 use replica::{ControlGroup, DataGroup, Node, leases};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
@@ -47,8 +43,6 @@ use store::replication::{pull, silence};
 use store::retention::{self, erasure};
 use tokio::task::JoinSet;
 
-/// The factor for the Raft timing of the control group, which spans regions.
-const CONTROL_TIMING_FACTOR: u64 = 4;
 /// The time limit for handing over leadership, and for other last steps, before a node stops.
 const HANDOVER_WAIT: Duration = Duration::from_millis(500);
 
@@ -62,100 +56,6 @@ pub struct Running {
     recovery: Recovery,
     /// Taken when the background tasks start, which is once recovery is complete.
     settings: Option<Settings>,
-}
-
-/// Creates the groups of a node while it starts.
-struct Groups<'a> {
-    start: &'a Start,
-    region: Region,
-    member: &'a NodeConfig,
-    clocks: Arc<Clocks>,
-    /// Whether this node has lost the logs of the groups that are created next.
-    has_lost_log: bool,
-    /// Whether other nodes have created them.
-    waits_to_be_added: bool,
-    locator: Arc<Locator>,
-    tasks: &'a mut JoinSet<()>,
-}
-
-impl Groups<'_> {
-    async fn consensus(
-        &self,
-        id: GroupId,
-        machine: Arc<dyn consensus::Machine>,
-        factor: u64,
-    ) -> Result<Group, StartError> {
-        let timing = self.start.timing;
-        let timing = Timing {
-            heartbeat_ms: timing.heartbeat_ms * factor,
-            election_min_ms: timing.election_min_ms * factor,
-            election_max_ms: timing.election_max_ms * factor,
-            ..timing
-        };
-        let world = &self.start.world;
-        let options = GroupOptions {
-            timing,
-            first_beat: tokio::time::Instant::now() + world.until_beat(Duration::from_millis(timing.heartbeat_ms)),
-            has_lost_log: self.has_lost_log,
-            waits_to_be_added: self.waits_to_be_added,
-            syncs_commits: id == GroupId::CONTROL,
-            defect: self.start.defect,
-            ..GroupOptions::new(id, self.member.id)
-        };
-        Group::start(options, world.engine.log(), Arc::clone(&world.link), machine).await
-    }
-
-    fn proposer(
-        &mut self,
-        group: &Group,
-        id: GroupId,
-        machine: Arc<dyn Prepare>,
-        control: &Arc<ControlMachine>,
-    ) -> Proposer {
-        let sender = BatchSender {
-            group: group.clone(),
-            id,
-            machine,
-            control: Arc::clone(control),
-            local: self.member.id,
-            region: (id != GroupId::CONTROL).then_some(self.region.id),
-            known: self.start.topology.clone(),
-            locator: Arc::clone(&self.locator),
-            clocks: Arc::clone(&self.clocks),
-            world: self.start.world.clone(),
-            defect: self.start.defect,
-        };
-        Proposer::start(sender, self.tasks)
-    }
-
-    async fn control(&mut self) -> Result<ControlGroup, StartFailed> {
-        let founding = Arc::new(self.start.topology.get().founding.clone());
-        let space = self.start.world.engine.space("control", &KEYSPACES)?;
-        let log_writer = AuditLogWriter::new(self.start.topology.clone(), "control", GroupId::CONTROL);
-        let machine = Arc::new(ControlMachine::open(space, founding, log_writer)?);
-        let group = self
-            .consensus(GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn consensus::Machine>, CONTROL_TIMING_FACTOR)
-            .await?;
-        let proposer = self.proposer(&group, GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn Prepare>, &machine);
-        Ok(ControlGroup { group, machine, proposer })
-    }
-
-    async fn data(
-        &mut self,
-        id: GroupId,
-        observer: Arc<dyn Observer>,
-        control: &ControlGroup,
-    ) -> Result<DataGroup, StartFailed> {
-        let cluster = &self.start.cluster;
-        let space = self.start.world.engine.space(&format!("data-{}", id.get()), &KEYSPACES)?;
-        let log_writer = AuditLogWriter::new(self.start.topology.clone(), self.region.name.as_str(), id);
-        let machine = DataMachine::open(id, self.region.origin(), cluster.partitions, space, log_writer, observer)?;
-        let machine = Arc::new(machine.planted(self.start.defect).sized(self.start.sizes));
-        let group = self.consensus(id, Arc::clone(&machine) as Arc<dyn consensus::Machine>, 1).await?;
-        let proposer = self.proposer(&group, id, Arc::clone(&machine) as Arc<dyn Prepare>, &control.machine);
-        let pending = PendingReads::new(&*self.start.world.entropy, self.start.journals.open(id)?)?;
-        Ok(DataGroup { group, machine, proposer, reads: pending })
-    }
 }
 
 impl Running {
@@ -193,45 +93,57 @@ impl Running {
         let watcher = Watcher { metrics: of_metrics, clock, log_clock: of_log_clock, known: start.topology.clone() };
         let watcher = Arc::new(watcher);
         let mut tasks = JoinSet::new();
-        tasks.spawn(Arc::clone(&clocks).run(start.world.clone(), start.topology.clone(), member.id));
+
         let (region, has_lost_log) = (region.clone(), rejoin.is_some());
         let locator = Arc::new(Locator::new(link, start.topology.clone(), region.id, member.id));
         let topology = start.topology.get();
         let founds_region = topology.regions.get(&region.id) == Some(&RegionState::Joining { founder: member.id });
         let waits_to_be_added = topology.is_adopted() && matches!(disk, Disk::New);
-        let mut groups = Groups {
-            start: &start,
+        let mut groups = Opener {
+            world: start.world.clone(),
+            topology: start.topology.clone(),
+            timing: start.timing,
+            journals: Arc::clone(&start.journals),
+            defect: start.defect,
+            sizes: start.sizes,
             region,
-            member,
+            local: member.id,
             clocks: Arc::clone(&clocks),
+            locator: Arc::clone(&locator),
+            observer: watcher,
+            gates: Arc::clone(&gates),
             has_lost_log,
             waits_to_be_added,
-            locator: Arc::clone(&locator),
-            tasks: &mut tasks,
+            is_alone: false,
+            tasks: JoinSet::new(),
         };
         let control = groups.control().await?;
         gates.add(control.group.clone());
+        tasks.spawn(Arc::clone(&clocks).run(
+            start.world.clone(),
+            start.topology.clone(),
+            Arc::clone(&control.machine),
+            member.id,
+        ));
         let is_first = matches!(disk, Disk::New) && !waits_to_be_added;
         // After a lost disk this rejoins the control group, and learns the region's incarnation (the number of times
         // that it started over), which the data groups need. `recovery` is the work left for `finish_rejoin`.
         let recovery = disk.recover(&start, rejoin, &control, &mut groups.region).await?;
         let region = groups.region.clone();
         groups.has_lost_log = matches!(recovery, Recovery::Rejoining(_));
-        groups.waits_to_be_added &= !founds_region;
-        if matches!(recovery, Recovery::CatchingUp) {
-            // The other nodes of the region rejoin from this node, once it has all data.
-            (0..described.groups).map(GroupId::new).for_each(|group| gates.set(group, Gate::Closed));
-        }
-        let mut data = BTreeMap::new();
-        for id in (0..described.groups).map(GroupId::new) {
-            let group = groups.data(id, Arc::clone(&watcher) as Arc<dyn Observer>, &control).await?;
-            gates.add(group.group.clone());
-            data.insert(id, group);
+        groups.is_alone = matches!(recovery, Recovery::CatchingUp) || founds_region && waits_to_be_added;
+        let data = Groups::default();
+        for id in start.topology.get().group_ids() {
+            if matches!(recovery, Recovery::CatchingUp) {
+                // The other nodes of the region rejoin from this node, once it has all data.
+                gates.set(id, Gate::Closed);
+            }
+            data.push(id, groups.data(id, &control).await?);
         }
         if is_first {
             initialize(&described, &region, &control, &data).await;
         }
-        if matches!(recovery, Recovery::CatchingUp) || founds_region && waits_to_be_added {
+        if groups.is_alone {
             initialize_data(&data, &BTreeSet::from([member.id])).await;
         }
         let bootstrap = start.bootstrap.take();
@@ -258,6 +170,7 @@ impl Running {
         let topics = Topics::new(&node, &start.settings);
         let weak = std::sync::Weak::clone(router.topics.get_or_init(|| Arc::downgrade(&topics)));
         topics.prober.connect(move || weak.upgrade().map(|topics| crate::http::router(&topics, Default::default()).0));
+        tasks.spawn(groups.follow(Arc::clone(&node)));
         tasks.spawn(router.observe_zones(Arc::clone(&node)));
         let mut running = Self { node, topics, gates, tasks, recovery, settings: Some(start.settings) };
         running.spawn_links(bootstrap);
@@ -272,9 +185,8 @@ impl Running {
         let node = &self.node;
         self.tasks.spawn(pull::run_all(Arc::clone(node), Arc::clone(&self.topics.links)));
         self.tasks.spawn(topology::run(Arc::clone(&self.topics.topology)));
-        for group in node.data.keys() {
-            self.tasks.spawn(reads::run(Arc::clone(node), *group));
-        }
+        let reader = Arc::clone(node);
+        self.tasks.spawn(async move { reader.data.run_each(|group| reads::run(Arc::clone(&reader), group)).await });
         if let Some((key, account)) = bootstrap {
             self.tasks.spawn(bootstrap::set_up(Arc::clone(node), key, account));
         }
@@ -314,7 +226,9 @@ impl Running {
             Recovery::Joining => topology::admitted(&self.node).await,
             Recovery::Rejoining(rejoin) => {
                 for data in self.node.data.values() {
-                    rejoin.data(&data.group).await;
+                    if self.gates.has_lost(data.group.id()) {
+                        rejoin.data(&data.group).await;
+                    }
                 }
                 topology::admitted(&self.node).await;
             }
@@ -385,21 +299,15 @@ async fn run_indexes_and_recordings(recordings: Arc<Recordings>) {
 }
 
 /// Initialises all groups at the first start. Every node proposes the same members, so any of them may be first.
-async fn initialize(cluster: &Cluster, region: &Region, control: &ControlGroup, data: &BTreeMap<GroupId, DataGroup>) {
+async fn initialize(cluster: &Cluster, region: &Region, control: &ControlGroup, data: &Groups<DataGroup>) {
     let all: BTreeSet<NodeId> = cluster.nodes().map(|(_, node)| node.id).collect();
     initialize_data(data, &region.nodes.iter().map(|node| node.id).collect()).await;
     initialize_group(&control.group, &all).await;
 }
 
 /// Initialises the data groups of a region with these voters, unless they exist already.
-async fn initialize_data(data: &BTreeMap<GroupId, DataGroup>, voters: &BTreeSet<NodeId>) {
+async fn initialize_data(data: &Groups<DataGroup>, voters: &BTreeSet<NodeId>) {
     for data in data.values() {
         initialize_group(&data.group, voters).await;
-    }
-}
-
-async fn initialize_group(group: &Group, voters: &BTreeSet<NodeId>) {
-    if let Err(error) = group.initialize(voters).await {
-        tracing::warn!(group = group.id().name(), %error, "the group could not be initialised");
     }
 }

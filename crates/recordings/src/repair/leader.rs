@@ -134,15 +134,17 @@ impl Leader {
     }
 
     async fn follow(&self) {
-        let mut roles: Vec<_> = self.node.data.values().map(|data| data.group.changes()).collect();
-        let mut changes: Vec<_> = self.node.data.values().map(|data| data.machine.changes()).collect();
-        changes.push(self.node.control.machine.changes());
+        let (mut roles, mut changes) = (Vec::new(), vec![self.node.control.machine.changes()]);
         loop {
+            for data in self.node.data.values().skip(roles.len()) {
+                roles.push(data.group.changes());
+                changes.push(data.machine.changes());
+            }
             changes.iter_mut().for_each(|changes| changes.mark_unchanged());
             match self.step() {
                 Ok(true) => tokio::task::yield_now().await,
                 Ok(false) => {
-                    let mut any = Vec::new();
+                    let mut any = vec![self.node.data.exceeds(roles.len()).map(Ok).boxed()];
                     for changes in &mut changes {
                         any.push(changes.changed().boxed());
                     }

@@ -232,9 +232,6 @@ impl Client {
         while self.has(Feature::Erasures) && self.pause(500, 4_000).await {
             self.switch_region();
             self.note_erasures().await;
-            if self.yields_to_move() {
-                continue;
-            }
             let stock = self.table(Role::Stock).filter(|_| self.random.percent(15));
             let stock = stock.filter(|table| self.model().tables[*table].constraint == Constraint::Holds);
             let Some(table) = stock.or_else(|| self.table(Role::Notes)) else { continue };

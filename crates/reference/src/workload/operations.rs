@@ -30,6 +30,7 @@ impl Operator {
                 Ok(())
             }
             Course::Mixed(rounds) => Box::pin(self.mix(rounds)).await,
+            Course::Healing(operations) => Box::pin(self.heal(operations)).await,
             Course::Walk => self.walk().await,
             Course::Grow { regions, nodes } => {
                 self.require_regions(regions).await?;
@@ -220,8 +221,6 @@ impl Operator {
     }
 
     pub(super) async fn move_tenant(&mut self, tenant: usize, regions: Vec<usize>) -> Verdict {
-        // Under load, a copy that takes longer than the retention of missing changes begins again.
-        self.client(tenant).keep_changes_long().await;
         let names: Vec<String> = regions.iter().map(|region| self.run.region_name(*region)).collect();
         let name = self.run.tenants[tenant].name;
         self.run.tenants[tenant].begin_move(&regions);
@@ -300,8 +299,7 @@ impl Operator {
         self.change_region("fence_region", region).await?;
         self.must(Route::Losses.call(&[])).await?;
         tokio::time::sleep(FENCED_FOR).await;
-        // Purged changes need a snapshot, for which the manual says to raise their retention.
-        self.client(0).keep_changes_long().await;
+
         self.change_region("unfence_region", region).await
     }
 

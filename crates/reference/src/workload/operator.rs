@@ -138,7 +138,7 @@ impl Operator {
         Ok(epoch)
     }
 
-    async fn look(&mut self, node: Node) -> Result<(), String> {
+    pub async fn look(&mut self, node: Node) -> Result<(), String> {
         self.list_nodes(node).await?;
         let view = self.ask(node, Route::Topology.call(&[])).await?;
         self.learn(view);

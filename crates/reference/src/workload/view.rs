@@ -5,6 +5,8 @@ use crate::Node;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
+const HEALER: &str = "(healing)";
+
 /// A node of a region that serves.
 pub struct Member {
     pub node: Node,
@@ -60,19 +62,32 @@ impl View {
         self.members.iter().flat_map(|member| &member.groups).max().map_or(1, |last| last + 1)
     }
 
-    /// Returns the number of the running change.
+    /// Returns the titles of the latest changes that the cluster has begun by itself.
+    pub fn healed(&self) -> Vec<&str> {
+        let all = list(&self.body["finished"]).iter().chain([&self.body["running"]]);
+        all.filter(|change| change["by"] == HEALER).filter_map(|change| change["title"].as_str()).collect()
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.body["running"].is_null()
+    }
+
+    /// Returns the number of the operator's running change.
     pub fn running(&self) -> Option<u64> {
-        self.body["running"]["id"].as_u64()
+        self.body["running"]["id"].as_u64().filter(|_| self.body["running"]["by"] != HEALER)
     }
 
     /// Returns the change that has begun after an epoch, once it has ended.
     pub fn ended_after(&self, epoch: u64) -> Option<&Value> {
-        list(&self.body["finished"]).iter().find(|change| change["id"].as_u64() > Some(epoch))
+        list(&self.body["finished"]).iter().find(|change| change["id"].as_u64() > Some(epoch) && change["by"] != HEALER)
     }
 
     /// Describes the running change and the things that it waits for.
     pub fn progress(&self) -> String {
         let title = self.body["running"]["title"].as_str().unwrap_or("no change");
-        format!("'{title}' at epoch {} waits for {}", self.epoch, self.body["waiting"])
+        format!(
+            "'{title}' at epoch {} waits for {}, and healing for {}",
+            self.epoch, self.body["waiting"], self.body["healing"]["waiting"]
+        )
     }
 }

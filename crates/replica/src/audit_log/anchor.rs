@@ -24,8 +24,7 @@ pub async fn run(node: Arc<Node>) {
         if !node.data[&group_zero].group.is_leader() {
             continue;
         }
-        for number in 1..node.shape.groups {
-            let group = GroupId::new(number);
+        for &group in node.data.keys().skip(1) {
             let Some((size, root)) = head(&node, group).await else { continue };
             // The replica may be behind the one that was anchored last.
             if anchored.get(&group).is_some_and(|last| size <= *last) {

@@ -209,7 +209,13 @@ async fn assign_leases(node: Arc<Node>, wanted: LeasedTasks, offers: watch::Rece
         let is_active = |id: &NodeId| topology.state_of(*id) == Some(NodeState::Active);
         let Ok(leases) = node.home().machine.leases() else { continue };
         let tasks: BTreeSet<String> = wanted.borrow().iter().map(|work| work.task()).collect();
-        let tasks = candidates(&live, is_active, (&tasks, &offers.borrow()), &leases);
+        let mut tasks = candidates(&live, is_active, (&tasks, &offers.borrow()), &leases);
+        let keepers = BTreeSet::from_iter(node.archive_keepers());
+        for work in wanted.borrow().iter().filter(|work| work.needs_archive()) {
+            if let Some(nodes) = tasks.get_mut(&work.task()).filter(|nodes| !nodes.is_disjoint(&keepers)) {
+                nodes.retain(|id| keepers.contains(id));
+            }
+        }
         if let Some((task, to)) = state.next(now, live, &tasks, &leases) {
             let command = Command::Assign { task: task.clone(), to };
             // A failed proposal is repeated in the next round.

@@ -214,6 +214,11 @@ pub trait LeasedTask: Send + Sync + 'static {
     fn runtime<'a>(&self, _: &'a World) -> Option<&'a Handle> {
         None
     }
+    /// Returns whether it should run on a node that keeps the archive of events.
+    fn needs_archive(&self) -> bool {
+        false
+    }
+
     /// Works until the lease is lost. The future is dropped, with unreported results, when the node sees another lease.
     async fn work(&self, lease: LeaseHandle) -> LeaseLost;
 }

@@ -1,4 +1,4 @@
-//! The agreed time: the median of all nodes' clocks, so that one wrong clock does no harm.
+//! The agreed time: the median of up to nine nodes' clocks, so that one wrong clock does no harm.
 //!
 //! Nodes poll each other for their wall clock and their newest edition (feature version). The responses are stored
 //! relative to the monotonic clock, so they remain valid when this node's wall clock jumps, and while the others are
@@ -8,6 +8,7 @@ use crate::world::World;
 use bytes::Bytes;
 use machine::compat::Edition;
 use machine::compat::since;
+use machine::control::ControlMachine;
 use machine::state::known_topology::KnownTopology;
 use model::NodeId;
 use model::codec::{decode, encode};
@@ -27,6 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The poll interval while some nodes have not responded yet, since the nodes of a cluster start together.
 const STARTUP_INTERVAL: Duration = Duration::from_millis(250);
 const STARTUP_ROUNDS_MAX: u32 = 20;
+/// The number of nodes that one polls, so that the polls of a cluster do not grow with the square of its size.
+const PEERS_MAX: usize = 8;
 /// The time that a node has to respond. A later response says little about the time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The local clock is used while it is this close to the agreed time. Two such clocks are within the allowed skew.
@@ -60,6 +63,20 @@ pub struct Clocks {
     is_wrong: AtomicBool,
     /// Triggers a new round when this node's clock becomes wrong.
     poll_now: Notify,
+}
+
+/// Returns other nodes, from each region in turn: the clocks of one region may be wrong together.
+fn sample(topology: &Topology, local: NodeId, count: usize) -> Vec<NodeId> {
+    let regions = &topology.cluster.regions;
+    let own = regions.iter().find_map(|region| region.nodes.iter().position(|node| node.id == local)).unwrap_or(0);
+    let mut ranked = Vec::new();
+    for nodes in regions.iter().map(|region| &region.nodes) {
+        ranked.extend(nodes.iter().cycle().skip(own).take(nodes.len()).map(|node| node.id).enumerate());
+    }
+    ranked.sort_unstable();
+    let mut peers: Vec<NodeId> = ranked.into_iter().map(|(_, id)| id).filter(|id| *id != local).take(count).collect();
+    peers.sort_unstable();
+    peers
 }
 
 fn signed(ms: u64) -> i64 {
@@ -189,10 +206,12 @@ impl Clocks {
     }
 
     /// Polls the other nodes until the node stops.
-    pub async fn run(self: Arc<Self>, world: World, known: KnownTopology, local: NodeId) {
+    pub async fn run(self: Arc<Self>, world: World, known: KnownTopology, control: Arc<ControlMachine>, local: NodeId) {
         let (mut rounds, mut fault) = (0, None);
         loop {
-            let others: Vec<NodeId> = known.get().members.keys().copied().filter(|node| *node != local).collect();
+            // An upgrade needs the edition of every node.
+            let is_upgrading = control.control().edition < Edition::NEWEST && !control.control().keys.is_empty();
+            let others = sample(&known.get(), local, if is_upgrading { usize::MAX } else { PEERS_MAX });
             self.peers.lock().retain(|node, _| others.contains(node));
             let polls = others.iter().map(|node| self.poll(&world, *node));
             self.update(futures::future::join_all(polls).await.into_iter().flatten());

@@ -39,6 +39,9 @@ const RESULTS_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * 1024;
 /// The time that a batch looks for a leader before it fails.
 pub(crate) const LEADER_WAIT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The wait of an entry for a copy that falls behind the writes. After the last pause it is proposed anyway.
+const CONGESTION_PAUSE: Duration = Duration::from_millis(5);
+const CONGESTION_PAUSES_MAX: u32 = 120;
 /// The pause before the leader is looked up again. A change of leader ends it early.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -311,6 +314,12 @@ impl BatchSender {
     /// Executes commands as the leader: all of them, or the first ones if their effects need several entries.
     async fn propose_here(&self, commands: Vec<Bytes>) -> Response {
         self.clocks.asked().await;
+        for _ in 0..CONGESTION_PAUSES_MAX {
+            if !self.machine.is_congested() {
+                break;
+            }
+            tokio::time::sleep(CONGESTION_PAUSE).await;
+        }
         loop {
             // The log index of the state on which the commands are evaluated: `settled` waits until all is applied.
             let base = match self.defect.has(machine::defects::BASE_IGNORED) {

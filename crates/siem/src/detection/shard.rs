@@ -106,6 +106,11 @@ pub struct Shard {
 
 #[async_trait]
 impl LeasedTask for Shard {
+    // For the forecasts of new rules.
+    fn needs_archive(&self) -> bool {
+        true
+    }
+
     fn task(&self) -> String {
         task_of(self.number)
     }

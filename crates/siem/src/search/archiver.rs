@@ -1,6 +1,6 @@
 //! The archive worker: copies this region's events, in order, into the node's archive.
 //!
-//! Every node of a region archives the region's events on its own disk. So any node can answer a search, and a lost
+//! Each keeper archives the region's events on its own disk. So it can answer any search, and a lost
 //! disk is filled again from a neighbour ([`copy`]) and the region's log. Removals are written to the audit log first.
 //! Events whose removal cannot be recorded are kept.
 
@@ -73,7 +73,7 @@ pub fn open(
 /// Returns the alerts that rules would have raised in the last 24 hours of this node's archive, by rule id. A rollout
 /// compares the actual alerts with them. Empty if the node has no archive.
 pub(crate) async fn forecast(search: &Search, rules: Arc<RuleSet>) -> Forecasts {
-    let Some(worker) = search.archive() else { return Forecasts::new() };
+    let Some(worker) = search.archive().filter(|_| !search.is_remote()) else { return Forecasts::new() };
     let (archive, to_ms) = (Arc::clone(&worker.archive), search.node.world.clock.wall_ms());
     let span = Span { from_ms: to_ms.saturating_sub(FORECAST_MS), to_ms };
     let report = blocking(move || archive::forecast::run(&archive, &rules, span, Bounds::default())).await;
@@ -84,16 +84,49 @@ pub(crate) async fn forecast(search: &Search, rules: Arc<RuleSet>) -> Forecasts 
 pub async fn run(search: Arc<Search>) {
     let node = &search.node;
     let Some(worker) = search.archive() else { return };
-    if worker.is_awaited.load(Ordering::Acquire) {
-        copy::fill(node, &worker.archive).await;
-        worker.is_awaited.store(false, Ordering::Release);
+    loop {
+        if search.is_awaited() {
+            while !search.is_needed().await {
+                tokio::time::sleep(node.world.until_beat(TICK)).await;
+            }
+            copy::fill(node, &worker.archive).await;
+            worker.is_awaited.store(false, Ordering::Release);
+        }
+        follow(&search, worker).await;
     }
+}
+
+/// Empties an archive that others keep. Returns whether it did.
+async fn release(node: &Node, worker: &ArchiveWorker) -> bool {
+    let draft = draft(node, audit::Action::ReplicaDelete, format!("nodes/{}/archive", node.local.name));
+    if node.record(TenantId::PLATFORM, draft).await.is_err() {
+        return false;
+    }
+    worker.is_awaited.store(true, Ordering::Release);
+    loop {
+        let archive = Arc::clone(&worker.archive);
+        match blocking(move || archive.clear()).await {
+            Some(Ok(())) => break,
+            error => tracing::error!(?error, "the archive cannot be emptied; retrying"),
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+    update_metrics(node, worker);
+    true
+}
+
+/// Archives events until other nodes keep them.
+async fn follow(search: &Arc<Search>, worker: &ArchiveWorker) {
+    let node = &search.node;
     // The archive is stuck if it is full of events under legal hold. Nothing is read then, and that is audited once.
     let (mut maintained_ms, mut is_stuck, mut is_recorded) = (0, false, false);
     let follower = Arc::new(Follower::new(Arc::clone(node)));
     for number in 0_usize.. {
         let now_ms = node.world.clock.wall_ms();
         if now_ms >= maintained_ms + MAINTAIN_EVERY_MS {
+            if search.is_spare(worker).await && release(node, worker).await {
+                return;
+            }
             maintained_ms = now_ms;
             is_stuck = maintain(node, worker, now_ms).await;
             // If the audit log entry cannot be written, the next run tries again.
@@ -102,7 +135,7 @@ pub async fn run(search: Arc<Search>) {
         if is_stuck {
             follower.clear();
         }
-        let (reader, logs) = (Arc::clone(&search), Arc::clone(&follower));
+        let (reader, logs) = (Arc::clone(search), Arc::clone(&follower));
         let read =
             move |archive: &Archive| if is_stuck { 0 } else { read_streams(&reader, &logs, archive, number, now_ms) };
         match round(&worker.archive, now_ms, read).await {

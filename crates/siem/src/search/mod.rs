@@ -5,6 +5,7 @@ pub mod copy;
 mod explain;
 mod hunt;
 mod jobs;
+mod keepers;
 pub mod routes;
 mod saved;
 mod scope;

@@ -34,7 +34,7 @@ fn logs(node: &Node) -> Vec<Log> {
 /// Checks that every leaf exists, that their tree has the root the node reports, and that details match their digests.
 pub fn logs_verify(world: &World, may_be_erased: &dyn Fn(&AuditEvent) -> bool, findings: &mut Findings) {
     for node in world.nodes() {
-        debug_assert_eq!(groups_of(&node).len(), node.data.len() + 1);
+        debug_assert_eq!(groups_of(&node).len(), node.data.count() + 1);
         for log in logs(&node) {
             let mut frontier = Frontier::new();
             let leaves = rows(&*log.space, keys::AUDIT_LEAF);

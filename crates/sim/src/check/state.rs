@@ -76,7 +76,7 @@ pub fn equal_vectors_mean_equal_digests(world: &World, findings: &mut Findings) 
 pub fn regions_are_equal(evidence: &Evidence, findings: &mut Findings) {
     let first = &evidence.regions[0];
     for other in &evidence.regions[1..] {
-        for (group, data) in &first.node.data {
+        for (group, data) in first.node.data.iter() {
             if data.machine.vectors() != other.node.data[group].machine.vectors() {
                 findings.push(format!(
                     "convergence: regions 0 and {} have different vectors of group {group}",

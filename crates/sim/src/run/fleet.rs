@@ -114,6 +114,7 @@ pub(super) struct Fleet {
     /// Whether the workload keeps nodes down, and the time at which it last did.
     is_disturbed: bool,
     disturbed_at: Instant,
+    cut: Vec<(NodeId, NodeId)>,
 }
 
 impl Fleet {
@@ -132,6 +133,7 @@ impl Fleet {
                 digests_at: now,
                 is_disturbed: false,
                 disturbed_at: now,
+                cut: Vec::new(),
             },
             Arc::new(provider),
         )
@@ -225,10 +227,22 @@ impl Fleet {
                 *conditions.far.lock() = conditions.id_of(node);
                 world.start(ids(vec![node])[0], false).await;
             }
+            Order::Impose(Hazard::Unseen(nodes)) => {
+                let leaders: Vec<NodeId> =
+                    world.nodes().filter(|node| node.control.group.is_leader()).map(|node| node.local.id).collect();
+                let unseen = Vec::from_iter(ids(nodes).into_iter().rfind(|id| !leaders.contains(id)));
+                world.network.partition(&leaders, &unseen);
+                self.is_disturbed = true;
+                self.cut = leaders.into_iter().zip(unseen.into_iter().cycle()).collect();
+            }
             // Simulated nodes have no pipeline.
             Order::Impose(Hazard::SinkDown) => {}
             Order::Lift => {
                 world.unhide();
+                for (leader, unseen) in self.cut.drain(..) {
+                    world.network.heal(leader, unseen);
+                    world.network.heal(unseen, leader);
+                }
                 *conditions.far.lock() = None;
                 self.calm_down();
             }

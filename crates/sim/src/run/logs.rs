@@ -126,7 +126,7 @@ fn lagging(world: &World) -> Option<String> {
         }
         let neighbour = nodes.iter().find(|other| other.region.id == node.region.id)?;
         // Version vectors must agree across all regions, Raft's applied index only within one.
-        for (group, data) in &node.data {
+        for (group, data) in node.data.iter() {
             let (actual, wanted) = (data.machine.vectors(), first.data[group].machine.vectors());
             if actual != wanted {
                 return Some(format!("{name} has {actual:?} of {group}, {} has {wanted:?}", first.local.name));

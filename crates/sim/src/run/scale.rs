@@ -10,6 +10,8 @@ use crate::monitor::Traffic;
 use crate::nemesis::storm::{Aim, Storm};
 use crate::world::{Shape, World};
 use ::model::topology::COPIES;
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
 use reference::topology::Course;
 use std::time::Duration;
 
@@ -18,6 +20,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// The time in which the last work of the clients ends, and the time that is measured then.
 const COOLING: Duration = Duration::from_secs(15);
 const MEASURED: Duration = Duration::from_secs(30);
+const TENANTS_PER_NODE: usize = 100;
 
 /// Returns the founders, with so many groups that each node gets one besides the home group.
 pub(super) fn shape(options: &Options, regions: usize, nodes: usize) -> Shape {
@@ -45,7 +48,6 @@ pub(super) async fn play(
     let work = async {
         workload.operate(machines, course, model::PATIENCE).await;
         workload.rest().await;
-        tokio::time::sleep(COOLING).await;
     };
     fleet.during(world, Box::pin(work)).await;
     let failure = workload.report().violations.into_iter().next().or_else(|| layout::every_change_ends(world));
@@ -53,14 +55,17 @@ pub(super) async fn play(
         report.notes = layout::describe(world);
         return Err(why);
     }
+    add_tenants(world).await?;
+    tokio::time::sleep(COOLING).await;
     let (monitor, topology) = world.monitor.as_ref().zip(world.topology()).ok_or("setup: no node runs")?;
     monitor.traffic.lock().clear();
     tokio::time::sleep(MEASURED).await;
     let mut nodes: Vec<_> = monitor.traffic.lock().clone().into_iter().collect();
-    let (regions, count, groups) = (topology.cluster.regions.len(), topology.members.len(), topology.cluster.groups);
-    report
-        .notes
-        .push(format!("{regions} regions, {count} nodes, {groups} groups in each region, idle for {MEASURED:?}"));
+    let (regions, count, groups) = (topology.cluster.regions.len(), topology.members.len(), topology.groups());
+    report.notes.push(format!(
+        "{regions} regions, {count} nodes, {} tenants, {groups} groups, idle for {MEASURED:?}",
+        count * TENANTS_PER_NODE
+    ));
     let measures: [(&str, fn(&Traffic) -> u64); 2] = [("messages", |one| one.messages), ("bytes", |one| one.bytes)];
     for (unit, measure) in measures {
         nodes.sort_by_key(|(_, traffic)| measure(traffic));
@@ -72,5 +77,31 @@ pub(super) async fn play(
     }
     let grown = resident_kib().zip(empty_kib).map(|(now, empty)| now.saturating_sub(empty) as f64 / 1_024.0);
     report.notes.extend(grown.map(|mib| format!("memory: {:.1} MiB for each node, with its disk", mib / count as f64)));
+    Ok(())
+}
+
+/// Creates tenants without records in all regions.
+async fn add_tenants(world: &World) -> Result<(), String> {
+    let node = world.newest().ok_or("setup: no node runs")?;
+    let create = |number: usize| {
+        let node = std::sync::Arc::clone(&node);
+        async move {
+            let (name, draft) = (format!("idle-{number}"), AuditDraft::new(audit::Action::TenantCreate));
+            node.propose_control(&ControlCommand::CreateTenant {
+                name,
+                allowed_regions: node.serving_regions(),
+                continuity_class: 3,
+                draft,
+            })
+            .await
+        }
+    };
+    for first in (0..world.all().len()).map(|batch| batch * TENANTS_PER_NODE) {
+        for outcome in tokio::task::JoinSet::from_iter((first..first + TENANTS_PER_NODE).map(create)).join_all().await {
+            if !matches!(outcome, Ok(ControlOutcome::Tenant(_))) {
+                return Err(format!("setup: a tenant was not created: {outcome:?}"));
+            }
+        }
+    }
     Ok(())
 }

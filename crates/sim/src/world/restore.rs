@@ -145,7 +145,7 @@ impl World {
         let (nodes, lost) =
             (self.of_region(setup::position(of.id)), |restored| Disk::Lost(Box::new(|_| Ok(())), restored));
         self.restore_blobs(of, at_ms, &engine, nodes[0]).map_err(|error| format!("backups: {error:#}"))?;
-        let led = region::lead(&engine, self.cluster.groups, nodes[0], starts);
+        let led = region::lead(&engine, restored.groups, nodes[0], starts);
         led.and_then(|()| if starts { Ok(()) } else { clear_control(&engine) })
             .map_err(|error| format!("backups: {error}"))?;
         engine.sync_at_once(false);

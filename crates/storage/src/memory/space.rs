@@ -195,8 +195,16 @@ struct MemoryInstall {
 }
 
 impl Install for MemoryInstall {
+    fn retain(&mut self, files: &[FileMeta]) -> io::Result<()> {
+        self.files.retain(|name, bytes| files.contains(&describe(name, bytes)));
+        Ok(())
+    }
+
     fn has(&mut self, file: &FileMeta) -> io::Result<bool> {
         crate::name::check(&file.name)?;
+        if self.files.get(&file.name).is_some_and(|bytes| describe(&file.name, bytes) == *file) {
+            return Ok(true);
+        }
         let local = self.space.with(|space| {
             let mut all = space.keyspaces.iter().zip(&space.visible);
             all.find(|(name, _)| **name == file.name).map(encode_keyspace).transpose()

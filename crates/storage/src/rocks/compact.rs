@@ -48,6 +48,15 @@ impl RocksEngine {
         Ok(outdated)
     }
 
+    /// Compacts one large range that was deleted from a state store. Returns whether there was one.
+    pub fn reclaim(&self, name: &str) -> bool {
+        let Some(space) = self.spaces.lock().get(name).cloned() else { return false };
+        let generation = std::sync::Arc::clone(&space.generation());
+        let Some(((family, from), to)) = generation.deleted.lock().pop_first() else { return false };
+        compact_range(&generation.db, family, Some(&from), Some(&to));
+        true
+    }
+
     /// Compacts the log fully, to remove purged entries from its files. Returns the paths of the old tables.
     ///
     /// # Errors

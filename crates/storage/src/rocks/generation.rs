@@ -31,6 +31,8 @@ pub(super) struct Generation {
     pub(super) directory: Removal,
     pub(super) number: u64,
     pub(super) rows: [RowCache; CACHED.len()],
+    /// The large ranges that were deleted and not compacted yet: the end of each, by keyspace and first key.
+    pub(super) deleted: Mutex<BTreeMap<(&'static str, Vec<u8>), Vec<u8>>>,
     /// Cached digests of immutable files, by name and size.
     digests: Mutex<BTreeMap<(String, u64), [u8; 32]>>,
 }
@@ -85,6 +87,7 @@ impl Generation {
             number,
             rows: CACHED.map(|(_, slots)| RowCache::new(slots)),
             digests: Mutex::default(),
+            deleted: Mutex::default(),
         })
     }
 

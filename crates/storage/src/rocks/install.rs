@@ -64,6 +64,10 @@ impl RocksInstall {
         disk::sync_directory(self.directory.path())
     }
 
+    fn has_received(&self, file: &FileMeta) -> bool {
+        matches!(self.files.get(&file.name), Some(Received::Linked(digest) | Received::Written(Some(digest))) if *digest == file.digest)
+    }
+
     /// Syncs the file being appended to and stores its digest.
     fn close(&mut self) -> io::Result<()> {
         let Some(Open { name, file, hasher }) = self.open.take() else { return Ok(()) };
@@ -74,11 +78,19 @@ impl RocksInstall {
 }
 
 impl Install for RocksInstall {
-    /// Hard-links a table of the current generation with the same name, size and digest. Other files are never reused.
+    fn retain(&mut self, files: &[FileMeta]) -> io::Result<()> {
+        self.close()?;
+        let kept = files.iter().filter(|file| self.has_received(file));
+        self.files = kept.map(|file| (file.name.clone(), self.files[&file.name])).collect();
+        let mut others = disk::names(self.directory.path())?.into_iter().filter(|name| !self.files.contains_key(name));
+        others.try_for_each(|name| fs::remove_file(self.directory.path().join(name)))
+    }
+
+    /// Hard-links a table of the current generation with the same name, size and digest. Its other files are never reused.
     fn has(&mut self, file: &FileMeta) -> io::Result<bool> {
         crate::name::check(&file.name)?;
         if !generation::is_immutable(&file.name) || self.files.contains_key(&file.name) {
-            return Ok(false);
+            return Ok(self.has_received(file));
         }
         let link = self.directory.path().join(&file.name);
         let generation = self.space.generation.read();
@@ -120,7 +132,8 @@ impl Install for RocksInstall {
         if let Some(hasher) = &mut open.hasher {
             hasher.update(bytes);
         }
-        open.file.append(bytes)
+        // After a failure the hash has more than the file.
+        open.file.append(bytes).inspect_err(|_| open.hasher = None)
     }
 
     fn finish(mut self: Box<Self>, files: &[FileMeta]) -> io::Result<()> {

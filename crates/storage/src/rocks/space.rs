@@ -30,6 +30,8 @@ const ESTIMATED_BYTES_MIN: u64 = 256 << 10;
 const SCANNED_BYTES_MAX: u64 = 64 << 20;
 /// The number of levels of a database.
 const LEVELS: u8 = 7;
+/// The size of a deleted range that is worth a compaction of its own, in bytes.
+const RECLAIMED_BYTES_MIN: u64 = 16 << 20;
 
 /// A handle of an open state store.
 #[derive(Clone)]
@@ -127,13 +129,17 @@ impl StateStore for RocksSpace {
         }
         let generation = self.0.generation.read();
         let families: Vec<_> = self.0.keyspaces.iter().map(|name| generation.family(name)).collect();
+        let mut ranges = Vec::new();
         let mut writes = WriteBatch::with_capacity_bytes(batch.as_bytes().len() + BATCH_HEAD_BYTES);
         for (keyspace, key, update) in batch.writes() {
             let family = &families[usize::from(keyspace.0)];
             match update {
                 Update::Put(value) => writes.put_cf(family, key, value),
                 Update::Delete => writes.delete_cf(family, key),
-                Update::DeleteTo(to) => writes.delete_range_cf(family, key, to),
+                Update::DeleteTo(to) => {
+                    writes.delete_range_cf(family, key, to);
+                    ranges.push((usize::from(keyspace.0), key, to));
+                }
             }
         }
         let mut options = WriteOptions::default();
@@ -145,7 +151,14 @@ impl StateStore for RocksSpace {
         });
         let (rows, write) = (&generation.rows, || generation.db.write_opt(writes, &options));
         let written = rows[0].write(first, || rows[1].write(second, || rows[2].write(third, write)));
-        self.0.fail_on_error("writing", written.map_err(io_error))
+        self.0.fail_on_error("writing", written.map_err(io_error))?;
+        for (keyspace, from, to) in ranges {
+            let sizes = generation.db.get_approximate_sizes_cf(&families[keyspace], &[Range::new(from, to)]);
+            if sizes.iter().sum::<u64>() >= RECLAIMED_BYTES_MIN {
+                generation.deleted.lock().insert((self.0.keyspaces[keyspace], from.to_vec()), to.to_vec());
+            }
+        }
+        Ok(())
     }
 
     fn flush(&self) -> io::Result<()> {

@@ -429,3 +429,21 @@ fn a_callback_may_submit_and_may_hold_the_last_handle() {
     });
     assert_eq!(bounds(&engine.expect("it is found, or this never ends")).unwrap().0, 1);
 }
+
+#[test]
+fn the_space_of_a_large_deleted_range_is_reclaimed() {
+    let (bed, data) = (RocksBed::new(), crate::Keyspace(0));
+    let space = bed.engine().space("data-1", &["data"]).unwrap();
+    let (mut rows, mut deletion) = (crate::Batch::default(), crate::Batch::default());
+    let (mut noise, mut value) = (blake3::Hasher::new().finalize_xof(), vec![0; 100_000]);
+    for key in 0..200_u8 {
+        noise.fill(&mut value);
+        rows.put(data, [key], &value);
+    }
+    space.write(rows).and_then(|()| space.flush()).unwrap();
+    deletion.delete_range(data, [1], [200]);
+    space.write(deletion).unwrap();
+    assert!(space.size_bytes() > 19_000_000);
+    assert!(bed.engine().reclaim("data-1") && !bed.engine().reclaim("data-1"));
+    assert!(space.size_bytes() < 1_000_000 && space.get(data, &[0]).unwrap().is_some());
+}

@@ -2,13 +2,14 @@
 //! the throttle holds for the node.
 
 use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
-use crate::replication::share::throttled;
 use futures::future::select_all;
 use machine::data::DataMachine;
 use machine::partitions::{Export, Move, MoveCommand, MoveOutcome};
+use machine::partitions::{Imported, Span};
 use model::{GroupId, NodeId, PartitionId};
 use replica::call::{Call, Calls};
 use replica::wait::aside;
+use replica::wait::throttled;
 use replica::{DataGroup, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -16,6 +17,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use transport::Peer;
+
+/// The number of batches after the scan in which the backlog may shrink. The partition is then sealed anyway.
+const CATCH_UP_BATCHES: usize = 16;
 
 /// Asks a node that holds a group whether its voters are those of the layout.
 #[derive(Serialize, Deserialize)]
@@ -26,7 +30,22 @@ impl Call for IsPlaced {
     type Response = bool;
 }
 
+/// Asks a node that holds the target for the rows that it has of a range.
+#[derive(Serialize, Deserialize)]
+struct ListImported(Move, Span);
+
+impl Call for ListImported {
+    const NAME: &'static str = "partitions.imported";
+    type Response = Imported;
+}
+
 pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _: Peer, ListImported(attempt, span)| async move {
+        let data = node.data.get(&attempt.to)?;
+        data.group.wait_applied(data.group.read_index().await?).await.ok()?;
+        let machine = Arc::clone(&data.machine);
+        aside(move || machine.imported(attempt, &span)).await.ok()?.ok()?
+    });
     calls.on(node, |node, _: Peer, IsPlaced(group)| async move {
         node.data.get(&group).filter(|_| node.holds(group)).map(|data| is_placed(&node, data))
     });
@@ -56,7 +75,8 @@ pub(super) async fn run(node: &Node) {
         if is_left {
             tokio::time::sleep(RETRY_PAUSE).await;
         } else {
-            select_all(changes).await;
+            let added = std::pin::pin!(node.data.exceeds(changes.len()));
+            futures::future::select(select_all(changes), added).await;
         }
     }
 }
@@ -89,9 +109,15 @@ async fn relocate(node: &Node, data: &DataGroup, partition: PartitionId) -> Resu
     if destination(node, data, partition) != Some(to) {
         return Ok(());
     }
-    let begin = MoveCommand::Begin { partition, from: data.group.id(), generation, epoch };
+    let (from, resumes) = (data.group.id(), node.control().edition >= machine::compat::since::HEALING);
+    let begin = match resumes {
+        true => MoveCommand::Resume { partition, from, generation, epoch },
+        false => MoveCommand::Begin { partition, from, generation, epoch },
+    };
     match commit(node, to, begin).await? {
-        MoveOutcome::Begun(attempt) => Mover { node, data, attempt, target_served: AtomicU64::new(0) }.run().await,
+        MoveOutcome::Begun(attempt) => {
+            Mover { node, data, attempt, target_served: AtomicU64::new(0) }.run(resumes && attempt.number > 1).await
+        }
         MoveOutcome::Refused => Err(MoveError::Later("the target has not ended its last move of the partition")),
         other => Err(MoveError::Unexpected(other)),
     }
@@ -114,22 +140,28 @@ impl Drop for Mover<'_> {
 }
 
 impl Mover<'_> {
-    async fn run(self) -> Result<(), MoveError> {
+    async fn run(self, resumes: bool) -> Result<(), MoveError> {
         let (node, machine, attempt) = (self.node, &self.data.machine, self.attempt);
         let mut export = self.read(move |machine| machine.begin_export(attempt)).await?;
+        if resumes {
+            export.resume();
+        }
         // A small partition fits into the first batch, and never pauses.
         export = self.send(export).await?.0;
-        loop {
-            if destination(node, self.data, attempt.partition) != Some(attempt.to) {
-                return Err(MoveError::Later("the leader or the topology has changed"));
-            }
+        while !export.is_scanned() {
+            self.check_wanted()?;
             // Catching up costs no more than the writes that caused it, and with pauses it might never end.
-            (export, _) = match (machine.is_behind(&export)?, export.is_scanned()) {
-                (true, _) => self.send(export).await?,
-                (false, false) => throttled(|| self.served(), self.send(export)).await?,
-                (false, true) => break,
+            (export, _) = match machine.is_behind(&export)? {
+                true => self.send(export).await?,
+                false => throttled(|| self.served(), self.send(export)).await?,
             };
         }
+        for _ in 0..CATCH_UP_BATCHES {
+            if machine.is_behind(&export)? {
+                export = self.send(export).await?.0;
+            }
+        }
+        self.check_wanted()?;
         // The partition's clients wait from here until it is routed, so only the last backlog is sent, and unthrottled.
         expect(node, attempt.from, MoveCommand::Seal(attempt), MoveOutcome::Done).await?;
         let mut has_sent = true;
@@ -141,6 +173,11 @@ impl Mover<'_> {
         complete(node, attempt).await
     }
 
+    fn check_wanted(&self) -> Result<(), MoveError> {
+        let is_wanted = destination(self.node, self.data, self.attempt.partition) == Some(self.attempt.to);
+        if is_wanted { Ok(()) } else { Err(MoveError::Later("the leader or the topology has changed")) }
+    }
+
     /// Returns a number that rises while either group serves clients.
     fn served(&self) -> u64 {
         self.data.machine.audit_head().0 + self.target_served.load(Relaxed)
@@ -148,7 +185,14 @@ impl Mover<'_> {
 
     /// Sends the next batch, and returns whether there was one.
     async fn send(&self, mut export: Export) -> Result<(Export, bool), MoveError> {
-        let (pieces, export) = self.read(move |machine| Ok((machine.next_pieces(&mut export)?, export))).await?;
+        let (pieces, export) = match export.to_compare() {
+            Some(span) => {
+                let imported = self.node.call_holder(self.attempt.to, &ListImported(self.attempt, span)).await;
+                let imported = imported.map_err(|_| MoveError::Later("the target has not listed its rows"))?;
+                self.read(move |machine| Ok((machine.compare(&mut export, imported)?, export))).await?
+            }
+            None => self.read(move |machine| Ok((machine.next_pieces(&mut export)?, export))).await?,
+        };
         let has_sent = !pieces.is_empty();
         for piece in pieces {
             match commit(self.node, self.attempt.to, piece).await? {

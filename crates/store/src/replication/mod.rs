@@ -11,6 +11,5 @@ mod puller;
 mod receive;
 mod residency;
 pub mod serve;
-pub(crate) mod share;
 pub mod silence;
 pub mod snapshot;

@@ -18,12 +18,13 @@ use tokio::task::JoinSet;
 /// The minimum interval at which a link checks the partitions of its group.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Starts the links to all other regions. The future owns them, and starts those to regions that join later.
+/// Starts the links to all other regions. The future owns them, and starts those of later regions and groups.
 pub fn run_all(node: Arc<Node>, links: Arc<Links>) -> impl Future<Output = ()> + Send {
     let (mut tasks, mut started, mut epochs) = (JoinSet::new(), BTreeSet::new(), node.known.changes());
-    start_links(&node, &links, &mut started, &mut tasks);
     async move {
         loop {
+            let groups = node.data.count();
+            start_links(&node, &links, &mut started, &mut tasks);
             tokio::select! {
                 biased;
                 Some(ended) = tasks.join_next() => {
@@ -31,20 +32,25 @@ pub fn run_all(node: Arc<Node>, links: Arc<Links>) -> impl Future<Output = ()> +
                         std::panic::resume_unwind(panic);
                     }
                 }
-                Ok(()) = epochs.changed() => start_links(&node, &links, &mut started, &mut tasks),
-                else => return,
+                Ok(()) = epochs.changed() => {}
+                () = node.data.exceeds(groups) => {}
             }
         }
     }
 }
 
-fn start_links(node: &Arc<Node>, links: &Arc<Links>, started: &mut BTreeSet<RegionId>, tasks: &mut JoinSet<()>) {
+fn start_links(
+    node: &Arc<Node>,
+    links: &Arc<Links>,
+    started: &mut BTreeSet<(GroupId, RegionId)>,
+    tasks: &mut JoinSet<()>,
+) {
     let cluster = node.cluster();
-    let regions = cluster.regions.iter().map(|region| region.id);
-    let new: Vec<RegionId> = regions.filter(|id| *id != node.region.id && started.insert(*id)).collect();
+
     for group in node.data.keys() {
-        for peer in &new {
-            tasks.spawn(run(Arc::clone(node), Arc::clone(links), *group, *peer));
+        let regions = cluster.regions.iter().map(|region| region.id);
+        for peer in regions.filter(|id| *id != node.region.id && started.insert((*group, *id))) {
+            tasks.spawn(run(Arc::clone(node), Arc::clone(links), *group, peer));
         }
     }
 }

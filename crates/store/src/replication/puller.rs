@@ -383,7 +383,7 @@ impl Puller {
             // While catching up, pauses after a batch if clients were served meanwhile: the audit log has grown.
             let (served, proposing) = (|| node.data[&group].machine.audit_head().0, node.propose(group, &command));
             if let Err(failed) =
-                if is_lagging { crate::replication::share::throttled(served, proposing).await } else { proposing.await }
+                if is_lagging { replica::wait::throttled(served, proposing).await } else { proposing.await }
             {
                 tracing::debug!(%group, %failed, "foreign changes were not proposed");
             }

@@ -227,7 +227,7 @@ fn has_reached(node: &Node, group: GroupId, partition: PartitionId, transfer: &T
 }
 
 /// Commits a piece together with the progress of its transfer. While clients use the group,
-/// [`throttled`](super::share::throttled) pauses afterwards, so that the transfer takes at most a quarter of its time.
+/// [`throttled`](replica::wait::throttled) pauses afterwards, so that the transfer takes at most a quarter of its time.
 async fn join(
     node: &Node,
     group: GroupId,
@@ -237,7 +237,7 @@ async fn join(
 ) -> Result<(), SnapshotFailed> {
     let command = SnapshotCommand::Join { from, piece, transfer: transfer.clone() };
     let served = || node.data[&group].machine.audit_head().0;
-    crate::replication::share::throttled(served, node.propose_and_apply(group, &Command::Snapshot(command))).await?;
+    replica::wait::throttled(served, node.propose_and_apply(group, &Command::Snapshot(command))).await?;
     Ok(())
 }
 

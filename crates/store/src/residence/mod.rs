@@ -9,7 +9,7 @@ mod report;
 mod task;
 
 pub use compare::compare;
-pub use report::{Inspect, Order, Report, State};
+pub use report::{Inspect, Measure, Order, Report, State};
 pub use task::run;
 
 use machine::regions::residence::{Presence, Role};
@@ -23,6 +23,7 @@ pub fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(node, copy::serve);
     calls.on(node, compare::serve);
     calls.on(node, report::serve);
+    calls.on(node, report::measure);
     crate::replication::fence::register(calls, node);
 }
 

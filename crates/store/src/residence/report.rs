@@ -125,3 +125,17 @@ pub(super) fn has_indexes(node: &Node, tenant: TenantId) -> io::Result<bool> {
     }
     Ok(true)
 }
+
+/// Asks for the estimated size of all that a copy of a tenant has, in bytes.
+#[derive(Serialize, Deserialize)]
+pub struct Measure(pub TenantId);
+
+impl Call for Measure {
+    const NAME: &'static str = "residence.measure";
+    const CROSSES_REGIONS: bool = true;
+    type Response = u64;
+}
+
+pub(super) async fn measure(node: Arc<Node>, _: Peer, Measure(tenant): Measure) -> Option<u64> {
+    node.data_of(tenant).machine.copy_bytes(tenant).ok().filter(|_| node.serves(tenant))
+}

@@ -4,7 +4,6 @@
 
 use super::copy;
 use super::report::{Inspect, State, has_indexes};
-use crate::replication::share::throttled;
 use machine::command::{Command, Outcome};
 use machine::compat::since;
 use machine::control::gaps::Gap;
@@ -13,6 +12,7 @@ use model::topology::Residence;
 use model::{RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::Node;
 use replica::wait::SEEN_WAIT;
+use replica::wait::throttled;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;

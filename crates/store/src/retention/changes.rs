@@ -2,6 +2,7 @@
 //! regions have them, else after `Kept::MissingChanges`. A region that lacks them then gets a snapshot.
 
 use super::Consumers;
+use super::lagging::Lagging;
 use super::round::{RetentionError, cutoff, held};
 use super::settled::Settled;
 use machine::control::retention::Kept;
@@ -45,9 +46,12 @@ pub(super) async fn purge(
     consumers: &dyn Consumers,
     data: &DataGroup,
     ages: &mut Ages,
+    lagging: &mut Lagging,
 ) -> Result<(), RetentionError> {
     let (held, progress, mut upto) = (held(node), data.machine.progress(), Vec::new());
     let settled = Settled::of(node, data);
+    let period = Duration::from_millis(node.control().retention.time_ms(Kept::MissingChanges));
+    lagging.asked.clear();
     for (partition, positions) in data.machine.positions() {
         if held.contains(&partition) || !settled.has(partition) {
             continue;
@@ -63,9 +67,14 @@ pub(super) async fn purge(
             if past_feed == 0 {
                 continue;
             }
-            // Purges up to `last`: changes past the feed's period that all regions have, and all past the other period.
+            // Purges up to `last`: changes past the feed's period that all regions have, or past the other one if those
+            // that lack them are away.
             // The platform's changes also stay for the period of events, and until the SIEM has read them.
-            let mut last = past_feed.min(replicated_upto(node, &progress, partition, origin)).max(past_limit);
+            let mut last = past_feed.max(past_limit);
+            for (region, has) in replicated(node, &progress, partition, origin) {
+                let is_away = has < past_limit && !lagging.catches_up(node, region, partition, period).await;
+                last = last.min(if is_away { past_limit } else { has });
+            }
             if partition == node.partition_of(TenantId::PLATFORM) {
                 last = last.min(consumers.unneeded_changes(origin, last_expired(Kept::Events)?)?);
             }
@@ -81,14 +90,19 @@ pub(super) async fn purge(
     crate::retention::round::purge(node, data, PurgeCommand::Changes(upto)).await
 }
 
-/// Returns the last change of an origin that every other region has on disk, also one that joins or is fenced.
-fn replicated_upto(node: &Node, progress: &ProgressOfRegions, partition: PartitionId, origin: Origin) -> u64 {
+/// Returns the last change of an origin that each other region has on disk, also one that joins or is fenced.
+fn replicated(
+    node: &Node,
+    progress: &ProgressOfRegions,
+    partition: PartitionId,
+    origin: Origin,
+) -> Vec<(model::RegionId, u64)> {
     let cluster = node.cluster();
     let others = cluster.regions.iter().filter(|region| region.id != node.region.id);
     let has = |region: &model::cluster::Region| {
         progress.get(&region.id).and_then(|partitions| partitions.get(&partition)).map_or(0, |known| known.get(origin))
     };
-    others.map(has).min().unwrap_or(u64::MAX)
+    others.map(|region| (region.id, has(region))).collect()
 }
 
 #[cfg(test)]

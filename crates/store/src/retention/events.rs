@@ -21,7 +21,13 @@ pub(super) async fn report_position(node: &Node, consumers: &dyn Consumers) -> R
 pub(super) async fn purge(node: &Node, consumers: &dyn Consumers, data: &DataGroup) -> Result<(), RetentionError> {
     // An event stays if a node has yet to archive it (`needs`), a leased task has yet to read it, or it is unexpired.
     let needs = data.machine.needs()?;
-    let archived = node.region_nodes().iter().map(|member| needs.get(&member.id).copied().unwrap_or(0)).min();
+    // A dead node would fill the others' disks. If it returns, its searches report the gap.
+    let (topology, nodes) = (node.topology(), node.region_nodes());
+    let archived = nodes
+        .iter()
+        .filter(|member| !topology.is_evacuated(member.id))
+        .map(|member| needs.get(&member.id).copied().unwrap_or(0))
+        .min();
     let before =
         archived.unwrap_or(0).min(consumers.first_event_for_region()?).min(first_unexpired(node, consumers, data)?);
     if data.machine.events(0, 1)?.first().is_some_and(|(first, _)| *first < before) {

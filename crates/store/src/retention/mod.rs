@@ -8,6 +8,7 @@ mod entries;
 pub mod erasure;
 mod events;
 mod expiry;
+pub mod lagging;
 mod records;
 mod round;
 pub mod routes;
@@ -60,6 +61,9 @@ pub trait Consumers: Send + Sync {
     fn first_event_for_region(&self) -> io::Result<u64>;
     /// Returns the time at which a stored event was received, unless it cannot be decoded.
     fn received_ms(&self, event: &[u8]) -> Option<u64>;
+
+    /// Returns the node that searches events in the place of this one.
+    async fn archive_keeper(&self) -> Option<model::NodeId>;
 
     /// Counts the tenant's events of this region that name a person, from a position on. Returns the next one, or
     /// nothing at all if another node has to be asked.

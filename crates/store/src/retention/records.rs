@@ -29,6 +29,7 @@ pub(super) struct Sweep {
     record: Vec<u8>,
     pub(super) versions: versions::Pass,
     pub(super) ages: crate::retention::changes::Ages,
+    pub(super) lagging: crate::retention::lagging::Lagging,
     /// The changes that all regions have. Everything that a region wrote before it had them has arrived here.
     stable: Vectors,
     /// The next value of `stable`, and the changes that any other region had at that time, which must arrive first.

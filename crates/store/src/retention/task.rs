@@ -75,7 +75,7 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
         {
             tracing::warn!(%error, "expired data of the control plane could not be purged; retrying");
         }
-        for (group, data) in &node.data {
+        for (group, data) in node.data.iter() {
             if !data.group.is_leader() || data.machine.edition().unwrap_or_default() < since::MANAGEMENT {
                 sweeps.remove(group);
                 continue;
@@ -121,7 +121,7 @@ async fn round(
     now_ms: Option<u64>,
 ) -> Result<(), RetentionError> {
     sweep.follow(node, data);
-    changes::purge(node, consumers, data, &mut sweep.ages).await?;
+    changes::purge(node, consumers, data, &mut sweep.ages, &mut sweep.lagging).await?;
     if data.group.id() == node.home_id() {
         events::purge(node, consumers, data).await?;
     }

@@ -39,7 +39,7 @@ impl Inquiry<'_> {
         }
     }
 
-    /// Has the regions of a finished move backed up, and returns those that are at it. A move leaves a gap in their
+    /// Has the regions of a move backed up, and returns those that are at it. A move leaves a gap in their
     /// backups, and no later point in time can be restored until the next one. A failure shows in the status.
     pub async fn close_gaps(&self, tenant: TenantId, regions: Vec<RegionId>) -> Vec<String> {
         let (topology, mut waiting) = (self.facts.topology, Vec::new());

@@ -40,7 +40,11 @@ impl Inquiry<'_> {
             Change::ForgetRegion { region, .. } => self.of_lost_region(region).await,
             // They delete only replicas whose group has confirmed its new members.
             Change::Drain(_) | Change::Undrain(_) | Change::Rebalance | Change::MovePartition(..) => self.answer,
-            Change::SetRack(..) | Change::FenceRegion(_) | Change::UnfenceRegion(_) => self.answer,
+            Change::SetRack(..)
+            | Change::AddGroups(_)
+            | Change::SetHealing(_)
+            | Change::FenceRegion(_)
+            | Change::UnfenceRegion(_) => self.answer,
         }
     }
 

@@ -114,7 +114,7 @@ fn tolerance(topology: &Topology) -> Vec<String> {
     let staying: Vec<_> = topology.cluster.regions.iter().filter(|region| stays(region.id)).collect();
     let mut lines = Vec::new();
     for region in &staying {
-        let groups = || (0..topology.cluster.groups).map(|group| topology.voters(region.id, GroupId::new(group)));
+        let groups = || (0..topology.groups()).map(|group| topology.voters(region.id, GroupId::new(group)));
         let nodes = in_words(groups().map(spare).min().unwrap_or(0));
         let rack = |node: &NodeId| topology.members.get(node).and_then(|member| member.rack.as_ref());
         let survives_rack = |voters: &[NodeId]| {

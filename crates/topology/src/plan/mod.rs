@@ -10,7 +10,7 @@ use crate::survey::Survey;
 use crate::types::OnlyCopy;
 use machine::control::Control;
 use machine::control::topology::Update;
-use model::topology::{Finished, Running};
+use model::topology::{Change, Finished, HEALER, Running};
 use model::{NodeId, RegionId, Topology};
 
 /// The number of ended changes that the topology keeps. The audit log has all.
@@ -107,6 +107,19 @@ pub(crate) fn end(next: &mut Topology, ended_ms: u64, is_cancelled: bool) {
     let Some(Running { id, title, by, began_ms, .. }) = next.running.take() else { return };
     next.finished.push(Finished { id, title, by, began_ms, ended_ms, is_cancelled });
     next.finished.drain(..next.finished.len().saturating_sub(FINISHED_MAX));
+}
+
+/// Returns the topology without a running change of healing, which gives way to any other. Its moves go on.
+pub(crate) fn without_healing(topology: &Topology, now_ms: u64) -> Topology {
+    let mut topology = topology.clone();
+    // Groups that may not exist yet must get neither partitions nor other voters.
+    if let Some(running) =
+        topology.running.as_mut().filter(|one| one.by == HEALER && !matches!(one.change, Change::AddGroups(_)))
+    {
+        running.title.push_str(" (superseded)");
+        end(&mut topology, now_ms, false);
+    }
+    topology
 }
 
 /// Notes the groups that partitions are leaving, so that regions go on pulling from them.

@@ -43,7 +43,7 @@ pub(crate) fn group_waits(facts: Facts<'_>, region: RegionId, group: GroupId) ->
 
 /// Returns the differences in the data groups of a region and in the control group.
 pub(crate) fn region_waits(facts: Facts<'_>, region: RegionId) -> Vec<String> {
-    let groups = (0..facts.topology.cluster.groups).map(GroupId::new).chain([GroupId::CONTROL]);
+    let groups = facts.topology.group_ids().chain([GroupId::CONTROL]);
     groups.flat_map(|group| group_waits(facts, region, group)).collect()
 }
 

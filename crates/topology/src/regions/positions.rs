@@ -90,7 +90,7 @@ pub(super) async fn of_groups(
 ) -> Awaited<BTreeMap<GroupId, Positions>> {
     let epoch = facts.topology.running.as_ref().map_or(0, |running| running.id);
     let mut asked = Vec::new();
-    for group in 0..facts.topology.cluster.groups {
+    for group in 0..facts.topology.groups() {
         asked.push(of_group(manager, facts, region, Inquire { group: GroupId::new(group), epoch, fenced }));
     }
     let (responses, mut groups, mut waiting) = (join_all(asked).await, BTreeMap::new(), Vec::new());

@@ -76,17 +76,10 @@ fn check(facts: Facts<'_>, owner: &Tenant, to: &[RegionId]) -> Result<(), Refusa
             return Err(format!("region {name} cannot be reached, or has no majority"));
         }
     }
-    // A region that is added takes part in an open erasure of records, as in one that begins during the move.
-    let is_left = !without(&owner.allowed_regions, to).is_empty();
+    // Regions that come or leave take part in an open erasure of records.
     for (id, erasure) in facts.control.erasures.iter().filter(|(_, one)| one.tenant == owner.id) {
         if erasure.ended_ms.is_none() && erasure.subject == Subject::Tenant {
             return Err(format!("the tenant is deleted, and its erasure {id} has not ended: restore it first"));
-        }
-        if erasure.ended_ms.is_none() && is_left {
-            return Err(format!(
-                "erasure {id} of the tenant has not ended, so no region may leave: it ends once its data has expired \
-                 from the change log (a day by default) and from received events; see `holdfast retention show`"
-            ));
         }
     }
     obstacle(facts, owner, to).map_or(Ok(()), Err)

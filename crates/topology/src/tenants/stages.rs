@@ -1,11 +1,12 @@
 //! The stages of a tenant's move. Each follows from the topology and from what the regions report.
 
 use super::check::{names, obstacle, without};
-use crate::manager::Manager;
+use crate::manager::{FillSample, Manager};
 use crate::only_copies::Inquiry;
 use crate::plan::{Facts, Step, size};
 use crate::recordings;
 use futures::future::join_all;
+use machine::compat::since;
 use machine::control::erasure::Subject;
 use machine::control::topology::Update;
 use model::topology::{Barrier, Move, RegionState, Residence};
@@ -16,6 +17,9 @@ use store::residence::{Inspect, Order, Report, State};
 
 /// The time after which a barrier that has not led to the commit is lifted, so that writes go on.
 const BARRIER_MS_MAX: u64 = 10_000;
+/// The interval at which a tenant's growth is compared with its copy, and the longest delay of its writes.
+const SAMPLE_MS: u64 = 10_000;
+const DELAY_MS_MAX: u64 = 800;
 
 /// A value, or the reasons to wait.
 type Waited<T> = Result<T, Vec<String>>;
@@ -62,10 +66,11 @@ impl Mover<'_> {
             return Ok(self.commit(to, &VersionVector::new()));
         }
         unless(obstacle(self.facts, self.owner, to).into_iter().collect())?;
-        let update = self.edit(|residence, id| {
+        let mut update = self.edit(|residence, id| {
             residence.filling = without(to, &self.owner.allowed_regions).into_iter().collect();
             residence.moving = Some(Move { id, to: to.to_vec(), barrier: None });
         });
+        update.topology.extension.slowed = None;
         Ok(self.advance(update, &format!("moves to {}", names(self.facts.topology, to))))
     }
 
@@ -73,6 +78,9 @@ impl Mover<'_> {
     async fn await_copies(&self, moving: &Move) -> Waited<Step> {
         let (old, nothing) = (&self.owner.allowed_regions, VersionVector::new());
         let reports = self.ask(&[old.clone(), without(&moving.to, old)].concat(), &nothing, None).await?;
+        if let Some(step) = self.slow_down(moving, &reports).await {
+            return Ok(step);
+        }
         let (mut waiting, mut written) = (Vec::new(), VersionVector::new());
         for (region, report) in &reports {
             waiting.extend(self.lack(*region, report));
@@ -86,11 +94,37 @@ impl Mover<'_> {
         self.await_changes(&moving.to, &written, None).await?;
         self.await_comparison(moving).await?;
         self.await_proof(&moving.to, &written).await?;
+        self.await_backups(&[without(old, &moving.to), without(&moving.to, old)].concat()).await?;
         let at_ms = self.facts.now_ms;
         let update = self.edit(|residence, epoch| {
             residence.moving = Some(Move { barrier: Some(Barrier { epoch, at_ms }), ..moving.clone() });
         });
         Ok(self.advance(update, "is complete in its new regions"))
+    }
+
+    /// Lengthens the delay of the tenant's writes if it grows at more than half the rate of its copy.
+    async fn slow_down(&self, moving: &Move, reports: &[(RegionId, Report)]) -> Option<Step> {
+        let copied = |report: &Report| {
+            if let State::Filling { copied_bytes } = report.state { Some(copied_bytes) } else { None }
+        };
+        let (copied_bytes, at_ms) = (reports.iter().filter_map(|(_, report)| copied(report)).min()?, self.facts.now_ms);
+        let last = self.manager.fill.lock().filter(|last| last.move_id == moving.id);
+        if self.facts.control.edition < since::HEALING
+            || last.is_some_and(|last| at_ms.abs_diff(last.at_ms) < SAMPLE_MS)
+        {
+            return None;
+        }
+        let size_bytes =
+            self.inspect(*self.owner.allowed_regions.first()?, &store::residence::Measure(self.owner.id)).await?;
+        *self.manager.fill.lock() = Some(FillSample { move_id: moving.id, at_ms, size_bytes, copied_bytes });
+        // A copy that stands still has another cause.
+        let gained = copied_bytes.checked_sub(last?.copied_bytes).filter(|bytes| *bytes > 0)?;
+        let before_ms = self.facts.topology.write_delay_ms(self.owner.id).unwrap_or(1);
+        (2 * size_bytes.saturating_sub(last?.size_bytes) > gained && before_ms < DELAY_MS_MAX).then(|| {
+            let (mut next, delay_ms) = (self.facts.topology.next(), DELAY_MS_MAX.min(3 * before_ms));
+            next.extension.slowed = Some((self.owner.id, delay_ms));
+            self.advance(next.into(), &format!("outgrows its copy: each write waits {delay_ms} ms"))
+        })
     }
 
     /// Raises the barrier, waits until the new regions have everything before it, and commits the new list.
@@ -153,7 +187,9 @@ impl Mover<'_> {
     }
 
     async fn await_erasure(&self, leaving: &[RegionId]) -> Waited<Step> {
-        let mut waiting = Vec::new();
+        let added = self.residence.added.iter().filter(|region| self.facts.topology.is_source(**region));
+        let regions: Vec<RegionId> = added.chain(leaving).copied().collect();
+        let mut waiting = self.await_backups(&regions).await.err().unwrap_or_default();
         for (region, report) in self.ask(leaving, &VersionVector::new(), None).await? {
             if report.state != State::Left || report.epoch < self.residence.epoch {
                 waiting.push(format!("region {} erases the tenant", self.name(region)));
@@ -176,7 +212,12 @@ impl Mover<'_> {
         )?;
         let mut regions = self.manager.node.serving_regions();
         regions.retain(|region| self.facts.topology.has_hosted(self.owner, *region));
-        unless(Inquiry::for_step(&self.manager.node, self.facts).close_gaps(self.owner.id, regions).await)
+        self.await_backups(&regions).await
+    }
+
+    /// Keeps the gap short that the hand-over leaves in the backups of regions that come or leave.
+    async fn await_backups(&self, regions: &[RegionId]) -> Waited<()> {
+        unless(Inquiry::for_step(&self.manager.node, self.facts).close_gaps(self.owner.id, regions.to_vec()).await)
     }
 
     /// Waits until the regions `to` have these changes, and returns their reports. All others need the headers of
@@ -240,9 +281,11 @@ impl Mover<'_> {
     }
 
     /// Names the erasures of records that a region has yet to carry out. Behind its barrier, a leaving one could not.
+    /// Later ones are not waited for, because they may never cease.
     fn unfenced_erasures(&self) -> Vec<String> {
+        let began_ms = self.facts.topology.running.as_ref().map(|running| running.began_ms);
         let open = self.facts.control.erasures.iter().filter(|(_, erasure)| {
-            let is_open = erasure.ended_ms.is_none() && erasure.deleted.is_none();
+            let is_open = erasure.ended_ms.is_none() && erasure.deleted.is_none() && Some(erasure.at_ms) <= began_ms;
             erasure.tenant == self.owner.id && erasure.subject != Subject::Tenant && is_open
         });
         open.map(|(id, _)| format!("erasure {id} deletes its records")).collect()

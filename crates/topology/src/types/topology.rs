@@ -39,6 +39,19 @@ pub enum TopologyChange {
     },
     /// Spreads replicas and partitions evenly over the nodes.
     Rebalance {},
+    /// Adds empty data groups to all regions, for the next rebalance. It cannot be undone.
+    AddGroups {
+        /// The number of groups afterwards, 64 at most.
+        total: u16,
+    },
+    /// Lets the cluster rebuild the copies of dead nodes, add groups and rebalance by itself, or pauses that.
+    SetHealing {
+        /// Whether it does.
+        enabled: bool,
+        /// The time without a response after which a node counts as dead; none to keep it.
+        #[serde(default)]
+        dead_after_ms: Option<u64>,
+    },
     /// Moves the partition of a tenant to another group, in all regions.
     MovePartition {
         /// The name of a tenant in the partition.
@@ -159,6 +172,20 @@ pub struct TopologyView {
     pub removed_nodes: Vec<RemovedNode>,
     /// The present regions and nodes in the form of `cluster.toml`.
     pub description: String,
+    /// The changes that the cluster begins by itself. Earlier releases have none.
+    #[serde(default)]
+    pub healing: HealingView,
+}
+
+/// The settings and the state of healing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HealingView {
+    /// Whether it is on.
+    pub enabled: bool,
+    /// The time without a response after which a node counts as dead.
+    pub dead_after_ms: u64,
+    /// The faults that it does not mend now, each with the reason.
+    pub waiting: Vec<String>,
 }
 
 /// A region in the topology.

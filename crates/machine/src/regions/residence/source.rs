@@ -11,6 +11,12 @@ use model::{Record, TenantId, VersionVector};
 use std::io;
 
 impl DataMachine {
+    /// Estimates the size of all pieces.
+    pub fn copy_bytes(&self, tenant: TenantId) -> io::Result<u64> {
+        let ranges = std::iter::successors(Some(Stage::Records), |stage| stage.next()).map(|stage| stage.range(tenant));
+        ranges.map(|(keyspace, from, to)| self.space.range_bytes(keyspace, &from, &to)).sum()
+    }
+
     /// Reads the piece at a cursor. Returns `None` if the cursor is not of this tenant, or if the rows here are not
     /// exactly the effects of the applied changes.
     pub fn tenant_piece(&self, tenant: TenantId, at: &Cursor) -> io::Result<Option<Piece>> {

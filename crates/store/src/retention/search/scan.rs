@@ -64,6 +64,11 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
     let (node, control, sought) = (&*topic.node, topic.node.control(), &scan.sought);
     let owner = control.tenants.get(&sought.tenant).filter(|owner| owner.allows(peer.region))?;
     (control.all_tables(owner.id).map(|table| table.id).max() >= scan.last_table).then_some(())?;
+    if matches!(scan.cursor, Cursor::Events(_))
+        && let Some(keeper) = topic.consumers.archive_keeper().await
+    {
+        return node.call(keeper, &scan).await.ok();
+    }
     let (group, place, mut cursor) = (node.group_of(owner.id), node.place(owner.id), scan.cursor);
     let mut groups = node.home().machine.former_groups(node.partition_of(owner.id));
     groups.insert(group);

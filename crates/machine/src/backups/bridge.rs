@@ -1,0 +1,59 @@
+//! Increments across a move. A restore to a time in one leaves each partition where the backup before had it.
+
+use crate::command::residence::Presence;
+use crate::control::Control;
+use crate::keys;
+use crate::state::ownership::{Ownerships, Route};
+use crate::state::rows::{Owner, owner_of};
+use crate::view::stored;
+use model::codec::encode;
+use model::{GroupId, PartitionId, RegionId, TenantId};
+use std::io;
+use storage::batch::{Update, Write};
+use storage::{Batch, StateStore};
+
+/// Passes the routes to `emit`: erasures must learn of all groups whose audit logs have values of a partition.
+pub fn routes(space: &dyn StateStore, mut emit: impl FnMut(Write<'_>) -> io::Result<()>) -> io::Result<()> {
+    let mut routes = Ownerships::load(space)?.routes.into_iter();
+    routes.try_for_each(|(partition, route)| emit((keys::META, &keys::route(partition), Update::Put(&encode(&route)))))
+}
+
+/// Returns a digest that changes when a moved tenant becomes or ceases to be the region's, or is copied again.
+/// An unfinished copy of another region's tenant has none, because a restore erases it.
+pub fn copy_of(
+    space: &dyn StateStore,
+    control: &Control,
+    tenant: TenantId,
+    here: RegionId,
+) -> io::Result<Option<[u8; 32]>> {
+    let Some(residence) = control.topology.residences.get(&tenant) else { return Ok(None) };
+    let row = space.get(keys::DUTY, &keys::presence(tenant))?;
+    let presence: Presence = row.as_deref().map(stored).transpose()?.unwrap_or_default();
+    let fact = if control.tenants.get(&tenant).is_none_or(|owner| !owner.allows(here)) {
+        residence.former.contains(&here).then(|| encode(&(false, &residence.cut)))
+    } else if presence.role.is_whole() {
+        (!presence.copied.is_empty()).then(|| encode(&(true, presence.copied)))
+    } else {
+        row
+    };
+    Ok(fact.map(|fact| blake3::hash(&fact).into()))
+}
+
+/// Returns the rows of an increment that `group` restores. `is_own` says whether that group wrote it.
+pub fn share(rows: &Batch, group: GroupId, is_own: bool, place: impl Fn(PartitionId) -> GroupId) -> io::Result<Batch> {
+    let mut share = Batch::default();
+    for row @ (keyspace, key, update) in rows.writes() {
+        let route = keys::parse_route(key).zip(update.value()).filter(|_| keyspace == keys::META);
+        match (owner_of(keyspace, key), route) {
+            (Some(Owner::Partition(partition)), _) if place(partition) != group => {}
+            (None, _) if !is_own => {}
+            (_, Some((partition, value))) => {
+                let (later, group) = (stored::<Route>(value)?, place(partition));
+                let former = later.former.into_iter().chain([later.group]).filter(|other| *other != group).collect();
+                share.put(keyspace, key, encode(&Route { group, generation: 0, former }));
+            }
+            _ => share.push(row),
+        }
+    }
+    Ok(share)
+}

@@ -1,0 +1,44 @@
+//! The members of a topology that the first format lacks. They are stored only once they differ from their defaults,
+//! which needs all nodes upgraded.
+
+use crate::duration::MINUTE_MS;
+use crate::{GroupId, NodeId, RegionId, TenantId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Extension {
+    pub healing: Healing,
+    /// The nodes that healing has drained, also after their return.
+    pub outages: BTreeMap<NodeId, Outage>,
+    /// The first voters of each added group, until it is known to exist. They must agree, whatever the layout becomes.
+    pub founders: BTreeMap<(RegionId, GroupId), BTreeSet<NodeId>>,
+    /// A tenant that grows faster than it is copied, with the delay of each of its writes in milliseconds.
+    pub slowed: Option<(TenantId, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Healing {
+    /// The operator's choice. Without one, it depends on the release that created the cluster.
+    pub is_on: Option<bool>,
+    /// The time without a response after which a node's copies are rebuilt elsewhere.
+    pub dead_after_ms: u64,
+}
+
+impl Default for Healing {
+    fn default() -> Self {
+        Self { is_on: None, dead_after_ms: 10 * MINUTE_MS }
+    }
+}
+
+/// New variants go last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outage {
+    /// The node is undrained once it runs steadily.
+    First,
+    Ended {
+        at_ms: u64,
+    },
+    /// The node failed again soon after its return, and stays drained.
+    Repeated,
+}

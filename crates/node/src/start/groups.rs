@@ -1,0 +1,162 @@
+//! Opens the Raft groups of a node: at its start, and whenever the topology has further ones.
+
+use super::parameters::StartFailed;
+use crate::rejoin::gates::{Gate, Gates};
+use consensus::{Group, GroupOptions, StartError, Timing};
+use machine::control::ControlMachine;
+use machine::data::{DataMachine, Observer};
+use machine::keys::KEYSPACES;
+use machine::log::evaluate::Prepare;
+use machine::state::known_topology::KnownTopology;
+use machine::state::log_writer::AuditLogWriter;
+use model::cluster::Region;
+use model::{GroupId, NodeId};
+use replica::audit_log::journal::Journals;
+use replica::audit_log::pending::PendingReads;
+use replica::locate::Locator;
+use replica::raft::clocks::Clocks;
+use replica::raft::proposer::{BatchSender, Proposer};
+use replica::world::World;
+use replica::{ControlGroup, DataGroup, Node};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+/// The factor for the Raft timing of the control group, which spans regions.
+const CONTROL_TIMING_FACTOR: u64 = 4;
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+pub(super) struct Opener {
+    pub world: World,
+    pub topology: KnownTopology,
+    pub timing: Timing,
+    pub journals: Arc<dyn Journals>,
+    pub defect: model::Planted,
+    pub sizes: machine::Sizes,
+    pub region: Region,
+    pub local: NodeId,
+    pub clocks: Arc<Clocks>,
+    pub locator: Arc<Locator>,
+    pub observer: Arc<dyn Observer>,
+    pub gates: Arc<Gates>,
+    /// Whether this node has lost the logs of the groups that are opened next.
+    pub has_lost_log: bool,
+    /// Whether other nodes have created them.
+    pub waits_to_be_added: bool,
+    /// Whether this node creates them alone, because its region begins with it.
+    pub is_alone: bool,
+    pub tasks: JoinSet<()>,
+}
+
+impl Opener {
+    async fn consensus(
+        &self,
+        id: GroupId,
+        machine: Arc<dyn consensus::Machine>,
+        waits_to_be_added: bool,
+    ) -> Result<Group, StartError> {
+        let (timing, factor) = (self.timing, if id == GroupId::CONTROL { CONTROL_TIMING_FACTOR } else { 1 });
+        let timing = Timing {
+            heartbeat_ms: timing.heartbeat_ms * factor,
+            election_min_ms: timing.election_min_ms * factor,
+            election_max_ms: timing.election_max_ms * factor,
+            ..timing
+        };
+        let world = &self.world;
+        let options = GroupOptions {
+            timing,
+            first_beat: tokio::time::Instant::now() + world.until_beat(Duration::from_millis(timing.heartbeat_ms)),
+            has_lost_log: self.has_lost_log,
+            waits_to_be_added,
+            syncs_commits: id == GroupId::CONTROL,
+            defect: self.defect,
+            ..GroupOptions::new(id, self.local)
+        };
+        Group::start(options, world.engine.log(), Arc::clone(&world.link), machine).await
+    }
+
+    fn proposer(
+        &mut self,
+        group: &Group,
+        id: GroupId,
+        machine: Arc<dyn Prepare>,
+        control: &Arc<ControlMachine>,
+    ) -> Proposer {
+        let sender = BatchSender {
+            group: group.clone(),
+            id,
+            machine,
+            control: Arc::clone(control),
+            local: self.local,
+            region: (id != GroupId::CONTROL).then_some(self.region.id),
+            known: self.topology.clone(),
+            locator: Arc::clone(&self.locator),
+            clocks: Arc::clone(&self.clocks),
+            world: self.world.clone(),
+            defect: self.defect,
+        };
+        Proposer::start(sender, &mut self.tasks)
+    }
+
+    pub async fn control(&mut self) -> Result<ControlGroup, StartFailed> {
+        let founding = Arc::new(self.topology.get().founding.clone());
+        let space = self.world.engine.space("control", &KEYSPACES)?;
+        let log_writer = AuditLogWriter::new(self.topology.clone(), "control", GroupId::CONTROL);
+        let machine = Arc::new(ControlMachine::open(space, founding, log_writer)?);
+        let group = self
+            .consensus(GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn consensus::Machine>, self.waits_to_be_added)
+            .await?;
+        let proposer = self.proposer(&group, GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn Prepare>, &machine);
+        Ok(ControlGroup { group, machine, proposer })
+    }
+
+    pub async fn data(&mut self, id: GroupId, control: &ControlGroup) -> Result<DataGroup, StartFailed> {
+        let (topology, observer) = (self.topology.get(), Arc::clone(&self.observer));
+        let (cluster, founders) = (&topology.cluster, topology.extension.founders.get(&(self.region.id, id)));
+        let founders = founders.filter(|all| all.contains(&self.local) && !self.has_lost_log && !self.is_alone);
+        let is_added = id.get() >= cluster.groups && !self.has_lost_log;
+        let waits_to_be_added = (self.waits_to_be_added || is_added) && founders.is_none() && !self.is_alone;
+        let reads = PendingReads::new(&*self.world.entropy, self.journals.open(id)?)?;
+        let space = self.world.engine.space(&format!("data-{}", id.get()), &KEYSPACES)?;
+        let log_writer = AuditLogWriter::new(self.topology.clone(), self.region.name.as_str(), id);
+        let machine = DataMachine::open(id, self.region.origin(), cluster.partitions, space, log_writer, observer)?;
+        let machine = Arc::new(machine.planted(self.defect).sized(self.sizes));
+        let group = self.consensus(id, Arc::clone(&machine) as Arc<dyn consensus::Machine>, waits_to_be_added).await?;
+        let proposer = self.proposer(&group, id, Arc::clone(&machine) as Arc<dyn Prepare>, &control.machine);
+        // A founder whose replica has been deleted since must not create the group again.
+        if let Some(founders) = founders.filter(|_| group.has_joined()) {
+            initialize_group(&group, founders).await;
+        }
+        if self.has_lost_log {
+            self.gates.set(id, Gate::Closed);
+        }
+        self.gates.add(group.clone());
+        Ok(DataGroup { group, machine, proposer, reads })
+    }
+
+    /// Opens the groups that are added later, until the node stops.
+    pub async fn follow(mut self, node: Arc<Node>) {
+        (self.has_lost_log, self.is_alone) = (false, false);
+        let mut epochs = self.topology.changes();
+        loop {
+            let Some(id) = self.topology.get().group_ids().nth(node.data.count()) else {
+                let _ = epochs.changed().await;
+                continue;
+            };
+            match self.data(id, &node.control).await {
+                Ok(group) => node.data.push(id, group),
+                Err(error) => {
+                    tracing::error!(%error, group = id.name(), "an added group cannot be opened; retrying");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+pub(super) async fn initialize_group(group: &Group, voters: &BTreeSet<NodeId>) {
+    if let Err(error) = group.initialize(voters).await {
+        tracing::warn!(group = group.id().name(), %error, "the group could not be initialised");
+    }
+}

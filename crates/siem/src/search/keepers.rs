@@ -1,0 +1,112 @@
+//! In a large region only three nodes keep the archive. The others give theirs up, and ask those.
+
+use super::Search;
+use super::worker::ArchiveWorker;
+use futures::future::join_all;
+use model::NodeId;
+use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use transport::Peer;
+
+/// Asks a node about its archive; `None` if it is disabled. A node that has yet to copy it refuses.
+#[derive(Serialize, Deserialize)]
+struct Describe;
+
+impl Call for Describe {
+    const NAME: &'static str = "archive.describe";
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    type Response = Option<Coverage>;
+}
+
+#[derive(Serialize, Deserialize)]
+struct Coverage {
+    /// The epoch of its topology. With a later one it may be giving its archive up too.
+    epoch: u64,
+    complete_since_ms: u64,
+    is_damaged: bool,
+    /// Its retention, holds and size limit.
+    limits: String,
+}
+
+impl Coverage {
+    fn of(node: &Node, ArchiveWorker { archive, config, .. }: &ArchiveWorker) -> Self {
+        Self {
+            epoch: node.topology().epoch,
+            complete_since_ms: archive.complete_since_ms(),
+            is_damaged: !archive.broken().is_empty(),
+            limits: format!("{:?} {:?} {}", config.retention_days, config.holds, config.max_bytes),
+        }
+    }
+
+    fn includes(&self, other: &Self) -> bool {
+        (self.epoch, &self.limits) == (other.epoch, &other.limits)
+            && self.complete_since_ms <= other.complete_since_ms
+            && !self.is_damaged
+    }
+}
+
+impl Search {
+    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
+        calls.on(self, |search, _: Peer, _: Describe| async move {
+            let worker = search.opened.get()?.as_ref();
+            (!search.is_awaited()).then(|| worker.map(|worker| Coverage::of(&search.node, worker)))
+        });
+    }
+
+    /// Returns whether this node's archive is enabled, and has not been filled.
+    pub fn is_awaited(&self) -> bool {
+        self.archive().is_some_and(|worker| worker.is_awaited.load(Ordering::Acquire))
+    }
+
+    /// Returns whether this node leaves the archive to others.
+    pub fn is_remote(&self) -> bool {
+        self.is_awaited() && !self.other_keepers().is_empty()
+    }
+
+    /// Returns the node that searches for this one. It is the same while it runs, because it has the jobs.
+    pub async fn keeper(&self) -> Option<NodeId> {
+        for keeper in self.other_keepers() {
+            if let Ok(Some(_)) = self.node.call(keeper, &Describe).await {
+                return Some(keeper);
+            }
+        }
+        None
+    }
+
+    /// Returns the keepers, unless this node is one.
+    fn other_keepers(&self) -> Vec<NodeId> {
+        let (mut keepers, own) = (self.node.archive_keepers(), self.node.local.id);
+        keepers.sort_by_key(|keeper| keeper.get() ^ own.get());
+        if keepers.contains(&own) { Vec::new() } else { keepers }
+    }
+
+    /// Returns the answers of the keepers that respond, and whether all do.
+    async fn coverages(&self) -> (Vec<Option<Coverage>>, bool) {
+        let (keepers, mut asked) = (self.other_keepers(), Vec::new());
+        for keeper in &keepers {
+            asked.push(self.node.call(*keeper, &Describe));
+        }
+        let found: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+        let is_complete = !keepers.is_empty() && found.len() == keepers.len();
+        (found, is_complete)
+    }
+
+    /// Returns whether this node has to fill its archive: it is a keeper, or one of those has none.
+    pub(super) async fn is_needed(&self) -> bool {
+        self.other_keepers().is_empty() || self.coverages().await.0.iter().any(Option::is_none)
+    }
+
+    /// Returns whether each keeper has all that this node has, and keeps it as long.
+    pub(super) async fn is_spare(&self, worker: &ArchiveWorker) -> bool {
+        if self.other_keepers().is_empty() || self.node.confirmed_now().await.is_none() || !self.node.control().heals()
+        {
+            return false;
+        }
+        let (own, (all, is_complete)) = (Coverage::of(&self.node, worker), self.coverages().await);
+        is_complete && all.iter().all(|one| one.as_ref().is_some_and(|one| one.includes(&own)))
+    }
+}

@@ -1,0 +1,51 @@
+//! Adds empty data groups to all regions. A rebalance then moves partitions into them.
+
+use crate::place::{active_nodes, refill};
+use crate::plan::{Facts, Plan, Refusal, Step, region_waits};
+use model::topology::{COPIES, GROUPS_MAX};
+use model::{GroupId, Topology};
+
+fn most(topology: &Topology) -> u16 {
+    GROUPS_MAX.min(topology.cluster.partitions)
+}
+
+/// Returns the number of groups with which the largest region can be even: one for each node, and the home group.
+pub(crate) fn wanted(topology: &Topology) -> u16 {
+    let sizes = topology.cluster.regions.iter().map(|region| active_nodes(topology, region.id).len());
+    sizes.filter(|nodes| *nodes > COPIES).max().map_or(1, |nodes| most(topology).min(nodes as u16 + 1))
+}
+
+pub(crate) fn plan(facts: Facts<'_>, total: u16) -> Result<Plan, Refusal> {
+    let (topology, mut next) = (facts.topology, facts.topology.next());
+    if total <= topology.groups() || total > most(topology) {
+        return Err(format!("the cluster has {} groups, and can grow to {}", topology.groups(), most(topology)));
+    }
+    if let Some(region) = topology.regions.keys().next() {
+        return Err(format!("region {} joins, leaves or is fenced", topology.region_name(*region)));
+    }
+    if let Some(reason) = waits(facts).pop() {
+        return Err(format!("the present groups are not at rest: {reason}"));
+    }
+    let regions = || topology.cluster.regions.iter().map(|region| region.id);
+    let added = || regions().flat_map(|region| (topology.groups()..total).map(move |id| (region, GroupId::new(id))));
+    next.layout.replicas.extend(added().map(|group| (group, Vec::new())));
+    regions().for_each(|region| refill(&mut next, facts.survey, region, None));
+    for group in added() {
+        next.extension.founders.insert(group, next.layout.replicas[&group].iter().copied().collect());
+    }
+    let mut plan = Plan::new(format!("grow to {total} groups"), next);
+    plan.warnings.push("groups are never removed, and get records with the next rebalance".into());
+    Ok(plan)
+}
+
+pub(crate) fn step(facts: Facts<'_>) -> Step {
+    Step::unless(waits(facts), || {
+        let mut next = facts.topology.next();
+        next.extension.founders.clear();
+        Step::finish(next)
+    })
+}
+
+fn waits(facts: Facts<'_>) -> Vec<String> {
+    facts.topology.cluster.regions.iter().flat_map(|region| region_waits(facts, region.id)).collect()
+}

@@ -1,0 +1,275 @@
+//! Begins the changes that an operator would: drains dead nodes, takes them back, adds groups, and rebalances.
+//!
+//! Only the leader of the control group acts, with the usual plans. It never removes a node or accepts a loss.
+//! A new leader measures all times anew, which only delays it.
+
+pub(crate) mod outages;
+
+use crate::manager::Manager;
+use crate::plan::{Facts, Plan, Refusal, without_healing};
+use crate::room::Room;
+use crate::survey::Survey;
+use crate::types::HealingView;
+use crate::{balance, coordinator, defects, groups};
+use futures::future::join_all;
+use machine::draft::AuditDraft;
+use model::topology::{COPIES, Change, HEALER, Member, NodeState, Outage};
+use model::{NodeId, TenantId, Topology};
+use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use transport::Peer;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// The calm before a rebalance is this part of the time after which a node is dead.
+const CALM_PARTS: u64 = 10;
+/// The pause after a person has cancelled a change of healing is this multiple of that time.
+const CANCELLED_FACTOR: u64 = 6;
+/// Growth alone causes no rebalance that copies less: each move of a partition costs a full backup.
+const DRIFT_BYTES_MIN: u64 = 256 << 20;
+
+/// Asks whether a node gets a response from another one.
+#[derive(Serialize, Deserialize)]
+struct Reaches(NodeId);
+
+impl Call for Reaches {
+    const NAME: &'static str = "topology.reaches";
+    const CROSSES_REGIONS: bool = true;
+    type Response = bool;
+}
+
+/// Asks the leader of the control group what healing leaves alone. Any other node responds with nothing.
+#[derive(Serialize, Deserialize)]
+struct Unhealed;
+
+impl Call for Unhealed {
+    const NAME: &'static str = "topology.unhealed";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Vec<String>;
+}
+
+pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
+    calls.on(manager, |manager, _: Peer, _: Unhealed| async move { Some(manager.unhealed.lock().clone()) });
+    calls.on(
+        &manager.node,
+        |node, _: Peer, Reaches(other)| async move { Some(node.call(other, &Unhealed).await.is_ok()) },
+    );
+}
+
+pub(crate) async fn view(node: &Node) -> HealingView {
+    let control = node.control();
+    let waiting = match node.control.group.leader().filter(|_| node.control.group.is_led()) {
+        _ if !control.heals() => Some(Vec::new()),
+        Some(leader) => node.call(leader, &Unhealed).await.ok(),
+        None => None,
+    };
+    HealingView {
+        enabled: control.heals(),
+        dead_after_ms: control.topology.extension.healing.dead_after_ms,
+        waiting: waiting.unwrap_or_else(|| vec!["no leader of the control group responds".into()]),
+    }
+}
+
+/// Runs until the node stops.
+pub(crate) async fn run(manager: &Manager) {
+    let (node, mut healer) = (&manager.node, None);
+    loop {
+        tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
+        let (control, group) = (node.control(), &node.control.group);
+        // Before the adoption all nodes have all groups. Only recordings can then be rebuilt, on a fourth node.
+        let has_work = node.is_adopted() || control.topology.cluster.regions.iter().any(|one| one.nodes.len() > COPIES);
+        let waiting = if has_work && control.heals() && group.is_leader() && group.is_led() {
+            let new = || Healer { manager, seen: BTreeMap::new(), balanced: None, unbalanced: Vec::new() };
+            healer.get_or_insert_with(new).round().await
+        } else {
+            healer = None;
+            Vec::new()
+        };
+        *manager.unhealed.lock() = waiting;
+    }
+}
+
+/// The nodes and the number of groups.
+type Shape = (BTreeMap<NodeId, Member>, u16);
+
+struct Healer<'a> {
+    manager: &'a Manager,
+    /// Whether each node responds, and since when that is so.
+    seen: BTreeMap<NodeId, (bool, Instant)>,
+    /// The last time at which sizes were compared, and what could not be mended then.
+    balanced: Option<(Shape, Instant)>,
+    unbalanced: Vec<String>,
+}
+
+impl Healer<'_> {
+    /// Begins at most one change. Returns the faults that stay.
+    async fn round(&mut self) -> Vec<String> {
+        let (node, control) = (&self.manager.node, self.manager.node.control());
+        let (topology, survey) = (&*control.topology, Survey::take(node, &control.topology, false).await);
+        let facts = Facts { control: &control, topology, survey: &survey, now_ms: node.world.clock.wall_ms() };
+        self.observe(facts);
+        let dead_after_ms = topology.extension.healing.dead_after_ms;
+        let cancelled = topology.finished.iter().rfind(|one| one.by == HEALER && one.is_cancelled);
+        if let Some(one) =
+            cancelled.filter(|one| facts.now_ms.abs_diff(one.ended_ms) < CANCELLED_FACTOR * dead_after_ms)
+        {
+            let pause = model::duration::format(CANCELLED_FACTOR * dead_after_ms);
+            return vec![format!("change {} was cancelled, so none begins for {pause}", one.id)];
+        }
+        let mut waiting = Vec::new();
+        for id in topology.members.keys() {
+            match self.look_after(facts, *id).await {
+                Ok(true) => return waiting,
+                Ok(false) => {}
+                Err(reason) => waiting.push(format!("{} {reason}", topology.node_name(*id))),
+            }
+        }
+        if self.is_calm(facts) {
+            waiting.extend(self.balance(facts).await.err());
+        }
+        [waiting, self.unbalanced.clone()].concat()
+    }
+
+    fn observe(&mut self, facts: Facts<'_>) {
+        self.seen.retain(|id, (was_up, _)| {
+            facts.topology.members.contains_key(id) && facts.survey.is_reachable(*id) == *was_up
+        });
+        for id in facts.topology.members.keys() {
+            self.seen.entry(*id).or_insert((facts.survey.is_reachable(*id), Instant::now()));
+        }
+    }
+
+    /// Drains a dead node, or undrains one that is back. Returns whether it did.
+    async fn look_after(&self, facts: Facts<'_>, id: NodeId) -> Result<bool, Refusal> {
+        let (topology, (is_up, since)) = (facts.topology, self.seen[&id]);
+        let dead_after_ms = topology.extension.healing.dead_after_ms;
+        let (is_due, time) =
+            (since.elapsed() >= Duration::from_millis(dead_after_ms), model::duration::format(dead_after_ms));
+        let state =
+            topology.state_of(id).filter(|_| topology.region_of(id).is_some_and(|one| topology.is_serving(one)));
+        match (state, is_up, topology.extension.outages.get(&id)) {
+            (Some(NodeState::Active), false, _) if is_due => self
+                .evacuate(facts, id)
+                .await
+                .map(|()| true)
+                .map_err(|reason| format!("does not respond, but {reason}")),
+            (Some(NodeState::Active), false, _) => Err(format!("does not respond, and counts as dead after {time}")),
+            (Some(NodeState::Draining), false, Some(Outage::First | Outage::Repeated)) => {
+                Err("was drained as dead: start it, or remove it with `cluster remove-node --dead`".into())
+            }
+            (Some(NodeState::Draining), true, Some(Outage::Repeated)) => {
+                Err("has failed twice within a day, and stays drained until `cluster undrain`".into())
+            }
+            (Some(NodeState::Draining), true, Some(Outage::First)) if is_due && topology.running.is_none() => self
+                .begin(facts, Change::Undrain(id), coordinator::plan(facts, &Change::Undrain(id))?)
+                .await
+                .map(|()| true),
+            (Some(NodeState::Draining), true, Some(Outage::First)) => {
+                Err(format!("is back, and is undrained after {time}"))
+            }
+            _ => Ok(false),
+        }
+    }
+
+    async fn evacuate(&self, facts: Facts<'_>, id: NodeId) -> Result<(), Refusal> {
+        let (node, request, mut asked) = (&self.manager.node, Reaches(id), Vec::new());
+        let facts = Facts { topology: &without_healing(facts.topology, facts.now_ms), ..facts };
+        for witness in outages::neighbours(facts.topology, id) {
+            asked.push(node.call(witness, &request));
+        }
+        let reached: Vec<bool> = join_all(asked).await.into_iter().flatten().collect();
+        if !node.home().machine.has(defects::HEALED_BY_MINORITY) {
+            outages::confirm(facts.topology, id, &reached)?;
+        }
+        let plan = outages::plan(facts, id)?;
+        if facts.topology.is_adopted() {
+            return self.begin(facts, Change::Drain(id), plan).await;
+        }
+        if facts.control.controls_changes(TenantId::PLATFORM) {
+            return Err("the cluster is not adopted, and that needs an approval".into());
+        }
+        let draft = self.manager.system_draft(audit::Action::TopologyAdopt, String::new(), &plan.title);
+        self.manager.adopt_as(draft).await.map_err(|problem| problem.to_string())
+    }
+
+    /// Returns whether nothing has changed or failed for a while.
+    fn is_calm(&self, Facts { topology, now_ms, .. }: Facts<'_>) -> bool {
+        let calm_ms = topology.extension.healing.dead_after_ms / CALM_PARTS;
+        let mut active = self.seen.iter().filter(|(id, _)| topology.state_of(**id) == Some(NodeState::Active));
+        topology.is_adopted()
+            && topology.running.is_none()
+            && topology.unsettled.is_empty()
+            && topology.regions.is_empty()
+            && topology.finished.last().is_none_or(|last| now_ms.abs_diff(last.ended_ms) >= calm_ms)
+            && active.all(|(_, (is_up, since))| *is_up && since.elapsed() >= Duration::from_millis(calm_ms))
+    }
+
+    async fn balance(&mut self, facts: Facts<'_>) -> Result<(), Refusal> {
+        let (topology, wanted) = (facts.topology, groups::wanted(facts.topology));
+        if wanted > topology.groups() {
+            return self
+                .begin(facts, Change::AddGroups(wanted), coordinator::plan(facts, &Change::AddGroups(wanted))?)
+                .await;
+        }
+        let shape = (topology.members.clone(), topology.groups());
+        let age = self.balanced.as_ref().filter(|(known, _)| *known == shape).map(|(_, at)| at.elapsed());
+        if age.is_none_or(|age| age >= Duration::from_millis(topology.extension.healing.dead_after_ms)) {
+            self.spread_data(facts, age.is_none()).await?;
+            self.balanced = Some((shape, Instant::now()));
+        } else if let Some(plan) = balance::plan_leaders(facts) {
+            self.begin(facts, Change::Rebalance, plan).await?;
+        }
+        Ok(())
+    }
+
+    async fn spread_data(&mut self, facts: Facts<'_>, is_reshaped: bool) -> Result<(), Refusal> {
+        let survey = Survey::take(&self.manager.node, facts.topology, true).await;
+        if let Some(id) = facts.survey.0.keys().find(|id| !survey.is_reachable(**id)) {
+            return Err(format!("{} has not reported its sizes", facts.topology.node_name(*id)));
+        }
+        let facts = Facts { survey: &survey, ..facts };
+        let full = |id| format!("the disk of {} is nearly full", facts.topology.node_name(id));
+        self.unbalanced = Room::of(facts).excess.into_keys().map(full).collect();
+        let is_needed = is_reshaped || !self.unbalanced.is_empty();
+        match coordinator::plan(facts, &Change::Rebalance) {
+            Ok(plan)
+                if moves_data(facts.topology, &plan.update.topology)
+                    && (is_needed || plan.bytes >= DRIFT_BYTES_MIN) =>
+            {
+                self.begin(facts, Change::Rebalance, plan).await?
+            }
+            Ok(_) => {}
+            Err(reason) => self.unbalanced.push(format!("a rebalance is impossible: {reason}")),
+        }
+        Ok(())
+    }
+
+    /// Commits a plan as a change of its own, or beside the running one.
+    async fn begin(&self, facts: Facts<'_>, change: Change, plan: Plan) -> Result<(), Refusal> {
+        let (title, resource) = (plan.title.clone(), coordinator::resource(plan.update.topology.epoch));
+        let values = serde_json::json!({"change": title, "steps": plan.steps, "by": HEALER}).to_string();
+        let draft = self.manager.system_draft(audit::Action::TopologyChange, resource, &title);
+        let draft = AuditDraft { values: Some((None, Some(values))), ..draft };
+        let update = match facts.topology.running {
+            Some(_) => plan.update,
+            None => coordinator::begin(facts, change, plan, HEALER.into()),
+        };
+        self.manager.commit(update, draft).await.map_err(|problem| problem.to_string())?;
+        tracing::info!(change = title, "healing has begun a change");
+        Ok(())
+    }
+}
+
+fn moves_data(before: &Topology, next: &Topology) -> bool {
+    let placed = |topology: &Topology| {
+        let mut layout = topology.layout.clone();
+        layout.replicas.values_mut().chain([&mut layout.control]).for_each(|voters| voters.sort());
+        layout
+    };
+    placed(before) != placed(next)
+}

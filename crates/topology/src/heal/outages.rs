@@ -1,0 +1,59 @@
+//! Decides whether the copies of a node that does not respond are rebuilt on the others.
+
+use crate::coordinator;
+use crate::place::active_nodes;
+use crate::plan::{Facts, Plan, Refusal};
+use model::duration::DAY_MS;
+use model::topology::{COPIES, Change, Outage};
+use model::{NodeId, Topology};
+
+/// Of this many nodes one may fail at a time. More suggest a fault of the network or of a rack, which copying worsens.
+const NODES_PER_FAILURE: usize = 4;
+
+/// Returns the other active nodes of a node's region.
+pub(super) fn neighbours(topology: &Topology, node: NodeId) -> Vec<NodeId> {
+    let all = topology.region_of(node).map(|region| active_nodes(topology, region)).unwrap_or_default();
+    all.into_iter().filter(|other| *other != node).collect()
+}
+
+/// Fails unless the region agrees that a node is dead. `reached` has the answers of the neighbours that respond.
+pub(crate) fn confirm(topology: &Topology, node: NodeId, reached: &[bool]) -> Result<(), Refusal> {
+    let nodes = neighbours(topology, node).len() + 1;
+    let silent = nodes - reached.len();
+    if reached.contains(&true) {
+        return Err("other nodes of its region reach it".into());
+    }
+    if silent > (nodes / NODES_PER_FAILURE).max(1) {
+        return Err(format!(
+            "{silent} of the {nodes} nodes of its region are silent, which is for an operator to judge"
+        ));
+    }
+    Ok(())
+}
+
+/// Plans the drain of a dead node, also beside a running change, which may be waiting for that node.
+pub(crate) fn plan(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
+    if neighbours(facts.topology, node).iter().filter(|other| facts.survey.is_reachable(**other)).count() < COPIES {
+        return Err("no other node can take its copies: add one".into());
+    }
+    let mut plan = coordinator::plan(facts, &Change::Drain(node))?;
+    plan.title.push_str(", which does not respond");
+    let next = &mut plan.update.topology;
+    let outage = match next.extension.outages.get(&node) {
+        Some(Outage::Ended { at_ms }) if facts.now_ms < at_ms + DAY_MS => Outage::Repeated,
+        _ => Outage::First,
+    };
+    next.extension.outages.insert(node, outage);
+    if let Some(running) = &mut next.running {
+        if matches!(
+            running.change,
+            Change::FenceRegion(_) | Change::UnfenceRegion(_) | Change::ForgetRegion { .. } | Change::RemoveRegion(_)
+        ) {
+            return Err(format!("change {} of a region is running", running.id));
+        }
+        // Its cancellation must not bring the dead node's votes back.
+        running.before.replicas.clone_from(&next.layout.replicas);
+        running.before.control.clone_from(&next.layout.control);
+    }
+    Ok(plan)
+}

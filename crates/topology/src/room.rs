@@ -1,0 +1,46 @@
+//! The room on the disks of nodes, which bounds what a rebalance gives them.
+
+use crate::place::active_nodes;
+use crate::plan::Facts;
+use model::NodeId;
+use std::collections::BTreeMap;
+
+/// A disk with less free space is relieved, and one with less than `SPARE_PERCENT` gets nothing more. Both hold only
+/// if another node of the region has twice as much.
+const FULL_PERCENT: u64 = 15;
+const SPARE_PERCENT: u64 = 25;
+
+#[derive(Default)]
+pub(crate) struct Room {
+    /// The bytes that each node can take, if it has measured its disk.
+    left: BTreeMap<NodeId, u64>,
+    /// The nodes whose disks are nearly full, with the bytes that they should give up.
+    pub excess: BTreeMap<NodeId, u64>,
+}
+
+impl Room {
+    pub fn of(facts: Facts<'_>) -> Self {
+        let mut room = Self::default();
+        let disk = |node| facts.survey.0.get(&node).and_then(|one| Some((node, one.free_bytes?, one.disk_bytes?)));
+        for region in &facts.topology.cluster.regions {
+            let disks: Vec<_> = active_nodes(facts.topology, region.id).into_iter().filter_map(disk).collect();
+            let most_free = disks.iter().map(|(_, free, _)| *free).max().unwrap_or(0);
+            for (node, free, size) in disks {
+                let spare = (size / 100 * SPARE_PERCENT).min(most_free / 2);
+                room.left.insert(node, free.saturating_sub(spare));
+                if free < spare.min(size / 100 * FULL_PERCENT) {
+                    room.excess.insert(node, spare - free);
+                }
+            }
+        }
+        room
+    }
+
+    pub fn fits(&self, node: NodeId, size_bytes: u64) -> bool {
+        self.left.get(&node).is_none_or(|left| *left > size_bytes)
+    }
+
+    pub fn take(&mut self, node: NodeId, size_bytes: u64) {
+        self.left.entry(node).and_modify(|left| *left = left.saturating_sub(size_bytes));
+    }
+}
