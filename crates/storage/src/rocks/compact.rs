@@ -1,7 +1,7 @@
 //! Removes deleted rows from the files. RocksDB keeps them until a compaction happens to reach them, which may be never.
 
 use super::error::io_error;
-use super::generation::CHECKPOINT_PREFIX;
+use super::generation::{self, CHECKPOINT_PREFIX};
 use super::{RocksEngine, disk, env, space};
 use crate::engine::StateStore as _;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, DB, DEFAULT_COLUMN_FAMILY_NAME, LiveFile, WriteOptions};
@@ -41,6 +41,10 @@ impl RocksEngine {
             }
             renew_manifest(&space.generation().db)?;
             let folder = space::directory_of(&self.directory, &name);
+            // The files of another node may have rows that were deleted here.
+            if disk::names(&folder)?.iter().filter(|name| name.starts_with(generation::PREFIX)).count() > 1 {
+                return Err(io::Error::other(format!("{name} is receiving a checkpoint")));
+            }
             let checkpoints = disk::names(&folder)?.into_iter().filter(|name| name.starts_with(CHECKPOINT_PREFIX));
             // A checkpoint that is being created has a temporary extension, so its final name is listed too.
             outdated.extend(checkpoints.flat_map(|name| [folder.join(&name), folder.join(name).with_extension("")]));

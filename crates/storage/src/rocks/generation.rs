@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// The file in a state store's directory that names the current generation. Each generation also has RocksDB's own
 /// `CURRENT`, which exists once its database is complete.
 const POINTER: &str = "CURRENT";
-const PREFIX: &str = "generation-";
+pub(super) const PREFIX: &str = "generation-";
 /// Prefix of checkpoint directories. They are removed on drop, or at the next start after a crash.
 pub(super) const CHECKPOINT_PREFIX: &str = "checkpoint-";
 /// Buffer size for hashing a file.

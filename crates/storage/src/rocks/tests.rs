@@ -447,3 +447,12 @@ fn the_space_of_a_large_deleted_range_is_reclaimed() {
     assert!(bed.engine().reclaim("data-1") && !bed.engine().reclaim("data-1"));
     assert!(space.size_bytes() < 1_000_000 && space.get(data, &[0]).unwrap().is_some());
 }
+
+#[test]
+fn a_full_compaction_waits_for_the_files_of_an_unfinished_install() {
+    let bed = RocksBed::new();
+    let install = bed.engine().space("data-1", &["data"]).unwrap().install().unwrap();
+    assert!(bed.engine().compact_spaces(&[], &|| true).is_err());
+    drop(install);
+    bed.engine().compact_spaces(&[], &|| true).unwrap();
+}
