@@ -15,7 +15,11 @@ impl Operator {
     pub(super) async fn heal(&mut self, operations: Vec<Operation>) -> Verdict {
         self.change(json!({"type": "set_healing", "enabled": true, "dead_after_ms": DEAD_AFTER.as_millis()})).await?;
         self.grow(0, 4).await?;
-        match self.run.swarm.seed % 3 { 1 => self.hide_from_leader().await?, 2 => self.stop_for_a_while().await?, _ => {} }
+        match self.run.swarm.seed % 3 {
+            1 => self.hide_from_leader().await?,
+            2 => self.stop_for_a_while().await?,
+            _ => {}
+        }
         // The failure may meet the addition of groups, or the rebalance.
         tokio::time::sleep(self.random.millis(0, 8_000)).await;
         let victim = self.any(&self.view.active(0));
@@ -47,23 +51,23 @@ impl Operator {
     }
 
     /// Checks that a node which was taken for dead is taken back.
-async fn stop_for_a_while(&mut self) -> Verdict {
-let (node, failed) = (self.any(&self.view.active(0)), |why| (Check::Service, why));
-self.machines.impose(Hazard::Away(node)).await.map_err(failed)?;
-self.until("the stopped node is not drained", |view| !view.active(0).contains(&node)).await?;
-self.machines.impose(Hazard::SlowLink(node)).await.map_err(failed)?;
-self.machines.lift().await.map_err(failed)?;
-self.watch("the node that is back stays drained", |view| view.active(0).contains(&node)).await
-}
+    async fn stop_for_a_while(&mut self) -> Verdict {
+        let (node, failed) = (self.any(&self.view.active(0)), |why| (Check::Service, why));
+        self.machines.impose(Hazard::Away(node)).await.map_err(failed)?;
+        self.until("the stopped node is not drained", |view| !view.active(0).contains(&node)).await?;
+        self.machines.impose(Hazard::SlowLink(node)).await.map_err(failed)?;
+        self.machines.lift().await.map_err(failed)?;
+        self.watch("the node that is back stays drained", |view| view.active(0).contains(&node)).await
+    }
 
-/// Waits, with faults during the next change, until none runs and a condition holds.
+    /// Waits, with faults during the next change, until none runs and a condition holds.
     async fn watch(&mut self, otherwise: &str, is_met: impl Fn(&View) -> bool + Send) -> Verdict {
         self.machines.allow(Faults::Any).await;
-self.until(otherwise, is_met).await?;
-self.spread().await
-}
+        self.until(otherwise, is_met).await?;
+        self.spread().await
+    }
 
-async fn until(&mut self, otherwise: &str, is_met: impl Fn(&View) -> bool + Send) -> Verdict {
+    async fn until(&mut self, otherwise: &str, is_met: impl Fn(&View) -> bool + Send) -> Verdict {
         let until = self.deadline() + 6 * DEAD_AFTER;
         loop {
             let node = self.node();

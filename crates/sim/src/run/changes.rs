@@ -68,7 +68,11 @@ async fn change_and_check(
         }
     };
     fleet.during(world, Box::pin(work)).await;
-    if options.seed >= MIXED_FROM && scenario.script == Script::Drawn && !workload.has_failed() && world.trace.findings().is_empty() {
+    if options.seed >= MIXED_FROM
+        && scenario.script == Script::Drawn
+        && !workload.has_failed()
+        && world.trace.findings().is_empty()
+    {
         fleet = restore_and_go_on(options, scenario, world, &mut workload, fleet).await?;
     }
     let result = workload.report();

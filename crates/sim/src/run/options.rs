@@ -55,7 +55,9 @@ impl Options {
         let swarm = Swarm::new(self.seed);
         let swarm = match self.load {
             Load::Model | Load::Logs | Load::Hunt(_) | Load::Subjects => swarm,
-            Load::Topology(Scenario { script: Script::Drawn | Script::Walk | Script::Healing, .. }) => swarm.for_changes(),
+            Load::Topology(Scenario { script: Script::Drawn | Script::Walk | Script::Healing, .. }) => {
+                swarm.for_changes()
+            }
             Load::Topology(_) | Load::Scale { .. } => Swarm { features: Vec::new(), ..swarm },
         };
         if self.plant.is_none_or(Plant::needs_backups) { swarm } else { swarm.without(Feature::Backups) }
