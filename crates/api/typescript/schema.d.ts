@@ -5578,6 +5578,18 @@ export interface components {
             /** @description The names of the voting nodes. */
             voters: string[];
         };
+        /** @description The settings and the state of healing. */
+        HealingView: {
+            /**
+             * Format: int64
+             * @description The time without a response after which a node counts as dead.
+             */
+            dead_after_ms: number;
+            /** @description Whether it is on. */
+            enabled: boolean;
+            /** @description The faults that it does not mend now, each with the reason. */
+            waiting: string[];
+        };
         /** @description The health or readiness of this node. */
         Health: {
             /** @description The fault of this node's clock, if it deviates from the other nodes' clocks. The node uses their time meanwhile. */
@@ -9904,6 +9916,24 @@ export interface components {
         } | {
             /**
              * Format: int32
+             * @description The number of groups afterwards, 64 at most.
+             */
+            total: number;
+            /** @enum {string} */
+            type: "add_groups";
+        } | {
+            /**
+             * Format: int64
+             * @description The time without a response after which a node counts as dead; none to keep it.
+             */
+            dead_after_ms?: number | null;
+            /** @description Whether it does. */
+            enabled: boolean;
+            /** @enum {string} */
+            type: "set_healing";
+        } | {
+            /**
+             * Format: int32
              * @description The number of the group.
              */
             group: number;
@@ -10036,6 +10066,8 @@ export interface components {
             epoch: number;
             /** @description The latest changes that have ended, newest first. */
             finished: components["schemas"]["TopologyChangeView"][];
+            /** @description The changes that the cluster begins by itself. Earlier releases have none. */
+            healing?: components["schemas"]["HealingView"];
             /** @description The tokens that are neither used nor expired. */
             invitations: components["schemas"]["InvitationView"][];
             /** @description The regions. */

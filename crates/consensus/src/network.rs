@@ -497,7 +497,8 @@ mod tests {
         let (link, other) = (network.join(peer(1)), network.join(peer(2)));
         other.serve(Arc::new(receiver));
         let options = GroupOptions::new(GroupId::new(1), NodeId::new(1));
-        let factory = Factory::new(&options, link, Arc::default(), Arc::default());
+        let machine = crate::test_machine::Journal::open(&MemoryEngine::auto_sync());
+        let factory = Factory::new(&options, machine, link, Arc::default(), Arc::default());
         let checkpoint = MemoryEngine::auto_sync().space("s", &[]).unwrap().checkpoint().unwrap();
         let meta = crate::types::SnapshotMeta::default();
         let offer = Offer { group: options.group, vote: Vote::new(1, 1), meta, files: Vec::new() };

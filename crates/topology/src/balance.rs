@@ -33,7 +33,7 @@ pub(crate) fn plan(facts: Facts<'_>) -> Plan {
             sizes.insert(*region, of_region);
         }
     }
-    let mut room = Room::of(facts);
+    let mut room = Room::of(facts.topology, facts.survey);
     spread_over_racks(&mut next, &regions, facts, &room);
     let relieved = relieve(facts, &mut next, &mut room);
     for (region, of_region) in &sizes {
@@ -74,8 +74,11 @@ fn relieve(facts: Facts<'_>, next: &mut Topology, room: &mut Room) -> Vec<String
     let mut steps = Vec::new();
     for (node, mut excess) in room.excess.clone() {
         let Some(region) = next.region_of(node).filter(|region| next.is_serving(*region)) else { continue };
-        let size_of = |group: &GroupId| facts.survey.group_bytes(facts.topology, region, *group);
-        let mut groups = spread_groups(next);
+        // Every node has the home group, so its vote goes last. The archive follows it.
+        let home = next.cluster.home();
+        let size_of =
+            |group: &GroupId| if *group == home { 0 } else { facts.survey.group_bytes(facts.topology, region, *group) };
+        let mut groups: Vec<GroupId> = next.group_ids().collect();
         groups.retain(|group| next.voters(region, *group).contains(&node));
         groups.sort_by_key(size_of);
         while let Some(group) = groups.pop().filter(|_| excess > 0) {

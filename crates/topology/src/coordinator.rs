@@ -99,7 +99,14 @@ fn plan_healing(facts: Facts<'_>, healing: model::topology::Healing) -> Plan {
         }
         _ => ("pause healing".into(), "begin no change unasked; copies that are under way go on"),
     };
-    Plan { steps: vec![step.into()], ..Plan::new(title, next) }
+    let has_more =
+        healing.is_on == Some(true) && next.layout.replicas.values().any(|all| all.len() > model::topology::COPIES);
+    let warning = "its first rebalance leaves each group three voters, which survive the loss of one node";
+    Plan {
+        steps: vec![step.into()],
+        warnings: Vec::from_iter(has_more.then(|| warning.into())),
+        ..Plan::new(title, next)
+    }
 }
 
 /// Returns the update with which a planned change begins, or the running one goes on under a new title.

@@ -121,7 +121,8 @@ impl Healer<'_> {
             let pause = model::duration::format(CANCELLED_FACTOR * dead_after_ms);
             return vec![format!("change {} was cancelled, so none begins for {pause}", one.id)];
         }
-        let mut waiting = Vec::new();
+        let unadopted = (!topology.is_adopted()).then(|| "data is spread only after `cluster adopt`".to_owned());
+        let mut waiting = Vec::from_iter(unadopted);
         for id in topology.members.keys() {
             match self.look_after(facts, *id).await {
                 Ok(true) => return waiting,
@@ -186,6 +187,9 @@ impl Healer<'_> {
         if !node.home().machine.has(defects::HEALED_BY_MINORITY) {
             outages::confirm(facts.topology, id, &reached)?;
         }
+        // Sizes cost the nodes some work, so they are asked for only if there is a plan.
+        outages::plan(facts, id)?;
+        let facts = Facts { survey: &Survey::take(node, facts.topology, true).await, ..facts };
         let plan = outages::plan(facts, id)?;
         if facts.topology.is_adopted() {
             return self.begin(facts, Change::Drain(id), plan).await;
@@ -234,7 +238,7 @@ impl Healer<'_> {
         }
         let facts = Facts { survey: &survey, ..facts };
         let full = |id| format!("the disk of {} is nearly full", facts.topology.node_name(id));
-        self.unbalanced = Room::of(facts).excess.into_keys().map(full).collect();
+        self.unbalanced = Room::of(facts.topology, &survey).excess.into_keys().map(full).collect();
         let is_needed = is_reshaped || !self.unbalanced.is_empty();
         match coordinator::plan(facts, &Change::Rebalance) {
             Ok(plan)

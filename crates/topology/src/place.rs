@@ -1,5 +1,6 @@
 //! Chooses the voters of groups when nodes come and go. It moves no more than it must; `balance` evens the load out.
 
+use crate::room::Room;
 use crate::survey::Survey;
 use model::topology::{COPIES, NodeState};
 use model::{GroupId, NodeId, RegionId, Topology};
@@ -56,16 +57,14 @@ fn fill(
     (old, evicted): (&[NodeId], Option<NodeId>),
     (loads, size_bytes): (&BTreeMap<NodeId, u64>, u64),
 ) -> Vec<NodeId> {
-    let active = active_nodes(topology, region);
+    let (active, disks) = (active_nodes(topology, region), Room::of(topology, survey));
     let mut voters: Vec<NodeId> = old.iter().copied().filter(|node| active.contains(node)).collect();
     while voters.len() < COPIES {
         let free = active.iter().copied().filter(|node| !voters.contains(node));
         let cost = |node: &NodeId| {
-            let is_short =
-                survey.0.get(node).and_then(|report| report.free_bytes).is_some_and(|free| free / 2 < size_bytes);
             (
                 !survey.is_reachable(*node),
-                is_short,
+                !disks.fits(*node, size_bytes),
                 rack_mates(topology, *node, &voters),
                 loads.get(node).copied(),
                 *node,

@@ -1,8 +1,8 @@
-//! The room on the disks of nodes, which bounds what a rebalance gives them.
+//! The room on the disks of nodes, which bounds what a plan gives them.
 
-use crate::place::active_nodes;
-use crate::plan::Facts;
-use model::NodeId;
+use crate::survey::Survey;
+use model::topology::NodeState;
+use model::{NodeId, Topology};
 use std::collections::BTreeMap;
 
 /// A disk with less free space is relieved, and one with less than `SPARE_PERCENT` gets nothing more. Both hold only
@@ -19,11 +19,13 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    pub fn of(facts: Facts<'_>) -> Self {
+    pub fn of(topology: &Topology, survey: &Survey) -> Self {
         let mut room = Self::default();
-        let disk = |node| facts.survey.0.get(&node).and_then(|one| Some((node, one.free_bytes?, one.disk_bytes?)));
-        for region in &facts.topology.cluster.regions {
-            let disks: Vec<_> = active_nodes(facts.topology, region.id).into_iter().filter_map(disk).collect();
+        let disk = |node| survey.0.get(&node).and_then(|one| Some((node, one.free_bytes?, one.disk_bytes?)));
+        for region in &topology.cluster.regions {
+            let active =
+                region.nodes.iter().map(|node| node.id).filter(|id| topology.state_of(*id) == Some(NodeState::Active));
+            let disks: Vec<_> = active.filter_map(disk).collect();
             let most_free = disks.iter().map(|(_, free, _)| *free).max().unwrap_or(0);
             for (node, free, size) in disks {
                 let spare = (size / 100 * SPARE_PERCENT).min(most_free / 2);

@@ -208,6 +208,10 @@ fn a_full_disk_is_relieved_and_not_filled_again() {
         case.apply(&Change::Rebalance);
         assert!(case.held(1) <= size / 4 * 3, "{} of {size}", case.held(1));
     }
+    let held = case.held(1);
+    case.small_disk = Some(held / 9 * 10 + 1_000);
+    case.apply(&Change::Drain(NodeId::new(2)));
+    assert_eq!(case.held(1), held, "the replicas of another node go elsewhere");
 }
 
 #[test]

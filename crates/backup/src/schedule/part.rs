@@ -73,9 +73,11 @@ impl Source {
             false => BTreeSet::new(),
         };
         let (mut now, control) = (state_of(&now), node.control());
-        for tenant in control.topology.residences.keys().filter(|_| control.edition >= since::HEALING) {
-            if owned.contains(&node.partition_of(*tenant)) {
-                let copy = bridge::copy_of(&*space, &control, *tenant, node.region.id)?;
+        for (tenant, residence) in control.topology.residences.iter().filter(|_| control.edition >= since::HEALING) {
+            if owned.contains(&node.partition_of(*tenant))
+                && let Some(owner) = control.tenants.get(tenant)
+            {
+                let copy = bridge::copy_of(&*space, owner, residence, node.region.id)?;
                 now.copies.extend(copy.map(|digest| (tenant.get(), hex::encode(digest))));
             }
         }

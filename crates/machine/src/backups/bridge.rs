@@ -1,13 +1,13 @@
 //! Increments across a move. A restore to a time in one leaves each partition where the backup before had it.
 
 use crate::command::residence::Presence;
-use crate::control::Control;
 use crate::keys;
 use crate::state::ownership::{Ownerships, Route};
 use crate::state::rows::{Owner, owner_of};
 use crate::view::stored;
 use model::codec::encode;
-use model::{GroupId, PartitionId, RegionId, TenantId};
+use model::topology::Residence;
+use model::{GroupId, PartitionId, RegionId, Tenant};
 use std::io;
 use storage::batch::{Update, Write};
 use storage::{Batch, StateStore};
@@ -22,14 +22,13 @@ pub fn routes(space: &dyn StateStore, mut emit: impl FnMut(Write<'_>) -> io::Res
 /// An unfinished copy of another region's tenant has none, because a restore erases it.
 pub fn copy_of(
     space: &dyn StateStore,
-    control: &Control,
-    tenant: TenantId,
+    owner: &Tenant,
+    residence: &Residence,
     here: RegionId,
 ) -> io::Result<Option<[u8; 32]>> {
-    let Some(residence) = control.topology.residences.get(&tenant) else { return Ok(None) };
-    let row = space.get(keys::DUTY, &keys::presence(tenant))?;
+    let row = space.get(keys::DUTY, &keys::presence(owner.id))?;
     let presence: Presence = row.as_deref().map(stored).transpose()?.unwrap_or_default();
-    let fact = if control.tenants.get(&tenant).is_none_or(|owner| !owner.allows(here)) {
+    let fact = if !owner.allows(here) {
         residence.former.contains(&here).then(|| encode(&(false, &residence.cut)))
     } else if presence.role.is_whole() {
         (!presence.copied.is_empty()).then(|| encode(&(true, presence.copied)))

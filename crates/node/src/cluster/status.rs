@@ -258,6 +258,11 @@ impl Overview {
                 _ if topology.trust.revoked.contains(&node.id) => {
                     Some(Stuck { what, why: "is revoked: remove it as dead".into(), since_ms: None })
                 }
+                _ if topology.is_evacuated(node.id) => Some(Stuck {
+                    what,
+                    why: "was drained as dead; erasures wait for it while it is down".into(),
+                    since_ms: None,
+                }),
                 Some(Probe::Silent) if is_active || is_voter(&topology, node.id) => {
                     Some(Stuck { what, why: "does not respond".into(), since_ms: self.silent_since_ms(peers, node.id) })
                 }

@@ -35,15 +35,20 @@ pub(super) fn lacks(node: &Node, archive: &Archive) -> bool {
 pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
     let mut others: Vec<NodeId> =
         node.region_nodes().iter().map(|one| one.id).filter(|id| *id != node.local.id).collect();
-    let until = Instant::now() + COPY_TIMEOUT;
+    let (keepers, mut until) = (node.archive_keepers(), Instant::now() + COPY_TIMEOUT);
+    // The last is asked first. A node that is no keeper may have been away for long.
+    others.sort_by_key(|id| keepers.contains(id));
     // A node that fails is asked again, until it is removed or the time is up.
     while let Some(from) = others.pop().filter(|_| Instant::now() < until) {
+        let began = Instant::now();
         match receive(node, from, archive).await {
             Ok(true) => return tracing::info!(from = node.node_name(from), "the archive of events was copied"),
             Ok(false) => {}
             Err(_) if node.topology().state_of(from).is_none() => {}
             Err(error) => {
                 tracing::warn!(from = node.node_name(from), %error, "the archive of events was not copied yet");
+                // The time in which a large archive was arriving does not count.
+                until += began.elapsed().saturating_sub(2 * CHUNK_TIMEOUT);
                 others.insert(0, from);
                 tokio::time::sleep(RETRY / 5).await;
             }

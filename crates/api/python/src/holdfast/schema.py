@@ -1702,6 +1702,17 @@ class GroupStatus(TypedDict):
     """The names of the voting nodes."""
 
 
+class HealingView(TypedDict):
+    """The settings and the state of healing."""
+
+    dead_after_ms: int
+    """The time without a response after which a node counts as dead."""
+    enabled: bool
+    """Whether it is on."""
+    waiting: list[str]
+    """The faults that it does not mend now, each with the reason."""
+
+
 class Health(TypedDict):
     """The health or readiness of this node."""
 
@@ -5212,6 +5223,8 @@ class TopologyView(TypedDict):
     """The version; 0 until the cluster is adopted."""
     finished: list[TopologyChangeView]
     """The latest changes that have ended, newest first."""
+    healing: NotRequired[HealingView]
+    """The changes that the cluster begins by itself. Earlier releases have none."""
     invitations: list[InvitationView]
     """The tokens that are neither used nor expired."""
     regions: list[TopologyRegion]
