@@ -247,12 +247,11 @@ fn manifest(bed: &Bed, number: u64) -> Value {
 /// A region that was cut off has the holds and tables of that time only in the increments of later backups.
 #[tokio::test]
 async fn the_control_plane_has_an_increment_where_a_move_leaves_a_gap_in_the_data() {
-    let bed = backed_up("eu", "1").await;
+    let bed = backed_up("eu,us", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
-    let id = admin.post("/v1/tenants", json!({"name": "acme"})).await.is(201).json()["id"].clone();
-    let other = (bed.cluster.group(serde_json::from_value(id).unwrap()).get() + 1) % bed.cluster.groups;
+    admin.post("/v1/tenants", json!({"name": "acme", "allowed_regions": ["eu"]})).await.is(201);
     let before = back_up(&bed, &admin)["number"].as_u64().unwrap();
-    done(&run(&bed, &admin, &["cluster", "move-partition", "acme", "--group", &other.to_string(), "--yes"]));
+    done(&run(&bed, &admin, &["tenants", "move", "acme", "--regions", "us", "--yes"]));
     let after = back_up(&bed, &admin)["number"].as_u64().unwrap();
     let gap = (before + 1..=after).map(|number| manifest(&bed, number)).find(|one| one["continues"] == false);
     let gap = gap.expect("the move leaves a gap");
