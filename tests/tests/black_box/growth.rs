@@ -19,6 +19,9 @@ const FIRST_REGION: [&str; 5] = ["eu-1", "eu-2", "eu-3", "eu-4", "eu-5"];
 /// The exit status of a node that was removed.
 const REMOVED: i32 = 78;
 
+/// Two clusters of this size under load leave a node of a small machine without the CPU for seconds.
+static LARGE_CLUSTER: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 fn configure(bed: &Bed) {
     fs::create_dir(bed.path("backups")).unwrap();
     fs::write(bed.path("backup.key"), IDENTITY).unwrap();
@@ -31,6 +34,7 @@ fn configure(bed: &Bed) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_grows_into_three_regions_and_the_first_one_is_removed() {
+    let _alone = LARGE_CLUSTER.lock().await;
     // Every node holds the home group, and a rebalance moves replicas only if there are two more.
     let arguments = ["--regions", "eu", "--nodes", "1", "--groups", "3"];
     let bed = Bed::start_changed(&arguments, configure).await;

@@ -148,7 +148,11 @@ impl Client {
 
     /// Sends a request, and again to a region of its tenant if that is not here. A refused request has changed nothing.
     async fn deliver(&self, request: Request) -> Result<Answer, holdfast_client::Error> {
-        let result = self.cluster.send(request.clone()).await;
+        let mut result = self.cluster.send(request.clone()).await;
+        // A connection gets only two seconds, which a busy node or a lost packet can take.
+        if matches!(&result, Err(holdfast_client::Error::Unavailable(why)) if why.ends_with("timed out")) {
+            result = self.cluster.send(request.clone()).await;
+        }
         match &result {
             Ok(answer) if self.stored_login.is_some() => {
                 let epoch: u64 = answer.header("holdfast-topology").and_then(|text| text.parse().ok()).unwrap_or(0);
@@ -314,6 +318,15 @@ pub fn query<const N: usize>(path: &str, parameters: [(&str, Option<String>); N]
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_times_out_is_tried_again() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Client::new(&format!("https://{}", silent.local_addr().unwrap()), None).unwrap();
+        let error = client.get("/v1/me").await.err().unwrap();
+        silent.set_nonblocking(true).unwrap();
+        assert_eq!(silent.incoming().map_while(Result::ok).count(), 2, "{error:#}");
+    }
 
     #[test]
     fn parameters_are_escaped() {

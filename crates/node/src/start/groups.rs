@@ -16,6 +16,7 @@ use replica::audit_log::pending::PendingReads;
 use replica::locate::Locator;
 use replica::raft::clocks::Clocks;
 use replica::raft::proposer::{BatchSender, Proposer};
+use replica::wait::aside;
 use replica::world::World;
 use replica::{ControlGroup, DataGroup, Node};
 use std::collections::BTreeSet;
@@ -118,7 +119,10 @@ impl Opener {
         let is_added = id.get() >= cluster.groups && !self.has_lost_log;
         let waits_to_be_added = (self.waits_to_be_added || is_added) && founders.is_none() && !self.is_alone;
         let reads = PendingReads::new(&*self.world.entropy, self.journals.open(id)?)?;
-        let space = self.world.engine.space(&format!("data-{}", id.get()), &KEYSPACES)?;
+        // Creating a database syncs dozens of files, and the node may be serving.
+        let engine = Arc::clone(&self.world.engine);
+        let space = aside(move || engine.space(&format!("data-{}", id.get()), &KEYSPACES)).await;
+        let space = space.map_err(|problem| std::io::Error::other(problem.to_string()))??;
         let log_writer = AuditLogWriter::new(self.topology.clone(), self.region.name.as_str(), id);
         let machine = DataMachine::open(id, self.region.origin(), cluster.partitions, space, log_writer, observer)?;
         let machine = Arc::new(machine.planted(self.defect).sized(self.sizes));

@@ -9,7 +9,10 @@ use super::stream_file::StreamFile;
 use crate::engine::{CHECKPOINT_FILES_MAX, FileMeta, Install};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fs, io};
+
+const LOCK_WAIT: Duration = Duration::from_millis(10);
 
 pub(super) struct RocksInstall {
     space: Arc<Core>,
@@ -145,10 +148,18 @@ impl Install for RocksInstall {
         installed.cache_digests(files);
         disk::sync_directory(&space.directory)?;
         space.shared.check()?;
-        let mut generation = space.generation.write();
+
         // If this fails, it is unknown which of the two generations a restart would find, so the engine stops.
         space.fail_on_error("moving to a checkpoint of", generation::point_to(&space.directory, number))?;
         installed.directory.keep();
+        // Readers queue behind a waiting writer, and would stall the runtime for as long as a flush holds the lock.
+        let mut generation = loop {
+            match space.generation.try_write_for(LOCK_WAIT) {
+                Some(generation) => break generation,
+                #[expect(clippy::disallowed_methods, reason = "the simulator has another engine")]
+                None => std::thread::sleep(LOCK_WAIT),
+            }
+        };
         generation.directory.remove_later();
         let old = std::mem::replace(&mut *generation, Arc::new(installed));
         drop(generation);

@@ -16,6 +16,7 @@ const TENANTS: usize = 12;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_five_nodes_one_dies_and_two_join() {
+    let _alone = super::LARGE_CLUSTER.lock().await;
     let bed = Bed::start_changed(&["--regions", "eu", "--nodes", "5"], super::configure).await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let tenant = Tenant::create(&admin, TENANT).await;
