@@ -55,15 +55,19 @@ pub fn check(root: &Path, files: &Files, should_continue: impl Fn(u64) -> bool) 
     report
 }
 
-/// Checks that a file has its original bytes and that every event in it can be read.
-fn verify(entry: &FileEntry) -> Result<(), ArchiveError> {
-    let path = || entry.path.display().to_string();
+pub(crate) fn verify_hash(entry: &FileEntry) -> Result<(), ArchiveError> {
     let mut bytes = Vec::new();
     let read = entry.content().and_then(|content| content.reader(0).read_to_end(&mut bytes));
     read.map_err(|error| unopened(&entry.path, error))?;
     if FileName::hash_of(&blake3::hash(&bytes)) != entry.name.hash {
-        return Err(ArchiveError::Broken { path: path(), reason: CHANGED.into() });
+        return Err(ArchiveError::Broken { path: entry.path.display().to_string(), reason: CHANGED.into() });
     }
+    Ok(())
+}
+
+/// Checks that a file has its original bytes and that every event in it can be read.
+fn verify(entry: &FileEntry) -> Result<(), ArchiveError> {
+    verify_hash(entry)?;
     let opened = Opened::open(entry)?;
     let columns: Vec<usize> = (0..row::schema().fields().len()).collect();
     let mut rows = 0;
@@ -75,5 +79,8 @@ fn verify(entry: &FileEntry) -> Result<(), ArchiveError> {
     if rows == entry.name.rows {
         return Ok(());
     }
-    Err(ArchiveError::Broken { path: path(), reason: format!("{rows} events instead of {}", entry.name.rows) })
+    Err(ArchiveError::Broken {
+        path: entry.path.display().to_string(),
+        reason: format!("{rows} events instead of {}", entry.name.rows),
+    })
 }

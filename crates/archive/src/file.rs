@@ -6,7 +6,7 @@ use encryption::content::{Content, secret_of};
 use keyring::Secret;
 use std::fs;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// A file of the archive. Readers keep it on disk by holding an `Arc` of this.
@@ -19,6 +19,8 @@ pub struct FileEntry {
     pub size_bytes: u64,
     /// The size of the rows in memory, once it was needed.
     pub(crate) decoded_bytes: OnceLock<u64>,
+    /// The time at which its bytes were last found intact.
+    pub(crate) verified_ms: AtomicU64,
     access: Access,
     is_obsolete: AtomicBool,
 }
@@ -41,7 +43,16 @@ impl FileEntry {
         access: Access,
     ) -> Arc<Self> {
         let (decoded_bytes, is_obsolete) = (OnceLock::new(), AtomicBool::new(false));
-        Arc::new(Self { path, partition, name, size_bytes, decoded_bytes, access, is_obsolete })
+        Arc::new(Self {
+            path,
+            partition,
+            name,
+            size_bytes,
+            decoded_bytes,
+            verified_ms: AtomicU64::new(0),
+            access,
+            is_obsolete,
+        })
     }
     /// Creates an entry from a file's path, tenant and key. Returns `None` if the path is not in the archive's layout.
     pub fn at(path: PathBuf, tenant: &str, key: Option<Secret>) -> Option<Arc<Self>> {

@@ -17,6 +17,7 @@ mod file;
 mod find;
 pub mod forecast;
 pub mod hunt;
+pub mod inventory;
 pub mod job;
 pub mod keys;
 pub mod layout;

@@ -8,7 +8,7 @@ use crate::archive::{Archive, FileEntry, insert};
 use crate::disk::unopened;
 use crate::layout::{FileName, NEAR_MS, Partition, is_tenant};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
 use std::sync::Arc;
 
@@ -19,12 +19,26 @@ const DATA_TAG: u8 = 0;
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Frame {
-    File { tenant: String, hour: u64, stray: bool, rows: u64 },
-    End { next: BTreeMap<String, u64>, complete_since_ms: u64 },
+    File {
+        tenant: String,
+        hour: u64,
+        stray: bool,
+        rows: u64,
+    },
+    /// A file that the receiver has from an earlier attempt.
+    Kept {
+        hash: String,
+    },
+    End {
+        next: BTreeMap<String, u64>,
+        complete_since_ms: u64,
+    },
 }
 
 /// The files of an archive at one moment. They stay on the disk as long as this exists.
 pub struct Export {
+    /// The hashes of the files that the receiver has.
+    pub received: BTreeSet<String>,
     files: Vec<Arc<FileEntry>>,
     next: BTreeMap<String, u64>,
     complete_since_ms: u64,
@@ -34,6 +48,10 @@ impl Export {
     /// Passes the chunks to `send`. A broken file is skipped, and `complete_since_ms` is raised to record the gap.
     pub fn send(mut self, mut send: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         for file in self.files {
+            if self.received.contains(&file.name.hash) {
+                send(&serde_json::to_vec(&Frame::Kept { hash: file.name.hash.clone() })?)?;
+                continue;
+            }
             let mut bytes = Vec::new();
             let read = file.content().and_then(|content| content.reader(0).read_to_end(&mut bytes));
             // An I/O error ends the export. A missing or undecryptable file fails the hash check below instead.
@@ -60,16 +78,43 @@ pub struct Import {
     file: Option<(Partition, bool, u64)>,
     bytes: Vec<u8>,
     new_files: Vec<Arc<FileEntry>>,
+    /// The files of earlier attempts that the sender has not named yet, by hash.
+    earlier: BTreeMap<String, Arc<FileEntry>>,
 }
 
 impl Import {
     /// Begins to fill an archive that [is new](Archive::is_new).
     pub const fn new(archive: Arc<Archive>) -> Self {
-        Self { archive, file: None, bytes: Vec::new(), new_files: Vec::new() }
+        Self { archive, file: None, bytes: Vec::new(), new_files: Vec::new(), earlier: BTreeMap::new() }
+    }
+
+    /// Begins another attempt. Returns the value for [`Export::received`], with at most `limit` files.
+    pub fn resume(&mut self, limit: usize) -> BTreeSet<String> {
+        (self.file, self.bytes) = (None, Vec::new());
+        for file in self.new_files.drain(..) {
+            if self.earlier.len() < limit {
+                self.earlier.insert(file.name.hash.clone(), file);
+            } else {
+                file.mark_obsolete();
+            }
+        }
+        self.earlier.keys().cloned().collect()
     }
 
     /// Takes the next chunk. Returns whether it was the last one.
     pub fn take(&mut self, chunk: &[u8]) -> io::Result<bool> {
+        // After a failed write or sync, no file is known to be whole.
+        self.try_take(chunk).inspect_err(|_| self.discard())
+    }
+
+    fn discard(&mut self) {
+        self.new_files
+            .drain(..)
+            .chain(std::mem::take(&mut self.earlier).into_values())
+            .for_each(|file| file.mark_obsolete());
+    }
+
+    fn try_take(&mut self, chunk: &[u8]) -> io::Result<bool> {
         if let Some((&DATA_TAG, bytes)) = chunk.split_first() {
             self.bytes.extend_from_slice(bytes);
             return Ok(false);
@@ -91,9 +136,15 @@ impl Import {
             Frame::File { .. } => {
                 Err(io::Error::new(io::ErrorKind::InvalidData, "a file of the archive has no tenant"))
             }
+            Frame::Kept { hash } => {
+                self.new_files.push(self.earlier.remove(&hash).ok_or(io::ErrorKind::InvalidData)?);
+                Ok(false)
+            }
             Frame::End { next, complete_since_ms } => {
                 commit.complete_since_ms = complete_since_ms;
-                archive.commit(&mut commit, Ok(()), next.clone(), &self.new_files, &[]).map_err(io::Error::other)?;
+                // The sender has merged or removed these since.
+                let stale: Vec<_> = self.earlier.values().cloned().collect();
+                archive.commit(&mut commit, Ok(()), next.clone(), &self.new_files, &stale).map_err(io::Error::other)?;
                 let mut state = archive.state.write();
                 state.open.next = next;
                 self.new_files.drain(..).for_each(|file| insert(&mut state.files, file));
@@ -105,7 +156,7 @@ impl Import {
 
 impl Drop for Import {
     fn drop(&mut self) {
-        self.new_files.iter().for_each(|file| file.mark_obsolete());
+        self.discard();
     }
 }
 
@@ -118,7 +169,12 @@ impl Archive {
     /// Returns the files as they are now. Open events are left to the logs that they came from.
     pub fn export(&self) -> Export {
         let commit = self.commit.lock();
-        Export { files: self.files(), next: commit.next.clone(), complete_since_ms: commit.complete_since_ms }
+        Export {
+            received: BTreeSet::new(),
+            files: self.files(),
+            next: commit.next.clone(),
+            complete_since_ms: commit.complete_since_ms,
+        }
     }
 
     /// Returns the time before which received events may be missing; 0 if none are.
@@ -139,6 +195,26 @@ impl Archive {
 mod tests {
     use super::*;
     use crate::row::tests::entry;
+
+    #[test]
+    fn an_interrupted_copy_gets_only_the_missing_files_and_drops_the_erased() {
+        let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let source = Archive::open(from.path()).unwrap();
+        for (sequence, tenant) in (0..).zip(["acme", "globex", "initech"]) {
+            source.take("events/eu", sequence, Some(entry(tenant, sequence, 1_000, "{}")), 0);
+        }
+        source.roll(0).unwrap();
+        let mut import = Import::new(Arc::new(Archive::open(to.path()).unwrap()));
+        source
+            .export()
+            .send(|chunk| if chunk.starts_with(br#"{"end""#) { Ok(()) } else { import.take(chunk).map(drop) })
+            .unwrap();
+        source.erase("acme", 0).unwrap();
+        let (export, mut sent) = (Export { received: import.resume(10), ..source.export() }, 0);
+        export.send(|chunk| import.take(chunk).map(|_| sent += u8::from(chunk[0] == DATA_TAG))).unwrap();
+        let files = Archive::open(to.path()).unwrap().files();
+        assert_eq!((files.iter().map(|file| &*file.partition.tenant).collect(), sent), (vec!["globex", "initech"], 1));
+    }
 
     #[test]
     fn a_copy_has_all_files_or_none_and_says_what_a_broken_one_had() {

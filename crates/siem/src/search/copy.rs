@@ -7,8 +7,12 @@ use anyhow::Context as _;
 use archive::Archive;
 use archive::transfer::Import;
 use bytes::Bytes;
+use machine::compat::since;
 use model::NodeId;
+use model::codec::{decode, encode};
+use parking_lot::Mutex;
 use replica::Node;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -20,6 +24,8 @@ const NOTHING: &[u8] = b"nothing";
 /// The time after which no further attempt begins. New events wait in the region's log meanwhile.
 const COPY_TIMEOUT: Duration = Duration::from_secs(600);
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The hashes of so many files fit into a request.
+const RESUMED_FILES_MAX: usize = 500_000;
 
 /// Returns whether the region's logs have removed events that an archive has not got. Gaps in the logs of other
 /// nodes are found when those are read.
@@ -36,12 +42,14 @@ pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
     let mut others: Vec<NodeId> =
         node.region_nodes().iter().map(|one| one.id).filter(|id| *id != node.local.id).collect();
     let (keepers, mut until) = (node.archive_keepers(), Instant::now() + COPY_TIMEOUT);
+    let mut arrived = 0;
     // The last is asked first. A node that is no keeper may have been away for long.
     others.sort_by_key(|id| keepers.contains(id));
+    let import = Arc::new(Mutex::new(Import::new(Arc::clone(archive))));
     // A node that fails is asked again, until it is removed or the time is up.
     while let Some(from) = others.pop().filter(|_| Instant::now() < until) {
         let began = Instant::now();
-        match receive(node, from, archive).await {
+        match receive(node, from, &import).await {
             Ok(true) => return tracing::info!(from = node.node_name(from), "the archive of events was copied"),
             Ok(false) => {}
             Err(_) if node.topology().state_of(from).is_none() => {}
@@ -49,11 +57,15 @@ pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
                 tracing::warn!(from = node.node_name(from), %error, "the archive of events was not copied yet");
                 // The time in which a large archive was arriving does not count.
                 until += began.elapsed().saturating_sub(2 * CHUNK_TIMEOUT);
-                others.insert(0, from);
+                // Only this node has the files that have arrived.
+                let files = resume(node, &import).len();
+                others.insert(if files > std::mem::replace(&mut arrived, files) { others.len() } else { 0 }, from);
                 tokio::time::sleep(RETRY / 5).await;
             }
         }
     }
+    // Its files would count after the commit of a gap.
+    drop(import);
     // Nothing is missing if the region was never restored (incarnation 0) and its logs still have all events.
     if node.region.incarnation == 0 && !lacks(node, archive) {
         return;
@@ -65,36 +77,41 @@ pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
     }
 }
 
+/// Returns the files that need not be sent again. Earlier releases send all.
+fn resume(node: &Node, import: &Mutex<Import>) -> BTreeSet<String> {
+    import.lock().resume(if node.control().edition >= since::HEALING { RESUMED_FILES_MAX } else { 0 })
+}
+
 /// Imports the archive of another node. Returns `false` if that has none.
-async fn receive(node: &Node, from: NodeId, archive: &Arc<Archive>) -> anyhow::Result<bool> {
+async fn receive(node: &Node, from: NodeId, import: &Arc<Mutex<Import>>) -> anyhow::Result<bool> {
     let mut stream = timeout(CHUNK_TIMEOUT, node.world.link.open(from, Service::Status)).await??;
-    stream.send(Bytes::from_static(REQUEST)).await?;
-    let mut import = Import::new(Arc::clone(archive));
+    let received = resume(node, import);
+    let hashes = if received.is_empty() { Vec::new() } else { encode(&received) };
+    stream.send([REQUEST, &hashes].concat().into()).await?;
     loop {
         let chunk =
             timeout(CHUNK_TIMEOUT, stream.receive()).await??.context("it is starting, or has stopped sending")?;
         if chunk == NOTHING {
             return Ok(false);
         }
-        let taken = blocking(move || import.take(&chunk).map(|is_last| (!is_last).then_some(import)));
-        match taken.await.context("the work has ended early")?? {
-            Some(rest) => import = rest,
-            None => return Ok(true),
+        let import = Arc::clone(import);
+        if blocking(move || import.lock().take(&chunk)).await.context("the work has ended early")?? {
+            return Ok(true);
         }
     }
 }
 
 /// Sends the archive to a node of this region.
 pub async fn serve(search: &Search, mut stream: Box<dyn FrameStream>) {
-    if !matches!(timeout(CHUNK_TIMEOUT, stream.receive()).await, Ok(Ok(Some(request))) if request == REQUEST) {
-        return;
-    }
-    let export = match search.opened.get() {
+    let Ok(Ok(Some(request))) = timeout(CHUNK_TIMEOUT, stream.receive()).await else { return };
+    let Some(hashes) = request.strip_prefix(REQUEST) else { return };
+    let mut export = match search.opened.get() {
         Some(Some(worker)) if !worker.archive.is_new() => Some(worker.archive.export()),
         // It is not known yet whether this node has an archive.
         None => return,
         _ => None,
     };
+    export.iter_mut().for_each(|export| export.received = decode(hashes).unwrap_or_default());
     let (sender, mut chunks) = tokio::sync::mpsc::channel(2);
     tokio::task::spawn_blocking(move || {
         let send = |chunk: &[u8]| sender.blocking_send(Bytes::copy_from_slice(chunk)).map_err(std::io::Error::other);

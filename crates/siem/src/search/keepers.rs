@@ -2,6 +2,7 @@
 
 use super::Search;
 use super::worker::ArchiveWorker;
+use archive::inventory::Inventory;
 use futures::future::join_all;
 use model::NodeId;
 use replica::Node;
@@ -21,6 +22,19 @@ impl Call for Describe {
     const TIMEOUT: Duration = Duration::from_secs(1);
     type Response = Option<Coverage>;
 }
+
+/// Asks a keeper whether its intact files have all of an archive.
+#[derive(Serialize, Deserialize)]
+struct Includes(Inventory);
+
+impl Call for Includes {
+    const NAME: &'static str = "archive.includes";
+    const TIMEOUT: Duration = Duration::from_secs(15);
+    type Response = bool;
+}
+
+/// The time for which a keeper reads its files for one such request.
+const VERIFY_MS_MAX: u64 = 5_000;
 
 #[derive(Serialize, Deserialize)]
 struct Coverage {
@@ -51,6 +65,13 @@ impl Coverage {
 
 impl Search {
     pub fn register(self: &Arc<Self>, calls: &mut Calls) {
+        calls.on(self, |search, _: Peer, Includes(other)| async move {
+            let (archive, world) = (Arc::clone(&search.archive()?.archive), &search.node.world);
+            let (clock, now_ms) = (Arc::clone(&world.clock), world.clock.wall_ms());
+            let compare = move || archive.includes(&other, now_ms, || clock.wall_ms() < now_ms + VERIFY_MS_MAX);
+            let found = world.background.spawn_blocking(compare).await.ok()?;
+            found.inspect_err(|error| tracing::error!(%error, "the archive cannot replace another")).ok()
+        });
         calls.on(self, |search, _: Peer, _: Describe| async move {
             let worker = search.opened.get()?.as_ref();
             (!search.is_awaited()).then(|| worker.map(|worker| Coverage::of(&search.node, worker)))
@@ -106,7 +127,13 @@ impl Search {
         {
             return false;
         }
-        let (own, (all, is_complete)) = (Coverage::of(&self.node, worker), self.coverages().await);
+        let (own, request) = (Coverage::of(&self.node, worker), Includes(worker.archive.inventory()));
+        for keeper in self.other_keepers() {
+            if !self.node.call(keeper, &request).await.unwrap_or(false) {
+                return false;
+            }
+        }
+        let (all, is_complete) = self.coverages().await;
         is_complete && all.iter().all(|one| one.as_ref().is_some_and(|one| one.includes(&own)))
     }
 }
