@@ -104,7 +104,7 @@ impl Query {
             return Err(MOVING.into());
         }
         if !is_current {
-            let index = read_index(data).await.ok_or("no majority of this region can be reached")?;
+            let index = read_index(data).await.ok_or("no majority of the group can be reached")?;
             reach(data, index).await.map_err(|problem| problem.to_string())?;
         }
         if !self.seen.is_empty() && !node.has_seen(self.tenant, &self.seen, SEEN_WAIT).await {

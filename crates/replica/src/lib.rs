@@ -33,5 +33,6 @@ pub mod shape;
 pub mod telemetry;
 pub mod wait;
 pub mod world;
+pub mod write_delay;
 
 pub use node::{ControlGroup, DataGroup, Node};

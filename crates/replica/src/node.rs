@@ -109,6 +109,7 @@ pub struct Node {
     pub auth: Auth,
     /// The deliveries and uses of tables that this node has counted.
     pub ledger: Ledger,
+    pub write_delay: crate::write_delay::WriteDelay,
     pub clocks: Arc<Clocks>,
     /// The log clock: the time according to the entries of the region's log.
     pub log_clock: Arc<LogClock>,
@@ -168,12 +169,13 @@ impl Node {
         command: &Command,
     ) -> Result<Outcome, ProposeFailed> {
         let group = self.data.get(&group).ok_or(ProposeFailed::NoLeader)?;
+        let encoded = encode_sized(command, COMMAND_BYTES);
         if let Some(delay_ms) = self.known.with(|topology| topology.write_delay_ms(tenant))
             && matches!(command, Command::Write(_) | Command::Guarded(_) | Command::Exact(_))
         {
-            Box::pin(tokio::time::sleep(Duration::from_millis(delay_ms))).await;
+            Box::pin(self.write_delay.wait(Duration::from_millis(delay_ms), encoded.len())).await?;
         }
-        let done = group.proposer.propose(tenant, encode_sized(command, COMMAND_BYTES).into()).await?;
+        let done = group.proposer.propose(tenant, encoded.into()).await?;
         outcome(&done.result)
     }
 

@@ -11,7 +11,7 @@ pub fn failed(failure: ProposeFailed) -> Problem {
     let unavailable = |reason, detail: &str| Problem::unavailable(reason, detail, RETRY_AFTER);
     match failure {
         ProposeFailed::NoLeader => {
-            unavailable(Unavailable::NoQuorum, "no majority of this region can be reached; nothing was done")
+            unavailable(Unavailable::NoQuorum, "no majority of this data's replicas can be reached; nothing was done")
         }
         ProposeFailed::Unknown => unavailable(
             Unavailable::Timeout,

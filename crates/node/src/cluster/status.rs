@@ -236,7 +236,7 @@ impl Overview {
         Ok(self.node.exposures()?.into_iter().map(stuck).collect())
     }
 
-    /// Reports nodes that do not respond or take no requests, unless that is intended.
+    /// Reports nodes that do not respond or are not ready, unless that is intended.
     fn stuck_nodes(&self, peers: &BTreeMap<NodeId, Probe>) -> Vec<Stuck> {
         let silent = self.silent_regions(peers);
         let mut stuck: Vec<Stuck> = silent
@@ -269,7 +269,7 @@ impl Overview {
                 Some(Probe::Reported(Report { not_ready: Some(why), .. }))
                     if is_active && topology.is_serving(region.id) =>
                 {
-                    Some(Stuck { what, why: format!("accepts no requests: {why}"), since_ms: None })
+                    Some(Stuck { what, why: format!("is not ready: {why}"), since_ms: None })
                 }
                 _ => None,
             }

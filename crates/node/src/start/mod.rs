@@ -148,6 +148,7 @@ impl Running {
         }
         let bootstrap = start.bootstrap.take();
         let node = Arc::new(Node {
+            write_delay: replica::write_delay::WriteDelay::default(),
             known: start.topology.clone(),
             described: Default::default(),
             shape: Shape { partitions: described.partitions, groups: described.groups },
