@@ -115,9 +115,9 @@ pub struct State {
     /// The digest of the control plane's objects, in hexadecimal; empty for other groups.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub objects: String,
-    /// A digest for each tenant that has come to the region as a copy, or has left it. No increment leads across a change.
+    /// The [states](machine::backups::bridge::copy_of) of moved tenants.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub copies: BTreeMap<u64, String>,
+    pub copies: BTreeMap<u64, Vec<String>>,
 }
 
 impl State {

@@ -5,7 +5,7 @@ use crate::bed::{Bed, RESERVE, holdfast, said, until};
 use crate::client::Client;
 use crate::growth::operator::free_addresses;
 use crate::people::{self, person, record};
-use crate::restores::{destroy, restore};
+use crate::restores::{destroy, restore, start};
 use model::cluster::Cluster;
 use serde_json::json;
 use std::fs;
@@ -182,6 +182,40 @@ async fn a_moment_between_moves_to_added_groups_is_restored() {
     site.has("eu-1", "between").await;
     site.app("eu-1").get(&record("acme", "after")).await.is(404);
     site.write("eu-1", "anew").await;
+}
+
+#[tokio::test]
+async fn the_moments_on_both_sides_of_a_hand_over_are_restored() {
+    let mut site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
+    site.write("eu-1", "old").await;
+    back_up(&site.bed, &site.admin);
+    done(&site.run("tenants move acme --regions us --yes --no-wait"));
+    // The time after the last write but one is before the barrier.
+    let mut written = Vec::new();
+    until("us has the tenant", async || {
+        let (path, at) = (record("acme", &written.len().to_string()), now().await);
+        let status = site.app("eu-1").put(&path, json!({"fields": {"name": "late"}})).await.status;
+        written.extend((status == 201).then_some((path, at)));
+        (status == 403).then_some(())
+    })
+    .await;
+    let after = now().await;
+    site.finish();
+    let ((_, before), earlier) = written.split_last().unwrap();
+    for (at, owner, expected) in [(&after, "us-1", &written[..]), (before, "eu-1", earlier)] {
+        for node in ["eu-1", "us-1"] {
+            destroy(&mut site.bed, node);
+        }
+        for node in ["eu-1", "us-1"] {
+            let said = done(&restore(&site.bed, node, &["--at", at]));
+            assert!(!said.contains("gap") && !said.contains("lacks"), "{node}: {said}");
+        }
+        start(&mut site.bed, &["eu-1", "us-1"]).await;
+        site.has(owner, "old").await;
+        for (path, _) in expected {
+            site.app(owner).get(path).await.is(200);
+        }
+    }
 }
 
 #[tokio::test]

@@ -244,21 +244,6 @@ fn manifest(bed: &Bed, number: u64) -> Value {
     serde_json::from_str(fs::read_to_string(path).unwrap().lines().next().unwrap()).unwrap()
 }
 
-/// A region that was cut off has the holds and tables of that time only in the increments of later backups.
-#[tokio::test]
-async fn the_control_plane_has_an_increment_where_a_move_leaves_a_gap_in_the_data() {
-    let bed = backed_up("eu,us", "1").await;
-    let admin = people::first(&bed, &bed.client("eu-1")).await;
-    admin.post("/v1/tenants", json!({"name": "acme", "allowed_regions": ["eu"]})).await.is(201);
-    let before = back_up(&bed, &admin)["number"].as_u64().unwrap();
-    done(&run(&bed, &admin, &["tenants", "move", "acme", "--regions", "us", "--yes"]));
-    let after = back_up(&bed, &admin)["number"].as_u64().unwrap();
-    let gap = (before + 1..=after).map(|number| manifest(&bed, number)).find(|one| one["continues"] == false);
-    let gap = gap.expect("the move leaves a gap");
-    assert!(gap["parts"]["control"]["news"].is_object(), "{gap:#}");
-    done(&holdfast(&["backup", "verify", "--config", &bed.config("eu-1"), "--identity", &bed.path("backup.key")]));
-}
-
 /// Returns the number of rows of the groups in the last full backup.
 fn rows_in_full_backup(bed: &Bed, admin: &Client) -> u64 {
     let made: Value = serde_json::from_str(&done(&run(bed, admin, &["backup", "now", "--full", "--json"]))).unwrap();

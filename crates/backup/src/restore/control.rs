@@ -16,8 +16,8 @@ use machine::control::gaps::{Gap, Tables};
 use machine::control::{Control, undo};
 use machine::keys;
 use model::cluster::Cluster;
-use model::{TableId, TenantId};
-use std::collections::BTreeMap;
+use model::{TableId, Tenant, TenantId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -33,6 +33,8 @@ pub(super) struct Plane {
     pub(super) control: Control,
     /// The tables whose data the chain has.
     pub(super) tables: Tables,
+    /// The tenants that have left the region between the point in time and the end of the chain.
+    pub(super) left: BTreeSet<TenantId>,
     /// The size of the audit log at which damage has kept the objects from reaching the point in time.
     pub(super) stopped_at: Option<u64>,
     /// The changes of that retention, by the index of the first link of the chain that they apply to.
@@ -117,13 +119,19 @@ impl Source {
         let here =
             here.with_context(|| format!("region {} was not in the cluster at that moment", self.catalog.region))?;
         let mut tables = at_end.tables_in(here);
+        let has_left = |owner: &&Arc<Tenant>| {
+            let is_gone = at_end.tenants.get(&owner.id).is_some_and(|later| !later.allows(here));
+            owner.allows(here) && is_gone && at_end.topology.epoch > control.topology.epoch
+        };
+        let left: BTreeSet<TenantId> = control.tenants.values().filter(has_left).map(|owner| owner.id).collect();
+        tables.extend(control.tables_in(here).into_iter().filter(|(tenant, _)| left.contains(tenant)));
         // A table that the backups cover and do not know yet had no records here, or has been destroyed since.
         if Some(chain.last.moment_ms) >= self.at_ms {
             let is_unknown = |of: &(TenantId, TableId)| at_end.all_tables(of.0).all(|table| table.id != of.1);
             tables.extend(control.tables_in(here).into_iter().filter(is_unknown));
             tables.retain(|(tenant, table)| control.gap(here, *tenant, *table) != Some(Gap::All));
         }
-        Ok(Plane { control, cluster, tables, stopped_at, history: histories.changes })
+        Ok(Plane { control, cluster, tables, left, stopped_at, history: histories.changes })
     }
 
     /// Replays later backups until the control plane is past the point in time, since a region that was cut off learns

@@ -96,6 +96,7 @@ impl Source {
         let here = Origin::new(region.context("the backup describes another cluster")?.id, chain.last.incarnation);
         let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.catalog.region.as_str(), group);
         let mut rebuild = Rebuild::new(group, NO_ORIGIN, cluster.partitions, space, log_writer)?;
+        rebuild.left.clone_from(&plane.left);
         let mut mark: Mark = rebuild.marked()?.as_deref().map(decode).transpose()?.unwrap_or_default();
         // The backups before a group was added have no part for it.
         mark.segment = mark.segment.max(

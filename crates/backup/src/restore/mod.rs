@@ -44,7 +44,7 @@ impl Source {
     }
 
     /// Like [`Self::chain`], but takes the last backup before a point in time that none covers: regions do not fail at
-    /// the same time, and a tenant's move or a snapshot leaves a gap.
+    /// the same time, and a snapshot leaves a gap.
     pub fn region_chain(&self) -> anyhow::Result<Chain> {
         let Some((numbers, at_ms)) = self.catalog.numbers(0)?.zip(self.at_ms) else { return self.chain() };
         let ends = |last: &crate::Manifest| {

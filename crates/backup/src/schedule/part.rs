@@ -77,8 +77,7 @@ impl Source {
             if owned.contains(&node.partition_of(*tenant))
                 && let Some(owner) = control.tenants.get(tenant)
             {
-                let copy = bridge::copy_of(&*space, owner, residence, node.region.id)?;
-                now.copies.extend(copy.map(|digest| (tenant.get(), hex::encode(digest))));
+                now.copies.insert(tenant.get(), bridge::copy_of(&*space, owner, residence, node.region.id)?);
             }
         }
         before.partitions.retain(|partition, _| now.partitions.contains_key(partition));

@@ -234,7 +234,10 @@ impl BackupWriter {
                 return Err(io::Error::new(io::ErrorKind::NotFound, "data has moved since the last backup"));
             }
             let before: BTreeMap<_, _> = self.last_states().flat_map(|state| &state.copies).collect();
-            let has_same_copies = before == states.values().flat_map(|(now, _)| &now.copies).collect();
+            let unmoved = vec![String::new()];
+            let has_same_copies = states.values().flat_map(|(now, _)| &now.copies).all(|(tenant, now)| {
+                before.get(tenant).copied().unwrap_or(&unmoved).iter().any(|state| now.contains(state))
+            });
             manifest.continues &= !has_moved || has_same_copies && control.edition >= since::HEALING;
             manifest.bridges = has_moved && manifest.continues;
         }

@@ -1,6 +1,6 @@
 //! Increments across a move. A restore to a time in one leaves each partition where the backup before had it.
 
-use crate::command::residence::Presence;
+use crate::command::residence::{Fill, Presence, Role};
 use crate::keys;
 use crate::state::ownership::{Ownerships, Route};
 use crate::state::rows::{Owner, owner_of};
@@ -18,24 +18,28 @@ pub fn routes(space: &dyn StateStore, mut emit: impl FnMut(Write<'_>) -> io::Res
     routes.try_for_each(|(partition, route)| emit((keys::META, &keys::route(partition), Update::Put(&encode(&route)))))
 }
 
-/// Returns a digest that changes when a moved tenant becomes or ceases to be the region's, or is copied again.
-/// An unfinished copy of another region's tenant has none, because a restore erases it.
+/// Returns the states of a moved tenant that a backup can stand for. An increment leads from one backup to the next if
+/// they share one. A whole copy of another region's tenant has two, so it links both sides of a hand-over.
+///
+/// The empty text is the state of a tenant that was never moved, and of an unfinished copy, which a restore erases.
 pub fn copy_of(
     space: &dyn StateStore,
     owner: &Tenant,
     residence: &Residence,
     here: RegionId,
-) -> io::Result<Option<[u8; 32]>> {
+) -> io::Result<Vec<String>> {
     let row = space.get(keys::DUTY, &keys::presence(owner.id))?;
     let presence: Presence = row.as_deref().map(stored).transpose()?.unwrap_or_default();
-    let fact = if !owner.allows(here) {
-        residence.former.contains(&here).then(|| encode(&(false, &residence.cut)))
-    } else if presence.role.is_whole() {
-        (!presence.copied.is_empty()).then(|| encode(&(true, presence.copied)))
-    } else {
-        row
-    };
-    Ok(fact.map(|fact| blake3::hash(&fact).into()))
+    let digest = |bytes: &[u8]| blake3::hash(bytes).to_string();
+    let is_whole = presence.role.is_whole() || matches!(presence.role, Role::Filling(Fill { next: None, .. }));
+    let whole =
+        is_whole.then(|| if presence.copied.is_empty() { String::new() } else { digest(&encode(&presence.copied)) });
+    if owner.allows(here) {
+        return Ok(vec![whole.unwrap_or_else(|| digest(&encode(&presence)))]);
+    }
+    let absent =
+        if residence.former.contains(&here) { digest(&encode(&(false, &residence.cut))) } else { String::new() };
+    Ok(whole.filter(|_| row.is_some()).into_iter().chain([absent]).collect())
 }
 
 /// Returns the rows of an increment that `group` restores. `is_own` says whether that group wrote it.

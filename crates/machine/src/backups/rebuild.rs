@@ -25,7 +25,7 @@ use model::codec::encode;
 use model::{GroupId, Hlc, Origin, PartitionId, Record, TableId, TenantId, VersionVector};
 use replication::convergence::{self, Sum};
 use replication::{Change, Content};
-use std::collections::{BTreeMap, VecDeque, btree_map};
+use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -46,6 +46,9 @@ pub struct Rebuild {
     here: Origin,
     /// The point in time to restore; later changes are left out.
     until: Option<Hlc>,
+    /// The tenants that left the region after that time. Their changes that arrived later have no content, and are left
+    /// out so that the region pulls them again.
+    pub left: BTreeSet<TenantId>,
     /// The group's clock before the increment, and in each partition since. It dates versions and conflicts.
     began: Hlc,
     clocks: BTreeMap<PartitionId, Hlc>,
@@ -190,6 +193,7 @@ impl Rebuild {
             changes_bytes: 0,
             here: origin,
             until: None,
+            left: BTreeSet::new(),
             began: Hlc::ZERO,
             clocks,
             reached,
@@ -246,7 +250,8 @@ impl Rebuild {
             return self.rows.put((keyspace, key, value));
         };
         let change: Change = stored(value)?;
-        if self.until.is_some_and(|until| change.header.hlc > until) {
+        let is_bare = matches!(change.content, Content::Withheld(_)) && self.left.contains(&change.header.tenant);
+        if self.until.is_some_and(|until| change.header.hlc > until || is_bare) {
             return Ok(());
         }
         self.changes

@@ -4,6 +4,7 @@
 
 use super::copy;
 use super::report::{Inspect, State, has_indexes};
+use futures::future::join_all;
 use machine::command::{Command, Outcome};
 use machine::compat::since;
 use machine::control::gaps::Gap;
@@ -11,6 +12,7 @@ use machine::regions::residence::{Action, Fill, Presence, ResidenceCommand, Resi
 use model::topology::Residence;
 use model::{RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::Node;
+use replica::holdings::{BackUp, BackupState};
 use replica::wait::SEEN_WAIT;
 use replica::wait::throttled;
 use std::collections::BTreeSet;
@@ -80,10 +82,27 @@ async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<
     if !residence.former.contains(&here) {
         return Ok(None);
     }
+    if presence.as_ref().is_some_and(|own| own.role == Role::Closed) && is_backing_up(node, owner.id, residence).await {
+        return Ok(None);
+    }
     let is_done = presence.is_some_and(|own| {
         own.role == Role::Left && (own.epoch >= residence.epoch || !residence.leaving.contains(&here))
     });
     Ok((!is_done).then_some((residence.epoch, Action::Erase)))
+}
+
+/// Returns whether the backup after a hand-over is running. It needs the tenant's last changes, or else no time since
+/// the backup before can be restored.
+async fn is_backing_up(node: &Node, tenant: TenantId, residence: &Residence) -> bool {
+    // In a later epoch the coordinator may demand another tenant's backup, and each demand would restart the other.
+    if node.topology().epoch != residence.epoch || node.control().edition < since::HEALING {
+        return false;
+    }
+    let (request, mut asked) = (BackUp { epoch: residence.epoch, tenant }, Vec::new());
+    for member in node.region_nodes().iter() {
+        asked.push(node.call(member.id, &request));
+    }
+    join_all(asked).await.iter().any(|state| matches!(state, Ok(BackupState::Running)))
 }
 
 /// Returns whether a residence is the present one. A node that has rejoined passes through the earlier ones.

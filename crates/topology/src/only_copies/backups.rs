@@ -39,8 +39,8 @@ impl Inquiry<'_> {
         }
     }
 
-    /// Has the regions of a move backed up, and returns those that are at it. A move leaves a gap in their
-    /// backups, and no later point in time can be restored until the next one. A failure shows in the status.
+    /// Has the regions of a move backed up, and returns those that are at it. A failure shows in the
+    /// status, and leaves a gap.
     pub async fn close_gaps(&self, tenant: TenantId, regions: Vec<RegionId>) -> Vec<String> {
         let (topology, mut waiting) = (self.facts.topology, Vec::new());
         for region in regions.into_iter().filter(|_| !self.has(crate::defects::MOVED_WITHOUT_BACKUP)) {

@@ -215,7 +215,7 @@ impl Mover<'_> {
         self.await_backups(&regions).await
     }
 
-    /// Keeps the gap short that the hand-over leaves in the backups of regions that come or leave.
+    /// Has the regions that come or leave backed up on both sides of the hand-over, so that increments lead across it.
     async fn await_backups(&self, regions: &[RegionId]) -> Waited<()> {
         unless(Inquiry::for_step(&self.manager.node, self.facts).close_gaps(self.owner.id, regions.to_vec()).await)
     }
