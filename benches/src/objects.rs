@@ -44,6 +44,9 @@ pub struct Options {
     /// The size of the object by which memory is measured. Default: 5000; 200 with --quick.
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u64).range(1..=5_368))]
     large_mb: Option<u64>,
+    /// The number of further recordings of 1 KiB that the bucket has before the repair.
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    stored_recordings: u64,
     /// The drives of each node of MinIO: with 2 it stores twice the bytes of an object, with 1 one and a half times.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=2))]
     minio_drives: u8,
@@ -108,6 +111,9 @@ pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
         objects.records = Some(records::run(&store, &endpoint, asked.rounds, lasting, asked.bytes_max()).await?);
     }
     if wanted(Part::Repair) {
+        if options.stored_recordings > 0 {
+            repair::fill(&endpoint, options.stored_recordings).await?;
+        }
         objects.repair = Some(repair::run(store.into_lab(), endpoint, if asked.quick { 32 } else { 256 }).await?);
     }
     Ok(objects)

@@ -1,7 +1,6 @@
 //! Measures how old the last backup is while a node is filled, and how long it takes to bring that node back.
 //!
-//! Everything is restored from increments in a distant bucket, which takes longer than from a full backup.
-//! The restore compares its result
+//! It is restored from a distant bucket: from increments alone, and from a full backup. The restore compares its result
 //! with the hashes of the living node, and fails otherwise.
 
 use crate::cluster::Lab;
@@ -36,9 +35,10 @@ const COVERED_WITHIN: Duration = Duration::from_secs(900);
 /// Prints a row for each size.
 pub async fn run(binary: &Path, home: &Path, gigabytes: &[f64], increments: usize) -> Result<()> {
     println!(
-        "| values GB | backups | their GB | at risk with 500 writes/s, s | restored in s | ready after s | memory MB |"
+        "| values GB | backups | their GB | at risk with 500 writes/s, s | full backup, s | start after a crash, s \
+         | restore from increments, s | its memory MB | from the full backup, s | its memory MB |"
     );
-    println!("|--:|--:|--:|--:|--:|--:|--:|");
+    println!("|{}", "--:|".repeat(10));
     for gigabytes in gigabytes {
         measure(binary, &tempfile::tempdir_in(home)?.path().join("cluster"), *gigabytes, increments).await?;
     }
@@ -54,9 +54,31 @@ async fn measure(binary: &Path, folder: &Path, gigabytes: f64, increments: usize
     lab.start().await?;
     let store = Holdfast::over(lab, 1).await?;
     at_risk(&store, fill(&store, (gigabytes * 1e9) as usize / RECORD_BYTES, increments)).await?;
-    let steady_s = at_risk(&store, write_steadily(&store)).await?;
-    let count = last_backup(&store).await?.0;
+    let steady_s = at_risk(&store, write_steadily(&store, "steady")).await?;
+    let ((count, at_ms), stored) = (last_backup(&store).await?, size_bytes(&backups) as f64 / 1e9);
+    let began = Instant::now();
+    back_up(&store, true).await?;
+    let (full_s, full_ms) = (began.elapsed().as_secs_f64(), last_backup(&store).await?.1);
+    // The backup has flushed everything, so there would be no log to replay.
+    write_steadily(&store, "late").await?;
     let mut lab = store.into_lab();
+    lab.kill();
+    let began = Instant::now();
+    lab.start().await?;
+    let mut row = format!(
+        "| {gigabytes} | {count} | {stored:.1} | {steady_s:.1} | {full_s:.0} | {:.1} |",
+        began.elapsed().as_secs_f64()
+    );
+    for at_ms in [at_ms, full_ms] {
+        row += &restore(binary, folder, &mut lab, at_ms).await?;
+    }
+    println!("{row}");
+    Ok(())
+}
+
+/// Returns the cells with the time until the node is ready, and with the memory of the restore.
+async fn restore(binary: &Path, folder: &Path, lab: &mut Lab, at_ms: u64) -> Result<String> {
+    let (backups, identity) = (folder.join("backups"), folder.join("backup.key"));
     lab.kill();
     std::fs::remove_dir_all(lab.first("data"))?;
     let (listener, credentials) = (tokio::net::TcpListener::bind("127.0.0.1:0").await?, folder.join("s3.credentials"));
@@ -64,15 +86,13 @@ async fn measure(binary: &Path, folder: &Path, gigabytes: f64, increments: usize
     let (began, mut restore) = (Instant::now(), Command::new(binary));
     restore.args(["restore", "region", "--config"]).arg(lab.first("node.toml")).arg("--identity").arg(identity);
     restore.args(["--from", "s3://backups", "--endpoint", &format!("http://{}", listener.local_addr()?)]);
+    restore.args(["--at", &jiff::Timestamp::from_millisecond(at_ms.try_into()?)?.to_string()]);
     let memory_mb = tokio::select! {
         served = crate::bucket::serve(listener, &backups, DISTANCE) => bail!("the bucket has stopped: {served:?}"),
         memory_mb = peak_memory_mb(restore.arg("--credentials").arg(credentials)) => memory_mb?,
     };
-    let restored_s = began.elapsed().as_secs_f64();
     lab.start().await?;
-    let (ready_s, stored) = (began.elapsed().as_secs_f64(), size_bytes(&backups) as f64 / 1e9);
-    println!("| {gigabytes} | {count} | {stored:.1} | {steady_s:.1} | {restored_s:.0} | {ready_s:.0} | {memory_mb} |");
-    Ok(())
+    Ok(format!(" {:.0} | {memory_mb} |", began.elapsed().as_secs_f64()))
 }
 
 /// Runs a command to its end, and returns the most memory that it had.
@@ -96,8 +116,8 @@ async fn last_backup(store: &Holdfast) -> Result<(u64, u64)> {
     Ok((found["last"]["number"].as_u64().unwrap_or(0), found["last"]["moment_ms"].as_u64().unwrap_or(0)))
 }
 
-async fn back_up(store: &Holdfast) -> Result<()> {
-    let requested = store.ask(Method::POST, "/v1/backups").await?;
+async fn back_up(store: &Holdfast, is_full: bool) -> Result<()> {
+    let requested = store.ask(Method::POST, &format!("/v1/backups?full={is_full}")).await?;
     while Some(last_backup(store).await?.1) < requested["requested_ms"].as_u64() {
         tokio::time::sleep(Duration::from_millis(3)).await;
     }
@@ -138,16 +158,16 @@ async fn fill(store: &Holdfast, records: usize, increments: usize) -> Result<()>
         for numbers in numbers.chunks(RECORDS) {
             client.create_all(&numbers.iter().copied().map(record).collect::<Vec<_>>()).await?;
         }
-        back_up(store).await?;
+        back_up(store, false).await?;
     }
     Ok(())
 }
 
-async fn write_steadily(store: &Holdfast) -> Result<()> {
+async fn write_steadily(store: &Holdfast, prefix: &str) -> Result<()> {
     let (mut client, mut ticks) = (store.client(0, 0, Protocol::Http1).await?, tokio::time::interval(STEADY.0));
     for number in 0..STEADY.1 {
         ticks.tick().await;
-        client.write(&format!("steady-{number}"), &value(number)).await?;
+        client.write(&format!("{prefix}-{number}"), &value(number)).await?;
     }
     Ok(())
 }

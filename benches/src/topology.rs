@@ -41,8 +41,8 @@ pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Topology> {
     drop(folder);
     let mut moves = Vec::new();
     for size_mb in sizes_mb {
-        let folder = tempfile::tempdir_in(home)?;
-        moves.extend(moves::run(binary, folder.path(), rules, *size_mb, seconds).await?);
+        moves.extend(moves::run(binary, tempfile::tempdir_in(home)?.path(), rules, *size_mb, seconds).await?);
+        moves.push(moves::across_regions(binary, tempfile::tempdir_in(home)?.path(), rules, *size_mb, seconds).await?);
     }
     Ok(Topology { spread, moves })
 }

@@ -3,6 +3,7 @@
 use super::client::Endpoint;
 use super::transfers::{Direction, Load};
 use crate::cluster::Lab;
+use crate::process::resident_bytes;
 use anyhow::{Result, ensure};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -18,6 +19,20 @@ const POLL: Duration = Duration::from_millis(50);
 pub struct Repair {
     recordings: u64,
     seconds: f64,
+}
+
+/// Uploads small recordings, and prints how the rate and the memory develop.
+pub async fn fill(endpoint: &Endpoint, count: u64) -> Result<()> {
+    println!("| recordings | puts a second | memory of a node, MB |\n|--:|--:|--:|");
+    let mut stored = 0;
+    while stored < count {
+        let load = Load::new(1 << 10, count.div_ceil(10).min(count - stored) << 10);
+        let done = load.run(endpoint, Direction::Put, WITHIN).await?;
+        let memory = endpoint.processes.iter().try_fold(0, |most, id| resident_bytes(*id).map(|own| own.max(most)))?;
+        stored += done.count;
+        println!("| {stored} | {:.0} | {} |", done.count as f64 / done.seconds, memory / 1_000_000);
+    }
+    Ok(())
 }
 
 pub async fn run(mut lab: Lab, mut endpoint: Endpoint, count: u64) -> Result<Repair> {

@@ -1,4 +1,4 @@
-//! Measures a tenant's writes, and the memory of the nodes, while its partition moves and while its replica does.
+//! Measures a tenant's writes, and the memory of the nodes, while its partition, its replica or all of it moves.
 
 use super::operator::Operator;
 use crate::load::value;
@@ -25,7 +25,7 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(50);
 /// One move.
 #[derive(Clone, Debug, Serialize)]
 pub struct Move {
-    /// `partition` or `replica`.
+    /// `partition`, `replica` or `tenant`.
     pub kind: &'static str,
     /// The size of the tenant's values.
     pub size_mb: f64,
@@ -68,7 +68,7 @@ impl Writes {
 
 pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, size_mb: f64, seconds: f64) -> Result<[Move; 2]> {
     eprintln!("    one tenant with {size_mb} MB on four nodes");
-    let mut operator = Operator::start(binary, folder, rules, GROUPS, 1).await?;
+    let mut operator = Operator::start(binary, folder, rules, ("eu", GROUPS), 1).await?;
     operator.add_node("eu-4").await?;
     let (tenancy, home) = (operator.tenancies[0].clone(), operator.lab.description.home().get());
     let (source, target) = ((home + 1) % GROUPS, (home + 2) % GROUPS);
@@ -81,6 +81,22 @@ pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, size_mb: f6
     let leader = operator.settled().await?.into_iter().find(|node| node.leads.contains(&target));
     let drain = json!({"type": "drain", "node": leader.context("the tenant's group has no leader")?.name});
     Ok([partition, measure(&mut operator, "replica", &drain, size_mb, seconds).await?])
+}
+
+/// Measures the move to another region, until the old one has erased the tenant.
+pub async fn across_regions(
+    binary: &Path,
+    folder: &Path,
+    rules: Option<&Path>,
+    size_mb: f64,
+    seconds: f64,
+) -> Result<Move> {
+    let mut operator = Operator::start(binary, folder, rules, ("eu,us", GROUPS), 1).await?;
+    let tenancy = operator.tenancies[0].clone();
+    let move_to = |region: &str| json!({"type": "move_tenant", "tenant": tenancy.tenant, "regions": [region]});
+    operator.change(&move_to("eu")).await?;
+    operator.fill(&tenancy, size_mb).await?;
+    measure(&mut operator, "tenant", &move_to("us"), size_mb, seconds).await
 }
 
 async fn measure(
@@ -117,7 +133,7 @@ async fn measure(
     writes.sort_by_key(|(_, acknowledged)| *acknowledged);
     let rises: Vec<u64> = peaks.iter().zip(&before).map(|(peak, before)| peak - before).collect();
     let highest_mb = |all: &[u64]| all.iter().max().map_or(0.0, |bytes| *bytes as f64 / 1e6);
-    Ok(Move {
+    let measured = Move {
         kind,
         size_mb,
         seconds: (ended - began).as_secs_f64(),
@@ -126,7 +142,9 @@ async fn measure(
         memory_before_mb: highest_mb(&before),
         memory_peak_mb: highest_mb(&peaks),
         memory_rise_mb: highest_mb(&rises),
-    })
+    };
+    eprintln!("    {measured:.1?}");
+    Ok(measured)
 }
 
 /// Changes one record again and again, so that the tenant keeps its size.
@@ -153,7 +171,7 @@ async fn watch(processes: &[u32], peaks: &mut [u64]) -> Result<Infallible> {
 
 pub fn write_table(out: &mut impl std::fmt::Write, moves: &[Move]) -> std::fmt::Result {
     writeln!(out, "\n### Moves under load\n")?;
-    writeln!(out, "{CLIENTS} clients of the moved tenant write as fast as they can, on four nodes.")?;
+    writeln!(out, "{CLIENTS} clients of the moved tenant write as fast as they can.")?;
     writeln!(out, "Targets: a stall below 1,000 ms, at most 30 % of the writes lost, the same memory at each size.\n")?;
     writeln!(
         out,

@@ -57,10 +57,10 @@ impl Operator {
         binary: &Path,
         folder: &Path,
         rules: Option<&Path>,
-        groups: u16,
+        (regions, groups): (&str, u16),
         tenants: usize,
     ) -> Result<Self> {
-        let mut lab = Lab::with_groups(binary, folder, "eu", 3, rules, groups)?;
+        let mut lab = Lab::with_groups(binary, folder, regions, 3, rules, groups)?;
         lab.start().await?;
         let (admin, tenancies) = tenancy::create(&lab, tenants).await?;
         let mut operator = Self { lab, tenancies, admin: admin.within(REQUEST_WITHIN) };

@@ -35,7 +35,7 @@ pub struct Holding {
 
 pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, size_mb: f64) -> Result<Spread> {
     eprintln!("    {TENANTS} tenants with {size_mb} MB");
-    let mut operator = Operator::start(binary, folder, rules, GROUPS, TENANTS).await?;
+    let mut operator = Operator::start(binary, folder, rules, ("eu", GROUPS), TENANTS).await?;
     for tenancy in &operator.tenancies {
         operator.fill(tenancy, size_mb / TENANTS as f64).await?;
     }
