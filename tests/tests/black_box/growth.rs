@@ -1,4 +1,4 @@
-//! A cluster changes under load, by the commands of `docs/operate/topology.md` and `certificates.md`: one node becomes
+//! A cluster changes under load, by the commands of `docs/operate/topology.md`: one node becomes
 //! three and then five, two regions join, the tenants move, and the first region is removed.
 
 mod checks;

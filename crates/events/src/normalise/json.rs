@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn the_names_of_times_are_those_that_the_documentation_lists() {
-        let page = std::fs::read_to_string("../../docs/reference/senders.md").unwrap();
+        let page = std::fs::read_to_string("../../docs/reference/pipeline.md").unwrap();
         let list = TIME_FIELDS.map(|name| format!("`{name}`")).join(", ");
         assert!(page.contains(&format!("In this order: {list}.")), "{list}");
     }

@@ -198,9 +198,9 @@ fn the_examples_are_sound_and_their_tests_hold() {
         }
     }
     // Every sender in the documentation needs a test with a sample.
-    let page = std::fs::read_to_string("../../docs/reference/senders.md").unwrap().replace("\\|", "/");
-    let rows =
-        page.lines().take_while(|line| !line.starts_with("## ")).filter_map(|line| line.strip_prefix("| ")).skip(1);
+    let page = std::fs::read_to_string("../../docs/reference/pipeline.md").unwrap().replace("\\|", "/");
+    let section = page.split_once("\n## Senders\n").unwrap().1.split("\n#").next().unwrap();
+    let rows = section.lines().filter_map(|line| line.strip_prefix("| ")).skip(1);
     let rows: Vec<Vec<&str>> = rows.map(|row| row.split(" | ").collect()).collect();
     assert!(rows.len() > 20, "{rows:?}");
     for row in rows {
