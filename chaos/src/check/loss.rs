@@ -96,6 +96,7 @@ mod tests {
         assert!(check(&history, &held(&["a", "b"])).holds(), "unknown stays possible");
     }
 
+    // Invariant (durability): No acknowledged write is lost.
     #[test]
     fn a_lost_write_is_rejected() {
         let history = [create("a", 1, Outcome::Ok), create("b", 2, Outcome::Ok)];

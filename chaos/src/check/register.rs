@@ -120,6 +120,7 @@ mod tests {
         assert!(holds(&[write(1, 1, 10), write(2, 2, 9), read(Some(1), 11, 12)]), "concurrent writes: either may win");
     }
 
+    // Invariant (order): Reads and writes of a record are linearizable in a region.
     #[test]
     fn a_stale_read_is_rejected() {
         assert!(!holds(&[write(1, 1, 2), write(2, 3, 4), read(Some(1), 5, 6)]));

@@ -72,6 +72,7 @@ mod tests {
         assert!(!holds(&[write(1, 1, Outcome::Ok), write(2, 3, Outcome::Ok), read(Some(1), 5)]));
     }
 
+    // Invariant (order): Sessions never go back.
     #[test]
     fn a_session_that_goes_back_is_rejected() {
         let history = [write(1, 1, Outcome::Ok), write(2, 3, Outcome::Unknown), read(Some(2), 5), read(Some(1), 7)];

@@ -96,8 +96,11 @@ impl Proxies {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [api.proxies]")]
 struct Lists {
+    /// The proxies that send the PROXY protocol, version 1 or 2.
     proxy_protocol: Vec<String>,
+    /// The proxies that set the header `Forwarded`.
     forwarded: Vec<String>,
+    /// The proxies that set the header `X-Forwarded-For`.
     x_forwarded_for: Vec<String>,
 }
 

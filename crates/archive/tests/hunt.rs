@@ -156,6 +156,7 @@ fn hunted(archive: &Archive, span: Span, only: &[&str]) -> Vec<(AlertId, String)
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
+    // Invariant (detection): A hunt finds the alerts of live detection.
     #[test]
     fn a_hunt_finds_the_alerts_of_live_detection(
         acts in proptest::collection::vec((0..40_u64, 0..3_u8, 0..2_u8, 0..3_u8, 0..20_u64), 1..120),

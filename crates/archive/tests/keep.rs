@@ -46,6 +46,7 @@ fn copy(from: &Path, to: &Path) {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
+    // Invariant (detection): After any crash every event is in the archive once.
     #[test]
     fn after_any_crash_every_event_is_there_once(
         steps in proptest::collection::vec((1..40_u64, 0..4_u8), 1..10)
@@ -161,6 +162,7 @@ fn ten_days(folder: &Path) -> Archive {
     archive
 }
 
+// Invariant (detection): Events under legal hold are never deleted.
 #[test]
 fn days_leave_when_their_time_is_over_but_not_under_legal_hold() {
     let folder = tempfile::tempdir().unwrap();
@@ -200,6 +202,7 @@ fn a_full_disk_loses_the_oldest_first_and_says_so() {
     assert!(archive.leaving(&all_held, u64::MAX / 2).is_empty() && archive.is_stuck(&all_held, u64::MAX / 2));
 }
 
+// Invariant (tenants): A flood of events from one tenant does not shorten the retention of others.
 #[test]
 fn a_flood_costs_nobody_elses_days() {
     let folder = tempfile::tempdir().unwrap();

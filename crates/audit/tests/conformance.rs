@@ -110,6 +110,7 @@ fn base64(bytes: &[u8]) -> String {
     base64::engine::general_purpose::STANDARD.encode(bytes)
 }
 
+// Invariant (audit): Another implementation accepts our proofs and rejects a forged leaf.
 #[test]
 fn tlog_tiles_accepts_our_inclusion_proofs_and_rejects_a_forged_leaf() {
     let log = Log::new(700);

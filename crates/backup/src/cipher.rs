@@ -183,6 +183,7 @@ pub(crate) mod tests {
         }
     }
 
+    // Invariant (backups): A handover opens the files of one restore and no others.
     #[test]
     #[allow(deprecated, reason = "this is the kind that backups have")]
     fn a_handover_opens_the_files_that_the_zone_has_opened_and_no_others() {

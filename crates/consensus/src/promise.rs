@@ -12,6 +12,7 @@ use storage::Log;
 /// Describes a granted vote or an acknowledged entry in the reply to a [`transport::Service::Raft`] call that the
 /// replying node has not written. `log` must not show writes that are still queued. Returns `None` if there is no such
 /// thing, or if the log cannot be read.
+// Invariant (durability): A node has on disk what it tells its Raft group.
 pub fn broken_promise(request: &[u8], reply: &[u8], log: &dyn Log) -> Option<String> {
     let Request { group, body } = codec::decode(request).ok()?;
     let (vote, last) = match (body, codec::decode(reply).ok()?) {

@@ -22,11 +22,11 @@ pub type SetId = crate::id::SemanticHash;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RolloutLimits {
-    /// The time after which a set may leave shadow, in milliseconds.
+    /// The time for which changed rules run in shadow mode, in which they raise no alerts.
     pub shadow_ms: u64,
-    /// The number of events after which a set may leave shadow earlier.
+    /// The number of events after which shadow mode ends earlier.
     pub shadow_events: u64,
-    /// The time for which a newly active set is watched, in milliseconds.
+    /// The time for which rules that went live are watched and can be rolled back; a day by default.
     pub watch_ms: u64,
     /// The factor by which a rule may exceed its forecast.
     pub factor: f64,

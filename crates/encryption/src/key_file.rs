@@ -302,6 +302,7 @@ mod tests {
         assert_eq!(mode & 0o777, 0o600);
     }
 
+    // Invariant (encryption): At every step of a rotation the root key in use opens the data.
     #[test]
     fn at_every_step_of_a_rotation_the_root_key_in_use_opens_the_store_key() {
         let data = tempfile::tempdir().unwrap();

@@ -166,6 +166,7 @@ mod tests {
         check("192.0.2.1", "192.0.2.1");
     }
 
+    // Invariant (sessions): Failed logins of all regions add up for the lockout.
     #[test]
     fn failures_of_all_regions_add_up() {
         let both = failed(&[(EU, 10_000), (EU, 10_001), (US, 10_001)]);

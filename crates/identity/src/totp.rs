@@ -140,6 +140,7 @@ mod tests {
         }
     }
 
+    // Invariant (sessions): A one-time code works once.
     #[test]
     fn a_code_opens_once_and_one_step_either_way() {
         let now_ms = 1_800_000_000_000;

@@ -157,6 +157,7 @@ mod tests {
             .filter(|text| *text != b"\\0")
     }
 
+    // Invariant (backups): Every kind of row has a decision about backups and erasures.
     #[test]
     fn every_key_has_a_decision() {
         let is_known = |key: &[u8]| COMMON.iter().chain(OF_DATA).any(|kind| kind.1 == key);

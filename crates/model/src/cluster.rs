@@ -27,14 +27,16 @@ pub enum Environment {
 pub struct Cluster {
     /// The unique name. Nodes reject certificates of other clusters.
     pub name: String,
+    /// One of `development`, `qa`, `staging` and `production`. Drills refuse production.
     pub environment: Environment,
-    /// Number of partitions of the tenants' data. Never changes after creation.
+    /// The number of partitions of the tenants' data, 1 to 4096. It never changes.
     #[serde(default = "default_partitions")]
     pub partitions: u16,
-    /// Number of Raft groups per region at the creation. Partition `p` begins in group `p mod groups`.
+    /// The first number of Raft groups in each region, 1 to 64 and at most `partitions`. Partition `p` begins in group
+    /// `p mod groups`.
     #[serde(default = "default_groups")]
     pub groups: u16,
-    /// Number of detection shards per region, which its nodes divide among themselves.
+    /// The number of detection shards, 1 to 64, which the nodes of a region divide among themselves.
     #[serde(default = "default_detection_shards")]
     pub detection_shards: u16,
     /// The regions, in order of their ids.
@@ -51,7 +53,7 @@ pub struct Region {
     pub id: RegionId,
     /// The short name, such as `eu`.
     pub name: String,
-    /// The incarnation, raised when the region starts over because its disks were lost or restored from a backup.
+    /// A number that the cluster raises when the region starts over without its disks. Keep the default, 0.
     #[serde(default)]
     pub incarnation: u16,
     /// The nodes, in order of their ids.
@@ -65,14 +67,14 @@ pub struct Node {
     pub id: NodeId,
     /// The short name, such as `eu-1`.
     pub name: String,
-    /// The security zone, which is part of the node's certificate.
+    /// The security zone, which is part of the node's certificate; `protected` by default.
     #[serde(default = "default_zone")]
     pub zone: String,
-    /// The address for other nodes (QUIC over UDP).
+    /// The address for other nodes (QUIC over UDP), such as `10.1.0.11:7400`, or a name with a port.
     pub link: Address,
     /// The address for clients (HTTPS).
     pub api: Address,
-    /// The address for metrics and health checks (HTTP, on loopback or a private network).
+    /// The address for metrics and health checks (HTTP and HTTPS).
     pub metrics: Address,
 }
 
@@ -80,8 +82,11 @@ pub struct Node {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table: [[links]] with from, to and round_trip_ms")]
 pub struct ExpectedLink {
+    /// The name of one region.
     pub from: String,
+    /// The name of the other.
     pub to: String,
+    /// The round-trip time between them.
     pub round_trip_ms: u32,
 }
 

@@ -94,6 +94,7 @@ mod tests {
     }
 
     proptest! {
+        // Invariant (input): No decoder of stored or sent values panics.
         #[test]
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
             let _ = decode::<Record>(&bytes);

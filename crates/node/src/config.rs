@@ -1,4 +1,6 @@
 //! A node's configuration: one TOML file. Unknown keys are refused. Secrets are given as paths of files.
+//!
+//! `docs/generate.py` copies the comments of the keys into the manual.
 
 use backup::schedule::destination::BackupConfig;
 use encryption::RootSource;
@@ -29,14 +31,14 @@ pub struct Config {
     /// The absolute path of the file.
     #[serde(skip)]
     pub(crate) path: PathBuf,
-    /// This node's name in the cluster's description.
+    /// This node's name in `cluster.toml`.
     pub node: String,
-    /// The path of the cluster's description.
+    /// The path of `cluster.toml`.
     pub cluster: PathBuf,
     /// The folder for all data of this node.
     pub data: PathBuf,
-    /// Whether to detect with the rule pack that comes with Holdfast. A top-level key, because scripts append a
-    /// `[detection]` section to the file that `holdfast init` wrote.
+    // A top-level key, because scripts append a `[detection]` section to the file that `holdfast init` wrote.
+    /// Whether to detect with the built-in rules. The default is `false`; `holdfast init` writes `true`.
     #[serde(default)]
     pub rule_pack: bool,
     /// The folders and files that stored settings may read, besides `secrets` and `/var/log`.
@@ -78,7 +80,7 @@ pub struct Config {
 }
 
 /// The addresses that a node listens on. The default is its address in the cluster's description. If the description
-/// has a host name instead of an IP address, the default is the described port on all IPv4 addresses of this machine.
+/// has a host name instead of an IP address, the default is the described port on all addresses of this machine.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [listen]")]
 pub struct Listen {
@@ -107,12 +109,13 @@ pub struct Sockets {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [tls]")]
 pub struct Tls {
-    /// The certificate of the cluster's CA.
+    /// The certificate of the cluster's CA, or several while the CA is replaced.
     pub authority: PathBuf,
     /// This node's certificate for connections between nodes.
     pub certificate: PathBuf,
     /// The key of `certificate`.
     pub key: PathBuf,
+    /// The certificate for clients, from any CA that they trust.
     pub api_certificate: PathBuf,
     /// The key of `api_certificate`.
     pub api_key: PathBuf,
@@ -122,9 +125,10 @@ pub struct Tls {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [keys]")]
 pub struct Keys {
-    /// The file with the key that signs this region's audit checkpoints.
+    /// The file with the key that signs this region's audit checkpoints; the same on all its nodes.
     pub audit: PathBuf,
-    /// The root key that encrypts this node's data. Without it the data is not encrypted.
+    /// The root key that encrypts this node's data: a file, or a command that prints the key, such as
+    /// `["ask-the-vault", "eu-1"]`. Without it the data is not encrypted.
     pub root: Option<RootKeyLocation>,
 }
 
@@ -132,11 +136,11 @@ pub struct Keys {
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(from = "GivenTiming")]
 pub struct RaftTiming {
-    /// The time between two heartbeats of a leader.
+    /// The time between two heartbeats of a leader: at least 10, and less than 0.6 of `election_min_ms`.
     pub heartbeat_ms: u64,
-    /// The shortest time without a heartbeat after which a follower starts an election.
+    /// The shortest time that a follower waits before it starts an election.
     pub election_min_ms: u64,
-    /// The longest such time.
+    /// The longest such time. The wait begins after the leader's lease, which is as long.
     pub election_max_ms: u64,
 }
 
@@ -179,9 +183,9 @@ pub struct Telemetry {
     pub log: String,
     /// The URL of an OTLP collector (gRPC), such as `http://127.0.0.1:4317`. Without it, no traces are sent.
     pub otlp: Option<String>,
-    /// The file with the value of the header `Authorization` for the collector, such as `Bearer …`.
+    /// The file with the collector's `Authorization` header, such as `Bearer …`. A remote collector needs `https`.
     pub otlp_authorization: Option<PathBuf>,
-    /// The CA of an `https` collector, and this node's client certificate.
+    /// The files `ca`, `certificate` and `key` for an `https` collector. The default is the system's CAs.
     pub otlp_tls: ClientTls,
     /// The share of requests that are traced if the client does not decide, from 0 to 1.
     pub trace_ratio: f64,
@@ -224,7 +228,8 @@ impl Telemetry {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [metrics]")]
 pub struct Metrics {
-    /// The file with the token that scrapers send over HTTPS, as `Authorization: Bearer …`.
+    /// The file with a token of at least 16 bytes, which scrapers send over HTTPS as `Authorization: Bearer …`. Without
+    /// it, everybody who reaches the port can read the metrics.
     pub token: Option<PathBuf>,
 }
 
@@ -241,7 +246,7 @@ pub struct Api {
     /// The origins of web pages that may call the API, such as `https://app.example.com`. Without any, browsers block
     /// all pages.
     pub origins: Vec<String>,
-    /// The proxies that may report a client's address.
+    /// The proxies that may report a client's address; none by default.
     pub proxies: api::Proxies,
 }
 
@@ -249,13 +254,14 @@ pub struct Api {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [s3]")]
 pub struct S3 {
+    /// The address for clients of S3 (HTTPS), such as `0.0.0.0:7403`.
     pub listen: SocketAddr,
     /// The URL that clients are told. The default is the API's host with the port of `listen`.
     pub url: Option<String>,
-    /// The time for which a presigned link works at most, whatever it declares.
+    /// The longest time for which a presigned link works, whatever it declares; at most a week.
     #[serde(default = "S3::default_link_minutes")]
     pub link_minutes: u32,
-    /// The time after which a transfer that makes no progress is ended.
+    /// The time after which a transfer that makes no progress is ended; at most an hour.
     #[serde(default = "S3::default_stall_seconds")]
     pub stall_seconds: u32,
     /// The time that transfers get to finish when the node stops.
@@ -280,7 +286,7 @@ impl S3 {
     }
 
     const fn default_link_minutes() -> u32 {
-        12 * 60
+        720
     }
 
     const fn default_drain_seconds() -> u32 {
@@ -322,7 +328,7 @@ impl S3 {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [recordings]")]
 pub struct Recordings {
-    /// The room that recordings leave free on their disk. The default follows from the disk's size.
+    /// The room that recordings leave free. The default is a tenth of their disk, at least 2 GiB and at most half.
     pub reserve_mib: Option<u32>,
     /// The Unix socket of a ClamAV daemon, which every upload has to pass.
     pub scanner: Option<PathBuf>,
@@ -332,7 +338,7 @@ pub struct Recordings {
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [storage]")]
 pub struct Storage {
-    /// The size of the cache of decrypted and unpacked blocks, which all groups share.
+    /// The size of the cache of decrypted and unpacked blocks: at least 16 MiB, and 64 MiB by default.
     pub cache_bytes: usize,
 }
 
@@ -346,8 +352,8 @@ impl Default for Storage {
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [stop]")]
 pub struct Stop {
-    /// The time for which `/readyz` reports that the node is stopping while the node still accepts requests. It should
-    /// be a little longer than load balancers need to notice and send no more requests.
+    /// The time for which a stopping node still accepts requests while `/readyz` says `503`; at most 10 minutes. Make
+    /// it a little longer than the load balancer's check interval.
     pub notice_ms: u64,
 }
 

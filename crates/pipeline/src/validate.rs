@@ -92,6 +92,7 @@ mod tests {
         assert_eq!(source_of(&record(SourceKind::Syslog, "x")), None);
     }
 
+    // Invariant (tenants): No source can attribute events to another tenant.
     #[test]
     fn nobody_speaks_in_another_tenants_name() {
         let named = json!({"metadata": {"tenant_uid": "72f988bf"}}).to_string();

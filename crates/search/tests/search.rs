@@ -116,6 +116,7 @@ fn sql_counts_groups_and_compares() {
     }
 }
 
+// Invariant (tenants): No search text gives access to another tenant's events.
 #[test]
 fn no_trick_of_sql_reaches_another_tenant() {
     let folder = tempfile::tempdir().unwrap();

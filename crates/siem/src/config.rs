@@ -24,10 +24,10 @@ pub struct DetectionConfig {
     /// A list of networks (CSV or TOML: `network`, `country`) that locates the addresses of logins to the platform. The
     /// node reloads it when it changes.
     pub addresses: Option<PathBuf>,
-    /// The pipeline's topology of sources, transforms and sinks. It replaces `syslog_udp`, `syslog_tcp`, `file` and
-    /// `webhook`.
+    /// The file of sources, transforms and sinks, reloaded when it changes. It replaces `syslog_udp`, `syslog_tcp`,
+    /// `file` and `webhook`.
     pub pipeline: Option<PathBuf>,
-    /// The maximum size of the dead-letter queue in bytes.
+    /// The maximum size of the dead-letter queue, 256 MiB by default. Beyond it the oldest letters are deleted.
     pub dead_letters_bytes_max: u64,
     /// The address that receives syslog over UDP.
     pub syslog_udp: Option<SocketAddr>,
@@ -62,7 +62,7 @@ impl Default for DetectionConfig {
 pub struct BlocksConfig {
     /// The names or ids of the rules whose alerts block. Without any, no alert does.
     pub rules: Vec<String>,
-    /// The duration of such a block.
+    /// The duration of such a block; at most 30 days.
     #[serde(deserialize_with = "block_minutes")]
     pub minutes: u64,
     /// The networks that are never blocked, such as those of trunks and proxies.
@@ -99,7 +99,7 @@ fn networks<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Network>, D::Erro
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table: { url = \"https://…\", secret = \"FILE\" }")]
 pub struct Webhook {
-    /// The URL: `https://…`, or `http://` to this machine.
+    /// The URL: `https://…`, or `http://` to `127.0.0.1`.
     pub url: String,
     /// A file with the secret that signs the body (HMAC-SHA256).
     pub secret: PathBuf,
@@ -123,7 +123,7 @@ pub struct ArchiveConfig {
     pub enabled: bool,
     /// The retention in days, for tenants of the continuity classes 0 to 3.
     pub retention_days: [u32; 4],
-    /// The maximum size of all files in bytes. Beyond it, the oldest files are deleted, which is audited.
+    /// The maximum size of all files, 100 GiB by default. Beyond it the oldest are deleted, which is audited.
     pub max_bytes: u64,
     /// The legal holds: events that are kept regardless of their age.
     pub holds: Vec<LegalHold>,

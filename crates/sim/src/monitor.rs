@@ -67,6 +67,7 @@ impl Monitor {
     }
 
     /// Checks a row of a change log: no sequence number is issued twice.
+    // Invariant (topology): No sequence number is issued twice, wherever its partition moves.
     pub fn numbers_are_issued_once(&self, node: NodeId, row: &[u8]) {
         let Ok(Change { header, chain, .. }) = decode::<Change>(row) else { return };
         let (partition, origin, sequence) = (header.partition, header.origin, header.sequence);

@@ -139,6 +139,7 @@ fn check(directory: &Path, said: &Said) {
     assert!(rows.iter().map(|(key, _)| number(key)).eq(1..=applied), "keyspaces were flushed together");
 }
 
+// Invariant (durability): An acknowledged write survives kill −9 of the process.
 #[test]
 fn a_killed_writer_loses_nothing_that_it_acknowledged() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -168,6 +169,7 @@ fn a_killed_writer_loses_nothing_that_it_acknowledged() {
     }
 }
 
+// Invariant (durability): A full disk stops the process and loses nothing acknowledged.
 #[test]
 fn a_full_disk_stops_the_process_and_nothing_acknowledged_is_lost() {
     let directory = tempfile::tempdir().expect("a directory");

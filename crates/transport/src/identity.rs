@@ -237,6 +237,7 @@ mod tests {
         }
     }
 
+    // Invariant (encryption): A certificate of another cluster, environment, region or zone is refused.
     #[test]
     fn another_cluster_environment_region_or_zone_is_refused() {
         let ours: Identity = NAME.parse().expect("well formed");

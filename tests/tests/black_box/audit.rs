@@ -12,6 +12,7 @@ async fn entries(auditor: &Client, query: &str) -> Vec<Value> {
     list["entries"].as_array().unwrap().clone()
 }
 
+// Invariant (audit): Logins, views and changes are in the audit log with old and new values.
 #[tokio::test]
 async fn everything_that_happened_is_in_the_log_and_verifies() {
     let bed = Bed::start("eu", "1").await;

@@ -31,6 +31,7 @@ fn timings_that_fitted_the_defaults_of_the_first_release_are_accepted() {
     }
 }
 
+// Invariant (input): Wrong configuration is refused with file, line and reason.
 #[test]
 fn wrong_configuration_names_file_line_and_reason() {
     let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);

@@ -88,6 +88,7 @@ async fn filled(is_encrypted: bool) -> Bed {
     bed
 }
 
+// Invariant (encryption): No record, event, login or name is on the disk of a node with a root key.
 #[tokio::test]
 async fn a_copied_disk_shows_nothing() {
     let mut bed = filled(true).await;
@@ -123,6 +124,7 @@ pub fn write_key(path: &str, letter: char) {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600)).unwrap();
 }
 
+// Invariant (encryption): Wrong and lost keys destroy nothing.
 #[tokio::test]
 async fn wrong_and_lost_keys_are_explained_and_destroy_nothing() {
     let mut bed = Bed::start("eu", "1").await;

@@ -20,6 +20,7 @@ async fn ended(admin: &Client, id: u64) -> Value {
     until(&what, async || Some(erasure(admin, id).await).filter(|one| !one["ended_ms"].is_null())).await
 }
 
+// Invariant (erasure): Persons and tenants are erased in every region, and the audit log still verifies.
 #[tokio::test]
 async fn persons_and_tenants_leave_every_region_and_the_audit_log_holds() {
     let bed = Bed::start("eu,us", "1").await;

@@ -32,6 +32,7 @@ fn configure(bed: &Bed) {
     }
 }
 
+// Invariant (durability): No request fails and no acknowledged write is lost while nodes and regions come and go.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_grows_into_three_regions_and_the_first_one_is_removed() {
     let _alone = LARGE_CLUSTER.lock().await;

@@ -24,6 +24,7 @@ async fn refused(ask: crate::client::Ask, what: &str) {
     }
 }
 
+// Invariant (input): The running program returns problems for hostile requests, never 500.
 #[tokio::test]
 async fn hostile_requests_get_problems_and_never_a_server_error() {
     let bed = Bed::start("eu", "1").await;

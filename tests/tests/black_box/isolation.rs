@@ -75,6 +75,7 @@ async fn probe(who: &Client, tenant: &str, seen: &str) -> Vec<(String, u16, Stri
     found
 }
 
+// Invariant (tenants): Every route returns the same 404 for names of other tenants as for missing ones.
 #[tokio::test]
 async fn another_tenants_names_are_not_there() {
     let bed = Bed::start("eu", "1").await;

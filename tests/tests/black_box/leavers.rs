@@ -12,6 +12,7 @@ groups.support = { owner = "acme-ann", roles = [{ role = "reader", tables = ["co
 "#;
 const REQUEST: &str = "access request support --purpose support --why joining";
 
+// Invariant (sessions): A leaver is out in every region, and the login is never reused.
 #[tokio::test]
 async fn a_leaver_is_out_in_every_region_and_the_log_proves_each_step() {
     let bed = Bed::start("eu,us", "1").await;
@@ -83,6 +84,7 @@ async fn a_leaver_is_out_in_every_region_and_the_log_proves_each_step() {
     assert_eq!(signed, acts.map(|act| format!("access.{act}")));
 }
 
+// Invariant (sessions): No password is sent without TLS.
 #[test]
 fn no_password_is_sent_in_the_clear() {
     let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);

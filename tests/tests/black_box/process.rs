@@ -29,6 +29,7 @@ async fn read(client: &Client, key: &str) -> serde_json::Value {
     .await
 }
 
+// Invariant (durability): The built program keeps acknowledged writes over kill −9.
 #[tokio::test]
 async fn acknowledged_writes_survive_kill_and_restart() {
     let mut bed = Bed::start("eu", "1").await;

@@ -41,6 +41,7 @@ enum Age {
     Expired,
 }
 
+// Invariant (upgrades): A cluster that the first release stored opens whole.
 #[tokio::test]
 async fn the_first_release_s_cluster_opens_whole() {
     at(first::SOON, first::opens_whole(Age::Fresh)).await;
@@ -56,6 +57,7 @@ async fn the_second_release_s_cluster_opens_whole() {
     at(second::SOON, second::opens_whole(Age::Fresh)).await;
 }
 
+// Invariant (upgrades): A cluster that the second release stored opens whole, also years later.
 #[tokio::test]
 async fn the_second_release_s_cluster_opens_whole_years_later() {
     at(LATER, second::opens_whole(Age::Expired)).await;

@@ -132,6 +132,7 @@ impl People {
     }
 }
 
+// Invariant (backups): A lost cluster comes back as it was, without what was erased since.
 #[tokio::test]
 async fn three_regions_come_back_with_nothing_missing_twice_in_a_row() {
     let mut bed = backed_up("eu,us,ap", "1").await;

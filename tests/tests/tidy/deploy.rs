@@ -1,60 +1,16 @@
-//! Checks of what operators use: every setting is documented, alerts use existing metrics and fire when they should,
-//! and the systemd unit permits the documented folders.
+//! Checks of what operators use: alerts use existing metrics and fire when they should, and the systemd unit permits
+//! the documented folders.
 
-use crate::tree::{Tree, body, shipped};
+use crate::tree::{Tree, shipped};
 use crate::{clean, finds};
 use regex::Regex;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-const PAGE: &str = "docs/reference/configuration.md";
 const UNIT: &str = "deploy/holdfast@.service";
 const DROP_INS: &str = "deploy/drop-ins/";
 const INSTALL: &str = "docs/operate/install.md";
-/// The files with the types of `node.toml` and `cluster.toml`.
-const TYPES: [&str; 5] = [
-    "crates/node/src/config.rs",
-    "crates/siem/src/config.rs",
-    "crates/iam/src/accounts/logins.rs",
-    "crates/model/src/cluster.rs",
-    "crates/detection/src/rollout.rs",
-];
-
-/// Checks that every key of a type that is read from a file is in a table of the page.
-fn settings(tree: &Tree) -> Vec<String> {
-    let read = Regex::new(
-        r"(?s)#\[derive\([^)]*Deserialize[^)]*\)\]\n#\[serde\(deny_unknown_fields[^\n]*\npub struct (\w+) \{(.*?)\n\}",
-    )
-    .expect("the pattern is well formed");
-    let key = Regex::new(r"(?m)^    pub (\w+):").expect("the pattern is well formed");
-    let named = Regex::new(r"`(\w+)`").expect("the pattern is well formed");
-    let page = tree.get(PAGE).unwrap_or_default();
-    let first = |line: &str| line.trim_matches('|').split('|').next().unwrap_or_default().to_owned();
-    let cells: Vec<String> = page.lines().filter(|line| line.starts_with("| ")).map(first).collect();
-    let mut described: BTreeSet<&str> = BTreeSet::new();
-    described.extend(
-        cells.iter().flat_map(|cell| named.captures_iter(cell)).filter_map(|found| Some(found.get(1)?.as_str())),
-    );
-    // These types have no table of their own. Their keys are named in the text of the key that contains them.
-    let inside = ["LegalHold", "Webhook"];
-    let mut found = Vec::new();
-    for path in TYPES {
-        for type_of in read.captures_iter(body(tree.get(path).unwrap_or_default())) {
-            for (_, [key]) in key.captures_iter(&type_of[2]).map(|found| found.extract()) {
-                let is_there = described.contains(key)
-                    || page.contains(&format!("[{key}]"))
-                    || page.contains(&format!(".{key}]"))
-                    || inside.contains(&&type_of[1])
-                        && (page.contains(&format!("`{key}`")) || page.contains(&format!("{key} = ")));
-                if !is_there {
-                    found.push(format!("{PAGE}: {key} of {} is not described", &type_of[1]));
-                }
-            }
-        }
-    }
-    found
-}
 
 /// Checks that alerts use only metrics that the program has.
 fn metrics(tree: &Tree) -> Vec<String> {
@@ -127,13 +83,6 @@ fn planted_folders_are_found() {
 }
 
 #[test]
-fn every_setting_is_described() {
-    let tree = Tree::repository();
-    assert!(TYPES.iter().all(|path| tree.get(path).is_some_and(|text| text.contains("deny_unknown_fields"))));
-    clean(&settings(&tree));
-}
-
-#[test]
 fn alerts_ask_for_metrics_that_exist() {
     clean(&metrics(&Tree::repository()));
 }
@@ -150,9 +99,6 @@ fn alerts_are_raised_when_they_should_be() {
 
 #[test]
 fn planted_gaps_are_found() {
-    let code = "#[derive(Clone, Deserialize)]\n#[serde(deny_unknown_fields)]\npub struct Config {\n    /// A.\n    pub node: String,\n    pub raft: Raft,\n    pub data: PathBuf,\n}\n";
-    let page = "## node.toml\n| `node` | | its name |\n### `[raft]`\nAnd `data`.";
-    finds(settings, &[(TYPES[0], code), (PAGE, page)], &["data of Config"]);
     let metric = ("crates/replica/src/telemetry/metrics.rs", "gauge(\"holdfast_a\")");
     finds(metrics, &[metric, ("deploy/alerts.yml", "expr: holdfast_a > 1 or holdfast_b_bucket")], &["no holdfast_b"]);
 }

@@ -1,5 +1,5 @@
-//! Checks of documents: links lead to files, invariants and rules have their tests, and nothing names paths of the
-//! author's machine.
+//! Checks of documents: links lead to files, generated pages are current, rules have their tests, and nothing names
+//! paths of the author's machine.
 
 use crate::tree::{Tree, rust};
 use crate::{clean, finds};
@@ -39,32 +39,6 @@ fn join(folder: &str, target: &str) -> String {
         }
     }
     parts.join("/")
-}
-
-/// Checks that every invariant names an existing test.
-fn invariants(tree: &Tree) -> Vec<String> {
-    const PAGE: &str = "docs/invariants.md";
-    let mut found = Vec::new();
-    let rows = tree.get(PAGE).unwrap_or_default().lines().filter(|line| line.starts_with("| "));
-    let rows = rows.filter(|line| !line.contains("| held by |"));
-    let mut count = 0;
-    for row in rows {
-        count += 1;
-        let named = row.split('`').find(|part| part.contains("::")).and_then(|part| part.rsplit_once("::"));
-        let Some((file, test)) = named else {
-            found.push(format!("{PAGE}: no test is named: {row}"));
-            continue;
-        };
-        match tree.get(file) {
-            None => found.push(format!("{PAGE}: there is no {file}")),
-            Some(text) if !text.contains(&format!("fn {test}(")) => found.push(format!("{PAGE}: {file} has no {test}")),
-            Some(_) => {}
-        }
-    }
-    if count == 0 {
-        found.push(format!("{PAGE}: lists nothing"));
-    }
-    found
 }
 
 /// Checks that every rule that raises alerts is expected by a test case for its file.
@@ -125,17 +99,18 @@ fn sentences(tree: &Tree) -> Vec<String> {
     found
 }
 
-/// The page of invariants is only as good as the tests that it names.
 #[test]
-fn every_invariant_has_its_test() {
-    let tree = Tree::repository();
-    assert!(rust(&tree).count() > 100, "the repository was not found");
-    clean(&invariants(&tree));
+fn generated_pages_are_current() {
+    let output = std::process::Command::new("python3").args(["../docs/generate.py", "--check"]).output();
+    let output = output.expect("python3 is installed, as by ./dev test");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
 fn links_lead_somewhere() {
-    clean(&links(&Tree::repository()));
+    let tree = Tree::repository();
+    assert!(rust(&tree).count() > 100, "the repository was not found");
+    clean(&links(&tree));
 }
 
 #[test]
@@ -157,11 +132,6 @@ fn documents_have_one_sentence_a_line() {
 fn planted_documents_are_found() {
     finds(links, &[("docs/a.md", "[b](b.md) [c](../c.md#x) [d](https://d)"), ("c.md", "")], &["b.md is not there"]);
     finds(links, &[("docs/a.md", "```\n[b](b.md)\n```")], &[]);
-    let page =
-        "| invariant | held by |\n|---|---|\n| A | `x.rs::one` |\n| B | `x.rs::two` |\n| C | `y.rs::one` |\n| D | |";
-    let files = [("docs/invariants.md", page), ("x.rs", "fn one() {}")];
-    finds(invariants, &files, &["no two", "there is no y.rs", "no test is named"]);
-    finds(invariants, &[], &["lists nothing"]);
     let pair = "name: base\n---\nname: burst\ncorrelation:\n  rules: [base]\n---\nname: lone";
     let cases = "- name: x\n  expect: [burst]";
     let files = [("cluster/rules/a.yml", pair), ("cluster/rules/tests/a.yml", cases), ("cluster/rules/b.yml", "")];

@@ -51,6 +51,7 @@ fn refused(program: &Path) -> BTreeMap<usize, String> {
     errors
 }
 
+// Invariant (tenants): No record is reached without a verified session.
 #[test]
 fn neither_sessions_nor_scopes_are_made_up_and_no_record_is_reached_without() {
     for program in std::fs::read_dir("ui").unwrap() {

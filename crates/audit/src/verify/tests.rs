@@ -106,6 +106,7 @@ fn honest_logs_are_proven_at_every_size() {
     }
 }
 
+// Invariant (audit): Only entries before the signed one may be missing from an audit log.
 #[test]
 fn only_entries_before_the_signed_one_may_be_missing() {
     let (mut stored, checkpoint) = log(700);
@@ -198,6 +199,7 @@ fn an_inserted_forgery_is_found() {
     assert_eq!(found, [Finding::Surplus { tile, count: 1 }, Finding::Forged { index: 300 }]);
 }
 
+// Invariant (audit): A log that was edited and rehashed contradicts its checkpoint.
 #[test]
 fn a_forger_who_rehashes_everything_is_found_by_the_checkpoint() {
     let (mut stored, checkpoint) = log(600);
@@ -289,6 +291,7 @@ proptest! {
         prop_assert!(found);
     }
 
+    // Invariant (audit): Every edit of an entry is detected.
     #[test]
     fn no_edit_of_the_entries_goes_unnoticed(
         size in 2_u64..700,

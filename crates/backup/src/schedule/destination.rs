@@ -60,16 +60,17 @@ pub struct BackupConfig {
 pub struct BucketConfig {
     /// The URL of the S3 server.
     pub endpoint: String,
+    /// The region that requests are signed for.
     #[serde(default = "region")]
     pub region: String,
-    /// Whether the bucket's name is part of the host name (virtual-hosted style) instead of the path.
+    /// Whether the bucket's name is part of the host name. By default it is part of the path.
     #[serde(default)]
     pub virtual_host: bool,
     /// The file with the credentials, in the form of `~/.aws/credentials`.
     pub credentials: Option<PathBuf>,
     /// The profile in that file; without one, `default` or the only one.
     pub profile: Option<String>,
-    /// Whether the role of the machine, container or pod is used instead of a file.
+    /// Whether the role of the machine, container or pod is used. By default `credentials` is.
     #[serde(default)]
     pub role: bool,
     /// The CA certificate that verifies the server, if the system does not know it.

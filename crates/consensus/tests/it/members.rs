@@ -113,6 +113,7 @@ async fn founder_with_a_part_of_the_log(has_lost_log: bool) -> World {
     world
 }
 
+// Invariant (order): A node that lost its log does not elect itself.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_lost_its_log_does_not_elect_itself_from_a_part_of_it() {
     let careless = founder_with_a_part_of_the_log(false).await;

@@ -6,6 +6,7 @@ use consensus::{GroupOptions, Timing};
 use model::NodeId;
 use std::time::Duration;
 
+// Invariant (order): A linearizable read sees every acknowledged write.
 #[tokio::test(start_paused = true)]
 async fn whoever_has_applied_the_read_index_sees_every_acknowledged_write() {
     let world = World::founded(3).await;
@@ -53,6 +54,7 @@ async fn reads_are_stale(seed: u64, plant_early_votes: bool) -> bool {
     panic!("the others elect no leader");
 }
 
+// Invariant (order): A leader that was replaced gives no read index.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_was_replaced_gives_no_read_index() {
     for seed in 0..40 {
@@ -92,6 +94,7 @@ fn cut_off(world: &World, leader: u64, others: &[u64]) {
     world.network.partition(&[node(leader)], &Vec::from_iter(nodes(others)));
 }
 
+// Invariant (order): Unequal timeouts give no stale read.
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_longer_timeouts_counts_on_the_lease_of_its_followers() {
     let (mut world, leader, others) = slow_world().await;

@@ -110,6 +110,7 @@ fn honest(node: model::NodeId) -> GroupOptions {
     GroupOptions { timing, checkpoint_entries: 200, keep_bytes: 1_000, ..GroupOptions::new(GROUP, node) }
 }
 
+// Invariant (durability): An acknowledged write survives storms of crashes and cuts.
 #[tokio::test(start_paused = true)]
 async fn acknowledged_writes_survive_any_storm() {
     for seed in 100..104 {

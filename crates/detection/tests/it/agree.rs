@@ -36,6 +36,7 @@ fn compiled(program: &Program, event: &Event) -> Vec<usize> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
 
+    // Invariant (detection): Compiled rules match what plain evaluation matches.
     #[test]
     fn program_and_naive_evaluator_agree(
         rules in proptest::collection::vec(rule(), 1..10),

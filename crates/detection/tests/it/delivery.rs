@@ -200,6 +200,7 @@ fn as_delivered(come: Vec<Come>, plant: Plant) -> BTreeSet<AlertId> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
+    // Invariant (detection): Any delivery, through several streams and restarts, gives the same alerts.
     #[test]
     fn whatever_comes_when_and_how_often_the_same_alerts_stand(drawn in drawn()) {
         let (happened, come) = deliver(&drawn, Plant::Nothing);

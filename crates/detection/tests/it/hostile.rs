@@ -49,6 +49,7 @@ fn rule(detection: &str) -> String {
     format!("title: t\nlogsource: {{}}\ndetection:\n{detection}\n")
 }
 
+// Invariant (input): A small rule file never becomes large in memory.
 #[test]
 fn what_a_small_text_asks_for_is_bounded() {
     // A condition that names many selections many times.
@@ -285,6 +286,7 @@ fn kind(names: &'static [&'static str]) -> impl Strategy<Value = String> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 512, ..ProptestConfig::default() })]
 
+    // Invariant (input): No rule file, pipeline or test case causes a panic, and each error names a line.
     #[test]
     fn arbitrary_rule_files_are_read_or_refused_with_a_line_of_theirs(text in pieces(), noise in "\\PC{0,80}") {
         for text in [text, noise] {

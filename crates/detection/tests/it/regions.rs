@@ -102,6 +102,8 @@ fn alerts(rules: RuleSet, events: impl IntoIterator<Item = Event>) -> BTreeSet<(
 }
 
 proptest! {
+    // Invariant (detection): A pattern spread over regions is detected as in one region, and only match records are
+    // sent.
     #[test]
     fn what_is_spread_over_regions_is_seen_as_if_it_were_not(
         events in prop::collection::vec((0..1_500_000_u64, 0..3_u64, any::<bool>(), 0..3_usize), 0..60),

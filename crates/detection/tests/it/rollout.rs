@@ -238,6 +238,7 @@ fn a_set_in_shadow_counts_what_its_backtest_forecasts_while_the_old_one_raises()
 }
 
 proptest! {
+    // Invariant (detection): New rules go live only after their alerts were predicted.
     #[test]
     fn there_is_always_one_set_in_charge_and_every_set_that_came_goes(
         inputs in proptest::collection::vec((0_u8..8, 0_u64..3 * HOUR_MS, 0_u64..400), 0..60)

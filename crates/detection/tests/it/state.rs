@@ -273,6 +273,7 @@ fn a_late_event_that_completes_a_pending_window_is_told() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
+    // Invariant (detection): A detector restored from stored state continues as if it had never stopped.
     #[test]
     fn a_restart_at_any_point_changes_no_effect(drawn in drawn()) {
         prop_assert_eq!(run(&drawn, false, |_| {}), run(&drawn, true, |_| {}));

@@ -92,6 +92,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        // Invariant (input): No event panics the pipeline.
         #[test]
         fn arbitrary_bytes_never_panic(bytes: Vec<u8>, kind in 0..8_usize) {
             use SourceKind::{Audit, Badge, Ndjson, Otlp, Parsed, Syslog, SyslogFrom, Tuple};

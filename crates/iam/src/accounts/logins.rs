@@ -59,6 +59,7 @@ fn party(config: &Sessions, api_port: u16) -> anyhow::Result<RelyingParty> {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [sessions]")]
 pub struct Sessions {
+    /// The lifetime of a session, 1 to 1440. More than 720 has the effect of 720.
     pub lifetime_minutes: u32,
     /// A list of leaked passwords that nobody may choose: a SHA-1 hash in each line, sorted, as `Pwned Passwords` has
     /// them.
@@ -67,9 +68,10 @@ pub struct Sessions {
     pub passkey_domain: String,
     /// The origins of the pages that may use passkeys; by default the domain itself, with or without the API's port.
     pub passkey_origins: Vec<String>,
-    /// The identity providers, by name.
+    /// The identity providers, each in a section `[sessions.oidc.NAME]`.
     pub oidc: BTreeMap<String, ProviderConfig>,
-    /// The sessions that this node honours while no majority of all nodes confirms its accounts.
+    /// The sessions that this node honours without a majority of the control group: `local` (the default), `none` or
+    /// `all`.
     pub when_cut_off: Honoured,
 }
 

@@ -92,6 +92,7 @@ fn request(group: &str) -> AccessRequest {
     }
 }
 
+// Invariant (access): Access takes three approvals in their order, and nobody decides about their own.
 #[test]
 fn access_takes_three_people_in_their_order() {
     let desk = Desk::new();
@@ -120,6 +121,7 @@ fn access_takes_three_people_in_their_order() {
     assert!(access.steps.iter().all(|step| step.hash == access.hash(&desk.concept)));
 }
 
+// Invariant (access): An edit voids approvals.
 #[test]
 fn an_edit_voids_approvals_and_so_does_a_change_of_the_group() {
     let mut desk = Desk::new();

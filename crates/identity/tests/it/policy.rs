@@ -209,6 +209,7 @@ fn every_resource() -> impl Iterator<Item = Resource> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
+    // Invariant (access): Cached permissions equal the decisions of the policy.
     #[test]
     fn capability_says_what_cedar_says_and_fences_hold(account in any_account(), second_factor in any::<bool>()) {
         let subject = Subject::new(&account, second_factor);

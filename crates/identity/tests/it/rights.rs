@@ -124,6 +124,7 @@ fn allows(grants: &[Grant], action: Action, table: TableId, field: FieldId) -> b
     })
 }
 
+// Invariant (access): A member has the rights that were signed and are still in the group, and no others.
 #[test]
 fn a_member_may_do_exactly_what_was_signed_and_is_still_in_the_group() {
     let roles = || collection::vec(any_role(), 1..4);

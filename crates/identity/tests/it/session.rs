@@ -30,6 +30,7 @@ fn verify(keys: &SessionKeys, token: &str, account: &Account) -> Result<Session,
     keys.verify(token, home(), NOW_MS, |_| false, |_| Some(Arc::new(account.clone())))
 }
 
+// Invariant (sessions): A session works from its address only, until it expires.
 #[test]
 fn a_token_becomes_a_session_at_its_address_until_it_expires() {
     let (keys, carol) = (keys(&[1]), agent());
@@ -58,6 +59,7 @@ fn no_session_outlives_the_longest_life() {
     assert_eq!(issued.expires_ms, NOW_MS + LIFETIME_MS_MAX);
 }
 
+// Invariant (sessions): Logout, disabling and changed credentials end a session.
 #[test]
 fn logout_disabling_and_changed_credentials_end_a_session() {
     let (keys, carol) = (keys(&[1]), agent());
@@ -133,6 +135,7 @@ fn an_administrator_without_second_factor_or_with_a_given_password_gets_no_scope
 }
 
 proptest! {
+    // Invariant (tenants): No session gets the scope of another tenant.
     #[test]
     fn no_session_gets_the_scope_of_another_tenant(own in any::<u64>(), other in any::<u64>(), role in 0..Role::ALL.len()) {
         let keys = keys(&[1]);

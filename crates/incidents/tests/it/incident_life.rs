@@ -452,6 +452,7 @@ fn however_long_its_history_an_incident_can_be_acknowledged_and_closed() {
     command(&mut engine, NOW_MS + 7_000, id, IncidentCommand::Close { post_mortem: "done".into() }).unwrap();
 }
 
+// Invariant (incidents): A clock that is ahead does not suppress pages.
 #[test]
 fn one_node_with_a_clock_that_is_ahead_does_not_put_an_alarm_into_the_future() {
     let mut ahead = engine(1);

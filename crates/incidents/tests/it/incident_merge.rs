@@ -126,6 +126,7 @@ fn in_batches(changes: &[Change], sizes: &[usize]) -> IncidentIndex {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
+    // Invariant (incidents): No alert of an incident is lost by merging and splitting in several regions.
     #[test]
     fn three_regions_converge_whatever_the_order_and_the_batches(
         (made, shuffled) in moves().prop_map(play).prop_flat_map(|made| (Just(made.clone()), Just(made).prop_shuffle())),

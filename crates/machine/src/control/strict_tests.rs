@@ -216,6 +216,7 @@ fn a_delegation_ends_by_itself() {
     assert!(!control.admits_platform(ACME, Scope::Accounts, cluster.now_ms));
 }
 
+// Invariant (access): The platform cannot end the strict mode of a tenant that is set up.
 #[test]
 fn a_tenant_that_is_set_up_stays_strict_when_the_cluster_does_not() {
     for is_set_up in [true, false] {
@@ -274,6 +275,7 @@ fn signed_roles_and_exposed_secrets_are_read_back_from_their_rows() {
     assert!(cluster.control().is_exposed(billing, secret) && !cluster.control().is_orphaned(billing));
 }
 
+// Invariant (upgrades): No row of strict mode is written while older nodes are left.
 #[test]
 fn an_older_edition_writes_none_of_the_new_rows_and_entries() {
     let [mut old, mut new] = [Edition::Second, Edition::Third].map(Cluster::new);

@@ -148,6 +148,7 @@ fn concept(owner: UserId) -> AccessPolicy {
     }
 }
 
+// Invariant (sessions): Sessions end with the grant.
 #[test]
 fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it() {
     let mut plane = Plane::new();

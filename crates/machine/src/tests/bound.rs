@@ -73,6 +73,7 @@ fn what_regions_add_together_beyond_the_range_reads_as_its_end_and_can_be_taken_
     assert_eq!((count(&eu, "a"), count(&us, "a")), (Some(Value::Int(3)), Some(Value::Int(3))));
 }
 
+// Invariant (upgrades): Log entries of the first release have the same effect as then.
 #[test]
 fn entries_of_the_first_release_do_what_they_did() {
     let mut fixture = Fixture::new(1);
@@ -97,6 +98,7 @@ fn entries_of_the_first_release_do_what_they_did() {
     assert_eq!(fixture.leaves().last().unwrap().count, Some(6));
 }
 
+// Invariant (convergence): A clock that was ahead does not affect later changes.
 #[test]
 fn a_clock_that_was_ahead_spoils_no_later_time() {
     let mut fixture = Fixture::new(1);
@@ -165,6 +167,7 @@ fn a_page_ends_with_its_bytes_and_all_pages_hold_every_record_once() {
     assert_eq!((found.records.len(), found.more.as_deref()), (1, Some("k00")));
 }
 
+// Invariant (input): One request cannot fill the memory of a region's nodes.
 #[test]
 fn many_reads_of_one_entry_are_bounded_together_and_cost_its_writes_nothing() {
     let mut fixture = Fixture::new(1);
@@ -221,6 +224,7 @@ fn changes_of_another_region_that_rewrite_much_are_left_to_every_replica() {
     assert!((0..12).all(|number| count(&us, &format!("k{number:02}")) == Some(Value::Int(1))));
 }
 
+// Invariant (order): After a crash in the middle of an entry, no command takes effect twice.
 #[test]
 fn a_crash_in_the_middle_of_a_large_entry_does_nothing_twice() {
     let commands: Vec<Command> = (0..8).map(|number| Command::Transact(touch(number..number + 1))).collect();

@@ -38,6 +38,7 @@ impl Fixture {
     }
 }
 
+// Invariant (detection): An event that is delivered again is stored once.
 #[test]
 fn events_that_their_source_delivers_again_are_kept_once() {
     let mut fixture = Fixture::new(1);

@@ -42,6 +42,7 @@ fn rows(fixture: &Fixture, keyspace: storage::Keyspace, tenant: TenantId) -> usi
     space.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), false, 99).unwrap().len()
 }
 
+// Invariant (erasure): Nothing but the log is left of an erased tenant, and others keep everything.
 #[test]
 fn nothing_but_the_log_is_left_of_an_erased_tenant_and_others_keep_everything() {
     let mut fixture = Fixture::new(1);
@@ -200,6 +201,7 @@ fn an_erasure_begins_again_in_a_restored_cluster() {
     assert!(control.tenant("acme").is_some());
 }
 
+// Invariant (erasure): A restore or a hold is ordered against the decision to destroy.
 #[test]
 fn a_restore_or_a_hold_comes_before_the_decision_to_destroy_or_is_too_late() {
     let mut plane = Plane::new();

@@ -102,6 +102,7 @@ fn a_record_whose_time_is_over_takes_no_writes_and_its_key_can_be_used_again() {
     assert_eq!(fields(&beds[1]), [None, Some(text("late"))]);
 }
 
+// Invariant (erasure): A region that learns late of an erasure erases what it wrote meanwhile.
 #[test]
 fn a_region_that_learns_late_of_an_erasure_erases_what_it_wrote_meanwhile() {
     let mut beds = [Fixture::new(1), Fixture::new(2)];

@@ -74,6 +74,7 @@ fn no_change_is_passed_over_after_a_clock_that_was_ahead() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
+    // Invariant (clients): A change-feed consumer gets each change once, after those that it depends on, in any region.
     #[test]
     fn a_follower_sees_each_change_once_and_after_its_causes(steps in proptest::collection::vec(step(), 1..60)) {
         let mut beds: Vec<Fixture> = (1..).take(REGIONS).map(Fixture::new).collect();

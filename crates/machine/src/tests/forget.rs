@@ -65,6 +65,7 @@ fn expired_records_are_deleted_for_all_regions_and_their_values_are_not_recorded
     assert_eq!(one.machine.changes_after(TENANT.partition(4), one.machine.origin, 0, 99).unwrap().len(), changes);
 }
 
+// Invariant (convergence): A tombstone is purged only once all regions have it.
 #[test]
 fn a_deletion_stays_until_all_regions_have_it() {
     let mut fixture = Fixture::new(1);

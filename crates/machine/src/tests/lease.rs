@@ -65,6 +65,7 @@ impl Fixture {
     }
 }
 
+// Invariant (detection): A report under an ended lease has no effect.
 #[test]
 fn what_is_reported_under_a_lease_that_has_ended_is_not_done() {
     let mut fixture = Fixture::new(1);

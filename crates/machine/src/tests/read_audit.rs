@@ -5,6 +5,7 @@ use crate::command::{Command, Outcome, ReadAudits};
 use crate::draft::AuditDraft;
 use model::NodeId;
 
+// Invariant (audit): A read that was served is written once, however often its node sends it.
 #[test]
 fn each_read_is_written_once_however_often_it_arrives() {
     let mut fixture = Fixture::new(1);

@@ -52,6 +52,7 @@ fn answers(reader: &Reader) -> [String; 7] {
     ]
 }
 
+// Invariant (order): One request reads one snapshot.
 #[test]
 fn a_reader_sees_nothing_that_is_written_after_it_began() {
     for defect in [None, Some(defects::PAGE_TORN)] {

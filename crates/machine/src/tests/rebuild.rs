@@ -99,6 +99,8 @@ fn restore_with_cuts(backups: &[Backup], cuts: &[usize]) -> Rebuild {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
+    // Invariant (backups): The state that comes out of backups is the one that was backed up, byte by byte, wherever
+    // the restore was interrupted.
     #[test]
     fn the_rebuilt_state_is_the_one_that_was_backed_up(
         steps in proptest::collection::vec(step(), 1..60), cuts in proptest::collection::vec(0..30_usize, 0..8),

@@ -82,6 +82,7 @@ fn assert_equal(one: &Fixture, other: &Fixture) {
     assert!(!one.machine.digests().unwrap().is_empty());
 }
 
+// Invariant (convergence): A snapshot keeps the newer writes of its receiver.
 #[test]
 fn a_region_that_lacks_removed_changes_gets_records_of_any_size_and_keeps_its_own() {
     let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));

@@ -179,6 +179,7 @@ fn a_value_from_before_a_field_became_a_counter_is_replaced_once() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
+    // Invariant (convergence): Stock never falls below zero.
     #[test]
     fn stock_never_falls_below_zero_whatever_regions_do_apart(
         steps in proptest::collection::vec((0..3_usize, 0..8_u8, -6..7_i64, 0..3_usize), 1..40),

@@ -52,6 +52,7 @@ async fn after_a_minute(when_cut_off: Honoured) -> [&'static str; 2] {
     answers
 }
 
+// Invariant (sessions): A region that is cut off refuses foreign sessions within a minute.
 #[tokio::test(start_paused = true)]
 async fn a_region_that_is_cut_off_refuses_foreign_sessions_within_a_minute() {
     assert_eq!(after_a_minute(Honoured::Local).await, ["session-expired", "in"]);

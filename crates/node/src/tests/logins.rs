@@ -83,6 +83,7 @@ async fn an_office_is_not_locked_out_by_the_typing_errors_of_weeks() {
     assert_eq!(kind(&right().await), "in");
 }
 
+// Invariant (sessions): Refusals do not reveal which logins exist.
 #[tokio::test(start_paused = true)]
 async fn nobody_learns_from_refusals_which_logins_exist() {
     let fixture = Fixture::start(Vec::new()).await;
@@ -164,6 +165,7 @@ async fn what_is_wrong_with_a_code_is_said() {
     assert!(matches!(early, Some(Unauthenticated::CodeWrong { .. })), "{early:?}");
 }
 
+// Invariant (audit): Repeated refusals cannot fill the log, and each one is counted.
 #[tokio::test(start_paused = true)]
 async fn refusals_that_are_repeated_are_written_once_and_then_counted() {
     let fixture = Fixture::start(Vec::new()).await;

@@ -47,6 +47,7 @@ fn full(notice: &Notification) -> Result<(), Refused> {
     if is_for(notice, "ann") { Err(Refused::Aside("452 mailbox full".into())) } else { Ok(()) }
 }
 
+// Invariant (incidents): An acknowledgement stops pages that wait.
 #[tokio::test(start_paused = true)]
 async fn a_full_mailbox_keeps_nobody_else_waiting_and_an_acknowledgement_stops_what_waits() {
     let mail = Scripted::new("mail", full);
@@ -104,6 +105,7 @@ async fn a_first_policy_calls_once_about_many_incidents_and_names_whom_it_calls(
     assert_eq!(told.len(), 19);
 }
 
+// Invariant (incidents): A rejected notification is kept, and a rejected page is in the timeline.
 #[tokio::test(start_paused = true)]
 async fn a_refused_call_is_kept_stands_in_the_timeline_and_is_told_again_when_somebody_says_so() {
     let mail = Scripted::new("mail", |notice| match notice.topic {
@@ -174,6 +176,7 @@ async fn what_was_refused_can_be_dropped() {
     assert!(letters(&fixture.node, None).unwrap().is_empty());
 }
 
+// Invariant (incidents): Pages that no sink accepted in time, and escalations that nobody acknowledges, are reported.
 #[tokio::test(start_paused = true)]
 async fn a_call_that_no_sink_takes_in_time_is_said_and_so_is_that_nobody_answers_without_a_fallback() {
     let file = Scripted::file();

@@ -50,6 +50,7 @@ impl Fixture {
     }
 }
 
+// Invariant (sessions): A passkey's signature works once.
 #[tokio::test(start_paused = true)]
 async fn a_signed_challenge_works_once_from_its_address_for_five_minutes() {
     let fixture = Fixture::start(Vec::new()).await;

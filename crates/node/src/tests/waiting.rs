@@ -123,6 +123,7 @@ async fn a_waiting_follower_is_told_that_its_table_is_gone() {
     assert!(matches!(read, Err(Problem::ChangesGone | Problem::NotFound { what: "table" })), "{read:?}");
 }
 
+// Invariant (sessions): A request that has waited is checked again.
 #[tokio::test(start_paused = true)]
 async fn nothing_is_shown_or_written_after_a_wait_in_which_the_session_has_ended() {
     for end in ["logout", "account", "tenant"] {

@@ -39,6 +39,7 @@ fn check(seeds: Range<u64>) {
     assert_eq!(shown, sight::routes().collect());
 }
 
+// Invariant (access): A category stays with its values through every change of tables and fields.
 #[test]
 fn a_hidden_category_stays_hidden_in_random_histories() {
     check(0..6);

@@ -16,6 +16,7 @@ async fn add_field(globex: &Globex, name: &str) -> Answer {
     globex.client.of("ada").json("PATCH", "/v1/tenants/globex/tables/calls", &[("if-match", "*")], body).await
 }
 
+// Invariant (access): Only the approved change runs, once.
 #[tokio::test(start_paused = true)]
 async fn only_the_approved_change_runs_and_only_once() {
     let globex = Globex::start().await;

@@ -27,6 +27,7 @@ async fn instructed(lasts_ms: u64) -> Globex {
     globex
 }
 
+// Invariant (access): A field that a purpose may not use is in no response.
 #[tokio::test(start_paused = true)]
 async fn a_category_that_the_purpose_may_not_use_is_in_no_response() {
     let globex = instructed(DAY_MS).await;

@@ -86,6 +86,7 @@ async fn a_fresh_cluster_has_no_evidence_and_a_next_step_for_each_measure() {
     );
 }
 
+// Invariant (access): No measure is satisfied without recent results.
 #[tokio::test(start_paused = true)]
 async fn a_measure_holds_only_while_each_region_has_recent_results() {
     let network = MemoryNetwork::new(7);

@@ -74,6 +74,7 @@ fn has_seen(pairs: &[(Exchange, Exchange)], caller: &str, route: &str, text: &st
         .any(|(one, _)| one.caller == caller && one.route == route && json!(one.pages).to_string().contains(text))
 }
 
+// Invariant (tenants): Data that a caller may not see changes none of its responses.
 #[test]
 fn hidden_data_changes_no_response_of_any_route() {
     let pairs = compare(1, &[&[CHECKER][..], &CALLERS[..]].concat(), |_| true);

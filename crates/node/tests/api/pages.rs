@@ -39,6 +39,7 @@ fn pages_of_any_size_are_the_whole_list() {
     });
 }
 
+// Invariant (tenants): A page token works only for its user, list and parameters.
 #[tokio::test(start_paused = true)]
 async fn a_token_is_of_its_user_its_list_and_its_parameters() {
     let client = Client::start("alice").await;

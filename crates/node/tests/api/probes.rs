@@ -133,6 +133,7 @@ async fn a_probe_fails_without_the_state_that_guards_and_passes_once_the_tenant_
     }
 }
 
+// Invariant (access): A probe fails without its guard.
 #[tokio::test(start_paused = true)]
 async fn a_probe_fails_on_a_node_whose_guard_is_defective_and_that_is_stored() {
     for (defect, probe) in [

@@ -51,6 +51,7 @@ async fn settle(eu: &Client, us: &Client) {
     .await;
 }
 
+// Invariant (tenants): A tenant's documents name no other tenant.
 #[tokio::test(start_paused = true)]
 async fn the_documents_of_a_tenant_name_no_other() {
     let alice = Client::start("alice").await;

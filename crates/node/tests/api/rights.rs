@@ -72,6 +72,7 @@ async fn signed_roles_follow_the_names_of_swapped_tables() {
     assert_eq!(access["roles"], json!([{"role": "reader", "tables": ["calls"]}]));
 }
 
+// Invariant (access): Separation of duties holds for requests, custom roles, direct roles and service accounts.
 #[tokio::test(start_paused = true)]
 async fn separation_of_duties_holds_on_every_path() {
     let globex = Globex::start().await;
@@ -187,6 +188,7 @@ async fn auditors_see_service_accounts_and_each_is_reviewed_every_quarter() {
     assert_eq!(globex.program("billing").await["review_due_ms"], Null);
 }
 
+// Invariant (access): The platform's acts on a tenant are in that tenant's log.
 #[tokio::test(start_paused = true)]
 async fn the_platform_s_acts_on_a_tenant_are_in_that_tenant_s_log() {
     let globex = Globex::start().await;

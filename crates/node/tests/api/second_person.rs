@@ -261,6 +261,7 @@ fn assert_ways(mode: Mode, defect: Planted, starts: &[(&str, usize)], wanted: &[
     panic!("{SEEDS_MAX} seeds have not found {missing:?}");
 }
 
+// Invariant (access): In a strict tenant that is set up, no single account reaches a value without a second person.
 #[test]
 fn nobody_reaches_the_values_of_a_strict_tenant_alone() {
     assert_no_way(Mode::Tenant, &STARTS);
@@ -271,6 +272,7 @@ fn nobody_reaches_the_values_of_a_tenant_in_a_strict_cluster_alone() {
     assert_no_way(Mode::Cluster, &STARTS);
 }
 
+// Invariant (access): Managing a strict tenant's accounts gives the platform no values.
 #[test]
 fn the_platform_reaches_no_values_by_managing_a_strict_tenant_s_accounts() {
     assert_no_way(Mode::Delegated, &[("carol", 400)]);

@@ -96,6 +96,7 @@ async fn acts_that_give_no_rights_need_no_second_person() {
     assert_eq!(globex.ok("ada", "GET /v1/access/proposals", Null).await["proposals"], json!([]));
 }
 
+// Invariant (access): An approval works once.
 #[tokio::test(start_paused = true)]
 async fn an_approved_request_succeeds_once() {
     let globex = Globex::strict().await;
@@ -122,6 +123,7 @@ async fn an_approved_request_succeeds_once() {
     assert_eq!(steps, ["ada", "olga", "ada"]);
 }
 
+// Invariant (access): An approval covers one act of one author.
 #[tokio::test(start_paused = true)]
 async fn an_approval_covers_one_act_of_one_author() {
     let globex = Globex::strict().await;

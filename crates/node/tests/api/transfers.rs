@@ -60,6 +60,7 @@ async fn deliveries(client: &Client, query: &str) -> Vec<String> {
     list["deliveries"].as_array().unwrap().iter().map(line).collect()
 }
 
+// Invariant (access): Data for a recipient is checked, inspected and logged.
 #[tokio::test(start_paused = true)]
 async fn every_read_for_a_recipient_is_checked_inspected_and_logged() {
     let alice = instructed().await;

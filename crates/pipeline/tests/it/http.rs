@@ -75,6 +75,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
+// Invariant (input): An invalid line does not affect the others.
 #[tokio::test]
 async fn good_lines_are_taken_and_bad_ones_are_named_in_the_answer() {
     let authority = Authority::new();

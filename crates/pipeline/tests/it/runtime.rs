@@ -213,6 +213,7 @@ async fn a_batch_is_acknowledged_once_every_branch_is_durable() {
     assert!(world.pipeline.stop().await);
 }
 
+// Invariant (detection): Events held by a failed sink are not acknowledged.
 #[tokio::test]
 async fn a_sink_that_breaks_is_begun_again_and_what_it_held_is_not_acknowledged() {
     let folder = tempfile::tempdir().unwrap();
@@ -425,6 +426,7 @@ async fn what_detection_would_not_take_is_a_dead_letter_of_the_detector() {
     world.pipeline.stop().await;
 }
 
+// Invariant (tenants): A sink for one tenant receives nothing of others.
 #[tokio::test]
 async fn a_sink_of_events_is_told_what_it_wants_and_nothing_of_other_tenants() {
     let folder = tempfile::tempdir().unwrap();

@@ -74,6 +74,7 @@ impl Client {
     }
 
     /// Checks that a ticket has one generated key, however often its write was sent, and that no other one has it.
+    // Invariant (clients): A write gets one generated key, which no other record has.
     pub fn judge_generated(&self, baseline: &Baseline, key: &str, generated: &str) {
         let mut model = self.model();
         let keys = &mut model.tables[baseline.table].generated;

@@ -112,6 +112,7 @@ impl Follower {
     }
 
     /// Reads all changes that a node has, and checks that none is missing that its region has acknowledged.
+    // Invariant (clients): A change-feed consumer gets every change once, or learns that some are gone.
     pub async fn catch_up(&mut self, node: Node) {
         // A linearizable read of any key yields `baseline.applied`, the writes that the node must have from now on.
         let call = self.client.call(Route::Get, TABLE, "none");

@@ -79,6 +79,7 @@ impl Client {
     }
 
     /// Checks that a region's past of a record has the tags of that region's writes, and none that nobody wrote.
+    // Invariant (clients): Versions and the audit log have what was written.
     fn judge_past(&self, baseline: &Baseline, key: &str, found: &BTreeSet<String>, source: &str) {
         let model = self.model();
         let written: Vec<_> = model.writers(baseline.table, key, "tag").collect();

@@ -21,6 +21,7 @@ impl Client {
     }
 
     /// Judges a record with all its fields, or its absence, unless a lost region or a discarded table prevents that.
+    // Invariant (clients): A read has every write that its level and its session promise, and no value that is gone.
     pub fn judge_record(&self, baseline: &Baseline, key: &str, record: Option<&Value>) {
         let (mut model, now) = (self.model(), self.run.now());
         if !baseline.can_judge(&model) {

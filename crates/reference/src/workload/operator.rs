@@ -243,6 +243,7 @@ impl Operator {
     }
 
     /// Checks that each region serves its tenants while it reaches no other one.
+    // Invariant (topology): A region serves its tenants without a majority of the control group.
     async fn divide(&mut self) -> Verdict {
         self.machines.allow(Faults::Divided).await;
         tokio::time::sleep(CONTROL_LOST_AFTER).await;

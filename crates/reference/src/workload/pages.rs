@@ -164,6 +164,7 @@ impl Client {
 
     /// Checks that a list has every record that matched all the time, once and in order. A record that changes may move
     /// past the cursor of an index, unless the list is from one snapshot.
+    // Invariant (clients): A list has every record that matches, once and in order.
     pub fn judge_list(&self, baseline: &Baseline, query: Query, records: &[Value], is_one_page: bool) {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         records.iter().for_each(|record| *counts.entry(key_of(record)).or_default() += 1);
@@ -249,6 +250,7 @@ impl Client {
     }
 
     /// Checks that accounts have all the money of the bank.
+    // Invariant (clients): A page or a copy has all of a transaction or nothing.
     pub fn judge_sum(&self, baseline: &Baseline, accounts: &[Value]) {
         let count = self.model().tables[baseline.table].records.len();
         let sum: i64 = accounts.iter().filter_map(|account| account["fields"]["balance"].as_i64()).sum();

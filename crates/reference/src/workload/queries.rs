@@ -69,6 +69,7 @@ impl Client {
     }
 
     /// Exports a table in small pages, between which its records change.
+    // Invariant (clients): All pages of an export are from one snapshot.
     async fn export(&mut self, node: Node, table: usize) {
         let (is_bank, count) = (self.is_bank(table), self.model().tables[table].records.len() as u64);
         let query =

@@ -39,6 +39,7 @@ impl Client {
         }
     }
 
+    // Invariant (sessions): A node that has refused a secret never accepts it again.
     async fn watch(&mut self, nodes: &[Node], secret: &str) {
         let mut refusing = BTreeSet::new();
         for _ in 0..TRIES {

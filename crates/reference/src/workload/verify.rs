@@ -239,6 +239,7 @@ impl Client {
     }
 
     /// Takes all stock of all items in one transaction, wherever it was added.
+    // Invariant (clients): All stock can be taken, wherever it was added.
     async fn sell_out(&mut self, table: usize, items: &[Value]) -> Verdict {
         let take = |item: &Value| {
             let units = item["fields"]["units"].as_i64().filter(|units| *units > 0)?;
@@ -256,6 +257,7 @@ impl Client {
     }
 
     /// Waits for the certificates of all erasures, and checks that no region has anything of the records.
+    // Invariant (erasure): Nothing of erased records is left in any region.
     async fn verify_erasures(&mut self) -> Verdict {
         let until = Instant::now() + self.run.settings.patience;
         while !self.note_erasures().await {

@@ -287,6 +287,7 @@ impl Client {
     }
 
     /// Checks that the precondition of an operation could hold, and that it got nothing that another write has.
+    // Invariant (clients): Unique values, new keys of strong tables and entity tags go to one write.
     fn judge_success(&self, model: &mut Model, id: WriteId, operation: &Operation, baseline: &Baseline) {
         let Operation { table, key, condition, is_constrained, .. } = operation;
         let history = model.history(*table, key, &baseline.seen, self.run.now()).without(id);

@@ -370,6 +370,7 @@ mod tests {
         }
     }
 
+    // Invariant (order): A command that was sent to a leader and got no response is never sent again.
     #[test]
     fn only_who_was_not_reached_or_refused_has_certainly_done_nothing() {
         let node = NodeId::new(1);

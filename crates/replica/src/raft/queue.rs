@@ -129,6 +129,7 @@ mod tests {
         Lane::Tenant(TenantId::new(id))
     }
 
+    // Invariant (tenants): Commands wait behind those of their own tenant only.
     #[test]
     fn a_flood_delays_only_its_own_sender() {
         let (sender, mut receiver) = queue();

@@ -48,6 +48,7 @@ fn record(writes: &[Write], rules: &[Merge], order: &[usize]) -> Record {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
+    // Invariant (convergence): A field that changes its merge rule keeps the values of all regions.
     #[test]
     fn the_value_is_that_of_all_writes_by_the_rules_that_their_writers_knew(
         numbers in proptest::collection::vec((any::<bool>(), -9_i64..10), 1..9),

@@ -80,6 +80,7 @@ fn blind(
     join(place, Copy { seen: &nothing, ..one }, Copy { seen: &nothing, ..other }, minima)
 }
 
+// Invariant (convergence): A record that was deleted long ago does not return with a snapshot.
 #[test]
 fn a_record_that_was_deleted_long_ago_does_not_come_back() {
     let write = |at, what| Step::Write { at, wall: 0, key: 0, what: vec![what] };

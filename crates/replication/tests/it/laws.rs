@@ -126,16 +126,19 @@ fn conflicts_are_exact(merge: MergeFn) -> impl Fn(&[Step], &[usize]) -> Result<(
     }
 }
 
+// Invariant (convergence): Every causal order of delivery gives the same bytes.
 #[test]
 fn every_causal_delivery_ends_in_the_same_bytes() {
     holds(800, converges(merge));
 }
 
+// Invariant (convergence): Counters count every increment once.
 #[test]
 fn counters_count_every_increment_once() {
     holds(600, counters_are_exact(merge));
 }
 
+// Invariant (convergence): Every concurrent write that lost is listed as a conflict, and no other.
 #[test]
 fn every_lost_concurrent_write_is_listed_and_no_other() {
     holds(800, conflicts_are_exact(merge));
@@ -192,6 +195,7 @@ fn a_planted_silent_loss_is_found() {
     breaks(3_000, conflicts_are_exact(silent));
 }
 
+// Invariant (convergence): A deleted value does not return.
 #[test]
 fn deleted_value_is_gone_from_the_record() {
     use model::{FieldId, Merge, Value};

@@ -246,6 +246,7 @@ fn each_once(receiver: &Receiver) -> bool {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
 
+    // Invariant (convergence): Each change is applied once and after its causes, whatever the links do.
     #[test]
     fn each_change_is_applied_once_and_causes_first_whatever_the_links_do(
         steps in steps(3), events in events(), dead in proptest::option::of(1usize..3),
@@ -311,6 +312,7 @@ fn effects_of(inbox: &mut Inbox, now: Now, input: Input) -> Vec<Effect> {
     effects
 }
 
+// Invariant (convergence): A gap in the sequence or a broken hash chain is refused.
 #[test]
 fn a_hole_or_a_broken_chain_closes_the_stream_and_starts_over() {
     let changes = &written(3).changes[1];

@@ -32,6 +32,7 @@ fn logs(node: &Node) -> Vec<Log> {
 }
 
 /// Checks that every leaf exists, that their tree has the root the node reports, and that details match their digests.
+// Invariant (audit): Every audit log verifies.
 pub fn logs_verify(world: &World, may_be_erased: &dyn Fn(&AuditEvent) -> bool, findings: &mut Findings) {
     for node in world.nodes() {
         debug_assert_eq!(groups_of(&node).len(), node.data.count() + 1);
@@ -105,6 +106,7 @@ fn listed_once(reads: &[&Op], listed: &[(usize, String)], may_be_lost: impl Fn(&
 }
 
 /// Checks that each answered login, view and change has its entry, and that no entry exists twice.
+// Invariant (audit): Everything that happened is in the audit log once.
 pub fn everything_is_recorded_once(evidence: &Evidence, findings: &mut Findings) {
     // The entries by request id. `listed` has the region and key of each read in an entry of combined reads.
     let mut entries: BTreeMap<String, Vec<AuditEvent>> = BTreeMap::new();

@@ -129,6 +129,7 @@ fn list(named: &[String]) -> String {
 }
 
 /// Finds an alert that the sink never received, or a notification that was invented or sent with two contents.
+// Invariant (detection): Every alert is sent to the sinks, always with the same key and content.
 pub fn undelivered(node: &replica::Node, outside: &ExternalSink) -> Option<String> {
     let received = outside.received();
     let alerts = stored(node);
@@ -167,12 +168,14 @@ fn last_in_chain<'a>(stored: &'a BTreeMap<String, StoredAlert>, id: &'a String) 
 }
 
 /// Checks that each alert is in one incident, and that the alerts of every incident were raised.
+// Invariant (incidents): Each alert belongs to one incident.
 pub fn each_alert_is_filed_once(evidence: &Evidence, findings: &mut Findings) {
     findings.extend(misfiled(&evidence.regions[0].node));
 }
 
 /// Checks that each acknowledged event is stored once, that alerts equal those of an undisturbed run, and that each was
 /// raised once.
+// Invariant (detection): Each event counts once, and the alerts equal those of an undisturbed detector.
 pub fn each_event_counts_once(evidence: &Evidence, findings: &mut Findings) {
     let nodes: Vec<_> = evidence.regions.iter().map(|region| Arc::clone(&region.node)).collect();
     let expected = undisturbed(&nodes);

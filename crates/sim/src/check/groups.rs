@@ -131,6 +131,7 @@ impl Leader {
 }
 
 /// Checks that at most one group of a region serves a partition. A new leader may not have applied a seal yet.
+// Invariant (topology): At most one group of a region serves a partition.
 fn one_group_has_a_partition(leaders: &[Leader], partition: PartitionId) -> Option<String> {
     let owners: Vec<&Leader> = leaders.iter().filter(|leader| leader.owns(partition)).collect();
     (owners.len() > 1).then_some(())?;
@@ -173,6 +174,7 @@ impl Seen {
     }
 
     /// Checks that each new voter has a complete copy, and that no fewer vote than before unless the layout says so.
+    // Invariant (topology): Planned moves never reduce the number of complete copies.
     fn copies_are_kept(&mut self, members: &Members) -> Option<String> {
         let old = self.past.front().filter(|(at, ..)| at.elapsed() >= STEP_AGE_MAX);
         let needed = old.and_then(|(_, applied, _)| *applied).unwrap_or(0);
@@ -198,6 +200,7 @@ impl Seen {
     }
 
     /// Checks that the group has done without each replica that was deleted. A wanted node may be a learner again.
+    // Invariant (topology): A replica is deleted only after its group's committed members exclude it.
     fn only_excluded_replicas_are_deleted(&mut self, members: &Members, wanted: &[NodeId]) -> Option<String> {
         let is_needed =
             |node: &NodeId| members.voters.contains(node) || members.contains(*node) && !wanted.contains(node);

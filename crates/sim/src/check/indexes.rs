@@ -26,6 +26,7 @@ pub fn unready(node: &Node) -> Option<String> {
 }
 
 /// Compares the stored entries of all indexes with those of the records.
+// Invariant (clients): Indexes have exactly the entries of the records, in every replica.
 pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
     for node in world.nodes() {
         let control = node.control();

@@ -12,6 +12,7 @@ fn partitions(topology: &Topology) -> impl Iterator<Item = PartitionId> + use<> 
 }
 
 /// Returns the first thing that a change has left undone.
+// Invariant (topology): Every change of the topology ends after crashes and cuts.
 pub fn every_change_ends(world: &World) -> Option<String> {
     let topology = world.topology()?;
     let is_moving = topology.residences.values().any(|one| !one.filling.is_empty());

@@ -50,6 +50,7 @@ fn has_bucket(node: &Node) -> bool {
 }
 
 /// Checks that no node has a file of a tenant that its region may not store. This holds whenever no tenant moves.
+// Invariant (recordings): Only a tenant's regions have the files of its recordings.
 pub fn files_stay_in_their_regions(world: &World) -> Option<String> {
     world.nodes().filter(|node| has_bucket(node)).find_map(|node| {
         let name = world.blobs_of(node.local.id).into_iter().find(|name| is_forbidden(&node, name.tenant))?;
@@ -58,6 +59,7 @@ pub fn files_stay_in_their_regions(world: &World) -> Option<String> {
 }
 
 /// Checks the same for the keys of tenants. Names are values like any other, which `residency` looks for.
+// Invariant (recordings): Only a tenant's regions have the keys of its recordings.
 fn keys_stay_in_their_regions(world: &World) -> Option<String> {
     for node in world.nodes() {
         let control = node.control();
@@ -73,6 +75,7 @@ fn keys_stay_in_their_regions(world: &World) -> Option<String> {
 }
 
 /// Checks that neither a file nor a row has bytes of a recording in the clear.
+// Invariant (encryption): No file or row has plaintext of a recording.
 fn no_disk_has_plaintext(world: &World, files: &Files) -> Option<String> {
     let has_it = |bytes: &[u8]| bytes.windows(PLAINTEXT.len()).any(|window| window == PLAINTEXT.as_bytes());
     for node in world.nodes() {
@@ -108,6 +111,7 @@ fn live(node: &Node) -> Vec<(BlobName, Blob)> {
 }
 
 /// Checks that each blob with an intact copy anywhere is on all its holders. A damaged copy waits for its next reader.
+// Invariant (recordings): After faults every blob is on all its holders again.
 fn every_holder_has_its_copy(world: &World, files: &Files) -> Option<String> {
     let intact = |id: &NodeId, name: &BlobName, blob: &Blob| {
         files.get(id)?.get(name).map(|bytes| *blake3::hash(bytes).as_bytes() == blob.hash)
@@ -130,6 +134,7 @@ fn every_holder_has_its_copy(world: &World, files: &Files) -> Option<String> {
 
 /// Checks that the files of these versions are gone, and those of erased tenants. Any other file without a row may
 /// stay for a day: its node cannot tell a purge that it has missed from a row that has not arrived.
+// Invariant (recordings): A purge in a healthy cluster removes all files of the version.
 fn no_purged_file_is_left(world: &World, files: &Files, purged: &[String]) -> Option<String> {
     let control = world.newest()?.control();
     let is_erased = |tenant: TenantId| {

@@ -18,6 +18,7 @@ const NOTE: FieldId = FieldId::new(2);
 const CONFLICTS_AT_ONCE: usize = 1_000;
 
 /// Checks that every region that may hold a change has each acknowledged one exactly once, and no failed one.
+// Invariant (durability): Acknowledged writes survive, refused ones did not happen.
 pub fn writes_survive(evidence: &Evidence, findings: &mut Findings) {
     let counted: Vec<BTreeMap<&str, u32>> = evidence
         .regions
@@ -103,6 +104,7 @@ fn losers(machine: &DataMachine, tenant: TenantId) -> BTreeSet<(String, FieldId,
 
 /// Checks that reads return the last write by stamp, and that the conflict list has every write that lost to writers
 /// who had not seen it.
+// Invariant (convergence): The winner of concurrent writes is the right one.
 pub fn winners_are_right(evidence: &Evidence, findings: &mut Findings) {
     for (ids, plan) in evidence.ids.iter().zip(TENANTS) {
         for region in evidence.regions.iter().filter(|region| plan.regions.contains(&region.region)) {

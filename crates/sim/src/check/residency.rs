@@ -34,6 +34,7 @@ fn is_permitted(node: &Node, tenant: &str, region: RegionId) -> bool {
 
 impl Residency {
     /// Tells the monitor which values to look for, and judges those that it has found in messages.
+    // Invariant (tenants): Content reaches only permitted regions, also while they change.
     pub fn content_reaches_only_permitted_regions(&mut self, world: &World, findings: &mut Findings) {
         let Some(monitor) = &world.monitor else { return };
         let (mut forbidden, are_all_up) = (monitor.forbidden.lock(), world.nodes().count() == world.all().len());
@@ -56,6 +57,7 @@ impl Residency {
     }
 
     /// Checks that no node of another region stores a tenant's values. One that it has left keeps its audit log.
+    // Invariant (erasure): A region that a tenant has left keeps its values only in the audit log.
     pub fn nothing_stays_behind(&self, world: &World, findings: &mut Findings) {
         for (node, tenant) in world.nodes().flat_map(|node| TENANTS.map(|tenant| (node.clone(), tenant.name))) {
             if node.control().tenant(tenant).is_some_and(|tenant| tenant.allows(node.region.id)) {

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use storage::Keyspace;
 
 /// Checks that nodes of a region with the same applied index hold the same bytes.
+// Invariant (order): Replicas of a group are equal.
 pub fn replicas_are_equal(world: &World, findings: &mut Findings) {
     let mut first: BTreeMap<(usize, GroupId), (Option<u64>, String, blake3::Hash)> = BTreeMap::new();
     for node in world.nodes() {
@@ -73,6 +74,7 @@ pub fn equal_vectors_mean_equal_digests(world: &World, findings: &mut Findings) 
 }
 
 /// Checks that every region at rest holds the same records of the tenants whose data may be there.
+// Invariant (convergence): Regions converge.
 pub fn regions_are_equal(evidence: &Evidence, findings: &mut Findings) {
     let first = &evidence.regions[0];
     for other in &evidence.regions[1..] {
@@ -168,6 +170,7 @@ pub fn logs_are_sound(evidence: &Evidence, findings: &mut Findings) {
 
 /// Checks that a tenant's values, which contain `NAME~`, are stored under its own keys only, and never in regions that
 /// its data may not enter.
+// Invariant (tenants): Nothing crosses tenants or leaves its regions.
 pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
     let is_first = |id| world.of_region(world.region_of(id)).first() == Some(&id);
     for node in world.nodes().filter(|node| node.is_adopted() || is_first(node.local.id)) {
@@ -199,6 +202,7 @@ pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
 }
 
 /// Checks that no row of any node has one of these texts, each of which ends with `~`.
+// Invariant (erasure): No row has anything of erased records or a deleted tenant.
 pub fn nothing_is_left(world: &World, erased: &[String], findings: &mut Findings) {
     for node in world.nodes().filter(|_| !erased.is_empty()) {
         for (data, number) in node.data.values().flat_map(|data| (0..KEYSPACES.len()).map(move |number| (data, number)))

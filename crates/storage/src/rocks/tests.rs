@@ -108,6 +108,7 @@ fn a_write_that_never_finished_is_cut_off_and_the_log_goes_on() {
     }
 }
 
+// Invariant (durability): Damaged log data is reported, never read as data or as the end of the log.
 #[test]
 fn a_flipped_bit_in_the_log_is_damage_and_not_the_end_of_the_log() {
     let places: [fn(usize) -> usize; 5] =
@@ -317,6 +318,7 @@ fn what_a_crash_left_of_an_install_is_removed() {
     assert_eq!(disk::names(&directory).unwrap(), ["CURRENT", "generation-00000001"]);
 }
 
+// Invariant (durability): Nothing is acknowledged after the disk has failed.
 #[test]
 fn after_an_error_nothing_is_reported_as_done() {
     let directory = tempfile::tempdir().unwrap();

@@ -105,6 +105,7 @@ async fn another_cluster_under_the_same_authority_is_refused() {
     check(&mesh, forged(Some(&mesh.authority), &name), why, "certificate of another cluster: 'mesh'").await;
 }
 
+// Invariant (encryption): A certificate of another CA is refused.
 #[tokio::test]
 async fn another_authority_is_refused() {
     let mesh = Mesh::new();

@@ -59,6 +59,7 @@ impl Typed {
     }
 }
 
+// Invariant (upgrades): The commands of the releases' READMEs work.
 #[test]
 fn the_first_release_s_readme_works() {
     let attempt = |_| {

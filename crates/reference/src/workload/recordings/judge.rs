@@ -54,6 +54,7 @@ impl Client {
     }
 
     /// Checks that a region may show a version.
+    // Invariant (recordings): A removed recording does not return.
     pub(super) fn judge_shown(&self, asked: Asked, number: usize) {
         let (mut model, region, now) = (self.model(), asked.node.region, self.run.now());
         let is_certain = asked.is_certain(&model);
@@ -97,6 +98,7 @@ impl Client {
 
     /// Checks bytes of the version with this id, which is one of a name, and counts the listen. `range` is `None` for
     /// all of them. Returns the number of the version, if its id is known.
+    // Invariant (recordings): No response has partial or wrong bytes of a recording.
     pub(super) fn judge_bytes(
         &self,
         asked: Asked,
@@ -127,6 +129,7 @@ impl Client {
 
     /// Judges a successful request to remove a version. It proves a removal only if the region `by` had the version.
     /// Returns whether it does.
+    // Invariant (recordings): An acknowledged hold or retention prevents every purge and erasure.
     pub(super) fn judge_removed(&self, asked: Asked, number: usize, by: usize) -> bool {
         let (mut model, now) = (self.model(), self.run.now());
         let (is_certain, is_held) = (asked.is_certain(&model), model.is_held(asked.sent, now) && !model.may_be_held);

@@ -44,6 +44,7 @@ impl Client {
     }
 
     /// Reads all bytes of a version that must stay.
+    // Invariant (recordings): An acknowledged recording keeps all its bytes.
     async fn await_bytes(&mut self, number: usize) -> Result<(), (Check, String)> {
         let until = Instant::now() + self.run.settings.patience;
         while let Err(why) = self.read_content(number, true, None).await {
@@ -56,6 +57,7 @@ impl Client {
     }
 
     /// Checks that each region has an entry for every response with bytes, and that a version's listens show them.
+    // Invariant (recordings): Every response with bytes of a recording has its entry in the audit log.
     async fn listens_are_recorded(&self) -> Result<(), String> {
         let (regions, mut listens) = (self.tenant().regions(), self.model().recordings.listens.clone());
         // A region that the tenant has left may have erased its past.

@@ -260,6 +260,7 @@ mod tests {
         items.iter().map(|item| item.notification.key.as_str()).collect()
     }
 
+    // Invariant (incidents): A receiver that asks to retry later does not delay others.
     #[test]
     fn one_receiver_that_says_later_keeps_nobody_else_waiting() {
         let mut queue = Queue::new(Lane::Pages);
