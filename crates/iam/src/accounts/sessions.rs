@@ -133,6 +133,9 @@ impl Accounts {
     }
 
     pub async fn me(&self, who: &Who) -> ApiResult<Me> {
+        let (control, login) = (self.node.control(), who.session.account().login.as_str());
+        let requests = control.register(who.session.tenant()).open("request");
+        let subject_requests = requests.filter(|request| request.content.owner == login).count() as u64;
         Ok(Me {
             user: user_view(&self.node, who.session.account()),
             address: who.caller.address.to_canonical().to_string(),
@@ -142,6 +145,7 @@ impl Accounts {
             permissions: self.node.permissions(&who.session),
             roles: held_roles(&self.node, who.session.user()),
             proposals_waiting: self.workflow.proposals_waiting_for(&who.session),
+            subject_requests,
             needs_second_factor: who.session.account().needs_second_factor() && !who.session.second_factor(),
         })
     }

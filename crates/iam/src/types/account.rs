@@ -115,6 +115,9 @@ pub struct Me {
     /// The number of proposals that the user can approve.
     #[serde(default)]
     pub proposals_waiting: u64,
+    /// The number of open requests of data subjects that the user owns.
+    #[serde(default)]
+    pub subject_requests: u64,
     /// Whether the session may do nothing but enrol a second factor, or log in again with one.
     #[serde(default)]
     pub needs_second_factor: bool,
