@@ -2,6 +2,7 @@
 
 import { useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
 import { api, body } from "./api/client";
+import { author } from "./api/proposed";
 import { SessionContext, sessionOf, useSession } from "./api/session";
 import { token } from "./api/token";
 import { useLoad } from "./lib/load";
@@ -9,6 +10,8 @@ import { route } from "./lib/route";
 import { useStore } from "./lib/store";
 import { Navigation } from "./navigation";
 import { PAGES, startPage } from "./pages";
+import { carriedOut, OwnProposals } from "./pages/access/own-proposals";
+import { Policies } from "./pages/access/policies";
 import { FirstPassword, Login } from "./pages/account/login";
 import { FirstFactor, RecoveryCodes, recoveryCodes } from "./pages/account/second-factor";
 import { Withheld } from "./pages/account/withheld";
@@ -30,6 +33,9 @@ export function App() {
 function Frame() {
   const me = useLoad(() => body(api.GET("/v1/me", { signal: AbortSignal.timeout(RESPONSE_MS) })), [], SESSION_MS);
   const { page } = useStore(route);
+  const carried = useStore(carriedOut);
+  const login = me.data?.user.login ?? "";
+  useLayoutEffect(() => author.set(login), [login]);
   if (!me.data) return <Failure error={me.error} />;
   if (me.data.must_change_password) return <FirstPassword />;
   if (me.data.needs_second_factor) return <FirstFactor user={me.data.user} />;
@@ -39,7 +45,7 @@ function Frame() {
         <Navigation />
         <main>
           <Outage error={me.error} />
-          <Page key={page} />
+          <Page key={`${page} ${carried}`} />
         </main>
       </div>
       <Dialogs />
@@ -51,7 +57,7 @@ function Frame() {
 function Page() {
   const session = useSession();
   const { page, params } = useStore(route);
-  const [error] = useErrorBoundary(reportError);
+  const [error] = useErrorBoundary((thrown) => reportError(thrown));
   const content = useRef<HTMLDivElement>(null);
   const found = page ? PAGES.find(({ name, isFor }) => name === page && isFor(session)) : startPage(session);
   useLayoutEffect(() => {
@@ -61,18 +67,25 @@ function Page() {
   }, [found, page]);
   return (
     <div class="stack page" ref={content} tabIndex={-1}>
+      <OwnProposals />
       {error ? <Failure error={error} /> : found ? page && <found.View params={params} /> : <NoPage />}
     </div>
   );
 }
 
-const NoPage = () => (
-  <>
-    <Heading title="No such page" />
-    <Empty>It does not exist, or your roles do not include it.</Empty>
-    <Withheld />
-  </>
-);
+const NoPage = () =>
+  useSession().me.user.withheld?.length ? (
+    <>
+      <Heading title="Your roles do not include this page" />
+      <Withheld />
+      <Policies />
+    </>
+  ) : (
+    <>
+      <Heading title="No such page" />
+      <Empty>It does not exist, or your roles do not include it.</Empty>
+    </>
+  );
 
 /** Offers the other nodes if this one is lost. Their addresses are loaded while it still responds. */
 function Outage({ error }: { error?: Error }) {

@@ -67,3 +67,42 @@ test("forged proofs fail, and a tenant gets none for the entries of others", asy
   await click(page, "Verify all logs");
   await expect(page.getByRole("dialog").getByText("intact")).toHaveCount(3);
 });
+
+test("large numbers keep their digits, and an agreement's limit on pages is explained", async ({ open, world }) => {
+  await world.admin.request("POST", "/v1/tenants", { name: "dune" });
+  const eva = await world.admin.hire("dune-eva", "Eva Lang", { role: "tenant-admin" }, { role: "agent" });
+  const large = "9007199254740993";
+  const post = (path: string, data: object) => {
+    const json = Buffer.from(JSON.stringify(data).replaceAll(`"${large}"`, large));
+    return eva.request("POST", `/v1/tenants/dune/${path}`, json, { "content-type": "application/json" });
+  };
+  const kinds = [
+    { name: "ids", kind: "list" },
+    { name: "info", kind: "map" },
+    { name: "total", kind: "int", maximum: large },
+  ];
+  await post("tables", { name: "orders", fields: kinds });
+  const put = { op: "put", table: "orders", fields: { ids: [large], info: { id: large } } };
+  await post("transactions", { operations: Array.from({ length: 51 }, (_, index) => ({ ...put, key: `o-${index}` })) });
+  const page = await open(eva, "tables?table=orders");
+  await expect(card(page, "Fields")).toContainText(`maximum ${large}`);
+  await page.getByRole("link", { name: "Records" }).click();
+  await expect(page.getByRole("row", { name: "o-0" })).toContainText(`${large}{"id":${large}}`);
+
+  await eva.request("PUT", "/v1/registers/categories/orders", { fields: { "*": "contact" } });
+  await eva.request("PUT", "/v1/registers/application/dune-eva", { fields: { purpose: "sales" } });
+  const fields = {
+    controller: "Dune",
+    signed: "2026-01-05",
+    purposes: "sales",
+    categories: "contact",
+    regions: "eu,us,ap",
+  };
+  await eva.request("PUT", "/v1/registers/agreement/dpa", { fields, expires_ms: Date.UTC(2999, 0) });
+  await page.getByRole("link", { name: "Next page" }).click();
+  await expect(card(page, "Records")).toContainText("allows further pages only of a search");
+  await page.getByLabel("Search").fill("o-");
+  await click(page, "Find");
+  await page.getByRole("link", { name: "Next page" }).click();
+  await expect(card(page, "Records").getByRole("rowheader")).toHaveText(["o-9"]);
+});

@@ -36,7 +36,7 @@ test("a linked approver logs in by single sign-on, enrols a second factor, and d
   await submitDialog(page, { Reason: "too much" });
   await expect(page.getByRole("link", { name: "Proposals (1)" })).toBeVisible();
   await proposal('"nda"').getByRole("button", { name: "Approve" }).click();
-  await expect(proposal('"nda"')).toContainText("bolt-tina repeats the request");
+  await expect(proposal('"nda"')).toContainText("bolt-tina carries it out");
   expect(await propose(["nda"])).toBe(200);
 
   await page.getByRole("link", { name: "bolt-dora" }).click();

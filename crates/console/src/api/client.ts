@@ -2,6 +2,8 @@
 
 import createClient from "openapi-fetch";
 import { Cluster, HoldfastError, OutcomeUnknownError } from "../../../api/typescript/src/index";
+import { advice } from "./advice";
+import { keep, type Proposed } from "./proposed";
 import type { components, paths } from "./schema";
 import { setToken, token } from "./token";
 
@@ -10,9 +12,17 @@ export type Schema<Name extends keyof components["schemas"]> = components["schem
 /** A refusal of the API. */
 export class Problem extends Error {
   readonly kind: string;
+  /** The number of the proposal that the request has become. */
+  readonly proposal?: number | null;
 
-  constructor({ type, detail, violations }: Pick<Schema<"Problem">, "type" | "detail" | "violations">) {
-    super(violations?.map(({ at, message }) => `${at}: ${message}`).join("; ") || detail);
+  constructor({
+    type,
+    detail,
+    violations,
+    proposal,
+  }: Pick<Schema<"Problem">, "type" | "detail" | "violations" | "proposal">) {
+    super(advice(violations?.map(({ at, message }) => `${at}: ${message}`).join("; ") || detail));
+    this.proposal = proposal;
     this.kind = type.slice(type.lastIndexOf("/") + 1);
   }
 }
@@ -21,6 +31,8 @@ export const isProblem = (error: unknown, kind: string) => error instanceof Prob
 
 /** Pages have time limits of their own. */
 const TIMEOUT_MS = 3_600_000;
+/** The paths whose responses have values of records, or rules for them. */
+const HAS_VALUES = /^\/v1\/(tenants\/[^/]+\/(tables|conflicts)|subject-requests)/;
 
 function problemOf(error: unknown): Problem {
   if (error instanceof OutcomeUnknownError && error.cause) return problemOf(error.cause);
@@ -38,13 +50,32 @@ async function send(request: Request): Promise<Response> {
   const { method, url, headers, signal } = request;
   const content = await request.arrayBuffer();
   const options = { headers, signal, body: content.byteLength > 0 ? content : undefined, timeoutMs: TIMEOUT_MS };
-  const answer = await cluster.send(method, url.slice(location.origin.length), options).catch((error) => {
+  const path = url.slice(location.origin.length);
+  const answer = await cluster.send(method, path, options).catch((error) => {
     const problem = problemOf(error);
     if (problem.kind.startsWith("session-") && sent && sent === token.value) setToken(null, problem.message);
+    if (problem.proposal) keep(problem.proposal, method, path, new TextDecoder().decode(content));
     throw problem;
   });
-  return new Response(answer.bytes.byteLength > 0 ? answer.bytes : null, answer);
+  const response = new Response(answer.bytes.byteLength > 0 ? answer.bytes : null, answer);
+  if (HAS_VALUES.test(path)) {
+    // Without a length, openapi-fetch parses the text itself.
+    response.headers.set("content-length", String(answer.bytes.byteLength));
+    response.json = async () => JSON.parse(await response.text(), exact);
+  }
+  return response;
 }
+
+/** Keeps a whole number beyond 2^53 as an object that `JSON.stringify` writes with all digits, if the browser can. */
+function exact(_: string, value: unknown, { source = "" } = {}) {
+  const isRounded = typeof value === "number" && !Number.isSafeInteger(value) && /^-?\d+$/.test(source);
+  return isRounded ? (JSON as JSON & { rawJSON: (text: string) => object }).rawJSON(source) : value;
+}
+
+export const repeat = ({ method, path, body }: Proposed) =>
+  send(
+    new Request(location.origin + path, { method, body, headers: body ? { "content-type": "application/json" } : {} }),
+  );
 
 /** The API. Each call throws a `Problem` unless it succeeds. */
 export const api = createClient<paths>({ fetch: send });

@@ -6,11 +6,12 @@ import { token } from "../api/token";
 import type { Params } from "../lib/route";
 import { Store, useStore } from "../lib/store";
 import { Button, Form, Submit } from "./form";
+import { orProposed } from "./toast";
 
 interface Dialog {
   title: string;
   content: ComponentChildren;
-  /** The label of the button that calls `run`. The dialog stays open if that fails. */
+  /** The label of the button that calls `run`. The dialog stays open if that fails, but not for a proposal. */
   submit?: string;
   /** `signal` aborts when the dialog closes. */
   run?: (values: Params, signal: AbortSignal) => Promise<unknown>;
@@ -37,7 +38,7 @@ function Modal({ dialog }: { dialog: Dialog }) {
   }, [abort]);
   return (
     <dialog ref={element} aria-label={dialog.title} onClose={() => shown.value === dialog && shown.set(null)}>
-      <Form run={(values) => dialog.run?.(values, abort.signal).then(close)}>
+      <Form run={(values) => dialog.run?.(values, abort.signal).catch(orProposed).then(close)}>
         <h2>{dialog.title}</h2>
         {dialog.content}
         <div class="row">

@@ -116,7 +116,11 @@ export function Textarea({ label, initial = "", ...rest }: Control & JSX.Textare
 type Options = readonly string[] | Record<string, string>;
 
 export function Select(
-  props: Control & { options: Options; onChange?: (value: string, form: HTMLFormElement | null) => void },
+  props: Control & {
+    options: Options;
+    required?: boolean;
+    onChange?: (value: string, form: HTMLFormElement | null) => void;
+  },
 ) {
   const options = Array.isArray(props.options)
     ? props.options.map((name) => [name, words(name)])
@@ -128,6 +132,7 @@ export function Select(
         <select
           id={id}
           name={props.name}
+          required={props.required}
           {...value}
           onChange={({ currentTarget }) => props.onChange?.(currentTarget.value, currentTarget.form)}
         >

@@ -1,5 +1,6 @@
 // The outcome of the last action. A success disappears by itself; a failure stays until it is dismissed.
 
+import { isProblem } from "../api/client";
 import { token } from "../api/token";
 import { asError } from "../lib/load";
 import { Store, useStore } from "../lib/store";
@@ -15,12 +16,21 @@ export function toast(text: string) {
   setTimeout(() => shown.value === message && shown.set(null), SHOWN_MS);
 }
 
+/** For `catch`: a change that has become a proposal has not failed. */
+export function orProposed(error: unknown) {
+  if (!isProblem(error, "approval-required")) throw error;
+  toast(asError(error).message);
+  // The proposal is listed at the top of the page.
+  scrollTo(0, 0);
+}
+
 /** Runs an action, and shows why it failed if it does. */
 export async function attempt(action: () => unknown) {
   try {
     await action();
   } catch (error) {
-    shown.set({ text: asError(error).message, hasFailed: true });
+    if (isProblem(error, "approval-required")) orProposed(error);
+    else shown.set({ text: asError(error).message, hasFailed: true });
   }
 }
 

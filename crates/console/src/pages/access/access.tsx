@@ -10,6 +10,7 @@ import { Button, Check, oneOf } from "../../ui/form";
 import { Card, Empty, Heading, Loaded, Tabs } from "../../ui/parts";
 import { forEach, toast } from "../../ui/toast";
 import { Withheld } from "../account/withheld";
+import { Policies } from "./policies";
 import { Proposals } from "./proposals";
 import { decide, nextAct, Request } from "./request";
 import { showRequestDialog } from "./request-dialog";
@@ -57,6 +58,7 @@ export function Access({ params }: { params: Params }) {
           <Withheld />
         </Card>
       )}
+      {of === "mine" && <Policies />}
       {of === "proposals" ? <Proposals /> : <Requests key={of + requested} of={of} />}
       {of === "review" && seesAll && <DirectRoles />}
       {of === "review" && may("audit.read") && <LogReviews />}
@@ -66,7 +68,11 @@ export function Access({ params }: { params: Params }) {
 
 function Requests({ of }: { of: (typeof LISTS)[number] }) {
   const session = useSession();
-  const load = useLoad(() => body(api.GET("/v1/access/requests", { params: { query: { of } } })), [of], MINUTE_MS);
+  const load = useLoad(
+    () => body(api.GET("/v1/access/requests", { params: { query: { of } } })),
+    [of, session.me.roles?.length],
+    MINUTE_MS,
+  );
   // The hash is part of a selection, so a request that is edited afterwards is no longer selected.
   const [selection, setSelection] = useState<string[]>([]);
   const mark = ({ id, hash, stage }: { id: number; hash: string; stage: string }) => `${id} ${hash} ${stage}`;

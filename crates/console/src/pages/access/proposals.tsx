@@ -9,6 +9,7 @@ import { Button, Input } from "../../ui/form";
 import { Badge, Empty, Facts, Loaded } from "../../ui/parts";
 import { Time } from "../../ui/time";
 import { toast } from "../../ui/toast";
+import { CarryOut } from "./own-proposals";
 
 const TONES: Record<string, string> = { waiting: "warn", done: "good" };
 
@@ -65,6 +66,7 @@ function Proposal({ proposal, done }: { proposal: Schema<"ProposalView">; done: 
             Approve
           </Button>
         )}
+        {stage === "approved" && author === login && <CarryOut id={id} />}
         {(waits_for_you || (isOpen && decided_by === login)) && ending("Refuse")}
         {isOpen && author === login && ending("Withdraw")}
       </div>
@@ -81,8 +83,9 @@ function Proposal({ proposal, done }: { proposal: Schema<"ProposalView">; done: 
           Proposed: <Time ms={proposal.at_ms} />,
           Expires: isOpen && <Time ms={proposal.expires_ms} />,
           "Decided by": decided_by,
-          Next: stage === "approved" && `${author} repeats the request`,
+          Next: stage === "approved" && `${author} carries it out`,
           Hash: proposal.hash && <code title={proposal.hash}>{proposal.hash.slice(0, 16)}</code>,
+          "Proposed settings": proposal.diff && <pre>{proposal.diff}</pre>,
           "Proposed policy": proposal.policy && <pre>{JSON.stringify(proposal.policy, null, 2)}</pre>,
         }}
       />

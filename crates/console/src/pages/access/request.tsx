@@ -1,5 +1,6 @@
 // One request for access, with its signatures and the decisions about it.
 
+import { advice } from "../../api/advice";
 import { api, type Schema } from "../../api/client";
 import { useSession } from "../../api/session";
 import { showDialog } from "../../ui/dialog";
@@ -54,7 +55,7 @@ export function Request({ children, ...props }: Parent & Props) {
       </div>
       {access.warnings?.map((warning) => (
         <p key={warning} class="notice">
-          {warning}
+          {advice(warning)}
         </p>
       ))}
       <div class="halves">

@@ -1,5 +1,6 @@
 // One's own account: session, roles, passkeys and password.
 
+import { advice } from "../../api/advice";
 import type { Schema } from "../../api/client";
 import { useSession } from "../../api/session";
 import { link } from "../../lib/route";
@@ -47,7 +48,7 @@ const Roles = ({ roles }: { roles: Schema<"HeldRole">[] }) => (
         <span class="muted">{access == null ? "assigned directly" : `by request ${access}`}</span>{" "}
         {withheld && (
           <>
-            <Badge tone="warn">withheld</Badge> {withheld}
+            <Badge tone="warn">withheld</Badge> {advice(withheld)}
           </>
         )}
       </p>

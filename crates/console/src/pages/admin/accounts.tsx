@@ -1,8 +1,8 @@
-// The frame of people and service accounts, and the way that changes of both take, also past a second person.
+// The frame of people, groups and service accounts, and the way that their changes take.
 
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect } from "preact/hooks";
-import { api, body, isProblem } from "../../api/client";
+import { api, body } from "../../api/client";
 import { useSession } from "../../api/session";
 import { MINUTE_MS } from "../../lib/format";
 import { useLoad } from "../../lib/load";
@@ -10,16 +10,12 @@ import { link, type Params } from "../../lib/route";
 import { Store } from "../../lib/store";
 import { showDialog } from "../../ui/dialog";
 import { Select } from "../../ui/form";
-import { Badge, Card, Heading, type Parent, Tabs } from "../../ui/parts";
-import { toast } from "../../ui/toast";
-import { Copyable } from "./parts";
+import { Heading, type Parent, Tabs } from "../../ui/parts";
+import { showOutcome } from "./secrets";
 
-const TABS = { people: "People", services: "Service accounts" };
-const PROPOSED =
-  "Nothing has changed yet: this needs a second person, and is now a proposal. " +
-  "Once an approver has approved it under Access, repeat it with the same values.";
+const TABS = { people: "People", groups: "Groups", services: "Service accounts" };
 
-/** Fires after each attempt at a change, so that lists and proposals load again. */
+/** Fires after each attempt at a change, so that lists load again. */
 const attempts = new Store(0);
 
 /** Loads again after each change, and keeps the old response meanwhile, so that open rows stay open. */
@@ -40,32 +36,16 @@ export interface Change {
   send: (values: Params) => Promise<Record<string, string | null | undefined> | undefined>;
 }
 
-/** Asks for a change. The dialog stays open if it becomes a proposal, so that it can be repeated as it is. */
 export function showChange({ title, content, submit, send }: Change) {
   async function run(values: Params) {
     try {
-      const secrets = Object.entries((await send(values)) ?? {});
-      const given = secrets.flatMap(([label, text]) => (text ? { label, text } : []));
-      // The timer lets this dialog close first, so that the next one gives the focus back to the same button.
-      if (given.length) setTimeout(() => showDialog({ title: `${title}: done`, content: <Secrets secrets={given} /> }));
-      else toast(`${title}: done`);
-    } catch (error) {
-      throw isProblem(error, "approval-required") ? new Error(PROPOSED) : error;
+      showOutcome(title, await send(values));
     } finally {
       attempts.set(attempts.value + 1);
     }
   }
   showDialog({ title, content, submit, run });
 }
-
-const Secrets = ({ secrets }: { secrets: { label: string; text: string }[] }) => (
-  <>
-    <p class="notice">This is shown only now. Copy it, and hand it over by a safe way.</p>
-    {secrets.map((secret) => (
-      <Copyable key={secret.label} {...secret} />
-    ))}
-  </>
-);
 
 export function Frame({ tab, children }: Parent & { tab: keyof typeof TABS }) {
   const { may } = useSession();
@@ -77,7 +57,6 @@ export function Frame({ tab, children }: Parent & { tab: keyof typeof TABS }) {
         {children}
       </Heading>
       {may("user.manage") && <StrictNote />}
-      <OwnProposals />
     </>
   );
 }
@@ -93,25 +72,6 @@ function StrictNote() {
       {others.join(", ") || "there is no other approver yet"}). Other roles of people come from{" "}
       <a href={link("access")}>access requests</a>.
     </p>
-  );
-}
-
-function OwnProposals() {
-  const { login } = useSession();
-  const { data } = useAccounts(() => body(api.GET("/v1/access/proposals")));
-  const open = data?.proposals.filter(({ author, stage }) => author === login && /^(waiting|approved)$/.test(stage));
-  if (!open?.length) return null;
-  return (
-    <Card title="Your proposals" tools={<a href={link("access", { of: "proposals" })}>All proposals</a>}>
-      {open.map(({ id, stage, effects, decided_by }) => (
-        <p key={id}>
-          <b>{id}</b> <span class="verbatim">{effects.join("; ")}</span>{" "}
-          <Badge tone={stage === "waiting" ? "warn" : "good"}>
-            {stage === "waiting" ? "waits for a second person" : `approved by ${decided_by}: repeat it`}
-          </Badge>
-        </p>
-      ))}
-    </Card>
   );
 }
 

@@ -29,7 +29,13 @@ const ROLES = Object.keys(PURPOSES) as Role[];
 
 const takesTables = (role: Role) => ["agent", "reader", "auditor"].includes(role);
 
-const limitTexts = (limits: Limits) =>
+export function parseLimits(text: string): Limits {
+  const parts = text.replace(/\s*([:,])\s*/g, "$1").match(/[^\s;]+/g) ?? [];
+  const pairs = parts.map((part) => part.split(/[:,]/));
+  return Object.fromEntries(pairs.map(([name = "", ...fields]) => [name, fields.length ? fields : null]));
+}
+
+export const limitTexts = (limits: Limits) =>
   Object.entries(limits).map(([name, fields]) => (fields ? `${name}:${fields.join(",")}` : name));
 
 export const grantsText = (grants: Grant[]) =>
@@ -67,7 +73,10 @@ export function GrantsField({ tenant, initial, isService = false }: Props) {
       <input type="hidden" name="grants" value={JSON.stringify(rows.map(({ grant }) => grant))} />
       {rows.map(({ id, grant }, index) => {
         const set = (grant: Grant) => setRows(rows.with(index, { id, grant }));
-        const offered = [...new Set([...roles, grant.role])].map((role) => [role, `${role}: ${PURPOSES[role]}`]);
+        const offered = [...new Set([...roles, grant.role])].map((role) => [
+          role,
+          `${role}: ${PURPOSES[role] ?? "a custom role"}`,
+        ]);
         return (
           <fieldset key={id} class="grant stack" aria-label={`Grant ${index + 1}`}>
             <div class="filters">
@@ -83,7 +92,9 @@ export function GrantsField({ tenant, initial, isService = false }: Props) {
               />
               <Button onClick={() => setRows(rows.toSpliced(index, 1))}>Remove</Button>
             </div>
-            {takesTables(grant.role) && <Scope tenant={tenant} grant={grant} isService={isService} set={set} />}
+            {(takesTables(grant.role) || grant.tables) && (
+              <Scope tenant={tenant} grant={grant} isService={isService} set={set} />
+            )}
           </fieldset>
         );
       })}
@@ -119,13 +130,8 @@ interface LimitProps {
 /** The platform's administrators cannot list a tenant's tables, and type their names. */
 function Typed({ limits, set }: LimitProps) {
   const [initial] = useState(limitTexts(limits).join(" "));
-  function parse(text: string) {
-    const parts = text.replace(/\s*([:,])\s*/g, "$1").match(/[^\s;]+/g) ?? [];
-    const pairs = parts.map((part) => part.split(/[:,]/));
-    return Object.fromEntries(pairs.map(([name = "", ...fields]) => [name, fields.length ? fields : null]));
-  }
   return (
-    <div onInput={(event) => set(parse((event.target as HTMLInputElement).value))}>
+    <div onInput={(event) => set(parseLimits((event.target as HTMLInputElement).value))}>
       <Input
         label="Tables and buckets"
         name="tables"

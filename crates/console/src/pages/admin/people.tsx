@@ -1,6 +1,7 @@
 // The accounts of people, from joining to leaving.
 
 import { useState } from "preact/hooks";
+import { advice } from "../../api/advice";
 import { api, body, type Schema } from "../../api/client";
 import { useSession } from "../../api/session";
 import { link, type Params } from "../../lib/route";
@@ -9,26 +10,22 @@ import { Badge, Disclosure, Facts, Loaded } from "../../ui/parts";
 import { Time } from "../../ui/time";
 import { type Change, Frame, showChange, TenantField, useAccounts } from "./accounts";
 import { GrantsField, grantsOf, grantsText } from "./grants";
+import { Groups } from "./groups";
 import { matches, Notices, Rows, Search } from "./parts";
+import { generatePassword, SECOND_FACTOR } from "./secrets";
 import { ServiceAccounts } from "./service-accounts";
+import { Vetting } from "./vetting";
 
 type User = Schema<"UserView">;
 
 const STATES = { "": "active and disabled", active: "active", disabled: "disabled", left: "leavers" };
-const SECOND_FACTOR = "Second factor, for an authenticator app";
 
 const stateOf = ({ left, disabled }: User) => (left ? "left" : disabled ? "disabled" : "active");
 
-/** Returns 80 random bits, with the classes of characters that passwords need. */
-function generatePassword(): string {
-  const bytes = [...crypto.getRandomValues(new Uint8Array(10))];
-  const hex = bytes.map((byte) => byte.toString(16).padStart(2, "0")).join("");
-  const password = `${hex.slice(0, 10).toUpperCase()}-${hex.slice(10)}`;
-  return [/[A-F]/, /[a-f]/, /\d/].every((kind) => kind.test(password)) ? password : generatePassword();
+export function People({ params }: { params: Params }) {
+  if (params.of === "groups") return <Groups />;
+  return params.of === "services" ? <ServiceAccounts params={params} /> : <Users params={params} />;
 }
-
-export const People = ({ params }: { params: Params }) =>
-  params.of === "services" ? <ServiceAccounts params={params} /> : <Users params={params} />;
 
 function Users({ params }: { params: Params }) {
   const { tenant } = useSession();
@@ -73,7 +70,7 @@ function Row({ user }: { user: User }) {
   );
   return (
     <Disclosure class="account-row" summary={summary}>
-      <Notices texts={user.withheld?.map((reason) => `A role is withheld: ${reason}`) ?? []} />
+      <Notices texts={user.withheld?.map((reason) => `A role is withheld: ${advice(reason)}`) ?? []} />
       <Facts
         of={{
           Tenant: isPlatform && (user.tenant ?? "platform"),
@@ -97,6 +94,7 @@ function Row({ user }: { user: User }) {
           ))}
         </div>
       )}
+      {!user.left && <Vetting login={user.login} />}
     </Disclosure>
   );
 }

@@ -1,6 +1,7 @@
 // The accounts of applications, and their secrets. The API calls them programs.
 
 import { useState } from "preact/hooks";
+import { advice } from "../../api/advice";
 import { api, body, type Schema } from "../../api/client";
 import { useSession } from "../../api/session";
 import { DAY_MS, time } from "../../lib/format";
@@ -84,7 +85,7 @@ function Row({ account }: { account: Account }) {
         texts={[
           account.owner_disabled && "Its owner is disabled or has left: name a new one, then rotate the secret.",
           account.needs_new_secret && "A former owner may know the secret: rotate it.",
-          ...(account.withheld?.map((reason) => `A role is withheld: ${reason}`) ?? []),
+          ...(account.withheld?.map((reason) => `A role is withheld: ${advice(reason)}`) ?? []),
         ]}
       />
       <Facts

@@ -94,13 +94,13 @@ export const ExportOptions = () => (
 /** Returns the header that makes a read an export, to which the rules about recipients apply. */
 export const exportHeader = ({ recipient = "-" }: Params) => ({ "Holdfast-Recipient": recipient });
 
-export const showExportDialog = (tenant: string, table: TableView, initial?: string, prefix?: string) =>
+export const showExportDialog = (tenant: string, table: TableView, initial?: string, search?: string) =>
   showDialog({
     title: `Export ${table.name}`,
     content: (
       <>
         <p>The file has the records as they are at one moment.</p>
-        {prefix && <p class="notice">The search in keys does not apply to an export.</p>}
+        {search && <p class="notice">The search for {search} does not apply to an export.</p>}
         <Input label="Filter" name="filter" class="mono" initial={initial} placeholder="all records" />
         <ExportOptions />
       </>

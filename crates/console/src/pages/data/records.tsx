@@ -12,8 +12,10 @@ import { Card, Empty, Loaded, Reloading, Scroller } from "../../ui/parts";
 import { Time } from "../../ui/time";
 import { showCreateDialog, showDeleteDialog, showEditDialog } from "./editor";
 import { showExportDialog } from "./export";
+import { phonePattern } from "./phone";
 import { TABLE, type TablePath } from "./requests";
-import { namedIndexes, places, selection, sortColumn } from "./search";
+import { scanPage, scanQuery } from "./scan";
+import { dayField, namedIndexes, places, selection, sortColumn } from "./search";
 import { display, excerpt, fieldOf, isNested, isNumeric, keyColumn, type TableView } from "./values";
 
 const PAGE_RECORDS = 50;
@@ -34,12 +36,14 @@ export function Records({ table, params, changed }: Props) {
   const { order, after } = params;
   // Values come as text, because JavaScript rounds integers beyond 2^53.
   const query = { prefix, filter, order, page_token: after, limit: PAGE_RECORDS, values: "text" } as const;
-  const load = useLoad(
-    () => body(api.GET(`${TABLE}/records`, { params: { path, query } })),
-    [path, query, table.version],
+  const scan = scanQuery(table, params);
+  const load = useLoad<Schema<"RecordList">>(
+    () =>
+      scan ? scanPage(path, scan, PAGE_RECORDS, after) : body(api.GET(`${TABLE}/records`, { params: { path, query } })),
+    [path, query, scan, table.version],
   );
-  // Counts know no prefix, and would fail for the same reason as the list.
-  const counts = !prefix && !load.error;
+  // Counts know neither prefix nor scan, and would fail for the same reason as the list.
+  const counts = !prefix && !scan && !load.error;
   const total = useLoad(
     async () => (counts ? body(api.GET(`${TABLE}/count`, { params: { path, query: { filter } } })) : null),
     [path, filter, counts],
@@ -52,7 +56,15 @@ export function Records({ table, params, changed }: Props) {
     <span class="row">
       <span class="muted">{total.data && count(total.data.count, "record")}</span>
       <Button onClick={reload}>Reload</Button>
-      <Button onClick={() => showExportDialog(tenant, table, filter, prefix)}>Export</Button>
+      <Button
+        onClick={() =>
+          scan
+            ? showExportDialog(tenant, table, selection(table, { ...params, q: undefined }).filter, params.q)
+            : showExportDialog(tenant, table, filter, prefix)
+        }
+      >
+        Export
+      </Button>
       {may("record.write") && (
         <>
           <a class="button" href={link("data", { table: table.name, view: "import" })}>
@@ -69,8 +81,16 @@ export function Records({ table, params, changed }: Props) {
   return (
     <Card title="Records" tools={tools}>
       <Search table={table} params={params} />
+      {params.filter && phonePattern(params.q ?? "") && (
+        <p class="muted">Together with a filter, a number is found only as it is stored.</p>
+      )}
       {indexes ? (
         <IndexOffer path={path} indexes={indexes} added={changed} />
+      ) : isWholeTable(load) ? (
+        <p class="notice">
+          Your processing agreement allows further pages only of a search. Search, choose days or filter; or use Export
+          with a registered recipient.
+        </p>
       ) : isBuilding(load) ? (
         <Reloading reload={load.reload}>The index is being built…</Reloading>
       ) : (
@@ -87,6 +107,9 @@ const recordLink = (table: TableView, key: string) => link("data", { table: tabl
 
 const isBuilding = ({ error }: Load<unknown>) => isProblem(error, "conflict") && error?.message.includes("being built");
 
+const isWholeTable = ({ error }: Load<unknown>) =>
+  isProblem(error, "not-instructed") && error?.message.includes("more than one page");
+
 /** Lists all records again after the cross in a search input has emptied it. */
 function findIfCleared({ currentTarget }: JSX.TargetedEvent<HTMLInputElement>) {
   if (!currentTarget.value) currentTarget.form?.requestSubmit();
@@ -95,16 +118,20 @@ function findIfCleared({ currentTarget }: JSX.TargetedEvent<HTMLInputElement>) {
 function Search({ table, params }: { table: TableView; params: Params }) {
   const example = table.fields.find(({ name }) => table.indexes.some(({ fields }) => fields[0] === name));
   const hint = example && (example.kind === "time" ? '>= "2026-12-18T00:00:00Z"' : '= "…"');
-  const options = Object.fromEntries(places(table).map((name) => [name, name]));
+  const names = places(table);
+  const options = { "": `${names[0]} or number`, ...Object.fromEntries(names.map((name) => [name, name])) };
+  const day = dayField(table)?.name;
   function find(values: Params) {
     // A range of keys cannot be sorted by a field.
-    const order = selection(table, values).prefix ? null : params.order;
+    const order = selection(table, values).prefix && !scanQuery(table, values) ? null : params.order;
     go(here({ ...values, table: table.name, order, after: null }));
   }
   return (
     <Form class="filters" run={find}>
       <Input label="Search" name="q" type="search" initial={params.q} onSearch={findIfCleared} data-search />
       <Select label="In" name="in" options={options} initial={params.in} />
+      {day && <Input label={`First day (${day})`} name="from" type="date" initial={params.from} />}
+      {day && <Input label="Last day" name="to" type="date" initial={params.to} />}
       <Input
         label="Filter"
         name="filter"

@@ -7,9 +7,25 @@ import { type Field, keyColumn, type TableView } from "./values";
 const leads = ({ indexes }: TableView, column: string) =>
   indexes.some(({ fields }) => fields[0]?.replace(/ desc$/, "") === column);
 
+export const searchable = ({ fields }: TableView) => fields.filter(({ kind }) => kind === "text" || kind === "list");
+
+/** Returns the field by which days are chosen: the first time or date with an index, or else the first. */
+export function dayField(table: TableView): Field | undefined {
+  const fields = table.fields.filter(({ kind }) => kind === "time" || kind === "date");
+  return fields.find(({ name }) => leads(table, name)) ?? fields[0];
+}
+
+/** Returns the comparisons for the chosen days, both included. */
+export function dayBounds(table: TableView, { from, to }: Params) {
+  const field = dayField(table);
+  const bound = (is: string, day: string | undefined, clock: string) =>
+    field && day ? [{ name: field.name, is, value: field.kind === "time" ? `${day}T${clock}Z` : day }] : [];
+  return [...bound(">=", from, "00:00:00"), ...bound("<=", to, "23:59:59.999")];
+}
+
 /** Returns where a search can look. The first is the default: a field with an index for searching, or the key. */
 export function places(table: TableView): string[] {
-  const names = table.fields.filter(({ kind }) => kind === "text" || kind === "list").map(({ name }) => name);
+  const names = searchable(table).map(({ name }) => name);
   const indexed = ["words", "fold"].flatMap((form) => names.filter((name) => leads(table, `${form}(${name})`)));
   return [...new Set([...indexed.slice(0, 1), keyColumn(table), ...names])];
 }
@@ -24,11 +40,13 @@ function condition(table: TableView, { name, kind }: Field, words: string): stri
   return `words(${name}):${exact}`;
 }
 
-export function selection(table: TableView, { q, in: place = places(table)[0], filter }: Params) {
+export function selection(table: TableView, params: Params) {
+  const { q, in: place = places(table)[0], filter } = params;
   const field = table.fields.find(({ name }) => name === place);
-  if (!q || !field) return { prefix: q, filter };
-  const search = condition(table, field, q);
-  return { filter: filter ? `${search} AND (${filter})` : search };
+  const parts = dayBounds(table, params).map(({ name, is, value }) => `${name} ${is} ${JSON.stringify(value)}`);
+  if (q && field) parts.unshift(condition(table, field, q));
+  if (filter) parts.push(parts.length ? `(${filter})` : filter);
+  return { prefix: field ? undefined : q, filter: parts.join(" AND ") || undefined };
 }
 
 /** Returns the column that sorts by a field. Texts ignore case and accents, unless only a plain index has them. */

@@ -12,9 +12,11 @@ import { Ago } from "../../ui/time";
 import { toast } from "../../ui/toast";
 import { TABLE, useTables } from "../data/requests";
 import { excerpt } from "../data/values";
+import { Categories } from "./categories";
 import type { Subject } from "./change";
 import { FieldInputs, NAME, readField } from "./field";
 import { Fields } from "./fields";
+import { TableGroups } from "./groups";
 import { Indexes } from "./indexes";
 import { HistoryInput, Settings } from "./settings";
 
@@ -171,6 +173,8 @@ function Definition({ subject }: { subject: Subject }) {
       <div class="with-side">
         <Fields subject={subject} />
         <div class="stack">
+          {may("user.manage") && <Categories table={subject.table} />}
+          {may("user.manage") && <TableGroups table={table} />}
           <Indexes subject={subject} />
           <Settings subject={subject} />
         </div>
