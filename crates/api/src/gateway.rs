@@ -26,6 +26,9 @@ pub trait Gateway: Send + Sync + 'static {
     /// move to other nodes before the shutdown.
     fn is_leaving(&self) -> bool;
 
+    /// Takes note of a slow request that had a session.
+    fn note_slow(&self, _slow: &Slow<'_>) {}
+
     /// Starts the span of a request as a child of `parent`. Returns its context, or `None` without a collector.
     fn start_span(&self, _span: &Span, _parent: Option<TraceParent>) -> Option<TraceParent> {
         None
@@ -82,4 +85,22 @@ pub trait Gateway: Send + Sync + 'static {
 pub(crate) struct Arrival {
     pub(crate) caller: Caller,
     pub(crate) gateway: Arc<dyn Gateway>,
+}
+
+/// A request that took long.
+pub struct Slow<'a> {
+    /// The id of the request.
+    pub id: u128,
+    /// The tenant of its session.
+    pub tenant: TenantId,
+    /// The method, as for [`Gateway::observe`].
+    pub method: &'static str,
+    /// The route's template.
+    pub route: &'a str,
+    /// The path of a `GET`, which may contain a key.
+    pub path: Option<&'a str>,
+    /// The status of the response.
+    pub status: u16,
+    /// The time until the response.
+    pub elapsed: Duration,
 }

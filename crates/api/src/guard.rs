@@ -3,7 +3,7 @@
 
 use crate::coding::{accepts_gzip, compress};
 use crate::cors::Origins;
-use crate::gateway::{Arrival, Gateway};
+use crate::gateway::{Arrival, Gateway, Slow};
 use crate::headers::{RECIPIENT, RECIPIENT_BYTES_MAX};
 use crate::limit::REQUEST_TIME_MAX;
 use crate::peer::{NoPeer, Peer};
@@ -17,7 +17,7 @@ use axum::routing::Route;
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
 use http::header::{AUTHORIZATION, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
 use model::id::Hex;
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -34,6 +34,9 @@ pub(crate) struct Guard {
     /// The origins of web pages that may call the API.
     pub(crate) origins: Origins,
 }
+
+/// The time from which a request counts as slow.
+const SLOW: Duration = Duration::from_millis(250);
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("holdfast-request");
 
@@ -74,6 +77,7 @@ impl Service<Request> for Guarded {
             is_relayed: relayed.is_some(),
             method: method_name(request.method()),
             route: request.extensions().get::<MatchedPath>().cloned(),
+            uri: (request.method() == Method::GET).then(|| request.uri().clone()),
             origin: guard.origins.allowed_origin(request.headers()),
             accepts_gzip: accepts_gzip(request.headers()),
             traffic,
@@ -127,6 +131,8 @@ struct RequestInfo {
     is_relayed: bool,
     method: &'static str,
     route: Option<MatchedPath>,
+    /// Only of reads, so that writes do not pay for it.
+    uri: Option<Uri>,
     origin: Option<HeaderValue>,
     accepts_gzip: bool,
     traffic: Traffic,
@@ -134,7 +140,7 @@ struct RequestInfo {
 
 /// Renders a problem, compresses the body, adds the common headers, and records traffic, metrics and span.
 async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> Response {
-    let RequestInfo { span, started, id, epoch, is_relayed, method, route, origin, accepts_gzip, traffic } = info;
+    let RequestInfo { span, started, id, epoch, is_relayed, method, route, uri, origin, accepts_gzip, traffic } = info;
     // An error arrives as an extension without a body, because its document needs the request's id.
     if let Some(problem) = response.extensions_mut().remove::<Problem>() {
         problem.write(&mut response, id);
@@ -169,6 +175,10 @@ async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> R
     // The node at which a request has arrived counts it.
     if !is_relayed {
         guard.gateway.observe(method, route, response.status().as_u16(), elapsed);
+    }
+    if let Some((tenant, _)) = total.filter(|_| elapsed >= SLOW) {
+        let (path, status) = (uri.as_ref().map(Uri::path), response.status().as_u16());
+        guard.gateway.note_slow(&Slow { id, tenant, method, route, path, status, elapsed });
     }
     response
 }

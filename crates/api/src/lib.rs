@@ -40,7 +40,7 @@ pub mod types;
 
 pub use axum::Router;
 pub use cors::Origins;
-pub use gateway::Gateway;
+pub use gateway::{Gateway, Slow};
 pub use peer::Peer;
 pub use problem::{ApiResult, Missing, Problem, Unauthenticated, Unavailable, Violation};
 pub use proxy::Proxies;

@@ -56,6 +56,7 @@ pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
 pub fn router(topics: &Topics, origins: Origins) -> (Router, Arc<dyn api::Gateway>) {
     let gateway = Arc::new(Gateway {
         search: Arc::clone(&topics.search),
+        overview: Arc::clone(&topics.overview),
         node: Arc::clone(&topics.node),
         request_ids: Mutex::default(),
         pace: Pace::default(),
@@ -67,6 +68,7 @@ pub fn router(topics: &Topics, origins: Origins) -> (Router, Arc<dyn api::Gatewa
 
 struct Gateway {
     search: Arc<siem::search::Search>,
+    overview: Arc<cluster::Overview>,
     node: Arc<Node>,
     request_ids: Mutex<Vec<u128>>,
     pace: Pace,
@@ -101,6 +103,10 @@ impl api::Gateway for Gateway {
     fn observe(&self, method: &'static str, route: &str, status: u16, elapsed: Duration) {
         self.node.metrics.requests.with_label_values(&[method, route, status_name(status)]).inc();
         self.node.metrics.request_seconds.with_label_values(&[method, route]).observe(elapsed.as_secs_f64());
+    }
+
+    fn note_slow(&self, slow: &api::Slow<'_>) {
+        self.overview.note_slow(slow);
     }
 
     fn transferred(&self, tenant: TenantId, bytes: u64) {

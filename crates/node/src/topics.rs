@@ -130,6 +130,8 @@ impl Topics {
         Holders { backups, ingestion, incidents, folder }.register(&mut calls);
         crate::settings::nodes::register(&mut calls, &self.settings);
         self.status.register(&mut calls);
+        crate::cluster::load::register(&mut calls, &self.node);
+        crate::cluster::usage::register(&mut calls, &self.overview);
         topology::register(&mut calls, &self.topology);
         calls
     }
@@ -149,12 +151,13 @@ impl Topics {
         let backups = Arc::new(Scheduler::new(node(), backup, Arc::clone(&recordings)));
         let ingestion = Arc::new(Ingestion::new(node(), settings.rules.clone()));
         let overview = Overview {
-            repair: Arc::clone(&recordings.repair),
             ingestion: Arc::clone(&ingestion),
             node: node(),
             links: Arc::clone(&links),
             backups: Arc::clone(&backups),
+            recordings: Arc::clone(&recordings),
             history: Default::default(),
+            slow: Default::default(),
         };
         let (records, processing) = (Arc::new(Records::new(node())), Arc::new(Processing::new(node())));
         records.locate_engine_with(archive::searcher::program);

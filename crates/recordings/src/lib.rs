@@ -64,6 +64,11 @@ impl Recordings {
         }
     }
 
+    /// Returns the size of one copy of a tenant's files in this region.
+    pub async fn stored_bytes(&self, tenant: model::TenantId) -> Result<u64> {
+        self.quotas.stored_bytes(tenant).await
+    }
+
     /// Registers the handlers of other nodes' requests.
     pub fn register(self: &Arc<Self>, calls: &mut Calls) {
         rows::register(calls, &self.node);

@@ -8,6 +8,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("says whether a node runs", &["GET /healthz", "GET /readyz", "GET /v1/endpoints", "GET /v1/openapi.json"]),
     ("shows the state of nodes and links", &["GET /v1/cluster/metrics", "GET /v1/cluster/status", "GET /v1/status"]),
     ("is sent by `holdfast restore`, which mixed seeds run on real processes", &["PUT /v1/restores/{tenant}/{bucket}"]),
+    ("shows sizes and times, without keys or values", &["GET /v1/cluster/usage"]),
     ("shows settings", &["GET /v1/tenants/{tenant}"]),
     ("acts only in the tenant of the probes", &["POST /v1/controls/setup", "POST /v1/controls/probes"]),
     ("shows the state of the measures", &["GET /v1/controls", "GET /v1/controls/{id}"]),

@@ -7,7 +7,7 @@ use crate::defects;
 use crate::keys;
 use crate::state::ownership::{Ownership, Ownerships, Route, Stage};
 use crate::view::stored;
-use model::{GroupId, PartitionId, TenantId};
+use model::{GroupId, PartitionId, TableId, TenantId};
 use std::collections::BTreeSet;
 use std::io;
 use storage::StateStore;
@@ -84,6 +84,13 @@ impl DataMachine {
     pub fn tenant_bytes(&self, tenant: TenantId) -> u64 {
         let (from, to) = (tenant.get().to_be_bytes(), (tenant.get() + 1).to_be_bytes());
         self.space.range_bytes(keys::DATA, &from, &to).unwrap_or(0)
+    }
+
+    /// Like [`Self::tenant_bytes`], for one table.
+    pub fn table_bytes(&self, tenant: TenantId, table: TableId) -> u64 {
+        self.space
+            .range_bytes(keys::DATA, &keys::record(tenant, table, ""), &keys::table_end(tenant, table))
+            .unwrap_or(0)
     }
 
     /// Returns whether the group serves a partition, given its row.

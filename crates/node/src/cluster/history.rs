@@ -1,6 +1,7 @@
 //! The main metrics of the last six hours, in memory. Each node samples all nodes, so a lost node's history survives.
 //! A [`Reading`] has a node's counters since its start; the difference between two readings gives a [`Point`].
 
+use super::load::Load;
 use super::reading::Reading;
 use crate::types::{ClusterMetrics, NodeMetrics};
 use model::NodeId;
@@ -37,6 +38,9 @@ struct Point {
     latency_p99_ms: Option<f64>,
     disk_used_percent: Option<f64>,
     exposed_ms: Option<f64>,
+    processor_percent: Option<f64>,
+    memory_bytes: Option<f64>,
+    errors_per_minute: Option<f64>,
 }
 
 impl History {
@@ -71,6 +75,9 @@ impl History {
             latency_p99_ms: series(&intervals, node.id, |point| point.latency_p99_ms, highest),
             disk_used_percent: series(&intervals, node.id, |point| point.disk_used_percent, highest),
             exposed_ms: series(&intervals, node.id, |point| point.exposed_ms, highest),
+            processor_percent: series(&intervals, node.id, |point| point.processor_percent, mean),
+            memory_bytes: series(&intervals, node.id, |point| point.memory_bytes, highest),
+            errors_per_minute: series(&intervals, node.id, |point| point.errors_per_minute, mean),
         });
         let times_ms = intervals.iter().filter_map(|samples| Some(samples.last()?.time_ms));
         ClusterMetrics { times_ms: times_ms.collect(), nodes: nodes.collect() }
@@ -109,11 +116,18 @@ impl Point {
     fn between(before: &Reading, now: &Reading, elapsed: Duration) -> Option<Self> {
         let requests = now.requests.checked_sub(before.requests)?;
         let within = now.within.iter().zip(before.within).map(|(now, before)| now.saturating_sub(before));
+        let per_second = |counter: fn(Load) -> f64| {
+            let growth = counter(now.load?) - counter(before.load?);
+            (growth >= 0.0).then(|| growth / elapsed.as_secs_f64())
+        };
         Some(Self {
             requests_per_second: requests as f64 / elapsed.as_secs_f64(),
             latency_p99_ms: (requests > 0).then(|| 1_000.0 * seconds_at(0.99 * requests as f64, within)),
             disk_used_percent: now.disk_used_percent,
             exposed_ms: now.exposed_ms.values().max().map(|age_ms| *age_ms as f64),
+            processor_percent: per_second(|load| 100.0 * load.processor_seconds),
+            memory_bytes: now.load.and_then(|load| load.resident_bytes),
+            errors_per_minute: per_second(|load| 60.0 * load.errors),
         })
     }
 }
@@ -153,6 +167,20 @@ mod tests {
         let of = |value| series(&history.intervals(1), NODE, value, mean);
         assert_eq!(of(|point| Some(point.requests_per_second)), [Some(10.0), Some(0.0), None, None, None, Some(2.0)]);
         assert_eq!(of(|point| point.latency_p99_ms), [Some(19.9), None, None, None, None, Some(19.9)]);
+    }
+
+    #[test]
+    fn load_becomes_rates_unless_the_node_has_restarted_or_reports_none() {
+        let reading = |processor_seconds, errors| {
+            let load = Some(Load { processor_seconds, resident_bytes: None, errors });
+            Reading { load, ..Reading::default() }
+        };
+        let rates = |now: Reading| {
+            let point = Point::between(&reading(10.0, 1.0), &now, SAMPLE_INTERVAL).unwrap();
+            (point.processor_percent, point.errors_per_minute)
+        };
+        assert_eq!(rates(reading(15.0, 3.0)), (Some(50.0), Some(12.0)));
+        assert_eq!([reading(1.0, 0.0), Reading::default()].map(rates), [(None, None); 2]);
     }
 
     #[test]

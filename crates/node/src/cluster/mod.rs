@@ -3,6 +3,7 @@
 mod availability;
 pub(crate) mod groups;
 pub mod history;
+pub(crate) mod load;
 mod missing;
 pub(crate) mod reading;
 mod recordings;
@@ -12,12 +13,15 @@ pub(crate) mod routes;
 pub(crate) mod sampler;
 mod status;
 mod stoppable;
+pub(crate) mod usage;
 
+use crate::types::SlowRequest;
 use backup::schedule::Scheduler;
 use history::History;
 use parking_lot::Mutex;
 use replica::Node;
 use siem::ingest::Ingestion;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use store::replication::links::Links;
 
@@ -26,8 +30,10 @@ pub struct Overview {
     pub(crate) node: Arc<Node>,
     pub(crate) links: Arc<Links>,
     pub(crate) ingestion: Arc<Ingestion>,
-    pub(crate) repair: Arc<::recordings::repair::Repair>,
+    pub(crate) recordings: Arc<::recordings::Recordings>,
     pub(crate) backups: Arc<Scheduler>,
     /// The main metrics of all nodes over the last hours. Simulated nodes take no samples.
     pub(crate) history: Mutex<History>,
+    /// This node's last slow requests, newest first.
+    pub(crate) slow: Mutex<VecDeque<SlowRequest>>,
 }

@@ -1,5 +1,6 @@
 //! The main counters of a node at one moment. Every node can request them from all others.
 
+use super::load::Load;
 use model::RegionId;
 use prometheus::core::Collector as _;
 use replica::Node;
@@ -20,6 +21,9 @@ pub(crate) struct Reading {
     pub exposed_ms: BTreeMap<RegionId, u64>,
     /// By name of the source region: the number of changes that arrived, and the sum of their delays in seconds.
     pub arrivals: BTreeMap<String, (u64, f64)>,
+    /// The sampler adds it.
+    #[serde(skip)]
+    pub load: Option<Load>,
 }
 
 impl Reading {
@@ -48,6 +52,6 @@ impl Reading {
 }
 
 /// Whether a route serves the data of tenants. The change feed is left out, because it waits on purpose.
-fn is_for_data(route: &str) -> bool {
+pub(super) fn is_for_data(route: &str) -> bool {
     route.starts_with("/v1/tenants/{tenant}/") && !route.ends_with("/changes")
 }

@@ -1,7 +1,7 @@
 //! Routes for the cluster: health, endpoints, status and the comparison of regions.
 
 use super::{Overview, missing};
-use crate::types::{ClusterMetrics, ClusterStatus, Convergence, Endpoints};
+use crate::types::{ClusterMetrics, ClusterStatus, ClusterUsage, Convergence, Endpoints};
 use crate::types::{MissingData, NewRecovery};
 use api::ApiResult;
 use api::extract::{InTenant, Json};
@@ -24,6 +24,7 @@ pub fn router() -> OpenApiRouter<Arc<Overview>> {
         .routes(routes!(endpoints))
         .routes(routes!(status))
         .routes(routes!(metrics))
+        .routes(routes!(cluster_usage))
         .routes(routes!(convergence))
         .routes(routes!(check_files))
         .routes(routes!(missing_data, recover))
@@ -65,11 +66,19 @@ struct MetricsQuery {
     minutes: Option<u64>,
 }
 
-/// Get throughput, latency, disk use and data at risk of all nodes over the last hours
+/// Get throughput, latency, errors, load, disk use and data at risk of all nodes over the last hours
 #[utoipa::path(get, path = "/v1/cluster/metrics", tag = "cluster", params(MetricsQuery),
     responses((status = 200, body = ClusterMetrics)))]
 async fn metrics(topic: State<Overview>, who: Who, Query(query): Query<MetricsQuery>) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.cluster_metrics(&who, query.minutes.unwrap_or(60)).await?)
+}
+
+/// Get the sizes of tenants and tables, and the last slow requests
+///
+/// For the platform's administrators. The audit log of each tenant in the response records the look.
+#[utoipa::path(get, path = "/v1/cluster/usage", tag = "cluster", responses((status = 200, body = ClusterUsage)))]
+async fn cluster_usage(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.usage(&who).await?)
 }
 
 /// Get the hash and version vector of each partition
@@ -87,7 +96,7 @@ async fn convergence(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<
 async fn check_files(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Response> {
     topic.node.permit(&who, identity::Action::ClusterManage, model::TenantId::PLATFORM, "convergence").await?;
     topic.node.viewed(&who, "convergence").await?;
-    topic.repair.check_again().await;
+    topic.recordings.repair.check_again().await;
     Ok(api::response::empty(StatusCode::NO_CONTENT))
 }
 

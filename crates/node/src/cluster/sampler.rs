@@ -2,9 +2,11 @@
 
 use super::Overview;
 use super::history::SAMPLE_INTERVAL;
+use super::load::ReadLoad;
 use super::reading::Reading;
 use bytes::Bytes;
 use futures::future::join_all;
+use machine::compat::since;
 use model::NodeId;
 use model::codec::{decode, encode};
 use std::collections::BTreeMap;
@@ -53,7 +55,14 @@ pub(crate) async fn run(topic: Arc<Overview>, data: PathBuf) {
         let elapsed = std::mem::replace(&mut read_at, Instant::now()).elapsed();
         let used = disk_used_percent(&data);
         topic.history.lock().disk_used_percent = used;
-        let (time_ms, readings) = (topic.node.world.clock.wall_ms(), read_all(&topic).await);
+        let (time_ms, mut readings) = (topic.node.world.clock.wall_ms(), read_all(&topic).await);
+        if topic.node.control().edition >= since::TOPOLOGY {
+            let (node, mut asked) = (&*topic.node, Vec::new());
+            for (id, reading) in &mut readings {
+                asked.push(async move { reading.load = node.call(*id, &ReadLoad).await.ok() });
+            }
+            join_all(asked).await;
+        }
         topic.history.lock().add(time_ms, elapsed, readings);
     }
 }

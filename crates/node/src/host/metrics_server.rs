@@ -161,9 +161,7 @@ impl MetricsServer {
         let status = self.link.status();
         metrics.transport.with_label_values(&["refused"]).set(status.refused as f64);
         metrics.transport.with_label_values(&["peers"]).set(status.peers.len() as f64);
-        let process = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let kib = process.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB")?.trim().parse().ok());
-        metrics.resident_bytes.set(kib.unwrap_or(0.0) * 1024.0);
+        metrics.resident_bytes.set(crate::cluster::load::resident_bytes().unwrap_or(0.0));
         metrics.clock_ahead_seconds.set(node.clock_ahead_ms() as f64 / 1_000.0);
         tasks::observe_disk(node, &self.data);
     }

@@ -42,6 +42,7 @@ mod sources;
 mod strict_mode;
 mod subjects;
 mod transfers;
+mod usage;
 mod values;
 
 use fixture::Client;
