@@ -53,6 +53,26 @@ pub struct Backups {
     /// With `others=true`: the backups of the other regions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<RegionBackups>,
+    /// With `chains=true`: the newest 100 chains at the destination, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub chains: Vec<BackupChain>,
+}
+
+/// A full backup with its increments, which restore the moments from the first to the last.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct BackupChain {
+    /// The number of the full backup.
+    pub first: u64,
+    /// The number of the last backup.
+    pub last: u64,
+    /// The time of the full backup, in milliseconds since 1970.
+    pub from_ms: u64,
+    /// The time of the last backup.
+    pub until_ms: u64,
+    /// Whether the moments between the previous chain and this one can be restored too.
+    pub continues: bool,
+    /// Whether one of its files was found missing or damaged.
+    pub broken: bool,
 }
 
 /// The test restores that the backup zone has reported for a region.

@@ -2,6 +2,7 @@
 //! The `copier` then stores the bytes of its recordings.
 
 pub mod audit_log;
+mod chains;
 mod copier;
 mod demand;
 pub mod destination;

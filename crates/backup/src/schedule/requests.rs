@@ -2,8 +2,8 @@
 
 use super::plan::Plan;
 use super::status::{BlobStatus, Requested, Status};
-use super::{Scheduler, rehearsals, upkeep};
-use crate::types::{BackupClass, Backups, LastBackup, RecordingBackups, RegionBackups};
+use super::{Scheduler, chains, rehearsals, upkeep};
+use crate::types::{BackupChain, BackupClass, Backups, LastBackup, RecordingBackups, RegionBackups};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
@@ -72,6 +72,7 @@ impl Scheduler {
             }),
             test_restores,
             others: Vec::new(),
+            chains: Vec::new(),
         })
     }
 
@@ -86,6 +87,12 @@ impl Scheduler {
         }
         let others = join_all(asked).await;
         Ok(Backups { others, ..self.backups_view()? })
+    }
+
+    pub(super) async fn chains(&self) -> ApiResult<Vec<BackupChain>> {
+        let Some(to) = self.destination() else { return Ok(Vec::new()) };
+        let listed = to.with(&self.node, |all| chains::list(&all).map_err(std::io::Error::other)).await;
+        listed.map_err(|error| Problem::conflict(format!("the destination of the backups cannot be read: {error}")))
     }
 
     /// Asks all nodes at once, so that a silent region costs one timeout. The most advanced response counts.

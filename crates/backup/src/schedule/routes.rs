@@ -26,13 +26,20 @@ struct StateQuery {
     /// Whether the other regions are asked for their last backups too, for a second at most.
     #[serde(default)]
     others: bool,
+    /// Whether the destination is asked for the moments that can be restored.
+    #[serde(default)]
+    chains: bool,
 }
 
 /// Get the schedule of the region's backups, and the last one
 #[utoipa::path(get, path = "/v1/backups", tag = "cluster", params(StateQuery),
     responses((status = 200, body = Backups)))]
 async fn backups(topic: State<Scheduler>, who: Who, Query(query): Query<StateQuery>) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.backups(&who, query.others).await?)
+    let mut state = topic.backups(&who, query.others).await?;
+    if query.chains {
+        state.chains = topic.chains().await?;
+    }
+    json(StatusCode::OK, &state)
 }
 
 /// The parameters of a backup.
