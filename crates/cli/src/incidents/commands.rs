@@ -149,6 +149,9 @@ pub enum Command {
         /// The actions that keep it from happening again.
         #[arg(long, requires = "cause")]
         actions: Option<String>,
+        /// The judgement of its alerts.
+        #[arg(long, value_parser = ["true_positive", "benign", "false_positive"])]
+        verdict: Option<String>,
     },
 }
 
@@ -244,13 +247,14 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::Undo { one, change, why } => one.act(remote, client, "undo", Undo { change, why }).await,
         Command::Deadline(command) => deadline(remote, client, command).await,
         Command::PostMortem { one, text } => one.act(remote, client, "post-mortem", Comment { text }).await,
-        Command::Close { many, cause, actions } => {
+        Command::Close { many, cause, actions, verdict } => {
             ensure!(
                 cause.is_some()
                     || client.read::<IncidentView>(&many.one.path(client).await?).await?.post_mortem.is_some(),
                 "closing needs --cause and --actions, or a post-mortem"
             );
-            many.act(remote, client, "close", Close { cause, actions }).await
+            let verdict = verdict.as_deref().map(word).transpose()?;
+            many.act(remote, client, "close", Close { cause, actions, verdict }).await
         }
     }
 }

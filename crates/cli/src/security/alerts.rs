@@ -100,7 +100,7 @@ async fn path(client: &Client, id: &str) -> anyhow::Result<String> {
     Ok(format!("/v1/alerts/{}", show::complete("alert", id, newest.alerts.into_iter().map(|alert| alert.id))?))
 }
 
-fn table(AlertList { alerts, next }: AlertList) -> String {
+fn table(AlertList { alerts, next, .. }: AlertList) -> String {
     if alerts.is_empty() {
         return "No alerts.".into();
     }

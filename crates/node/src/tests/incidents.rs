@@ -26,7 +26,7 @@ impl Fixture {
 }
 
 fn close() -> IncidentAction {
-    IncidentAction::Close(Close { cause: Some("a drill".into()), actions: Some("none".into()) })
+    IncidentAction::Close(Close { cause: Some("a drill".into()), actions: Some("none".into()), verdict: None })
 }
 
 #[tokio::test(start_paused = true)]

@@ -14,6 +14,9 @@ async fn a_page_token_of_alerts_is_of_what_was_asked() {
     raise(&client, 1, Severity::High).await;
     raise(&client, 2, Severity::High).await;
     let page = client.get("/v1/alerts?limit=1&severity=high").await.json();
+    let counted = client.get("/v1/alerts?limit=1&counts=true").await.json();
+    let counts = counted["counts"].as_array().unwrap().iter().map(|count| count["alerts"].as_u64().unwrap());
+    assert_eq!(counts.sum::<u64>(), 2, "the counts cover all pages");
     let token = page["next_page_token"].as_str().unwrap();
     let next = client.get(&format!("/v1/alerts?limit=1&severity=high&page_token={token}")).await;
     assert_eq!((next.status, next.json()["next_page_token"].is_null()), (StatusCode::OK, true));

@@ -8,6 +8,14 @@ use detection::{IncidentId, Severity};
 use incidents::breach::ClockKind;
 use incidents::{IncidentCommand, Priority, Status};
 
+const fn verdict(verdict: wire::IncidentVerdict) -> &'static str {
+    match verdict {
+        wire::IncidentVerdict::TruePositive => "true positive",
+        wire::IncidentVerdict::Benign => "benign",
+        wire::IncidentVerdict::FalsePositive => "false positive",
+    }
+}
+
 /// Returns the reason that the user gave for an action, and its commands in order.
 pub(super) fn of(action: IncidentAction, now_ms: u64) -> ApiResult<(Option<String>, Vec<IncidentCommand>)> {
     let one = |why: Option<String>, act: IncidentCommand| Ok((why, vec![act]));
@@ -27,7 +35,10 @@ pub(super) fn of(action: IncidentAction, now_ms: u64) -> ApiResult<(Option<Strin
         IncidentAction::Close(close) => {
             let parts = close.cause.zip(close.actions);
             let post_mortem = parts.map(|(cause, actions)| format!("Cause: {cause}\nActions: {actions}"));
-            one(None, IncidentCommand::Close { post_mortem: post_mortem.unwrap_or_default() })
+            one(
+                close.verdict.map(|given| verdict(given).to_owned()),
+                IncidentCommand::Close { post_mortem: post_mortem.unwrap_or_default() },
+            )
         }
         IncidentAction::Merge(merge) => {
             let from = |id: &String| Ok(IncidentCommand::Merge { from: incident_id(id)? });

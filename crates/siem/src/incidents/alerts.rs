@@ -8,13 +8,13 @@ use super::cache::{self, Stored};
 use super::kinds::severity;
 use crate::list::{paged_by, resource};
 use crate::permission::may_see_alerts;
-use crate::types::{AlertDetail, AlertEvent, AlertFilter, AlertList, AlertView, EventExplanation};
+use crate::types::{AlertDetail, AlertEvent, AlertFilter, AlertList, AlertView, AlertsOfRule, EventExplanation};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
 use detection::sigma::Header;
 use detection::{AlertId, EventSummary, entity};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 impl Incidents {
@@ -43,11 +43,12 @@ impl Incidents {
                 && involved.as_ref().is_none_or(|entity| stored.concerned().contains(entity))
         })?;
         found.sort_by_cached_key(|stored| std::cmp::Reverse(sort_key(stored)));
+        let counts = if filter.counts { count_by_rule(&found) } else { Vec::new() };
         let (found, next) = paged_by(found, &filter.page, sort_key);
         let tenants: BTreeSet<String> = found.iter().flat_map(Stored::tenants).collect();
         self.node.viewed_tenants(who, "alerts", tenants).await?;
         let alerts = self.views(&found, tenant.as_deref()).await?;
-        Ok(AlertList { alerts, next })
+        Ok(AlertList { alerts, next, counts })
     }
 
     pub async fn alert(&self, who: &Who, id: &str) -> ApiResult<AlertDetail> {
@@ -96,6 +97,18 @@ impl Incidents {
 /// Returns the sort key of an alert. It does not depend on newer alerts, so that pages stay consistent.
 fn sort_key(stored: &Stored) -> String {
     format!("{:020}-{}", stored.alert.last_ms, stored.alert.id)
+}
+
+fn count_by_rule(newest_first: &[Stored]) -> Vec<AlertsOfRule> {
+    let mut counts = BTreeMap::new();
+    for Stored { alert, .. } in newest_first {
+        let (rule, last_ms) = (&alert.rule, alert.last_ms);
+        let new = || AlertsOfRule { rule: rule.id.to_string(), title: rule.title.to_string(), alerts: 0, last_ms };
+        counts.entry(&rule.id).or_insert_with(new).alerts += 1;
+    }
+    let mut counts: Vec<AlertsOfRule> = counts.into_values().collect();
+    counts.sort_by_key(|count| std::cmp::Reverse(count.alerts));
+    counts
 }
 
 fn detail(stored: &Stored, view: AlertView, rule: Option<&Header>) -> AlertDetail {

@@ -125,6 +125,8 @@ pub struct AlertFilter {
     pub to_ms: Option<u64>,
     /// Whether to include alerts that a late event invalidated.
     pub superseded: bool,
+    /// Whether the alerts are counted by rule too.
+    pub counts: bool,
     /// The page to return.
     pub page: Page,
 }
@@ -137,6 +139,22 @@ pub struct AlertList {
     /// The token of the next page, for `page_token`; `null` at the end.
     #[serde(rename = "next_page_token")]
     pub next: Option<String>,
+    /// With `counts=true`: the alerts of all pages by rule, most first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub counts: Vec<AlertsOfRule>,
+}
+
+/// The alerts of one rule that match a filter.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct AlertsOfRule {
+    /// The rule's id.
+    pub rule: String,
+    /// The rule's title in its newest alert.
+    pub title: String,
+    /// The number of alerts.
+    pub alerts: u64,
+    /// The time of the newest, in Unix milliseconds.
+    pub last_ms: u64,
 }
 
 /// An event of an alert, with the reasons why it matches.

@@ -94,8 +94,8 @@ pub struct SetPriority {
     pub why: Option<String>,
 }
 
-/// The conclusion of an incident, which is appended to the post-mortem. Give both fields, or neither if a post-mortem
-/// was written before.
+/// The conclusion of an incident, whose cause and actions are appended to the post-mortem. Give both, or neither if a
+/// post-mortem was written before.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(example = json!({"cause": "a script with an old password", "actions": "it has a new one"}))]
@@ -106,6 +106,21 @@ pub struct Close {
     /// The actions that were taken.
     #[schema(min_length = 1, max_length = 8192)]
     pub actions: Option<String>,
+    /// The verdict. The incident's history keeps it as the reason of the closing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<IncidentVerdict>,
+}
+
+/// The judgement of an incident's alerts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum IncidentVerdict {
+    /// An attack or a fault.
+    TruePositive,
+    /// The rules were right, and the activity was allowed.
+    Benign,
+    /// The rules were wrong.
+    FalsePositive,
 }
 
 /// Incidents to merge into this one.

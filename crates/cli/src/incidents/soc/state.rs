@@ -387,7 +387,7 @@ impl State {
                 Effect::Nothing
             }
             Typing::Actions { cause } => {
-                self.act("close", json!(Close { cause: Some(cause), actions: Some(typed) }), true)
+                self.act("close", json!(Close { cause: Some(cause), actions: Some(typed), verdict: None }), true)
             }
         }
     }

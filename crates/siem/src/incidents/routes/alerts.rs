@@ -51,6 +51,9 @@ pub(crate) struct AlertQuery {
     to_ms: Option<u64>,
     /// Whether to include alerts that a late event invalidated.
     superseded: Option<bool>,
+    /// Whether to count the alerts of all pages by rule.
+    #[serde(skip_serializing)]
+    counts: Option<bool>,
     /// The highest number of alerts to return: 1 to 500, default 100.
     #[serde(skip_serializing)]
     #[serde(default, deserialize_with = "api::number::optional_integer")]
@@ -78,6 +81,7 @@ impl AlertQuery {
             from_ms: self.from_ms,
             to_ms: self.to_ms,
             superseded: self.superseded.unwrap_or(false),
+            counts: self.counts.unwrap_or(false),
             page: page(seal, self.limit, self.page_token.as_deref())?,
         })
     }
