@@ -51,6 +51,9 @@ pub struct Filter {
     /// Only entries with this action, such as record.patch.
     #[arg(long)]
     action: Option<String>,
+    /// Only entries with this outcome.
+    #[arg(long, value_parser = ["success", "failure", "denied"])]
+    outcome: Option<String>,
     /// Only entries of this last period, such as 90m, 24h or 7d.
     #[arg(long, value_name = "DURATION", value_parser = parse_span, conflicts_with = "from")]
     since: Option<u64>,
@@ -66,7 +69,7 @@ pub struct Filter {
 }
 
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
-    let Filter { tenant, table, key, user, action, since, from, to, limit } = match command {
+    let Filter { tenant, table, key, user, action, outcome, since, from, to, limit } = match command {
         Command::List(filter) => filter,
         Command::Verify { resource } => return verify(remote, resource.as_deref()).await,
     };
@@ -74,7 +77,7 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let from = since.map(|ms| now_ms().saturating_sub(ms)).or(from);
     let [from, to] = [from, to].map(|ms| ms.map(|ms| ms.to_string()));
     let about = [("tenant", tenant.or(owner)), ("table", table), ("key", key), ("actor", user), ("action", action)];
-    let path = query(&query("/v1/audit/entries", about), [("from_ms", from), ("to_ms", to)]);
+    let path = query(&query("/v1/audit/entries", about), [("from_ms", from), ("to_ms", to), ("outcome", outcome)]);
     let client = remote.connect().await?;
     let found = client.pages(&path, limit, |page: AuditList| page.next).await?;
     if let Ok(Endpoints { region, regions, .. }) = client.read::<Endpoints>("/v1/endpoints").await

@@ -320,6 +320,8 @@ fn select<'f>(event: &AuditEvent, filter: &'f AuditFilter) -> Option<Option<&'f 
     let matches = is(&filter.tenant, event.tenant.as_deref())
         && is(&filter.actor, event.user.as_deref())
         && is(&filter.action, Some(event.action.as_str()))
+        && filter.outcome.is_none_or(|outcome| outcome == event.outcome)
+        && !(filter.omits_views && event.action == audit::Action::View)
         && inside(&filter.table, "tables")
         && (listed.is_some() || inside(&filter.key, "records"))
         && filter.from_ms.is_none_or(|from| event.time_ms >= from)

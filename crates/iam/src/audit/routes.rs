@@ -44,6 +44,11 @@ pub(crate) struct EntryQuery {
     /// Return only actions of this kind.
     #[param(max_length = 512)]
     action: Option<String>,
+    /// Return only entries with this outcome: `success`, `failure` or `denied`.
+    #[param(value_type = Option<String>, pattern = "^(success|failure|denied)$", example = "denied")]
+    outcome: Option<audit::Outcome>,
+    /// Whether to include the action `view`, which records looks at lists and states, not at records; default `true`.
+    views: Option<bool>,
     /// Return only entries about this table.
     #[param(max_length = 512)]
     table: Option<String>,
@@ -75,7 +80,10 @@ pub(crate) struct EntryQuery {
 async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery>) -> ApiResult<Response> {
     let (from, to) = (query.from_ms.map(|ms| ms.to_string()), query.to_ms.map(|ms| ms.to_string()));
     let parameters = [&query.tenant, &query.actor, &query.action, &query.table, &query.key, &query.log, &from, &to];
-    let parameters = parameters.map(Option::as_deref);
+    let mut parameters = parameters.map(Option::as_deref).to_vec();
+    let (outcome, omits_views) = (query.outcome.map(|outcome| format!("{outcome:?}")), query.views == Some(false));
+    // Only if they are given, so that nodes of earlier releases accept the other page tokens.
+    parameters.extend(outcome.as_deref().into_iter().chain(omits_views.then_some("no views")).map(Some));
     if parameters.iter().flatten().any(|value| value.len() > NAME_BYTES_MAX.max(KEY_BYTES_MAX)) {
         return Err(Problem::invalid("query", format!("a parameter has more than {KEY_BYTES_MAX} bytes")));
     }
@@ -85,6 +93,8 @@ async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery
         tenant: query.tenant,
         actor: query.actor,
         action: query.action,
+        outcome: query.outcome,
+        omits_views,
         table: query.table,
         key: query.key,
         log: query.log,

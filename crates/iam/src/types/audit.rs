@@ -13,6 +13,10 @@ pub struct AuditFilter {
     pub actor: Option<String>,
     /// Selects actions of this kind.
     pub action: Option<String>,
+    /// Selects entries with this outcome.
+    pub outcome: Option<audit::Outcome>,
+    /// Leaves out the entries with the action `view`.
+    pub omits_views: bool,
     /// Selects entries about this table.
     pub table: Option<String>,
     /// Selects entries about the record with this key.
