@@ -51,7 +51,12 @@ async fn a_trial_is_filled_and_leaves_nothing() {
     let requests = client.get("/v1/access/requests?of=waiting").await.is(200).json().to_string();
     assert!(requests.contains("acme-noah"), "{requests}");
     assert_eq!(client.get("/v1/tenants/acme/tables/call_log/count").await.is(200).json()["count"], 360);
+    for (role, path) in [("agent", record(&told)), ("auditor", "/v1/audit/logs".to_owned())] {
+        let session = client.ask(Method::POST, "/v1/sessions").json(&told[role]).send().await.is(201).json();
+        client.with(session["token"].as_str().unwrap()).get(&path).await.is(200);
+    }
     let analyst = client.with(told["soc"]["token"].as_str().unwrap());
+    assert_eq!(analyst.get("/v1/settings").await.is(200).json()["version"], 1, "exceptions can be saved");
     let is_critical = async || {
         let incidents = analyst.get("/v1/incidents").await.is(200).json();
         incidents["incidents"].as_array().unwrap().iter().any(|one| one["severity"] == "critical").then_some(incidents)

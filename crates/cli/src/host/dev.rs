@@ -21,7 +21,8 @@ use node::config::Config;
 use node::host::data_folder::StartFlags;
 use node::host::prepared::Prepared;
 use node::host::{self, telemetry};
-use people::{ANALYST, FIRST_PASSWORD, USER, own_password};
+use node::types::{SettingsChange, SettingsFiles};
+use people::{AGENT, ANALYST, AUDITOR, FIRST_PASSWORD, USER, own_password};
 use pipeline::gate::{Gate, Passage};
 use replica::world::SystemClock;
 use serde::{Deserialize, Serialize};
@@ -84,6 +85,17 @@ struct Access {
     soc: Analyst,
     /// The secret of the service account for S3. The folders of earlier releases have none.
     recorder: Option<String>,
+    /// These two are for the console. The folders of earlier releases and the clusters for tests have neither.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    agent: Option<Person>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    auditor: Option<Person>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Person {
+    login: String,
+    password: String,
 }
 
 /// The administrator of the platform, who can create more tenants.
@@ -141,7 +153,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
             wait_until_ready(&ready).await?;
             let client = Client::new(&api, Some(&folder.join("ca.pem")))?;
             let (mut access, session) =
-                if is_new { populate(&client, &folder).await? } else { resume(&client, &folder).await? };
+                if is_new { populate(dev, &client, &folder).await? } else { resume(&client, &folder).await? };
             let s3 = recorder::set_up(&session, TENANT, &mut access.recorder).await;
             save(&folder, &access)?;
             let s3 = match s3 {
@@ -203,8 +215,8 @@ async fn codes(secret: &str) -> anyhow::Result<[String; 3]> {
     Ok([now_ms - step_ms, now_ms, now_ms + step_ms].map(|at| secret.code(at)))
 }
 
-/// Creates a tenant, its user, a table, records and an analyst over the API.
-async fn populate(client: &Client, folder: &Path) -> anyhow::Result<(Access, Client)> {
+/// Creates a tenant, a table, records and the people over the API.
+async fn populate(dev: &Dev, client: &Client, folder: &Path) -> anyhow::Result<(Access, Client)> {
     let text = std::fs::read_to_string(folder.join("bootstrap.toml"))?;
     let first: Bootstrap = toml::from_str(&text)?;
     let admin = client.login(&first.login, &first.password, Some(&codes(&first.totp).await?[0])).await?;
@@ -233,11 +245,37 @@ async fn populate(client: &Client, folder: &Path) -> anyhow::Result<(Access, Cli
     admin.post("/v1/users", &new_user(ANALYST, "Analyst", None, "soc auditor")).await?;
     let (own, analyst) = own_password(client, ANALYST, None).await?;
     let soc = Analyst { login: ANALYST.into(), password: own, token: analyst.token().to_owned() };
+    let (mut agent, mut auditor) = (None, None);
+    if dev.samples || !dev.json {
+        agent = Some(add_person(&admin, new_user(AGENT, "Agent", Some(TENANT), "agent")).await?);
+        auditor = Some(add_person(&admin, new_user(AUDITOR, "Auditor", None, "auditor")).await?);
+    }
+    // The console saves exceptions in the stored settings. A kept cluster keeps to its files, which its user may edit.
+    if dev.has_samples() && dev.keep.is_none() {
+        let SettingsFiles { files } = admin.read("/v1/settings/node-files").await?;
+        admin.patch("/v1/settings", &SettingsChange { files, reason: "import".into(), ..Default::default() }).await?;
+    }
     let admin = Administrator { login: first.login, password: first.password, totp: first.totp };
     let token = session.token().to_owned();
-    let access = Access { login: USER.into(), password, totp: totp.to_owned(), token, admin, soc, recorder: None };
+    let access = Access {
+        login: USER.into(),
+        password,
+        totp: totp.to_owned(),
+        token,
+        admin,
+        soc,
+        recorder: None,
+        agent,
+        auditor,
+    };
     save(folder, &access)?;
     Ok((access, session))
+}
+
+async fn add_person(admin: &Client, user: NewUser) -> anyhow::Result<Person> {
+    admin.post("/v1/users", &user).await?;
+    let (password, _) = own_password(admin, &user.login, None).await?;
+    Ok(Person { login: user.login, password })
 }
 
 async fn add_samples(developer: &Client, analyst: &Client) -> anyhow::Result<()> {
@@ -313,7 +351,7 @@ fn announce(
         Some(programs) if !is_on_path(programs) => format!("export PATH=\"$PATH:{}\"\n", programs.display()),
         _ => String::new(),
     };
-    let console = console_logins(api, access, is_new, is_new && dev.has_samples());
+    let console = console_logins(api, access, is_new);
     println!(
         "Holdfast runs at {api}, with the tenant '{TENANT}' and its table '{TABLE}'.\n{bucket}{kept}\n\n{console}\n\n\
          In another terminal:\n\n\
@@ -329,22 +367,34 @@ fn announce(
 }
 
 /// Returns the address of the console, and how to log in there.
-fn console_logins(api: &str, access: &Access, is_new: bool, has_samples: bool) -> String {
+fn console_logins(api: &str, access: &Access, is_new: bool) -> String {
     // Passkeys need a name: browsers refuse them for an IP address.
-    let (address, Access { login, password, totp, soc, .. }) = (api.replace("127.0.0.1", "localhost"), access);
-    // The setup has used the present code, and a node accepts the next one from now on.
-    let next = TotpSecret::from_base32(totp).filter(|_| is_new).map(|key| key.code(now_ms() + STEP_SECONDS * 1_000));
-    let code = next.map(|code| format!("{code} for the next minute, then ")).unwrap_or_default();
-    let (data, incidents) = match has_samples {
-        true => ("Sample calls, and an access request to approve", "A sample incident"),
-        false => ("Data and administration", "Incidents"),
+    let (address, Access { admin, soc, .. }) = (api.replace("127.0.0.1", "localhost"), access);
+    let line = |role: &str, login: &str, password: &str| format!("\n  {role:<22}{login:<7}{password}");
+    let optional = |role, person: &Option<Person>| {
+        person.as_ref().map(|person| line(role, &person.login, &person.password)).unwrap_or_default()
     };
+    let code = |totp: &str| {
+        // The setup has used the present code, and a node accepts the next one from now on.
+        let next =
+            TotpSecret::from_base32(totp).filter(|_| is_new).map(|key| key.code(now_ms() + STEP_SECONDS * 1_000));
+        let next = next.map(|code| format!("{code} for the next minute, then ")).unwrap_or_default();
+        format!("\n    One-time code: {next}from `holdfast totp {totp}`")
+    };
+    let logins = [
+        optional("Agent", &access.agent),
+        line("Tenant administrator", &access.login, &access.password),
+        code(&access.totp),
+        line("Analyst", &soc.login, &soc.password),
+        line("Operator", &admin.login, &admin.password),
+        code(&admin.totp),
+        optional("Auditor", &access.auditor),
+    ];
     format!(
-        "The console is at {address}/console\n  \
-         {data}: log in as {login} with {password}\n    \
-         One-time code: {code}from `holdfast totp {totp}`\n  \
-         {incidents}: log in as the analyst {ANALYST} with {}",
-        soc.password
+        "The console is at {address}/console\n\
+         The browser will warn of its certificate, which this cluster has issued itself: choose Advanced, and go on.\n\
+         Log in with one of these names and its password:{}",
+        logins.concat()
     )
 }
 

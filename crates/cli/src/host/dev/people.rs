@@ -10,6 +10,8 @@ use replica::world::SystemEntropy;
 pub(super) const USER: &str = "dev";
 /// The analyst's login. The analyst sees the alerts and incidents of all tenants, and none of their records.
 pub(super) const ANALYST: &str = "ines";
+pub(super) const AGENT: &str = "amira";
+pub(super) const AUDITOR: &str = "aurel";
 /// The initial password of new users. It is replaced before anybody else learns of the account.
 pub(super) const FIRST_PASSWORD: &str = "Quiet-Harbour-Lamp-71";
 

@@ -1,6 +1,6 @@
 //! The sample incident and access request of `holdfast dev`, and the exception that keeps its own setup from alerting.
 
-use super::people::{ANALYST, FIRST_PASSWORD, USER, own_password};
+use super::people::{AGENT, ANALYST, AUDITOR, FIRST_PASSWORD, USER, own_password};
 use super::recorder;
 use crate::connection::Client;
 use anyhow::{Context as _, Result};
@@ -26,7 +26,8 @@ pub(super) fn except_setup(folder: &Path, now_ms: u64) -> Result<()> {
          filter:\n  \
            rules: [role_granted, privilege_granted_outside_change, sensitive_act_event, routine_act_event]\n  \
            setup:\n    \
-             resources.name|endswith: [/{USER}, /{ANALYST}, /{recorder}, /{JOINER}, /ada, access/concept]\n    \
+             resources.name|endswith: [/{USER}, /{ANALYST}, /{AGENT}, /{AUDITOR}, /{recorder}, /{JOINER}, \
+               /ada, access/concept]\n    \
              time|lte: {until_ms}\n  \
            condition: not setup\n"
     );
