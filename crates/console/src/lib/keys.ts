@@ -22,7 +22,9 @@ export const shortcuts = () => [...active].flatMap((some) => some.current);
 addEventListener("keydown", (event) => {
   if (!keysEnabled.value || event.ctrlKey || event.metaKey || event.altKey) return;
   if (document.querySelector("dialog[open]")) return;
-  if (event.target instanceof HTMLElement && event.target.matches("input:not([type=checkbox]), textarea, select")) {
+  // A field of a dialog that has just closed keeps the focus until the next frame.
+  const fields = ":is(input:not([type=checkbox]), textarea, select):not(dialog *)";
+  if (event.target instanceof HTMLElement && event.target.matches(fields)) {
     if (event.key === "Escape") event.target.blur();
     return;
   }
