@@ -17,7 +17,8 @@ const ADVICE: [RegExp, string][] = [
   [/`holdfast subjects lift .*?`/, "its button Lift the restriction"],
   [/runs `holdfast subjects restrict.*?`/, "selects Restrict"],
   [/: see `holdfast erasures list`/, ""],
-  [/`holdfast (cluster )?status`/, "the page Cluster"],
+  [/`holdfast status`/, "the page Status"],
+  [/`holdfast cluster status`/, "the page Cluster"],
   [/`holdfast controls status`/, "the page Measures"],
   [/`(holdfast .*?)`/g, "the command “$1”"],
 ];

@@ -9,18 +9,15 @@ import { setToken, token } from "./token";
 
 export type Schema<Name extends keyof components["schemas"]> = components["schemas"][Name];
 
+type Refusal = Pick<Schema<"Problem">, "type" | "detail" | "violations"> & { proposal?: number };
+
 /** A refusal of the API. */
 export class Problem extends Error {
   readonly kind: string;
   /** The number of the proposal that the request has become. */
-  readonly proposal?: number | null;
+  readonly proposal?: number;
 
-  constructor({
-    type,
-    detail,
-    violations,
-    proposal,
-  }: Pick<Schema<"Problem">, "type" | "detail" | "violations" | "proposal">) {
+  constructor({ type, detail, violations, proposal }: Refusal) {
     super(advice(violations?.map(({ at, message }) => `${at}: ${message}`).join("; ") || detail));
     this.proposal = proposal;
     this.kind = type.slice(type.lastIndexOf("/") + 1);
