@@ -262,6 +262,14 @@ async fn every_limit_of_the_document_is_the_server_s() {
     let document = Document(admin.get("/v1/openapi.json").await.json());
     let written = tenant.agent.put(&people::record("acme", "k"), json!({"fields": {"name": "a"}})).await.is(201);
     let soon_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis() as u64 + 3_600_000;
+    // A limit counts before a conflict, whether or not the requests below have deleted their bucket.
+    for (days, status) in [(1, 201), (36_501, 422)] {
+        tenant
+            .admin
+            .post("/v1/tenants/acme/buckets", json!({"name": "taken", "longest_lock_days": days}))
+            .await
+            .is(status);
+    }
     let clients = [&tenant.agent, &tenant.admin, &soc, &admin];
     let (mut tried, mut wrong) = (Vec::new(), Vec::new());
     for (path, item) in document.0["paths"].as_object().unwrap() {

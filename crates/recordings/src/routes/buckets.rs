@@ -46,7 +46,8 @@ async fn create_bucket(
         remote_copies,
         ..BucketSettings::default()
     };
-    settings.check(&BucketSettings::default()).map_err(|reason| Problem::invalid("body", reason))?;
+    let checked = settings.check(&BucketSettings::default()).and_then(|()| limits.check(&settings));
+    checked.map_err(|reason| Problem::invalid("body", reason))?;
     enter(&topic, &who, &tenant).await?;
     json(StatusCode::CREATED, &views::bucket(&topic.create_bucket(&who, &name, settings, limits).await?))
 }
