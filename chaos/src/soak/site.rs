@@ -146,7 +146,7 @@ impl Site {
         self.holdfast("certificates renew . --replace-foreign").await?;
         let first = loop {
             let at = at_ms.map(|at_ms| {
-                format!("--at {}", model::Value::Time(at_ms.cast_signed()).to_text_json()).replace('"', "")
+                format!("--accept-gap --at {}", model::Value::Time(at_ms.cast_signed()).to_text_json()).replace('"', "")
             });
             let (mut restored, mut has_gap) = (Vec::new(), false);
             for region in self.lab.description().regions.clone() {

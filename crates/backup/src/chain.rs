@@ -133,7 +133,7 @@ impl Catalog {
         Ok(Chain { links, last, moved, archive })
     }
 
-    fn uncovered_error(&self, after: &Manifest) -> ManifestError {
+    pub(crate) fn uncovered_error(&self, after: &Manifest) -> ManifestError {
         let before = self.manifest(after.number - 1).map(|before| format!("up to {}, or ", time(before.moment_ms)));
         ManifestError::Nothing(format!(
             "what happened between the backups {} and {} is in neither, since the region was restored, began anew, joined \
@@ -211,6 +211,7 @@ mod tests {
         assert!(refusal.contains("up to 1970-01-01T00:00:00.020Z, or from 1970-01-01T00:00:00.030Z on"), "{refusal}");
     }
 
+    // Invariant (backups): Damage blocks only the points in time that need the backup.
     #[test]
     fn damage_blocks_only_the_points_in_time_that_need_the_backup_and_the_last_good_one_is_named() {
         for damaged in 2..=9 {
@@ -232,6 +233,7 @@ mod tests {
         }
     }
 
+    // Invariant (backups): A missing, replaced or foreign backup is noticed.
     #[test]
     fn a_backup_that_is_replaced_or_not_of_the_region_is_noticed() {
         let folder = tempfile::tempdir().unwrap();

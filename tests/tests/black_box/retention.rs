@@ -1,8 +1,10 @@
 //! Retention: what is over leaves, whoever lacks it is told or gets a snapshot, and legal holds win.
 
+use crate::backups::{back_up, backed_up, done, fails};
 use crate::bed::{Bed, holdfast, said, until};
 use crate::client::Client;
 use crate::people::{self, Tenant};
+use crate::restores::{destroy, restore};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -77,7 +79,7 @@ async fn what_is_over_leaves_and_a_legal_hold_keeps_it() {
 
 #[tokio::test]
 async fn a_region_that_was_away_too_long_gets_a_snapshot() {
-    let mut bed = Bed::start("eu,us", "1").await;
+    let mut bed = backed_up("eu,us", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let Tenant { admin: runs, agent } = Tenant::create(&admin, "acme").await;
     notes(&runs).await;
@@ -85,16 +87,19 @@ async fn a_region_that_was_away_too_long_gets_a_snapshot() {
     let there = bed.client("us-1").with(agent.token.as_deref().unwrap());
     let at = |key: &str| format!("{TABLES}/notes/records/{key}");
     let text = |text: &str| json!({"fields": {"text": text}});
-    let first = agent.put(&at("old"), text("first")).await.is(201).header("holdfast-session").to_owned();
+    agent.put(&at("old"), text("first")).await.is(201);
     agent.put(&at("gone"), text("first")).await.is(201);
     until("the other region has it", async || (there.get(&at("gone")).await.status == 200).then_some(())).await;
 
+    let elsewhere = bed.client("us-1").with(admin.token.as_deref().unwrap());
+    back_up(&bed, &elsewhere);
     bed.stop("us-1").await;
+    let missed = agent.put(&at("missed"), text("meanwhile")).await.is(201).header("holdfast-session").to_owned();
     for number in 0..50 {
         agent.put(&at(&format!("n{number}")), text("meanwhile")).await.is(201);
     }
     agent.ask(Method::DELETE, &at("gone")).header("if-match", "*").send().await.is(204);
-    until("changes have left", async || (follow(&agent, &first).await.kind() == "changes-gone").then_some(())).await;
+    until("changes have left", async || (follow(&agent, &missed).await.kind() == "changes-gone").then_some(())).await;
     bed.restart("us-1").await;
     until("the other region has what is gone", async || (there.get(&at("n49")).await.status == 200).then_some(()))
         .await;
@@ -104,7 +109,16 @@ async fn a_region_that_was_away_too_long_gets_a_snapshot() {
     assert_eq!(there.get(&at("old")).await.is(200).json()["fields"]["text"], "first");
     let hashes =
         async |client: &Client| client.get("/v1/cluster/convergence").await.is(200).json()["partitions"].clone();
-    let elsewhere = bed.client("us-1").with(admin.token.as_deref().unwrap());
     until("the regions are equal", async || (hashes(&admin).await == hashes(&elsewhere).await).then_some(())).await;
+
+    back_up(&bed, &elsewhere);
+    let listed = done(&holdfast(&["backups", "list", "--config", &bed.config("us-1"), "--json"]));
+    let listed: Vec<Value> = serde_json::from_str(&listed).unwrap();
+    let after_gap = listed.iter().skip(1).find(|backup| backup["continues"] == false).unwrap();
+    let in_gap = model::Value::Time(after_gap["moment_ms"].as_i64().unwrap() - 1).to_text_json();
+    destroy(&mut bed, "us-1");
+    let options = ["--at", in_gap.as_str().unwrap(), "--accept-gap"];
+    fails(&restore(&bed, "us-1", &options[..2]), "choose a moment up to");
+    assert!(done(&restore(&bed, "us-1", &options)).contains("have a gap"));
     bed.assert_no_panic();
 }

@@ -57,6 +57,20 @@ impl Source {
         }
     }
 
+    /// Fails if the region has served at the point in time, but its backups have only the states before and after it.
+    pub fn refuse_gap(&self) -> anyhow::Result<()> {
+        let Some((numbers, at_ms)) = self.catalog.numbers(0)?.zip(self.at_ms) else { return Ok(()) };
+        if let Some(last) = self.catalog.last_before(&numbers, at_ms.saturating_add(1))?
+            && last.moment_ms < at_ms
+            && let Ok(next) = self.catalog.manifest(last.number + 1)
+            && !next.continues
+            && (next.incarnation, next.timeline) == (last.incarnation, last.timeline)
+        {
+            anyhow::bail!("{}; --accept-gap takes the earlier one", self.catalog.uncovered_error(&next));
+        }
+        Ok(())
+    }
+
     /// Returns the time after which changes in the chain's increments must be left out, if there is one.
     fn cut_ms(&self, chain: &Chain) -> Option<u64> {
         self.at_ms.filter(|_| chain.links.len() > 1 || Some(chain.last.moment_ms) < self.at_ms)

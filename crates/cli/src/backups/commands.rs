@@ -205,7 +205,7 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
     }
     let view = |one: &Manifest| {
         json!({"number": one.number, "full": one.is_full(), "moment_ms": one.moment_ms, "bytes": one.size_bytes(),
-            "node": one.node, "blake3": one.digest()})
+            "node": one.node, "blake3": one.digest(), "continues": one.continues})
     };
     let row = |one: &Manifest| {
         let kind = match (one.is_full(), one.continues || one.number == 1) {

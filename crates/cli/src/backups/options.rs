@@ -59,6 +59,9 @@ pub struct Backups {
     /// The point in time, such as 2026-03-02T09:00:00Z, instead of the last one.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub(crate) at: Option<u64>,
+    /// If the backups have a gap at that time, take the last one before it, and lose the changes since.
+    #[arg(long, requires = "at")]
+    accept_gap: bool,
 }
 
 /// The private key, and room to use it.
@@ -153,6 +156,11 @@ pub(super) fn read_identities(path: &Path) -> Result<Arc<Identities>> {
 }
 
 impl Backups {
+    /// Refuses a time in a gap, unless that is accepted. The time of a handover was checked when that was made.
+    pub(super) fn check_gap(&self, source: &Source) -> Result<()> {
+        if self.accept_gap || self.at.is_none() { Ok(()) } else { source.refuse_gap() }
+    }
+
     /// Returns the configuration that was given, with the cluster's description.
     pub fn config(&self) -> Result<Option<(Config, model::cluster::Cluster)>> {
         Ok(self.config.as_deref().map(Config::load).transpose()?)
