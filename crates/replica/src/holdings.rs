@@ -1,6 +1,7 @@
 //! The requests by which a change of the topology learns what it would delete for good. Other topics serve them.
 
 use crate::call::Call;
+use futures::future::join_all;
 use model::TenantId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -39,7 +40,7 @@ pub struct Events {
     pub dead_letters: u64,
 }
 
-/// Asks for a backup that begins after the first such request of an epoch. Only the node that makes backups responds.
+/// Asks for a backup that begins after the first equal request. Only the node that makes backups responds.
 #[derive(Serialize, Deserialize)]
 pub struct BackUp {
     pub epoch: u64,
@@ -51,6 +52,20 @@ impl Call for BackUp {
     const NAME: &'static str = "holdings.back-up";
     const CROSSES_REGIONS: bool = true;
     type Response = BackupState;
+}
+
+impl BackUp {
+    /// Asks the `members` of a region, and returns whether the backup is still to be waited for.
+    pub async fn is_pending(&self, node: &crate::Node, members: &[model::NodeId]) -> bool {
+        let calls: Vec<_> = members.iter().map(|to| node.call(*to, self)).collect();
+        let states: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+        if !states.is_empty() {
+            return states.iter().any(|state| matches!(state, BackupState::Running));
+        }
+        // Silence means either that the region has no backups, or that another node is taking them over.
+        let calls: Vec<_> = members.iter().map(|to| node.call(*to, &ListHoldings(false))).collect();
+        join_all(calls).await.into_iter().flatten().flatten().any(|holdings| holdings.has_backups)
+    }
 }
 
 /// New variants go last.

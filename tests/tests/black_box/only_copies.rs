@@ -185,6 +185,45 @@ async fn a_moment_between_moves_to_added_groups_is_restored() {
 }
 
 #[tokio::test]
+async fn a_moment_of_a_move_is_restored_with_the_writes_of_a_region_that_stays() {
+    const NODES: [&str; 3] = ["eu-1", "us-1", "ap-1"];
+    let mut site = Site::on(backed_up("eu,us,ap", "1").await, &["eu", "us"]).await;
+    site.write("eu-1", "old").await;
+    site.has("us-1", "old").await;
+    let back_up_all = |site: &Site| {
+        for node in NODES {
+            back_up(&site.bed, &site.bed.client(node).with(site.admin.token.as_ref().unwrap()));
+        }
+    };
+    back_up_all(&site);
+    done(&site.run("tenants move acme --regions eu,ap --yes --no-wait"));
+    let mut written = Vec::new();
+    until("the move has ended", async || {
+        let path = record("acme", &written.len().to_string());
+        if site.app("eu-1").put(&path, json!({"fields": {"name": "late"}})).await.status == 201 {
+            written.push((path, now().await));
+        }
+        (site.app("us-1").get(&record("acme", "old")).await.status == 403).then_some(())
+    })
+    .await;
+    site.finish();
+    back_up_all(&site);
+    for last in [written.len() - 1, written.len() / 2] {
+        for node in NODES {
+            destroy(&mut site.bed, node);
+        }
+        for node in NODES {
+            done(&restore(&site.bed, node, &["--at", &written[last].1]));
+        }
+        start(&mut site.bed, &NODES).await;
+        site.has("eu-1", "old").await;
+        for (index, (path, _)) in written.iter().enumerate() {
+            site.app("eu-1").get(path).await.is(if index <= last { 200 } else { 404 });
+        }
+    }
+}
+
+#[tokio::test]
 async fn the_moments_on_both_sides_of_a_hand_over_are_restored() {
     let mut site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
     site.write("eu-1", "old").await;

@@ -215,13 +215,13 @@ impl BackupTask {
         every_ms: u64,
         now_ms: u64,
     ) -> io::Result<()> {
-        let (requested, demand) = (Requested::of(node), demands.open());
+        let (requested, open) = (Requested::of(node), demands.open());
         let made_ms = plan::interval_start_ms(progress.status.moment_ms, progress.made_ms, now_ms);
         let is_requested = (made_ms + 1..=now_ms).contains(&requested.at_ms);
         // A move's last increment holds up writes, and follows a backup that was inspected.
         let is_urgent =
             node.topology().residences.values().any(|one| one.moving.as_ref().is_some_and(|to| to.barrier.is_some()));
-        let is_relied_on = is_requested || demand.is_some() && !is_urgent;
+        let is_relied_on = is_requested || !open.is_empty() && !is_urgent;
         let is_broken = matches!(&progress.last, Some((_, Some(last))) if inspector.is_broken(last));
         // The content of the destination may have changed.
         if progress.last.is_none() || is_broken || (progress.status.full_ms + 1..=now_ms).contains(&requested.full_ms) {
@@ -251,7 +251,7 @@ impl BackupTask {
                 let is_full = is_old || is_outdated || wants_full || !write::can_continue(node, last);
                 let is_due =
                     kind == Delta::Data && since_ms >= every_ms || kind == Delta::Audit && since_ms >= AUDIT_EVERY_MS;
-                (is_due || is_full || demand.is_some() || (made_ms + 1..=now_ms).contains(&requested.at_ms), is_full)
+                (is_due || is_full || !open.is_empty() || (made_ms + 1..=now_ms).contains(&requested.at_ms), is_full)
             }
         };
         if !is_due {
@@ -285,7 +285,7 @@ impl BackupTask {
         let manifest = self.back_up(node, writer).await?;
         (progress.covered_ms, progress.made_ms, progress.status) = (now_ms, now_ms, Status::after(&manifest));
         observe(node, &manifest, now_ms);
-        demands.note_backup(demand, Span::up_to(&manifest));
+        demands.note_backup(&open, Span::up_to(&manifest));
         progress.last = Some((manifest.number, Some(manifest)));
         Ok(())
     }

@@ -4,7 +4,7 @@
 
 use super::copy;
 use super::report::{Inspect, State, has_indexes};
-use futures::future::join_all;
+
 use machine::command::{Command, Outcome};
 use machine::compat::since;
 use machine::control::gaps::Gap;
@@ -12,7 +12,7 @@ use machine::regions::residence::{Action, Fill, Presence, ResidenceCommand, Resi
 use model::topology::Residence;
 use model::{RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::Node;
-use replica::holdings::{BackUp, BackupState};
+use replica::holdings::BackUp;
 use replica::wait::SEEN_WAIT;
 use replica::wait::throttled;
 use std::collections::BTreeSet;
@@ -91,18 +91,12 @@ async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<
     Ok((!is_done).then_some((residence.epoch, Action::Erase)))
 }
 
-/// Returns whether the backup after a hand-over is running. It needs the tenant's last changes, or else no time since
+/// Returns whether the backup after a hand-over is pending. It needs the tenant's last changes, or else no time since
 /// the backup before can be restored.
 async fn is_backing_up(node: &Node, tenant: TenantId, residence: &Residence) -> bool {
-    // In a later epoch the coordinator may demand another tenant's backup, and each demand would restart the other.
-    if node.topology().epoch != residence.epoch || node.control().edition < since::HEALING {
-        return false;
-    }
-    let (request, mut asked) = (BackUp { epoch: residence.epoch, tenant }, Vec::new());
-    for member in node.region_nodes().iter() {
-        asked.push(node.call(member.id, &request));
-    }
-    join_all(asked).await.iter().any(|state| matches!(state, Ok(BackupState::Running)))
+    let request = BackUp { epoch: node.topology().epoch.max(residence.epoch), tenant };
+    let members: Vec<_> = node.region_nodes().iter().map(|member| member.id).collect();
+    node.control().edition >= since::HEALING && request.is_pending(node, &members).await
 }
 
 /// Returns whether a residence is the present one. A node that has rejoined passes through the earlier ones.

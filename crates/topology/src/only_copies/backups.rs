@@ -44,9 +44,11 @@ impl Inquiry<'_> {
     pub async fn close_gaps(&self, tenant: TenantId, regions: Vec<RegionId>) -> Vec<String> {
         let (topology, mut waiting) = (self.facts.topology, Vec::new());
         for region in regions.into_iter().filter(|_| !self.has(crate::defects::MOVED_WITHOUT_BACKUP)) {
-            if let Some(BackupState::Running) =
-                self.ask_all(region, &BackUp { epoch: topology.epoch, tenant }).await.pop()
-            {
+            let (request, members) =
+                (BackUp { epoch: topology.epoch, tenant }, Vec::from_iter(self.facts.reachable(region)));
+            // Without a majority no node can take the backups over.
+            let is_led = self.facts.survey.leader(topology, region, self.node.home_id()).is_some();
+            if is_led && request.is_pending(self.node, &members).await {
                 waiting.push(format!("region {} makes a backup", topology.region_name(region)));
             }
         }
