@@ -7,7 +7,7 @@ use crate::joining::Joining;
 use crate::load::Commits;
 use crate::log::LogStore;
 use crate::machine::Machine;
-use crate::network::Factory;
+use crate::network::{Factory, Shipping};
 use crate::options::GroupOptions;
 use crate::read_index::{Lease, ReadIndexClient};
 use crate::serve::Inbound;
@@ -18,7 +18,7 @@ use crate::voting::Voting;
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+
 use storage::Log;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -39,6 +39,7 @@ pub(crate) struct Instance {
     pub voting: Arc<Voting>,
     pub read_index_client: ReadIndexClient,
     pub commits: Arc<Commits>,
+    pub shipping: Arc<Shipping>,
     pub applied: watch::Receiver<Option<u64>>,
     /// The last log index at the start of this node.
     pub last_at_start: Option<u64>,
@@ -65,7 +66,7 @@ impl Instance {
         store.check_reaches(state.applied())?;
         let last_at_start = store.last();
         let gate = Arc::new(Gate::default());
-        let shipping = Arc::new(AtomicUsize::new(0));
+        let shipping = Arc::new(Shipping::default());
         let factory =
             Factory::new(&options, Arc::clone(&machine), Arc::clone(&link), Arc::clone(&gate), Arc::clone(&shipping));
         let (commits, lease) = (Arc::clone(&factory.commits), Arc::clone(&factory.lease));
@@ -95,7 +96,7 @@ impl Instance {
             machine: Arc::clone(&machine),
             store,
             gate: Arc::clone(&gate),
-            shipping,
+            shipping: Arc::clone(&shipping),
         };
         tasks.spawn(maintain(upkeep, applied.clone(), sender));
         let leader = pulse.clone();
@@ -112,6 +113,7 @@ impl Instance {
             voting,
             read_index_client,
             commits,
+            shipping,
             applied,
             last_at_start,
 

@@ -3,11 +3,16 @@
 use crate::error::ChangeError;
 use crate::group::Group;
 use crate::members::{change, change_error, change_retaining};
+use crate::shipment::blocking;
 use crate::types::LogId;
 use model::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, EmptyNode};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
+
+/// The size of a state from which a snapshot costs less than the entries that have led to it.
+const REPLAYED_BYTES_MAX: u64 = 8 << 20;
 
 /// The latest members in this node's log. A step that is decided for them fails if they have changed since.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +68,30 @@ impl Group {
     /// Refuses or accepts all messages of the group, so that no leader promotes a replica that is about to be deleted.
     pub fn set_closed(&self, is_closed: bool) {
         self.instance().joining.set_closed(is_closed);
+    }
+
+    /// Has the next learner start from a new snapshot, which is throttled and spares it the replay of the log.
+    pub async fn prepare_copy(&self) -> Result<(), ChangeError> {
+        let instance = self.instance();
+        let (space, raft) = (instance.machine.space(), &instance.raft);
+        if space.size_bytes() < REPLAYED_BYTES_MAX {
+            return Ok(());
+        }
+        // A checkpoint holds up the group while it flushes, and reports the same error.
+        let _ = blocking(|| space.flush());
+        let (mut metrics, applied) = (raft.metrics(), self.applied());
+        raft.trigger().snapshot().await.map_err(|_| ChangeError::Stopped)?;
+        while metrics.borrow_watched().snapshot.as_ref().map(LogId::index) < applied {
+            metrics.changed().await.map_err(|_| ChangeError::Stopped)?;
+        }
+        // The rest of the log stays, for members that lag.
+        self.purge(1).await
+    }
+
+    /// Returns how much of its snapshot a receiver has, while this node sends one.
+    pub fn shipped_bytes(&self) -> Option<u64> {
+        let shipping = &self.instance().shipping;
+        (shipping.count.load(Relaxed) > 0).then(|| shipping.delivered_bytes.load(Relaxed))
     }
 
     /// Takes one step, if `from` are still the members. Works on the leader only.

@@ -36,6 +36,14 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use transport::{FrameStream, Link, LinkError, Service};
 
+/// The snapshots that a leader is sending.
+#[derive(Default)]
+pub(crate) struct Shipping {
+    pub count: AtomicUsize,
+    /// The most that a receiver has of its snapshot.
+    pub delivered_bytes: AtomicU64,
+}
+
 /// Creates a [`Network`] for each other member.
 pub(crate) struct Factory {
     machine: Arc<dyn Machine>,
@@ -46,19 +54,18 @@ pub(crate) struct Factory {
     append_deadline: Duration,
     defect: model::Planted,
     sessions: Arc<AtomicU64>,
-    shipping: Arc<AtomicUsize>,
+    shipping: Arc<Shipping>,
     pub commits: Arc<Commits>,
     pub lease: Arc<Lease>,
 }
 
 impl Factory {
-    /// Creates a factory. `shipping` counts the snapshots being sent.
     pub fn new(
         options: &GroupOptions,
         machine: Arc<dyn Machine>,
         link: Arc<dyn Link>,
         gate: Arc<Gate>,
-        shipping: Arc<AtomicUsize>,
+        shipping: Arc<Shipping>,
     ) -> Self {
         Self {
             link,
@@ -119,7 +126,7 @@ pub(crate) struct Network {
     append_deadline: Duration,
     /// Numbers the series of pipelined appends. With `None`, appends are sent one at a time.
     sessions: Option<Arc<AtomicU64>>,
-    shipping: Arc<AtomicUsize>,
+    shipping: Arc<Shipping>,
     commits: Arc<Commits>,
     lease: Arc<Lease>,
     /// Number of consecutive appends that conflicted with the follower's log.
@@ -362,7 +369,7 @@ impl RaftNetworkV2<Types> for Network {
         let Shipment::Local(checkpoint) = snapshot.snapshot else {
             return Err(NetworkError::from_string("a snapshot that is still arriving cannot be sent").into());
         };
-        let _shipping = Counted::new(&self.shipping);
+        let _shipping = Counted::new(&self.shipping.count);
         let shipping = async {
             let files = files_of(&checkpoint).await.map_err(|error| NetworkError::new(&error))?;
             self.ship(Offer { group: self.group, vote, meta: snapshot.meta, files }, checkpoint).await
@@ -386,6 +393,9 @@ impl Network {
             Receipt::Done(vote) => return Ok(vote),
             Receipt::Working => return Err(self.idle_timeout()),
         };
+        let kept = (0..).zip(&offer.files).filter(|(file, _)| !wanted.contains(file));
+        let mut whole_bytes: u64 = kept.map(|(_, meta)| meta.size_bytes).sum();
+        self.shipping.delivered_bytes.store(whole_bytes, Ordering::Relaxed);
         for file in wanted {
             let Some(meta) = offer.files.get(file as usize) else {
                 return Err(NetworkError::from_string("the receiver wants a file that was not offered").into());
@@ -394,7 +404,9 @@ impl Network {
             while offset < meta.size_bytes {
                 let step = self.send_chunks(&mut *frames, &*checkpoint, (file, meta), offset);
                 offset = throttled(|| self.machine.served(), step).await?;
+                self.shipping.delivered_bytes.fetch_max(whole_bytes + offset, Ordering::Relaxed);
             }
+            whole_bytes += offset;
         }
         match self.receipt(&mut *frames).await? {
             Receipt::Done(vote) => Ok(vote),

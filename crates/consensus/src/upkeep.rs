@@ -5,6 +5,7 @@ use crate::gate::{Gate, is_silent};
 use crate::log::LogStore;
 use crate::machine::Machine;
 use crate::members::abandoned_step;
+use crate::network::Shipping;
 use crate::options::{GroupOptions, SNAPSHOT_KEEP_BYTES, SNAPSHOT_RESUME};
 use crate::serve::Inbound;
 use crate::shipment::blocking;
@@ -13,7 +14,7 @@ use crate::status::{Pulse, Role, pulse, quorum_age};
 use crate::types::LogId;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -30,8 +31,7 @@ pub(crate) struct Upkeep {
     pub store: LogStore,
     pub gate: Arc<Gate>,
     pub inbound: Arc<Inbound>,
-    /// Number of snapshots being sent to other members.
-    pub shipping: Arc<AtomicUsize>,
+    pub shipping: Arc<Shipping>,
 }
 
 impl Upkeep {
@@ -89,7 +89,7 @@ impl Upkeep {
 
     /// Purges log entries that a checkpoint covers, except for the last `keep_bytes`.
     async fn purge(&self, snapshot: u64) {
-        let is_shipping = self.shipping.load(Ordering::Relaxed) > 0;
+        let is_shipping = self.shipping.count.load(Ordering::Relaxed) > 0;
         let keep_bytes = if is_shipping { SNAPSHOT_KEEP_BYTES } else { self.options.keep_bytes };
         if let Some(purge_limit) = self.store.purge_limit(keep_bytes) {
             // Fails only if the group has stopped, which is reported elsewhere.

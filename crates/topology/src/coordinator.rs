@@ -3,9 +3,12 @@
 //! Only the leader of the control group acts. It keeps only what it waits for, and since when: each step
 //! follows from the topology and a survey, and is committed only if the topology is still the same.
 
+use crate::copied::Copied;
 use crate::manager::{Manager, Progress};
 use crate::only_copies::Inquiry;
-use crate::plan::{Facts, Plan, Refusal, Step, end, partition_waits, region_waits, review, unsettle, without_healing};
+use crate::plan::{
+    Facts, Plan, Refusal, Step, end, partition_waits, region_waits, review, size, unsettle, without_healing,
+};
 use crate::survey::Survey;
 use crate::types::OnlyCopy;
 use crate::{balance, nodes, recordings, regions, tenants};
@@ -225,6 +228,7 @@ fn joining(topology: &Topology) -> Vec<NodeId> {
 pub(crate) async fn run(manager: &Manager) {
     let node = &manager.node;
     let (mut changes, mut since) = (node.control.machine.changes(), Instant::now());
+    let (mut copied, mut copied_bytes) = (Copied::default(), 0);
     loop {
         let topology = Arc::clone(&node.control().topology);
         let is_busy = topology.running.is_some() || !topology.unsettled.is_empty();
@@ -233,16 +237,21 @@ pub(crate) async fn run(manager: &Manager) {
         }
         if !is_busy && joining(&topology).is_empty() {
             *manager.progress.lock() = Default::default();
+            copied = Copied::default();
             node.metrics.change_stalled.set(0.0);
             let _ = changes.changed().await;
             continue;
         }
-        let waiting = match node.control.group.is_leader() {
+        let mut waiting = match node.control.group.is_leader() {
             true => round(manager).await.unwrap_or_else(|problem| vec![problem.to_string()]),
             false => Vec::new(),
         };
+        let before_bytes =
+            std::mem::replace(&mut copied_bytes, copied.poll(node, if is_busy { &waiting } else { &[] }).await);
+        waiting.extend((copied_bytes > 0).then(|| format!("{} copied so far", size(copied_bytes))));
         let (title, (known_title, known)) = (running_title(&topology), manager.progress.lock().clone());
-        let has_progressed = waiting.is_empty() || known.waiting != waiting || known_title != title;
+        let has_progressed =
+            waiting.is_empty() || known.waiting != waiting || known_title != title || copied_bytes > before_bytes;
         if has_progressed {
             (since, *manager.progress.lock()) = (Instant::now(), (title, Progress { waiting, is_stalled: false }));
         } else if let Some(running) = topology.running.as_ref().filter(|_| since.elapsed() >= STALLED_AFTER) {

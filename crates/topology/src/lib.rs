@@ -13,6 +13,7 @@
 mod adopt;
 mod balance;
 mod coordinator;
+mod copied;
 pub mod defects;
 mod enrolment;
 pub mod follow;
@@ -60,6 +61,7 @@ pub fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     store::partitions::register(calls, &manager.node);
     store::residence::register(calls, &manager.node);
     coordinator::register(calls, manager);
+    copied::register(calls, &manager.node);
     heal::register(calls, manager);
     leave::register(calls, manager);
     regions::register(calls, manager);

@@ -124,6 +124,10 @@ async fn reconcile(node: &Node, group: &Group, mark: &mut Option<(u64, Instant)>
     let done = match action {
         Action::Members(step) => {
             tracing::info!(group = id.name(), ?step, "changing the members");
+            if matches!(step, MemberStep::AddLearner(_)) {
+                // If this fails, the learner only has more of the log to replay.
+                let _ = timeout(STEP_TIMEOUT, group.prepare_copy()).await;
+            }
             timeout(STEP_TIMEOUT, group.change_members(&members, step)).await
         }
         Action::Transfer(to) => {

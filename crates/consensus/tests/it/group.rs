@@ -9,6 +9,7 @@ use storage::{Batch, Engine, Keyspace, MemoryEngine};
 use tokio::time::Instant;
 use transport::{Conditions, Leg, Link, LinkError, MemoryNetwork, Service};
 
+// Invariant (order): Every node applies the same commands in the same order.
 #[tokio::test(start_paused = true)]
 async fn every_node_applies_the_same_commands_in_the_same_order() {
     let world = World::founded(1).await;
@@ -74,6 +75,7 @@ async fn a_killed_leader_stops_writes_for_less_than_1_5_s_and_loses_nothing() {
     }
 }
 
+// Invariant (durability): An acknowledged write survives a power cut of all nodes of a group.
 #[tokio::test(start_paused = true)]
 async fn a_power_cut_of_all_nodes_loses_nothing_acknowledged() {
     let mut world = World::founded(4).await;
@@ -177,6 +179,31 @@ async fn a_snapshot_that_broke_off_is_sent_again() {
     assert_eq!(world.assert_equal().await.len(), 60);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_learner_of_a_large_group_starts_from_a_new_snapshot_whose_progress_is_told() {
+    let mut world = World::new(15);
+    world.found(&[1, 2, 3]).await;
+    for number in 0..60 {
+        world.write(format!("{number} {}", "x".repeat(200_000))).await;
+    }
+    let leader = world.lives[&world.leader().await].group.clone();
+    let written = leader.applied();
+    leader.prepare_copy().await.unwrap();
+    world.start(4).await.unwrap();
+    world.network.set_conditions(Slow);
+    let progress = async {
+        while leader.shipped_bytes() < Some(8 << 20) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let (added, told) =
+        tokio::join!(leader.add_learner(node(4)), tokio::time::timeout(Duration::from_secs(10), progress));
+    assert!(added.is_ok() && told.is_ok(), "{added:?} {told:?}");
+    assert_eq!(world.assert_equal().await.len(), 60);
+    assert!(world.lives[&4].group.status().snapshot >= written);
+    assert_eq!(leader.shipped_bytes(), None);
+}
+
 /// A network with a high latency.
 struct Slow;
 impl Conditions for Slow {
@@ -242,6 +269,7 @@ async fn a_node_that_was_cut_off_does_not_disturb_when_it_returns() {
     assert_eq!((status.role, status.term), (Role::Leader, term));
 }
 
+// Invariant (topology): Without a majority no node reports a leader.
 #[tokio::test(start_paused = true)]
 async fn without_a_majority_nobody_is_led() {
     let world = World::founded(12).await;

@@ -25,9 +25,8 @@ use storage::batch::Update;
 
 /// The size of the rewritten rows in one batch, in bytes. About this much is left when the partition is sealed.
 const BACKLOG_BYTES: usize = 512 << 10;
-/// The limits for the size of the scanned rows in one batch, in bytes. The target's clients wait while it stores them.
+/// The least size of the scanned rows in one batch, in bytes.
 const SCAN_BYTES_MIN: usize = 4 << 10;
-const SCAN_BYTES_MAX: usize = 256 << 10;
 const SCAN_ROWS: usize = 2_000;
 /// The size of the rows that are compared at once, in bytes. It exceeds [`BACKLOG_BYTES`], so the comparison ends.
 const COMPARED_BYTES: usize = if cfg!(test) { 2 << 10 } else { 1 << 20 };
@@ -124,6 +123,11 @@ impl DataMachine {
         self.applied.lock().tap.as_ref().map(|tap| tap.attempt)
     }
 
+    /// Returns how much of its partition that move has read.
+    pub fn exported_bytes(&self) -> Option<u64> {
+        self.applied.lock().tap.as_ref().map(|tap| tap.scanned_bytes)
+    }
+
     /// Returns whether the rewritten rows exceed one batch.
     pub fn is_behind(&self, export: &Export) -> io::Result<bool> {
         Ok(tap_of(&mut self.applied.lock(), export.attempt)?.backlog_bytes > BACKLOG_BYTES)
@@ -132,7 +136,10 @@ impl DataMachine {
     /// Returns the commands with the next batch, all of which must reach the target; none if it has every row.
     pub fn next_pieces(&self, export: &mut Export) -> io::Result<Vec<MoveCommand>> {
         let mut batch = self.rewritten(export.attempt)?;
+        let rewritten_bytes = batch.as_bytes().len();
         self.scan_into(&mut batch, &mut export.ranges)?;
+        tap_of(&mut self.applied.lock(), export.attempt)?.scanned_bytes +=
+            (batch.as_bytes().len() - rewritten_bytes) as u64;
         if export.is_scanned() {
             tap_of(&mut self.applied.lock(), export.attempt)?.backlog_bytes_max = BACKLOG_BYTES;
         }
@@ -192,6 +199,8 @@ impl DataMachine {
         if let Some((last, _)) = rows.last().filter(|_| has_more(&rows, SCAN_ROWS, COMPARED_BYTES)) {
             end = after(last);
         }
+        let compared_bytes: usize = rows.iter().map(|(key, value)| key.len() + value.len()).sum();
+        tap_of(&mut self.applied.lock(), export.attempt)?.scanned_bytes += compared_bytes as u64;
         for (key, value) in &rows {
             if hashes.remove(key) != Some(blake3::hash(value).into()) {
                 batch.put(keyspace, key, value);
@@ -204,7 +213,7 @@ impl DataMachine {
 
     fn scan_into(&self, batch: &mut Batch, ranges: &mut VecDeque<Range>) -> io::Result<()> {
         // More is scanned than was written, so the scan overtakes the rows that are inserted ahead of it.
-        let end_bytes = 2 * batch.as_bytes().len() + self.sizes.piece_bytes.clamp(SCAN_BYTES_MIN, SCAN_BYTES_MAX);
+        let end_bytes = 2 * batch.as_bytes().len() + self.sizes.piece_bytes.max(SCAN_BYTES_MIN);
         while batch.as_bytes().len() < end_bytes
             && let Some((keyspace, from, to)) = ranges.pop_front()
         {

@@ -24,6 +24,8 @@ pub(crate) struct Tap {
     pub(crate) backlog_bytes: usize,
     /// The backlog above which the leader delays writes.
     pub(crate) backlog_bytes_max: usize,
+    /// The size of the rows that were scanned or compared so far.
+    pub(crate) scanned_bytes: u64,
 }
 
 impl Tap {
@@ -35,6 +37,7 @@ impl Tap {
             ranges: Vec::new(),
             memory_bytes: 0,
             backlog_bytes: 0,
+            scanned_bytes: 0,
             backlog_bytes_max: BACKLOG_BYTES_MAX,
         }
     }

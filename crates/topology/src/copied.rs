@@ -1,0 +1,62 @@
+//! Tells a long copy of a replica or partition from a stalled one, by the bytes that have arrived.
+
+use futures::future::join_all;
+use model::{GroupId, NodeId};
+use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use transport::Peer;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Asks a node how far each copy has come that it sends.
+#[derive(Serialize, Deserialize)]
+struct ListCopies;
+
+impl Call for ListCopies {
+    const NAME: &'static str = "topology.copies";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Vec<(GroupId, u64)>;
+}
+
+pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _: Peer, _: ListCopies| async move {
+        let sent = |data: &replica::DataGroup| data.group.shipped_bytes().max(data.machine.exported_bytes());
+        Some(node.data.iter().filter_map(|(group, data)| Some((*group, sent(data)?))).collect())
+    });
+}
+
+/// The copies during one wait of the coordinator.
+#[derive(Default)]
+pub(crate) struct Copied {
+    waiting: Vec<String>,
+    polled: Option<Instant>,
+    /// Only the highest count is kept, so that a copy which keeps starting over shows no progress.
+    furthest_bytes: BTreeMap<(NodeId, GroupId), u64>,
+}
+
+impl Copied {
+    /// Updates the counts if that is due, and returns their sum. It starts over when the reasons to wait change.
+    pub async fn poll(&mut self, node: &Node, waiting: &[String]) -> u64 {
+        if self.waiting != waiting || waiting.is_empty() {
+            *self = Self { waiting: waiting.to_vec(), ..Self::default() };
+        }
+        if self.polled.get_or_insert_with(Instant::now).elapsed() >= POLL_INTERVAL {
+            self.polled = None;
+            let members: Vec<NodeId> = node.topology().members.keys().copied().collect();
+            let calls: Vec<_> = members.iter().map(|to| node.call(*to, &ListCopies)).collect();
+            for (copies, sender) in join_all(calls).await.into_iter().zip(members) {
+                for (group, size_bytes) in copies.unwrap_or_default() {
+                    let furthest_bytes = self.furthest_bytes.entry((sender, group)).or_default();
+                    *furthest_bytes = size_bytes.max(*furthest_bytes);
+                }
+            }
+        }
+        self.furthest_bytes.values().sum()
+    }
+}
