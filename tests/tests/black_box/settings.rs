@@ -203,6 +203,24 @@ async fn a_rule_in_shadow_and_a_rejected_one_stay_off_after_a_crash_and_an_analy
 }
 
 #[tokio::test]
+async fn a_rule_that_is_disabled_for_one_tenant_is_in_its_audit_log() {
+    let with_rule = |bed: &Bed| {
+        append(&bed.path("nodes/eu-1/own/pack/marked.yml"), &rule("old"));
+        append(&bed.path("nodes/eu-1/own/packs.toml"), "[[pack]]\nname = 'own'\nfolders = ['pack']\ntenants = ['*']\n");
+        append(&bed.config("eu-1"), "\n[detection]\nrules = 'own'\n");
+    };
+    let site = Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "1"], with_rule).await, &["eu"]).await;
+    import(&site.bed, &site.admin).await;
+    site.shards_report("steady", true).await;
+    done(&site.push(&[("rules/packs.toml", "[[tenant]]\nname = 'acme'\ndisable = ['marked']\n")]));
+    until("the entry is written", async || {
+        let log = site.admin.get("/v1/audit/entries?tenant=acme&action=rule.disable").await.is(200);
+        log.text.contains("tenants/acme/rules/marked").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn backups_move_without_a_restart_and_a_restore_brings_the_latest_settings() {
     let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
     import(&site.bed, &site.admin).await;

@@ -79,6 +79,25 @@ impl RuleSet {
         tenant.is_none_or(|tenant| self.tenancy.view(tenant).is_some_and(|view| view.shows_text))
     }
 
+    /// Returns each tenant with each rule that it has disabled, also with those of other shards.
+    pub fn disabled(&self) -> BTreeSet<(Arc<str>, Arc<str>)> {
+        let views = self.tenancy.named.iter();
+        views.flat_map(|(tenant, view)| view.silent.iter().map(move |id| (tenant.clone(), id.clone()))).collect()
+    }
+
+    /// Returns each named tenant with each rule that the next set still has, but no longer applies to its events.
+    pub fn withdrawn(&self, next: &Self) -> BTreeSet<(Arc<str>, Arc<str>)> {
+        let positions: BTreeMap<_, _> = next.rules.iter().map(|rule| &rule.header.reference.id).zip(0..).collect();
+        let tenants: BTreeSet<_> = self.tenancy.named.keys().chain(next.tenancy.named.keys()).collect();
+        let mut found = BTreeSet::new();
+        for (before, id) in self.rules.iter().map(|rule| &rule.header.reference.id).enumerate() {
+            let Some(&now) = positions.get(id) else { continue };
+            let losers = tenants.iter().filter(|one| self.is_for_tenant(before, one) && !next.is_for_tenant(now, one));
+            found.extend(losers.map(|tenant| (Arc::clone(tenant), id.clone())));
+        }
+        found
+    }
+
     /// Returns the number of rules for tenants that apply to a tenant's events.
     pub fn rules_of_tenant(&self, tenant: &str) -> usize {
         self.tenancy.view(tenant).map_or(0, |view| view.rules.len())

@@ -215,6 +215,7 @@ impl Runner {
             if !memo.held.is_empty() {
                 runner.rollouts.resume(&memo.held);
             }
+            runner.record_disabled_for(&runner.detector.rules().disabled() - &memo.disabled).await;
             // Files may have changed while the nodes were down, or differ between them.
             if snapshot.stored.is_none() && memo.known != runner.known {
                 let draft =
@@ -242,7 +243,8 @@ impl Runner {
         if self.memo.as_ref().is_some_and(|old| (old.version, &old.held, old.known) == (version, &held, known)) {
             return None;
         }
-        let memo = self.memo.insert(Memo { version, held, known, detecting: self.rollouts.active().detecting() });
+        let (detecting, disabled) = (self.rollouts.active().detecting(), self.rollouts.active().disabled());
+        let memo = self.memo.insert(Memo { version, held, known, detecting, disabled });
         Some((MEMO.to_vec(), Some(encode(memo))))
     }
 
@@ -356,7 +358,12 @@ impl Runner {
 
     /// Audits and applies the changes that the rollout has decided on. Rules with the same meaning keep their state.
     async fn change_rules(&mut self, now_ms: u64, effects: &mut Vec<Effect>) -> Result<(), LeaseLost> {
-        for change in self.rollouts.changes() {
+        let changes = self.rollouts.changes();
+        if !changes.is_empty() {
+            let (before, now) = (self.detector.rules(), self.rollouts.active());
+            self.record_disabled_for(&(&now.disabled() - &before.disabled()) | &before.withdrawn(now)).await;
+        }
+        for change in changes {
             tracing::info!(task = self.lease.task(), %change, "the rollout has changed rules");
             self.publisher.invalidate();
             effects.extend(change.alert(now_ms).map(|alert| Effect::Alert(Arc::new(alert))));
@@ -380,6 +387,17 @@ impl Runner {
         for rule in rules.iter().take(DISABLED_RECORDED_MAX) {
             let draft = draft(&self.lease.node, audit::Action::RuleDisable, format!("rules/{rule}"));
             certainly(&self.lease.node, &Command::Audit(draft)).await;
+        }
+    }
+
+    /// Writes an entry to a tenant's audit log for each rule of this shard that no longer detects for that tenant.
+    async fn record_disabled_for(&self, pairs: BTreeSet<(Arc<str>, Arc<str>)>) {
+        let id_of = |name: &str| self.detector.rules().header(name).map(|header| header.reference.id.clone());
+        let own: BTreeSet<_> = pairs.into_iter().filter_map(|(tenant, name)| Some((tenant, id_of(&name)?))).collect();
+        for (tenant, rule) in own.into_iter().take(DISABLED_RECORDED_MAX) {
+            let draft = draft(&self.lease.node, audit::Action::RuleDisable, format!("tenants/{tenant}/rules/{rule}"));
+            certainly(&self.lease.node, &Command::Audit(AuditDraft { tenant: Some(tenant.to_string()), ..draft }))
+                .await;
         }
     }
 

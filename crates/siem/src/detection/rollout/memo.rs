@@ -19,6 +19,8 @@ pub(crate) struct Memo {
     pub known: SetId,
     /// The ids of the rules that raised alerts.
     pub detecting: BTreeSet<Arc<str>>,
+    /// The tenants with the rules that they had disabled.
+    pub disabled: BTreeSet<(Arc<str>, Arc<str>)>,
 }
 
 /// A part whose previous rules are active.
