@@ -10,6 +10,7 @@ use crate::service_account::ServiceAccount;
 use model::UserId;
 use model::duration::DAY_MS;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The time for which a password is valid: 180 days.
@@ -49,7 +50,8 @@ pub struct Profile {
     pub email: Option<String>,
     /// Whether the person has left, so that the account is closed permanently.
     pub has_left: bool,
-    /// The attributes that the tenant's directory wrote last, in JSON.
+    /// The attributes that the tenant's directory wrote last, in JSON. `active` is false only while the directory
+    /// alone has disabled the account.
     pub scim: Option<String>,
 }
 
@@ -77,10 +79,26 @@ impl Profile {
 
     /// Returns the `externalId` that the tenant's directory wrote last: the person's id at the identity provider.
     pub fn external_id(&self) -> Option<String> {
-        let attributes: serde_json::Map<String, serde_json::Value> =
-            serde_json::from_str(self.scim.as_deref()?).ok()?;
+        let attributes = self.attributes()?;
         let (_, id) = attributes.iter().find(|(name, _)| name.eq_ignore_ascii_case("externalId"))?;
         id.as_str().map(str::to_owned)
+    }
+
+    /// Returns whether the directory has disabled the account, and so may enable it again.
+    pub fn is_disabled_by_directory(&self) -> bool {
+        self.attributes().is_some_and(|all| all.get("active").and_then(Value::as_bool) == Some(false))
+    }
+
+    /// Notes whether the directory has disabled the account. Does nothing if the directory has never written it.
+    pub fn set_disabled_by_directory(&mut self, is_disabled: bool) {
+        if let Some(mut attributes) = self.attributes() {
+            attributes.insert("active".into(), Value::Bool(!is_disabled));
+            self.scim = Some(Value::Object(attributes).to_string());
+        }
+    }
+
+    fn attributes(&self) -> Option<Map<String, Value>> {
+        serde_json::from_str(self.scim.as_deref()?).ok()
     }
 
     /// Returns the time at which a service account has to be reviewed, in Unix milliseconds. It has no password, so

@@ -102,6 +102,14 @@ pub mod since {
     pub const MANAGED_BUCKETS: Edition = Fourth;
     /// The topology has its extension and added groups, moves resume, and backups bridge them.
     pub const HEALING: Edition = Fourth;
+    /// Full registers purge closed entries.
+    pub const PURGED_REGISTERS: Edition = Fourth;
+    /// The control plane keeps the earlier versions of sites, badges, sensors and the platform's attestations.
+    pub const SITE_HISTORY: Edition = Fourth;
+    /// No account gets the `externalId` of another one.
+    pub const UNIQUE_EXTERNAL_IDS: Edition = Fourth;
+    /// A log review stores how far it has read each audit log.
+    pub const REVIEW_MARKS: Edition = Fourth;
 }
 
 impl Edition {

@@ -63,11 +63,35 @@ async fn a_directory_reports_joiners_and_leavers_of_its_own_tenant_only() {
     acme.ask(Method::DELETE, &path).send().await.is(204);
     acme.get(&path).await.is(404);
     assert_eq!(acme.post(USERS, carol).await.is(201).json()["id"], "acme-carol-2");
+    for (who, name, status) in [(&acme, "dana", 201), (&acme, "eve", 409), (&bolt, "eve", 201)] {
+        who.post(USERS, json!({"userName": name, "externalId": "7"})).await.is(status);
+    }
     let log = admin.get("/v1/audit/entries?actor=acme-directory").await.is(200).text;
     assert!(
         ["user.create", "user.disable", "user.delete", "denied"].iter().all(|action| log.contains(action)),
         "{log}"
     );
+}
+
+#[tokio::test]
+async fn a_directory_enables_only_the_accounts_that_it_alone_has_disabled() {
+    let bed = Bed::start("eu", "1").await;
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
+    admin.post("/v1/tenants", json!({"name": "acme"})).await.is(201);
+    let (acme, path) = (directory(&admin, "acme").await, format!("{USERS}/acme-sue"));
+    acme.post(USERS, json!({"userName": "sue"})).await.is(201);
+    let activate = async |is_on: bool| acme.put(&path, json!({"userName": "sue", "active": is_on})).await;
+    for is_active in [true, false] {
+        activate(is_active).await.is(200);
+        admin.patch("/v1/users/acme-sue", json!({"disabled": true})).await.is(200);
+        activate(true).await.is(403);
+        activate(false).await.is(200);
+        activate(true).await.is(403);
+        admin.patch("/v1/users/acme-sue", json!({"disabled": false})).await.is(200);
+    }
+    activate(false).await.is(200);
+    acme.put(&path, json!({"userName": "sue"})).await.is(200);
+    assert_eq!(activate(true).await.is(200).json()["active"], true);
 }
 
 /// Returns the first URL that a process prints.

@@ -2,7 +2,6 @@
 
 use super::Accounts;
 use super::provider::{MatchBy, Provider};
-use super::scim::with_external_id;
 use crate::types::{LoggedIn, OidcLogin, OidcOptions, OidcProviders, OidcStart};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
@@ -118,7 +117,7 @@ impl Accounts {
                 let found = control.linked(tenant.id).find(|(_, name)| person.is(name));
                 found.ok_or("no account has this person's sso_name: ask an administrator")?.0.id
             }
-            MatchBy::ExternalId => match with_external_id(&control, tenant.id, &person.name)[..] {
+            MatchBy::ExternalId => match control.with_external_id(tenant.id, &person.name)[..] {
                 [only] => only,
                 [] => return Err("no account has this person's externalId: ask an administrator"),
                 _ => return Err("several accounts have this person's externalId: ask an administrator"),

@@ -68,13 +68,20 @@ impl Accounts {
             ScimChange::Patch(patch) => before.patched(&patch)?,
         };
         let disabled = user.is_active().map_or(known.disabled, |is_active| !is_active);
+        let is_blocked = known.disabled && !control.profile(known.id).is_disabled_by_directory();
+        if is_blocked && !disabled {
+            let why = "an administrator has disabled this account: ask one to run `holdfast users enable`";
+            return Err(self.node.deny(who, format!("users/{login}"), why, Problem::forbidden(why)).await);
+        }
         let has_new_id = user.external_id() != before.external_id();
         let is_relinked = has_new_id || user.user_name() != before.user_name();
         // The name may be taken, or wait for a second person. The leaver must not stay active meanwhile.
         if is_relinked && disabled && !known.disabled {
             let account = Account { disabled, epoch: known.epoch + 1, ..Account::clone(&known) };
-            let leaver = (account, next_profile(&control, known.id));
-            self.provision(who, audit::Action::UserDisable, leaver, &json!({"active": false})).await?;
+            let mut profile =
+                Profile { scim: Some(before.attributes().to_string()), ..next_profile(&control, known.id) };
+            profile.set_disabled_by_directory(true);
+            self.provision(who, audit::Action::UserDisable, (account, profile), &json!({"active": false})).await?;
             control = self.node.control();
             known = self.find_or_deny(who, &control, login).await?;
         }
@@ -85,6 +92,7 @@ impl Accounts {
         // A new epoch ends all sessions, so it must not follow when a directory sends the same attributes again.
         account.epoch += u32::from(account != *known || is_relinked);
         let mut profile = with_attributes(next_profile(&control, known.id), &user);
+        profile.set_disabled_by_directory(disabled && !is_blocked);
         // Keep a superior that an administrator has set, unless the directory changes the manager.
         if user.manager() != before.manager() || profile.superior.is_none() {
             profile.superior = superior(&control, &account, &user);
@@ -113,11 +121,12 @@ impl Accounts {
         Ok(self.node.control())
     }
 
-    /// Refuses a new `externalId` that is taken, if people log in by it. Otherwise directories may send any value.
+    /// Refuses a new `externalId` that is taken, if people log in by it. From feature version 4 on, the control plane
+    /// refuses it in any case.
     fn check_external_id(&self, control: &Control, tenant: TenantId, user: &User) -> ApiResult<()> {
         let name = self.node.tenant_name(tenant).unwrap_or_default();
         let is_login = self.logins.get().is_some_and(|logins| logins.matches_external_ids(&name));
-        if is_login && user.external_id().is_some_and(|id| !with_external_id(control, tenant, id).is_empty()) {
+        if is_login && user.external_id().is_some_and(|id| !control.with_external_id(tenant, id).is_empty()) {
             return Err(Problem::conflict("another account has this externalId"));
         }
         Ok(())
@@ -147,17 +156,6 @@ impl Accounts {
             _ => Err(Problem::TooMany { retry_after: RETRY_AFTER }),
         }
     }
-}
-
-/// Returns a tenant's linked accounts that have an `externalId`.
-pub(super) fn with_external_id(control: &Control, tenant: TenantId, id: &str) -> Vec<UserId> {
-    let quoted = Value::from(id).to_string();
-    let has_id = |user: &UserId| {
-        let profile = control.profile(*user);
-        // Searching the text first saves parsing the attributes of all others.
-        profile.scim.as_ref().is_some_and(|text| text.contains(&quoted)) && profile.external_id().as_deref() == Some(id)
-    };
-    control.linked(tenant).map(|(account, _)| account.id).filter(has_id).collect()
 }
 
 fn find<'a>(control: &'a Control, tenant: TenantId, login: &str) -> Option<&'a Arc<Account>> {

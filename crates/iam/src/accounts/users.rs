@@ -72,10 +72,14 @@ impl Accounts {
             values: None,
             ..draft.clone()
         };
-        let (account, profile) =
+        let (account, mut profile) =
             if changes.left { before.left(&known) } else { self.changed_user(&known, &before, &changes).await? };
+        let overrules_directory = changes.disabled.is_some() && before.is_disabled_by_directory();
+        if overrules_directory {
+            profile.set_disabled_by_directory(false);
+        }
         // These changes are in the profile, which only `KeepUser` stores. Nodes of the first edition lack that command.
-        let command = if changes.left || changes.email.is_some() || changes.sso_name.is_some() {
+        let command = if changes.left || overrules_directory || changes.email.is_some() || changes.sso_name.is_some() {
             self.node.require_upgraded()?;
             ControlCommand::KeepUser { account: account.clone(), profile, draft }
         } else {
