@@ -37,6 +37,7 @@ pub mod rotation;
 mod secret_state;
 pub mod secrets;
 mod settings;
+mod site_history;
 pub mod source;
 mod state;
 mod strict;
@@ -155,6 +156,7 @@ impl ControlMachine {
             false => admission::admit_before_upgrade(&command),
         };
         let consequences = Consequences::of(control, edition, &command);
+        let attested = consequence::attestations_before(control, &command);
         let mut more = Vec::new();
         let ((outcome, mut draft), admitted) = match admitted {
             Ok(admitted) => {
@@ -166,6 +168,7 @@ impl ControlMachine {
         if let (ControlOutcome::User(user), Some(consequences)) = (&outcome, consequences) {
             more = consequences.apply(control, view, *user, hlc.wall_ms());
         }
+        site_history::keep_attestations(control, view, attested, hlc.wall_ms());
         let refused = match &outcome {
             ControlOutcome::Exists => Some("exists".into()),
             ControlOutcome::Missing => Some("missing".into()),
@@ -251,7 +254,10 @@ impl ControlMachine {
                 (proposal::decide(control, view, proposal, (by, is_approved), hlc.wall_ms()), draft)
             }
             ControlCommand::SignLog { tenant, kind, region, until_ms, draft } => {
-                (access::sign_log(control, view, (tenant, kind, region), until_ms), draft)
+                (access::sign_log(control, view, (tenant, kind, region), until_ms, access::ReviewMarks::new()), draft)
+            }
+            ControlCommand::SignMarkedLog { log, until_ms, marks, draft } => {
+                (access::sign_log(control, view, log, until_ms, marks), draft)
             }
             ControlCommand::Access { order, mut draft } => {
                 let outcome;
@@ -268,7 +274,12 @@ impl ControlMachine {
             ControlCommand::Register { tenant, changes, draft } => {
                 let topology = Arc::clone(&control.topology);
                 let now_ms = restriction::time_of(control, tenant, &changes, hlc.wall_ms());
-                (register::change(control, view, &topology.cluster, (tenant, changes), (signatures, now_ms)), draft)
+                let outcome =
+                    register::change(control, view, &topology.cluster, (tenant, changes), (signatures, now_ms));
+                if outcome == ControlOutcome::Noted {
+                    more.extend(register::purge(control, view, tenant, now_ms, &draft));
+                }
+                (outcome, draft)
             }
             ControlCommand::CreateDrillTenant { draft } => (Self::create_drill_tenant(control, view), draft),
             ControlCommand::CreateProbeTenant { draft } => (Self::create_probe_tenant(control, view), draft),

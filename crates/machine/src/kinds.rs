@@ -122,6 +122,8 @@ const OF_CONTROL: &[Kind] = &[
     (DATA, b"y", Backup::Object, Erasure::Found),
     (DATA, b"z", Backup::Latest, Erasure::Nothing),
     (DATA, b"V", Backup::Latest, Erasure::Nothing),
+    (DATA, b"A", Backup::Object, Erasure::Nothing),
+    (DATA, b"B", Backup::Object, Erasure::Nothing),
     (DATA, b"C", Backup::Object, Erasure::Found),
     (DATA, b"D", Backup::Object, Erasure::Nothing),
     (DATA, b"E", Backup::Latest, Erasure::Nothing),

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The highest number of entries of a tenant, closed ones included. Every node keeps them in memory.
+/// The highest number of entries of a tenant, closed ones included. Every node keeps them in memory. Beyond it
+/// closed entries are purged, and without any, new ones are refused.
 pub const ENTRIES_MAX: usize = 50_000;
 /// The number of pieces of evidence that an entry keeps for each topic. The audit log has all.
 pub const EVIDENCE_KEPT: usize = 12;
@@ -41,6 +42,9 @@ pub mod kind {
     pub const BUDGET: &str = "budget";
     /// A system that signs reports of tests and drills.
     pub const TESTER: &str = "tester";
+    pub const SITE: &str = "site";
+    pub const BADGE: &str = "badge";
+    pub const SENSOR: &str = "sensor";
 }
 
 /// The refusals that an entry of the kind [`kind::SAFEGUARD`] turns on.
@@ -119,7 +123,7 @@ pub struct Entry {
     pub by: Option<UserId>,
     /// The second person who approved this version.
     pub approved_by: Option<UserId>,
-    /// The time at which it was closed: returned, mended, ended. Entries are never deleted.
+    /// The time at which it was closed: returned, mended, ended. It stays until the registers are full.
     pub closed_ms: Option<u64>,
     /// The evidence, ordered by the time that it speaks for.
     pub evidence: Vec<Evidence>,
@@ -222,6 +226,12 @@ impl Register {
 
     pub fn count(&self) -> usize {
         self.0.values().map(|entries| entries.len()).sum()
+    }
+
+    pub fn remove(&mut self, kind: &str, id: &str) {
+        if let Some(entries) = self.0.get_mut(kind) {
+            Arc::make_mut(entries).remove(id);
+        }
     }
 
     pub fn insert(&mut self, entry: Entry) {

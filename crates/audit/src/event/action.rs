@@ -231,6 +231,8 @@ actions! {
     RegisterPut = "register.put",
     /// An entry of a register was closed.
     RegisterClose = "register.close",
+    /// Closed entries were removed from full registers.
+    RegisterPurge = "register.purge",
     /// Evidence was added to an entry of a register.
     RegisterAttest = "register.attest",
     /// A person acknowledged an entry of a register.

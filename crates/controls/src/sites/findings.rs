@@ -1,6 +1,6 @@
 //! Turns events and deadlines into records and audit entries, from which `cluster/rules/sites.yml` raises alerts.
 
-use super::ledger::{self, ALARMS, Batch, Latest, NO_SITE};
+use super::ledger::{self, ALARMS, Batch, NO_SITE};
 use super::roster::{self, BADGE, Roster, SENSOR, SITE};
 use super::signal::{Signal, Swipe};
 use super::watch::{self, ANY_DOOR};
@@ -43,7 +43,7 @@ impl<'a> Findings<'a> {
         let id = site.map_or(NO_SITE, |site| site.content.id.as_str());
         if site.is_some() {
             let reader = ledger::readers(id) + swipe.door.as_deref().unwrap_or(ANY_DOOR);
-            self.batch.advance(reader, Latest { at_ms, value: None })?;
+            self.batch.advance(reader, at_ms, None)?;
         }
         let name = if site.is_some() { id } else { swipe.site.as_str() };
         let Some(shown) = swipe.badge.as_deref().or(swipe.person.as_deref()) else {
@@ -75,7 +75,7 @@ impl<'a> Findings<'a> {
         let is_new =
             self.batch.once(key, &visit, AuditDraft { user: login.or_else(|| draft.user.clone()), ..draft })?;
         if is_new && verdict.is_mismatch() && visit.opened {
-            self.batch.advance(ledger::mismatch(id), Latest { at_ms: visit.recorded_ms, value: None })?;
+            self.batch.advance(ledger::mismatch(id), visit.recorded_ms, None)?;
         }
         Ok(())
     }
@@ -84,7 +84,8 @@ impl<'a> Findings<'a> {
         let Some(sensor) = roster::find(self.roster.register(), SENSOR, name).filter(|sensor| sensor.is_open()) else {
             return self.unknown(format!("sensors/{name}"), at_ms);
         };
-        self.batch.advance(ledger::sensor(&sensor.content.id), Latest { at_ms, value: Some(value) })?;
+        self.batch.advance(ledger::sensor(&sensor.content.id), at_ms, Some(value))?;
+        let sensor = self.roster.control.entry_at(sensor, at_ms);
         let Some(excess) = watch::excess(sensor, value) else { return Ok(()) };
         let resource = format!("sites/{}/sensors/{}", sensor.field("site"), sensor.content.id);
         let draft = ledger::entry(self.batch.node, audit::Action::SiteRange, resource, Some(excess));
@@ -101,7 +102,7 @@ impl<'a> Findings<'a> {
     fn alarm(&mut self, at_ms: u64, value: &impl serde::Serialize, draft: AuditDraft) -> ApiResult<()> {
         // An older record would expire at once, and the alarm would be raised again.
         if at_ms >= self.kept_from_ms() {
-            let key = ledger::timed(ALARMS, at_ms, &(&draft.action, &draft.resource));
+            let key = ledger::alarm(at_ms, &draft.action, draft.resource.as_deref());
             self.batch.once(key, value, draft)?;
         }
         Ok(())
@@ -112,13 +113,13 @@ impl<'a> Findings<'a> {
     }
 
     /// Reports the deadlines that have passed, and deletes old records. All events up to now must be stored.
-    pub fn check_deadlines(&mut self) -> ApiResult<()> {
+    pub fn check_deadlines(&mut self, is_cut_off: bool) -> ApiResult<()> {
         let (node, register) = (self.batch.node, self.roster.register());
         let serving = node.serving_regions();
         let rank = serving.iter().position(|region| *region == node.region.id).unwrap_or(serving.len());
         let turn_ms = self.now_ms.saturating_sub(rank as u64 * STAGGER_MS);
         for site in register.open(SITE) {
-            self.check_silence(site, turn_ms)?;
+            self.check_silence(site, is_cut_off)?;
         }
         for badge in register.of_kind(BADGE) {
             self.check_badge(badge, turn_ms)?;
@@ -133,17 +134,19 @@ impl<'a> Findings<'a> {
         Ok(())
     }
 
-    fn check_silence(&mut self, site: &Entry, turn_ms: u64) -> ApiResult<()> {
+    fn check_silence(&mut self, site: &Entry, is_cut_off: bool) -> ApiResult<()> {
         let node = self.batch.node;
-        let readers = watch::readers(node, site, turn_ms)?.into_iter().map(|one| ("readers", one));
-        let sensors = watch::sensors(node, self.roster.register(), site, turn_ms)?;
+        let readers = watch::readers(node, site, self.now_ms)?.into_iter().map(|one| ("readers", one));
+        let sensors = watch::sensors(node, self.roster.register(), site, self.now_ms)?;
         let devices = readers.chain(sensors.into_iter().map(|one| ("sensors", one)));
         for (kind, device) in devices.filter(|(_, device)| device.state == SiteDeviceState::Silent) {
             let fault = match device.heard_ms {
                 Some(heard_ms) => format!("silent for {}", duration::format(self.now_ms.saturating_sub(heard_ms))),
+                // It may have begun to report to another region.
+                None if is_cut_off => continue,
                 None => "it has not reported".to_owned(),
             };
-            let resource = format!("sites/{}/{kind}/{}", site.content.id, device.name);
+            let resource = watch::resource(site, kind, &device.name);
             self.alarm(device.due_ms, &device, ledger::entry(node, audit::Action::SiteSilence, resource, Some(fault)))?;
         }
         Ok(())

@@ -10,6 +10,7 @@ use api::ApiResult;
 use machine::command::{Condition, OperationChange, RecordOperation, Select, Transact};
 use machine::control::platform::VISITS;
 use machine::draft::AuditDraft;
+use model::RegionId;
 use replica::Node;
 use replica::audit_log::record::draft;
 use replica::platform::{put, transact};
@@ -29,6 +30,8 @@ const EXPIRED_MAX: u32 = 100;
 pub(super) struct Latest {
     pub at_ms: u64,
     pub value: Option<f64>,
+    /// The region that received it. Earlier releases did not note it.
+    pub region: Option<RegionId>,
 }
 
 /// The writes of one report.
@@ -60,6 +63,14 @@ pub(super) fn timed(prefix: &str, at_ms: u64, identity: &impl Serialize) -> Stri
     format!("{prefix}{at_ms:020}/{}", hex::encode(&digest[..16]))
 }
 
+pub(super) fn alarm(at_ms: u64, action: &audit::Action, resource: Option<&str>) -> String {
+    timed(ALARMS, at_ms, &(action, resource))
+}
+
+pub(super) fn has(node: &Node, key: &str) -> ApiResult<bool> {
+    Ok(!node.platform_records(VISITS, &Select::Key(key.to_owned()))?.records.is_empty())
+}
+
 pub(super) fn latest(node: &Node, key: &str) -> ApiResult<Option<Latest>> {
     Ok(node.json_record::<Latest>(VISITS, key)?.map(|(_, latest)| latest))
 }
@@ -80,8 +91,7 @@ impl<'a> Batch<'a> {
 
     /// Writes a record and its audit entry, unless it exists. Returns whether it is new.
     pub fn once(&mut self, key: String, value: &impl Serialize, draft: AuditDraft) -> ApiResult<bool> {
-        let is_stored = !self.node.platform_records(VISITS, &Select::Key(key.clone()))?.records.is_empty();
-        if is_stored || self.writes.contains_key(&key) {
+        if has(self.node, &key)? || self.writes.contains_key(&key) {
             return Ok(false);
         }
         let resource = draft.resource.clone().unwrap_or_default();
@@ -91,7 +101,8 @@ impl<'a> Batch<'a> {
     }
 
     /// Notes an event, unless a later one is known.
-    pub fn advance(&mut self, key: String, event: Latest) -> ApiResult<()> {
+    pub fn advance(&mut self, key: String, at_ms: u64, value: Option<f64>) -> ApiResult<()> {
+        let event = Latest { at_ms, value, region: Some(self.node.region.id) };
         let is_later = match self.latest.get(&key) {
             Some(noted) => noted.at_ms <= event.at_ms,
             None => latest(self.node, &key)?.is_none_or(|stored| stored.at_ms < event.at_ms),

@@ -11,9 +11,8 @@ use model::duration::HOUR_MS;
 use model::register::{Entry, Register};
 use std::sync::Arc;
 
-pub(super) const SITE: &str = "site";
-pub(super) const BADGE: &str = "badge";
-pub(super) const SENSOR: &str = "sensor";
+pub(super) use model::register::kind::{BADGE, SENSOR, SITE};
+
 /// The only purposes for which a grant opens a server site.
 pub(super) const SERVER_PURPOSES: [&str; 2] = ["maintenance", "emergency"];
 /// The time within which a badge has to be closed after its holder's authorisation has ended.
@@ -74,13 +73,28 @@ impl<'a> Roster<'a> {
         self.control.register(TenantId::PLATFORM)
     }
 
-    /// Returns the site with an id or a title, unless it was closed by then.
+    /// Returns the site with an id or a title as it was at a time, unless it was closed by then.
     pub fn site(self, name: &str, at_ms: u64) -> Option<&'a Entry> {
-        let was_open = |site: &&Arc<Entry>| site.closed_ms.is_none_or(|closed_ms| at_ms < closed_ms);
-        let is_titled =
-            |site: &&Arc<Entry>| !name.is_empty() && site.content.title.to_lowercase() == name.to_lowercase();
-        let titled = || self.register().of_kind(SITE).filter(was_open).find(is_titled);
-        find(self.register(), SITE, name).filter(was_open).or_else(titled).map(|site| &**site)
+        let then = |site: &'a Arc<Entry>| {
+            Some(self.control.entry_at(site, at_ms))
+                .filter(|site| site.closed_ms.is_none_or(|closed_ms| at_ms < closed_ms))
+        };
+        let is_titled = |site: &Entry| !name.is_empty() && site.content.title.to_lowercase() == name.to_lowercase();
+        let sites = || self.register().of_kind(SITE);
+        find(self.register(), SITE, name)
+            .and_then(then)
+            .or_else(|| sites().filter_map(then).find(|site| is_titled(site)))
+            .or_else(|| sites().filter(|site| is_titled(site)).find_map(then))
+    }
+
+    /// Returns the state of a grant, which counts only while its holder has the attestations that the policy needs.
+    fn state(self, access: &Access, at_ms: u64) -> GrantState {
+        match grant_state(access, at_ms) {
+            GrantState::Held => {
+                self.control.unattested_since(access.user, at_ms).map_or(GrantState::Held, GrantState::Ended)
+            }
+            other => other,
+        }
     }
 
     fn person(self, login: &str) -> Option<&'a Account> {
@@ -91,8 +105,9 @@ impl<'a> Roster<'a> {
     /// Compares a use of a badge with the grants as they were at `at_ms`.
     pub fn judge(self, swipe: &Swipe, site: Option<&Entry>, at_ms: u64) -> Judgement {
         let badge = swipe.badge.as_deref().and_then(|id| find(self.register(), BADGE, id));
+        let badge = badge.map(|badge| self.control.entry_at(badge, at_ms));
         let named = swipe.person.as_deref().and_then(|login| self.person(login));
-        // The register has only a badge's present holder. For earlier times the reader's word counts.
+        // For times before the oldest version that is kept, the reader's word counts.
         let holder = badge.and_then(|badge| {
             let earlier = named.filter(|_| badge.version > 1 && at_ms < badge.changed_ms);
             earlier.or_else(|| self.person(badge.field("user")))
@@ -117,7 +132,7 @@ impl<'a> Roster<'a> {
 
     fn permission(self, site: &Entry, person: &Account, at_ms: u64) -> (VisitVerdict, Option<u64>) {
         let own = self.control.access.of(person.id).filter(|access| access.request.group == site.field("group"));
-        let held: Vec<_> = own.filter(|access| grant_state(access, at_ms) == GrantState::Held).collect();
+        let held: Vec<_> = own.filter(|access| self.state(access, at_ms) == GrantState::Held).collect();
         match held.iter().find(|access| is_for(site, access)) {
             Some(access) => (VisitVerdict::Granted, Some(access.id)),
             None if held.is_empty() => (VisitVerdict::NoGrant, None),
@@ -137,7 +152,7 @@ impl<'a> Roster<'a> {
         let (mut is_held, mut ended_ms) = (false, None);
         for access in self.control.access.of(holder.id) {
             if sites.iter().any(|site| site.field("group") == access.request.group && is_for(site, access)) {
-                match grant_state(access, at_ms) {
+                match self.state(access, at_ms) {
                     GrantState::Held => is_held = true,
                     GrantState::Ended(end_ms) => ended_ms = ended_ms.max(Some(end_ms)),
                     GrantState::NotYet => {}

@@ -68,7 +68,7 @@ impl LeasedTask for Reconciler {
             if (1..=UNCONFIRMED_ROUNDS_MAX).contains(&unconfirmed) {
                 continue;
             }
-            match round(node, &mut lease, first_ms, end).await {
+            match round(node, &mut lease, first_ms, end, unconfirmed > 0).await {
                 Ok(()) => {}
                 Err(Stop::Lost) => return LeaseLost,
                 Err(error) => tracing::error!(%error, "the events of sites cannot be reconciled; retrying"),
@@ -82,7 +82,13 @@ fn stream(node: &Node) -> String {
 }
 
 /// Reconciles the events before the position `head`, then checks the deadlines as of `now_ms`.
-async fn round(node: &Node, lease: &mut LeaseHandle, first_ms: u64, (now_ms, head): (u64, u64)) -> Result<(), Stop> {
+async fn round(
+    node: &Node,
+    lease: &mut LeaseHandle,
+    first_ms: u64,
+    (now_ms, head): (u64, u64),
+    is_cut_off: bool,
+) -> Result<(), Stop> {
     let (control, stream) = (node.control(), stream(node));
     let (absences, row) = Absences::read(node, &control)?;
     let (roster, mut rows) = (Roster { control: &control, absences: &absences }, Vec::from_iter(row));
@@ -105,7 +111,7 @@ async fn round(node: &Node, lease: &mut LeaseHandle, first_ms: u64, (now_ms, hea
         report(lease, std::mem::take(&mut rows), findings).await?;
     }
     let mut findings = Findings::new(node, roster, now_ms);
-    findings.check_deadlines().map_err(Stop::Records)?;
+    findings.check_deadlines(is_cut_off).map_err(Stop::Records)?;
     report(lease, rows, findings).await
 }
 

@@ -46,6 +46,7 @@ impl Sites {
 
 fn view(node: &Node, roster: Roster<'_>, site: &Entry, now_ms: u64) -> ApiResult<SiteView> {
     let grants = roster::active(roster.control, site, now_ms).into_iter().filter(|access| roster::is_for(site, access));
+    let grants = grants.filter(|access| roster.control.unattested_since(access.user, now_ms).is_none());
     let people = grants.filter_map(|access| {
         let user = roster.control.account(access.user).filter(|account| !account.disabled)?.login.as_str().to_owned();
         let (purpose, why) = (access.request.purpose.clone(), access.request.why.clone());

@@ -21,14 +21,16 @@ pub(super) fn readers(node: &Node, site: &Entry, now_ms: u64) -> ApiResult<Vec<S
     let prefix = ledger::readers(&site.content.id);
     let mut readers = Vec::new();
     for (key, _, latest) in node.json_records::<Latest>(VISITS, &prefix)? {
-        let reader = device(&key[prefix.len()..], Some(latest), latest.at_ms.saturating_add(silence_ms), now_ms);
+        let due_ms = latest.at_ms.saturating_add(silence_ms);
+        let reader = device(node, (site, "readers", &key[prefix.len()..]), Some(latest), due_ms, now_ms)?;
         // Readers are not registered, so a removed one is forgotten with the next change of its site.
         if site.changed_ms < reader.due_ms {
             readers.push(reader);
         }
     }
     if readers.is_empty() {
-        readers.push(device(ANY_DOOR, None, site.changed_ms.saturating_add(silence_ms), now_ms));
+        let due_ms = site.changed_ms.saturating_add(silence_ms);
+        readers.push(device(node, (site, "readers", ANY_DOOR), None, due_ms, now_ms)?);
     }
     Ok(readers)
 }
@@ -40,7 +42,7 @@ pub(super) fn sensors(node: &Node, register: &Register, site: &Entry, now_ms: u6
         let silence_ms = stated.into_iter().find_map(|text| duration::parse(text).ok()).unwrap_or(SENSOR_SILENCE_MS);
         let latest = ledger::latest(node, &ledger::sensor(&entry.content.id))?;
         let due_ms = latest.map_or(entry.created_ms, |latest| latest.at_ms).saturating_add(silence_ms);
-        let mut sensor = device(&entry.content.id, latest, due_ms, now_ms);
+        let mut sensor = device(node, (site, "sensors", &entry.content.id), latest, due_ms, now_ms)?;
         sensor.quantity = Some(entry.field("quantity").to_lowercase());
         if sensor.state == SiteDeviceState::Ok && sensor.value.is_some_and(|value| excess(entry, value).is_some()) {
             sensor.state = SiteDeviceState::OutOfRange;
@@ -58,14 +60,39 @@ pub(super) fn excess(sensor: &Entry, value: f64) -> Option<String> {
     Some(format!("{} is {value}, {beyond}", sensor.field("quantity")))
 }
 
-fn device(name: &str, latest: Option<Latest>, due_ms: u64, now_ms: u64) -> SiteDevice {
+/// Returns the name of a device in the audit log. `kind` is `readers` or `sensors`.
+pub(super) fn resource(site: &Entry, kind: &str, name: &str) -> String {
+    format!("sites/{}/{kind}/{name}", site.content.id)
+}
+
+/// Returns whether this region watches a device. Among the regions that serve, that is the one which heard it last, or
+/// else the first of its site, or else the first of all.
+fn is_watched_here(node: &Node, site: &Entry, latest: Option<Latest>) -> bool {
+    let (serving, cluster) = (node.serving_regions(), node.cluster());
+    let of_site = cluster.regions.iter().filter(|region| site.list("regions").any(|name| name == region.name));
+    let mut preferred = latest.and_then(|latest| latest.region).into_iter().chain(of_site.map(|region| region.id));
+    preferred.find(|id| serving.contains(id)).or(serving.first().copied()) == Some(node.region.id)
+}
+
+fn device(
+    node: &Node,
+    (site, kind, name): (&Entry, &str, &str),
+    latest: Option<Latest>,
+    due_ms: u64,
+    now_ms: u64,
+) -> ApiResult<SiteDevice> {
+    let alarm = || ledger::alarm(due_ms, &audit::Action::SiteSilence, Some(&resource(site, kind, name)));
     let state = match latest {
-        _ if due_ms <= now_ms => SiteDeviceState::Silent,
+        // Other regions cannot tell a silent device from a broken link, so they wait for the watching region's alarm.
+        _ if due_ms <= now_ms => match is_watched_here(node, site, latest) || ledger::has(node, &alarm())? {
+            true => SiteDeviceState::Silent,
+            false => SiteDeviceState::Waiting,
+        },
         None => SiteDeviceState::Waiting,
         Some(_) => SiteDeviceState::Ok,
     };
     let (value, heard_ms) = (latest.and_then(|latest| latest.value), latest.map(|latest| latest.at_ms));
-    SiteDevice { name: name.to_owned(), quantity: None, value, heard_ms, due_ms, state }
+    Ok(SiteDevice { name: name.to_owned(), quantity: None, value, heard_ms, due_ms, state })
 }
 
 #[cfg(test)]

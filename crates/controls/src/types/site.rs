@@ -90,13 +90,13 @@ pub struct SiteDevice {
     pub state: SiteDeviceState,
 }
 
-/// The state of a reader or sensor: `waiting` until its first event is due.
+/// The state of a reader or sensor: `waiting` until its first event is due, or for news from its region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SiteDeviceState {
     /// It reports, within its range.
     Ok,
-    /// Its first event is not due yet.
+    /// Its first event is not due yet, or the region that watches it has not said whether it is silent.
     Waiting,
     /// It has not reported for too long.
     Silent,

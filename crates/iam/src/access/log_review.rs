@@ -11,6 +11,8 @@ use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
 use identity::access::LogKind;
+use machine::compat::since;
+use machine::control::access::ReviewMarks;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -36,6 +38,15 @@ impl Workflow {
     /// Summarises the entries since the last review, until a time or now. A request with the same `until_ms` continues
     /// a summary that is `cut`.
     pub async fn log_review(&self, who: &Who, kind: KindView, until_ms: Option<u64>) -> ApiResult<LogReview> {
+        Ok(self.marked_review(who, kind, until_ms).await?.0)
+    }
+
+    async fn marked_review(
+        &self,
+        who: &Who,
+        kind: KindView,
+        until_ms: Option<u64>,
+    ) -> ApiResult<(LogReview, ReviewMarks)> {
         let resource = format!("logs/{}", kind_of(kind).name());
         self.node.permit(who, Action::AuditRead, who.session.tenant(), &resource).await?;
         if matches!(kind, KindView::AccessLog) {
@@ -44,8 +55,9 @@ impl Workflow {
         self.node.viewed(who, &resource).await?;
         let now_ms = self.node.world.clock.wall_ms();
         let settled_ms = now_ms.saturating_sub(SETTLED_MS);
-        let last_ms =
-            self.node.control().access.reviewed_until(who.session.tenant(), kind_of(kind), self.node.region.id);
+        let (control, log) = (self.node.control(), (who.session.tenant(), kind_of(kind), self.node.region.id));
+        let last_ms = control.access.reviewed_until(log.0, log.1, log.2);
+        let last = control.access.marks.get(&log).cloned().unwrap_or_default();
         if until_ms.is_some_and(|until_ms| until_ms > settled_ms || until_ms <= last_ms) {
             return Err(Problem::invalid("until_ms", "must be after the last review, and at least two seconds ago"));
         }
@@ -54,8 +66,8 @@ impl Workflow {
         // A tenant's auditor sees the entries of its own tenant; the platform's auditor sees all.
         let tenant = (who.session.tenant() != TenantId::PLATFORM)
             .then(|| self.node.tenant_name(who.session.tenant()).unwrap_or_default());
-        let Report { items, others, read_percent, signable_until_ms } =
-            self.read_period(Selection { kind: kind_of(kind), tenant, period: last_ms..until_ms }).await?;
+        let (Report { items, others, read_percent, signable_until_ms }, marks) =
+            self.read_period(Selection { kind: kind_of(kind), tenant, period: last_ms..until_ms }, last).await?;
         // A period of one millisecond cannot be shortened.
         let signable_until_ms = signable_until_ms.filter(|shorter_ms| *shorter_ms < until_ms);
         let (region, cut) = (self.node.region.name.clone(), read_percent.is_some());
@@ -66,7 +78,7 @@ impl Workflow {
             0 => (items.iter().map(|item| item.first_ms).min().unwrap_or(until_ms), now_ms),
             _ => (last_ms, last_ms.saturating_add(kind_of(kind).every_ms())),
         };
-        Ok(LogReview {
+        let review = LogReview {
             kind,
             region,
             from_ms,
@@ -78,14 +90,16 @@ impl Workflow {
             read_percent,
             signable_until_ms,
             hash,
-        })
+        };
+        Ok((review, marks))
     }
 
     /// Continues the scan of a period until its end, or for [`READ_TIME_MAX`]. Each step runs at a low priority, and
     /// takes its turn with the pages of the audit log.
-    async fn read_period(&self, selection: Selection) -> ApiResult<Report> {
+    async fn read_period(&self, selection: Selection, last: Arc<ReviewMarks>) -> ApiResult<(Report, ReviewMarks)> {
         let (scan, world) = (self.scans.of(selection), &self.node.world);
         let deadline = world.clock.monotonic() + READ_TIME_MAX;
+        scan.lock().await.follow(last, world.clock.wall_ms());
         let mut readers = Some(self.auditor.audit_readers(None).await?);
         loop {
             let permit = Arc::clone(&self.auditor.pages).acquire_owned().await;
@@ -96,11 +110,13 @@ impl Workflow {
                 if let Some(readers) = readers {
                     scan.seek(readers).await?;
                 }
-                scan.step().await
+                let report = scan.step().await?;
+                let marks = if report.read_percent.is_none() { scan.marks().await? } else { ReviewMarks::new() };
+                std::io::Result::Ok((report, marks))
             };
-            let report = blocking::run_on(&world.background, step).await?.map_err(unreadable)?;
+            let (report, marks) = blocking::run_on(&world.background, step).await?.map_err(unreadable)?;
             if report.read_percent.is_none() || world.clock.monotonic() >= deadline {
-                return Ok(report);
+                return Ok((report, marks));
             }
         }
     }
@@ -108,7 +124,7 @@ impl Workflow {
     /// Signs a review. Anything that is not fine becomes an alert.
     pub async fn sign_log_review(&self, who: &Who, kind: KindView, request: SignLogReview) -> ApiResult<LogReview> {
         self.node.require_upgraded()?;
-        let review = self.log_review(who, kind, Some(request.until_ms)).await?;
+        let (review, marks) = self.marked_review(who, kind, Some(request.until_ms)).await?;
         if let Some(percent) = review.read_percent {
             let message = format!("this node has read {percent}% of the period: repeat the request to continue");
             return Err(Problem::conflict(message));
@@ -144,7 +160,10 @@ impl Workflow {
             ..self.node.draft(who, ::audit::Action::LogsReview)
         };
         let (tenant, until_ms, region) = (who.session.tenant(), review.until_ms, self.node.region.id);
-        let command = ControlCommand::SignLog { tenant, kind: kind_of(kind), region, until_ms, draft };
+        let command = match self.node.control().edition >= since::REVIEW_MARKS {
+            true => ControlCommand::SignMarkedLog { log: (tenant, kind_of(kind), region), until_ms, marks, draft },
+            false => ControlCommand::SignLog { tenant, kind: kind_of(kind), region, until_ms, draft },
+        };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
             ControlOutcome::Noted => Ok(review),
             _ => Err(Problem::conflict("somebody else has reviewed this log in the meantime")),

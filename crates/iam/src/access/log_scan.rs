@@ -2,10 +2,14 @@
 //!
 //! A binary search finds the period in each log, so the work does not depend on the entries outside it. A node keeps
 //! its recent scans: a request that repeats one reads only the entries that were appended since.
+//!
+//! Entries can be written long after their time. So a review stores a mark in each log, and the next one continues
+//! there, and counts the entries behind the mark however old they are.
 
 use super::log_summary::{Selection, Summary};
 use crate::audit::reader::LogReader;
 use crate::types::LogItem;
+use machine::control::access::{ReviewMark, ReviewMarks};
 use parking_lot::Mutex;
 use std::io;
 use std::ops::Range;
@@ -31,10 +35,21 @@ pub(super) struct Scans(Mutex<Vec<(Selection, Arc<AsyncMutex<Scan>>)>>);
 
 pub(super) struct Scan {
     summary: Summary,
-    /// The logs, each with the indexes that are still to be read.
-    logs: Vec<(LogReader, Range<u64>)>,
+    /// The marks of the last review.
+    last: Arc<ReviewMarks>,
+    logs: Vec<(LogReader, Cursor)>,
     /// The number of entries that were read.
     read: u64,
+}
+
+/// The progress of a scan in one log, in indexes.
+#[derive(Clone)]
+struct Cursor {
+    unread: Range<u64>,
+    /// The first entry that the last review has not read, if that is known.
+    first_new: Option<u64>,
+    /// The first entry that was read and is left to a later review.
+    first_left: Option<u64>,
 }
 
 /// The result of a scan so far.
@@ -68,7 +83,36 @@ impl Scans {
 
 impl Scan {
     fn new(selection: Selection) -> Self {
-        Self { summary: Summary::new(selection), logs: Vec::new(), read: 0 }
+        Self { summary: Summary::new(selection), last: Arc::default(), logs: Vec::new(), read: 0 }
+    }
+
+    /// Sets the marks of the last review and the present time. Call it before [`Self::seek`].
+    pub fn follow(&mut self, last: Arc<ReviewMarks>, now_ms: u64) {
+        self.last = last;
+        self.summary.future_ms = now_ms.saturating_add(OUT_OF_ORDER_MS);
+    }
+
+    /// Returns the marks at which the next review continues.
+    pub async fn marks(&self) -> io::Result<ReviewMarks> {
+        let mut marks = ReviewMarks::new();
+        for (reader, cursor) in self.logs.iter().filter(|(_, cursor)| cursor.unread.start > 0) {
+            let end = cursor.unread.start.min(reader.size);
+            let next = cursor.first_left.unwrap_or(end).min(end);
+            marks.insert(reader.name.clone(), ReviewMark { next, end, root: root_of(reader, end).await? });
+        }
+        Ok(marks)
+    }
+
+    /// Begins at the last review's mark. Without one that fits the log, only the times of the entries decide.
+    async fn begin(&self, reader: &LogReader) -> io::Result<Cursor> {
+        let (start, first_new) = match self.last.get(&reader.name) {
+            Some(mark) if mark.end <= reader.size && root_of(reader, mark.end).await? == mark.root => {
+                (mark.next, Some(mark.end))
+            }
+            None if !self.last.is_empty() => (0, Some(0)),
+            _ => (start_of(reader, self.summary.period().start).await?, None),
+        };
+        Ok(Cursor { unread: start..start, first_new, first_left: None })
     }
 
     /// Finds the entries of the period that are still to be read, in the logs as they are now.
@@ -76,13 +120,13 @@ impl Scan {
         let period = self.summary.period();
         let mut logs = Vec::with_capacity(readers.len());
         for reader in readers {
-            let next = self.logs.iter().find(|(known, _)| known.name == reader.name).map(|(_, unread)| unread.start);
-            let start = match next {
-                Some(next) => next.max(reader.first),
-                None => start_of(&reader, period.start).await?,
+            let cursor = match self.logs.iter().find(|(known, _)| known.name == reader.name) {
+                Some((_, cursor)) => cursor.clone(),
+                None => self.begin(&reader).await?,
             };
+            let start = cursor.unread.start.max(reader.first);
             let end = end_of(&reader, start, period.end).await?;
-            logs.push((reader, start..end));
+            logs.push((reader, Cursor { unread: start..end, ..cursor }));
         }
         self.logs = logs;
         Ok(())
@@ -91,15 +135,17 @@ impl Scan {
     /// Reads the next [`STEP_ENTRIES`] entries at most.
     pub async fn step(&mut self) -> io::Result<Report> {
         let (until_ms, read_max) = (self.summary.period().end, self.read + STEP_ENTRIES);
-        for (reader, unread) in &mut self.logs {
+        for (reader, Cursor { unread, first_new, first_left }) in &mut self.logs {
             while unread.start < unread.end && self.read < read_max {
                 let count = (unread.end - unread.start).min(CHUNK_ENTRIES).min(read_max - self.read);
                 let leaves = reader.leaves(unread.start, count as usize).await?;
                 if leaves.is_empty() {
                     return Err(io::Error::other(format!("entry {} of {} is missing", unread.start, reader.name)));
                 }
-                for leaf in &leaves {
-                    self.summary.count(leaf);
+                for (index, leaf) in (unread.start..).zip(&leaves) {
+                    if self.summary.count(leaf, first_new.is_some_and(|first| first <= index)) {
+                        first_left.get_or_insert(index);
+                    }
                 }
                 unread.start += leaves.len() as u64;
                 self.read += leaves.len() as u64;
@@ -108,7 +154,7 @@ impl Scan {
         // A summary with too many items shortens its period.
         let shortened_ms = self.summary.period().end;
         if shortened_ms < until_ms {
-            for (reader, unread) in &mut self.logs {
+            for (reader, Cursor { unread, .. }) in &mut self.logs {
                 unread.end = end_of(reader, unread.start, shortened_ms).await?;
             }
         }
@@ -116,12 +162,17 @@ impl Scan {
     }
 
     fn report(&self) -> Report {
-        let left: u64 = self.logs.iter().map(|(_, unread)| unread.end - unread.start).sum();
+        let left: u64 = self.logs.iter().map(|(_, Cursor { unread, .. })| unread.end - unread.start).sum();
         let (items, others) = self.summary.items();
         let read_percent = (left > 0).then(|| self.read * 100 / (self.read + left));
         let signable_until_ms = self.summary.signable_until_ms().filter(|_| left == 0);
         Report { items, others, read_percent, signable_until_ms }
     }
+}
+
+/// Returns the root hash of a log's first entries. Damaged hashes yield zeros, and are left to the log's verification.
+async fn root_of(reader: &LogReader, size: u64) -> io::Result<[u8; 32]> {
+    Ok(reader.stored_root(size).await?.map_or([0; 32], |root| *root.as_bytes()))
 }
 
 /// Returns the index at which a scan of the entries from a time on begins, by binary search.

@@ -27,6 +27,8 @@ pub(super) struct Selection {
 }
 
 pub(super) struct Summary {
+    /// Entries after this time are from a wrong clock. They count at once, since their period may never come.
+    pub future_ms: u64,
     selection: Selection,
     /// Texts that every selected leaf contains. Other leaves are not parsed.
     needles: Vec<Finder<'static>>,
@@ -69,7 +71,7 @@ impl Summary {
         let tenant = selection.tenant.as_ref().map(|name| format!(r#""tenant":{}"#, serde_json::json!(name)));
         let texts = [Some(action), tenant.as_deref()].into_iter().flatten();
         let needles = texts.map(|text| Finder::new(text).into_owned()).collect();
-        Self { selection, needles, items: BTreeMap::new(), key: Vec::new() }
+        Self { future_ms: u64::MAX, selection, needles, items: BTreeMap::new(), key: Vec::new() }
     }
 
     /// Returns the period in which entries still count.
@@ -78,16 +80,19 @@ impl Summary {
     }
 
     /// Counts a leaf if it is selected. Damaged leaves are left to the verification of the log.
-    pub fn count(&mut self, leaf: &[u8]) {
+    ///
+    /// A leaf that `is_new`, because the last review has not read it, also counts if it is from before the period.
+    /// Returns whether the leaf is left to a later review.
+    pub fn count(&mut self, leaf: &[u8], is_new: bool) -> bool {
         if !self.needles.iter().all(|needle| needle.find(leaf).is_some()) {
-            return;
+            return false;
         }
-        let Ok(text) = std::str::from_utf8(leaf) else { return };
-        let Ok(entry) = serde_json::from_str::<Entry<'_>>(text) else { return };
+        let Ok(text) = std::str::from_utf8(leaf) else { return false };
+        let Ok(entry) = serde_json::from_str::<Entry<'_>>(text) else { return false };
         let Selection { kind, tenant, period } = &self.selection;
         let is_own = tenant.is_none() || entry.tenant.as_ref().map(Text::as_str) == tenant.as_deref();
-        if !is_own || !period.contains(&entry.time_ms) {
-            return;
+        if !is_own || entry.time_ms < period.start && !is_new {
+            return false;
         }
         let action = entry.action.as_str();
         let is_access = action.starts_with("record.") || action.starts_with("recording.") && entry.user.is_some();
@@ -96,11 +101,15 @@ impl Summary {
             LogKind::AccessLog if is_access && entry.outcome == Outcome::Success => {
                 (None, entry.resource.as_ref().map(|resource| table_of(resource.as_str())))
             }
-            _ => return,
+            _ => return false,
         };
+        if (period.end..=self.future_ms).contains(&entry.time_ms) {
+            return true;
+        }
         let is_read = matches!(action.split_once('.'), Some((_, "view" | "query" | "list" | "listen")));
         let is_change = *kind == LogKind::AccessLog && !is_read;
         self.add([entry.user.as_ref().map(Text::as_str), address, table], entry.time_ms, u64::from(is_change));
+        false
     }
 
     /// Adds an entry to the item of its user, address and table.
@@ -126,11 +135,17 @@ impl Summary {
         }
     }
 
+    /// Returns the time from which an item is part of the period. No shorter period leaves out those from outside it.
+    fn begins_ms(&self, item: &LogItem) -> u64 {
+        let period = &self.selection.period;
+        if period.contains(&item.first_ms) { item.first_ms } else { period.start }
+    }
+
     fn keep_earlier_half(&mut self) {
         let mut items: Vec<(Vec<u8>, LogItem)> = std::mem::take(&mut self.items).into_iter().collect();
-        items.sort_by_key(|(_, item)| item.first_ms);
+        items.sort_by_key(|(_, item)| self.begins_ms(item));
         items.truncate(TRACKED_MAX / 2);
-        self.selection.period.end = items[TRACKED_MAX / 2 - 1].1.first_ms + 1;
+        self.selection.period.end = self.begins_ms(&items[TRACKED_MAX / 2 - 1].1) + 1;
         self.items = items.into_iter().collect();
     }
 
@@ -145,7 +160,7 @@ impl Summary {
     /// Returns the end of the longest period that can be signed, if there are too many items for one review. That is at
     /// least one millisecond, which cannot be divided and is signed however many items it has.
     pub fn signable_until_ms(&self) -> Option<u64> {
-        let mut firsts_ms: Vec<u64> = self.items.values().map(|item| item.first_ms).collect();
+        let mut firsts_ms: Vec<u64> = self.items.values().map(|item| self.begins_ms(item)).collect();
         firsts_ms.sort_unstable();
         firsts_ms.get(ITEMS_MAX).map(|first_ms| (*first_ms).max(self.selection.period.start + 1))
     }
@@ -175,7 +190,9 @@ mod tests {
 
     fn summary(kind: LogKind, tenant: Option<&str>, period: Range<u64>, events: &[AuditEvent]) -> Summary {
         let mut summary = Summary::new(Selection { kind, tenant: tenant.map(str::to_owned), period });
-        events.iter().for_each(|event| summary.count(&event.encode()));
+        for event in events {
+            summary.count(&event.encode(), false);
+        }
         summary
     }
 
@@ -214,6 +231,15 @@ mod tests {
         let (items, others) = shorter.items();
         assert_eq!((items.len(), others, shorter.signable_until_ms()), (ITEMS_MAX, 0, None));
         assert_eq!(items[0].user.as_deref(), Some("user \"0\""));
+    }
+
+    #[test]
+    fn an_entry_outside_the_period_counts_unless_another_review_has_it() {
+        let mut summary = Summary { future_ms: 90, ..summary(LogKind::FailedLogins, None, 10..20, &[]) };
+        let entries = [(1, false), (2, true), (20, true), (91, true)];
+        let left = entries.map(|(time_ms, is_new)| summary.count(&failed_login(time_ms, time_ms).encode(), is_new));
+        assert_eq!(left, [false, false, true, false]);
+        assert_eq!(summary.items().0.iter().map(|item| item.first_ms).collect::<Vec<_>>(), [2, 91]);
     }
 
     #[test]

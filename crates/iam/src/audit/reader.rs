@@ -103,7 +103,7 @@ impl LogReader {
         Ok(size <= self.size && self.stored_root(size).await.map_err(unreadable)?.is_ok_and(|found| found == *root))
     }
     /// Returns the root of the first `size` entries according to the stored hashes, or the fault of those.
-    pub(super) async fn stored_root(&self, size: u64) -> io::Result<Result<Hash, String>> {
+    pub(crate) async fn stored_root(&self, size: u64) -> io::Result<Result<Hash, String>> {
         let mut spans = Spans::default();
         let _ = proof::root(size, |span| spans.want(span));
         spans.read(self).await?;

@@ -3,7 +3,7 @@
 //! An [`Access`] is one request, with its history and the grant that it leads to. In field names, `concept` is a
 //! tenant's access policy.
 
-pub use super::state::AccessBook;
+pub use super::state::{AccessBook, ReviewMark, ReviewMarks};
 
 use super::state::{Control, ControlOutcome};
 use crate::draft::AuditDraft;
@@ -307,13 +307,16 @@ pub(super) fn sign_log(
     view: &mut View,
     key: (TenantId, LogKind, RegionId),
     until_ms: u64,
+    marks: ReviewMarks,
 ) -> ControlOutcome {
     let (tenant, kind, region) = key;
     if control.access.reviewed.get(&key).is_some_and(|known| until_ms <= *known) {
         return ControlOutcome::Exists;
     }
     let row = [b"l".as_slice(), &tenant.get().to_be_bytes(), kind.name().as_bytes(), &region.get().to_be_bytes()];
-    view.put(keys::DATA, row.concat(), encode(&(key, until_ms)));
+    let value = if marks.is_empty() { encode(&(key, until_ms)) } else { encode(&(key, until_ms, &marks)) };
+    view.put(keys::DATA, row.concat(), value);
+    control.access.marks.insert(key, Arc::new(marks));
     control.access.reviewed.insert(key, until_ms);
     ControlOutcome::Noted
 }

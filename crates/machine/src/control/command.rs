@@ -4,7 +4,7 @@ use super::access::AccessOrder;
 use super::erasure::ErasureChange;
 use super::retention::RetentionChange;
 use super::rotation::RotationChange;
-use super::state::{Discarded, Source};
+use super::state::{Discarded, ReviewMarks, Source};
 use super::table::TableChange;
 use crate::draft::AuditDraft;
 use identity::access::{AccessPolicy, LogKind};
@@ -186,4 +186,6 @@ pub enum ControlCommand {
     Plan { by: UserId, change: super::plan::PlanChange, draft: AuditDraft },
     /// Like `SetQuota`, with a limit on stored bytes. Since feature version 4.
     SetStorageQuota { tenant: TenantId, quota: Quota, stored_bytes: u64, draft: AuditDraft },
+    /// Like `SignLog`, with the marks at which the next review continues. Since feature version 4.
+    SignMarkedLog { log: (TenantId, LogKind, RegionId), until_ms: u64, marks: ReviewMarks, draft: AuditDraft },
 }

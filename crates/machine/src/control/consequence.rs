@@ -12,7 +12,7 @@ use crate::view::View;
 use identity::service_account::ServiceAccountSecret;
 use identity::{Account, Profile};
 use model::codec::encode;
-use model::{SessionId, UserId};
+use model::{SessionId, TenantId, UserId};
 use std::sync::Arc;
 
 pub(super) struct Consequences {
@@ -54,8 +54,7 @@ impl Consequences {
         let old = control.users.get(&account.id).map(Arc::as_ref);
         let mut drafts = grant::drafts(old, account, cause);
         // The first administrators of an empty tenant are part of its set-up, and no privilege outside a change.
-        let is_empty =
-            || account.tenant != model::TenantId::PLATFORM && control.all_tables(account.tenant).next().is_none();
+        let is_empty = || account.tenant != TenantId::PLATFORM && control.all_tables(account.tenant).next().is_none();
         if control.binds(account.tenant, model::register::safeguard::GRANTS)
             && is_empty()
             && !control.is_set_up(account.tenant)
@@ -118,4 +117,16 @@ impl Consequences {
         }
         self.drafts
     }
+}
+
+/// Returns the people for whom a command may change the end of their attestations, each with the present end.
+pub(super) fn attestations_before(control: &Control, command: &ControlCommand) -> Vec<(UserId, u64)> {
+    let only = match command {
+        _ if control.edition < since::SITE_HISTORY => return Vec::new(),
+        ControlCommand::KeepUser { account, .. } if account.tenant == TenantId::PLATFORM => Some(account.id),
+        ControlCommand::SetConcept { tenant, .. } if *tenant == TenantId::PLATFORM => None,
+        _ => return Vec::new(),
+    };
+    let people = control.accounts_in(TenantId::PLATFORM).filter(|account| only.is_none_or(|id| id == account.id));
+    people.map(|account| (account.id, control.attested_until(account.id))).collect()
 }

@@ -55,7 +55,9 @@ impl Control {
                 self.access.concepts.insert(tenant, Arc::new(concept));
             }
             Some(b'l') => {
-                let (key, until_ms) = stored(value)?;
+                let unmarked = |_| stored(value).map(|(key, until_ms)| (key, until_ms, Arc::default()));
+                let (key, until_ms, marks) = stored(value).or_else(unmarked)?;
+                self.access.marks.insert(key, marks);
                 self.access.reviewed.insert(key, until_ms);
             }
             Some(b'x') => self.access.insert(stored(value)?),
@@ -77,6 +79,8 @@ impl Control {
                 let (tenant, entry) = stored(value)?;
                 self.insert_entry(tenant, entry);
             }
+            Some(b'A') => self.earlier_attestations.extend([stored::<(UserId, Arc<_>)>(value)?]),
+            Some(b'B') => self.earlier_entries.extend([stored::<(model::register::Key, Arc<_>)>(value)?]),
             Some(b'C') => self.pasts.extend([stored::<((TenantId, TableId), Arc<_>)>(value)?]),
             Some(b'V') => self.settings.extend([stored::<(u64, Arc<_>)>(value)?]),
             Some(b'D') => self.drill_tenant = Some(stored(value)?),

@@ -1,13 +1,15 @@
 //! The registers of all tenants: their rows, and the changes to them. The crate `controls` validates the contents.
 
-use super::categories;
-use super::state::{Control, ControlOutcome};
+use super::state::{Control, ControlOutcome, Kept};
+use super::{categories, site_history};
 use crate::compat::since;
+use crate::draft::AuditDraft;
 use crate::keys;
 use crate::view::View;
 use model::TableId;
 use model::cluster::Cluster;
 use model::codec::encode;
+use model::duration::DAY_MS;
 use model::register::{
     Content, ENTRIES_MAX, EVIDENCE_KEPT, Entry, Evidence, Key, Register, RegisterChange, kind, safeguard,
 };
@@ -21,6 +23,11 @@ pub const PROBE_TENANT: &str = "holdfast-probes";
 pub const DRILL_TENANT: &str = "holdfast-drills";
 /// The kind of the entries that are requests of data subjects.
 pub const REQUEST: &str = "request";
+
+/// The time for which closed entries stay in full registers, if yearly reports, late events or change feeds read them.
+const CLOSED_KEPT_MS: u64 = 400 * DAY_MS;
+/// The room that a purge makes. Each deletion makes every node reload the control plane's state.
+const PURGED_ENTRIES: usize = 1_000;
 
 static NO_ENTRIES: Register = Register::EMPTY;
 
@@ -112,16 +119,62 @@ pub(super) fn change(
     }
     changed.retain(|(kind, id), entry| register.get(kind, id).is_none_or(|stored| **stored != *entry));
     let added = changed.keys().filter(|(kind, id)| register.get(kind, id).is_none()).count();
-    if added > 0 && register.count() + added > ENTRIES_MAX {
-        return ControlOutcome::Invalid(format!("a tenant has at most {ENTRIES_MAX} entries in its registers"));
+    let excess = (register.count() + added).saturating_sub(ENTRIES_MAX);
+    let spare = purgeable(control, tenant, now_ms).filter(|entry| !changed.contains_key(&entry.content.key()));
+    if spare.take(excess).count() < excess && added > 0 {
+        return ControlOutcome::Invalid(format!(
+            "a tenant has at most {ENTRIES_MAX} entries in its registers: close some"
+        ));
     }
     for entry in changed.into_values() {
         if classifies(&entry.content) {
             categories::reclassify(control, view, tenant, &entry.content);
         }
+        site_history::keep_entry(control, view, tenant, &entry);
         put(control, view, tenant, entry);
     }
     ControlOutcome::Noted
+}
+
+/// Returns the closed entries that may make room for new ones.
+pub(super) fn purgeable(control: &Control, tenant: TenantId, now_ms: u64) -> impl Iterator<Item = &Arc<Entry>> {
+    control.register(tenant).entries().filter(move |entry| {
+        let kept_ms = match entry.content.kind.as_str() {
+            // A closed agreement still forbids processing, and visits are found through their site.
+            kind::AGREEMENT | kind::SAFEGUARD | kind::SITE => return false,
+            kind::RESTRICTION => CLOSED_KEPT_MS.max(control.retention.time_ms(Kept::Changes)),
+            REQUEST | kind::BADGE | kind::RECIPIENT | kind::RELEASE | "certificate" | "server" => CLOSED_KEPT_MS,
+            _ => 0,
+        };
+        control.edition >= since::PURGED_REGISTERS
+            && entry.closed_ms.is_some_and(|closed_ms| now_ms.saturating_sub(closed_ms) >= kept_ms)
+    })
+}
+
+/// Removes the entries that were closed first, if the registers are over their limit. Returns the audit draft of that.
+pub(super) fn purge(
+    control: &mut Control,
+    view: &mut View,
+    tenant: TenantId,
+    now_ms: u64,
+    cause: &AuditDraft,
+) -> Option<AuditDraft> {
+    let excess = control.register(tenant).count().checked_sub(ENTRIES_MAX).filter(|excess| *excess > 0)?;
+    let mut closed: Vec<Arc<Entry>> = purgeable(control, tenant, now_ms).cloned().collect();
+    closed.sort_by_key(|entry| entry.closed_ms);
+    closed.truncate(excess + PURGED_ENTRIES);
+    let values = serde_json::json!({"entries": closed.len(), "closed_until_ms": closed.last()?.closed_ms});
+    for Entry { content, .. } in closed.iter().map(Arc::as_ref) {
+        view.delete(keys::DATA, key(tenant, content));
+        Arc::make_mut(control.registers.entry(tenant).or_default()).remove(&content.kind, &content.id);
+        site_history::forget_entry(control, view, tenant, &content.key());
+    }
+    Some(AuditDraft {
+        action: audit::Action::RegisterPurge,
+        resource: Some("registers".into()),
+        values: Some((None, Some(values.to_string()))),
+        ..cause.clone()
+    })
 }
 
 /// Returns a region with the tenant's data that an agreement leaves out. Data replicates to all of them.

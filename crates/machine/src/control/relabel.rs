@@ -135,7 +135,10 @@ fn by_present_names(entry: Option<&Content>, from: &Table, table: &Table) -> Opt
 /// Replaces or closes the entry under a table's name. In a full register, a name without one stays unclassified.
 fn assign(control: &mut Control, view: &mut View, (tenant, name): (TenantId, &str), new: Option<Content>, at_ms: u64) {
     let stale = control.register(tenant).get(kind::CATEGORIES, name).map(|entry| Entry::clone(entry));
-    if stale.is_none() && control.register(tenant).count() >= ENTRIES_MAX {
+    // The next change of the registers purges the excess.
+    let excess = control.register(tenant).count().checked_sub(ENTRIES_MAX);
+    if stale.is_none() && excess.is_some_and(|excess| register::purgeable(control, tenant, at_ms).nth(excess).is_none())
+    {
         return;
     }
     let (kind, id) = (kind::CATEGORIES.to_owned(), name.to_owned());

@@ -8,7 +8,7 @@ use identity::strict::{Proposal, StrictMode};
 use identity::{Account, Profile, SessionKey};
 use model::cluster::Region;
 use model::codec::encode;
-use model::register::{Content, Register};
+use model::register::{Content, Entry, Key, Register};
 use model::{
     EvolvedFields, Field, FieldId, FieldRule, Index, NodeId, Quota, RegionId, SessionId, Table, TableId, Tenant,
     TenantId, UserId, VersionVector,
@@ -69,6 +69,10 @@ pub struct Control {
     pub proposals: BTreeMap<u64, Arc<Proposal>>,
     /// The registers of the tenants that have entries.
     pub registers: BTreeMap<TenantId, Arc<Register>>,
+    /// The replaced versions of the platform's sites, badges and sensors, oldest first and without evidence.
+    pub(super) earlier_entries: BTreeMap<Key, Arc<Vec<Entry>>>,
+    /// For the platform's people: each time at which the end of their attestations changed, and the end until then.
+    pub(super) earlier_attestations: BTreeMap<UserId, Arc<Vec<(u64, u64)>>>,
     /// The categories of each table that the register cannot name.
     pub(super) pasts: BTreeMap<(TenantId, TableId), Arc<Past>>,
     /// The tenant in which probes try violations, once they are set up.
@@ -188,6 +192,8 @@ pub struct AccessBook {
     pub concepts: BTreeMap<TenantId, Arc<AccessPolicy>>,
     /// The end of the last review of each log, in Unix milliseconds, by tenant, log and region.
     pub reviewed: BTreeMap<(TenantId, LogKind, RegionId), u64>,
+    /// The marks of those reviews; none for a review from before feature version 4.
+    pub marks: BTreeMap<(TenantId, LogKind, RegionId), Arc<ReviewMarks>>,
     /// Every access that was ever asked for, by number.
     pub accesses: BTreeMap<u64, Arc<Access>>,
     /// The roles that were signed, for the accesses whose group has had other roles since.
@@ -198,6 +204,20 @@ pub struct AccessBook {
     pub(super) bound: BTreeSet<(TenantId, Option<UserId>)>,
     /// The numbers of each person's accesses.
     pub(super) of_user: BTreeMap<UserId, BTreeSet<u64>>,
+}
+
+/// The marks of a review, by the name of the audit log. Logs of which it has read nothing are left out.
+pub type ReviewMarks = BTreeMap<String, ReviewMark>;
+
+/// The extent to which a review has read an audit log, whose entries are not in the order of their times.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReviewMark {
+    /// The index of the first entry that is left to the next review.
+    pub next: u64,
+    /// The index of the first entry that was not read.
+    pub end: u64,
+    /// The root hash of the entries before `end`. A log that was restored or has begun anew has another.
+    pub root: [u8; 32],
 }
 
 /// Data that can be restored for a time, and is destroyed after it. New variants go last.

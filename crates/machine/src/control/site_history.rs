@@ -1,0 +1,82 @@
+//! Earlier versions of the platform's sites, badges, sensors and attestations, by which late events are judged.
+
+use super::state::Control;
+use crate::compat::since;
+use crate::keys;
+use crate::view::View;
+use model::codec::encode;
+use model::register::{Entry, Key, kind};
+use model::{TenantId, UserId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The highest number of earlier versions of an entry, or of a person's attestations. Beyond it the oldest is dropped.
+const VERSIONS_MAX: usize = 400;
+
+impl Control {
+    /// Returns a site, badge or sensor as it was at a time, or else its oldest known version.
+    pub fn entry_at<'a>(&'a self, present: &'a Entry, at_ms: u64) -> &'a Entry {
+        let earlier = (at_ms < present.changed_ms).then(|| self.earlier_entries.get(&present.content.key())).flatten();
+        earlier.and_then(|all| all.iter().rfind(|one| one.changed_ms <= at_ms).or(all.first())).unwrap_or(present)
+    }
+
+    /// Returns the time since which a person of the platform lacked a required attestation at `at_ms`.
+    pub fn unattested_since(&self, user: UserId, at_ms: u64) -> Option<u64> {
+        let changes = self.earlier_attestations.get(&user).map_or(&[][..], |all| all.as_slice());
+        let (past, later) = changes.split_at(changes.partition_point(|(changed_ms, _)| *changed_ms <= at_ms));
+        let until_ms = later.first().map_or_else(|| self.attested_until(user), |(_, until_ms)| *until_ms);
+        (until_ms <= at_ms).then(|| past.last().map_or(until_ms, |(changed_ms, _)| until_ms.max(*changed_ms)))
+    }
+
+    /// Returns the time at which the first of a person's required attestations expires; 0 if one is missing.
+    pub(super) fn attested_until(&self, user: UserId) -> u64 {
+        let (profile, policy) = (self.profile(user), self.access.concept(TenantId::PLATFORM));
+        let until_ms = |name| profile.attested.get(name).map_or(0, |one| one.until_ms.unwrap_or(u64::MAX));
+        policy.needs.iter().map(String::as_str).map(until_ms).min().unwrap_or(u64::MAX)
+    }
+}
+
+/// Keeps the version of an entry that `next` is about to replace.
+pub(super) fn keep_entry(control: &mut Control, view: &mut View, tenant: TenantId, next: &Entry) {
+    let is_of_site = [kind::SITE, kind::BADGE, kind::SENSOR].contains(&next.content.kind.as_str());
+    if tenant != TenantId::PLATFORM || !is_of_site || control.edition < since::SITE_HISTORY {
+        return;
+    }
+    let key = next.content.key();
+    let Some(old) = control.register(tenant).get(&key.0, &key.1).filter(|old| old.version != next.version) else {
+        return;
+    };
+    let old = Entry { evidence: Vec::new(), acknowledged: BTreeMap::new(), ..Entry::clone(old) };
+    let versions = push(control.earlier_entries.entry(key.clone()).or_default(), old);
+    view.put(keys::DATA, entry_row(&key), encode(&(&key, versions)));
+}
+
+/// Deletes the earlier versions of an entry that is purged.
+pub(super) fn forget_entry(control: &mut Control, view: &mut View, tenant: TenantId, key: &Key) {
+    if tenant == TenantId::PLATFORM && control.earlier_entries.remove(key).is_some() {
+        view.delete(keys::DATA, entry_row(key));
+    }
+}
+
+/// Keeps the ends that people's attestations had `before` a command, if it has changed them.
+pub(super) fn keep_attestations(control: &mut Control, view: &mut View, before: Vec<(UserId, u64)>, now_ms: u64) {
+    for (user, until_ms) in before {
+        if until_ms != control.attested_until(user) {
+            let versions = push(control.earlier_attestations.entry(user).or_default(), (now_ms, until_ms));
+            view.put(keys::DATA, [b"A".as_slice(), &user.get().to_be_bytes()].concat(), encode(&(user, versions)));
+        }
+    }
+}
+
+fn push<T: Clone>(versions: &mut Arc<Vec<T>>, version: T) -> &[T] {
+    let versions = Arc::make_mut(versions);
+    if versions.len() >= VERSIONS_MAX {
+        versions.remove(0);
+    }
+    versions.push(version);
+    versions
+}
+
+fn entry_row((kind, id): &Key) -> Vec<u8> {
+    format!("B{kind}/{id}").into_bytes()
+}
