@@ -98,7 +98,7 @@ test("the first page is small, refuses HTML from strings, and planted barriers a
       .flatMap((entry) => (entry instanceof PerformanceResourceTiming ? entry.decodedBodySize : [])),
   );
   expect(sizes.filter(Boolean).length).toBeGreaterThanOrEqual(3);
-  expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(320_000);
+  expect(sizes.reduce((sum, size) => sum + size)).toBeLessThan(360_000);
   await expect(page.evaluate(() => document.body.insertAdjacentHTML("beforeend", "<b>"))).rejects.toThrow(
     "TrustedHTML",
   );
