@@ -131,6 +131,7 @@ test("a tenant's analyst gets neither the revision nor the events of the platfor
     "Tables",
     "Recordings",
     "Audit",
+    "Registers",
     "Access",
     "Measures",
   ]);

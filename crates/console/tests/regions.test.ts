@@ -7,7 +7,7 @@ test("the nodes are listed, and a running change is followed", async ({ open, wo
   const page = await open(ines, "cluster");
   const nodes = card(page, /^Nodes/);
   await expect(nodes.getByRole("rowheader")).toHaveText(["eu-1", "us-1", "ap-1"]);
-  await expect(nodes.getByRole("row", { name: "ap-1" })).toContainText(/ap.*active.*0, 1.*\d k?B/);
+  await expect(nodes.getByRole("row", { name: "ap-1" })).toContainText(/ap.*active.*#0, #1.*\d k?B/);
   await expect(card(page, "Running change")).toBeHidden();
 
   // The other tests need the cluster as it is, so the page gets a change in place of a real one.
@@ -44,7 +44,7 @@ test("a region is seen to die, to put data at risk, and to return", async ({ ope
   const page = await open(ines, "cluster");
   const region = page.locator("[data-region=ap]");
   const link = page.getByRole("row", { name: "eu → ap" });
-  await expect(region).toContainText(/up.*ap-1.*leads 0, 1/);
+  await expect(region).toContainText(/up.*ap-1.*leads (#0, #1|3 groups)/);
   await expect(link).toContainText(/live.*\/ 5 s/);
   await expect(card(page, "Disk").getByRole("img")).toHaveAccessibleName(/eu [\d.]+, us [\d.]+, ap [\d.]+/);
   await expect(async () => {

@@ -3,12 +3,12 @@
 import { useEffect, useState } from "preact/hooks";
 import { api, body, type Schema } from "../../api/client";
 import { useSession } from "../../api/session";
-import { bytes, count, DAY_MS, duration, number } from "../../lib/format";
+import { bytes, count, DAY_MS, duration, MINUTE_MS, number } from "../../lib/format";
 import { useLoad } from "../../lib/load";
 import { link } from "../../lib/route";
 import { Button } from "../../ui/form";
-import { Badge, Card, Facts, Heading, Loaded, Table } from "../../ui/parts";
-import { Ago } from "../../ui/time";
+import { Badge, Card, Empty, Facts, Heading, Loaded, Table } from "../../ui/parts";
+import { Ago, Time } from "../../ui/time";
 import { Notices } from "./parts";
 
 type State = Schema<"Backups">;
@@ -61,13 +61,14 @@ export function Backups() {
             <Notices
               tone="bad"
               texts={[
-                !state.to && "This region is not backed up: add a section [backup] to node.toml of its nodes.",
+                !state.to && "This region is not backed up: add a section [backup] to its settings.",
                 state.failed && `The latest attempt failed: ${state.failed}`,
               ]}
             />
             {/* A notice begins with a capital, which would change the name of a setting. */}
             <Notices texts={state.concerns.map((concern) => concern.replace(/^backup\./, "The setting $&"))} />
             <Regions state={state} />
+            {state.to && <RestorePoints key={state.last?.full_ms} />}
             {state.to && (
               <div class="tiles">
                 <Schedule state={state} />
@@ -120,6 +121,48 @@ function Regions({ state }: { state: State }) {
   );
 }
 
+/** The node lists the destination for this, so it is read less often than the rest. */
+function RestorePoints() {
+  const load = useLoad(
+    (signal) => body(api.GET("/v1/backups", { params: { query: { chains: true } }, signal })),
+    [],
+    MINUTE_MS,
+  );
+  return (
+    <Card title="Restore points" tools={<span class="muted">each full backup with its increments</span>}>
+      <Loaded load={load}>
+        {({ chains }) =>
+          chains ? (
+            <Table class="stacked" columns={["Any moment from", "Until", "Backups", "State"]}>
+              {chains.map(({ first, last, from_ms, until_ms, continues, broken }, index) => (
+                <tr key={first}>
+                  <td data-label="from">
+                    <Time ms={from_ms} />
+                  </td>
+                  <td data-label="until">
+                    <Time
+                      ms={!broken && chains[index - 1]?.continues ? (chains[index - 1]?.from_ms ?? until_ms) : until_ms}
+                    />
+                  </td>
+                  <td data-label="backups">{first === last ? first : `${first} to ${last}`}</td>
+                  <td>
+                    <Badge tone={broken ? "bad" : "good"}>
+                      {broken ? "files are lost or damaged" : "no damage known"}
+                    </Badge>{" "}
+                    {!continues && index < chains.length - 1 && <Badge tone="warn">after a gap</Badge>}
+                  </td>
+                </tr>
+              ))}
+            </Table>
+          ) : (
+            <Empty>The destination has no backup that can be read.</Empty>
+          )
+        }
+      </Loaded>
+    </Card>
+  );
+}
+
 const Schedule = ({ state }: { state: State }) => (
   <Card title="Schedule">
     <Facts
@@ -155,7 +198,7 @@ function TestRestores({ tests }: { tests: State["test_restores"] }) {
     >
       <Notices
         texts={[
-          !tests && "No backup zone reports to this region: set backup.zone in node.toml.",
+          !tests && "No backup zone reports to this region: set backup.zone in its settings.",
           tests && !succeeded_ms && "The backup zone has not reported a successful restore yet.",
         ]}
       />

@@ -13,7 +13,8 @@ import { Badge, Card, Empty, Facts, Heading, Loaded } from "../../ui/parts";
 import { Time } from "../../ui/time";
 import { toast } from "../../ui/toast";
 import { Reason } from "../incidents/actions";
-import { Exceptions, showExceptionDialog } from "./exceptions";
+import { showExceptionDialog } from "./exception-dialog";
+import { Exceptions } from "./exceptions";
 import { MuteControl } from "./mutes";
 import { Copyable } from "./parts";
 
@@ -59,7 +60,8 @@ export function Rule({ id }: { id: string }) {
 }
 
 function Found({ rule, done }: { rule: Detail; done: () => void }) {
-  const { seesIncidents, may } = useSession();
+  const session = useSession();
+  const { seesIncidents, may } = session;
   const names = [rule.id, ...rule.made_of.map((part) => part.rule)];
   return (
     <>
@@ -75,7 +77,7 @@ function Found({ rule, done }: { rule: Detail; done: () => void }) {
           </Button>
         )}
         {seesIncidents && <MuteControl rule={rule.id} />}
-        <Button onClick={() => showExceptionDialog(rule.id)}>Write an exception</Button>
+        <Button onClick={() => showExceptionDialog(session, rule.id)}>Write an exception</Button>
         <Button onClick={() => showDialog({ title: `Disable: ${rule.title}`, content: <Disabling rule={rule} /> })}>
           How to disable
         </Button>
@@ -167,7 +169,10 @@ function Disabling({ rule }: { rule: Detail }) {
   const name = JSON.stringify(rule.tenant ?? (isPlatform ? "NAME" : tenant));
   return (
     <>
-      <p>Only files change rules, so that a review sees each change. Change them on every node; it applies at once.</p>
+      <p>
+        Only files change rules, so that a review sees each change. They are in the stored settings, or else on every
+        node.
+      </p>
       <Copyable label="For everybody: beside the title in the rule's file" text="shadow: true" />
       <p class="muted">
         For a built-in rule, copy its file of <code>cluster/rules</code> into the folder <code>detection.rules</code>{" "}

@@ -6,19 +6,36 @@ import { number, parseTime } from "../../lib/format";
 import { useLoad } from "../../lib/load";
 import { go, here, link, type Params } from "../../lib/route";
 import { showDialog } from "../../ui/dialog";
-import { Button, Form, Input, Submit } from "../../ui/form";
+import { Button, Filter, Form, Input, oneOf, Submit, Tick } from "../../ui/form";
 import { Badge, Card, Empty, Heading, Loaded, Table } from "../../ui/parts";
+import { showExportDialog } from "../measures/export-dialog";
 import { Entry } from "./entry";
 
 /** A page may be empty although older entries match. So many are read before the user has to ask for more. */
 const PAGES_MAX = 10;
+const OUTCOMES = ["success", "failure", "denied"];
 
 /** Keeps integers beyond 2^53 as text, because a rounded old or new value would be false evidence. */
 const exact = (_: string, value: unknown, context?: { source?: string }) =>
   Number.isInteger(value) && !Number.isSafeInteger(value) ? (context?.source ?? value) : value;
 
-async function read({ tenant, actor, action, table, key, to, after }: Params, signal: AbortSignal) {
-  const query = { tenant, actor, action, table, key, to_ms: parseTime(to), page_token: after };
+async function read(
+  { tenant, actor, action, table, key, from, to, outcome, views, after }: Params,
+  signal: AbortSignal,
+) {
+  const query = {
+    tenant,
+    actor,
+    action,
+    table,
+    key,
+    from_ms: parseTime(from),
+    to_ms: parseTime(to),
+    outcome: oneOf(OUTCOMES, outcome),
+    // Looks at pages would fill the first screen. A search for an action or for refusals includes them.
+    views: Boolean(views || action || oneOf(["failure", "denied"], outcome)),
+    page_token: after,
+  };
   for (let pages = 1; ; pages++) {
     const json = await body(api.GET("/v1/audit/entries", { params: { query }, signal, parseAs: "text" }));
     const list: Schema<"AuditList"> = JSON.parse(json, exact);
@@ -28,7 +45,7 @@ async function read({ tenant, actor, action, table, key, to, after }: Params, si
 }
 
 export function Audit({ params }: { params: Params }) {
-  const { isPlatform, may } = useSession();
+  const { isPlatform, may, tenant } = useSession();
   // Queries name their records in their values only.
   const queries = here({ action: "record.query", after: null, ...(may("audit.values") ? {} : { key: null }) });
   const load = useLoad((signal) => read(params, signal), [params]);
@@ -40,6 +57,7 @@ export function Audit({ params }: { params: Params }) {
       <Heading title="Audit log">
         <span class="muted grow">of this region: each region records the requests that it serves</span>
         {isPlatform && <Button onClick={verify}>Verify all logs</Button>}
+        <Button onClick={() => showExportDialog(isPlatform ? params.tenant : tenant)}>Download the report</Button>
       </Heading>
       <Form class="filters" run={find}>
         <Input label="User" name="actor" initial={params.actor} data-search />
@@ -47,7 +65,10 @@ export function Audit({ params }: { params: Params }) {
         {isPlatform && <Input label="Tenant" name="tenant" initial={params.tenant} size={10} />}
         <Input label="Table" name="table" initial={params.table} size={12} />
         <Input label="Record key" name="key" initial={params.key} size={12} />
-        <Input label="Before" name="to" type="datetime-local" initial={params.to} />
+        <Input label="From" name="from" type="datetime-local" step={1} initial={params.from} />
+        <Input label="Before" step={1} name="to" type="datetime-local" initial={params.to} />
+        <Filter label="Outcome" name="outcome" initial={params.outcome} options={["any", ...OUTCOMES]} />
+        <Tick key={params.views} label="With looks at pages" name="views" initial={Boolean(params.views)} />
         <Submit>Find</Submit>
       </Form>
       <Loaded load={load}>

@@ -19,6 +19,7 @@ interface AuditEvent {
   session?: string;
   address?: string;
   resource?: string;
+  request_id?: string;
   fields?: string[];
 }
 
@@ -49,10 +50,11 @@ export function Entry({ entry }: Props) {
             Tenant: event.tenant,
             Node: event.node,
             Session: event.session,
+            "Request id": event.request_id,
             Reason: event.reason,
             Fields: event.fields?.join(", "),
             Old: values?.old != null && <pre>{text(values.old)}</pre>,
-            New: values?.new != null && <pre>{text(values.new)}</pre>,
+            [event.action === "record.query" ? "Read" : "New"]: values?.new != null && <pre>{text(values.new)}</pre>,
           }}
         />
         <div class="stack">

@@ -58,8 +58,8 @@ const isReady = (node: Node) => node.answers && !node.not_ready;
 
 function roleOf(node: Node): string {
   if (!isReady(node)) return node.answers ? "not ready" : "unreachable";
-  if (node.leads.length > 3) return `leads ${node.leads.length} groups`;
-  return node.leads.length ? `leads ${node.leads.join(", ")}` : "follows";
+  if (node.leads.length > 2) return `leads ${node.leads.length} groups`;
+  return node.leads.length ? `leads ${node.leads.join(", ").replace(/\d+/g, "#$&")}` : "follows";
 }
 
 function Box({ region: { name, nodes, x, y, height } }: { region: Region }) {

@@ -12,11 +12,15 @@ const SPANS = { 15: "15 min", 60: "1 h", 180: "3 h", 360: "6 h" };
 
 const sum = (...values: number[]) => values.reduce((total, value) => total + value, 0);
 const longestSeconds = (...valuesMs: number[]) => Math.max(...valuesMs) / 1000;
+const largestMegabytes = (...bytes: number[]) => Math.round(Math.max(...bytes) / 1e6);
 
 const PLOTS = [
   { title: "Throughput", unit: "requests/s", metric: "requests_per_second", combine: sum, top: 1 },
   { title: "Latency", unit: "p99, ms", metric: "latency_p99_ms", combine: Math.max, top: 1 },
+  { title: "Errors", unit: "status 5xx/min", metric: "errors_per_minute", combine: sum, top: 1 },
   { title: "Data at risk", unit: "s", metric: "exposed_ms", combine: longestSeconds, top: 1 },
+  { title: "Processor", unit: "% of a core", metric: "processor_percent", combine: Math.max, top: 100 },
+  { title: "Memory", unit: "MB", metric: "memory_bytes", combine: largestMegabytes, top: 1 },
   { title: "Disk", unit: "% used", metric: "disk_used_percent", combine: Math.max, top: 100 },
 ] as const;
 

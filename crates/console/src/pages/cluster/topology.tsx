@@ -60,7 +60,7 @@ export const Topology = ({ view }: { view: View }) => (
   </>
 );
 
-const list = (groups: number[]) => groups.join(", ") || "–";
+const list = (groups: number[]) => groups.map((group) => `#${group}`).join(", ") || "–";
 
 const Nodes = ({ view: { epoch, regions } }: { view: View }) => (
   <Card title="Nodes" tools={<span class="muted">{epoch ? `epoch ${epoch}` : "as in cluster.toml"}</span>}>

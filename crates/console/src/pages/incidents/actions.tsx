@@ -13,6 +13,7 @@ import { showMergeDialog } from "./merge";
 
 export const SEVERITIES = ["critical", "high", "medium", "low", "informational"] as const;
 const STATUSES = ["in_progress", "on_hold", "resolved"] as const;
+const VERDICTS = ["true_positive", "benign", "false_positive"] as const;
 
 /** The incidents to act on, and the function that is called afterwards. */
 export interface Target {
@@ -111,9 +112,12 @@ const actionsOf = (login: string, etag?: string): Action[] => [
       <>
         <Textarea label="Cause" name="cause" required />
         <Textarea label="Actions taken" name="actions" required />
+        <Select label="Verdict" name="verdict" options={["undecided", ...VERDICTS]} />
+        <p class="muted">Benign: the rules were right, and the activity was allowed.</p>
       </>
     ),
-    send: (params, { cause, actions }) => api.POST("/v1/incidents/{id}/close", { params, body: { cause, actions } }),
+    send: (params, { cause, actions, verdict }) =>
+      api.POST("/v1/incidents/{id}/close", { params, body: { cause, actions, verdict: oneOf(VERDICTS, verdict) } }),
   },
 ];
 

@@ -2,7 +2,7 @@
 
 import { api, body, orNull, type Schema } from "../../api/client";
 import { useSession } from "../../api/session";
-import { count, MINUTE_MS, shortId } from "../../lib/format";
+import { count, MINUTE_MS, parseTime, shortId } from "../../lib/format";
 import { useLoad } from "../../lib/load";
 import { go, here, link, type Params } from "../../lib/route";
 import { Entity } from "../../ui/entity";
@@ -10,7 +10,7 @@ import { Button, Filter, Form, Input, oneOf, Submit } from "../../ui/form";
 import { LongList } from "../../ui/long-list";
 import { Badge, Disclosure, Empty, Facts, Heading, Loaded, Table } from "../../ui/parts";
 import { Time } from "../../ui/time";
-import { showExceptionDialog } from "../admin/exceptions";
+import { showExceptionDialog } from "../admin/exception-dialog";
 import { SEVERITIES } from "./actions";
 
 const NO_TEXT = "Alerts do not store the text of a tenant's events: open it to read the archive.";
@@ -21,6 +21,8 @@ export function Alerts({ params }: { params: Params }) {
     entity: params.entity,
     rule: params.rule,
     severity: oneOf(SEVERITIES, params.severity),
+    from_ms: parseTime(params.from),
+    to_ms: parseTime(params.to),
     page_token: params.after,
   };
   const load = useLoad(() => body(api.GET("/v1/alerts", { params: { query } })), [query], MINUTE_MS);
@@ -31,6 +33,8 @@ export function Alerts({ params }: { params: Params }) {
         <Input label="Entity" name="entity" initial={params.entity} placeholder="user:ann" data-search />
         <Input label="Rule" name="rule" initial={params.rule} />
         <Filter label="Minimum severity" name="severity" initial={params.severity} options={["any", ...SEVERITIES]} />
+        <Input label="From" name="from" type="datetime-local" step={1} initial={params.from} />
+        <Input label="Before" name="to" type="datetime-local" step={1} initial={params.to} />
         <Submit>Filter</Submit>
       </Form>
       <Loaded load={load}>
@@ -68,7 +72,7 @@ export function Alert({ alert }: { alert: Schema<"AlertView"> }) {
 }
 
 function Detail({ id }: { id: string }) {
-  const { seesIncidents } = useSession();
+  const session = useSession();
   const load = useLoad(() => body(api.GET("/v1/alerts/{id}", { params: { path: { id } } })), [id]);
   return (
     <Loaded load={load}>
@@ -91,7 +95,7 @@ function Detail({ id }: { id: string }) {
                   ))}
                 </span>
               ),
-              Incident: seesIncidents && alert.incident && (
+              Incident: session.seesIncidents && alert.incident && (
                 <a href={link("incident", { id: alert.incident })}>{shortId(alert.incident)}</a>
               ),
             }}
@@ -99,7 +103,9 @@ function Detail({ id }: { id: string }) {
           {/* The detector's own alerts have no rule that a filter could name. */}
           {!alert.rule.startsWith("holdfast-") && (
             <div>
-              <Button onClick={() => showExceptionDialog(alert.rule, alert.entities)}>Write an exception</Button>
+              <Button onClick={() => showExceptionDialog(session, alert.rule, alert.entities)}>
+                Write an exception
+              </Button>
             </div>
           )}
           <LongList

@@ -4,7 +4,7 @@ import { api, body, orNull, type Schema } from "../../api/client";
 import { count, duration, shortId, words } from "../../lib/format";
 import { useLoad } from "../../lib/load";
 import { link, type Params } from "../../lib/route";
-import { About } from "../../ui/entity";
+import { About, parseEntity } from "../../ui/entity";
 import { Button } from "../../ui/form";
 import { LongList } from "../../ui/long-list";
 import { Runbook } from "../../ui/markdown";
@@ -12,6 +12,7 @@ import { Badge, Card, Facts, Heading, Loaded } from "../../ui/parts";
 import { Ago, Deadline, Time } from "../../ui/time";
 import { Actions, SEVERITIES } from "./actions";
 import { Alert } from "./alerts";
+import { Blocks } from "./blocks";
 import { Deadlines } from "./deadlines";
 import { Entities } from "./entities";
 import { Graph } from "./graph";
@@ -71,6 +72,7 @@ export function Incident({ params: { id = "-" } }: { params: Params }) {
             </div>
             <div class="stack">
               <Details incident={incident} done={load.reload} />
+              <OwnBlocks incident={incident} />
               <Deadlines incident={incident} done={load.reload} />
               <Related incident={incident} />
               {gravestFirst(incident).map((rule) => (
@@ -115,11 +117,13 @@ function Summary({ incident }: Props) {
 
 function Details({ incident, done }: Props & { done: () => void }) {
   const { id, attack, quiet_until_ms } = incident;
+  const closing = incident.history.findLast((note) => note.act === "closed" && !note.void);
   const unmute = () => api.POST("/v1/incidents/{id}/unsuppress", { params: { path: { id } } }).then(done);
   return (
     <Card title="Details">
       <Facts
         of={{
+          Verdict: incident.status === "closed" && closing?.why,
           Owner: incident.assignee ?? "nobody",
           Acknowledged: incident.acknowledged_by ? `by ${incident.acknowledged_by}` : "not yet",
           Risk: `${incident.risk}, ${incident.priority} priority`,
@@ -135,6 +139,14 @@ function Details({ incident, done }: Props & { done: () => void }) {
       />
     </Card>
   );
+}
+
+function OwnBlocks({ incident: { id, concerned } }: Props) {
+  const entities = concerned
+    .toSorted((one, other) => other.events - one.events)
+    .map(({ entity }) => parseEntity(entity));
+  const addresses = entities.filter(({ kind }) => kind === "address").map(({ name }) => name);
+  return addresses.length ? <Blocks addresses={addresses} reason={`incident ${shortId(id)}`} /> : null;
 }
 
 const Related = ({ incident: { related } }: Props) =>

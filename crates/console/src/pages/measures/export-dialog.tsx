@@ -1,10 +1,11 @@
-// The dialog that saves a document about the measures. A link could not send the session's token.
+// The dialog that saves a document about the measures.
 
 import { api } from "../../api/client";
 import type { paths } from "../../api/schema";
-import { DAY_MS, MINUTE_MS } from "../../lib/format";
+import { DAY_MS } from "../../lib/format";
 import type { Params } from "../../lib/route";
 import { showDialog } from "../../ui/dialog";
+import { saveFile } from "../../ui/file";
 import { Input, oneOf, Select } from "../../ui/form";
 
 type Format = paths["/v1/controls/exports/{format}"]["get"]["parameters"]["path"]["format"];
@@ -48,10 +49,5 @@ async function download(tenant: string | undefined, { format, from, until }: Par
   });
   if (!data) throw new Error("the response is empty");
   const name = response.headers.get("content-disposition")?.match(/filename="(.+)"/)?.[1] ?? path.format;
-  const link = document.createElement("a");
-  link.href = URL.createObjectURL(data);
-  link.download = `${tenant ?? "cluster"}-${name}`;
-  link.click();
-  // The browser reads the file after the click has returned.
-  setTimeout(() => URL.revokeObjectURL(link.href), MINUTE_MS);
+  saveFile(`${tenant ?? "cluster"}-${name}`, data);
 }
