@@ -26,7 +26,11 @@ test("an operator sees sizes and slow queries, without their keys", async ({ ope
   // A quota makes reads wait, however fast the machine is.
   const limit = (quota: Schema<"Quota">) => operator.request("PATCH", "/v1/tenants/acme", { quota });
   await limit({ requests_per_second: 2 });
-  await Promise.all(Array.from({ length: 6 }, () => clerk.try("GET", record)));
+  await expect(async () => {
+    await Promise.all(Array.from({ length: 6 }, () => clerk.try("GET", record)));
+    const { slow } = await operator.request<Schema<"ClusterUsage">>("GET", "/v1/cluster/usage");
+    expect(slow.some(({ table, route }) => table === "calls" && route.endsWith("{key}"))).toBe(true);
+  }).toPass();
   await limit({});
 
   const page = await open(operator, "usage");
