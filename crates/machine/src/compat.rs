@@ -106,8 +106,6 @@ pub mod since {
     pub const PURGED_REGISTERS: Edition = Fourth;
     /// The control plane keeps the earlier versions of sites, badges, sensors and the platform's attestations.
     pub const SITE_HISTORY: Edition = Fourth;
-    /// No account gets the `externalId` of another one.
-    pub const UNIQUE_EXTERNAL_IDS: Edition = Fourth;
     /// A log review stores how far it has read each audit log.
     pub const REVIEW_MARKS: Edition = Fourth;
 }

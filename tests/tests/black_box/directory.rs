@@ -63,9 +63,6 @@ async fn a_directory_reports_joiners_and_leavers_of_its_own_tenant_only() {
     acme.ask(Method::DELETE, &path).send().await.is(204);
     acme.get(&path).await.is(404);
     assert_eq!(acme.post(USERS, carol).await.is(201).json()["id"], "acme-carol-2");
-    for (who, name, status) in [(&acme, "dana", 201), (&acme, "eve", 409), (&bolt, "eve", 201)] {
-        who.post(USERS, json!({"userName": name, "externalId": "7"})).await.is(status);
-    }
     let log = admin.get("/v1/audit/entries?actor=acme-directory").await.is(200).text;
     assert!(
         ["user.create", "user.disable", "user.delete", "denied"].iter().all(|action| log.contains(action)),

@@ -121,8 +121,7 @@ impl Accounts {
         Ok(self.node.control())
     }
 
-    /// Refuses a new `externalId` that is taken, if people log in by it. From feature version 4 on, the control plane
-    /// refuses it in any case.
+    /// Refuses a new `externalId` that is taken, if people log in by it. Otherwise directories may send any value.
     fn check_external_id(&self, control: &Control, tenant: TenantId, user: &User) -> ApiResult<()> {
         let name = self.node.tenant_name(tenant).unwrap_or_default();
         let is_login = self.logins.get().is_some_and(|logins| logins.matches_external_ids(&name));

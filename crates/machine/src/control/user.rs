@@ -1,7 +1,7 @@
 //! Accounts and their profiles: creating and changing them.
 
 use super::state::{Control, ControlOutcome};
-use crate::compat::since::UNIQUE_EXTERNAL_IDS;
+
 use crate::keys;
 use crate::view::View;
 use identity::profile::CRITICAL_PASSWORD_MS_MAX;
@@ -78,15 +78,6 @@ pub(super) fn upsert(
     };
     if profile.sso_name.as_ref().is_some_and(is_taken) {
         return ControlOutcome::Invalid("another account has this name at the identity provider".into());
-    }
-    // Accounts that shared an id before the upgrade can still be changed and disabled.
-    let linked_id = |profile: &Profile| profile.external_id().filter(|_| profile.sso_name.is_some());
-    if control.edition >= UNIQUE_EXTERNAL_IDS
-        && let Some(id) = linked_id(&profile)
-        && linked_id(&control.profile(account.id)).as_ref() != Some(&id)
-        && !control.with_external_id(account.tenant, &id).is_empty()
-    {
-        return ControlOutcome::Invalid("another account has this externalId".into());
     }
     if account.id == FALLBACK {
         let outcome = create(control, view, account, since);

@@ -174,12 +174,11 @@ async fn entra_id_logs_people_in_by_their_object_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_account_is_not_linked_again_once_another_has_its_external_id() {
+async fn an_external_id_of_two_accounts_logs_nobody_in() {
     let acme = Acme::start().await;
-    let link = async |name: &str| acme.alice.json("PATCH", "/v1/users/acme-dana", &[], json!({"sso_name": name})).await;
-    expect(200, &link("").await);
     expect(201, &acme.directory.post(USERS, json!({"userName": "eve", "externalId": OBJECT_ID})).await);
-    expect(409, &link("dana").await);
+    let acme = acme.with_provider(ENTRA).await;
+    expect_refusal(&acme.log_in(of_entra(OBJECT_ID, &["pwd"]), Value::Null, None).await, "several accounts");
 }
 
 #[tokio::test(start_paused = true)]
