@@ -209,11 +209,10 @@ impl Loader<'_> {
         let visible: Vec<&Group> =
             packs.iter().filter(|read| read.is_assigned_to(Some(&tenant.name))).map(|read| &read.group).collect();
         for id in &tenant.disable {
-            let found = self.builder.disable(id, &visible, &mut view.rules);
-            if !found {
+            let Some(id) = self.builder.disable(id, &visible, &mut view.rules) else {
                 return Err(self.error(&spanned.span(), format!("tenant {} sees no rule {id}", tenant.name)));
-            }
-            view.silent.insert(id.as_str().into());
+            };
+            view.silent.insert(id);
         }
         let (own, is_configured) = match &tenant.rules {
             Some(path) => (self.folder.join(path), true),

@@ -189,13 +189,16 @@ impl Builder {
         (self.set, self.errors)
     }
 
-    /// Removes a rule from a tenant's view by its id or name. Returns whether such a rule or correlation exists.
-    pub(crate) fn disable(&self, id: &str, visible: &[&Group], view: &mut Bitmap) -> bool {
-        let origin = visible.iter().find_map(|group| *group.taken.get(id)?);
-        if let Some(Origin::Rule(index)) = origin {
-            view.set(index, false);
-        }
-        origin.is_some()
+    /// Removes a rule from a tenant's view by its id or name. Returns the id of that rule or correlation.
+    pub(crate) fn disable(&self, id: &str, visible: &[&Group], view: &mut Bitmap) -> Option<Arc<str>> {
+        let header = match visible.iter().find_map(|group| *group.taken.get(id)?)? {
+            Origin::Rule(index) => {
+                view.set(index, false);
+                &self.set.rules[index].header
+            }
+            Origin::Correlation(index) => &self.set.correlations[index].header,
+        };
+        Some(Arc::clone(&header.reference.id))
     }
 
     /// Adds a filter's condition to rules, compiled once for each taxonomy (the log source and pipeline that determine

@@ -170,6 +170,18 @@ fn a_tenant_does_without_the_rules_it_disables() {
 }
 
 #[test]
+fn a_correlation_with_an_id_is_disabled_by_its_name() {
+    const ID: &str = "0e95725d-7320-415d-80f7-004da920fc11";
+    let toml = format!("{TWO_PACKS}\n[[tenant]]\nname = \"acme\"\ndisable = [\"often\"]\n");
+    let shared = SHARED.replace("name: often", &format!("id: {ID}\nname: often"));
+    let alerts = run(
+        &load_clean(&toml, &[("shared/a.yml", &shared)]),
+        [denials("acme", 0, 3), denials("globex", 3, 3)].concat(),
+    );
+    assert_eq!((count(&alerts, "acme", ID), count(&alerts, "globex", ID)), (0, 1));
+}
+
+#[test]
 fn alerts_beyond_the_quota_are_counted_and_told_once() {
     let toml = format!("{TWO_PACKS}\n[[tenant]]\nname = \"acme\"\nalerts_per_rule_hour = 5\n");
     let rules = load_clean(&toml, &[]);
