@@ -38,6 +38,8 @@ struct ProblemDocument {
     operation: Option<usize>,
     /// The size limit that was exceeded, in bytes.
     max_bytes: Option<u64>,
+    /// The number of the proposal that awaits approval.
+    proposal: Option<u64>,
     /// A consistency token to continue with after writes were lost.
     repaired: Option<String>,
 }

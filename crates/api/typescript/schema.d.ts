@@ -628,7 +628,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Get throughput, latency, disk use and data at risk of all nodes over the last hours */
+        /** Get throughput, latency, errors, load, disk use and data at risk of all nodes over the last hours */
         get: operations["metrics"];
         put?: never;
         post?: never;
@@ -647,6 +647,26 @@ export interface paths {
         };
         /** Get the status of the cluster, including everything that is stuck */
         get: operations["status"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/cluster/usage": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get the sizes of tenants and tables, and the last slow requests
+         * @description For the platform's administrators. The audit log of each tenant in the response records the look.
+         */
+        get: operations["cluster_usage"];
         put?: never;
         post?: never;
         delete?: never;
@@ -3813,6 +3833,8 @@ export interface components {
         AlertList: {
             /** @description The alerts, newest first. */
             alerts: components["schemas"]["AlertView"][];
+            /** @description With `counts=true`: the alerts of all pages by rule, most first. */
+            counts?: components["schemas"]["AlertsOfRule"][];
             /** @description The token of the next page, for `page_token`; `null` at the end. */
             next_page_token?: string | null;
         };
@@ -3852,6 +3874,23 @@ export interface components {
              */
             time_ms: number;
             /** @description The rule's title. */
+            title: string;
+        };
+        /** @description The alerts of one rule that match a filter. */
+        AlertsOfRule: {
+            /**
+             * Format: int64
+             * @description The number of alerts.
+             */
+            alerts: number;
+            /**
+             * Format: int64
+             * @description The time of the newest, in Unix milliseconds.
+             */
+            last_ms: number;
+            /** @description The rule's id. */
+            rule: string;
+            /** @description The rule's title in its newest alert. */
             title: string;
         };
         /** @description A new escalation policy. */
@@ -4088,6 +4127,33 @@ export interface components {
             /** @description Whether the nodes have its key. */
             online: boolean;
         };
+        /** @description A full backup with its increments, which restore the moments from the first to the last. */
+        BackupChain: {
+            /** @description Whether one of its files was found missing or damaged. */
+            broken: boolean;
+            /** @description Whether the moments between the previous chain and this one can be restored too. */
+            continues: boolean;
+            /**
+             * Format: int64
+             * @description The number of the full backup.
+             */
+            first: number;
+            /**
+             * Format: int64
+             * @description The time of the full backup, in milliseconds since 1970.
+             */
+            from_ms: number;
+            /**
+             * Format: int64
+             * @description The number of the last backup.
+             */
+            last: number;
+            /**
+             * Format: int64
+             * @description The time of the last backup.
+             */
+            until_ms: number;
+        };
         /** @description A continuity class, with its tenants in this region. */
         BackupClass: {
             /**
@@ -4107,6 +4173,8 @@ export interface components {
         };
         /** @description The backups of the region that answers. */
         Backups: {
+            /** @description With `chains=true`: the newest 100 chains at the destination, newest first. */
+            chains?: components["schemas"]["BackupChain"][];
             /** @description The continuity classes from which the interval follows. */
             classes: components["schemas"]["BackupClass"][];
             /** @description The weaknesses of the place. */
@@ -4615,8 +4683,8 @@ export interface components {
             subject: string;
         };
         /**
-         * @description The conclusion of an incident, which is appended to the post-mortem. Give both fields, or neither if a post-mortem
-         *     was written before.
+         * @description The conclusion of an incident, whose cause and actions are appended to the post-mortem. Give both, or neither if a
+         *     post-mortem was written before.
          * @example {
          *       "cause": "a script with an old password",
          *       "actions": "it has a new one"
@@ -4627,6 +4695,7 @@ export interface components {
             actions?: string | null;
             /** @description The cause of the incident. */
             cause?: string | null;
+            verdict?: components["schemas"]["IncidentVerdict"] | null;
         };
         /** @description The metrics of all nodes over time, as the responding node has sampled them since its start. */
         ClusterMetrics: {
@@ -4661,6 +4730,18 @@ export interface components {
             stuck: components["schemas"]["Stuck"][];
             /** @description This node's version. */
             version: string;
+        };
+        /** @description The sizes of tenants, and their slow requests. */
+        ClusterUsage: {
+            /** @description The nodes that did not respond. */
+            silent: string[];
+            /**
+             * @description The last 100 requests for the data of tenants that took 250 ms or more, newest first. A node forgets its own
+             *     when it restarts.
+             */
+            slow: components["schemas"]["SlowRequest"][];
+            /** @description The 100 tenants with the largest tables, largest first. */
+            tenants: components["schemas"]["TenantSize"][];
         };
         /** @description A comment on an incident, or its post-mortem. */
         Comment: {
@@ -5729,6 +5810,11 @@ export interface components {
              */
             updated_ms: number;
         };
+        /**
+         * @description The judgement of an incident's alerts.
+         * @enum {string}
+         */
+        IncidentVerdict: "true_positive" | "benign" | "false_positive";
         /** @description An incident with its details. */
         IncidentView: components["schemas"]["IncidentSummary"] & {
             /** @description The ids of incidents that were merged into this one. */
@@ -6277,6 +6363,11 @@ export interface components {
             proposals_waiting?: number;
             /** @description All roles that the user was given, directly or by requests, also those that are withheld. */
             roles?: components["schemas"]["HeldRole"][];
+            /**
+             * Format: int64
+             * @description The number of open requests of data subjects that the user owns.
+             */
+            subject_requests?: number;
             /** @description The user. */
             user: components["schemas"]["UserView"];
         };
@@ -6958,12 +7049,18 @@ export interface components {
         NodeMetrics: {
             /** @description The highest used share of the disk with the node's data. */
             disk_used_percent: (number | null)[];
+            /** @description The mean number of responses with a status from 500 on in a minute, on all routes but health checks. */
+            errors_per_minute: (number | null)[];
             /** @description The highest age of a change of the node's region that another region had not made durable. */
             exposed_ms: (number | null)[];
             /** @description The highest 99th percentile of response times among the samples; `null` without requests. */
             latency_p99_ms: (number | null)[];
+            /** @description The highest resident memory of that process. */
+            memory_bytes: (number | null)[];
             /** @description The node's name. */
             node: string;
+            /** @description The mean processor time of the node's process; 100 is one core. */
+            processor_percent: (number | null)[];
             /** @description Its region. */
             region: string;
             /** @description The mean number of requests in a second. */
@@ -7323,6 +7420,11 @@ export interface components {
             object?: string | null;
             /** @description The index of the operation that caused the problem, if the request is a transaction. */
             operation?: number | null;
+            /**
+             * Format: int64
+             * @description The number of the proposal that awaits approval.
+             */
+            proposal?: number | null;
             /** @description A consistency token to continue with after writes were lost. */
             repaired?: string | null;
             /**
@@ -8888,7 +8990,7 @@ export interface components {
             value?: number | null;
         };
         /**
-         * @description The state of a reader or sensor: `waiting` until its first event is due.
+         * @description The state of a reader or sensor: `waiting` until its first event is due, or for news from its region.
          * @enum {string}
          */
         SiteDeviceState: "ok" | "waiting" | "silent" | "out-of-range";
@@ -9033,6 +9135,34 @@ export interface components {
             last_ms: number;
             /** @description The login. */
             user: string;
+        };
+        /** @description A slow request, without its keys, filters and values. */
+        SlowRequest: {
+            /**
+             * Format: int64
+             * @description The time of the response, in Unix milliseconds.
+             */
+            at_ms: number;
+            /** @description The id in the header `Holdfast-Request` and in the audit log. */
+            id: string;
+            /** @description The node that served it. */
+            node: string;
+            /** @description The method and the route's template. */
+            route: string;
+            /**
+             * Format: int32
+             * @description The status of the response.
+             */
+            status: number;
+            /** @description The table that a `GET` has read. */
+            table?: string | null;
+            /** @description The tenant of its session. */
+            tenant: string;
+            /**
+             * Format: int64
+             * @description The time from its arrival to the response.
+             */
+            took_ms: number;
         };
         /**
          * @description The sources of a region, and the rules that their events cannot match. It covers the last 24 hours, and for each
@@ -9711,6 +9841,20 @@ export interface components {
              */
             last_ms: number;
             /** @description The name of the tenant. */
+            tenant: string;
+        };
+        /** @description The estimated size of one copy of a tenant's data. */
+        TenantSize: {
+            /**
+             * Format: int64
+             * @description The bytes of its recordings in the responding region; `null` if they are not counted there.
+             */
+            recordings_bytes?: number | null;
+            /** @description The bytes of each table's records before compression, without indexes and earlier versions. */
+            tables: {
+                [key: string]: number;
+            };
+            /** @description The tenant's name. */
             tenant: string;
         };
         /** @description A tenant. */
@@ -11402,6 +11546,13 @@ export interface operations {
                 actor?: string;
                 /** @description Return only actions of this kind. */
                 action?: string;
+                /**
+                 * @description Return only entries with this outcome: `success`, `failure` or `denied`.
+                 * @example denied
+                 */
+                outcome?: string;
+                /** @description Whether to include the action `view`, which records looks at lists and states, not at records; default `true`. */
+                views?: boolean;
                 /** @description Return only entries about this table. */
                 table?: string;
                 /**
@@ -11679,6 +11830,8 @@ export interface operations {
             query?: {
                 /** @description Whether the other regions are asked for their last backups too, for a second at most. */
                 others?: boolean;
+                /** @description Whether the destination is asked for the moments that can be restored. */
+                chains?: boolean;
             };
             header?: never;
             path?: never;
@@ -12316,6 +12469,42 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["ClusterStatus"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    cluster_usage: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ClusterUsage"];
                 };
             };
             400: components["responses"]["Malformed"];

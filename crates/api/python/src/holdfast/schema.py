@@ -13,6 +13,7 @@ Durable: TypeAlias = Literal["as_asked", "locally"]
 Etag: TypeAlias = str
 EventList: TypeAlias = list[dict[str, Any]]
 IncidentStatus: TypeAlias = Literal["new", "in_progress", "on_hold", "resolved", "closed"]
+IncidentVerdict: TypeAlias = Literal["true_positive", "benign", "false_positive"]
 JobState: TypeAlias = Literal["running", "done", "failed", "cancelled"]
 LogKind: TypeAlias = Literal["failed-logins", "access-log"]
 MatchPlace: TypeAlias = Literal["record", "version", "conflict", "audit"]
@@ -303,8 +304,23 @@ class AlertList(TypedDict):
 
     alerts: list[AlertView]
     """The alerts, newest first."""
+    counts: NotRequired[list[AlertsOfRule]]
+    """With `counts=true`: the alerts of all pages by rule, most first."""
     next_page_token: NotRequired[str | None]
     """The token of the next page, for `page_token`; `null` at the end."""
+
+
+class AlertsOfRule(TypedDict):
+    """The alerts of one rule that match a filter."""
+
+    alerts: int
+    """The number of alerts."""
+    last_ms: int
+    """The time of the newest, in Unix milliseconds."""
+    rule: str
+    """The rule's id."""
+    title: str
+    """The rule's title in its newest alert."""
 
 
 class ApplyPolicy(TypedDict):
@@ -507,6 +523,23 @@ class AuthorityView(TypedDict):
     """Whether the nodes have its key."""
 
 
+class BackupChain(TypedDict):
+    """A full backup with its increments, which restore the moments from the first to the last."""
+
+    broken: bool
+    """Whether one of its files was found missing or damaged."""
+    continues: bool
+    """Whether the moments between the previous chain and this one can be restored too."""
+    first: int
+    """The number of the full backup."""
+    from_ms: int
+    """The time of the full backup, in milliseconds since 1970."""
+    last: int
+    """The number of the last backup."""
+    until_ms: int
+    """The time of the last backup."""
+
+
 _BackupClass = TypedDict("_BackupClass", {"class": int})
 
 
@@ -524,6 +557,8 @@ class BackupClass(_BackupClass):
 class Backups(TypedDict):
     """The backups of the region that answers."""
 
+    chains: NotRequired[list[BackupChain]]
+    """With `chains=true`: the newest 100 chains at the destination, newest first."""
     classes: list[BackupClass]
     """The continuity classes from which the interval follows."""
     concerns: list[str]
@@ -914,14 +949,15 @@ class ClockView(TypedDict):
 
 
 class Close(TypedDict):
-    """The conclusion of an incident, which is appended to the post-mortem. Give both fields, or neither if a post-
-    mortem was written before.
+    """The conclusion of an incident, whose cause and actions are appended to the post-mortem. Give both, or neither
+    if a post-mortem was written before.
     """
 
     actions: NotRequired[str | None]
     """The actions that were taken."""
     cause: NotRequired[str | None]
     """The cause of the incident."""
+    verdict: NotRequired[IncidentVerdict | None]
 
 
 class ClusterMetrics(TypedDict):
@@ -960,6 +996,19 @@ class ClusterStatus(TypedDict):
     """The faults and delays that were found, with their reasons; empty if all is well."""
     version: str
     """This node's version."""
+
+
+class ClusterUsage(TypedDict):
+    """The sizes of tenants, and their slow requests."""
+
+    silent: list[str]
+    """The nodes that did not respond."""
+    slow: list[SlowRequest]
+    """The last 100 requests for the data of tenants that took 250 ms or more, newest first. A node forgets its own
+    when it restarts.
+    """
+    tenants: list[TenantSize]
+    """The 100 tenants with the largest tables, largest first."""
 
 
 class Comment(TypedDict):
@@ -2257,6 +2306,8 @@ class Me(TypedDict):
     """The number of proposals that the user can approve."""
     roles: NotRequired[list[HeldRole]]
     """All roles that the user was given, directly or by requests, also those that are withheld."""
+    subject_requests: NotRequired[int]
+    """The number of open requests of data subjects that the user owns."""
     user: UserView
     """The user."""
 
@@ -2832,12 +2883,18 @@ class NodeMetrics(TypedDict):
 
     disk_used_percent: list[float | None]
     """The highest used share of the disk with the node's data."""
+    errors_per_minute: list[float | None]
+    """The mean number of responses with a status from 500 on in a minute, on all routes but health checks."""
     exposed_ms: list[float | None]
     """The highest age of a change of the node's region that another region had not made durable."""
     latency_p99_ms: list[float | None]
     """The highest 99th percentile of response times among the samples; `null` without requests."""
+    memory_bytes: list[float | None]
+    """The highest resident memory of that process."""
     node: str
     """The node's name."""
+    processor_percent: list[float | None]
+    """The mean processor time of the node's process; 100 is one core."""
     region: str
     """Its region."""
     requests_per_second: list[float | None]
@@ -3167,6 +3224,8 @@ class Problem(TypedDict):
     """The kind of object that does not exist: `tenant`, `table`, `record`, …."""
     operation: NotRequired[int | None]
     """The index of the operation that caused the problem, if the request is a transaction."""
+    proposal: NotRequired[int | None]
+    """The number of the proposal that awaits approval."""
     repaired: NotRequired[str | None]
     """A consistency token to continue with after writes were lost."""
     retry_after_ms: NotRequired[int | None]
@@ -4500,6 +4559,27 @@ class SiteVisitor(TypedDict):
     """The login."""
 
 
+class SlowRequest(TypedDict):
+    """A slow request, without its keys, filters and values."""
+
+    at_ms: int
+    """The time of the response, in Unix milliseconds."""
+    id: str
+    """The id in the header `Holdfast-Request` and in the audit log."""
+    node: str
+    """The node that served it."""
+    route: str
+    """The method and the route's template."""
+    status: int
+    """The status of the response."""
+    table: NotRequired[str | None]
+    """The table that a `GET` has read."""
+    tenant: str
+    """The tenant of its session."""
+    took_ms: int
+    """The time from its arrival to the response."""
+
+
 class SourceReport(TypedDict):
     """The sources of a region, and the rules that their events cannot match. It covers the last 24 hours, and for
     each node at most the time since its start.
@@ -5015,6 +5095,17 @@ class TenantLoss(TypedDict):
     """The time of the last, in Unix milliseconds."""
     tenant: str
     """The name of the tenant."""
+
+
+class TenantSize(TypedDict):
+    """The estimated size of one copy of a tenant's data."""
+
+    recordings_bytes: NotRequired[int | None]
+    """The bytes of its recordings in the responding region; `null` if they are not counted there."""
+    tables: dict[str, int]
+    """The bytes of each table's records before compression, without indexes and earlier versions."""
+    tenant: str
+    """The tenant's name."""
 
 
 class TenantView(TypedDict):
