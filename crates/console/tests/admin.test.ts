@@ -69,7 +69,7 @@ test("a service account gets its secrets once, and stops when it is disabled", a
   expect(await read(second)).toBe(401);
 });
 
-test("in strict mode a change waits for a second person, and is then repeated", async ({ open, world }) => {
+test("in strict mode a change waits for a second person, and is then carried out", async ({ open, world }) => {
   await world.admin.request("POST", "/v1/tenants", { name: "cask", continuity_class: 1 });
   const uma = await world.admin.hire("cask-uma", "Uma Reiter", { role: "tenant-admin" });
   const vic = await uma.hire("cask-vic", "Vic Amsel", { role: "tenant-admin" });
@@ -81,11 +81,12 @@ test("in strict mode a change waits for a second person, and is then repeated", 
   await page.getByLabel("Role", { exact: true }).selectOption("firewall");
   await page.getByLabel("Networks").fill("192.0.2.0/24");
   await click(page, "Create");
-  await expect(page.getByRole("alert")).toContainText("Nothing has changed yet");
+  await expect(page.getByRole("status")).toContainText("Nothing has changed yet");
   await expect(page.getByText("waits for a second person")).toBeVisible();
   const { proposals } = await vic.request<Schema<"ProposalList">>("GET", "/v1/access/proposals");
   await vic.request("POST", `/v1/access/proposals/${proposals[0]?.id}`, { approve: true });
-  await click(page, "Create");
+  await click(page, "Check again");
+  await click(page, "Carry out");
   expect(await takeShown(page, "Secret of cask-edge")).toMatch(/^hfp_/);
   await expect(card(page, "Your proposals")).toBeHidden();
 });

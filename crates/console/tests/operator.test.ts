@@ -44,7 +44,7 @@ test("an operator sees sizes and slow queries, without their keys", async ({ ope
 
 test("a full backup begins a new span of restore points", async ({ open, safe: { operator } }) => {
   const page = await open(operator, "backups");
-  const spans = card(page, "Restore points").getByRole("row", { name: "no damage known" });
+  const spans = card(page, "Restore points").getByRole("row", { name: "files not checked here" });
   await expect(spans.first()).toBeVisible();
   const before = await spans.count();
   await click(page, "Full backup");

@@ -146,9 +146,7 @@ function RestorePoints() {
                   </td>
                   <td data-label="backups">{first === last ? first : `${first} to ${last}`}</td>
                   <td>
-                    <Badge tone={broken ? "bad" : "good"}>
-                      {broken ? "files are lost or damaged" : "no damage known"}
-                    </Badge>{" "}
+                    {broken ? <Badge tone="bad">files are lost or damaged</Badge> : "files not checked here"}{" "}
                     {!continues && index < chains.length - 1 && <Badge tone="warn">after a gap</Badge>}
                   </td>
                 </tr>
