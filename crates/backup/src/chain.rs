@@ -137,7 +137,7 @@ impl Catalog {
         let before = self.manifest(after.number - 1).map(|before| format!("up to {}, or ", time(before.moment_ms)));
         ManifestError::Nothing(format!(
             "what happened between the backups {} and {} is in neither, since the region was restored, began anew, joined \
-             a snapshot or got or left a tenant: choose a moment {}from {} on",
+             a snapshot, got or left a tenant, or had purged those changes: choose a moment {}from {} on",
             after.number - 1,
             after.number,
             before.unwrap_or_default(),

@@ -239,8 +239,9 @@ async fn a_certificate_lists_the_events_that_stay_and_no_restore_brings_the_pers
     assert!(certificate.contains("leaves events in region eu (1), until"), "{certificate}");
 
     back_up(&site.bed, &site.admin);
-    let said = done(&from_eu(&site, &format!("recordings acme/calls --into old --at {at}")));
+    // The changes after the first backup have expired, so that one stands in.
+    let said = done(&from_eu(&site, &format!("recordings acme/calls --into old --at {at} --accept-gap")));
     assert!(said.contains("0 versions restored, 1 are erased"), "{said}");
-    done(&from_eu(&site, &format!("tables acme/contacts --at {at} --suffix=-old")));
+    done(&from_eu(&site, &format!("tables acme/contacts --at {at} --suffix=-old --accept-gap")));
     assert_eq!(owner.get(&format!("{TENANT}/tables/contacts-old/count")).await.is(200).json()["count"], 0);
 }
