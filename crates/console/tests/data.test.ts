@@ -69,7 +69,7 @@ test("forged proofs fail, and a tenant gets none for the entries of others", asy
 });
 
 test("large numbers keep their digits, and an agreement's limit on pages is explained", async ({ open, world }) => {
-  await world.admin.request("POST", "/v1/tenants", { name: "dune" });
+  await world.admin.request("POST", "/v1/tenants", { name: "dune", continuity_class: 1 });
   const eva = await world.admin.hire("dune-eva", "Eva Lang", { role: "tenant-admin" }, { role: "agent" });
   const large = "9007199254740993";
   const post = (path: string, data: object) => {
