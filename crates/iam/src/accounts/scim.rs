@@ -17,6 +17,10 @@ use replica::problems::{RETRY_AFTER, internal};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
+/// The member of the stored attributes with the last epoch in which only the directory had disabled the account.
+/// Earlier releases note no administrator's block, but raise the epoch with it. [`User::parse`] drops the member.
+const DISABLED_EPOCH: &str = "disabledEpoch";
+
 impl Accounts {
     /// Lists the accounts, oldest first.
     pub async fn scim_users(&self, who: &Who) -> ApiResult<Vec<ScimUser>> {
@@ -52,7 +56,8 @@ impl Accounts {
             epoch: 1,
         };
         let superior = superior(&control, &account, &user);
-        let profile = with_attributes(Profile { superior, ..Profile::default() }, &user);
+        let mut profile = with_attributes(Profile { superior, ..Profile::default() }, &user);
+        let_directory_enable(&account, &mut profile, account.disabled);
         let created = view(&account, &profile)?;
         self.provision(who, audit::Action::UserCreate, (account, profile), user.attributes()).await?;
         Ok(created)
@@ -68,9 +73,10 @@ impl Accounts {
             ScimChange::Patch(patch) => before.patched(&patch)?,
         };
         let disabled = user.is_active().map_or(known.disabled, |is_active| !is_active);
-        let is_blocked = known.disabled && !control.profile(known.id).is_disabled_by_directory();
+        let is_blocked = known.disabled && !may_directory_enable(&known, &control.profile(known.id));
         if is_blocked && !disabled {
-            let why = "an administrator has disabled this account: ask one to run `holdfast users enable`";
+            let why = "an administrator has disabled this account, or may have before an upgrade: \
+                ask one to run `holdfast users enable`";
             return Err(self.node.deny(who, format!("users/{login}"), why, Problem::forbidden(why)).await);
         }
         let has_new_id = user.external_id() != before.external_id();
@@ -80,7 +86,7 @@ impl Accounts {
             let account = Account { disabled, epoch: known.epoch + 1, ..Account::clone(&known) };
             let mut profile =
                 Profile { scim: Some(before.attributes().to_string()), ..next_profile(&control, known.id) };
-            profile.set_disabled_by_directory(true);
+            let_directory_enable(&account, &mut profile, true);
             self.provision(who, audit::Action::UserDisable, (account, profile), &json!({"active": false})).await?;
             control = self.node.control();
             known = self.find_or_deny(who, &control, login).await?;
@@ -92,7 +98,7 @@ impl Accounts {
         // A new epoch ends all sessions, so it must not follow when a directory sends the same attributes again.
         account.epoch += u32::from(account != *known || is_relinked);
         let mut profile = with_attributes(next_profile(&control, known.id), &user);
-        profile.set_disabled_by_directory(disabled && !is_blocked);
+        let_directory_enable(&account, &mut profile, disabled && !is_blocked);
         // Keep a superior that an administrator has set, unless the directory changes the manager.
         if user.manager() != before.manager() || profile.superior.is_none() {
             profile.superior = superior(&control, &account, &user);
@@ -157,6 +163,24 @@ impl Accounts {
     }
 }
 
+/// Returns whether it is certain that the directory alone has disabled an account.
+pub(super) fn may_directory_enable(account: &Account, profile: &Profile) -> bool {
+    profile.is_disabled_by_directory() && written(profile).is_some_and(|all| all[DISABLED_EPOCH] == account.epoch)
+}
+
+/// Notes whether the directory alone has disabled an account. The note holds until the account's epoch changes.
+pub(super) fn let_directory_enable(account: &Account, profile: &mut Profile, may_enable: bool) {
+    profile.set_disabled_by_directory(may_enable);
+    if may_enable && let Some(mut attributes) = written(profile) {
+        attributes[DISABLED_EPOCH] = json!(account.epoch);
+        profile.scim = Some(attributes.to_string());
+    }
+}
+
+fn written(profile: &Profile) -> Option<Value> {
+    serde_json::from_str(profile.scim.as_deref()?).ok()
+}
+
 fn find<'a>(control: &'a Control, tenant: TenantId, login: &str) -> Option<&'a Arc<Account>> {
     control.user(login).filter(|account| account.tenant == tenant && control.profile(account.id).sso_name.is_some())
 }
@@ -177,9 +201,8 @@ fn with_attributes(profile: Profile, user: &User) -> Profile {
 
 /// Returns the attributes that the directory wrote, with the account's current `userName` and `active`.
 fn view(account: &Account, profile: &Profile) -> ApiResult<ScimUser> {
-    let written = profile.scim.as_deref().and_then(|text| serde_json::from_str(text).ok());
-    let mut attributes: Value =
-        written.unwrap_or_else(|| json!({"displayName": account.person, "emails": [{"value": profile.email}]}));
+    let mut attributes: Value = written(profile)
+        .unwrap_or_else(|| json!({"displayName": account.person, "emails": [{"value": profile.email}]}));
     attributes["userName"] = json!(profile.sso_name);
     attributes["active"] = json!(!account.disabled);
     let user = User::parse(&attributes).map_err(|error| internal("an account is no user of SCIM", &error))?;

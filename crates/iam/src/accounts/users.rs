@@ -5,6 +5,7 @@
 
 use super::Accounts;
 use super::credentials::NewPassword;
+use super::scim::{let_directory_enable, may_directory_enable};
 use crate::defects;
 use crate::types::{CreatedUser, NewUser, UserChanges, UserList};
 use crate::view::{check_separation, parse_grants, user_view};
@@ -74,12 +75,12 @@ impl Accounts {
         };
         let (account, mut profile) =
             if changes.left { before.left(&known) } else { self.changed_user(&known, &before, &changes).await? };
-        let overrules_directory = changes.disabled.is_some() && before.is_disabled_by_directory();
-        if overrules_directory {
-            profile.set_disabled_by_directory(false);
+        let was_with_directory = may_directory_enable(&known, &before);
+        if was_with_directory {
+            let_directory_enable(&account, &mut profile, changes.disabled.is_none() && !changes.left);
         }
         // These changes are in the profile, which only `KeepUser` stores. Nodes of the first edition lack that command.
-        let command = if changes.left || overrules_directory || changes.email.is_some() || changes.sso_name.is_some() {
+        let command = if changes.left || was_with_directory || changes.email.is_some() || changes.sso_name.is_some() {
             self.node.require_upgraded()?;
             ControlCommand::KeepUser { account: account.clone(), profile, draft }
         } else {

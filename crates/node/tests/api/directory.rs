@@ -9,7 +9,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use iam::accounts::logins::{Logins, Sessions};
 use identity::totp::TotpSecret;
+use identity::{Account, Profile};
 use keyring::SigningKey;
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
 use replica::world::SystemEntropy;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -282,4 +285,30 @@ async fn a_leaver_is_disabled_although_the_new_name_is_taken() {
     expect(201, &acme.directory.post(USERS, json!({"userName": "sue"})).await);
     expect(409, &acme.patch(DANA, renamed_leaver("sue")).await);
     assert_eq!(expect(200, &acme.directory.get(DANA).await)["active"], false);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_directory_does_not_enable_an_account_that_an_earlier_release_has_disabled() {
+    let acme = Acme::start().await;
+    let activate = async |is_on: bool| acme.patch(DANA, json!([{"op": "replace", "value": {"active": is_on}}])).await;
+    let change = async |changes: Value| acme.alice.json("PATCH", "/v1/users/acme-dana", &[], changes).await;
+    // The directory's request has reached an earlier release too, or only the administrator's has.
+    for earlier in [Some(json!({"userName": "dana@acme.example", "active": false}).to_string()), None] {
+        expect(200, &activate(false).await);
+        let control = acme.alice.node.control();
+        let mut account = Account::clone(control.user("acme-dana").unwrap());
+        let mut profile = Profile::clone(&control.profile(account.id));
+        account.epoch += 1;
+        profile.version += 1;
+        profile.scim = earlier.or(profile.scim);
+        let block = ControlCommand::KeepUser { account, profile, draft: AuditDraft::new(audit::Action::UserDisable) };
+        assert!(matches!(acme.alice.node.propose_control(&block).await.unwrap(), ControlOutcome::User(_)));
+        expect(403, &activate(true).await);
+        expect(200, &activate(false).await);
+        expect(403, &activate(true).await);
+        expect(200, &change(json!({"disabled": false})).await);
+    }
+    expect(200, &activate(false).await);
+    expect(200, &change(json!({"person": "Dana Ott"})).await);
+    expect(200, &activate(true).await);
 }
