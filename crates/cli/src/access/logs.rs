@@ -62,6 +62,11 @@ async fn summary(client: &Client, path: &str, mut until_ms: Option<u64>) -> Resu
 }
 
 fn describe(review: LogReview) -> String {
+    let late = when(
+        review.may_miss_late_entries,
+        "\nAfter an upgrade or a restore, entries that were written after their period was signed may be in no review: \
+         read the end of the last period with `holdfast audit list`.",
+    );
     let LogReview { kind, region, from_ms, until_ms, due_ms, items, others, cut, hash, .. } = review;
     let row = |(number, item): (usize, LogItem)| {
         cells![number, item.user, item.address.or(item.table), item.count, item.changes, time(item.last_ms)]
@@ -69,5 +74,6 @@ fn describe(review: LogReview) -> String {
     let table = show::table(["", "user", "address or table", "times", "changes", "last"], (1..).zip(items).map(row));
     let more = when(others > 0 || cut, "\nThe period has more items than one review lists.");
     let ([from, until, due], kind) = ([from_ms, until_ms, due_ms].map(time), text(&kind));
-    format!("{kind} of {region} from {from} to {until}, due {due}\n{table}{more}\nTo sign it: --sign {until_ms}-{hash}")
+    let title = format!("{kind} of {region} from {from} to {until}, due {due}");
+    format!("{title}\n{table}{more}{late}\nTo sign it: --sign {until_ms}-{hash}")
 }

@@ -66,7 +66,7 @@ impl Workflow {
         // A tenant's auditor sees the entries of its own tenant; the platform's auditor sees all.
         let tenant = (who.session.tenant() != TenantId::PLATFORM)
             .then(|| self.node.tenant_name(who.session.tenant()).unwrap_or_default());
-        let (Report { items, others, read_percent, signable_until_ms }, marks) =
+        let (Report { items, others, read_percent, signable_until_ms, lacks_mark }, marks) =
             self.read_period(Selection { kind: kind_of(kind), tenant, period: last_ms..until_ms }, last).await?;
         // A period of one millisecond cannot be shortened.
         let signable_until_ms = signable_until_ms.filter(|shorter_ms| *shorter_ms < until_ms);
@@ -89,6 +89,7 @@ impl Workflow {
             cut,
             read_percent,
             signable_until_ms,
+            may_miss_late_entries: lacks_mark && control.access.reviewed.contains_key(&log),
             hash,
         };
         Ok((review, marks))
@@ -151,7 +152,8 @@ impl Workflow {
         }
         let objections = request.decisions.iter().filter(|decision| !decision.fine).count();
         let values = serde_json::json!({"from_ms": review.from_ms, "until_ms": review.until_ms,
-            "items": review.items, "others": review.others, "decisions": request.decisions});
+            "items": review.items, "others": review.others, "decisions": request.decisions,
+            "may_miss_late_entries": review.may_miss_late_entries});
         let draft = AuditDraft {
             resource: Some(format!("logs/{}", kind_of(kind).name())),
             fields: vec![format!("sha256:{}", review.hash)],

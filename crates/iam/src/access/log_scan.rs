@@ -60,6 +60,8 @@ pub(super) struct Report {
     pub read_percent: Option<u64>,
     /// See [`Summary::signable_until_ms`]. It is known only at the end.
     pub signable_until_ms: Option<u64>,
+    /// Whether a log has no mark that fits it, so that its late entries cannot be told from reviewed ones.
+    pub lacks_mark: bool,
 }
 
 impl Scans {
@@ -166,7 +168,8 @@ impl Scan {
         let (items, others) = self.summary.items();
         let read_percent = (left > 0).then(|| self.read * 100 / (self.read + left));
         let signable_until_ms = self.summary.signable_until_ms().filter(|_| left == 0);
-        Report { items, others, read_percent, signable_until_ms }
+        let lacks_mark = self.logs.iter().any(|(_, cursor)| cursor.first_new.is_none());
+        Report { items, others, read_percent, signable_until_ms, lacks_mark }
     }
 }
 

@@ -183,3 +183,26 @@ async fn a_tenants_auditor_is_told_why_only_the_platform_verifies_logs() {
         assert!(refused.text().contains("entries of all tenants"), "{}", refused.text());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_review_after_an_upgrade_or_a_restore_says_that_it_may_miss_late_entries() {
+    let carol = Client::start("carol").await;
+    let sign = async || {
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let review = carol.get(FAILED_LOGINS).await.json();
+        let request = json!({"until_ms": review["until_ms"], "hash": review["hash"], "decisions": []});
+        assert_eq!(carol.post(FAILED_LOGINS, request).await.status, 200);
+        review["may_miss_late_entries"].clone()
+    };
+    assert_eq!(sign().await, false);
+    let log = (model::TenantId::PLATFORM, identity::access::LogKind::FailedLogins, carol.node.region.id);
+    // An earlier release has stored no marks, and a restored log has other hashes.
+    let mut restored = (*carol.node.control().access.marks[&log]).clone();
+    restored.values_mut().for_each(|mark| mark.root = [1; 32]);
+    for marks in [BTreeMap::new(), restored] {
+        let (until_ms, draft) = (carol.node.now_ms(), AuditDraft::new(audit::Action::LogsReview));
+        carol.node.propose_control(&ControlCommand::SignMarkedLog { log, until_ms, marks, draft }).await.unwrap();
+        assert_eq!(sign().await, true);
+        assert_eq!(sign().await, false);
+    }
+}
