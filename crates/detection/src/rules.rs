@@ -18,6 +18,7 @@ pub use build::{load_texts, load_texts_with};
 pub use events::event::TENANT_FIELD;
 pub use files::{load_dir, load_tree};
 pub use parts::Difference;
+pub use tenancy::{Assignments, OTHER_TENANTS};
 
 pub(crate) use build::{Builder, Group};
 pub(crate) use files::{read_file, read_folder};

@@ -202,22 +202,52 @@ async fn a_rule_in_shadow_and_a_rejected_one_stay_off_after_a_crash_and_an_analy
     assert!(done(&site.push(&[])).contains("unless you give --delete: rules/pack/exception-"));
 }
 
-#[tokio::test]
-async fn a_rule_that_is_disabled_for_one_tenant_is_in_its_audit_log() {
+/// Starts a node with a pack for all tenants, which has the rule `marked`.
+async fn with_pack() -> Site {
     let with_rule = |bed: &Bed| {
         append(&bed.path("nodes/eu-1/own/pack/marked.yml"), &rule("old"));
         append(&bed.path("nodes/eu-1/own/packs.toml"), "[[pack]]\nname = 'own'\nfolders = ['pack']\ntenants = ['*']\n");
         append(&bed.config("eu-1"), "\n[detection]\nrules = 'own'\n");
     };
-    let site = Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "1"], with_rule).await, &["eu"]).await;
+    Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "1"], with_rule).await, &["eu"]).await
+}
+
+/// Waits until the audit log of `owner` says that a tenant has lost the rule `marked`.
+async fn loss(site: &Site, owner: &str, tenant: &str) {
+    until("the entry is written", async || {
+        let log = site.admin.get(&format!("/v1/audit/entries?tenant={owner}&action=rule.disable")).await.text;
+        log.contains(&format!("tenants/{tenant}/rules/marked")).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_rule_that_is_disabled_for_one_tenant_is_in_its_audit_log() {
+    let site = with_pack().await;
     import(&site.bed, &site.admin).await;
     site.shards_report("steady", true).await;
     done(&site.push(&[("rules/packs.toml", "[[tenant]]\nname = 'acme'\ndisable = ['marked']\n")]));
-    until("the entry is written", async || {
-        let log = site.admin.get("/v1/audit/entries?tenant=acme&action=rule.disable").await.is(200);
-        log.text.contains("tenants/acme/rules/marked").then_some(())
-    })
-    .await;
+    loss(&site, "acme", "acme").await;
+}
+
+#[tokio::test]
+async fn a_pack_that_unnamed_tenants_lose_is_in_the_audit_log() {
+    let site = with_pack().await;
+    import(&site.bed, &site.admin).await;
+    site.shards_report("steady", true).await;
+    edit(&site.bed.path("git/rules/packs.toml"), "'*'", "'bolt'");
+    done(&site.push(&[]));
+    loss(&site, "platform", "*").await;
+}
+
+#[tokio::test]
+async fn a_pack_that_a_tenant_loses_while_all_nodes_are_down_is_in_its_audit_log() {
+    let mut site = with_pack().await;
+    site.shards_report("steady", true).await;
+    site.bed.kill("eu-1");
+    edit(&site.bed.path("nodes/eu-1/own/packs.toml"), "['*']", "['bolt']\n[[tenant]]\nname = 'acme'");
+    site.bed.restart("eu-1").await;
+    loss(&site, "acme", "acme").await;
 }
 
 #[tokio::test]

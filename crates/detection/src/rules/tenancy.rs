@@ -6,8 +6,48 @@
 use super::RuleSet;
 use super::bitmap::Bitmap;
 use crate::sigma::Audience;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The name that stands for all tenants that are not named.
+pub const OTHER_TENANTS: &str = "*";
+
+/// The ids of rules, grouped by the tenants that have them. Its size depends on the packs, not on rules times tenants.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Assignments(BTreeMap<Assignees, Vec<Arc<str>>>);
+
+/// All tenants or none, with exceptions.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Assignees {
+    is_all: bool,
+    except: BTreeSet<Arc<str>>,
+}
+
+impl Assignments {
+    /// Returns each tenant, or [`OTHER_TENANTS`], with each rule that the next set has but no longer applies to it.
+    pub fn withdrawn(&self, next: &RuleSet) -> BTreeSet<(Arc<str>, Arc<str>)> {
+        // Ids repeat: in other packs, among tenants' own rules, and in the copies that their filters narrow.
+        let mut positions: BTreeMap<&Arc<str>, Vec<usize>> = BTreeMap::new();
+        for (index, rule) in next.rules.iter().enumerate() {
+            positions.entry(&rule.header.reference.id).or_default().push(index);
+        }
+        let others: Arc<str> = OTHER_TENANTS.into();
+        let mut found = BTreeSet::new();
+        for (Assignees { is_all, except }, ids) in &self.0 {
+            let tenants: Vec<&Arc<str>> = match *is_all {
+                true => next.tenancy.named.keys().filter(|name| !except.contains(*name)).chain([&others]).collect(),
+                false => except.iter().collect(),
+            };
+            for id in ids {
+                let Some(now) = positions.get(id) else { continue };
+                let losers = tenants.iter().filter(|tenant| !now.iter().any(|rule| next.is_for_tenant(*rule, tenant)));
+                found.extend(losers.map(|tenant| (Arc::clone(tenant), id.clone())));
+            }
+        }
+        found
+    }
+}
 
 /// The rules and limits of one tenant.
 #[derive(Clone, Debug, Default)]
@@ -85,17 +125,16 @@ impl RuleSet {
         views.flat_map(|(tenant, view)| view.silent.iter().map(move |id| (tenant.clone(), id.clone()))).collect()
     }
 
-    /// Returns each named tenant with each rule that the next set still has, but no longer applies to its events.
-    pub fn withdrawn(&self, next: &Self) -> BTreeSet<(Arc<str>, Arc<str>)> {
-        let positions: BTreeMap<_, _> = next.rules.iter().map(|rule| &rule.header.reference.id).zip(0..).collect();
-        let tenants: BTreeSet<_> = self.tenancy.named.keys().chain(next.tenancy.named.keys()).collect();
-        let mut found = BTreeSet::new();
-        for (before, id) in self.rules.iter().map(|rule| &rule.header.reference.id).enumerate() {
-            let Some(&now) = positions.get(id) else { continue };
-            let losers = tenants.iter().filter(|one| self.is_for_tenant(before, one) && !next.is_for_tenant(now, one));
-            found.extend(losers.map(|tenant| (Arc::clone(tenant), id.clone())));
+    /// Returns which tenants have which rules.
+    pub fn assignments(&self) -> Assignments {
+        let mut groups: BTreeMap<Assignees, Vec<Arc<str>>> = BTreeMap::new();
+        for (index, rule) in self.rules.iter().enumerate() {
+            let is_all = self.is_for_tenant(index, OTHER_TENANTS);
+            let differing = self.tenancy.named.iter().filter(|(_, view)| view.rules.has(index) != is_all);
+            let except = differing.map(|(name, _)| name.clone()).collect();
+            groups.entry(Assignees { is_all, except }).or_default().push(rule.header.reference.id.clone());
         }
-        found
+        Assignments(groups)
     }
 
     /// Returns the number of rules for tenants that apply to a tenant's events.

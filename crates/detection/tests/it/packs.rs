@@ -334,3 +334,14 @@ fn a_tenant_is_listed_the_rules_that_are_for_it_and_what_it_may_do() {
     };
     assert_eq!((limits.len(), of(0), of(1)), (2, (Some("acme"), 2, 1, 7, 100, 2), (None, 2, 0, 500, 100, 0)));
 }
+
+#[test]
+fn a_rule_is_not_withdrawn_while_the_tenant_has_one_with_its_id() {
+    let pack =
+        |name: &str, tenant: &str| format!("[[pack]]\nname = '{name}'\nfolders = ['shared']\ntenants = ['{tenant}']\n");
+    let with = |tenant: &str| load_clean(&[pack("a", "acme"), pack("b", tenant)].concat(), &[("shared/a.yml", SHARED)]);
+    let before = with("globex").assignments();
+    assert!(before.withdrawn(&with("globex")).is_empty());
+    let lost = before.withdrawn(&with("initech"));
+    assert!(!lost.is_empty() && lost.iter().all(|(tenant, _)| &**tenant == "globex"), "{lost:?}");
+}

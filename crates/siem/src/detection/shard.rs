@@ -25,7 +25,7 @@ use async_trait::async_trait;
 use detection::SemanticHash;
 use detection::engine::{Detector, Effect, Input, Options, coverage_degraded};
 use detection::rollout::RolloutLimits;
-use detection::rules::RuleSet;
+use detection::rules::{Assignments, OTHER_TENANTS, RuleSet};
 use machine::command::{Command, Row};
 use machine::compat::since;
 use machine::control::platform;
@@ -215,7 +215,7 @@ impl Runner {
             if !memo.held.is_empty() {
                 runner.rollouts.resume(&memo.held);
             }
-            runner.record_disabled_for(&runner.detector.rules().disabled() - &memo.disabled).await;
+            runner.record_disabled_for(&memo.disabled, &memo.assignments, runner.detector.rules()).await;
             // Files may have changed while the nodes were down, or differ between them.
             if snapshot.stored.is_none() && memo.known != runner.known {
                 let draft =
@@ -244,7 +244,8 @@ impl Runner {
             return None;
         }
         let (detecting, disabled) = (self.rollouts.active().detecting(), self.rollouts.active().disabled());
-        let memo = self.memo.insert(Memo { version, held, known, detecting, disabled });
+        let assignments = self.rollouts.active().assignments();
+        let memo = self.memo.insert(Memo { version, held, known, detecting, disabled, assignments });
         Some((MEMO.to_vec(), Some(encode(memo))))
     }
 
@@ -361,7 +362,7 @@ impl Runner {
         let changes = self.rollouts.changes();
         if !changes.is_empty() {
             let (before, now) = (self.detector.rules(), self.rollouts.active());
-            self.record_disabled_for(&(&now.disabled() - &before.disabled()) | &before.withdrawn(now)).await;
+            self.record_disabled_for(&before.disabled(), &before.assignments(), now).await;
         }
         for change in changes {
             tracing::info!(task = self.lease.task(), %change, "the rollout has changed rules");
@@ -391,13 +392,23 @@ impl Runner {
     }
 
     /// Writes an entry to a tenant's audit log for each rule of this shard that no longer detects for that tenant.
-    async fn record_disabled_for(&self, pairs: BTreeSet<(Arc<str>, Arc<str>)>) {
+    /// The entries for [`OTHER_TENANTS`] are in the platform's log.
+    async fn record_disabled_for(
+        &self,
+        disabled: &BTreeSet<(Arc<str>, Arc<str>)>,
+        before: &Assignments,
+        now: &RuleSet,
+    ) {
+        let pairs = &(&now.disabled() - disabled) | &before.withdrawn(now);
         let id_of = |name: &str| self.detector.rules().header(name).map(|header| header.reference.id.clone());
         let own: BTreeSet<_> = pairs.into_iter().filter_map(|(tenant, name)| Some((tenant, id_of(&name)?))).collect();
         for (tenant, rule) in own.into_iter().take(DISABLED_RECORDED_MAX) {
-            let draft = draft(&self.lease.node, audit::Action::RuleDisable, format!("tenants/{tenant}/rules/{rule}"));
-            certainly(&self.lease.node, &Command::Audit(AuditDraft { tenant: Some(tenant.to_string()), ..draft }))
-                .await;
+            let mut draft =
+                draft(&self.lease.node, audit::Action::RuleDisable, format!("tenants/{tenant}/rules/{rule}"));
+            if &*tenant != OTHER_TENANTS {
+                draft.tenant = Some(tenant.to_string());
+            }
+            certainly(&self.lease.node, &Command::Audit(draft)).await;
         }
     }
 

@@ -3,7 +3,7 @@
 
 use crate::rules::snapshot::RuleSnapshot;
 use detection::rollout::SetId;
-use detection::rules::RuleSet;
+use detection::rules::{Assignments, RuleSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +21,7 @@ pub(crate) struct Memo {
     pub detecting: BTreeSet<Arc<str>>,
     /// The tenants with the rules that they had disabled.
     pub disabled: BTreeSet<(Arc<str>, Arc<str>)>,
+    pub assignments: Assignments,
 }
 
 /// A part whose previous rules are active.
