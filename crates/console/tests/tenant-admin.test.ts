@@ -114,7 +114,7 @@ test("an administrator and the request's owner answer a data subject", async ({ 
   const other = owners.getByRole("row", { name: "other" });
   await expect(other).toContainText("undecided");
   await click(owners, "Export");
-  await expect(owners.getByRole("status")).toContainText("select Include or Leave out");
+  await expect(owners.getByRole("status")).toContainText("1 match is undecided: select Include or Leave out");
   await expectAccessible(owners);
   await other.getByRole("button", { name: "Leave out" }).click();
   await expect(owners.getByRole("table")).not.toContainText("undecided");
@@ -126,6 +126,7 @@ test("an administrator and the request's owner answer a data subject", async ({ 
 
   await click(page, "Restrict");
   await submitDialog(page, {});
+  await expect(page.getByText(/restricted 1 record$/)).toBeVisible();
   await click(page, "Lift the restriction");
   await submitDialog(page, {});
   await carryOut(page, open, safe);

@@ -1,5 +1,7 @@
 // The node advises commands. Where a page or button does the same, the console names that instead.
 
+import { singular } from "../lib/format";
+
 const ADVICE: [RegExp, string][] = [
   [
     /^this needs a second person: .*approve (\d+)`.*/,
@@ -23,4 +25,5 @@ const ADVICE: [RegExp, string][] = [
   [/`(holdfast .*?)`/g, "the command “$1”"],
 ];
 
-export const advice = (message: string) => ADVICE.reduce((text, [from, to]) => text.replace(from, to), message);
+export const advice = (message: string) =>
+  ADVICE.reduce((text, [from, to]) => text.replace(from, to), singular(message));

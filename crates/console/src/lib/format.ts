@@ -10,6 +10,13 @@ export const number = (value: number) => numbers.format(value);
 
 export const count = (value: number, noun: string) => `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
 
+/** Mends "1 records" in a text of the node. Nodes store and compare such texts, so they cannot reword them. */
+export const singular = (text: string) =>
+  text.replace(
+    /(?<=^|[ (])1 (record|recording|match|request)e?s\b( are\b)?/g,
+    (_, noun, verb) => `1 ${noun}${verb ? " is" : ""}`,
+  );
+
 /** Returns `2026-12-18 01:00:00`, or the number itself if no date has it. */
 export const time = (ms: number) => new Date(ms).toJSON()?.slice(0, 19).replace("T", " ") ?? String(ms);
 

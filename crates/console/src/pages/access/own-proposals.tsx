@@ -35,7 +35,13 @@ async function carryOut(request: Proposed) {
 export function CarryOut({ id }: { id: number }) {
   const { login } = useSession();
   const request = useStore(proposed).find((one) => one.id === id && one.author === login);
-  if (!request) return <span class="muted">This was proposed elsewhere: repeat it with the same values.</span>;
+  if (!request)
+    return (
+      <span class="muted">
+        This browser does not have the request. Select Carry out in the one that proposed it, or send the same form or
+        command again with the same values: it needs no new approval.
+      </span>
+    );
   return (
     <Button class="primary" onClick={() => carryOut(request)}>
       Carry out

@@ -1,6 +1,6 @@
 // The rows of a file to import, and the records that they give. A row is read as meant, or refused with its line.
 
-import { text } from "../../lib/format";
+import { count, text } from "../../lib/format";
 import { asError } from "../../lib/load";
 import { type Cell, FLOAT, folded, isHeader, NO_VALUE, needsQuotes, parseCsv, SHORTENED, unguarded } from "./csv";
 import { excerpt, type Field, isObject, type Notation, parseJson, parseValue, TYPED } from "./values";
@@ -98,7 +98,10 @@ function readCsv(content: string, delimiter: string): Source {
       });
       source.rows.push({ line, values });
     } else {
-      source.faults.push({ line, reason: `the row has ${cells.length} cells, and the first has ${columns.length}` });
+      source.faults.push({
+        line,
+        reason: `the row has ${count(cells.length, "cell")}, and the first has ${columns.length}`,
+      });
     }
   }
   return source;

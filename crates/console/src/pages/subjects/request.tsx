@@ -3,7 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { api, body, type Schema } from "../../api/client";
 import { useSession } from "../../api/session";
-import { count } from "../../lib/format";
+import { count, singular } from "../../lib/format";
 import { link } from "../../lib/route";
 import { showDialog } from "../../ui/dialog";
 import { saveFile } from "../../ui/file";
@@ -70,7 +70,7 @@ export function SubjectRequest({ request, changed }: { request: Request; changed
           />
           <ol class="plain steps">
             {request.steps.map((step, index) => (
-              <li key={index}>{step}</li>
+              <li key={index}>{singular(step)}</li>
             ))}
           </ol>
         </div>
