@@ -104,9 +104,12 @@ pub struct Arguments {
     /// The parent of temporary folders; it should be on a real disk, because in memory syncs cost nothing.
     #[arg(long)]
     pub folder: Option<PathBuf>,
-    /// Write all measurements to this file as JSON.
+    /// Write all measurements to this file as JSON, after each part.
     #[arg(long)]
     pub report: Option<PathBuf>,
+    /// Skip the parts that --report already has; the options, the build and the processor must be the same.
+    #[arg(long, requires = "report")]
+    pub resume: bool,
     /// Replace the tables in benches/README.md.
     #[arg(long)]
     pub write_readme: bool,
@@ -121,7 +124,8 @@ pub struct Arguments {
     pub objects: objects::Options,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+/// The parts, in the order in which they run. `--spinners` applies up to `Index`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, ValueEnum)]
 pub enum Part {
     /// Durable writes per second.
     Writes,
@@ -133,28 +137,28 @@ pub enum Part {
     CombinedReads,
     /// Time from a commit in one region to its commit in another.
     Remote,
-    /// Events per second through the detector.
-    Detection,
-    /// Memory and processor time of idle nodes.
-    Idle,
-    /// Latency of quiet tenants beside one that floods.
-    Fairness,
-    /// Requests that clients lose to catching up, backups and detection.
-    Shares,
-    /// The lag of detection under a long full load of reads, and their rate.
-    Lag,
-    /// Writes into tables with and without an index.
-    Index,
     /// The workloads of YCSB, with PostgreSQL and etcd in turn.
     Ycsb,
     /// Finding callers by name and by phone number in a large table, with PostgreSQL in turn.
     Lookups,
     /// Sums of calls by queue in SQL, with PostgreSQL in turn.
     Sums,
+    /// Writes into tables with and without an index.
+    Index,
+    /// Latency of quiet tenants beside one that floods.
+    Fairness,
+    /// The lag of detection under a long full load of reads, and their rate.
+    Lag,
     /// The records of each node after three have become six, and the cost of moves to clients.
     Topology,
     /// Recordings over S3, with Garage and MinIO in turn.
     Objects,
+    /// Requests that clients lose to catching up, backups and detection.
+    Shares,
+    /// Events per second through the detector.
+    Detection,
+    /// Memory and processor time of idle nodes.
+    Idle,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -15,6 +15,7 @@ mod feed;
 mod holdfast;
 mod idle;
 mod indexed;
+mod journal;
 mod lag;
 mod lineup;
 mod load;

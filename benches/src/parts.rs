@@ -3,6 +3,7 @@
 use crate::arguments::{Arguments, Part, Which};
 use crate::etcd::Wire;
 use crate::holdfast::{EMPTY, Holdfast, NAME, NO_ARCHIVE, NO_RULES, PLAIN, SPREAD};
+use crate::journal::{Finished, Journal};
 use crate::lineup::{Lineup, say};
 use crate::load::{Operation, Plan};
 use crate::report::{self, Machine, Report};
@@ -11,58 +12,45 @@ use crate::{
     centre, compare, detection, fairness, idle, indexed, lag, objects, postgres, remote, shares, spin, topology, ycsb,
 };
 use anyhow::{Context as _, Result};
+use aws_lc_rs::digest::{SHA256, digest};
+use clap::ValueEnum as _;
 use std::path::{Path, PathBuf};
-
-/// The parts that compare one operation with other products.
-const OPERATIONS: [(Part, Operation); 4] = [
-    (Part::Writes, Operation::Write),
-    (Part::Reads, Operation::Read),
-    (Part::LocalReads, Operation::LocalRead),
-    (Part::CombinedReads, Operation::CombinedRead),
-];
 
 /// The round trip times between regions that are measured, in milliseconds.
 const ROUND_TRIPS_MS: [u64; 2] = [0, 80];
 const SUSTAINED_SECONDS: f64 = 120.0;
 
 pub async fn run(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path) -> Result<()> {
-    let mut report = empty(arguments, Probe::new(home)?.at_rest()?);
-    let measured = measure(arguments, binary, home, rules, &mut report).await;
-    if measured.is_err() {
-        // A run takes up to two hours, so the parts that have ended are not thrown away.
-        println!("Incomplete.\n{}", report.markdown());
+    let blank = empty(arguments, Probe::new(home)?.at_rest()?);
+    let mut journal = Journal::new(conditions(&blank, binary)?, blank.heading());
+    if let Some(path) = arguments.report.as_ref().filter(|_| arguments.resume) {
+        journal = journal.resume(path, &blank.taken).with_context(|| format!("{} cannot resume", path.display()))?;
     }
-    measured?;
-    publish(arguments, &report)
-}
-
-/// Returns the plan of the parts that `--sustained` makes longer.
-fn long_plan(arguments: &Arguments, plan: &Plan) -> Plan {
-    if arguments.sustained { Plan { seconds: SUSTAINED_SECONDS, rounds: 1, ..plan.clone() } } else { plan.clone() }
-}
-
-async fn measure(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path, report: &mut Report) -> Result<()> {
-    // Look-ups need the room that these parts' clusters have taken.
-    alone(arguments, binary, tempfile::tempdir_in(home)?.path(), rules, report).await?;
-    let _spinners = if arguments.spinners { Some(spin::Spinners::start()?) } else { None };
-    let watched = (!arguments.no_rules).then_some(rules);
-    if is_wanted(arguments, Part::Remote) {
-        let (seconds, samples) = if arguments.quick { (3.0, 20) } else { (10.0, 100) };
-        for round_trip_ms in ROUND_TRIPS_MS {
-            say(&format!("remote: two regions, {round_trip_ms} ms apart and back"));
-            let folder = home.join(format!("remote-{round_trip_ms}"));
-            let measured = remote::run(binary, &folder, round_trip_ms, seconds, samples).await?;
-            remote::check(&measured)?;
-            report.remote.push(measured);
+    for &part in Part::value_variants() {
+        let name = format!("{part:?}");
+        if !is_wanted(arguments, part) || journal.parts.iter().any(|finished| finished.name == name) {
+            continue;
         }
+        say(&name);
+        // Each part gets the room that the one before it has taken.
+        let (mut report, folder) = (blank.clone(), tempfile::tempdir_in(home)?);
+        let measured = measure(part, arguments, binary, folder.path(), rules, &mut report).await;
+        measured.inspect_err(|_| println!("Incomplete.\n{}", journal.markdown()))?;
+        journal.parts.push(Finished { name, tables: report.tables(), readings: serde_json::to_value(&report)? });
+        arguments.report.iter().try_for_each(|path| journal.save(path))?;
     }
-    if is_wanted(arguments, Part::Index) {
-        say("index: one region of three nodes");
-        let folder = home.join("index");
-        let store = Holdfast::start(NAME, binary, &folder, arguments.tenants, watched).await?;
-        report.index = indexed::run(&store, &report.plan).await?;
+    println!("{}", journal.markdown());
+    if arguments.write_readme {
+        say(&format!("written: {}", report::write_readme(&journal.markdown())?.display()));
     }
-    beside_others(arguments, binary, home, watched, report).await
+    Ok(())
+}
+
+fn conditions(report: &Report, binary: &Path) -> Result<String> {
+    // Detection alone is measured in this process, and needs no node.
+    let program = std::fs::read(if binary.is_file() { binary.to_owned() } else { std::env::current_exe()? })?;
+    let build = hex::encode(&digest(&SHA256, &program).as_ref()[..8]);
+    Ok(format!("build {build} on {} by `{}`", report.machine.processor, report.command))
 }
 
 fn is_wanted(arguments: &Arguments, part: Part) -> bool {
@@ -71,86 +59,68 @@ fn is_wanted(arguments: &Arguments, part: Part) -> bool {
     arguments.only.contains(&part) || (arguments.only.is_empty() && is_default)
 }
 
-/// Runs the parts that need no spinners.
-async fn alone(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path, report: &mut Report) -> Result<()> {
-    let wanted = |part| is_wanted(arguments, part);
-    let watched = (!arguments.no_rules).then_some(rules);
-    if wanted(Part::Detection) {
-        say("detection: on one thread");
-        report.detection = Some(run_detection(arguments, rules).await?);
-    }
-    if wanted(Part::Idle) {
-        say("idle: three regions of three nodes");
-        let seconds = if arguments.quick { 10.0 } else { 20.0 };
-        report.idle = Some(idle::run(binary, &home.join("idle"), watched, seconds).await?);
-    }
-    if wanted(Part::Fairness) {
-        say("fairness: one region of three nodes, and a tenant that floods");
-        let folder = home.join("fairness");
-        report.fairness = Some(
-            fairness::run(binary, &folder, watched, arguments.quiet_tenants.get(), &long_plan(arguments, &report.plan))
-                .await?,
-        );
-    }
-    if wanted(Part::Shares) {
-        say("shares: clients beside detection, catching up and backups");
-        report.shares = shares::run(binary, &home.join("shares"), rules, &report.plan).await?;
-    }
-    if wanted(Part::Lag) {
-        say("lag: detection under a full load of reads");
-        let seconds = if arguments.quick { 20.0 } else { arguments.lag_seconds };
-        report.lag = Some(lag::run(binary, &home.join("lag"), rules, &report.plan, seconds).await?);
-    }
-    if wanted(Part::Topology) {
-        say("topology: three nodes become six, and a tenant's partition and replica move");
-        let (sizes_mb, quick, seconds) = (arguments.move_mb.as_slice(), arguments.quick, arguments.seconds);
-        let asked = topology::Asked { binary, rules: watched, sizes_mb, quick, seconds };
-        report.topology = Some(topology::run(asked, home).await?);
-    }
-    if wanted(Part::Objects) {
-        say("objects: recordings over S3");
-        let Arguments { objects: ref options, quick, sustained, .. } = *arguments;
-        let Plan { rounds, seconds, .. } = long_plan(arguments, &report.plan);
-        let asked = objects::Asked { binary, rules: watched, options, quick, sustained, rounds, seconds };
-        report.objects = Some(objects::run(asked, home).await?);
-    }
-    Ok(())
-}
-
-/// Runs the parts in which Holdfast takes turns with PostgreSQL or etcd.
-async fn beside_others(
+async fn measure(
+    part: Part,
     arguments: &Arguments,
     binary: &Path,
     home: &Path,
-    rules: Option<&Path>,
+    all_rules: &Path,
     report: &mut Report,
 ) -> Result<()> {
-    let wanted = |part| is_wanted(arguments, part);
-    let plan = long_plan(arguments, &report.plan);
-    for (_, operation) in OPERATIONS.into_iter().filter(|(part, _)| wanted(*part)) {
-        let plan = if operation == Operation::Write { plan.clone() } else { report.plan.clone() };
-        compare::run(&lineup(arguments, binary, rules)?, tempfile::tempdir_in(home)?.path(), operation, &plan, report)
-            .await?;
-    }
-    if wanted(Part::Ycsb) {
-        say("ycsb: three servers of each product");
-        let (lineup, folder) = (lineup(arguments, binary, rules)?, tempfile::tempdir_in(home)?);
-        report.ycsb = Some(ycsb::run(&lineup, &arguments.ycsb, &plan, arguments.quick, folder.path()).await?);
-    }
-    if wanted(Part::Lookups) || wanted(Part::Sums) {
-        let postgres = postgres::programs(arguments.postgres.as_deref())?;
-        let (options, quick) = (&arguments.centre, arguments.quick);
-        let asked = centre::Asked { binary, rules, postgres: &postgres, options, plan: &plan, quick, home };
-        if wanted(Part::Sums) {
-            say("sums: calls in Holdfast and in PostgreSQL");
-            report.sums = Some(centre::sums(&asked).await?);
+    let Arguments { quick, sustained, .. } = *arguments;
+    let (rules, folder, short) =
+        ((!arguments.no_rules).then_some(all_rules), home.join("cluster"), report.plan.clone());
+    let long = if sustained { Plan { seconds: SUSTAINED_SECONDS, rounds: 1, ..short.clone() } } else { short.clone() };
+    let _spinners = (arguments.spinners && part <= Part::Index).then(spin::Spinners::start).transpose()?;
+    let lineup = || lineup(arguments, binary, rules);
+    match part {
+        Part::Writes => compare::run(&lineup()?, home, Operation::Write, &long, report).await?,
+        Part::Reads => compare::run(&lineup()?, home, Operation::Read, &short, report).await?,
+        Part::LocalReads => compare::run(&lineup()?, home, Operation::LocalRead, &short, report).await?,
+        Part::CombinedReads => compare::run(&lineup()?, home, Operation::CombinedRead, &short, report).await?,
+        Part::Remote => {
+            let (seconds, samples) = if quick { (3.0, 20) } else { (10.0, 100) };
+            for round_trip_ms in ROUND_TRIPS_MS {
+                let folder = home.join(round_trip_ms.to_string());
+                let measured = remote::run(binary, &folder, round_trip_ms, seconds, samples).await?;
+                remote::check(&measured)?;
+                report.remote.push(measured);
+            }
         }
-        if wanted(Part::Lookups) {
-            say("lookups: callers in Holdfast and in PostgreSQL");
-            report.lookups = Some(centre::lookups(&asked).await?);
+        Part::Ycsb => report.ycsb = Some(ycsb::run(&lineup()?, &arguments.ycsb, &long, quick, home).await?),
+        Part::Lookups | Part::Sums => {
+            let postgres = &postgres::programs(arguments.postgres.as_deref())?;
+            let asked = centre::Asked { binary, rules, postgres, options: &arguments.centre, plan: &long, quick, home };
+            match part {
+                Part::Sums => report.sums = Some(centre::sums(&asked).await?),
+                _ => report.lookups = Some(centre::lookups(&asked).await?),
+            }
         }
+        Part::Index => {
+            let store = Holdfast::start(NAME, binary, &folder, arguments.tenants, rules).await?;
+            report.index = indexed::run(&store, &short).await?;
+        }
+        Part::Fairness => {
+            report.fairness = Some(fairness::run(binary, &folder, rules, arguments.quiet_tenants.get(), &long).await?);
+        }
+        Part::Lag => {
+            let seconds = if quick { 20.0 } else { arguments.lag_seconds };
+            report.lag = Some(lag::run(binary, &folder, all_rules, &short, seconds).await?);
+        }
+        Part::Topology => {
+            let asked = topology::Asked { binary, rules, sizes_mb: &arguments.move_mb, quick, seconds: short.seconds };
+            report.topology = Some(topology::run(asked, home).await?);
+        }
+        Part::Objects => {
+            let Plan { rounds, seconds, .. } = long;
+            let asked =
+                objects::Asked { binary, rules, options: &arguments.objects, quick, sustained, rounds, seconds };
+            report.objects = Some(objects::run(asked, home).await?);
+        }
+        Part::Shares => report.shares = shares::run(binary, &folder, all_rules, &short).await?,
+        Part::Detection => report.detection = Some(run_detection(arguments, all_rules).await?),
+        Part::Idle => report.idle = Some(idle::run(binary, &folder, rules, if quick { 10.0 } else { 20.0 }).await?),
     }
-
     Ok(())
 }
 
@@ -198,6 +168,7 @@ fn empty(arguments: &Arguments, sync: SyncLatency) -> Report {
         match argument.as_str() {
             "--binary" | "--report" | "--folder" | "--postgres" | "--peers" => drop(given.next()),
             "--sigma-rules" | "--sigma-events" => command.extend(given.next().map(|_| format!("{argument} PATH"))),
+            "--resume" | "--write-readme" => {}
             _ => command.push(argument),
         }
     }
@@ -230,19 +201,6 @@ fn empty(arguments: &Arguments, sync: SyncLatency) -> Report {
         lookups: None,
         sums: None,
     }
-}
-
-fn publish(arguments: &Arguments, report: &Report) -> Result<()> {
-    let tables = report.markdown();
-    println!("{tables}");
-    if let Some(path) = &arguments.report {
-        std::fs::write(path, serde_json::to_string_pretty(report)?).with_context(|| path.display().to_string())?;
-        say(&format!("written: {}", path.display()));
-    }
-    if arguments.write_readme {
-        say(&format!("written: {}", report::write_readme(&tables)?.display()));
-    }
-    Ok(())
 }
 
 /// Returns the folder for files that are built once per machine, the same as in `./dev`.

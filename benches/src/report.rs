@@ -22,7 +22,7 @@ use std::path::PathBuf;
 const BEGIN: &str = "<!-- results: written by `./dev bench --write-readme` -->";
 const END: &str = "<!-- end of results -->";
 
-/// All measurements of one run.
+/// The measurements of one part of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     pub machine: Machine,
@@ -160,22 +160,26 @@ impl Machine {
 }
 
 impl Report {
-    /// Formats the report as Markdown tables.
-    pub fn markdown(&self) -> String {
+    /// Returns the lines that say when, where and how it was measured.
+    pub fn heading(&self) -> String {
+        let Self {
+            taken, command, machine: Machine { processor, cores, memory_gib, kernel, load_before, sync }, ..
+        } = self;
+        format!(
+            "Measured {taken} on {cores} cores ({processor}), {memory_gib:.0} GiB of memory, Linux {kernel}; \
+             load average before the run {load_before:.1}.\n\
+             A sync of the idle disk took {sync}.\nCommand: `{command}`.\n"
+        )
+    }
+
+    /// Formats the measurements as Markdown.
+    pub fn tables(&self) -> String {
         let mut text = String::new();
         self.write_to(&mut text).expect("a string takes all that is written to it");
         text
     }
 
     fn write_to(&self, out: &mut String) -> std::fmt::Result {
-        let machine = &self.machine;
-        writeln!(
-            out,
-            "Measured {} on {} cores ({}), {:.0} GiB of memory, Linux {}; load average before the run {:.1}.",
-            self.taken, machine.cores, machine.processor, machine.memory_gib, machine.kernel, machine.load_before
-        )?;
-        writeln!(out, "A sync of the idle disk took {}.", machine.sync)?;
-        writeln!(out, "Command: `{}`.", self.command)?;
         for operation in [Operation::Write, Operation::Read, Operation::LocalRead, Operation::CombinedRead] {
             self.write_load(out, operation)?;
         }
