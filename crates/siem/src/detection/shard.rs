@@ -13,7 +13,7 @@ use super::record::{alert_transaction, effect_transaction, match_transaction};
 use super::reprocess::Reprocessor;
 use super::rollout::Rollouts;
 use super::rollout::change::Kind;
-use super::rollout::memo::{MEMO, Memo};
+use super::rollout::memo::{MEMO, Memo, abridged};
 use super::rollout::part::Promotion;
 use super::segments::{LOOSE, SEGMENT, Segments};
 use super::status::{STATUS, Status, StatusPublisher};
@@ -53,8 +53,7 @@ const REPORT_MATCHES: u64 = 256;
 const TICK: Duration = Duration::from_secs(1);
 /// The time for which new events are gathered, since looking at the streams costs more than evaluating a few events.
 const GATHER: Duration = Duration::from_millis(25);
-/// The maximum number of disabled rules for which a change writes audit log entries.
-const DISABLED_RECORDED_MAX: usize = 256;
+
 /// The row with the positions in the streams.
 const CURSOR: &[u8] = b"c";
 /// The key prefix of the records with operators' requests to promote rules.
@@ -385,7 +384,7 @@ impl Runner {
 
     /// Writes an audit log entry for each rule that detected until now and will not any more.
     async fn record_disabled(&self, rules: BTreeSet<Arc<str>>) {
-        for rule in rules.iter().take(DISABLED_RECORDED_MAX) {
+        for ((), rule) in abridged(rules.into_iter().map(|rule| ((), rule))) {
             let draft = draft(&self.lease.node, audit::Action::RuleDisable, format!("rules/{rule}"));
             certainly(&self.lease.node, &Command::Audit(draft)).await;
         }
@@ -402,7 +401,7 @@ impl Runner {
         let pairs = &(&now.disabled() - disabled) | &before.withdrawn(now);
         let id_of = |name: &str| self.detector.rules().header(name).map(|header| header.reference.id.clone());
         let own: BTreeSet<_> = pairs.into_iter().filter_map(|(tenant, name)| Some((tenant, id_of(&name)?))).collect();
-        for (tenant, rule) in own.into_iter().take(DISABLED_RECORDED_MAX) {
+        for (tenant, rule) in abridged(own) {
             let mut draft =
                 draft(&self.lease.node, audit::Action::RuleDisable, format!("tenants/{tenant}/rules/{rule}"));
             if &*tenant != OTHER_TENANTS {

@@ -51,3 +51,23 @@ impl Memo {
         Some(Arc::new(requested.with(&held.collect::<Vec<_>>())))
     }
 }
+
+/// Bounds the audit entries for disabled rules: after the first 256, `*` stands for all further rules of each owner.
+pub(crate) fn abridged<O: Ord>(disabled: impl IntoIterator<Item = (O, Arc<str>)>) -> BTreeSet<(O, Arc<str>)> {
+    const NAMED_MAX: usize = 256;
+    let numbered = disabled.into_iter().enumerate();
+    numbered.map(|(number, (owner, rule))| (owner, if number < NAMED_MAX { rule } else { "*".into() })).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_tenant_that_loses_rules_gets_an_entry() {
+        let rules = |tenant| (0..300).map(move |rule| (tenant, Arc::from(rule.to_string())));
+        let entries = abridged(["acme", "bolt"].into_iter().flat_map(rules));
+        assert_eq!(entries.len(), 258);
+        assert!(entries.contains(&("acme", "*".into())) && entries.contains(&("bolt", "*".into())));
+    }
+}
