@@ -6,7 +6,7 @@ mod probes;
 mod readers;
 pub mod registers;
 pub mod releases;
-mod reports;
+pub mod reports;
 pub mod sites;
 mod status;
 pub mod subjects;

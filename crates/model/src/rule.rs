@@ -65,8 +65,11 @@ impl FieldRule {
             ),
             (self.pattern.is_some() && kind != FieldKind::Text, "'pattern' is for text"),
             (self.references.is_some() && kind != FieldKind::Text, "'references' is for text, which holds a key"),
-            (self.pattern.as_ref().is_some_and(|pattern| pattern.len() > PATTERN_BYTES_MAX), "the pattern is too long"),
-            (self.allowed.len() > ALLOWED_MAX, "'enum' has too many values"),
+            (
+                self.pattern.as_ref().is_some_and(|pattern| pattern.len() > PATTERN_BYTES_MAX),
+                "the pattern has more than 1,024 bytes",
+            ),
+            (self.allowed.len() > ALLOWED_MAX, "'enum' has more than 256 values"),
         ];
         if let Some((_, fault)) = faults.iter().find(|(is_fault, _)| *is_fault) {
             return Err((*fault).to_owned());

@@ -153,7 +153,7 @@ fn tables_and_records_need_no_other_program() {
     assert_eq!(json("records find acme/calls")["records"][0]["fields"]["caller"], "M");
     assert!(run("records find acme/calls --limit 1").contains("raise --limit"));
     fails("records delete acme/calls ..", "not a valid key");
-    let entries = json("audit list --table acme/calls --key b --action record.put");
+    let entries = json("audit list --table acme/calls --key b --action record.put --from 2020-01-01");
     assert_eq!(entries["entries"].as_array().unwrap().len(), 1, "{entries:#}");
 
     fails("records put acme/calls c caller=A caller=B", "given twice");

@@ -47,7 +47,7 @@ pub enum Command {
     },
     /// Generate and print a new secret. The previous one works for another day.
     Rotate(Name),
-    /// Change the expiry, the owner or the networks of a service account.
+    /// Change the roles, the expiry, the owner or the networks of a service account.
     Change {
         /// The service account.
         name: String,
@@ -55,8 +55,15 @@ pub enum Command {
         #[arg(long, value_name = "TIME", value_parser = parse_time)]
         expires: Option<u64>,
         /// The user who is responsible for it.
-        #[arg(long, required_unless_present_any = ["expires", "network"])]
+        #[arg(long, required_unless_present_any = ["expires", "network", "role"])]
         owner: Option<String>,
+        /// A role, instead of the present ones. Can be repeated.
+        #[arg(long)]
+        role: Vec<String>,
+        /// A table for these roles, as in `create`. Can be repeated.
+        #[arg(long, value_name = "TENANT/TABLE[:FIELD,…]", requires = "role")]
+        #[arg(required_if_eq_any = [("role", "agent"), ("role", "reader")])]
+        table: Vec<String>,
         /// A network that it may connect from, instead of the present ones. Can be repeated.
         #[arg(long)]
         network: Vec<String>,
@@ -88,9 +95,17 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         Command::Rotate(Name { name }) => {
             return remote.print(&client.trigger(&format!("{}/secret", path(&name))).await?, secret);
         }
-        Command::Change { name, expires, owner, network } => {
+        Command::Change { name, expires, owner, role, mut table, network } => {
+            if !table.is_empty() {
+                let ProgramList { programs } = client.read(PATH).await?;
+                grants::take_tenant(
+                    programs.into_iter().find(|one| one.name == name).and_then(|one| one.tenant),
+                    &mut table,
+                )?;
+            }
+            let grants = Some(grants::parse(role, &table)?).filter(|grants| !grants.is_empty());
             let networks = (!network.is_empty()).then_some(network);
-            (name, ProgramChanges { expires_ms: expires, owner, networks, ..none })
+            (name, ProgramChanges { expires_ms: expires, owner, grants, networks, ..none })
         }
         Command::Disable(Name { name }) => (name, ProgramChanges { disabled: Some(true), ..none }),
         Command::Enable(Name { name }) => (name, ProgramChanges { disabled: Some(false), ..none }),

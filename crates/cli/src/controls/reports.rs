@@ -147,11 +147,11 @@ fn describe(verdict: &Verdict) -> String {
     show::lines(lines)
 }
 
-fn parse_start(text: &str) -> Result<u64> {
+pub fn parse_start(text: &str) -> Result<u64> {
     parse_date(text, 0)
 }
 
-fn parse_end(text: &str) -> Result<u64> {
+pub fn parse_end(text: &str) -> Result<u64> {
     parse_date(text, DAY_MS)
 }
 

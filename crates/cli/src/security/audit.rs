@@ -1,12 +1,13 @@
 //! `holdfast audit`: lists entries of the audit log, and verifies it with the public keys that the node supplies.
 
 use crate::connection::{Client, Remote, query};
-use crate::terminal::show::{self, cells, now_ms, parse_span, parse_time, text, time, when};
+use crate::controls::reports::{parse_end, parse_start};
+use crate::terminal::show::{self, cells, now_ms, parse_span, text, time, when};
 use anyhow::{Context, bail};
 use api::types::AuditEntry;
 use audit::checkpoint::NoteKey;
 use audit::verify::{Source, verify_log};
-use audit::{AuditEvent, Tile};
+use audit::{Action, AuditEvent, Tile};
 use clap::{Args, Subcommand};
 use iam::types::{AuditList, AuditLogView, AuditLogs, AuditVerification};
 use model::time::Clock as _;
@@ -57,11 +58,11 @@ pub struct Filter {
     /// Only entries of this last period, such as 90m, 24h or 7d.
     #[arg(long, value_name = "DURATION", value_parser = parse_span, conflicts_with = "from")]
     since: Option<u64>,
-    /// Only entries from this time on, such as 2026-03-02T09:00:00Z.
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    /// Only entries from this day or time on, such as 2026-03-02 or 2026-03-02T09:00:00Z.
+    #[arg(long, value_name = "TIME", value_parser = parse_start)]
     from: Option<u64>,
-    /// Only entries before this time.
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    /// Only entries before this time, or up to the end of this day.
+    #[arg(long, alias = "until", value_name = "TIME", value_parser = parse_end)]
     to: Option<u64>,
     /// The maximum number of entries.
     #[arg(long, default_value_t = 100)]
@@ -73,13 +74,23 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         Command::List(filter) => filter,
         Command::Verify { resource } => return verify(remote, resource.as_deref()).await,
     };
+    // A warning and no error, because a later node may know more actions.
+    match action.clone().map(Action::from) {
+        Some(Action::Other(_)) => eprintln!("holdfast: warning: there is no such action; a read is `record.view`"),
+        None if key.is_some() => eprintln!("holdfast: for lists that showed this record, add --action record.query"),
+        _ => {}
+    }
     let (owner, table) = table.map(|name| (name.tenant, name.table)).unzip();
     let from = since.map(|ms| now_ms().saturating_sub(ms)).or(from);
     let [from, to] = [from, to].map(|ms| ms.map(|ms| ms.to_string()));
+    let has_names = tenant.is_some() || table.is_some() || user.is_some();
     let about = [("tenant", tenant.or(owner)), ("table", table), ("key", key), ("actor", user), ("action", action)];
     let path = query(&query("/v1/audit/entries", about), [("from_ms", from), ("to_ms", to), ("outcome", outcome)]);
     let client = remote.connect().await?;
     let found = client.pages(&path, limit, |page: AuditList| page.next).await?;
+    if has_names && found.read::<AuditList>()?.entries.is_empty() {
+        eprintln!("holdfast: check the spelling of names: the log outlives them, so an unknown one is no error");
+    }
     if let Ok(Endpoints { region, regions, .. }) = client.read::<Endpoints>("/v1/endpoints").await
         && regions.len() > 1
     {

@@ -62,6 +62,11 @@ impl Registers {
             Some(name) if own == TenantId::PLATFORM && kind.name == ENQUIRY => {
                 return Ok((self.enquirer(who, name).await?, Sight::Whole));
             }
+            Some(name) if own == TenantId::PLATFORM && !is_of_platform => {
+                let problem = Problem::not_found("register for you: only a tenant's own users read its registers");
+                let name: String = name.chars().take(model::limit::NAME_BYTES_MAX).collect();
+                return Err(self.node.deny(who, format!("tenants/{name}"), "another tenant", problem).await);
+            }
             Some(name) => drop(self.node.own_tenant(who, name).await?),
             None => {}
         }

@@ -209,7 +209,8 @@ impl Node {
                     Problem::not_found("table")
                 } else {
                     let roles = permitting_roles(&who.session, tenant.id, action, Resource::Table(tenant.id, found.id));
-                    let hint = roles.map(|roles| format!(": it needs the role {roles} for the table"));
+                    let scope = if action == Action::RecordDelete { "all fields of the table" } else { "the table" };
+                    let hint = roles.map(|roles| format!(": it needs the role {roles} for {scope}"));
                     Problem::forbidden(format!("{denied}{}", hint.unwrap_or_default()))
                 };
                 Err(self.deny(who, resource, &denied.to_string(), problem).await)

@@ -100,18 +100,19 @@ fn blocks(page: &str, language: &str) -> Vec<String> {
 
 #[test]
 fn the_third_release_s_readme_works() {
-    works_as_the_third(&stored("45b0837b", "readme.sh"));
+    works_as_the_third(&stored("45b0837b", "readme.sh"), "");
 }
 
 #[test]
 fn the_readme_works() {
-    works_as_the_third(&blocks("README.md", "sh").concat());
+    works_as_the_third(&blocks("README.md", "sh").concat(), "HOLDFAST_TOKEN=$HOLDFAST_SOC_TOKEN ");
 }
 
 /// Runs the commands of a README whose examples are those of the third release.
-fn works_as_the_third(commands: &str) {
+fn works_as_the_third(commands: &str, as_analyst: &str) {
     let commands = insert(commands, "shows ready holdfast tables show acme/contacts", "holdfast records find");
-    let commands = insert(&commands, "shows 'Brute force' holdfast alerts list", "holdfast alerts list");
+    let wait = format!("{as_analyst}shows 'Brute force' holdfast alerts list");
+    let commands = insert(&commands, &wait, &format!("{as_analyst}holdfast alerts list"));
     (0..ATTEMPTS).find_map(|_| type_in(&commands)).expect("a node has started").went(
         "GET 200, PATCH 200, GET 200, PATCH 200, GET 200",
         &["city    Boston", "c-9   Basel   Barbara   1", "acme-billing", "record.patch", "Brute force"],

@@ -23,11 +23,13 @@ async function read(
   { tenant, actor, action, table, key, from, to, outcome, views, after }: Params,
   signal: AbortSignal,
 ) {
+  // The command line writes a table as `acme/contacts`.
+  const [name, owner] = table?.split("/").reverse() ?? [];
   const query = {
-    tenant,
+    tenant: owner ?? tenant,
     actor,
     action,
-    table,
+    table: name,
     key,
     from_ms: parseTime(from),
     to_ms: parseTime(to),
