@@ -8,6 +8,7 @@ pub mod pace;
 mod probed;
 pub mod record;
 pub mod reload;
+mod replay;
 mod reprocess;
 mod requests;
 mod rollout;

@@ -10,6 +10,7 @@ use super::examples::{self, ExamplePublisher, Examples, WOULD_RAISE};
 use super::gauge::Gauges;
 use super::probed::is_of_probe;
 use super::record::{alert_transaction, effect_transaction, match_transaction};
+use super::replay::Replay;
 use super::reprocess::Reprocessor;
 use super::rollout::Rollouts;
 use super::rollout::change::Kind;
@@ -154,6 +155,7 @@ struct Runner {
     /// The memo as it is stored.
     memo: Option<Memo>,
     late: Reprocessor,
+    replay: Replay,
     gauges: Gauges,
     publisher: StatusPublisher,
     examples: ExamplePublisher,
@@ -188,6 +190,7 @@ impl Runner {
         if unreadable > 0 {
             lease.degraded(format!("{unreadable} spans of late events cannot be read")).await;
         }
+        let replay = Replay::restore(&lease, !cursor.next.is_empty()).await;
         let gauges = Gauges::new(Arc::clone(&lease.node), shard.number);
         let mut runner = Self {
             memo: memo.clone(),
@@ -199,6 +202,7 @@ impl Runner {
             cursor,
             rollouts,
             late,
+            replay,
             gauges,
             publisher: StatusPublisher::default(),
             examples: ExamplePublisher::default(),
@@ -513,12 +517,13 @@ impl Runner {
         for (rule, events) in self.late.add(now_ms, self.detector.take_late()) {
             self.detector.unseen(now_ms, &rule, events, effects);
         }
+        self.replay.deduplicate(&node, effects);
         let tuples = self.detector.take_tuples();
         let writes = effects.drain(..).filter_map(|effect| effect_transaction(&node, effect));
         let writes = writes.chain(tuples.iter().filter_map(|tuple| match_transaction(&node, tuple))).collect();
         let rows = self.segments.store(self.detector.take_rows(), node.edition() >= since::SEGMENTS).into_iter();
         let rows = rows.chain([(CURSOR.to_vec(), Some(encode(&self.cursor)))]);
-        let rows = rows.chain(self.late.take_rows()).chain(self.examples.take_row());
+        let rows = rows.chain(self.late.take_rows()).chain(self.replay.take_rows()).chain(self.examples.take_row());
         let rows = rows.chain(self.publisher.take_row()).chain(self.take_memo()).collect();
         self.lease.report(rows, writes).await?;
         (self.reported_ms, self.is_dirty) = (now_ms, false);
