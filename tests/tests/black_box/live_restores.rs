@@ -1,7 +1,7 @@
 //! Restores into a running cluster, and what outlasts the restore of a whole one.
 
 use crate::backups::{back_up, backed_up, done, fails, now, run};
-use crate::bed::until;
+use crate::bed::{said, until};
 use crate::only_copies::{BUCKET, Site};
 use crate::people::{person, record};
 use crate::restores::{destroy, restore};
@@ -244,4 +244,22 @@ async fn a_certificate_lists_the_events_that_stay_and_no_restore_brings_the_pers
     assert!(said.contains("0 versions restored, 1 are erased"), "{said}");
     done(&from_eu(&site, &format!("tables acme/contacts --at {at} --suffix=-old --accept-gap")));
     assert_eq!(owner.get(&format!("{TENANT}/tables/contacts-old/count")).await.is(200).json()["count"], 0);
+}
+
+#[tokio::test]
+async fn a_restore_under_change_control_says_what_each_approval_is_for() {
+    let site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    let bob = person(&site.owner, "bob", "acme", json!([{"role": "tenant-admin"}])).await;
+    site.owner.patch("/v1/tenants/acme/tables/contacts", json!({"history_days": 9})).await.is(200);
+    site.write("eu-1", "anna").await;
+    back_up(&site.bed, &site.admin);
+    let line = format!("tables acme/contacts --at {}", now().await);
+    done(&run(&site.bed, &site.owner, &["registers", "put", "safeguard", "changes"]));
+    back_up(&site.bed, &site.admin);
+    for (proposal, state) in [("1", "and later another"), ("2", "has its records")] {
+        let told = said(&from_eu(&site, &line));
+        assert!(told.contains(state) && told.contains("--at") && !told.contains("nothing was changed"), "{told}");
+        done(&run(&site.bed, &bob, &["proposals", "approve", proposal]));
+    }
+    done(&from_eu(&site, &line));
 }

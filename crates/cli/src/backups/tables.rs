@@ -201,11 +201,9 @@ impl<'a> Job<'a> {
                 restored_from,
             };
             client.post(&self.path("tables"), &new).await.map_err(|error| match kind(&error) {
-                // Without --at, the repeated command would restore a later backup than the approved one.
-                Some(Kind::ApprovalRequired) => error.context(format!(
-                    "after the approval, repeat it with --at {}",
-                    backup::time(self.scratch.moment_ms)
-                )),
+                Some(Kind::ApprovalRequired) => {
+                    self.waiting(error, "needs an approval, and later another for its rules")
+                }
                 _ => error,
             })?;
         }
@@ -320,7 +318,22 @@ impl<'a> Job<'a> {
             ..Default::default()
         };
         let changed = client.patch(&self.path(&format!("tables/{}", self.name)), &changes).await;
-        changed.map(drop).context("the records are there, but not the rules and indexes: run this again")
+        changed.map(drop).map_err(|error| match kind(&error) {
+            Some(Kind::ApprovalRequired) => {
+                self.waiting(error, "has its records; its rules and indexes need an approval")
+            }
+            _ => error.context("the records are there, but not the rules and indexes: run this again"),
+        })
+    }
+
+    /// Explains a missing approval, without the client's remark that nothing was changed: earlier steps may be done.
+    fn waiting(&self, error: anyhow::Error, state: &str) -> anyhow::Error {
+        let error = error.downcast::<holdfast_client::Error>().map_or_else(|other| other, anyhow::Error::new);
+        // Without --at, the repeated command would restore a later backup than the approved one.
+        let (name, at) = (&self.name, backup::time(self.scratch.moment_ms));
+        error.context(format!(
+            "{name} {state}. After the approval, repeat it with --at {at} or a handover for that time"
+        ))
     }
 }
 
