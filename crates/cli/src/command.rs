@@ -2,7 +2,7 @@
 
 use crate::access::{proposals, strict};
 use crate::accounts::{account, login, s3_credentials, service_accounts, users};
-use crate::backups::{commands as backups, restore};
+use crate::backups::{commands as backups, options::is_zone, restore};
 use crate::connection::Connected;
 use crate::controls::{self, bia, deliveries, registers, releases, sites, subjects};
 use crate::data::{buckets, erasures, recordings, records, retention, sql, tables, tenants};
@@ -210,9 +210,9 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
         Command::Init(init) => init::run(&init),
         Command::Join(join) => block_on(join.run()),
         Command::Format(format) => format.run(),
-        Command::Start(start) if zone::is_configured(&start.node.config) => block_on(zone::serve(&start.node.config)),
+        Command::Start(start) if is_zone(&start.node.config) => block_on(zone::serve(&start.node.config)),
         Command::Start(start) => start.run(),
-        Command::CheckConfig(node) if zone::is_configured(&node.config) => zone::check(&node.config),
+        Command::CheckConfig(node) if is_zone(&node.config) => zone::check(&node.config),
         Command::CheckConfig(node) => node.check(),
         Command::Status(status) => block_on(status.run()),
         Command::Apply(apply) => block_on(apply.run()),

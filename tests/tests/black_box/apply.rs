@@ -159,3 +159,13 @@ async fn a_customer_s_file_changes_by_one_proposal_and_deletes_only_on_request()
     append(&file, "[registers.nda.other]\ncolour = 'red'\n");
     fails(&apply(&admin, &[]), &format!("customer.toml:{line}: registers.nda.other: there is no field colour"));
 }
+
+#[test]
+fn a_safe_cluster_names_its_recipient_and_the_use_of_its_backup_zone() {
+    let outside = tempfile::tempdir().unwrap();
+    let [folder, keys, to] = ["try", "keys", "to"].map(|name| outside.path().join(name).display().to_string());
+    let told = done(&holdfast(&["init", &folder, "--safe", "--root-keys", &keys, "--backup-to", &to]));
+    assert!(told.contains("the recipient `vault`"), "{told}");
+    let zone = format!("{folder}/backup-zone/node.toml");
+    fails(&holdfast(&["backups", "test", "--config", &zone]), "configures the backup zone");
+}

@@ -151,6 +151,12 @@ pub(crate) struct Handover {
     pub(crate) at_ms: Option<u64>,
 }
 
+/// Returns whether a configuration names a zone.
+pub fn is_zone(path: &Path) -> bool {
+    let table = config::read(path).ok().and_then(|text| toml::from_str::<toml::Table>(&text).ok());
+    table.is_some_and(|table| table.contains_key("zone"))
+}
+
 pub(super) fn read_identities(path: &Path) -> Result<Arc<Identities>> {
     Ok(Arc::new(Identities::parse(&config::read(path)?).with_context(|| path.display().to_string())?))
 }
@@ -163,6 +169,11 @@ impl Backups {
 
     /// Returns the configuration that was given, with the cluster's description.
     pub fn config(&self) -> Result<Option<(Config, model::cluster::Cluster)>> {
+        ensure!(
+            !self.config.as_deref().is_some_and(is_zone),
+            "--config: this file configures the backup zone, which `holdfast start --config` runs. For this command, \
+             give --location, --region and --signer instead: the file has them in `from` and [regions]"
+        );
         Ok(self.config.as_deref().map(Config::load).transpose()?)
     }
 

@@ -94,12 +94,6 @@ pub(super) fn interval(text: &str) -> Result<u64> {
     Ok(every_ms)
 }
 
-/// Returns whether a configuration names a zone.
-pub fn is_configured(path: &Path) -> bool {
-    let table = node::config::read(path).ok().and_then(|text| toml::from_str::<toml::Table>(&text).ok());
-    table.is_some_and(|table| table.contains_key("zone"))
-}
-
 /// Checks the configuration of a node in the backup zone.
 pub fn check(path: &Path) -> Result<()> {
     let (zone, _) = Zone::load(path)?;

@@ -148,7 +148,10 @@ fn print_safeguards(init: &Init, bootstrap: &Bootstrap) {
         );
     }
     println!(
-        "\n{folder}/settings is a copy of the stored settings, for `holdfast settings push`.\n\
+        "\nRegister the company that keeps the backups as the recipient `vault`, with its NDA and evidence of its\n\
+         security: `holdfast registers put`, then `holdfast registers attest`.\n\
+         Until then, backups are made, but raise the alert `transfer_refused`, which opens an incident.\n\
+         \n{folder}/settings is a copy of the stored settings, for `holdfast settings push`.\n\
          {folder}/{ZONE} has the only key that opens the backups: keep a copy, and move it to a machine of its own.\n\
          There it tests the backups every day:\n  holdfast start --config {folder}/{ZONE}/node.toml"
     );
