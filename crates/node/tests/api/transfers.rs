@@ -87,6 +87,15 @@ async fn every_read_for_a_recipient_is_checked_inspected_and_logged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_delivery_is_listed_while_it_is_being_stored() {
+    let alice = instructed().await;
+    accepted(&export(&alice, RECORD, "bank").await);
+    let (flushed, listed) = futures::future::join(alice.node.flush_ledger(), deliveries(&alice, "")).await;
+    flushed.unwrap();
+    assert_eq!(listed, ["acme export bank 1 0 0"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_person_pages_through_a_whole_table_only_for_a_recipient() {
     let alice = instructed().await;
     let first = accepted(&alice.get(&format!("{RECORDS}?limit=1")).await);

@@ -8,10 +8,13 @@ use machine::compat::since;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::duration::HOUR_MS;
+use std::time::Duration;
 
 /// The time after which a node warns of the same sink or backup again. The alert goes to the sinks too, so without a
 /// pause each refusal would cause the next.
 const WARNING_PAUSE_MS: u64 = HOUR_MS;
+/// The time for which a reader waits for a flush. It then reads without the counts that are being stored.
+const FLUSH_WAIT: Duration = Duration::from_secs(5);
 
 impl Node {
     /// Has the next flush audit that data was refused or masked on its way out, which raises an alert.
@@ -21,6 +24,11 @@ impl Node {
         if warnings.get(&key).is_none_or(|last| last.at_ms.abs_diff(at_ms) >= WARNING_PAUSE_MS) {
             warnings.insert(key, Warning { at_ms, reason: Some(reason) });
         }
+    }
+
+    /// Waits for a running flush, whose counts are neither in memory nor stored yet. The guard holds up the next.
+    pub async fn pause_ledger(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        tokio::time::timeout(FLUSH_WAIT, self.ledger.flushing.lock()).await.ok()
     }
 
     /// Stores the warnings and counts of this node. After an error, the rest waits for the next call.
