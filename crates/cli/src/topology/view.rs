@@ -31,7 +31,8 @@ pub(super) fn progress(view: &TopologyView) -> Vec<String> {
 }
 
 pub(super) fn topology(view: TopologyView) -> String {
-    let nodes = view.regions.iter().flat_map(|region| region.nodes.iter().map(move |one| node(region, one)));
+    let running = view.running.as_ref().map_or("", |one| one.title.as_str());
+    let nodes = view.regions.iter().flat_map(|region| region.nodes.iter().map(move |one| node(region, one, running)));
     let header = ["node", "region", "state", "rack", "link", "api", "control", "groups", "holds", "leads", "records"];
     let tokens = view.invitations.iter().map(|one| cells![one.name, one.region, time(one.expires_ms)]);
     let finished = view.finished.iter().take(FINISHED_MAX);
@@ -63,7 +64,11 @@ fn healing(healing: &topology::types::HealingView) -> String {
     show::lines([state].into_iter().chain(healing.waiting.iter().map(|reason| format!("  {reason}"))))
 }
 
-fn node(region: &TopologyRegion, node: &TopologyNode) -> [String; 11] {
+/// Returns the row of a node. `running` is the title of the running change.
+fn node(region: &TopologyRegion, node: &TopologyNode, running: &str) -> [String; 11] {
+    // The API has one state for the time during a drain and after it.
+    let is_drained = node.state == "draining" && !running.contains(&node.name);
+    let state = if is_drained { "drained" } else { node.state.as_str() };
     let place = match region.state.as_str() {
         "serving" => region.name.clone(),
         state => format!("{} ({state})", region.name),
@@ -71,7 +76,7 @@ fn node(region: &TopologyRegion, node: &TopologyNode) -> [String; 11] {
     cells![
         node.name,
         place,
-        format!("{}{}", node.state, when(!node.reachable, ", does not respond")),
+        format!("{state}{}", when(!node.reachable, ", does not respond")),
         node.rack,
         node.link,
         node.api,

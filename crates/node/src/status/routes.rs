@@ -53,8 +53,18 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
         machine::AREAS.iter().for_each(|area| silent.add(Unknown, area, SILENT, START));
         found.all.extend(machine.as_ref().map_or(silent.all, |one| one.findings.clone()));
     }
-    if machines.iter().all(|(.., one)| one.is_some()) {
+    let all_respond = machines.iter().all(|(.., one)| one.is_some());
+    if all_respond {
         found.otherwise_well("nodes", format!("all {} respond", machines.len()));
+    }
+    if !node.control().heals() {
+        let level = if all_respond { StatusLevel::Ok } else { Warning };
+        found.add(
+            level,
+            "nodes",
+            "healing is off: a dead node's copies are not rebuilt",
+            "holdfast cluster healing on",
+        );
     }
     match node.control().settings_version() {
         0 => found.otherwise_well("settings", "the nodes' own files agree in each region"),
