@@ -256,3 +256,19 @@ async fn an_incident_is_worked_on_from_the_command_line() {
     let (done, text) = laboratory.command(&["incidents", "show", "zz"]);
     assert!(!done && text.contains("no incident's id begins with"), "{text}");
 }
+
+#[tokio::test]
+async fn the_events_of_a_user_lack_the_observations_that_contain_the_name() {
+    let laboratory = Laboratory::start("1").await;
+    let (done, text) = laboratory.command(&["controls", "setup"]);
+    assert!(done, "{text}");
+    until("the node observes its root key", async || {
+        let (_, found) = laboratory.command(&["events", "search", "root", "--json"]);
+        found.contains("observations/root-key").then_some(())
+    })
+    .await;
+    laboratory.happens("forced", "root").await;
+    let id = id_of(&laboratory.incident("root", 1).await);
+    let (_, around) = laboratory.command(&["incidents", "events", &id, "--json"]);
+    assert!(around.contains("forced by root") && !around.contains("observations/root-key"), "{around}");
+}

@@ -31,7 +31,10 @@ pub fn around(incident: &IncidentView, around_ms: u64, limit: usize) -> Option<E
         let quoted = |one: &&EntityView| format!("\"{}\"", one.name.replace('\\', "\\\\").replace('"', "\\\""));
         (!all.is_empty()).then(|| all.iter().take(ENTITIES_MAX).map(quoted).collect::<Vec<_>>().join(" or "))
     };
-    let terms = terms(&["user", "address", "badge", "session"]).or_else(|| terms(&["host", "node"]))?;
+    // The nodes' checks of themselves have no actor, but a name such as `root-key` can contain that of a user.
+    let actors = terms(&["user", "address", "badge", "session"]);
+    let actors = actors.map(|terms| format!("({terms}) not (source:audit resource:observations*)"));
+    let terms = actors.or_else(|| terms(&["host", "node"]))?;
     // An incident of the platform can concern users of any tenant.
     let tenant = match summary.tenant.as_deref() {
         None | Some("platform") => {
