@@ -56,6 +56,7 @@ impl<'a> Merge<'a> {
         }
         merge.unopened.sort_by_key(|(first_ms, entry)| (Reverse(*first_ms), Reverse(entry.name.epoch)));
         for batch in snapshot.open {
+            Progress::count(&progress.rows_read, batch.num_rows());
             let events = raw_events(&batch).unwrap_or_default().into();
             // No batch has rows of two tenants.
             let no_audit = tenant_of(&batch).is_none_or(|tenant| !audit.has_some(tenant));

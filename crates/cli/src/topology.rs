@@ -253,7 +253,7 @@ fn invitation(invitation: InvitationView) -> String {
     let InvitationView { name, expires_ms, token, plan, .. } = invitation;
     format!(
         "{}\n\nThe token works once, until {}, and is shown only now. On the machine of {name}:\n  \
-         holdfast join {} --folder /etc/holdfast/nodes/{name} --host ADDRESS --root-key FILE\nUnless the cluster stores its settings, add --like OTHER/node.toml.",
+         holdfast join {} --folder /etc/holdfast/nodes/{name} --host ADDRESS --root-key FILE\nAdd --like OTHER/node.toml for [sessions], [api] and all settings that are not stored.",
         plan.as_ref().map(view::plan).unwrap_or_default(),
         time(expires_ms),
         show::plain(&token.unwrap_or_default())

@@ -143,7 +143,7 @@ impl api::Gateway for Gateway {
 
     fn place(&self, tenant: &str) -> Place {
         if tenant == api::relay::ARCHIVE {
-            return if self.search.is_remote() {
+            return if self.search.relays() {
                 Place::Elsewhere
             } else {
                 Place::Here { version: (0, 0, 0), may_move: false }

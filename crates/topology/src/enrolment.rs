@@ -119,6 +119,7 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
         api_certificate: api.map_err(|error| internal("an API's certificate could not be issued", &error))?,
         authorities: trust::authorities(topology),
         audit_key,
+        archive: manager.archive_section.get().cloned().unwrap_or_default(),
     })
 }
 

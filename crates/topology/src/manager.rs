@@ -26,6 +26,8 @@ pub struct Manager {
     pub links: Arc<Links>,
     /// Tells whether this node still lacks the archive of events. Unset where there is no archive.
     pub lacks_archive: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    /// The text of this node's `[archive]`, for the nodes that it admits.
+    pub archive_section: OnceLock<String>,
     /// Kept while this node leads the control group, with the title of the change that it is about.
     pub(crate) progress: Mutex<(Option<String>, Progress)>,
     /// The things without another copy that the running change, by its number, was last held up by.
@@ -61,6 +63,7 @@ impl Manager {
             node,
             links,
             lacks_archive: OnceLock::new(),
+            archive_section: OnceLock::new(),
             progress: Mutex::default(),
             only_copies: Mutex::default(),
             silent_since: Mutex::default(),

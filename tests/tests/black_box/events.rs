@@ -10,15 +10,15 @@ async fn send(who: &Client, event: Value) -> Answer {
     who.ask(Method::POST, "/v1/events").body("application/x-ndjson", event.to_string()).send().await
 }
 
-/// Repeats a search until it finds rows.
+/// Returns the rows of the first search that claims to be complete.
 async fn rows(who: &Client, body: Value) -> Vec<Value> {
-    until("a search that finds", async || {
+    let job = until("a complete search", async || {
         let job = who.post("/v1/events/search", body.clone()).await.is(200).json();
-        assert_eq!(job["state"], "done", "{job:#}");
-        let rows = job["rows"].as_array().cloned().unwrap_or_default();
-        (!rows.is_empty()).then_some(rows)
+        (!job["notes"].to_string().contains("search again")).then_some(job)
     })
-    .await
+    .await;
+    assert!(job["state"] == "done" && job["rows"][0].is_object(), "{job:#}");
+    job["rows"].as_array().unwrap().clone()
 }
 
 #[tokio::test]
@@ -119,6 +119,7 @@ async fn a_hunt_finds_the_alerts_that_were_raised_and_files_hold() {
     let hunted = until("a hunt that finds", async || {
         let job = admin.post("/v1/events/hunt", json!({"tenant": "*"})).await.is(200).json();
         assert_eq!(job["state"], "done", "{job:#}");
+        assert!(job["rows"][0].is_null() || job["rows_read"].as_u64() >= Some(6), "{job:#}");
         job["rows"].as_array()?.iter().find(of_burst).cloned()
     })
     .await;

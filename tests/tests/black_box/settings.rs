@@ -104,6 +104,11 @@ async fn a_node_with_other_files_is_reported_and_leaves_their_work_to_others_unt
     assert!(site.holders("backup").await.iter().all(|node| node == "eu-2"));
     back_up(&site.bed, &site.admin);
     done(&holdfast(&["backups", "list", "--config", &site.bed.config("eu-2")]));
+
+    assert!(done(&site.run("cluster nodes")).contains("drained"));
+    assert!(done(&site.run("cluster nodes --json")).contains("\"draining\""));
+    done(&site.run("cluster healing off --yes"));
+    site.reports("healing is off").await;
 }
 
 #[tokio::test]
@@ -279,4 +284,37 @@ async fn backups_move_without_a_restart_and_a_restore_brings_the_latest_settings
     fs::rename(&vault, site.bed.path("unmounted")).unwrap();
     fails(&site.run("status"), "CRITICAL backups");
     assert!(said(&site.push(&[("rules/note.md", "a change that needs no backups")])).contains("version 4 is stored"));
+}
+
+#[tokio::test]
+async fn a_restore_repeats_no_alert_of_a_rule_that_has_changed_since() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    import(&site.bed, &site.admin).await;
+    site.shards_report("steady", true).await;
+    for (messages, user) in [("old", "user-a"), ("[old, new]", "user-b")] {
+        let _ = fs::remove_file(site.bed.path("git/rules/marked.yml"));
+        done(&site.push(&[("rules/marked.yml", &rule(messages))]));
+        site.shards_report("\"phase\":\"shadow\"", true).await;
+        done(&site.run("rules promote marked --reason ours"));
+        site.shards_report("\"phase\":\"shadow\"", false).await;
+        site.alerts_after(&[("old", user)]).await;
+    }
+    back_up(&site.bed, &site.admin);
+
+    destroy(&mut site.bed, "eu-1");
+    done(&restore(&site.bed, "eu-1", &[]));
+    site.bed.restart("eu-1").await;
+    let (first, mut codes) = (&site.bed.first, people::Codes::new(&site.bed.first.totp));
+    codes.next().await;
+    site.admin = people::login(&site.bed.client("eu-1"), &first.login, &first.password, Some(codes.next().await)).await;
+    let alerts = site.alerts_after(&[("old", "user-a"), ("new", "user-c")]).await;
+    assert_eq!(alerts.len(), 4, "one for each event: {alerts:#?}");
+}
+
+#[tokio::test]
+async fn a_node_that_joins_keeps_events_as_long_as_the_others() {
+    let longer = |bed: &Bed| append(&bed.config("eu-1"), "\n[archive]\nretention_days = [900, 900, 900, 900]\n");
+    let mut site = Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "1"], longer).await, &["eu"]).await;
+    site.join_by_token("eu-2");
+    assert!(fs::read_to_string(site.bed.config("eu-2")).unwrap().contains("retention_days = [900, 900, 900, 900]"));
 }

@@ -165,6 +165,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         error = membership::outdated(&link, &known, own), if has_lost_disk => return Err(error),
     };
     let (node, topics) = (Arc::clone(&running.node), Arc::clone(&running.topics));
+    let archive_section = crate::settings::own::archive_section(&config)?;
+    topics.topology.archive_section.get_or_init(|| archive_section);
     let search = Arc::clone(&topics.search);
     let lacks_archive = move || search.opened.get().is_none() || search.is_awaited() && !search.is_remote();
     topics.topology.lacks_archive.get_or_init(|| Box::new(lacks_archive));

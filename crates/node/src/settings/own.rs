@@ -80,6 +80,13 @@ fn keys(config: &Config) -> Result<Keys> {
     Ok(flatten(toml::from_str(&config::read(&config.path)?)?))
 }
 
+/// Returns the retention, the holds and the size limit of the archive as TOML.
+pub(crate) fn archive_section(config: &Config) -> Result<String> {
+    let Some(Value::Table(mut section)) = keys(config)?.remove("archive") else { return Ok(String::new()) };
+    section.retain(|key, value| key != "enabled" || value.as_bool() == Some(true));
+    Ok(format!("\n{}", toml::to_string(&BTreeMap::from([("archive", section)]))?))
+}
+
 /// Returns the keys that can be stored, and the files of the node that they name.
 fn read(config: &Config, with_rules: bool) -> Result<(Parts, Vec<PathBuf>)> {
     let (mut keys, folder, mut parts) = (keys(config)?, joined(parent(&config.path), ""), Parts::new());

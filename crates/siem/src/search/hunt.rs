@@ -35,12 +35,12 @@ impl Search {
         } else {
             request.only.join(", ")
         };
-        let sent = digest(&request, &hunt.rules);
+        let (sent, gaps) = (digest(&request, &hunt.rules), self.gaps_in(span).await?);
         let details = json!({"rules": summary, "sent": sent, "from_ms": span.from_ms, "to_ms": span.to_ms});
         self.audit_search(who, audit::Action::EventsHunt, (scope.name.as_str(), &scope.tenants), (&details, span))
             .await?;
         let archive = Arc::clone(&self.worker()?.archive);
-        let notes = scope.notes(&hunt.audit).into_iter().chain(self.worker()?.gap_in(span));
+        let notes = scope.notes(&hunt.audit).into_iter().chain(gaps);
         let name = scope.name.clone();
         let work = move |progress: &Arc<Progress>| match hunt::run(&archive, hunt, Limits::default(), progress) {
             Ok(found) => {

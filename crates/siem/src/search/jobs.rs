@@ -66,11 +66,12 @@ impl Search {
         let searcher = self.searcher(at, &ask).await?;
         let (Ask::Text(text) | Ask::Sql(text) | Ask::Histogram(text, _)) = &ask;
         let text = text.clone();
+        let gaps = self.gaps_in(span).await?;
         let details = serde_json::json!({at: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
         self.audit_search(who, audit::Action::EventsSearch, (scope.name.as_str(), &scope.tenants), (&details, span))
             .await?;
         let archive = Arc::clone(&self.worker()?.archive);
-        let notes = scope.notes(&scope.audit).into_iter().chain(self.worker()?.gap_in(span));
+        let notes = scope.notes(&scope.audit).into_iter().chain(gaps);
         let question = Question { tenants: scope.tenants.clone(), audit: scope.audit.clone(), span, ask, rows_max };
         let name = scope.name.clone();
         let work = move |progress: &Arc<Progress>| match searcher.run(&archive, &question, Limits::default(), progress)

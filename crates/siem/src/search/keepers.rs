@@ -88,9 +88,14 @@ impl Search {
         self.is_awaited() && !self.other_keepers().is_empty()
     }
 
+    /// Returns whether others search for this node: it leaves the archive to them, or is still copying it.
+    pub fn relays(&self) -> bool {
+        self.is_remote() || self.is_awaited() && self.node.control().heals() && self.node.archive_keepers().len() > 1
+    }
+
     /// Returns the node that searches for this one. It is the same while it runs, because it has the jobs.
     pub async fn keeper(&self) -> Option<NodeId> {
-        for keeper in self.other_keepers() {
+        for keeper in self.keepers().into_iter().filter(|keeper| *keeper != self.node.local.id) {
             if let Ok(Some(_)) = self.node.call(keeper, &Describe).await {
                 return Some(keeper);
             }
@@ -98,11 +103,16 @@ impl Search {
         None
     }
 
+    /// Returns the keepers in an order that spreads the nodes over them.
+    fn keepers(&self) -> Vec<NodeId> {
+        let mut keepers = self.node.archive_keepers();
+        keepers.sort_by_key(|keeper| keeper.get() ^ self.node.local.id.get());
+        keepers
+    }
+
     /// Returns the keepers, unless this node is one.
     fn other_keepers(&self) -> Vec<NodeId> {
-        let (mut keepers, own) = (self.node.archive_keepers(), self.node.local.id);
-        keepers.sort_by_key(|keeper| keeper.get() ^ own.get());
-        if keepers.contains(&own) { Vec::new() } else { keepers }
+        Some(self.keepers()).filter(|keepers| !keepers.contains(&self.node.local.id)).unwrap_or_default()
     }
 
     /// Returns the answers of the keepers that respond, and whether all do.

@@ -3,6 +3,7 @@
 pub mod archiver;
 pub mod copy;
 mod explain;
+mod gaps;
 mod hunt;
 mod jobs;
 mod keepers;

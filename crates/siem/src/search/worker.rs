@@ -9,7 +9,7 @@ use model::Tenant;
 use model::register::safeguard;
 use replica::Node;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use store::retention::erasure::task::is_erased;
 use tokio::sync::Semaphore;
@@ -50,17 +50,6 @@ impl ArchiveWorker {
             holds: self.config.holds.iter().map(hold).chain(held).collect(),
             size_bytes_max: self.config.max_bytes,
         }
-    }
-
-    /// Returns a note for the result of a search if the archive may lack events of its span.
-    pub(crate) fn gap_in(&self, span: Span) -> Option<String> {
-        if self.is_awaited.load(Ordering::Acquire) {
-            return Some("events are missing: this node is still copying its archive; use another node".into());
-        }
-        let since_ms = self.archive.complete_since_ms();
-        let time = jiff::Timestamp::from_millisecond(since_ms.cast_signed()).unwrap_or(jiff::Timestamp::MAX);
-        (span.from_ms < since_ms)
-            .then(|| format!("events that were received before {time:.3} may be missing on this node"))
     }
 }
 

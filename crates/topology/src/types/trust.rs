@@ -45,6 +45,9 @@ pub struct JoinResponse {
     pub authorities: Vec<String>,
     /// The audit key of its region; none if the node founds the region, and generates one.
     pub audit_key: Option<String>,
+    /// The section `[archive]` of the responding node, so that the new one keeps events as long.
+    #[serde(default)]
+    pub archive: String,
 }
 
 /// The authorities, certificates and signing keys of the cluster.

@@ -192,7 +192,8 @@ impl Join {
         let s3 = like.as_ref().map(Like::s3_limits).unwrap_or_default();
         let token = format!("{SECRETS}/{}", files::METRICS_TOKEN);
         let metrics = folder.join(&token).exists().then(|| format!("\n[metrics]\ntoken = \"{token}\"\n"));
-        let sections = like.map(|like| like.copy_to(folder)).transpose()?.or(metrics).unwrap_or_default();
+        let sections =
+            like.map_or_else(|| Ok(metrics.unwrap_or_default() + &response.archive), |like| like.copy_to(folder))?;
         let (path, text) =
             (folder.join(CONFIG), files::config("join", &member, ("", &root_key), has_pack, &s3, &sections));
         replace_secret(&path, text).with_context(|| path.display().to_string())
