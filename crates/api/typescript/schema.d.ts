@@ -5976,6 +5976,8 @@ export interface components {
         JoinResponse: {
             /** @description The certificate of its API, as PEM. */
             api_certificate: string;
+            /** @description The section `[archive]` of the responding node, so that the new one keeps events as long. */
+            archive?: string;
             /** @description The audit key of its region; none if the node founds the region, and generates one. */
             audit_key?: string | null;
             /** @description The certificates of the cluster's authorities, as PEM. */

@@ -43,7 +43,12 @@ async fn a_service_works_with_a_secret_of_its_own() {
     assert_eq!(detail, "'record.write' is not allowed: it needs the role `agent` for the table");
     programs(&["change", "acme-report", "--role", "agent", "--table", "acme/contacts:city"]);
     assert!(programs(&["list"]).contains("agent(contacts:city)"));
-    let refused = service.delete(&record("acme", "k")).await.problem(403, "forbidden");
+    let refused = service
+        .ask(Method::DELETE, &record("acme", "k"))
+        .header("if-match", "*")
+        .send()
+        .await
+        .problem(403, "forbidden");
     assert!(refused.text.contains("the role `agent` for all fields of the table"), "{}", refused.text);
 
     // It gets its next secret itself, and the one before goes on for a while.

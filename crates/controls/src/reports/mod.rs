@@ -74,7 +74,7 @@ impl Reports {
             text
         };
         let _paused = if matches!(format, ControlsExport::Article30) { self.node.pause_ledger().await } else { None };
-let text = aside(write).await??;
+        let text = aside(write).await??;
         match format {
             ControlsExport::Evidence => evidence::seal(&self.node, who, tenant.as_deref(), text).await,
             _ => Ok(text.into_bytes()),

@@ -2017,6 +2017,8 @@ class JoinResponse(TypedDict):
 
     api_certificate: str
     """The certificate of its API, as PEM."""
+    archive: NotRequired[str]
+    """The section `[archive]` of the responding node, so that the new one keeps events as long."""
     audit_key: NotRequired[str | None]
     """The audit key of its region; none if the node founds the region, and generates one."""
     authorities: list[str]
@@ -2209,6 +2211,10 @@ class LogReview(TypedDict):
     """The items, the most frequent first: at most 500."""
     kind: LogKind
     """The log."""
+    may_miss_late_entries: NotRequired[bool]
+    """Whether entries from before `from_ms` that were written late may be in no review: after an upgrade or a
+    restore.
+    """
     others: int
     """The number of further items; a lower bound from 500 on. If there are some, see `signable_until_ms`."""
     read_percent: NotRequired[int | None]
