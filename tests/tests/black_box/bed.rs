@@ -191,7 +191,18 @@ impl Bed {
 
     /// Waits until a node is ready.
     pub async fn ready(&self, name: &str) {
-        until(&format!("{name} is ready"), async || self.is_ready(name).await.then_some(())).await;
+        let deadline = tokio::time::Instant::now() + WITHIN;
+        loop {
+            let response = tokio::time::timeout(WITHIN, self.plain(name, "/readyz")).await;
+            if matches!(response, Ok(Some((200, _)))) {
+                return;
+            }
+            if tokio::time::Instant::now() > deadline {
+                let log = std::fs::read_to_string(self.log(name)).unwrap_or_default();
+                panic!("{name} is not ready: {response:?}\n{}", log.lines().last().unwrap_or_default());
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
     }
 
     /// Whether a node reports that it is ready.

@@ -10,7 +10,7 @@ use model::cluster::Cluster;
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Output;
+use std::process::{Command, Output};
 use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -103,6 +103,15 @@ impl Site {
         done(&holdfast(&["join", token, "--folder", &folder, "--like", &self.bed.config("eu-1")]));
         self.bed.cluster = Cluster::parse(&fs::read_to_string(format!("{folder}/cluster.toml")).unwrap()).unwrap();
         fs::write(self.bed.path("ca.pem"), done(&self.run("cluster authorities"))).unwrap();
+    }
+
+    /// Destroys the nodes, and leaves the backups as they were at the first call. A restored cluster takes backups by
+    /// itself, and the region with the latest one would have to start first after the next restore.
+    fn lose(&mut self, nodes: &[&str]) {
+        nodes.iter().for_each(|node| destroy(&mut self.bed, node));
+        let (backups, first) = (self.bed.path("backups"), self.bed.path("first-backups"));
+        if Path::new(&first).exists() { fs::remove_dir_all(&backups) } else { fs::rename(&backups, &first) }.unwrap();
+        done(&Command::new("cp").args(["-a", &first, &backups]).output().unwrap());
     }
 
     pub fn ask_at(&mut self, node: &str) {
@@ -209,9 +218,7 @@ async fn a_moment_of_a_move_is_restored_with_the_writes_of_a_region_that_stays()
     site.finish();
     back_up_all(&site);
     for last in [written.len() - 1, written.len() / 2] {
-        for node in NODES {
-            destroy(&mut site.bed, node);
-        }
+        site.lose(&NODES);
         for node in NODES {
             done(&restore(&site.bed, node, &["--at", &written[last].1]));
         }
@@ -242,9 +249,7 @@ async fn the_moments_on_both_sides_of_a_hand_over_are_restored() {
     site.finish();
     let ((_, before), earlier) = written.split_last().unwrap();
     for (at, owner, expected) in [(&after, "us-1", &written[..]), (before, "eu-1", earlier)] {
-        for node in ["eu-1", "us-1"] {
-            destroy(&mut site.bed, node);
-        }
+        site.lose(&["eu-1", "us-1"]);
         for node in ["eu-1", "us-1"] {
             let said = done(&restore(&site.bed, node, &["--at", at]));
             assert!(!said.contains("gap") && !said.contains("lacks"), "{node}: {said}");
