@@ -38,8 +38,9 @@ pub struct Export {
     attempt: Move,
     /// The rows that have not been scanned yet.
     ranges: VecDeque<Range>,
-    /// The ranges in which the target may have rows of an earlier attempt, and all that were ever among them.
+    /// The ranges in which the target may have rows of an earlier attempt.
     doubtful: VecDeque<Range>,
+    /// All ranges that are known so far, in their whole length.
     listed: BTreeSet<Range>,
     /// The sequence number of the next piece.
     next_sequence: u64,
@@ -53,8 +54,8 @@ impl Export {
 
     /// Turns a new export into one that continues an earlier import.
     pub fn resume(&mut self) {
-        self.doubtful = std::mem::take(&mut self.ranges);
-        self.listed.extend(self.doubtful.iter().cloned());
+        self.ranges.clear();
+        self.doubtful = self.listed.iter().cloned().collect();
     }
 
     /// Returns the range for which the target's rows are needed next.
@@ -103,13 +104,17 @@ impl DataMachine {
         // Tenants whose first rows come later are in the tap.
         let scan = || rows::of_tenants_in(&*self.space, attempt.partition, self.partitions);
         let ranges = self.while_open(attempt.partition, scan)?.into_iter();
-        Ok(Export {
-            attempt,
-            ranges: ranges.chain(rows::of_partition(attempt.partition)).chain(rows::shared()).collect(),
-            doubtful: VecDeque::new(),
-            listed: BTreeSet::new(),
-            next_sequence: 0,
-        })
+        let listed: BTreeSet<Range> =
+            ranges.chain(rows::of_partition(attempt.partition)).chain(rows::shared()).collect();
+        let ranges =
+            listed.iter().filter_map(|range| self.occupied(range.clone()).transpose()).collect::<io::Result<_>>()?;
+        Ok(Export { attempt, ranges, doubtful: VecDeque::new(), listed, next_sequence: 0 })
+    }
+
+    /// Ends a range at its last row. Later rows are in the tap, and a scan of them would chase the change log.
+    fn occupied(&self, (keyspace, from, to): Range) -> io::Result<Option<Range>> {
+        let last = self.space.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), true, 1)?.pop();
+        Ok(last.map(|(key, _)| (keyspace, from, after(&key))))
     }
 
     pub fn end_export(&self, attempt: Move) {
@@ -185,7 +190,7 @@ impl DataMachine {
         }
         let Some((keyspace, from, to)) = export.doubtful.pop_front() else { return Ok(export.pieces(&batch)) };
         let Some(mut end) = hashes.last_key_value().map(|(last, _)| after(last)) else {
-            export.ranges.push_back((keyspace, from, to));
+            export.ranges.extend(self.occupied((keyspace, from, to))?);
             return Ok(export.pieces(&batch));
         };
         let rows = self.space.scan_within(

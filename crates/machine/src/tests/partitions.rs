@@ -282,10 +282,21 @@ fn a_resumed_move_sends_only_what_differs() {
 }
 
 #[test]
+fn rows_that_are_appended_during_a_move_are_sent_once() {
+    let [mut source, mut target] = groups();
+    write(&mut source, tenant(), "a", "old");
+    let begun = begin(&source, &mut target);
+    (0..20).for_each(|number| drop(write(&mut source, tenant(), &format!("k{number}"), &"v".repeat(1_000))));
+    let open = seal(&mut source, &mut target, begun);
+    assert!(source.machine.exported_bytes().unwrap() < 1_000);
+    assert_eq!((run(&mut target, open), rows(&target)), (Opened, rows(&source)));
+}
+
+#[test]
 fn the_scan_overtakes_inserts_and_a_backlog_delays_writes() {
     use crate::log::evaluate::Prepare;
     let ([mut source, mut target], value) = (groups(), "v".repeat(10_000));
-    write(&mut source, tenant(), "a", &value);
+    write(&mut source, tenant(), "y", &value);
     let (_, mut export) = begin(&source, &mut target);
     let ends = (0..40).any(|round| {
         (0..3).for_each(|number| drop(write(&mut source, tenant(), &format!("k{round:02}{number}"), &value)));
