@@ -24,7 +24,7 @@ impl Processing {
         page: &Page,
     ) -> ApiResult<DeliveryList> {
         let only = scope(&self.node, who, tenant, "deliveries").await?;
-        let _paused = self.node.pause_ledger().await;
+        let _paused = self.node.pause_ledger().await?;
         let (control, days) = (self.node.control(), days(&period_ms));
         let (first, mut skipped) = page.after.as_deref().map_or(Ok((TenantId::PLATFORM, 0)), position)?;
         let tenants = control.tenants.range(first..).map(|(_, tenant)| tenant).filter(|tenant| match &only {

@@ -73,7 +73,8 @@ impl Reports {
             drop(permit);
             text
         };
-        let _paused = if matches!(format, ControlsExport::Article30) { self.node.pause_ledger().await } else { None };
+        let _paused =
+            if matches!(format, ControlsExport::Article30) { Some(self.node.pause_ledger().await?) } else { None };
         let text = aside(write).await??;
         match format {
             ControlsExport::Evidence => evidence::seal(&self.node, who, tenant.as_deref(), text).await,

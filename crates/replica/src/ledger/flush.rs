@@ -3,7 +3,9 @@
 use super::counts::Warning;
 use super::row::system_draft;
 use crate::node::Node;
+use crate::problems::RETRY_AFTER;
 use api::ApiResult;
+use api::problem::{Problem, Unavailable};
 use machine::compat::since;
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -13,7 +15,7 @@ use std::time::Duration;
 /// The time after which a node warns of the same sink or backup again. The alert goes to the sinks too, so without a
 /// pause each refusal would cause the next.
 const WARNING_PAUSE_MS: u64 = HOUR_MS;
-/// The time for which a reader waits for a flush. It then reads without the counts that are being stored.
+/// The time for which a reader waits for a flush.
 const FLUSH_WAIT: Duration = Duration::from_secs(5);
 
 impl Node {
@@ -27,8 +29,10 @@ impl Node {
     }
 
     /// Waits for a running flush, whose counts are neither in memory nor stored yet. The guard holds up the next.
-    pub async fn pause_ledger(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-        tokio::time::timeout(FLUSH_WAIT, self.ledger.flushing.lock()).await.ok()
+    pub async fn pause_ledger(&self) -> ApiResult<tokio::sync::MutexGuard<'_, ()>> {
+        let late =
+            |_| Problem::unavailable(Unavailable::NoQuorum, "the latest counts are not stored yet: retry", RETRY_AFTER);
+        tokio::time::timeout(FLUSH_WAIT, self.ledger.flushing.lock()).await.map_err(late)
     }
 
     /// Stores the warnings and counts of this node. After an error, the rest waits for the next call.
