@@ -3,6 +3,7 @@
 
 use super::Accounts;
 use super::service_accounts::next_profile;
+use crate::audit::deactivation;
 use crate::types::{ScimChange, ScimUser};
 use api::ApiResult;
 use api::problem::Problem;
@@ -74,9 +75,12 @@ impl Accounts {
         };
         let disabled = user.is_active().map_or(known.disabled, |is_active| !is_active);
         let is_blocked = known.disabled && !may_directory_enable(&known, &control.profile(known.id));
-        if is_blocked && !disabled {
-            let why = "an administrator has disabled this account, or may have before an upgrade: \
-                ask one to run `holdfast users enable`";
+        let directory = who.session.account().login.as_str();
+        if is_blocked
+            && !disabled
+            && !deactivation::is_by_directory(&self.node, known.login.as_str(), directory).await?
+        {
+            let why = "an administrator has disabled this account, or may have: ask one to run `holdfast users enable`";
             return Err(self.node.deny(who, format!("users/{login}"), why, Problem::forbidden(why)).await);
         }
         let has_new_id = user.external_id() != before.external_id();

@@ -1,6 +1,7 @@
 //! Reading (`read`) and verifying (`verify`) the audit log. It is written by `machine` and `replica::audit_log`.
 
 pub(crate) mod blocking;
+pub(crate) mod deactivation;
 pub(crate) mod read;
 pub mod reader;
 mod renames;

@@ -288,21 +288,29 @@ async fn a_leaver_is_disabled_although_the_new_name_is_taken() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_directory_does_not_enable_an_account_that_an_earlier_release_has_disabled() {
+async fn a_directory_enables_only_the_accounts_that_it_alone_has_disabled_in_an_earlier_release() {
     let acme = Acme::start().await;
     let activate = async |is_on: bool| acme.patch(DANA, json!([{"op": "replace", "value": {"active": is_on}}])).await;
     let change = async |changes: Value| acme.alice.json("PATCH", "/v1/users/acme-dana", &[], changes).await;
-    // The directory's request has reached an earlier release too, or only the administrator's has.
-    for earlier in [Some(json!({"userName": "dana@acme.example", "active": false}).to_string()), None] {
+    let disable_as_earlier = async |scim: Option<String>, action, resource: &str| {
         expect(200, &activate(false).await);
         let control = acme.alice.node.control();
         let mut account = Account::clone(control.user("acme-dana").unwrap());
         let mut profile = Profile::clone(&control.profile(account.id));
         account.epoch += 1;
         profile.version += 1;
-        profile.scim = earlier.or(profile.scim);
-        let block = ControlCommand::KeepUser { account, profile, draft: AuditDraft::new(audit::Action::UserDisable) };
-        assert!(matches!(acme.alice.node.propose_control(&block).await.unwrap(), ControlOutcome::User(_)));
+        profile.scim = scim.or(profile.scim);
+        let draft = AuditDraft { resource: Some(resource.into()), ..AuditDraft::new(action) };
+        let change = ControlCommand::KeepUser { account, profile, draft };
+        assert!(matches!(acme.alice.node.propose_control(&change).await.unwrap(), ControlOutcome::User(_)));
+    };
+    let without_note = Some(json!({"userName": "dana@acme.example", "active": false}).to_string());
+    disable_as_earlier(without_note.clone(), audit::Action::UserUpdate, "users/acme-dana").await;
+    expect(200, &activate(false).await);
+    expect(200, &activate(true).await);
+    // An administrator has disabled it too.
+    for (scim, resource) in [(without_note, "users/acme-dana"), (None, "changes/c1/users/acme-dana")] {
+        disable_as_earlier(scim, audit::Action::UserDisable, resource).await;
         expect(403, &activate(true).await);
         expect(200, &activate(false).await);
         expect(403, &activate(true).await);
