@@ -13,7 +13,7 @@ use archive::row::{BLOOM, schema, time_type};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::expr::Like;
-use datafusion::logical_expr::{Expr, lit, try_cast};
+use datafusion::logical_expr::{Expr, Operator, binary_expr, lit, try_cast};
 use datafusion::prelude::col;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -278,11 +278,25 @@ impl Parser<'_> {
                 self.tokens = rest;
                 Ok(expr)
             }
-            Token::Text { text } => Ok(like(col("raw"), &format!("*{text}*"))),
+            Token::Text { text } => Ok(contains(text)),
             Token::Field { name, op, value, quoted } => term(name, *op, value, *quoted),
             Token::And | Token::Or | Token::Close => Err(invalid("a term is missing")),
         }
     }
+}
+
+/// Matches events that contain a text. An IPv4 address is not found inside another one.
+fn contains(text: &str) -> Expr {
+    let anywhere = like(col("raw"), &format!("*{text}*"));
+    if text.parse::<std::net::Ipv4Addr>().is_err() {
+        return anywhere;
+    }
+    // The escape of a character before it may end with a digit.
+    let whole = format!(
+        r"(^|[^0-9]|%[[:xdigit:]]{{2}}|\\u[[:xdigit:]]{{4}}|#0[0-7]{{2}}){}($|[^0-9])",
+        text.replace('.', r"\.")
+    );
+    anywhere.and(binary_expr(col("raw"), Operator::RegexMatch, lit(whole)))
 }
 
 /// Builds the expression for a field comparison. A quoted `"*"` is a pattern, not a test for any value.

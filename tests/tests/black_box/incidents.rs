@@ -272,3 +272,15 @@ async fn the_events_of_a_user_lack_the_observations_that_contain_the_name() {
     let (_, around) = laboratory.command(&["incidents", "events", &id, "--json"]);
     assert!(around.contains("forced by root") && !around.contains("observations/root-key"), "{around}");
 }
+
+#[tokio::test]
+async fn an_address_is_not_found_inside_another() {
+    let laboratory = Laboratory::start("1").await;
+    for name in ["10.0.0.7:22", "for%2010.0.0.7", "10.0.0.70", "110.0.0.7"] {
+        laboratory.happens("seen", name).await;
+    }
+    for (text, count) in [("10.0.0.7", 2), ("10.0.0.7*", 4)] {
+        let (_, found) = laboratory.command(&["events", "search", "product:laboratory", text, "--json"]);
+        assert_eq!(serde_json::from_str::<Value>(&found).unwrap()["rows"].as_array().unwrap().len(), count, "{found}");
+    }
+}
