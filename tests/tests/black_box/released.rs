@@ -69,6 +69,11 @@ async fn the_second_release_s_backups_restore() {
 }
 
 #[tokio::test]
+async fn rules_that_change_with_the_upgrade_are_in_the_audit_log() {
+    at(third::SOON, third::audits_changed_rules()).await;
+}
+
+#[tokio::test]
 async fn the_third_release_s_cluster_opens_whole_and_comes_back_from_new_backups() {
     at(third::SOON, third::opens_whole_and_comes_back()).await;
 }

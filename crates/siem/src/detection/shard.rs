@@ -4,41 +4,38 @@
 //! atomically with the alerts. The next leaseholder continues after the last report, and reads unreported events again.
 //! Each event therefore counts once, even if nodes fail. A report is one such write, and an effect is a new, extended
 //! or superseded alert. `rollouts` decides which rules are active, `late` reprocesses late events, and `segments` packs
-//! the detector's state into rows. `certainly` retries a command until it is stored.
+//! the detector's state into rows.
+
+mod read;
+mod restore;
+mod rules;
 
 use super::examples::{self, ExamplePublisher, Examples, WOULD_RAISE};
 use super::gauge::Gauges;
-use super::probed::is_of_probe;
-use super::record::{alert_transaction, effect_transaction, match_transaction};
+use super::record::{effect_transaction, match_transaction};
 use super::replay::Replay;
 use super::reprocess::Reprocessor;
 use super::rollout::Rollouts;
-use super::rollout::change::Kind;
-use super::rollout::memo::{MEMO, Memo, abridged};
-use super::rollout::part::Promotion;
-use super::segments::{LOOSE, SEGMENT, Segments};
+use super::rollout::memo::Memo;
+use super::segments::Segments;
 use super::status::{STATUS, Status, StatusPublisher};
-use crate::ingest::event_log::Taken;
-use crate::ingest::follower::{Followed, Follower};
-use crate::ingest::streams::{self, Turn};
+use crate::ingest::follower::Follower;
+use crate::ingest::streams;
 use crate::rules::snapshot::RuleSnapshot;
 use async_trait::async_trait;
 use detection::SemanticHash;
-use detection::engine::{Detector, Effect, Input, Options, coverage_degraded};
+use detection::engine::{Detector, Effect, Input};
 use detection::rollout::RolloutLimits;
-use detection::rules::{Assignments, OTHER_TENANTS, RuleSet};
-use machine::command::{Command, Row};
+use detection::rules::RuleSet;
 use machine::compat::since;
-use machine::control::platform;
-use machine::draft::AuditDraft;
 use model::codec::{decode, encode};
 use pipeline::transform::enrich::Addresses;
+use read::Round;
 use replica::Node;
-use replica::audit_log::record::draft;
-use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask, certainly};
+use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use replica::world::World;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -133,16 +130,6 @@ impl Shard {
     }
 }
 
-/// The result of reading one batch of every stream.
-#[derive(Default)]
-struct Round {
-    count: usize,
-    /// Whether more events may be waiting.
-    has_more: bool,
-    /// The gaps in audit logs: the log, and the first and the last missing entry.
-    gaps: Vec<(String, u64, u64)>,
-}
-
 /// The state of a shard while this node holds its lease.
 struct Runner {
     lease: LeaseHandle,
@@ -172,86 +159,6 @@ struct Runner {
 }
 
 impl Runner {
-    /// Restores the state of the last report. Also returns the shard's share of the rules.
-    async fn restore(
-        mut lease: LeaseHandle,
-        shard: &Shard,
-        snapshot: &RuleSnapshot,
-    ) -> Result<(Self, Arc<RuleSet>), LeaseLost> {
-        let has_match_records = streams::has_match_records(&lease.node);
-        let (all, share) = (&*snapshot.rules, |rules: &RuleSet| shard.own(rules, has_match_records));
-        let memo: Option<Memo> = lease.stored(MEMO).await.pop().and_then(|(_, row)| decode(&row).ok());
-        let (own, earlier) =
-            (share(all), if let Some(memo) = &memo { memo.active(snapshot, share).await } else { None });
-        let mut rollouts = Rollouts::new(earlier.unwrap_or_else(|| Arc::clone(&own)), shard.limits.clone());
-        rollouts.version = memo.as_ref().map_or(0, |memo| memo.version);
-        let (detector, segments, cursor) = restore(&mut lease, rollouts.active()).await?;
-        let (late, unreadable) = Reprocessor::restore(&lease).await;
-        if unreadable > 0 {
-            lease.degraded(format!("{unreadable} spans of late events cannot be read")).await;
-        }
-        let replay = Replay::restore(&lease, !cursor.next.is_empty()).await;
-        let gauges = Gauges::new(Arc::clone(&lease.node), shard.number);
-        let mut runner = Self {
-            memo: memo.clone(),
-            follower: Follower::new(Arc::clone(&lease.node)),
-            lease,
-            addresses: shard.addresses.clone(),
-            detector,
-            segments,
-            cursor,
-            rollouts,
-            late,
-            replay,
-            gauges,
-            publisher: StatusPublisher::default(),
-            examples: ExamplePublisher::default(),
-            known: all.identity(),
-            has_match_records,
-            read_ms: 0,
-            reported_ms: 0,
-            reported_matches: 0,
-            is_dirty: false,
-        };
-        runner.propose(runner.lease.node.world.clock.wall_ms(), &own, snapshot);
-        if let Some(memo) = memo {
-            if !memo.held.is_empty() {
-                runner.rollouts.resume(&memo.held);
-            }
-            runner.record_disabled_for(&memo.disabled, &memo.assignments, runner.detector.rules()).await;
-            // Files may have changed while the nodes were down, or differ between them.
-            if snapshot.stored.is_none() && memo.known != runner.known {
-                let draft =
-                    draft(&runner.lease.node, audit::Action::ConfigUpdate, format!("rules/{}", runner.lease.task()));
-                certainly(&runner.lease.node, &Command::Audit(draft)).await;
-                runner.record_disabled(&memo.detecting - &(&all.detecting() | &own.detecting())).await;
-            }
-        }
-        Ok((runner, own))
-    }
-
-    fn propose(&mut self, now_ms: u64, own: &Arc<RuleSet>, snapshot: &RuleSnapshot) {
-        if let Some(stored) = &snapshot.stored {
-            self.rollouts.limits = stored.limits.clone();
-            self.rollouts.begin_with(own);
-        }
-        self.rollouts.propose(now_ms, Arc::clone(own), snapshot.forecast.as_deref());
-        self.rollouts.version = snapshot.version();
-        self.publisher.invalidate();
-    }
-
-    /// Returns the row of the memo if that has changed.
-    fn take_memo(&mut self) -> Option<Row> {
-        let (version, held, known) = (self.rollouts.version, self.rollouts.held_back(), self.known);
-        if self.memo.as_ref().is_some_and(|old| (old.version, &old.held, old.known) == (version, &held, known)) {
-            return None;
-        }
-        let (detecting, disabled) = (self.rollouts.active().detecting(), self.rollouts.active().disabled());
-        let assignments = self.rollouts.active().assignments();
-        let memo = self.memo.insert(Memo { version, held, known, detecting, disabled, assignments });
-        Some((MEMO.to_vec(), Some(encode(memo))))
-    }
-
     /// Continues after the last report until the lease is lost. Each iteration reads events, advances the time once per
     /// [`TICK`], stores a report if one is due, and applies changed rules.
     async fn run(lease: LeaseHandle, shard: &Shard) -> Result<std::convert::Infallible, LeaseLost> {
@@ -324,19 +231,6 @@ impl Runner {
         self.rollouts.name_numbers(is_on);
     }
 
-    /// Passes operators' requests for promotion to the rollout.
-    fn promote(&mut self, now_ms: u64) {
-        if self.rollouts.has_shadow() {
-            match self.lease.node.json_records::<Promotion>(platform::POLICIES, PROMOTION_PREFIX) {
-                Ok(promotions) => {
-                    let promotions: Vec<Promotion> = promotions.into_iter().map(|(_, _, one)| one).collect();
-                    self.rollouts.promote(now_ms, &promotions);
-                }
-                Err(error) => tracing::warn!(?error, "requests to promote rules cannot be read"),
-            }
-        }
-    }
-
     /// Updates the shard's status and examples if they have changed.
     fn publish_status(&mut self, now_ms: u64) {
         if self.publisher.is_due(now_ms) {
@@ -360,61 +254,6 @@ impl Runner {
         self.is_dirty = true;
     }
 
-    /// Audits and applies the changes that the rollout has decided on. Rules with the same meaning keep their state.
-    async fn change_rules(&mut self, now_ms: u64, effects: &mut Vec<Effect>) -> Result<(), LeaseLost> {
-        let changes = self.rollouts.changes();
-        if !changes.is_empty() {
-            let (before, now) = (self.detector.rules(), self.rollouts.active());
-            self.record_disabled_for(&before.disabled(), &before.assignments(), now).await;
-        }
-        for change in changes {
-            tracing::info!(task = self.lease.task(), %change, "the rollout has changed rules");
-            self.publisher.invalidate();
-            effects.extend(change.alert(now_ms).map(|alert| Effect::Alert(Arc::new(alert))));
-            // Stored before anything is read under other rules, so that the next leaseholder begins with those as well.
-            self.is_dirty = true;
-            self.report(now_ms, effects).await?;
-            let draft = draft(&self.lease.node, audit::Action::ConfigUpdate, format!("rules/{}", self.lease.task()));
-            let values = serde_json::to_string(&change.to_string()).ok();
-            let draft = AuditDraft { refused: change.refusal(), values: Some((None, values)), ..draft };
-            certainly(&self.lease.node, &Command::Audit(draft)).await;
-            if matches!(change.kind, Kind::Active | Kind::Immediate) {
-                self.record_disabled(&self.detector.rules().detecting() - &self.rollouts.active().detecting()).await;
-            }
-        }
-        self.rollouts.apply(&mut self.detector);
-        Ok(())
-    }
-
-    /// Writes an audit log entry for each rule that detected until now and will not any more.
-    async fn record_disabled(&self, rules: BTreeSet<Arc<str>>) {
-        for ((), rule) in abridged(rules.into_iter().map(|rule| ((), rule))) {
-            let draft = draft(&self.lease.node, audit::Action::RuleDisable, format!("rules/{rule}"));
-            certainly(&self.lease.node, &Command::Audit(draft)).await;
-        }
-    }
-
-    /// Writes an entry to a tenant's audit log for each rule of this shard that no longer detects for that tenant.
-    /// The entries for [`OTHER_TENANTS`] are in the platform's log.
-    async fn record_disabled_for(
-        &self,
-        disabled: &BTreeSet<(Arc<str>, Arc<str>)>,
-        before: &Assignments,
-        now: &RuleSet,
-    ) {
-        let pairs = &(&now.disabled() - disabled) | &before.withdrawn(now);
-        let id_of = |name: &str| self.detector.rules().header(name).map(|header| header.reference.id.clone());
-        let own: BTreeSet<_> = pairs.into_iter().filter_map(|(tenant, name)| Some((tenant, id_of(&name)?))).collect();
-        for (tenant, rule) in abridged(own) {
-            let mut draft =
-                draft(&self.lease.node, audit::Action::RuleDisable, format!("tenants/{tenant}/rules/{rule}"));
-            if &*tenant != OTHER_TENANTS {
-                draft.tenant = Some(tenant.to_string());
-            }
-            certainly(&self.lease.node, &Command::Audit(draft)).await;
-        }
-    }
-
     /// Waits until something is written in this region, or a span of late events was processed.
     async fn wait(&mut self) {
         tokio::select! {
@@ -423,92 +262,6 @@ impl Runner {
             _ = tokio::time::timeout(TICK, self.follower.changed()) => {}
             () = self.late.wait() => {}
         }
-    }
-
-    /// Reads one batch of every stream, and passes its events to the detectors.
-    fn read(&mut self, effects: &mut Vec<Effect>) -> Round {
-        let now_ms = self.lease.node.world.clock.wall_ms();
-        let (mut round, mut read_ms) = (Round::default(), now_ms);
-        let names = streams::detected(&self.lease.node);
-        self.gauges.keep(&names);
-        for stream in names {
-            let Some((from, turn)) = self.next_batch(&stream, &mut read_ms) else { continue };
-            // With a backlog, for example after an outage, the detector's time advances only to the last event read.
-            let mut behind_ms = 0;
-            if turn.is_full {
-                round.has_more = true;
-                let last = turn.newest_ms();
-                read_ms = read_ms.min(last.unwrap_or(0));
-                behind_ms = now_ms.saturating_sub(last.unwrap_or(now_ms));
-            }
-            self.gauges.lag(&stream, behind_ms);
-            if let Some(last) = turn.last {
-                self.cursor.next.insert(stream.clone(), last + 1);
-                self.is_dirty = true;
-            }
-            let mut next = from;
-            for (sequence, event) in turn.events {
-                if sequence > next && streams::is_audit(&stream) {
-                    round.gaps.push((stream.clone(), next, sequence - 1));
-                }
-                next = sequence + 1;
-                round.count += 1;
-                match event {
-                    Some(event) if is_of_probe(&event.raw) => {}
-                    Some(event) => self.process(&event, effects),
-                    None => self.gauges.rejected("unreadable"),
-                }
-            }
-        }
-        self.detector.settle(now_ms, effects);
-        self.read_ms = self.read_ms.max(read_ms);
-        round
-    }
-
-    /// Returns the next batch of a stream, and the position at which it should begin. Lowers `read_ms` to the time from
-    /// which the stream may have entries that are unknown here.
-    fn next_batch(&mut self, stream: &str, read_ms: &mut u64) -> Option<(u64, Turn)> {
-        let (node, addresses) = (&*self.lease.node, self.addresses.as_deref());
-        let position = self.cursor.next.get(stream).copied().unwrap_or(0);
-        if let Some(Followed { batch, read_ms: known_ms, overdue_ms }) = self.follower.take(addresses, stream, position)
-        {
-            *read_ms = known_ms.min(*read_ms);
-            if let Some(overdue_ms) = overdue_ms {
-                self.gauges.lag(stream, overdue_ms);
-            }
-            return batch;
-        }
-        // Entries that retention has purged are skipped, and are no gap.
-        let from = streams::first(node, stream).map(|first| position.max(first));
-        match from.and_then(|from| Ok((from, streams::try_turn(node, addresses, stream, from)?))) {
-            Ok(batch) => Some(batch),
-            Err(error) => {
-                tracing::error!(%error, stream, "a stream cannot be read; retrying");
-                *read_ms = self.read_ms.min(*read_ms);
-                None
-            }
-        }
-    }
-
-    /// Writes audit log entries about missing entries.
-    async fn record_gaps(&self, gaps: Vec<(String, u64, u64)>) {
-        for (log, first, last) in gaps {
-            tracing::error!(log, first, last, "entries of an audit log are missing");
-            let values = serde_json::to_string(&format!("entries {first} to {last} are not there")).ok();
-            let draft =
-                AuditDraft { values: Some((None, values)), ..draft(&self.lease.node, audit::Action::AuditGap, log) };
-            certainly(&self.lease.node, &Command::Audit(draft)).await;
-        }
-    }
-
-    fn process(&mut self, event: &Taken, effects: &mut Vec<Effect>) {
-        let (raw, owner) = (&event.raw, event.owner());
-        let now_ms = self.lease.node.world.clock.wall_ms();
-        if let Err(reject) = self.detector.gather(now_ms, raw, owner, effects) {
-            self.gauges.rejected(reject.reason.label());
-            tracing::debug!(position = ?raw.position, reason = %reject.reason, "an event was rejected");
-        }
-        self.rollouts.process(now_ms, raw, owner);
     }
 
     /// Stores the alerts together with the state and the positions.
@@ -530,47 +283,4 @@ impl Runner {
         self.reported_matches = self.detector.counts().matches;
         Ok(())
     }
-}
-
-/// Restores the detector from its stored state, with the positions that belong to it.
-async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detector, Segments, Cursor), LeaseLost> {
-    let (mut segments, rows) = Segments::restore(lease.stored(LOOSE).await, lease.stored(SEGMENT).await);
-    let cursor = lease.stored(CURSOR).await.pop().map(|(_, row)| decode::<Cursor>(&row)).transpose();
-    let deletions: Vec<Row> = rows.iter().map(|(key, _)| (key.clone(), None)).collect();
-    let (why, cursor) = match (Detector::restore(Arc::clone(rules), Options::default(), rows), cursor) {
-        (Ok((detector, restored)), Ok(cursor)) => {
-            tracing::info!(
-                task = lease.task(),
-                carried = restored.carried,
-                keys = restored.keys,
-                dropped = restored.dropped,
-                "restored"
-            );
-            if segments.is_damaged() {
-                lease.degraded(format!("a part of the state of {} cannot be read", lease.task())).await;
-            }
-            return Ok((detector, segments, cursor.unwrap_or_default()));
-        }
-        (Err(error), Ok(cursor)) => (error.to_string(), cursor),
-        // Without the positions the state is useless, since its events would count twice. The detector starts without
-        // state from the first event, and finds the same alerts. These are stored only once.
-        (_, Err(error)) => (error.to_string(), None),
-    };
-    discard_state(lease, segments.store(deletions, false), why).await?;
-    Ok((Detector::new(Arc::clone(rules), Options::default()), segments, cursor.unwrap_or_default()))
-}
-
-/// Deletes a state that cannot be read, and reports the loss. Detecting without it is better than not at all.
-async fn discard_state(lease: &mut LeaseHandle, deletions: Vec<Row>, why: String) -> Result<(), LeaseLost> {
-    tracing::error!(task = lease.task(), why, "the state of a shard was lost");
-    let task = lease.task().to_owned();
-    let draft = AuditDraft {
-        refused: Some(why.clone()),
-        ..draft(&lease.node, audit::Action::DetectionStateLost, task.clone())
-    };
-    certainly(&lease.node, &Command::Audit(draft)).await;
-    let now_ms = lease.node.world.clock.wall_ms();
-    let text = format!("the state of {task} was lost: {why}");
-    let alert = coverage_degraded("platform".into(), now_ms, &task, text);
-    lease.report(deletions, alert_transaction(&lease.node, &alert).into_iter().collect()).await
 }

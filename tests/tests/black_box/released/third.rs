@@ -5,8 +5,9 @@ mod changes;
 use super::expected::{Accounts, Log, Read, Tokens, compare, continues, had_contacts, nodes, search};
 use super::{Age, converge, names, start, start_from, start_with, stored, unpack, verify_audit_logs};
 use crate::backups::{back_up, done};
-use crate::bed::{Bed, holdfast};
+use crate::bed::{Bed, holdfast, until};
 use crate::client::Client;
+use crate::only_copies::edit;
 use crate::restores::restore;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -54,6 +55,34 @@ struct Recording {
     r#in: Vec<String>,
     size: usize,
     sha256: String,
+}
+
+pub async fn audits_changed_rules() {
+    for is_removed in [false, true] {
+        let bed = start_with(RELEASE, |bed| {
+for name in names(bed) {
+if is_removed {
+edit(&bed.config(&name), "\nrule_pack = true", "");
+edit(&bed.config(&name), "\n[detection.blocks]", "\n[detection]\nrules = '../../rules'\n[detection.blocks]");
+let rule = "{title: One, name: ssh_brute_force, logsource: {product: x}, detection: {s: {a: b}, condition: s}}";
+fs::create_dir_all(bed.path("rules")).and_then(|()| fs::write(bed.path("rules/one.yml"), rule)).unwrap();
+}
+bed.spawn(&name, &[]);
+}
+}).await;
+        let mut expected = expected();
+        let sam = bed.client("us-1").with(&expected.accounts.tokens(&bed, &expected.reads).await["sam"]);
+        let has = async |action: &str, text: &str| {
+            sam.get(&format!("/v1/audit/entries?action={action}")).await.is(200).json().to_string().contains(text)
+        };
+        until("the shard has the new rules", async || {
+            let status = sam.get("/v1/detection").await.is(200).json();
+            (status["shards"][0]["report"]["has_same_rules"] == true).then_some(())
+        })
+        .await;
+        assert!(has("config.update", "correlations").await);
+        assert_eq!(has("rule.disable", "rules/*").await, is_removed);
+    }
 }
 
 pub async fn opens_whole_and_comes_back() {

@@ -1,0 +1,143 @@
+//! Takes over a shard: restores the state of its last report, and audits the rules that have changed since.
+
+use super::{CURSOR, Cursor, Runner, Shard};
+use crate::detection::examples::ExamplePublisher;
+use crate::detection::gauge::Gauges;
+use crate::detection::record::alert_transaction;
+use crate::detection::replay::Replay;
+use crate::detection::reprocess::Reprocessor;
+use crate::detection::rollout::Rollouts;
+use crate::detection::rollout::memo::{MEMO, Memo};
+use crate::detection::segments::{LOOSE, SEGMENT, Segments};
+use crate::detection::status::{STATUS, Status, StatusPublisher};
+use crate::ingest::follower::Follower;
+use crate::ingest::streams;
+use crate::rules::snapshot::RuleSnapshot;
+use detection::engine::{Detector, Options, coverage_degraded};
+use detection::rules::RuleSet;
+use machine::command::{Command, Row};
+use machine::draft::AuditDraft;
+use model::codec::decode;
+use replica::audit_log::record::draft;
+use replica::leases::handle::{LeaseHandle, LeaseLost, certainly};
+use std::sync::Arc;
+
+impl Runner {
+    /// Restores the state of the last report. Also returns the shard's share of the rules.
+    pub(super) async fn restore(
+        mut lease: LeaseHandle,
+        shard: &Shard,
+        snapshot: &RuleSnapshot,
+    ) -> Result<(Self, Arc<RuleSet>), LeaseLost> {
+        let has_match_records = streams::has_match_records(&lease.node);
+        let (all, share) = (&*snapshot.rules, |rules: &RuleSet| shard.own(rules, has_match_records));
+        let memo: Option<Memo> = lease.stored(MEMO).await.pop().and_then(|(_, row)| decode(&row).ok());
+        let (own, earlier) =
+            (share(all), if let Some(memo) = &memo { memo.active(snapshot, share).await } else { None });
+        let mut rollouts = Rollouts::new(earlier.unwrap_or_else(|| Arc::clone(&own)), shard.limits.clone());
+        rollouts.version = memo.as_ref().map_or(0, |memo| memo.version);
+        let (detector, segments, cursor) = restore(&mut lease, rollouts.active()).await?;
+        let (late, unreadable) = Reprocessor::restore(&lease).await;
+        if unreadable > 0 {
+            lease.degraded(format!("{unreadable} spans of late events cannot be read")).await;
+        }
+        let replay = Replay::restore(&lease, !cursor.next.is_empty()).await;
+        let gauges = Gauges::new(Arc::clone(&lease.node), shard.number);
+        let mut runner = Self {
+            memo: memo.clone(),
+            follower: Follower::new(Arc::clone(&lease.node)),
+            lease,
+            addresses: shard.addresses.clone(),
+            detector,
+            segments,
+            cursor,
+            rollouts,
+            late,
+            replay,
+            gauges,
+            publisher: StatusPublisher::default(),
+            examples: ExamplePublisher::default(),
+            known: all.identity(),
+            has_match_records,
+            read_ms: 0,
+            reported_ms: 0,
+            reported_matches: 0,
+            is_dirty: false,
+        };
+        runner.propose(runner.lease.node.world.clock.wall_ms(), &own, snapshot);
+        if let Some(memo) = memo {
+            if !memo.held.is_empty() {
+                runner.rollouts.resume(&memo.held);
+            }
+            runner.record_disabled_for(&memo.disabled, &memo.assignments, runner.detector.rules()).await;
+            // Files may have changed while the nodes were down, or differ between them.
+            if snapshot.stored.is_none() && memo.known != runner.known {
+                let draft =
+                    draft(&runner.lease.node, audit::Action::ConfigUpdate, format!("rules/{}", runner.lease.task()));
+                certainly(&runner.lease.node, &Command::Audit(draft)).await;
+                runner.record_disabled(&memo.detecting - &(&all.detecting() | &own.detecting())).await;
+            }
+        } else {
+            runner.record_upgrade().await;
+        }
+        Ok((runner, own))
+    }
+
+    /// Audits rules that have changed with an upgrade. Earlier releases stored no memo, only their identity and number.
+    async fn record_upgrade(&self) {
+        let before = self.lease.stored(STATUS).await.pop().and_then(|(_, row)| Status::read(&row));
+        let Some(before) = before.filter(|before| before.known != Some(self.known)) else { return };
+        let (node, now) = (&self.lease.node, Status::default().with_counts(&self.detector));
+        let describe =
+            |of: &Status| Some(serde_json::json!({"rules": of.rules, "correlations": of.correlations}).to_string());
+        let draft = draft(node, audit::Action::ConfigUpdate, format!("rules/{}", self.lease.task()));
+        certainly(node, &Command::Audit(AuditDraft { values: Some((describe(&before), describe(&now))), ..draft }))
+            .await;
+        if now.rules < before.rules || now.correlations < before.correlations {
+            self.record_disabled(["*".into()].into()).await;
+        }
+    }
+}
+
+/// Restores the detector from its stored state, with the positions that belong to it.
+async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detector, Segments, Cursor), LeaseLost> {
+    let (mut segments, rows) = Segments::restore(lease.stored(LOOSE).await, lease.stored(SEGMENT).await);
+    let cursor = lease.stored(CURSOR).await.pop().map(|(_, row)| decode::<Cursor>(&row)).transpose();
+    let deletions: Vec<Row> = rows.iter().map(|(key, _)| (key.clone(), None)).collect();
+    let (why, cursor) = match (Detector::restore(Arc::clone(rules), Options::default(), rows), cursor) {
+        (Ok((detector, restored)), Ok(cursor)) => {
+            tracing::info!(
+                task = lease.task(),
+                carried = restored.carried,
+                keys = restored.keys,
+                dropped = restored.dropped,
+                "restored"
+            );
+            if segments.is_damaged() {
+                lease.degraded(format!("a part of the state of {} cannot be read", lease.task())).await;
+            }
+            return Ok((detector, segments, cursor.unwrap_or_default()));
+        }
+        (Err(error), Ok(cursor)) => (error.to_string(), cursor),
+        // Without the positions the state is useless, since its events would count twice. The detector starts without
+        // state from the first event, and finds the same alerts. These are stored only once.
+        (_, Err(error)) => (error.to_string(), None),
+    };
+    discard_state(lease, segments.store(deletions, false), why).await?;
+    Ok((Detector::new(Arc::clone(rules), Options::default()), segments, cursor.unwrap_or_default()))
+}
+
+/// Deletes a state that cannot be read, and reports the loss. Detecting without it is better than not at all.
+async fn discard_state(lease: &mut LeaseHandle, deletions: Vec<Row>, why: String) -> Result<(), LeaseLost> {
+    tracing::error!(task = lease.task(), why, "the state of a shard was lost");
+    let task = lease.task().to_owned();
+    let draft = AuditDraft {
+        refused: Some(why.clone()),
+        ..draft(&lease.node, audit::Action::DetectionStateLost, task.clone())
+    };
+    certainly(&lease.node, &Command::Audit(draft)).await;
+    let now_ms = lease.node.world.clock.wall_ms();
+    let text = format!("the state of {task} was lost: {why}");
+    let alert = coverage_degraded("platform".into(), now_ms, &task, text);
+    lease.report(deletions, alert_transaction(&lease.node, &alert).into_iter().collect()).await
+}
