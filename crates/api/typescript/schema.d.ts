@@ -6222,13 +6222,13 @@ export interface components {
             items: components["schemas"]["LogItem"][];
             /** @description The log. */
             kind: components["schemas"]["LogKind"];
-            /** @description Whether entries from before `from_ms` that were written late may be in no review: after an upgrade or a restore. */
-            may_miss_late_entries?: boolean;
             /**
              * Format: int64
              * @description The number of further items; a lower bound from 500 on. If there are some, see `signable_until_ms`.
              */
             others: number;
+            /** @description Whether the end of the last period counts again, so that no late entry is missed: after an upgrade or a restore. */
+            overlaps?: boolean;
             /**
              * Format: int64
              * @description The share of the period that is read, while `cut` is true.

@@ -62,11 +62,7 @@ async fn summary(client: &Client, path: &str, mut until_ms: Option<u64>) -> Resu
 }
 
 fn describe(review: LogReview) -> String {
-    let late = when(
-        review.may_miss_late_entries,
-        "\nAfter an upgrade or a restore, entries that were written after their period was signed may be in no review: \
-         read the end of the last period with `holdfast audit list`.",
-    );
+    let late = when(review.overlaps, "\nAfter an upgrade or a restore, the end of the last period counts again.");
     let LogReview { kind, region, from_ms, until_ms, due_ms, items, others, cut, hash, .. } = review;
     let row = |(number, item): (usize, LogItem)| {
         cells![number, item.user, item.address.or(item.table), item.count, item.changes, time(item.last_ms)]

@@ -57,7 +57,8 @@ impl Workflow {
         let settled_ms = now_ms.saturating_sub(SETTLED_MS);
         let (control, log) = (self.node.control(), (who.session.tenant(), kind_of(kind), self.node.region.id));
         let last_ms = control.access.reviewed_until(log.0, log.1, log.2);
-        let last = control.access.marks.get(&log).cloned().unwrap_or_default();
+        let has_last = control.edition >= since::REVIEW_MARKS && control.access.reviewed.contains_key(&log);
+        let last = has_last.then(|| control.access.marks.get(&log).cloned().unwrap_or_default());
         if until_ms.is_some_and(|until_ms| until_ms > settled_ms || until_ms <= last_ms) {
             return Err(Problem::invalid("until_ms", "must be after the last review, and at least two seconds ago"));
         }
@@ -66,7 +67,7 @@ impl Workflow {
         // A tenant's auditor sees the entries of its own tenant; the platform's auditor sees all.
         let tenant = (who.session.tenant() != TenantId::PLATFORM)
             .then(|| self.node.tenant_name(who.session.tenant()).unwrap_or_default());
-        let (Report { items, others, read_percent, signable_until_ms, lacks_mark }, marks) =
+        let (Report { items, others, read_percent, signable_until_ms, overlaps }, marks) =
             self.read_period(Selection { kind: kind_of(kind), tenant, period: last_ms..until_ms }, last).await?;
         // A period of one millisecond cannot be shortened.
         let signable_until_ms = signable_until_ms.filter(|shorter_ms| *shorter_ms < until_ms);
@@ -89,7 +90,7 @@ impl Workflow {
             cut,
             read_percent,
             signable_until_ms,
-            may_miss_late_entries: lacks_mark && control.access.reviewed.contains_key(&log),
+            overlaps,
             hash,
         };
         Ok((review, marks))
@@ -97,7 +98,11 @@ impl Workflow {
 
     /// Continues the scan of a period until its end, or for [`READ_TIME_MAX`]. Each step runs at a low priority, and
     /// takes its turn with the pages of the audit log.
-    async fn read_period(&self, selection: Selection, last: Arc<ReviewMarks>) -> ApiResult<(Report, ReviewMarks)> {
+    async fn read_period(
+        &self,
+        selection: Selection,
+        last: Option<Arc<ReviewMarks>>,
+    ) -> ApiResult<(Report, ReviewMarks)> {
         let (scan, world) = (self.scans.of(selection), &self.node.world);
         let deadline = world.clock.monotonic() + READ_TIME_MAX;
         scan.lock().await.follow(last, world.clock.wall_ms());
@@ -153,7 +158,7 @@ impl Workflow {
         let objections = request.decisions.iter().filter(|decision| !decision.fine).count();
         let values = serde_json::json!({"from_ms": review.from_ms, "until_ms": review.until_ms,
             "items": review.items, "others": review.others, "decisions": request.decisions,
-            "may_miss_late_entries": review.may_miss_late_entries});
+            "overlaps": review.overlaps});
         let draft = AuditDraft {
             resource: Some(format!("logs/{}", kind_of(kind).name())),
             fields: vec![format!("sha256:{}", review.hash)],

@@ -35,8 +35,8 @@ pub(super) struct Scans(Mutex<Vec<(Selection, Arc<AsyncMutex<Scan>>)>>);
 
 pub(super) struct Scan {
     summary: Summary,
-    /// The marks of the last review.
-    last: Arc<ReviewMarks>,
+    /// The marks of the last review; `None` without one, or while the cluster cannot store marks.
+    last: Option<Arc<ReviewMarks>>,
     logs: Vec<(LogReader, Cursor)>,
     /// The number of entries that were read.
     read: u64,
@@ -50,6 +50,8 @@ struct Cursor {
     first_new: Option<u64>,
     /// The first entry that was read and is left to a later review.
     first_left: Option<u64>,
+    /// Whether the scan began before its period, for lack of a mark.
+    overlaps: bool,
 }
 
 /// The result of a scan so far.
@@ -60,8 +62,8 @@ pub(super) struct Report {
     pub read_percent: Option<u64>,
     /// See [`Summary::signable_until_ms`]. It is known only at the end.
     pub signable_until_ms: Option<u64>,
-    /// Whether a log has no mark that fits it, so that its late entries cannot be told from reviewed ones.
-    pub lacks_mark: bool,
+    /// Whether the end of the last period counts again.
+    pub overlaps: bool,
 }
 
 impl Scans {
@@ -85,11 +87,11 @@ impl Scans {
 
 impl Scan {
     fn new(selection: Selection) -> Self {
-        Self { summary: Summary::new(selection), last: Arc::default(), logs: Vec::new(), read: 0 }
+        Self { summary: Summary::new(selection), last: None, logs: Vec::new(), read: 0 }
     }
 
     /// Sets the marks of the last review and the present time. Call it before [`Self::seek`].
-    pub fn follow(&mut self, last: Arc<ReviewMarks>, now_ms: u64) {
+    pub fn follow(&mut self, last: Option<Arc<ReviewMarks>>, now_ms: u64) {
         self.last = last;
         self.summary.future_ms = now_ms.saturating_add(OUT_OF_ORDER_MS);
     }
@@ -105,16 +107,27 @@ impl Scan {
         Ok(marks)
     }
 
-    /// Begins at the last review's mark. Without one that fits the log, only the times of the entries decide.
+    /// Begins at the last review's mark. Without one that fits the log, late entries cannot be told from reviewed ones,
+    /// so the end of the last period counts again.
     async fn begin(&self, reader: &LogReader) -> io::Result<Cursor> {
-        let (start, first_new) = match self.last.get(&reader.name) {
+        let at = |start, first_new| Cursor { unread: start..start, first_new, first_left: None, overlaps: false };
+        let by_time = start_of(reader, self.summary.period().start);
+        let Some(last) = &self.last else { return Ok(at(by_time.await?, None)) };
+        Ok(match last.get(&reader.name) {
             Some(mark) if mark.end <= reader.size && root_of(reader, mark.end).await? == mark.root => {
-                (mark.next, Some(mark.end))
+                at(mark.next, Some(mark.end))
             }
-            None if !self.last.is_empty() => (0, Some(0)),
-            _ => (start_of(reader, self.summary.period().start).await?, None),
-        };
-        Ok(Cursor { unread: start..start, first_new, first_left: None })
+            None if !last.is_empty() => at(0, Some(0)),
+            _ => {
+                // In a quiet log, late entries are the last ones before the period, however old they are.
+                let last_ms = match by_time.await?.checked_sub(1) {
+                    Some(index) => reader.time_ms(index).await?,
+                    None => None,
+                };
+                let start = start_of(reader, last_ms.unwrap_or(0)).await?;
+                Cursor { overlaps: true, ..at(start, Some(start)) }
+            }
+        })
     }
 
     /// Finds the entries of the period that are still to be read, in the logs as they are now.
@@ -137,7 +150,7 @@ impl Scan {
     /// Reads the next [`STEP_ENTRIES`] entries at most.
     pub async fn step(&mut self) -> io::Result<Report> {
         let (until_ms, read_max) = (self.summary.period().end, self.read + STEP_ENTRIES);
-        for (reader, Cursor { unread, first_new, first_left }) in &mut self.logs {
+        for (reader, Cursor { unread, first_new, first_left, .. }) in &mut self.logs {
             while unread.start < unread.end && self.read < read_max {
                 let count = (unread.end - unread.start).min(CHUNK_ENTRIES).min(read_max - self.read);
                 let leaves = reader.leaves(unread.start, count as usize).await?;
@@ -168,8 +181,8 @@ impl Scan {
         let (items, others) = self.summary.items();
         let read_percent = (left > 0).then(|| self.read * 100 / (self.read + left));
         let signable_until_ms = self.summary.signable_until_ms().filter(|_| left == 0);
-        let lacks_mark = self.logs.iter().any(|(_, cursor)| cursor.first_new.is_none());
-        Report { items, others, read_percent, signable_until_ms, lacks_mark }
+        let overlaps = self.logs.iter().any(|(_, cursor)| cursor.overlaps);
+        Report { items, others, read_percent, signable_until_ms, overlaps }
     }
 }
 
@@ -349,6 +362,19 @@ mod tests {
         let mut scan = Scan::new(selection("acme", 0..190));
         assert_eq!(total(&finish(&mut scan, &log, 200)), 190);
         assert_eq!(total(&finish(&mut scan, &log, 210)), 191);
+    }
+
+    #[test]
+    fn without_a_mark_late_entries_are_found_in_a_busy_log_and_in_a_quiet_one() {
+        let busy = Generated::new(|index| if index == 50_005 { (7, 1) } else { (index * EVERY_MS, 0) });
+        let quiet = Generated::new(|index| (index * EVERY_MS, u64::from(index == 19_990)));
+        for (log, size) in [(busy, 60_000), (quiet, 20_000)] {
+            let mut scan = Scan::new(selection("acme", 50_000..51_000));
+            scan.follow(Some(Arc::default()), u64::MAX);
+            let report = finish(&mut scan, &log, size);
+            assert!(report.overlaps && report.items.iter().any(|item| item.user.as_deref() == Some("u1")));
+            assert!(total(&report) < 3 * MARGIN);
+        }
     }
 
     #[test]

@@ -38,9 +38,9 @@ pub struct LogReview {
     /// The end of the longest period that can be signed, if this one has too many items. Review that period first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signable_until_ms: Option<u64>,
-    /// Whether entries from before `from_ms` that were written late may be in no review: after an upgrade or a restore.
+    /// Whether the end of the last period counts again, so that no late entry is missed: after an upgrade or a restore.
     #[serde(default)]
-    pub may_miss_late_entries: bool,
+    pub overlaps: bool,
     /// The hash of all this, which a review signs.
     pub hash: String,
 }

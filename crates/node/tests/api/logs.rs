@@ -185,14 +185,14 @@ async fn a_tenants_auditor_is_told_why_only_the_platform_verifies_logs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_review_after_an_upgrade_or_a_restore_says_that_it_may_miss_late_entries() {
+async fn the_first_review_after_an_upgrade_or_a_restore_overlaps_the_last() {
     let carol = Client::start("carol").await;
     let sign = async || {
         tokio::time::sleep(Duration::from_secs(5)).await;
         let review = carol.get(FAILED_LOGINS).await.json();
         let request = json!({"until_ms": review["until_ms"], "hash": review["hash"], "decisions": []});
         assert_eq!(carol.post(FAILED_LOGINS, request).await.status, 200);
-        review["may_miss_late_entries"].clone()
+        review["overlaps"].clone()
     };
     assert_eq!(sign().await, false);
     let log = (model::TenantId::PLATFORM, identity::access::LogKind::FailedLogins, carol.node.region.id);
@@ -205,4 +205,13 @@ async fn the_first_review_after_an_upgrade_or_a_restore_says_that_it_may_miss_la
         assert_eq!(sign().await, true);
         assert_eq!(sign().await, false);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deliveries_are_refused_while_their_counts_are_being_stored() {
+    let carol = Client::start("carol").await;
+    let flushing = carol.node.pause_ledger().await;
+    assert_eq!(carol.get("/v1/deliveries").await.status, 503);
+    drop(flushing);
+    assert_eq!(carol.get("/v1/deliveries").await.status, 200);
 }

@@ -2211,12 +2211,12 @@ class LogReview(TypedDict):
     """The items, the most frequent first: at most 500."""
     kind: LogKind
     """The log."""
-    may_miss_late_entries: NotRequired[bool]
-    """Whether entries from before `from_ms` that were written late may be in no review: after an upgrade or a
-    restore.
-    """
     others: int
     """The number of further items; a lower bound from 500 on. If there are some, see `signable_until_ms`."""
+    overlaps: NotRequired[bool]
+    """Whether the end of the last period counts again, so that no late entry is missed: after an upgrade or a
+    restore.
+    """
     read_percent: NotRequired[int | None]
     """The share of the period that is read, while `cut` is true."""
     region: str

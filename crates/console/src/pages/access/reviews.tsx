@@ -105,11 +105,8 @@ function LogReview(path: { kind: Schema<"LogKind"> }) {
               The list is incomplete: review a shorter period with <code>holdfast access logs</code>.
             </p>
           )}
-          {review.may_miss_late_entries && (
-            <p class="notice">
-              After an upgrade or a restore, entries that were written after their period was signed may be in no
-              review: read the end of the last period in the <a href={link("audit")}>audit log</a>.
-            </p>
+          {review.overlaps && (
+            <p class="notice">After an upgrade or a restore, the end of the last period counts again.</p>
           )}
           <Table columns={["User", "Address or table", "Times", "Changes", "Last", "Finding (raises an alert)"]}>
             {review.items.map((item, index) => (
