@@ -34,6 +34,8 @@ const PEERS_MAX: usize = 8;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The local clock is used while it is this close to the agreed time. Two such clocks are within the allowed skew.
 const TOLERANCE_MS: u64 = SKEW_MS_MAX / 2;
+/// The longest round trip that distance explains. Half of it is below [`TOLERANCE_MS`].
+const ROUND_TRIP_MS: i64 = 300;
 /// The content of the request. No other request to [`Service::Status`] has the same content.
 const REQUEST: &str = "What time is it, and which edition do you read?";
 /// The request of nodes of the second edition, which cannot decode a response that names a later one.
@@ -189,20 +191,31 @@ impl Clocks {
         }
     }
 
-    /// Returns a node's response with the local monotonic time that it refers to: the middle of the round trip.
+    /// Returns a node's response with the local monotonic time that it refers to.
     async fn poll(&self, world: &World, node: NodeId) -> Option<(NodeId, i64, Reading)> {
         for request in [REQUEST, REQUEST_OF_SECOND_EDITION] {
             let before_ms = self.monotonic_ms();
             match world.link.call(node, Service::Status, encode(request).into(), RESPONSE_TIMEOUT).await {
                 Err(LinkError::Refused(_)) => {}
                 response => {
-                    let reading = decode(&response.ok()?).ok()?;
-                    return Some((node, i64::midpoint(before_ms, self.monotonic_ms()), reading));
+                    let reading: Reading = decode(&response.ok()?).ok()?;
+                    return Some((node, self.read_at_ms(before_ms, reading.wall_ms), reading));
                 }
             }
         }
         self.mark_downgraded(node);
         None
+    }
+
+    /// Returns the monotonic time at which a peer has read its clock: the middle of the round trip that ends now.
+    ///
+    /// A slow one has usually waited on one way only, such as for its connection. That delay must not pass for a wrong
+    /// clock, or this node would date its writes wrongly, and a restore would leave them out.
+    fn read_at_ms(&self, sent_ms: i64, wall_ms: u64) -> i64 {
+        let now_ms = self.monotonic_ms();
+        let (middle_ms, doubt_ms) = (i64::midpoint(sent_ms, now_ms), (now_ms - sent_ms - ROUND_TRIP_MS).max(0) / 2);
+        let if_equal_ms = now_ms.saturating_add(signed(wall_ms) - signed(self.wall_ms()));
+        if_equal_ms.clamp(middle_ms - doubt_ms, middle_ms + doubt_ms)
     }
 
     /// Polls the other nodes until the node stops.
@@ -361,5 +374,19 @@ mod tests {
             decode::<(u64, Option<u64>, Edition)>(&clocks.answer(&encode(REQUEST_OF_SECOND_EDITION)).unwrap());
         assert_eq!(of_second, Ok((0, None, Edition::Second)));
         assert!([&b""[..], b"\x01\x00\x00", b"\x01\x03abc"].iter().all(|other| clocks.answer(other).is_none()));
+    }
+
+    #[test]
+    fn a_slow_response_does_not_make_a_clock_wrong() {
+        for (there_ms, back_ms, ahead_ms) in [(990, 1, 0), (1, 990, 0), (990, 1, 50), (140, 140, 260), (990, 1, 5_000)]
+        {
+            let own = Arc::new(ManualClock::default());
+            let clocks = Clocks::new(own.clone());
+            own.pass(there_ms);
+            let reading = Reading { wall_ms: own.wall_ms() + ahead_ms, agreed_ms: None, edition: 1 };
+            own.pass(back_ms);
+            clocks.update([2, 3].map(|id| (NodeId::new(id), clocks.read_at_ms(0, reading.wall_ms), reading)));
+            assert_eq!(clocks.wall_ms() == own.wall_ms(), ahead_ms <= TOLERANCE_MS, "{there_ms}, {ahead_ms}");
+        }
     }
 }
