@@ -30,7 +30,6 @@ use detection::rules::RuleSet;
 use machine::compat::since;
 use model::codec::{decode, encode};
 use pipeline::transform::enrich::Addresses;
-use read::Round;
 use replica::Node;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use replica::world::World;
@@ -178,10 +177,10 @@ impl Runner {
                 runner.publisher.invalidate();
             }
             runner.name_numbers();
-            let Round { count, has_more, gaps } = runner.read(&mut effects);
+            let round = runner.read(&mut effects);
             // All shards read the same logs, so only one reports gaps.
             if shard.number == 0 {
-                runner.record_gaps(gaps).await;
+                runner.record_gaps(round.gaps).await;
             }
             let now_ms = runner.lease.node.world.clock.wall_ms();
             if now_ms >= ticked_ms + TICK.as_millis() as u64 {
@@ -192,7 +191,7 @@ impl Runner {
                 runner.gauges.update(runner.detector.counts(), runner.late.waiting(), runner.rollouts.phase());
                 runner.publish_status(now_ms);
             }
-            runner.rollouts.observe(now_ms, count, &effects);
+            runner.rollouts.observe(now_ms, round.count, &effects);
             runner.collect_reprocessed(now_ms, &mut effects).await;
             // Alerts are stored at once; mere progress only after an interval, or after many matches.
             let is_due = runner.is_dirty && now_ms >= runner.reported_ms + REPORT_EVERY_MS;
@@ -213,11 +212,11 @@ impl Runner {
             runner.change_rules(now_ms, &mut effects).await?;
             let (addresses, active) = (runner.addresses.clone(), runner.rollouts.active());
             runner.late.start_next(&runner.lease.node, addresses, active, &runner.cursor.next);
-            if has_more {
+            if round.has_more {
                 tokio::task::yield_now().await;
                 continue;
             }
-            if count == 0 {
+            if round.count == 0 {
                 runner.wait().await;
             }
             runner.follower.gather(GATHER).await;
