@@ -5,7 +5,10 @@ use super::operator::{Operator, items, run};
 use crate::backups::{done, files, now};
 use crate::bed::{Bed, until};
 use crate::people::{self, Tenant, record};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -30,7 +33,10 @@ async fn of_five_nodes_one_dies_and_two_join() {
     for name in (0..TENANTS).map(|number| format!("t{number}")) {
         let agent = Tenant::create(&admin, &name).await.agent;
         for key in ["a", "b", "c", "d"] {
-            agent.put(&record(&name, key), json!({"fields": {"name": "x".repeat(50_000)}})).await.is(201);
+            agent
+                .put(&record(&name, key), json!({"fields": {"name": incompressible(&format!("{name}{key}"))}}))
+                .await
+                .is(201);
         }
         others.push((name, agent));
     }
@@ -56,6 +62,11 @@ async fn of_five_nodes_one_dies_and_two_join() {
         agent.get(&record(&name, "d")).await.is(200);
     }
     operator.finish();
+}
+
+/// Returns 50 kB. Sizes are estimated with one ratio of compression for each group, which a repeated letter distorts.
+fn incompressible(seed: &str) -> String {
+    (0..1_136).map(|number| STANDARD.encode(Sha256::digest(format!("{seed}{number}")))).collect()
 }
 
 /// Waits until so many nodes are active, with three copies of each group and like shares of records and leaders.
