@@ -2,9 +2,11 @@
 //! three and then five, two regions join, the tenants move, and the first region is removed.
 
 mod checks;
+mod flood;
 mod healing;
 mod load;
 pub mod operator;
+mod slow;
 
 use crate::backups::{IDENTITY, RECIPIENT};
 use crate::bed::{Bed, said, until};

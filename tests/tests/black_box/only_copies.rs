@@ -263,6 +263,37 @@ async fn the_moments_on_both_sides_of_a_hand_over_are_restored() {
 }
 
 #[tokio::test]
+async fn a_hand_over_is_backed_up_although_the_node_that_makes_backups_dies() {
+    let mut site = Site::on(backed_up("eu,us", "3").await, &["eu"]).await;
+    site.write("eu-1", "old").await;
+    back_up(&site.bed, &site.admin);
+    let maker = |bed: &Bed| {
+        let started = |node| {
+            let log = fs::read_to_string(bed.log(node)).unwrap();
+            // A line begins with its time.
+            log.lines().rfind(|line| line.contains(r#"starts a leased task","task":"backup"#)).map(str::to_owned)
+        };
+        ["eu-1", "eu-2", "eu-3"].into_iter().max_by_key(|node| started(*node)).unwrap()
+    };
+    done(&site.run("tenants move acme --regions us --yes --no-wait"));
+    let (app, mut written) = (site.app("eu-1"), 0);
+    until("eu takes no more writes", async || {
+        written += 1;
+        let put = app.put(&record("acme", &written.to_string()), json!({"fields": {"name": "late"}})).await;
+        (put.status != 201).then_some(())
+    })
+    .await;
+    let first = maker(&site.bed);
+    site.bed.kill(first);
+    until("another node takes over", async || (maker(&site.bed) != first).then_some(())).await;
+    site.bed.restart(first).await;
+    site.finish();
+    back_up(&site.bed, &site.admin);
+    let listed = done(&holdfast(&["backups", "list", "--config", &site.bed.config("eu-1")]));
+    assert!(!listed.contains("gap"), "{listed}");
+}
+
+#[tokio::test]
 async fn a_tenant_survives_the_loss_of_its_new_region_just_after_the_move() {
     let mut site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
     site.write("eu-1", "old").await;

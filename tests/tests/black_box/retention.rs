@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 const TABLES: &str = "/v1/tenants/acme/tables";
 
-async fn retain(admin: &Client, changes: Value) -> Value {
+pub async fn retain(admin: &Client, changes: Value) -> Value {
     admin.ask(Method::PATCH, "/v1/retention").json(&changes).send().await.is(200).json()
 }
 

@@ -4,6 +4,8 @@ use crate::bed::{Bed, until};
 use crate::growth::operator::free_addresses;
 use crate::only_copies::{BUCKET, Site, edit};
 use crate::people::record;
+use crate::retention::retain;
+use reqwest::Method;
 use serde_json::json;
 use std::fs;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -19,6 +21,7 @@ const PER_BYTE: Duration = Duration::from_micros(1);
 /// The length of the router's queue. Packets beyond it are lost.
 const QUEUE: Duration = Duration::from_millis(150);
 const RECORDS: usize = 50;
+const CHANGES: &str = "/v1/tenants/acme/tables/contacts/changes?wait=0";
 
 /// Returns the address of a slow path to a node, for one peer.
 async fn slow_path(target: SocketAddr) -> SocketAddr {
@@ -62,9 +65,9 @@ async fn start_far_away(bed: &mut Bed, name: &str) {
     bed.spawn(name, &[]);
 }
 
-async fn write_megabytes(site: &Site) {
+async fn write_megabytes(site: &Site, records: usize) {
     let app = site.app("eu-1");
-    for key in 0..RECORDS {
+    for key in 0..records {
         // Text that cannot be compressed away.
         let hash = |index| BuildHasherDefault::<DefaultHasher>::default().hash_one((key, index));
         let name: String = (0..3_000).map(|index| format!("{:016x}", hash(index))).collect();
@@ -84,7 +87,7 @@ async fn a_follower_is_ready_once_it_has_caught_up_and_only_then_may_another_nod
     };
     assert_eq!(says(&site.bed, "eu-3", "/stoppable", "stoppable").await, 200);
     site.bed.stop("eu-3").await;
-    write_megabytes(&site).await;
+    write_megabytes(&site, RECORDS).await;
     assert!(site.bed.is_ready("eu-1").await && site.bed.is_ready("eu-2").await);
 
     start_far_away(&mut site.bed, "eu-3").await;
@@ -99,7 +102,7 @@ async fn a_region_gets_the_records_and_recordings_that_it_has_missed() {
     let mut site = Site::on(Bed::start("eu,us", "1").await, &["eu", "us"]).await;
     site.write("us-1", "first").await;
     site.bed.kill("us-1");
-    write_megabytes(&site).await;
+    write_megabytes(&site, RECORDS).await;
     for name in 0..6 {
         let upload = json!({"name": name.to_string(), "content": "UklG".repeat(200_000)});
         site.app("eu-1").post(&format!("{BUCKET}/recordings"), upload).await.is(201);
@@ -109,4 +112,37 @@ async fn a_region_gets_the_records_and_recordings_that_it_has_missed() {
     site.bed.ready("us-1").await;
     until("us has all files", async || (site.recordings("us-1").len() == 8).then_some(())).await;
     site.has("us-1", "last").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_outlasts_the_retention_of_changes_is_fetched_once() {
+    let mut site = Site::on(Bed::start("eu,us", "1").await, &["eu", "us"]).await;
+    retain(&site.admin, json!({"logs": {"changes": 1, "missing-changes": 2}})).await;
+    site.write("us-1", "first").await;
+    site.bed.kill("us-1");
+    let app = site.app("eu-1");
+    let put = async |key: String| app.put(&record("acme", &key), json!({"fields": {"name": key}})).await.is(201);
+    let missed = put("missed".into()).await.header("holdfast-session").to_owned();
+    write_megabytes(&site, 3 * RECORDS).await;
+    let follow = || app.ask(Method::GET, CHANGES).header("holdfast-session", &missed).send();
+    until("changes are purged", async || (follow().await.kind() == "changes-gone").then_some(())).await;
+
+    start_far_away(&mut site.bed, "us-1").await;
+    let partition = format!(r#""partition":"{}""#, model::TenantId::new(1).partition(site.bed.cluster.partitions));
+    let logged = |text: &str| {
+        let log = fs::read_to_string(site.bed.log("us-1")).unwrap();
+        log.lines().filter(|line| line.contains(text) && line.contains(&partition)).count()
+    };
+    until("the snapshot begins", async || (logged("fetching a snapshot") > 0).then_some(())).await;
+    let mut written = 0;
+    until("the snapshot ends", async || {
+        written += 1;
+        put(format!("meanwhile-{written}")).await;
+        (logged("the snapshot is merged") > 0).then_some(())
+    })
+    .await;
+    site.write("eu-1", "last").await;
+    site.has("us-1", "last").await;
+    site.app("us-1").get(&record("acme", "meanwhile-1")).await.is(200);
+    assert_eq!(logged("fetching a snapshot"), 1);
 }

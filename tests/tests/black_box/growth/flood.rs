@@ -1,0 +1,51 @@
+//! A partition moves while its tenant writes as fast as it can.
+
+use crate::backups::done;
+use crate::bed::Bed;
+use crate::only_copies::Site;
+use crate::people::record;
+use futures::future::join_all;
+use serde_json::json;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+/// One write of each is several times the batch of a move.
+const WRITERS: usize = 32;
+const VALUE_BYTES: usize = 50_000;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_moves_under_a_flood_of_large_writes_and_none_fails() {
+    let site = Site::on(Bed::start_with(&["--regions", "eu", "--nodes", "1", "--groups", "3"]).await, &["eu"]).await;
+    let move_to = |offset| {
+        let group = (site.bed.cluster.home().get() + offset) % 3;
+        done(&site.run(&format!("cluster move-partition acme --group {group} --yes --no-wait")));
+        site.finish();
+    };
+    move_to(1);
+    site.write("eu-1", "first").await;
+    let (ends, body) = (Arc::new(AtomicBool::new(false)), json!({"fields": {"name": "x".repeat(VALUE_BYTES)}}));
+    for key in 0..100 {
+        site.app("eu-1").put(&record("acme", &key.to_string()), body.clone()).await.is(201);
+    }
+    let write = |writer| {
+        let (app, ends, body, mut paths) = (site.app("eu-1"), Arc::clone(&ends), body.clone(), Vec::new());
+        tokio::spawn(async move {
+            while !ends.load(Relaxed) {
+                let path = record("acme", &format!("{writer}-{}", paths.len()));
+                app.put(&path, body.clone()).await.is(201);
+                paths.push(path);
+            }
+            paths
+        })
+    };
+    let writers: Vec<_> = (0..WRITERS).map(write).collect();
+    move_to(2);
+    ends.store(true, Relaxed);
+    let app = site.app("eu-1");
+    for paths in join_all(writers).await.into_iter().map(Result::unwrap) {
+        assert!(!paths.is_empty());
+        for path in paths {
+            assert!(app.get(&path).await.is(200).json()["fields"] == body["fields"], "{path}");
+        }
+    }
+}
