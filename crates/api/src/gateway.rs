@@ -39,7 +39,7 @@ pub trait Gateway: Send + Sync + 'static {
         None
     }
 
-    /// Returns the epoch of the topology. With 0, every node has every tenant, and the methods below are not called.
+    /// Returns the epoch of the topology. With 0, every node has every tenant, and only search jobs are routed.
     fn epoch(&self) -> u64 {
         0
     }
@@ -77,6 +77,11 @@ pub trait Gateway: Send + Sync + 'static {
     /// Sends a request to a node that has the tenant.
     async fn relay(&self, _tenant: &str, _request: &RelayedRequest) -> Result<RelayedResponse, RelayFailed> {
         Err(RelayFailed::NothingDone)
+    }
+
+    /// Sends a request for a search job to the region's other nodes, and returns the response of the one that has it.
+    async fn find_job(&self, _request: &RelayedRequest) -> Option<RelayedResponse> {
+        None
     }
 }
 

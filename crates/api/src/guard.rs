@@ -86,7 +86,8 @@ impl Service<Request> for Guarded {
         let early = guard.origins.preflight(request.method(), request.headers());
         let early = early.or_else(|| attach_caller(&guard, &mut request, &info).err().map(Problem::into_response));
         let early = early.or_else(|| (epoch > 0).then(|| refusal_while_closing(&guard, &request)).flatten());
-        let is_routed = epoch > 0 && relay::is_routed(request.uri().path());
+        let is_routed =
+            epoch > 0 && relay::is_routed(request.uri().path()) || crate::routing::is_job(request.uri().path());
         let is_step = request.headers().contains_key(crate::plan::HEADER);
         if early.is_none() && (is_routed || is_step) {
             let mut route = self.route.clone();

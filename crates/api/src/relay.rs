@@ -119,6 +119,13 @@ impl RelayedRequest {
     }
 }
 
+impl RelayedResponse {
+    /// Returns the HTTP status.
+    pub const fn status(&self) -> u16 {
+        self.status
+    }
+}
+
 impl IntoResponse for RelayedResponse {
     fn into_response(self) -> Response {
         let mut response = Response::new(Body::from(self.body));

@@ -12,7 +12,7 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use axum::routing::Route;
 use bytes::Bytes;
-use http::Method;
+use http::{Method, StatusCode};
 use std::time::Duration;
 use tower::Service;
 
@@ -30,6 +30,11 @@ fn tenant_of(path: &str) -> Option<String> {
     form_urlencoded::parse(name.as_bytes()).next().map(|(name, _)| name.into_owned())
 }
 
+/// A job stays on the node that began it, whichever one searches for the client later.
+pub(crate) fn is_job(path: &str) -> bool {
+    path.starts_with("/v1/events/jobs/")
+}
+
 /// Serves a request whose path [`crate::relay::is_routed`].
 pub(crate) async fn serve(gateway: &dyn Gateway, mut route: Route, request: Request) -> Response {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
@@ -44,7 +49,7 @@ pub(crate) async fn serve(gateway: &dyn Gateway, mut route: Route, request: Requ
     // Without a tenant the route refuses the request.
     let Some(tenant) = tenant.as_deref() else { return call(&mut route, request).await };
     if !is_read {
-        if matches!(gateway.place(tenant), Place::Here { may_move: false, .. }) {
+        if matches!(gateway.place(tenant), Place::Here { may_move: false, .. }) && !is_job(request.uri().path()) {
             return call(&mut route, request).await;
         }
         // Only those who have a session can make this node hold a body.
@@ -74,6 +79,10 @@ pub(crate) async fn serve(gateway: &dyn Gateway, mut route: Route, request: Requ
             }
         };
         match response {
+            Some(response) if !is_relayed && response.status() == StatusCode::NOT_FOUND && is_job(parts.uri.path()) => {
+                let request = RelayedRequest::of(caller.request, caller.address, &parts, body);
+                return gateway.find_job(&request).await.map_or(response, IntoResponse::into_response);
+            }
             Some(response) => return response,
             None if is_relayed || gateway.monotonic() >= deadline => break,
             None => tokio::time::sleep(RETRY_PAUSE).await,

@@ -143,7 +143,7 @@ impl api::Gateway for Gateway {
 
     fn place(&self, tenant: &str) -> Place {
         if tenant == api::relay::ARCHIVE {
-            return if self.search.relays() {
+            return if self.epoch() > 0 && self.search.relays() {
                 Place::Elsewhere
             } else {
                 Place::Here { version: (0, 0, 0), may_move: false }
@@ -174,6 +174,17 @@ impl api::Gateway for Gateway {
         }
         let tenant = self.node.control().tenant_ids.get(tenant).copied().ok_or(RelayFailed::NothingDone)?;
         crate::relay::send(&self.node, tenant, request).await
+    }
+
+    async fn find_job(&self, request: &RelayedRequest) -> Option<RelayedResponse> {
+        for other in self.search.other_searchers().await {
+            if let Ok(response) = crate::relay::send_to(&self.node, other, request).await
+                && matches!(response.status(), 200..300 | 403)
+            {
+                return Some(response);
+            }
+        }
+        None
     }
 }
 

@@ -100,6 +100,25 @@ async fn each_tenants_events_are_found_by_its_own_people_only() {
 }
 
 #[tokio::test]
+async fn every_node_finds_a_job_for_its_owner_only() {
+    let mut bed = Bed::start("eu", "3").await;
+    let first = people::first(&bed, &bed.client("eu-1")).await;
+    let mut analysts = Vec::new();
+    for name in ["pat", "sam"] {
+        analysts.push(person(&first, name, "platform", json!([{"role": "soc"}])).await);
+    }
+    let job = analysts[0].post("/v1/events/search", json!({"query": "user:pat"})).await.json();
+    let path = format!("/v1/events/jobs/{}", job["id"].as_str().unwrap());
+    let [owner, other] = [0, 1].map(|index| bed.client("eu-3").with(analysts[index].token.as_ref().unwrap()));
+    other.get(&path).await.problem(404, "not-found");
+    other.ask(Method::DELETE, &path).send().await.problem(404, "not-found");
+    assert_eq!(owner.get(&path).await.is(200).json()["question"], "user:pat");
+    bed.stop("eu-2").await;
+    owner.ask(Method::DELETE, &path).send().await.is(204);
+    analysts[0].get(&path).await.problem(404, "not-found");
+}
+
+#[tokio::test]
 async fn a_hunt_finds_the_alerts_that_were_raised_and_files_hold() {
     let mut bed = Bed::start_with(&["--regions", "eu", "--nodes", "1", "--rules", &rules()]).await;
     let anyone = bed.client("eu-1");

@@ -103,6 +103,15 @@ impl Search {
         None
     }
 
+    /// Returns the region's other nodes that respond and have an archive, and so may have jobs.
+    pub async fn other_searchers(&self) -> Vec<NodeId> {
+        let mut others = self.node.topology().nodes_in(self.node.region.id);
+        others.retain(|other| *other != self.node.local.id);
+        let calls: Vec<_> = others.iter().map(|other| self.node.call(*other, &Describe)).collect();
+        let found = others.into_iter().zip(join_all(calls).await);
+        found.filter_map(|(other, coverage)| matches!(coverage, Ok(Some(_))).then_some(other)).collect()
+    }
+
     /// Returns the keepers in an order that spreads the nodes over them.
     fn keepers(&self) -> Vec<NodeId> {
         let mut keepers = self.node.archive_keepers();
