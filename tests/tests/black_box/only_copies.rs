@@ -230,13 +230,8 @@ async fn a_moment_of_a_move_is_restored_with_the_writes_of_a_region_that_stays()
     }
 }
 
-#[tokio::test]
-async fn the_moments_on_both_sides_of_a_hand_over_are_restored() {
-    let mut site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
-    site.write("eu-1", "old").await;
-    back_up(&site.bed, &site.admin);
-    done(&site.run("tenants move acme --regions us --yes --no-wait"));
-    // The time after the last write but one is before the barrier.
+/// Returns the records that eu has taken, each with the time before its write. All those times precede the barrier.
+async fn write_until_handed_over(site: &Site) -> Vec<(String, String)> {
     let mut written = Vec::new();
     until("us has the tenant", async || {
         let (path, at) = (record("acme", &written.len().to_string()), now().await);
@@ -245,6 +240,16 @@ async fn the_moments_on_both_sides_of_a_hand_over_are_restored() {
         (status == 403).then_some(())
     })
     .await;
+    written
+}
+
+#[tokio::test]
+async fn the_moments_on_both_sides_of_a_hand_over_are_restored() {
+    let mut site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
+    site.write("eu-1", "old").await;
+    back_up(&site.bed, &site.admin);
+    done(&site.run("tenants move acme --regions us --yes --no-wait"));
+    let written = write_until_handed_over(&site).await;
     let after = now().await;
     site.finish();
     let ((_, before), earlier) = written.split_last().unwrap();
@@ -276,21 +281,24 @@ async fn a_hand_over_is_backed_up_although_the_node_that_makes_backups_dies() {
         ["eu-1", "eu-2", "eu-3"].into_iter().max_by_key(|node| started(*node)).unwrap()
     };
     done(&site.run("tenants move acme --regions us --yes --no-wait"));
-    let (app, mut written) = (site.app("eu-1"), 0);
-    until("eu takes no more writes", async || {
-        written += 1;
-        let put = app.put(&record("acme", &written.to_string()), json!({"fields": {"name": "late"}})).await;
-        (put.status != 201).then_some(())
-    })
-    .await;
+    let written = write_until_handed_over(&site).await;
     let first = maker(&site.bed);
     site.bed.kill(first);
     until("another node takes over", async || (maker(&site.bed) != first).then_some(())).await;
     site.bed.restart(first).await;
     site.finish();
-    back_up(&site.bed, &site.admin);
-    let listed = done(&holdfast(&["backups", "list", "--config", &site.bed.config("eu-1")]));
-    assert!(!listed.contains("gap"), "{listed}");
+    let ((_, before), earlier) = written.split_last().unwrap();
+    let nodes = ["eu-1", "eu-2", "eu-3", "us-1", "us-2", "us-3"];
+    site.lose(&nodes);
+    for node in ["eu-1", "us-1"] {
+        let said = done(&restore(&site.bed, node, &["--at", before]));
+        assert!(!said.contains("gap") && !said.contains("lacks"), "{node}: {said}");
+    }
+    start(&mut site.bed, &nodes).await;
+    site.has("eu-1", "old").await;
+    for (path, _) in earlier {
+        site.app("eu-1").get(path).await.is(200);
+    }
 }
 
 #[tokio::test]
