@@ -80,8 +80,9 @@ pub trait Gateway: Send + Sync + 'static {
     }
 
     /// Sends a request for a search job to the region's other nodes, and returns the response of the one that has it.
-    async fn find_job(&self, _request: &RelayedRequest) -> Option<RelayedResponse> {
-        None
+    /// Fails if one that may have it does not respond.
+    async fn find_job(&self, _request: &RelayedRequest) -> Result<Option<RelayedResponse>, RelayFailed> {
+        Ok(None)
     }
 }
 

@@ -81,7 +81,8 @@ pub(crate) async fn serve(gateway: &dyn Gateway, mut route: Route, request: Requ
         match response {
             Some(response) if !is_relayed && response.status() == StatusCode::NOT_FOUND && is_job(parts.uri.path()) => {
                 let request = RelayedRequest::of(caller.request, caller.address, &parts, body);
-                return gateway.find_job(&request).await.map_or(response, IntoResponse::into_response);
+                let Ok(found) = gateway.find_job(&request).await else { return job_unreachable().into_response() };
+                return found.map_or(response, IntoResponse::into_response);
             }
             Some(response) => return response,
             None if is_relayed || gateway.monotonic() >= deadline => break,
@@ -119,6 +120,11 @@ async fn serve_here(
 async fn call(route: &mut Route, request: Request) -> Response {
     let Ok(response) = route.call(request).await;
     response
+}
+
+fn job_unreachable() -> Problem {
+    let detail = "a node that may have this job does not respond; retry, or repeat the search";
+    Problem::unavailable(Unavailable::Timeout, detail, Duration::from_secs(1))
 }
 
 fn unknown() -> Problem {

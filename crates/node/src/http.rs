@@ -176,15 +176,16 @@ impl api::Gateway for Gateway {
         crate::relay::send(&self.node, tenant, request).await
     }
 
-    async fn find_job(&self, request: &RelayedRequest) -> Option<RelayedResponse> {
-        for other in self.search.other_searchers().await {
-            if let Ok(response) = crate::relay::send_to(&self.node, other, request).await
-                && matches!(response.status(), 200..300 | 403)
-            {
-                return Some(response);
+    async fn find_job(&self, request: &RelayedRequest) -> Result<Option<RelayedResponse>, RelayFailed> {
+        let (others, mut is_complete) = self.search.other_searchers().await;
+        for other in others {
+            match crate::relay::send_to(&self.node, other, request).await {
+                Ok(response) if matches!(response.status(), 200..300 | 403) => return Ok(Some(response)),
+                Ok(response) if response.status() == 404 => {}
+                _ => is_complete = false,
             }
         }
-        None
+        is_complete.then_some(None).ok_or(RelayFailed::Unknown)
     }
 }
 

@@ -115,7 +115,8 @@ async fn every_node_finds_a_job_for_its_owner_only() {
     assert_eq!(owner.get(&path).await.is(200).json()["question"], "user:pat");
     bed.stop("eu-2").await;
     owner.ask(Method::DELETE, &path).send().await.is(204);
-    analysts[0].get(&path).await.problem(404, "not-found");
+    let unknown = analysts[0].get(&path).await.is(503).json();
+    assert!(unknown["detail"].as_str().unwrap().contains("may have this job"), "{unknown:#}");
 }
 
 #[tokio::test]

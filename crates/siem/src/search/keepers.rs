@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use transport::Peer;
+use transport::{LinkError, Peer};
 
 /// Asks a node about its archive; `None` if it is disabled. A node that has yet to copy it refuses.
 #[derive(Serialize, Deserialize)]
@@ -103,13 +103,15 @@ impl Search {
         None
     }
 
-    /// Returns the region's other nodes that respond and have an archive, and so may have jobs.
-    pub async fn other_searchers(&self) -> Vec<NodeId> {
+    /// Returns the region's other nodes that have an archive, and so may have jobs, and whether all nodes respond.
+    pub async fn other_searchers(&self) -> (Vec<NodeId>, bool) {
         let mut others = self.node.topology().nodes_in(self.node.region.id);
         others.retain(|other| *other != self.node.local.id);
         let calls: Vec<_> = others.iter().map(|other| self.node.call(*other, &Describe)).collect();
-        let found = others.into_iter().zip(join_all(calls).await);
-        found.filter_map(|(other, coverage)| matches!(coverage, Ok(Some(_))).then_some(other)).collect()
+        let results = join_all(calls).await;
+        let is_complete = results.iter().all(|result| matches!(result, Ok(_) | Err(LinkError::Refused(_))));
+        let found = others.into_iter().zip(results).filter(|(_, coverage)| matches!(coverage, Ok(Some(_))));
+        (found.map(|(other, _)| other).collect(), is_complete)
     }
 
     /// Returns the keepers in an order that spreads the nodes over them.
