@@ -113,6 +113,8 @@ pub struct DataMachine {
     pub(super) applying: AtomicU64,
     /// See [`consensus::Machine::last_change`]; 0 until the first entry after a start or a snapshot is applied.
     pub(super) last_change: AtomicU64,
+    /// See [`DataMachine::erased_bytes`].
+    pub(super) erased_bytes: AtomicU64,
     defect: Planted,
     pub(super) sizes: Sizes,
 }
@@ -177,6 +179,7 @@ impl DataMachine {
             platform_changed: watch::Sender::new(()),
             applying: AtomicU64::new(0),
             last_change: AtomicU64::new(0),
+            erased_bytes: AtomicU64::new(0),
             defect: Planted::NONE,
             sizes: Sizes::default(),
         })

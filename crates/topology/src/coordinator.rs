@@ -248,7 +248,7 @@ pub(crate) async fn run(manager: &Manager) {
         };
         let before_bytes =
             std::mem::replace(&mut copied_bytes, copied.poll(node, if is_busy { &waiting } else { &[] }).await);
-        waiting.extend((copied_bytes > 0).then(|| format!("{} copied so far", size(copied_bytes))));
+        waiting.extend((copied_bytes > 0).then(|| format!("{} done so far", size(copied_bytes))));
         let (title, (known_title, known)) = (running_title(&topology), manager.progress.lock().clone());
         let has_progressed =
             waiting.is_empty() || known.waiting != waiting || known_title != title || copied_bytes > before_bytes;

@@ -1,4 +1,4 @@
-//! Tells a long copy of a replica or partition from a stalled one, by the bytes that have arrived.
+//! Tells a long copy of a replica or partition, or a long erasure of a moved tenant, from a stalled one by its bytes.
 
 use futures::future::join_all;
 use model::{GroupId, NodeId};
@@ -26,7 +26,12 @@ impl Call for ListCopies {
 
 pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(node, |node, _: Peer, _: ListCopies| async move {
-        let sent = |data: &replica::DataGroup| data.group.shipped_bytes().max(data.machine.exported_bytes());
+        let is_leaving =
+            node.topology().residences.values().any(|residence| residence.leaving.contains(&node.region.id));
+        let sent = |data: &replica::DataGroup| {
+            let erased = (is_leaving && data.group.is_leader()).then(|| data.machine.erased_bytes());
+            data.group.shipped_bytes().max(data.machine.exported_bytes()).or(erased)
+        };
         Some(node.data.iter().filter_map(|(group, data)| Some((*group, sent(data)?))).collect())
     });
 }

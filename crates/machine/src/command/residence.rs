@@ -31,7 +31,8 @@ pub enum Role {
     Closed,
     /// The region removes its records, from this key on.
     Erasing(Vec<u8>),
-    /// The region removes the content of the tenant's changes from its change log, from this key on.
+    /// The region removes the content of the tenant's changes from its change log, after this key. The key may be
+    /// followed by the version vector at which that ends.
     Withholding(Vec<u8>),
     Left,
 }

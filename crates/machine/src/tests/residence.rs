@@ -229,3 +229,19 @@ fn region_that_has_left_keeps_only_headers() {
     assert!(old.changes().iter().all(|change| change.body().is_none()));
     assert!(deliver(&old, &mut other, false), "the chain of the headers is intact");
 }
+
+#[test]
+fn erasure_shows_progress_and_ends_although_a_neighbour_writes_faster() {
+    let mut old = populated();
+    let neighbour = (100..1_000).map(model::TenantId::new).find(|id| id.partition(4) == TENANT.partition(4)).unwrap();
+    let mut large = write("a", OperationChange::Put(vec![(NAME, Merge::Lww, text(&"x".repeat(5_000)))]));
+    large.transact.tenant = neighbour;
+    let mut erased = Vec::new();
+    while act(&mut old, 2, Action::Erase) && role(&old) != Role::Left {
+        erased.push(old.machine.erased_bytes());
+        assert!(erased.len() < 200, "the erasure chases the change log");
+        assert!(is_written(&mut old, large.clone()) && is_written(&mut old, large.clone()));
+    }
+    assert!(erased.is_sorted() && erased.last() > Some(&18_000), "{erased:?}");
+    assert!(old.changes().iter().all(|change| change.body().is_some() == (change.header.tenant == neighbour)));
+}

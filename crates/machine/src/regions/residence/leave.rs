@@ -3,17 +3,27 @@
 use crate::command::remove::EraseCommand;
 use crate::command::residence::{Role, Stage};
 use crate::command::snapshot::{PIECE_ROWS, after};
-use crate::data::Step;
+use crate::compat::since;
+use crate::data::{DataMachine, Step};
 use crate::defects;
 use crate::keys;
 use crate::view::stored;
-use model::{Origin, Record, RegionId, TenantId};
+use model::codec::{decode, encode};
+use model::{Origin, Record, RegionId, TenantId, VersionVector};
 use replication::Change;
 use std::io;
 use std::ops::Bound;
+use std::sync::atomic::Ordering::Relaxed;
 use storage::Keyspace;
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+
+impl DataMachine {
+    /// Returns how much this node has read to erase the tenant that left last.
+    pub fn erased_bytes(&self) -> u64 {
+        self.erased_bytes.load(Relaxed)
+    }
+}
 
 impl Step<'_> {
     /// Erases the next rows, and returns the role after that.
@@ -23,7 +33,10 @@ impl Step<'_> {
             Role::Erasing(from) => self.remove_records(tenant, from),
             Role::Withholding(from) => self.withhold_changes(tenant, from),
             // The new role keeps content out, so the rows behind a cursor stay gone.
-            _ => Ok(Role::Erasing(Stage::Records.range(tenant).1)),
+            _ => {
+                self.machine.erased_bytes.store(0, Relaxed);
+                Ok(Role::Erasing(Stage::Records.range(tenant).1))
+            }
         }
     }
 
@@ -43,9 +56,17 @@ impl Step<'_> {
     }
 
     fn withhold_changes(&mut self, tenant: TenantId, from: &[u8]) -> io::Result<Role> {
-        let last = Origin::new(RegionId::new(u16::MAX), u16::MAX);
-        let end = keys::change(tenant.partition(self.machine.partitions), last, u64::MAX);
-        let (rows, next) = self.next_rows(keys::CHANGE, from, &end)?;
+        let partition = tenant.partition(self.machine.partitions);
+        let end = keys::change(partition, Origin::new(RegionId::new(u16::MAX), u16::MAX), u64::MAX);
+        // Later changes have nothing of the tenant, and other tenants may add them faster than they are read here.
+        let until: VersionVector =
+            decode(from.get(end.len()..).unwrap_or_default()).unwrap_or_else(|_| self.applied_of(tenant));
+        let (rows, mut next) = self.next_rows(keys::CHANGE, from, &end)?;
+        if let Some((_, row)) = rows.last().filter(|_| next.is_some() && self.edition >= since::HEALING) {
+            let last = stored::<Change>(row)?.header;
+            let sequence = if last.sequence < until.get(last.origin) { last.sequence } else { u64::MAX };
+            next = Some([keys::change(partition, last.origin, sequence), encode(&until)].concat());
+        }
         for (key, row) in rows {
             let change: Change = stored(&row)?;
             if change.header.tenant == tenant && change.body().is_some() {
@@ -61,6 +82,7 @@ impl Step<'_> {
         for row in self.view.rows(keyspace, Bound::Included(from), Bound::Excluded(end), PIECE_ROWS) {
             let (key, row) = row?;
             size_bytes += row.len();
+            self.machine.erased_bytes.fetch_add(row.len() as u64, Relaxed);
             let next =
                 (rows.len() + 1 >= PIECE_ROWS || size_bytes >= self.machine.sizes.piece_bytes).then(|| after(&key));
             rows.push((key, row));
