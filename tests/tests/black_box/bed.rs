@@ -224,9 +224,13 @@ impl Bed {
 
     /// Asks a node to stop.
     pub fn terminate(&self, name: &str) {
+        self.signal(name, "TERM");
+    }
+
+    pub fn signal(&self, name: &str, signal: &str) {
         let id = self.nodes[name].id().to_string();
-        let sent = Command::new("sh").args(["-c", &format!("kill -TERM {id}")]).status();
-        assert!(sent.is_ok_and(|status| status.success()), "SIGTERM can be sent");
+        let sent = Command::new("sh").args(["-c", &format!("kill -{signal} {id}")]).status();
+        assert!(sent.is_ok_and(|status| status.success()), "SIG{signal} can be sent");
     }
 
     /// Asks a node to stop, and waits for its end.

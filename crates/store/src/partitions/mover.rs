@@ -1,18 +1,22 @@
 //! Moves the partitions that are in a group which this node leads, and are wanted in another. One at a time, so that
 //! the throttle holds for the node.
+//!
+//! A copy outlasts an election, because a new leader would have to compare all rows first, and might not lead for that
+//! long. The former leader goes on as a follower, and asks for the leadership back to seal the partition.
 
 use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
 use futures::future::select_all;
 use machine::data::DataMachine;
 use machine::partitions::{Export, Move, MoveCommand, MoveOutcome};
 use machine::partitions::{Imported, Span};
+use model::topology::NodeState;
 use model::{GroupId, NodeId, PartitionId};
 use replica::call::{Call, Calls};
 use replica::wait::aside;
 use replica::wait::throttled;
 use replica::{DataGroup, Node};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -20,6 +24,8 @@ use transport::Peer;
 
 /// The number of batches after the scan in which the backlog may shrink. The partition is then sealed anyway.
 const CATCH_UP_BATCHES: usize = 16;
+/// The number of times that a follower asks for the leadership. It then leaves the move to the leader.
+const LEAD_REQUESTS_MAX: usize = 40;
 
 /// Asks a node that holds a group whether its voters are those of the layout.
 #[derive(Serialize, Deserialize)]
@@ -39,7 +45,32 @@ impl Call for ListImported {
     type Response = Imported;
 }
 
+/// Asks a node whether it sends a partition of a group.
+#[derive(Serialize, Deserialize)]
+struct IsExporting(GroupId);
+
+impl Call for IsExporting {
+    const NAME: &'static str = "partitions.is_exporting";
+    type Response = bool;
+}
+
+/// Asks a group's leader to transfer the leadership to the sender.
+#[derive(Serialize, Deserialize)]
+struct HandBack(GroupId);
+
+impl Call for HandBack {
+    const NAME: &'static str = "partitions.hand_back";
+    type Response = ();
+}
+
 pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _: Peer, IsExporting(group)| async move {
+        Some(node.data.get(&group)?.machine.exported().is_some())
+    });
+    calls.on(node, |node, peer: Peer, HandBack(group)| async move {
+        let data = node.data.get(&group).filter(|data| data.group.is_leader() && data.machine.exported().is_none())?;
+        data.group.transfer_leader(peer.node).await.ok()
+    });
     calls.on(node, |node, _: Peer, ListImported(attempt, span)| async move {
         let data = node.data.get(&attempt.to)?;
         data.group.wait_applied(data.group.read_index().await?).await.ok()?;
@@ -59,12 +90,15 @@ fn is_placed(node: &Node, data: &DataGroup) -> bool {
 
 /// Runs until the node stops.
 pub(super) async fn run(node: &Node) {
+    let mut sole_terms = BTreeMap::new();
     loop {
         let changes: Vec<_> = node.data.values().map(|data| Box::pin(next_change(node, data))).collect();
         let mut is_left = false;
         for data in node.data.values() {
             for partition in 0..node.shape.partitions {
-                let Err(error) = relocate(node, data, PartitionId::new(partition)).await else { continue };
+                let Err(error) = relocate(node, data, PartitionId::new(partition), &mut sole_terms).await else {
+                    continue;
+                };
                 is_left = true;
                 match error {
                     MoveError::Later(reason) => tracing::debug!(reason, partition, "a partition is moved later"),
@@ -81,20 +115,42 @@ pub(super) async fn run(node: &Node) {
     }
 }
 
-/// Returns the group to which this node has to move a partition. The route must have arrived first, so that the home
-/// group learns of every former group.
+/// Returns the group to which a partition has to move. The route must have arrived first, so that the home group
+/// learns of every former group.
 fn destination(node: &Node, data: &DataGroup, partition: PartitionId) -> Option<GroupId> {
     let (from, to) = (data.group.id(), node.known.with(|topology| topology.group_of(partition)));
     let is_routed = || {
         let route = node.home().machine.full_route(partition);
         (route.group, route.generation) == (from, data.machine.generation(partition))
     };
-    (to != from && data.group.is_leader() && data.machine.owns(partition) && is_routed()).then_some(to)
+    (to != from && data.machine.owns(partition) && is_routed()).then_some(to)
+}
+
+/// Fails while another node sends a partition of the group. Only a leader begins to, so once none does, that holds for
+/// the rest of the term.
+async fn require_sole(node: &Node, data: &DataGroup, sole_terms: &mut BTreeMap<GroupId, u64>) -> Result<(), MoveError> {
+    let (request, term) = (IsExporting(data.group.id()), data.group.changes().borrow().term);
+    if sole_terms.get(&request.0) != Some(&term) {
+        for voter in data.group.members().voters {
+            if node.call(voter, &request).await.unwrap_or(false) {
+                return Err(MoveError::Later("a former leader is still copying"));
+            }
+        }
+        sole_terms.insert(request.0, term);
+    }
+    Ok(())
 }
 
 /// Makes one attempt to move a partition, if it has to move. After a failure, `recover` decides a sealed one.
-async fn relocate(node: &Node, data: &DataGroup, partition: PartitionId) -> Result<(), MoveError> {
-    let Some(to) = destination(node, data, partition) else { return Ok(()) };
+async fn relocate(
+    node: &Node,
+    data: &DataGroup,
+    partition: PartitionId,
+    sole_terms: &mut BTreeMap<GroupId, u64>,
+) -> Result<(), MoveError> {
+    let wanted = || data.group.is_leader().then(|| destination(node, data, partition)).flatten();
+    let Some(to) = wanted() else { return Ok(()) };
+    require_sole(node, data, sole_terms).await?;
     // Rows that moved now would be copied again with the replicas. A single voter does not wait: if its region has
     // started over, the other nodes may rejoin only once the partitions are in place.
     let should_wait = !data.machine.vector(partition).is_empty() && data.group.members().voters.len() > 1;
@@ -106,7 +162,7 @@ async fn relocate(node: &Node, data: &DataGroup, partition: PartitionId) -> Resu
     }
     let (epoch, generation) = (node.topology().epoch, data.machine.generation(partition));
     // The topology or the leader may have changed during the waits above.
-    if destination(node, data, partition) != Some(to) {
+    if wanted() != Some(to) {
         return Ok(());
     }
     let (from, resumes) = (data.group.id(), node.control().edition >= machine::compat::since::HEALING);
@@ -148,6 +204,9 @@ impl Mover<'_> {
         }
         // A small partition fits into the first batch, and never pauses.
         export = self.send(export).await?.0;
+        if !export.is_scanned() {
+            tracing::info!(partition = attempt.partition.get(), attempt = attempt.number, "copying a partition");
+        }
         while !export.is_scanned() {
             self.check_wanted()?;
             // Catching up costs no more than the writes that caused it, and with pauses it might never end.
@@ -156,12 +215,24 @@ impl Mover<'_> {
                 false => throttled(|| self.served(), self.send(export)).await?,
             };
         }
-        for _ in 0..CATCH_UP_BATCHES {
-            if machine.is_behind(&export)? {
-                export = self.send(export).await?.0;
+        for requests in 0.. {
+            for _ in 0..CATCH_UP_BATCHES {
+                if machine.is_behind(&export)? {
+                    export = self.send(export).await?.0;
+                }
             }
+            self.check_wanted()?;
+            match self.data.group.leader() {
+                _ if self.data.group.is_leader() => break,
+                _ if requests == LEAD_REQUESTS_MAX => {
+                    return Err(MoveError::Later("another node keeps the leadership"));
+                }
+                // A transfer to a node that lags would stop the group's writes.
+                Some(leader) if self.is_caught_up().await => _ = node.call(leader, &HandBack(attempt.from)).await,
+                _ => {}
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
-        self.check_wanted()?;
         // The partition's clients wait from here until it is routed, so only the last backlog is sent, and unthrottled.
         expect(node, attempt.from, MoveCommand::Seal(attempt), MoveOutcome::Done).await?;
         let mut has_sent = true;
@@ -173,8 +244,21 @@ impl Mover<'_> {
         complete(node, attempt).await
     }
 
+    async fn is_caught_up(&self) -> bool {
+        let group = &self.data.group;
+        let applied = async { group.wait_applied(group.read_index().await?).await.ok() };
+        matches!(tokio::time::timeout(RETRY_PAUSE, applied).await, Ok(Some(_)))
+    }
+
     fn check_wanted(&self) -> Result<(), MoveError> {
-        let is_wanted = destination(self.node, self.data, self.attempt.partition) == Some(self.attempt.to);
+        let (node, data) = (self.node, self.data);
+        let may_lead = || {
+            let topology = node.topology();
+            topology.state_of(node.local.id) == Some(NodeState::Active)
+                && topology.voters(node.region.id, data.group.id()).contains(&node.local.id)
+        };
+        let is_wanted = destination(node, data, self.attempt.partition) == Some(self.attempt.to)
+            && (data.group.is_leader() || may_lead());
         if is_wanted { Ok(()) } else { Err(MoveError::Later("the leader or the topology has changed")) }
     }
 

@@ -1,7 +1,7 @@
-//! A partition moves while its tenant writes as fast as it can.
+//! A partition moves while its tenant writes as fast as it can, and through the elections that such a load causes.
 
 use crate::backups::done;
-use crate::bed::Bed;
+use crate::bed::{Bed, until};
 use crate::only_copies::Site;
 use crate::people::record;
 use futures::future::join_all;
@@ -47,5 +47,39 @@ async fn a_partition_moves_under_a_flood_of_large_writes_and_none_fails() {
         for path in paths {
             assert!(app.get(&path).await.is(200).json()["fields"] == body["fields"], "{path}");
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_a_partition_outlasts_an_election() {
+    const NODES: [&str; 3] = ["eu-1", "eu-2", "eu-3"];
+    const COPYING: &str = "copying a partition";
+    let site = Site::on(Bed::start_with(&["--regions", "eu", "--nodes", "3", "--groups", "3"]).await, &["eu"]).await;
+    let [source, target] = [1, 2].map(|offset| (site.bed.cluster.home().get() + offset) % 3);
+    let move_to = |group| done(&site.run(&format!("cluster move-partition acme --group {group} --yes --no-wait")));
+    let count = |node: &str, text: &str| std::fs::read_to_string(site.bed.log(node)).unwrap().matches(text).count();
+    let total = |text: &str| NODES.iter().map(|node| count(node, text)).sum::<usize>();
+    move_to(source);
+    site.finish();
+    site.write("eu-1", "first").await;
+    let (app, body) = (site.app("eu-1"), json!({"fields": {"name": "x".repeat(VALUE_BYTES)}}));
+    let paths: Vec<String> = (0..800).map(|key| record("acme", &key.to_string())).collect();
+    for path in &paths {
+        app.put(path, body.clone()).await.is(201);
+    }
+    let elected = format!(r#"leads the group","group":"{source}""#);
+    let (elections, moves) = (total(&elected), total("a partition has moved"));
+    move_to(target);
+    let sender = until("a copy", async || NODES.into_iter().find(|node| count(node, COPYING) > 0)).await;
+    site.bed.signal(sender, "STOP");
+    until("an election", async || (total(&elected) > elections).then_some(())).await;
+    assert_eq!(total("a partition has moved"), moves, "the copy was too short");
+    site.bed.signal(sender, "CONT");
+    site.write(NODES.into_iter().find(|node| *node != sender).unwrap(), "second").await;
+    site.finish();
+    assert_eq!(total(COPYING), 1, "the copy began again");
+    site.has("eu-1", "second").await;
+    for path in &paths {
+        assert!(app.get(path).await.is(200).json()["fields"] == body["fields"], "{path}");
     }
 }
