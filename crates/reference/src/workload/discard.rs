@@ -49,8 +49,7 @@ impl Client {
         }
     }
 
-    /// Raises the retention of missing changes once a region is lost or the run is over, as an operator would. Under
-    /// load, a snapshot that takes longer than that retention begins again.
+    /// Raises the retention of missing changes once a region is lost or the run is over, as an operator would.
     pub async fn keep_changes(mut self) {
         while self.pause(1_000, 1_000).await && self.model().losses == 0 {}
         self.keep_changes_long().await;

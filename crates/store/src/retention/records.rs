@@ -36,13 +36,21 @@ pub(super) struct Sweep {
     candidate: Option<(Vectors, Vectors)>,
 }
 
-pub(super) async fn sweep(node: &Node, data: &DataGroup, sweep: &mut Sweep, now_ms: u64) -> Result<(), RetentionError> {
+/// Returns whether the time ran out while there was something to purge.
+pub(super) async fn sweep(
+    node: &Node,
+    data: &DataGroup,
+    sweep: &mut Sweep,
+    now_ms: u64,
+) -> Result<bool, RetentionError> {
     sweep.advance_stable(node, data);
     let (until, mut expiry) = (Instant::now() + TIME_BUDGET, Expiry::new(node, data, now_ms));
+    let mut has_purged = false;
     loop {
         let rows = rows(data, keys::DATA, (&sweep.record, None))?;
         sweep.record = rows.last().filter(|_| !is_end(&rows)).map(|(key, _)| key.clone()).unwrap_or_default();
         let (deletions, expired) = sweep.find(node, (&Settled::of(node, data), &expiry), &rows, now_ms)?;
+        has_purged |= !deletions.is_empty() || !expired.is_empty();
         for command in deletions {
             purge(node, data, command).await?;
         }
@@ -50,7 +58,7 @@ pub(super) async fn sweep(node: &Node, data: &DataGroup, sweep: &mut Sweep, now_
             expiry.delete(tenant, table, &keys).await?;
         }
         if is_end(&rows) || Instant::now() >= until {
-            return Ok(());
+            return Ok(has_purged && !is_end(&rows));
         }
         tokio::task::yield_now().await;
     }

@@ -14,8 +14,10 @@ const ROWS: usize = 1_000;
 /// The time that one round spends on results of requests.
 const TIME_BUDGET: Duration = Duration::from_secs(2);
 
-pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sweep) -> Result<(), RetentionError> {
+/// Returns whether the time ran out while there was something to purge.
+pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sweep) -> Result<bool, RetentionError> {
     let (now_ms, until) = (node.world.clock.wall_ms(), Instant::now() + TIME_BUDGET);
+    let mut has_purged = false;
     loop {
         let (mut requests, next) = data.machine.outdated_requests(&sweep.request, now_ms, ROWS)?;
         let settled = Settled::of(node, data);
@@ -24,12 +26,13 @@ pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sw
             key.first_chunk().is_some_and(|id| settled.has_tenant(TenantId::new(u64::from_be_bytes(*id))))
         });
         if !requests.is_empty() {
+            has_purged = true;
             purge(node, data, PurgeCommand::Requests(requests)).await?;
         }
         let is_end = next.is_none();
         sweep.request = next.unwrap_or_default();
         if is_end || Instant::now() >= until {
-            return Ok(());
+            return Ok(has_purged && !is_end);
         }
         tokio::task::yield_now().await;
     }

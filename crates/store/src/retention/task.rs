@@ -25,6 +25,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// The longest pause between two rounds.
 const ROUND_MAX: Duration = Duration::from_secs(600);
+/// The longest pause after a round that left expired data. Otherwise data could expire faster than it is purged.
+const ROUND_BEHIND: Duration = Duration::from_secs(10);
 /// The shortest pause between two rounds.
 const ROUND_MIN: Duration = Duration::from_millis(500);
 /// The number of rounds per shortest retention period.
@@ -51,15 +53,17 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
     let (node, consumers) = (&*topic.node, &*topic.consumers);
     let mut sweeps: BTreeMap<GroupId, Sweep> = BTreeMap::new();
     let mut postponed = decide::Postponed::new();
-    let mut changes = node.control.machine.changes();
+    let (mut changes, mut pause_max) = (node.control.machine.changes(), ROUND_MAX);
     loop {
-        let ended = Instant::now();
+        let (ended, longest) = (Instant::now(), std::mem::replace(&mut pause_max, ROUND_MAX));
         // An administrator may shorten a period meanwhile, and with it the pause.
         loop {
             if due::is_needed(&node.control()) {
                 is_due_needed.notify_one();
             }
-            let Ok(Ok(())) = timeout_at(ended + pause(&node.control()), changes.changed()).await else { break };
+            let Ok(Ok(())) = timeout_at(ended + pause(&node.control()).min(longest), changes.changed()).await else {
+                break;
+            };
         }
         // A node of the first release knows neither purge commands, nor how to catch up without the purged changes.
         if node.control.machine.edition().unwrap_or_default() < since::MANAGEMENT {
@@ -81,8 +85,9 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
                 continue;
             }
             match round(node, consumers, data, sweeps.entry(*group).or_default(), now_ms).await {
+                Ok(true) => pause_max = ROUND_BEHIND,
                 // The partition's next group purges it.
-                Ok(()) | Err(RetentionError::Refused(ProposeFailed::Moved)) => {}
+                Ok(false) | Err(RetentionError::Refused(ProposeFailed::Moved)) => {}
                 Err(RetentionError::Disk(error)) if error.kind() == machine::partitions::MOVED => {}
                 Err(error) => {
                     tracing::warn!(group = group.name(), %error, "expired data could not be purged; retrying")
@@ -112,25 +117,25 @@ async fn round_of_control(
 }
 
 /// Purges one group. Without `now_ms` (the region is cut off) it purges only the logs and stored responses, which would
-/// fill the disks. The audit log has their values too.
+/// fill the disks. The audit log has their values too. Returns whether expired data is probably left.
 async fn round(
     node: &Node,
     consumers: &dyn Consumers,
     data: &DataGroup,
     sweep: &mut Sweep,
     now_ms: Option<u64>,
-) -> Result<(), RetentionError> {
+) -> Result<bool, RetentionError> {
     sweep.follow(node, data);
     changes::purge(node, consumers, data, &mut sweep.ages, &mut sweep.lagging).await?;
     if data.group.id() == node.home_id() {
         events::purge(node, consumers, data).await?;
     }
-    rows::purge_requests(node, data, sweep).await?;
-    let Some(now_ms) = now_ms else { return Ok(()) };
+    let mut is_behind = rows::purge_requests(node, data, sweep).await?;
+    let Some(now_ms) = now_ms else { return Ok(is_behind) };
     entries::purge(node, data, now_ms).await?;
     rows::purge_conflicts(node, data, now_ms).await?;
-    versions::sweep(node, data, &mut sweep.versions, now_ms).await?;
-    records::sweep(node, data, sweep, now_ms).await
+    is_behind |= versions::sweep(node, data, &mut sweep.versions, now_ms).await?;
+    Ok(records::sweep(node, data, sweep, now_ms).await? || is_behind)
 }
 
 fn pause(control: &Control) -> Duration {

@@ -22,8 +22,9 @@ pub(super) struct Pass {
     kept_for: Option<Vec<u8>>,
 }
 
-pub(super) async fn sweep(node: &Node, data: &DataGroup, pass: &mut Pass, now_ms: u64) -> Result<(), RetentionError> {
-    let until = Instant::now() + TIME_BUDGET;
+/// Returns whether the time ran out while there was something to purge.
+pub(super) async fn sweep(node: &Node, data: &DataGroup, pass: &mut Pass, now_ms: u64) -> Result<bool, RetentionError> {
+    let (until, mut has_purged) = (Instant::now() + TIME_BUDGET, false);
     loop {
         let (control, settled) = (node.control(), Settled::of(node, data));
         // A table that the control plane has decided to destroy keeps versions for 0 days.
@@ -37,10 +38,11 @@ pub(super) async fn sweep(node: &Node, data: &DataGroup, pass: &mut Pass, now_ms
         let rows = rows(data, keys::HISTORY, (pass.after.as_deref().unwrap_or(b"v"), Some(b"w")))?;
         let versions = pass.outdated(&rows, now_ms, days)?;
         if !versions.is_empty() {
+            has_purged = true;
             purge(node, data, PurgeCommand::Versions(versions)).await?;
         }
         if pass.after.is_none() || Instant::now() >= until {
-            return Ok(());
+            return Ok(has_purged && pass.after.is_some());
         }
         tokio::task::yield_now().await;
     }
