@@ -372,13 +372,16 @@ impl RaftNetworkV2<Types> for Network {
         let _shipping = Counted::new(&self.shipping.count);
         let shipping = async {
             let files = files_of(&checkpoint).await.map_err(|error| NetworkError::new(&error))?;
-            self.ship(Offer { group: self.group, vote, meta: snapshot.meta, files }, checkpoint).await
+            self.ship(Offer { group: self.group, vote, meta: snapshot.meta, files }, Arc::clone(&checkpoint)).await
         };
-        tokio::select! {
+        let shipped = tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
             vote = shipping => vote.map(SnapshotResponse::new),
-        }
+        };
+        // After a long transfer this is the last reference to many files.
+        blocking(|| drop(checkpoint));
+        shipped
     }
 }
 

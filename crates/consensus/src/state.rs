@@ -56,6 +56,12 @@ impl Position {
 /// The newest checkpoint with its metadata, shared with the snapshot builder.
 type Current = Arc<Mutex<Option<(SnapshotMeta, Arc<dyn Checkpoint>)>>>;
 
+/// Dropping the old checkpoint deletes all files that were compacted since, which can outlast an election timeout.
+fn replace(current: &Current, new: (SnapshotMeta, Arc<dyn Checkpoint>)) {
+    let old = current.lock().replace(new);
+    blocking(|| drop(old));
+}
+
 /// Applies committed entries to a machine.
 pub(crate) struct StateMachine {
     machine: Arc<dyn Machine>,
@@ -199,7 +205,7 @@ impl RaftStateMachine<Types> for StateMachine {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the snapshot is not what its sender said"));
         }
         let frozen = self.freeze()?;
-        *self.current.lock() = Some(frozen);
+        replace(&self.current, frozen);
         self.applied.send_replace(self.position.applied.as_ref().map(LogId::index));
         Ok(())
     }
@@ -222,7 +228,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let frozen = self.frozen.take().unwrap_or_else(|| Err(io::Error::other("a builder builds once")));
         let (meta, checkpoint) = frozen?;
-        *self.current.lock() = Some((meta.clone(), Arc::clone(&checkpoint)));
+        replace(&self.current, (meta.clone(), Arc::clone(&checkpoint)));
         Ok(Snapshot { meta, snapshot: Shipment::Local(checkpoint) })
     }
 }
