@@ -10,6 +10,7 @@ use crate::machine::Machine;
 use crate::network::{Factory, Shipping};
 use crate::options::GroupOptions;
 use crate::read_index::{Lease, ReadIndexClient};
+use crate::resume::hand_back;
 use crate::serve::Inbound;
 use crate::state::{Raft, StateMachine};
 use crate::status::{Pulse, pulse};
@@ -99,6 +100,7 @@ impl Instance {
             shipping: Arc::clone(&shipping),
         };
         tasks.spawn(maintain(upkeep, applied.clone(), sender));
+        tasks.spawn(hand_back(raft.clone(), Arc::clone(&lease), Arc::clone(&shipping), Arc::clone(&inbound)));
         let leader = pulse.clone();
         let (read_index_client, read_index_task) = ReadIndexClient::new(group, link, move || leader.borrow().leader);
         tasks.spawn(read_index_task);

@@ -22,6 +22,7 @@ mod options;
 mod promise;
 mod read_index;
 mod restored;
+mod resume;
 mod runtime;
 mod serve;
 mod shipment;

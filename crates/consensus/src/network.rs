@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use storage::Checkpoint;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use transport::{FrameStream, Link, LinkError, Service};
 
@@ -42,6 +42,8 @@ pub(crate) struct Shipping {
     pub count: AtomicUsize,
     /// The most that a receiver has of its snapshot.
     pub delivered_bytes: AtomicU64,
+    /// The term of the last offer, and the former leader that its receiver waits for.
+    pub awaited: watch::Sender<Option<(u64, u64)>>,
 }
 
 /// Creates a [`Network`] for each other member.
@@ -395,7 +397,12 @@ impl Network {
             Receipt::Want(wanted) => wanted,
             Receipt::Done(vote) => return Ok(vote),
             Receipt::Working => return Err(self.idle_timeout()),
+            Receipt::Awaits(sender) => {
+                self.shipping.awaited.send_replace(Some((offer.vote.leader_id().term, sender.get())));
+                return Err(Unreachable::from_string("the receiver waits for the former leader").into());
+            }
         };
+        self.shipping.awaited.send_if_modified(|awaited| awaited.take().is_some());
         let kept = (0..).zip(&offer.files).filter(|(file, _)| !wanted.contains(file));
         let mut whole_bytes: u64 = kept.map(|(_, meta)| meta.size_bytes).sum();
         self.shipping.delivered_bytes.store(whole_bytes, Ordering::Relaxed);
@@ -413,7 +420,7 @@ impl Network {
         }
         match self.receipt(&mut *frames).await? {
             Receipt::Done(vote) => Ok(vote),
-            Receipt::Want(_) | Receipt::Working => Err(NetworkError::from_string("the receiver asked twice").into()),
+            _ => Err(NetworkError::from_string("the receiver asked twice").into()),
         }
     }
 

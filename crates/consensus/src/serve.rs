@@ -3,6 +3,7 @@
 //! A request that claims to come from another node than the one in the peer's certificate is refused.
 
 use crate::options::{SNAPSHOT_IDLE, SNAPSHOT_KEEP_ALIVE};
+use crate::resume::Partial;
 use crate::shipment::{Shipment, blocking, is_acceptable};
 use crate::state::Raft;
 use crate::types::{Snapshot, Types, Vote};
@@ -36,11 +37,10 @@ pub(crate) struct Inbound {
     /// Whether the replica has been level with a leader since its start.
     pub has_caught_up: AtomicBool,
     /// Locked while a snapshot is received.
-    pub snapshot: tokio::sync::Mutex<Partial>,
+    pub snapshot: tokio::sync::Mutex<Option<Partial>>,
+    /// The last term that began with a transfer of the leadership.
+    pub transferred_term: AtomicU64,
 }
-
-/// The files of an unfinished snapshot, and the time at which the last bytes arrived.
-pub(crate) type Partial = Option<(Box<dyn storage::Install>, Instant)>;
 
 /// The next expected append of a peer. Pipelined appends are separate calls and may arrive out of order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,7 +109,12 @@ pub(crate) async fn respond(
         }
         Body::Vote(request) => Response::Vote(raft.vote(request).await.ok()?),
         Body::PreVote(request) => Response::PreVote(raft.pre_vote(request).await.ok()?),
-        Body::Transfer(request) => Response::Transfer(raft.handle_transfer_leader(request).await.ok()?),
+        Body::Transfer(request) => {
+            inbound
+                .transferred_term
+                .fetch_max(request.from_leader().leader_id().term.saturating_add(1), Ordering::Relaxed);
+            Response::Transfer(raft.handle_transfer_leader(request).await.ok()?)
+        }
         Body::ReadIndex => Response::ReadIndex(read_index.await),
     };
     Some(codec::encode(&reply).into())
@@ -185,7 +190,7 @@ async fn append(
 pub(crate) async fn receive_snapshot(
     raft: &Raft,
     space: &dyn StateStore,
-    partial: &mut Partial,
+    partial: &mut Option<Partial>,
     group: GroupId,
     peer: &Peer,
     offer: &[u8],
@@ -200,7 +205,10 @@ pub(crate) async fn receive_snapshot(
         tracing::warn!(%group, peer = %peer.node, "a snapshot was refused");
         return;
     }
-    match receive_files(space, partial, &offer, frames).await {
+    if let Some(Err(sender)) = partial.as_mut().map(|partial| partial.admit(peer.node)) {
+        return send(frames, &Receipt::Awaits(sender)).await.unwrap_or_default();
+    }
+    match receive_files(space, partial, peer.node, &offer, frames).await {
         Ok(shipment) => {
             let snapshot = Snapshot { meta: offer.meta, snapshot: shipment };
             match with_keep_alive(frames, raft.install_full_snapshot(offer.vote, snapshot)).await {
@@ -214,15 +222,18 @@ pub(crate) async fn receive_snapshot(
 
 async fn receive_files(
     space: &dyn StateStore,
-    partial: &mut Partial,
+    partial: &mut Option<Partial>,
+    sender: NodeId,
     offer: &Offer,
     frames: &mut dyn FrameStream,
 ) -> Result<Shipment, &'static str> {
     let disk = |_: std::io::Error| "the disk failed";
-    let mut install =
-        partial.take().map_or_else(|| blocking(|| space.install()), |(earlier, _)| Ok(earlier)).map_err(disk)?;
-    blocking(|| install.retain(&offer.files)).map_err(disk)?;
-    let (install, arrived) = partial.insert((install, Instant::now()));
+    let mut kept = match partial.take() {
+        Some(earlier) => earlier,
+        None => Partial::new(blocking(|| space.install()).map_err(disk)?, sender),
+    };
+    blocking(|| kept.install.retain(&offer.files)).map_err(disk)?;
+    let Partial { install, arrived, contested, .. } = partial.insert(kept);
     let (mut wanted, mut last_sent) = (Vec::new(), Instant::now());
     for (index, file) in offer.files.iter().enumerate() {
         // Hashing files that already exist here may take long.
@@ -251,10 +262,10 @@ async fn receive_files(
             }
             blocking(|| install.append(&file.name, &chunk.bytes)).map_err(disk)?;
             missing -= length;
-            *arrived = Instant::now();
+            (*arrived, *contested) = (Instant::now(), None);
         }
     }
-    let (install, _) = partial.take().expect("it was inserted above");
+    let Partial { install, .. } = partial.take().expect("it was inserted above");
     Ok(Shipment::Received { install, files: offer.files.clone() })
 }
 

@@ -82,7 +82,7 @@ impl Upkeep {
 
     fn expire_partial_snapshot(&self) {
         let Ok(mut partial) = self.inbound.snapshot.try_lock() else { return };
-        if let Some(expired) = partial.take_if(|(_, arrived)| arrived.elapsed() > SNAPSHOT_RESUME) {
+        if let Some(expired) = partial.take_if(|partial| partial.arrived.elapsed() > SNAPSHOT_RESUME) {
             blocking(|| drop(expired));
         }
     }

@@ -4,7 +4,7 @@
 
 use crate::types::{SnapshotMeta, Types, Vote};
 use bytes::Bytes;
-use model::{GroupId, codec};
+use model::{GroupId, NodeId, codec};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
@@ -82,6 +82,8 @@ pub(crate) enum Receipt {
     Done(Vote),
     /// The receiver is still hashing or installing, and the sender must keep waiting.
     Working,
+    /// Refuses the offer for now, because this node has sent a part of its snapshot. Earlier versions just retry.
+    Awaits(NodeId),
 }
 
 /// A part of the file at position `file` in the offer. Chunks arrive in order, one file after another.

@@ -2,7 +2,7 @@
 
 use crate::support::{GROUP, World, machine::Journal, node, nodes, peer};
 use bytes::Bytes;
-use consensus::{Group, GroupOptions, ProposeError, Role, StartError, Timing};
+use consensus::{Group, GroupOptions, MemberStep, ProposeError, Role, StartError, Timing};
 use futures::future::join_all;
 use std::time::Duration;
 use storage::{Batch, Engine, Keyspace, MemoryEngine};
@@ -202,6 +202,55 @@ async fn a_learner_of_a_large_group_starts_from_a_new_snapshot_whose_progress_is
     assert_eq!(world.assert_equal().await.len(), 60);
     assert!(world.lives[&4].group.status().snapshot >= written);
     assert_eq!(leader.shipped_bytes(), None);
+}
+
+/// Returns a group whose leader has been sending a snapshot to node 4 for eight seconds, and that leader.
+async fn with_long_copy() -> (World, u64) {
+    let mut world = World::founded(15).await;
+    for number in 0..200 {
+        world.write(format!("{number} {}", "x".repeat(200_000))).await;
+    }
+    world.settle().await;
+    for life in world.lives.values() {
+        life.group.prepare_copy().await.unwrap();
+    }
+    world.frame_pause = Duration::from_millis(500);
+    let first = world.leader().await;
+    world.start(4).await.unwrap();
+    let leader = world.lives[&first].group.clone();
+    leader.change_members(&leader.members(), MemberStep::AddLearner(node(4))).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    assert!(leader.shipped_bytes() > Some(0));
+    (world, first)
+}
+
+async fn leader_after_copy(world: &World) -> u64 {
+    let copied = world.lives[&4].group.wait_applied(200);
+    tokio::time::timeout(Duration::from_secs(120), copied).await.unwrap().unwrap();
+    world.leader().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_an_election_a_long_copy_goes_back_to_its_sender() {
+    let (world, first) = with_long_copy().await;
+    let others: Vec<u64> = (1..=3).filter(|number| *number != first).collect();
+    world.network.partition(&[node(first)], &[node(others[0]), node(others[1])]);
+    world.leader_among(&others).await;
+    world.network.heal_all();
+    assert_eq!(leader_after_copy(&world).await, first);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_copy_ends_without_a_sender_that_died_or_handed_over() {
+    let (mut world, first) = with_long_copy().await;
+    world.crash(first).await;
+    let second = world.leader().await;
+    let term = world.lives[&second].group.status().term;
+    assert_eq!((leader_after_copy(&world).await, world.lives[&second].group.status().term), (second, term));
+
+    let (world, first) = with_long_copy().await;
+    world.lives[&first].group.transfer_leader(node(first % 3 + 1)).await.unwrap();
+    assert_eq!(leader_after_copy(&world).await, first % 3 + 1);
 }
 
 /// A network with a high latency.

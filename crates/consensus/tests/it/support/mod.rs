@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::{Engine, MemoryEngine};
 use tokio::time::Instant;
-use transport::{FrameStream, Handler, Link, MemoryNetwork, Peer, Service};
+use transport::{FrameSink, FrameSource, FrameStream, Handler, Link, LinkError, MemoryNetwork, Peer, Service};
 
 pub const GROUP: GroupId = GroupId::new(3);
 const LAST_RELEASED_QUESTION: u8 = 4;
@@ -36,6 +36,7 @@ type Broken = Arc<parking_lot::Mutex<Vec<String>>>;
 struct Router {
     group: Group,
     is_earlier: bool,
+    frame_pause: Duration,
     engine: MemoryEngine,
     broken: Broken,
 }
@@ -56,7 +57,23 @@ impl Handler for Router {
     async fn stream(&self, peer: &Peer, service: Service, mut stream: Box<dyn FrameStream>) {
         assert_eq!(service, Service::Snapshot);
         let Ok(Some(first)) = stream.receive().await else { return };
-        self.group.handle_stream(peer, first, stream).await;
+        self.group.handle_stream(peer, first, Box::new(Paced(stream, self.frame_pause))).await;
+    }
+}
+
+struct Paced(Box<dyn FrameStream>, Duration);
+
+#[async_trait]
+impl FrameStream for Paced {
+    async fn send(&mut self, frame: Bytes) -> Result<(), LinkError> {
+        self.0.send(frame).await
+    }
+    async fn receive(&mut self) -> Result<Option<Bytes>, LinkError> {
+        tokio::time::sleep(self.1).await;
+        self.0.receive().await
+    }
+    fn split(self: Box<Self>) -> (Box<dyn FrameSink>, Box<dyn FrameSource>) {
+        self.0.split()
     }
 }
 
@@ -79,6 +96,8 @@ pub struct World {
     pub options: fn(NodeId) -> GroupOptions,
     /// The nodes that start like earlier versions, which refuse the question for their lease.
     pub earlier: BTreeSet<u64>,
+    /// The time that nodes which start from now on take for each frame of a snapshot.
+    pub frame_pause: Duration,
     broken: Broken,
 }
 
@@ -92,6 +111,7 @@ impl World {
             disks: BTreeMap::new(),
             options: |node| GroupOptions::new(GROUP, node),
             earlier: BTreeSet::new(),
+            frame_pause: Duration::ZERO,
             broken: Broken::default(),
         }
     }
@@ -123,6 +143,7 @@ impl World {
         link.serve(Arc::new(Router {
             group: group.clone(),
             is_earlier: self.earlier.contains(&number),
+            frame_pause: self.frame_pause,
             engine: engine.clone(),
             broken: self.broken.clone(),
         }));

@@ -1,0 +1,77 @@
+//! Resumes an interrupted snapshot, also after an election.
+//!
+//! Replicas have the same rows in different files, so only the first sender can continue. The receiver names it to a new
+//! leader, which hands the leadership back. Otherwise a copy that takes longer than a term would never end.
+
+use crate::network::Shipping;
+use crate::read_index::Lease;
+use crate::serve::Inbound;
+use crate::state::Raft;
+use crate::types::LogId;
+use model::NodeId;
+use openraft::async_runtime::watch::WatchReceiver;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use storage::Install;
+use tokio::time::Instant;
+
+/// A copy that has run for less begins again, which spares clients a change of leader.
+const COPIED_MIN: Duration = Duration::from_secs(5);
+/// Time for which other senders are refused. The first one may be gone.
+const SENDER_WAIT: Duration = Duration::from_secs(30);
+
+/// The files of an unfinished snapshot.
+pub(crate) struct Partial {
+    pub install: Box<dyn Install>,
+    pub sender: NodeId,
+    pub began: Instant,
+    /// The time of the last bytes.
+    pub arrived: Instant,
+    /// The time of another node's first offer since then.
+    pub contested: Option<Instant>,
+}
+
+impl Partial {
+    pub fn new(install: Box<dyn Install>, sender: NodeId) -> Self {
+        Self { install, sender, began: Instant::now(), arrived: Instant::now(), contested: None }
+    }
+
+    /// Takes an offer from this node, or returns the sender to wait for.
+    pub fn admit(&mut self, from: NodeId) -> Result<(), NodeId> {
+        let now = Instant::now();
+        if from != self.sender {
+            if self.arrived - self.began >= COPIED_MIN && now - *self.contested.get_or_insert(now) < SENDER_WAIT {
+                return Err(self.sender);
+            }
+            (self.sender, self.began, self.contested) = (from, now, None);
+        }
+        self.arrived = now;
+        Ok(())
+    }
+}
+
+/// Transfers the leadership to the senders that receivers wait for. Runs until the group stops.
+pub(crate) async fn hand_back(raft: Raft, lease: Arc<Lease>, shipping: Arc<Shipping>, inbound: Arc<Inbound>) {
+    let (mut awaited, metrics) = (shipping.awaited.subscribe(), raft.metrics());
+    // The former leader must respond, and reach the end of the log, within this time.
+    let lag_max = Duration::from_millis(raft.config().election_timeout_max);
+    while awaited.changed().await.is_ok() {
+        let last = metrics.borrow_watched().last_log_index;
+        tokio::time::sleep(lag_max).await;
+        let Some((term, to)) = *awaited.borrow_and_update() else { continue };
+        let now = metrics.borrow_watched().clone();
+        let matched = now.replication.as_ref().and_then(|all| *all.get(&to)?);
+        let heard = now.heartbeat.as_ref().and_then(|all| *all.get(&to)?);
+        let can_lead = now.membership_config.membership().voter_ids().any(|voter| voter == to)
+            && matched.as_ref().map(LogId::index) >= last
+            && heard.is_some_and(|at| openraft::Instant::elapsed(&*at) < lag_max);
+        // A transfer is never undone: its node may be stopping, or two copies may wait for different senders.
+        if can_lead && now.current_term == term && inbound.transferred_term.load(Ordering::Relaxed) != term {
+            tracing::info!(to, "handing the leadership back to the sender of a snapshot");
+            lease.end(term);
+            // Fails only if the group has stopped.
+            let _ = raft.trigger().transfer_leader(to).await;
+        }
+    }
+}
