@@ -18,7 +18,7 @@ use storage::MemoryEngine;
 use tokio::time::Instant;
 use transport::MemoryNetwork;
 
-const TABLE: TableId = TableId::new(1);
+pub(super) const TABLE: TableId = TableId::new(1);
 
 /// The nodes of several regions, numbered from 1.
 pub(super) struct Machines {
@@ -127,7 +127,7 @@ impl Machines {
         &self.lives[&id].running.node
     }
 
-    fn tenant(&self, name: &str) -> TenantId {
+    pub(super) fn tenant(&self, name: &str) -> TenantId {
         self.lives.values().next().unwrap().running.node.control().tenant(name).unwrap().id
     }
 

@@ -18,6 +18,7 @@ mod past;
 mod receivers;
 mod recordings;
 mod recovery_point;
+mod retention;
 mod sessions;
 mod shards;
 mod shop;
