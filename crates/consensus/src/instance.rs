@@ -100,7 +100,12 @@ impl Instance {
             shipping: Arc::clone(&shipping),
         };
         tasks.spawn(maintain(upkeep, applied.clone(), sender));
-        tasks.spawn(hand_back(raft.clone(), Arc::clone(&lease), Arc::clone(&shipping), Arc::clone(&inbound)));
+        tasks.spawn(hand_back(
+            raft.clone(),
+            Arc::clone(&lease),
+            shipping.awaited.subscribe(),
+            Arc::clone(&inbound.transferred_term),
+        ));
         let leader = pulse.clone();
         let (read_index_client, read_index_task) = ReadIndexClient::new(group, link, move || leader.borrow().leader);
         tasks.spawn(read_index_task);

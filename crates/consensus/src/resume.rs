@@ -3,17 +3,16 @@
 //! Replicas have the same rows in different files, so only the first sender can continue. The receiver names it to a new
 //! leader, which hands the leadership back. Otherwise a copy that takes longer than a term would never end.
 
-use crate::network::Shipping;
 use crate::read_index::Lease;
-use crate::serve::Inbound;
 use crate::state::Raft;
 use crate::types::LogId;
 use model::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use storage::Install;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// A copy that has run for less begins again, which spares clients a change of leader.
@@ -52,8 +51,13 @@ impl Partial {
 }
 
 /// Transfers the leadership to the senders that receivers wait for. Runs until the group stops.
-pub(crate) async fn hand_back(raft: Raft, lease: Arc<Lease>, shipping: Arc<Shipping>, inbound: Arc<Inbound>) {
-    let (mut awaited, metrics) = (shipping.awaited.subscribe(), raft.metrics());
+pub(crate) async fn hand_back(
+    raft: Raft,
+    lease: Arc<Lease>,
+    mut awaited: watch::Receiver<Option<(u64, u64)>>,
+    transferred_term: Arc<AtomicU64>,
+) {
+    let metrics = raft.metrics();
     // The former leader must respond, and reach the end of the log, within this time.
     let lag_max = Duration::from_millis(raft.config().election_timeout_max);
     while awaited.changed().await.is_ok() {
@@ -67,7 +71,7 @@ pub(crate) async fn hand_back(raft: Raft, lease: Arc<Lease>, shipping: Arc<Shipp
             && matched.as_ref().map(LogId::index) >= last
             && heard.is_some_and(|at| openraft::Instant::elapsed(&*at) < lag_max);
         // A transfer is never undone: its node may be stopping, or two copies may wait for different senders.
-        if can_lead && now.current_term == term && inbound.transferred_term.load(Ordering::Relaxed) != term {
+        if can_lead && now.current_term == term && transferred_term.load(Ordering::Relaxed) != term {
             tracing::info!(to, "handing the leadership back to the sender of a snapshot");
             lease.end(term);
             // Fails only if the group has stopped.

@@ -15,6 +15,7 @@ use model::{GroupId, NodeId, codec};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
@@ -39,7 +40,7 @@ pub(crate) struct Inbound {
     /// Locked while a snapshot is received.
     pub snapshot: tokio::sync::Mutex<Option<Partial>>,
     /// The last term that began with a transfer of the leadership.
-    pub transferred_term: AtomicU64,
+    pub transferred_term: Arc<AtomicU64>,
 }
 
 /// The next expected append of a peer. Pipelined appends are separate calls and may arrive out of order.
