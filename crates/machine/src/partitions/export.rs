@@ -133,9 +133,10 @@ impl DataMachine {
         self.applied.lock().tap.as_ref().map(|tap| tap.scanned_bytes)
     }
 
-    /// Returns whether the rewritten rows exceed one batch.
-    pub fn is_behind(&self, export: &Export) -> io::Result<bool> {
-        Ok(tap_of(&mut self.applied.lock(), export.attempt)?.backlog_bytes > BACKLOG_BYTES)
+    /// Returns the size of the rewritten rows if they exceed one batch.
+    pub fn backlog_bytes(&self, export: &Export) -> io::Result<Option<usize>> {
+        let size_bytes = tap_of(&mut self.applied.lock(), export.attempt)?.backlog_bytes;
+        Ok((size_bytes > BACKLOG_BYTES).then_some(size_bytes))
     }
 
     /// Returns the commands with the next batch, all of which must reach the target; none if it has every row.

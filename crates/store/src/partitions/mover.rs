@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use transport::Peer;
 
-/// The number of batches after the scan in which the backlog may shrink. The partition is then sealed anyway.
+/// The number of batches after the scan in which the backlog may fail to shrink. The partition is then sealed anyway.
 const CATCH_UP_BATCHES: usize = 16;
 /// The number of times that a follower asks for the leadership. It then leaves the move to the leader.
 const LEAD_REQUESTS_MAX: usize = 40;
@@ -179,6 +179,26 @@ async fn relocate(
     }
 }
 
+/// Decides how long the backlog is sent before the seal: while it shrinks.
+struct CatchUp {
+    least_bytes: usize,
+    batches_since: usize,
+}
+
+impl CatchUp {
+    fn new() -> Self {
+        Self { least_bytes: usize::MAX, batches_since: 0 }
+    }
+
+    fn goes_on(&mut self, backlog_bytes: usize) -> bool {
+        if backlog_bytes < self.least_bytes {
+            *self = Self { least_bytes: backlog_bytes, batches_since: 0 };
+        }
+        self.batches_since += 1;
+        self.batches_since <= CATCH_UP_BATCHES
+    }
+}
+
 /// Carries out one attempt. However it ends, dropping it ends the export, and `recover` then decides a sealed
 /// partition.
 struct Mover<'a> {
@@ -210,20 +230,21 @@ impl Mover<'_> {
         while !export.is_scanned() {
             self.check_wanted()?;
             // Catching up costs no more than the writes that caused it, and with pauses it might never end.
-            (export, _) = match machine.is_behind(&export)? {
-                true => self.send(export).await?,
-                false => throttled(|| self.served(), self.send(export)).await?,
+            (export, _) = match machine.backlog_bytes(&export)? {
+                Some(_) => self.send(export).await?,
+                None => throttled(|| self.served(), self.send(export)).await?,
             };
         }
         for requests in 0.. {
-            for _ in 0..CATCH_UP_BATCHES {
-                if machine.is_behind(&export)? {
-                    export = self.send(export).await?.0;
-                }
+            // Only a leader delays writes, so a follower's backlog can be of any size, and must not wait for the seal.
+            let (has_led, mut catch_up) = (self.data.group.is_leader(), CatchUp::new());
+            while machine.backlog_bytes(&export)?.is_some_and(|size_bytes| catch_up.goes_on(size_bytes)) {
+                self.check_wanted()?;
+                export = self.send(export).await?.0;
             }
             self.check_wanted()?;
             match self.data.group.leader() {
-                _ if self.data.group.is_leader() => break,
+                _ if has_led && self.data.group.is_leader() => break,
                 _ if requests == LEAD_REQUESTS_MAX => {
                     return Err(MoveError::Later("another node keeps the leadership"));
                 }
@@ -294,5 +315,22 @@ impl Mover<'_> {
     {
         let machine = Arc::clone(&self.data.machine);
         Ok(aside(move || read(&machine)).await.map_err(|problem| io::Error::other(problem.to_string()))??)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batches(backlogs: impl Iterator<Item = usize>) -> usize {
+        let mut catch_up = CatchUp::new();
+        backlogs.take_while(|size_bytes| catch_up.goes_on(*size_bytes)).count()
+    }
+
+    #[test]
+    fn the_seal_waits_for_a_backlog_only_while_it_shrinks() {
+        assert_eq!(batches((0..1000).map(|sent| 1000 - sent + sent / 10 * 8)), 1000, "writes come in bursts");
+        assert_eq!(batches(1..1000), CATCH_UP_BATCHES);
+        assert_eq!(batches((0..1000).map(|sent| 5 + sent % 2)), CATCH_UP_BATCHES);
     }
 }
