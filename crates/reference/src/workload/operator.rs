@@ -261,8 +261,9 @@ impl Operator {
     /// request with which its losses are accepted.
     async fn follow(&mut self, from: u64, change: Option<&Value>) -> Verdict<bool> {
         let (mut until, mut noted) = (self.deadline(), String::new());
-        // The data grows with the age of the run, and the simulator copies it in tiny pieces.
-        let (latest, mut seen) = (Instant::now() + CHANGE_WITHIN.max(2 * self.run.now()), BTreeSet::new());
+        // The data grows with the age of the run, and the simulator copies it in tiny pieces: over a slow link,
+        // hardly faster than the clients write at their longest delay.
+        let (latest, mut seen) = (Instant::now() + CHANGE_WITHIN.max(4 * self.run.now()), BTreeSet::new());
         let is_cancelled = loop {
             let node = self.node();
             let failure = self.look(node).await.err().map(|why| format!("; {why}")).unwrap_or_default();
