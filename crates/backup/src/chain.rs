@@ -7,6 +7,9 @@ use crate::time;
 use model::{GroupId, PartitionId};
 use std::collections::BTreeMap;
 
+/// The time by which a restored change may be later than the requested point in time.
+const PRECISION_MS: u64 = 1_000;
+
 /// The backups that lead to a point in time. A week has over 100,000, so only the last manifest is kept whole.
 #[derive(Debug)]
 pub struct Chain {
@@ -17,6 +20,8 @@ pub struct Chain {
     pub moved: BTreeMap<u16, u16>,
     /// The archive of events in the first one.
     pub archive: Option<Segment>,
+    /// The [`Manifest::taken_ms`] of the first one.
+    taken_ms: u64,
 }
 
 #[derive(Debug)]
@@ -56,6 +61,19 @@ impl<T: Into<ManifestError>> From<T> for Broken {
 }
 
 impl Chain {
+    /// Fails if the full state can have changes from well after a point in time, because only increments can be cut.
+    /// The backup's own time stands for the backup as it is.
+    pub(crate) fn refuse_later_changes(self, at_ms: u64) -> Result<Self, Broken> {
+        let Link { number, moment_ms, .. } = self.links[0];
+        if at_ms == moment_ms || self.taken_ms <= at_ms.saturating_add(PRECISION_MS) {
+            return Ok(self);
+        }
+        let (from, to) = (time(moment_ms), time(self.taken_ms));
+        let reason =
+            format!("the full backup {number} was being taken then: choose a moment before {from}, or from {to} on");
+        Err(ManifestError::Nothing(reason).into())
+    }
+
     /// Returns the group into which a partition is restored.
     pub fn group_of(&self, partition: PartitionId, groups: u16) -> GroupId {
         self.moved.get(&partition.get()).map_or_else(|| partition.group(groups), |group| GroupId::new(*group))
@@ -93,7 +111,7 @@ impl Catalog {
             Some(before) => {
                 // The backup of this very point in time may be a full one after damaged ones.
                 let exact = self.last_before(&numbers, at_ms + 1)?.filter(|found| found.moment_ms == at_ms);
-                self.chain_to(exact.map_or(before.number + 1, |exact| exact.number), at_ms)
+                self.chain_to(exact.map_or(before.number + 1, |exact| exact.number), at_ms)?.refuse_later_changes(at_ms)
             }
             // No backup is earlier, so only the exact time of the first one can be restored.
             None => match self.manifest(*numbers.start())? {
@@ -117,20 +135,22 @@ impl Catalog {
             true => read(number - 1)?.full,
             false => last.full,
         };
-        let mut moved = BTreeMap::new();
+        let (mut moved, mut taken_ms) = (BTreeMap::new(), 0);
         let (mut links, mut archive, mut before) = (Vec::new(), None, None::<Manifest>);
         for (number, manifest) in self.manifests(base..=number) {
             let manifest = manifest.map_err(|cause| self.broken(number, cause))?;
             // Each manifest names the digest of the one before, so that no backup of another history gets in between.
             match &before {
-                None => (archive, moved) = (manifest.archive.clone(), manifest.moved.clone()),
+                None => {
+                    (archive, moved, taken_ms) = (manifest.archive.clone(), manifest.moved.clone(), manifest.taken_ms);
+                }
                 Some(before) if manifest.previous == Some(before.digest()) => {}
                 Some(_) => return Err(self.broken(number, ManifestError::Gap(self.name(number)))),
             }
             links.push(link(before.as_ref(), &manifest));
             before = Some(manifest);
         }
-        Ok(Chain { links, last, moved, archive })
+        Ok(Chain { links, last, moved, archive, taken_ms })
     }
 
     pub(crate) fn uncovered_error(&self, after: &Manifest) -> ManifestError {
@@ -209,6 +229,22 @@ mod tests {
         assert_eq!([20, 30].map(|at_ms| numbers(&catalog, Some(at_ms)).unwrap()), [vec![1, 2], vec![3]]);
         let refusal = numbers(&catalog, Some(25)).unwrap_err();
         assert!(refusal.contains("up to 1970-01-01T00:00:00.020Z, or from 1970-01-01T00:00:00.030Z on"), "{refusal}");
+    }
+
+    #[test]
+    fn a_point_in_time_is_refused_if_its_full_backup_has_much_later_changes() {
+        let folder = tempfile::tempdir().unwrap();
+        let catalog = written(folder.path(), 1, &[1]);
+        for (number, moment_ms, taken_ms) in [(2, 2_000, 5_000), (3, 9_000, 0)] {
+            let last = catalog.manifest(number - 1).unwrap();
+            let next = Manifest { number, full: 2, moment_ms, taken_ms, previous: Some(last.digest()), ..last };
+            Manifest { continues: true, ..next }.store(&*catalog.store, &key(1)).unwrap();
+        }
+        let chain = |at_ms| numbers(&catalog, Some(at_ms));
+        assert_eq!([1_999, 2_000, 4_000].map(|at_ms| chain(at_ms).unwrap()), [vec![1, 2], vec![2], vec![2, 3]]);
+        for refusal in [2_001, 3_999].map(|at_ms| chain(at_ms).unwrap_err()) {
+            assert!(refusal.contains(&format!("before {}, or from {} on", time(2_000), time(5_000))), "{refusal}");
+        }
     }
 
     // Invariant (backups): Damage blocks only the points in time that need the backup.

@@ -62,6 +62,9 @@ pub struct Manifest {
     /// partition's changes in the part of its new group, and do not lead to its state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub bridges: bool,
+    /// The time by which a full backup had taken all its states. They can have changes up to then.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub taken_ms: u64,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

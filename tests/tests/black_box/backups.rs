@@ -45,8 +45,14 @@ pub fn back_up(bed: &Bed, admin: &Client) -> Value {
 /// Returns a moment after everything so far, and before everything that follows.
 pub async fn now() -> String {
     tokio::time::sleep(Duration::from_millis(5)).await;
-    let date = Command::new("date").args(["-u", "+%Y-%m-%dT%H:%M:%S.%3NZ"]).output().unwrap();
+    let now = date("now");
     tokio::time::sleep(Duration::from_millis(5)).await;
+    now
+}
+
+/// Formats a time as `--at` takes it.
+pub fn date(time: &str) -> String {
+    let date = Command::new("date").args(["-u", "-d", time, "+%Y-%m-%dT%H:%M:%S.%3NZ"]).output().unwrap();
     String::from_utf8(date.stdout).unwrap().trim().to_owned()
 }
 

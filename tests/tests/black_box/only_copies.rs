@@ -1,6 +1,6 @@
 //! Changes of the topology delete nothing that has no other copy, unless the operator accepts its loss by name.
 
-use crate::backups::{back_up, backed_up, done, fails, files, now, run};
+use crate::backups::{back_up, backed_up, date, done, fails, files, now, run};
 use crate::bed::{Bed, RESERVE, holdfast, said, until};
 use crate::client::Client;
 use crate::growth::operator::free_addresses;
@@ -193,6 +193,20 @@ async fn a_moment_between_moves_to_added_groups_is_restored() {
     site.write("eu-1", "anew").await;
 }
 
+/// Returns the time up to which a restore can have changes: later than `at` only if a full backup was being taken.
+fn latest_change(backups: &str, at: &str) -> String {
+    let manifests = files(Path::new(backups)).into_iter().filter(|path| path.extension() == Some("manifest".as_ref()));
+    let taken = manifests.filter_map(|path| {
+        let text = fs::read_to_string(path).unwrap();
+        let manifest: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+        let time =
+            |member: &str| manifest[member].as_u64().map(|ms| date(&format!("@{}.{:03}", ms / 1_000, ms % 1_000)));
+        assert_eq!(time("taken_ms").is_some(), manifest["full"] == manifest["number"], "{manifest}");
+        time("taken_ms").filter(|_| time("moment_ms").as_deref() <= Some(at))
+    });
+    taken.fold(at.to_owned(), Ord::max)
+}
+
 #[tokio::test]
 async fn a_moment_of_a_move_is_restored_with_the_writes_of_a_region_that_stays() {
     const NODES: [&str; 3] = ["eu-1", "us-1", "ap-1"];
@@ -224,8 +238,11 @@ async fn a_moment_of_a_move_is_restored_with_the_writes_of_a_region_that_stays()
         }
         start(&mut site.bed, &NODES).await;
         site.has("eu-1", "old").await;
+        let latest = latest_change(&site.bed.path("first-backups"), &written[last].1);
         for (index, (path, _)) in written.iter().enumerate() {
-            site.app("eu-1").get(path).await.is(if index <= last { 200 } else { 404 });
+            if index <= last || written[index - 1].1 >= latest {
+                site.app("eu-1").get(path).await.is(if index <= last { 200 } else { 404 });
+            }
         }
     }
 }

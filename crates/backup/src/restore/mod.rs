@@ -52,7 +52,7 @@ impl Source {
                 || self.catalog.manifest(last.number + 1).is_ok_and(|next| !next.continues && next.moment_ms > at_ms)
         };
         match self.catalog.last_before(&numbers, at_ms)?.filter(ends) {
-            Some(last) => Ok(self.catalog.chain_to(last.number, u64::MAX)?),
+            Some(last) => Ok(self.catalog.chain_to(last.number, u64::MAX)?.refuse_later_changes(at_ms)?),
             None => self.chain(),
         }
     }

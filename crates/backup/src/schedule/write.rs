@@ -128,6 +128,9 @@ impl BackupWriter {
         let (writer, has_archive) = (Arc::clone(&self), self.is_full && manifest.keep_days > 0);
         let local = self.to.with(&self.node, move |_| writer.take(has_archive)).await?;
         states.extend(local.sources.iter().map(|one| (one.group, (one.now.clone(), one.owned.clone()))));
+        if self.is_full && self.node.control().edition >= since::HEALING {
+            manifest.taken_ms = self.node.world.clock.wall_ms();
+        }
         self.check(&mut manifest, &states)?;
         let options =
             PartOptions { prefix: manifest.prefix(), is_full: self.is_full, wants_increment: manifest.continues };
@@ -193,6 +196,7 @@ impl BackupWriter {
             moved: BTreeMap::new(),
             recipients: None,
             bridges: false,
+            taken_ms: 0,
         }
     }
 
