@@ -2,10 +2,11 @@
 
 use crate::client::Client;
 use model::cluster::Cluster;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::Mutex;
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -92,6 +93,24 @@ impl Drop for Bed {
 impl Bed {
     /// Creates a cluster without starting it.
     pub fn init(arguments: &[&str]) -> Self {
+        (0..100).map(|_| Self::init_once(arguments)).find(Self::claim_ports).expect("there are unclaimed ports")
+    }
+
+    /// Returns false if another test has had one of the ports. They look free while its node is down.
+    fn claim_ports(&self) -> bool {
+        const PORTS_PER_NODE: usize = 5;
+        static CLAIMED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+        let links: Vec<u16> = self.cluster.nodes().filter_map(|(_, node)| Some(node.link.socket()?.port())).collect();
+        let mut ports = links.iter().take(1).flat_map(|first| *first..).take(PORTS_PER_NODE * links.len()).collect();
+        let mut claimed = CLAIMED.lock().unwrap();
+        let is_free = claimed.is_disjoint(&ports);
+        if is_free {
+            claimed.append(&mut ports);
+        }
+        is_free
+    }
+
+    fn init_once(arguments: &[&str]) -> Self {
         let folder = TempDir::new().expect("there is room for a folder");
         let path = folder.path().join("cluster");
         let init = ["init", path.to_str().expect("the path is text"), "--base-port", "0", "--json"];
