@@ -261,6 +261,29 @@ async fn write_until_handed_over(site: &Site) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
+async fn a_region_that_takes_a_tenant_over_does_not_send_its_clients_back() {
+    let site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
+    site.write("eu-1", "old").await;
+    let begun = site.run("tenants move acme --regions us --yes --no-wait --json");
+    done(&begun);
+    let begun: serde_json::Value = serde_json::from_slice(&begun.stdout).unwrap();
+    // A change's id is its first epoch. The next one begins the copy.
+    let barrier = begun["running"]["id"].as_u64().unwrap() + 2;
+    let (app, mut epoch) = (site.app("us-1"), 0);
+    let served = async {
+        loop {
+            let response = app.get(&record("acme", "old")).await;
+            if response.status == 200 {
+                break;
+            }
+            assert!(epoch < barrier || response.status == 503, "{} at epoch {epoch}", response.status);
+            epoch = response.header("holdfast-topology").parse().unwrap();
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_mins(1), served).await.expect("us serves the tenant");
+}
+
+#[tokio::test]
 async fn the_moments_on_both_sides_of_a_hand_over_are_restored() {
     let mut site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
     site.write("eu-1", "old").await;

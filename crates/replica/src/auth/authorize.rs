@@ -17,6 +17,7 @@ use identity::{
 };
 use machine::control::restriction::Restrictions;
 use machine::control::table::TableDetails;
+use model::topology::Topology;
 use model::{EvolvedFields, Field, FieldId, FieldRule, Table, TableId, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -131,9 +132,26 @@ impl Node {
         if tenant.allows(self.region.id) {
             return self.has_arrived(tenant.id).then_some(()).ok_or_else(|| failed(ProposeFailed::Moved));
         }
+        if self.takes_over(tenant.id) {
+            return Err(failed(ProposeFailed::Moved));
+        }
         let allowed: Vec<String> = tenant.allowed_regions.iter().map(|region| self.region_name(*region)).collect();
         let detail = format!("this tenant's data is not in region {}; use {}", self.region.name, allowed.join(", "));
         Err(Problem::forbidden(detail))
+    }
+
+    /// Returns whether a tenant is being handed over to this region, or has just been. Its old regions may learn of the
+    /// end first, and send clients here.
+    fn takes_over(&self, tenant: TenantId) -> bool {
+        let (control, here) = (self.control(), self.region.id);
+        let is_barred = |topology: &Topology| {
+            let moving = topology.residences.get(&tenant).and_then(|residence| residence.moving.as_ref());
+            moving.is_some_and(|moving| moving.barrier.is_some() && moving.to.contains(&here))
+        };
+        // The known topology can be ahead of the applied one.
+        self.known.with(is_barred)
+            || is_barred(&control.topology)
+            || control.tenants.get(&tenant).is_some_and(|owner| owner.allows(here))
     }
 
     /// Returns whether this node's copy of a moved tenant is complete. A node without one has no say.
