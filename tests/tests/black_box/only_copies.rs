@@ -201,7 +201,10 @@ fn latest_change(backups: &str, at: &str) -> String {
         let manifest: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
         let time =
             |member: &str| manifest[member].as_u64().map(|ms| date(&format!("@{}.{:03}", ms / 1_000, ms % 1_000)));
-        assert_eq!(time("taken_ms").is_some(), manifest["full"] == manifest["number"], "{manifest}");
+        // The first backups can precede the cluster's feature version.
+        if manifest["keep_days"].is_u64() {
+            assert_eq!(time("taken_ms").is_some(), manifest["full"] == manifest["number"], "{manifest}");
+        }
         time("taken_ms").filter(|_| time("moment_ms").as_deref() <= Some(at))
     });
     taken.fold(at.to_owned(), Ord::max)
