@@ -266,6 +266,11 @@ test("measures", async ({ open, world }) => {
   await shoot(page, "measures", 900);
 });
 
+test("overviews", async ({ open, world: { admin, ines, sam, tina } }) => {
+  const viewers = { overview: ines, sources: ines, status: admin, usage: admin, subjects: tina, registers: sam };
+  for (const [name, user] of Object.entries(viewers)) await shoot(await open(user, name), name, 640);
+});
+
 test("login", async ({ open }) => {
   const times = [];
   for (let round = 0; round < ROUNDS; round++) {
