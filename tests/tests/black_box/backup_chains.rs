@@ -2,9 +2,9 @@
 
 use crate::backups::{back_up, backed_up, done, fails, files, now};
 use crate::bed::{holdfast, until};
-use crate::only_copies::Site;
 use crate::people::record;
 use crate::restores::{destroy, restore, start};
+use crate::site::Site;
 use std::fs;
 use std::path::{Path, PathBuf};
 

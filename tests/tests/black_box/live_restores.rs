@@ -2,9 +2,9 @@
 
 use crate::backups::{back_up, backed_up, done, fails, now, run};
 use crate::bed::{said, until};
-use crate::only_copies::{BUCKET, Site};
 use crate::people::{person, record};
 use crate::restores::{destroy, restore};
+use crate::site::{BUCKET, Site};
 use serde_json::json;
 use std::fs;
 use std::process::Output;

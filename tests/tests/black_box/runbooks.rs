@@ -3,9 +3,9 @@
 use crate::backups::{back_up, backed_up, done, fails, now};
 use crate::bed::{program, until};
 use crate::client::Client;
-use crate::only_copies::{BUCKET, Site, edit};
 use crate::people::{self, record};
 use crate::restores::destroy;
+use crate::site::{BUCKET, Site, edit};
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;

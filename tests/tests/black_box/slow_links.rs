@@ -2,9 +2,9 @@
 
 use crate::bed::{Bed, until};
 use crate::growth::operator::free_addresses;
-use crate::only_copies::{BUCKET, Site, edit};
 use crate::people::record;
 use crate::retention::retain;
+use crate::site::{BUCKET, Site, edit};
 use reqwest::Method;
 use serde_json::json;
 use std::fs;

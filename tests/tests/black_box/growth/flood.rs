@@ -2,8 +2,8 @@
 
 use crate::backups::done;
 use crate::bed::{Bed, until};
-use crate::only_copies::Site;
 use crate::people::record;
+use crate::site::Site;
 use futures::future::join_all;
 use serde_json::json;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use crate::backups::done;
 use crate::bed::{Bed, until};
-use crate::only_copies::Site;
+use crate::site::Site;
 use std::time::{Duration, Instant};
 
 const DEAD_AFTER: Duration = Duration::from_secs(600);

@@ -7,8 +7,8 @@ use super::{Age, converge, names, start, start_from, start_with, stored, unpack,
 use crate::backups::{back_up, done};
 use crate::bed::{Bed, holdfast, until};
 use crate::client::Client;
-use crate::only_copies::edit;
 use crate::restores::restore;
+use crate::site::edit;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use changes::{Proposals, Retry, S3Key, Upload};
