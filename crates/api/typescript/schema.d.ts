@@ -4150,6 +4150,11 @@ export interface components {
             last: number;
             /**
              * Format: int64
+             * @description The time by which the full backup had been taken. A restore to a moment between the two may be refused.
+             */
+            taken_ms: number;
+            /**
+             * Format: int64
              * @description The time of the last backup.
              */
             until_ms: number;

@@ -64,14 +64,29 @@ impl Chain {
     /// Fails if the full state can have changes from well after a point in time, because only increments can be cut.
     /// The backup's own time stands for the backup as it is.
     pub(crate) fn refuse_later_changes(self, at_ms: u64) -> Result<Self, Broken> {
-        let Link { number, moment_ms, .. } = self.links[0];
-        if at_ms == moment_ms || self.taken_ms <= at_ms.saturating_add(PRECISION_MS) {
-            return Ok(self);
+        self.refuse_between(at_ms, self.taken_ms, self.taken_ms)?;
+        Ok(self)
+    }
+
+    /// Does the same for a backup without [`Manifest::taken_ms`], by the latest stamp in a group's full state.
+    pub(crate) fn refuse_later_stamp(&self, at_ms: u64, stamp_ms: u64) -> Result<(), ManifestError> {
+        if self.taken_ms > 0 {
+            return Ok(());
         }
-        let (from, to) = (time(moment_ms), time(self.taken_ms));
-        let reason =
-            format!("the full backup {number} was being taken then: choose a moment before {from}, or from {to} on");
-        Err(ManifestError::Nothing(reason).into())
+        // All states were taken before the next backup, even if a clock was ahead.
+        let next_ms = self.links.get(1).map_or(stamp_ms, |next| next.moment_ms);
+        self.refuse_between(at_ms, stamp_ms.min(next_ms), next_ms)
+    }
+
+    fn refuse_between(&self, at_ms: u64, changed_ms: u64, restorable_ms: u64) -> Result<(), ManifestError> {
+        let Link { number, moment_ms, .. } = self.links[0];
+        if at_ms == moment_ms || changed_ms <= at_ms.saturating_add(PRECISION_MS) {
+            return Ok(());
+        }
+        let (from, to) = (time(moment_ms), time(restorable_ms));
+        Err(ManifestError::Nothing(format!(
+            "the full backup {number} was being taken then: choose a moment before {from}, or from {to} on"
+        )))
     }
 
     /// Returns the group into which a partition is restored.
@@ -245,6 +260,13 @@ mod tests {
         for refusal in [2_001, 3_999].map(|at_ms| chain(at_ms).unwrap_err()) {
             assert!(refusal.contains(&format!("before {}, or from {} on", time(2_000), time(5_000))), "{refusal}");
         }
+    }
+
+    #[test]
+    fn a_clock_that_was_ahead_blocks_no_point_in_time_from_the_next_backup_on() {
+        let folder = tempfile::tempdir().unwrap();
+        let chain = written(folder.path(), 2, &[1]).chain(Some(20)).unwrap();
+        chain.refuse_later_stamp(20, 3_600_000).unwrap();
     }
 
     // Invariant (backups): Damage blocks only the points in time that need the backup.

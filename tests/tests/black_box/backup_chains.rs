@@ -1,10 +1,12 @@
 //! A region notices what happens to its backups, a trial leaves them alone, and regions are restored independently.
 
-use crate::backups::{back_up, backed_up, done, fails, files, now};
+use crate::backups::{back_up, backed_up, date, done, fails, files, now};
 use crate::bed::{holdfast, until};
 use crate::people::record;
 use crate::restores::{destroy, restore, start};
 use crate::site::Site;
+use aws_lc_rs::signature::Ed25519KeyPair;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -112,4 +114,40 @@ async fn a_region_whose_backups_end_earlier_is_restored_with_the_others() {
         }
         site.app(node).get(&record("acme", "after")).await.is(404);
     }
+}
+
+#[tokio::test]
+async fn a_moment_that_a_slow_full_backup_has_outrun_is_refused_whichever_release_made_it() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    site.write("eu-1", "late").await;
+    done(&site.run("backups create --full"));
+    destroy(&mut site.bed, "eu-1");
+    let mut manifests = stored(&site);
+    manifests.retain(|path| path.extension() == Some("manifest".as_ref()));
+    let path = manifests.iter().rfind(|path| fs::read_to_string(path).unwrap().contains("taken_ms")).unwrap();
+    let text = fs::read_to_string(path).unwrap();
+    manifests.iter().for_each(|path| fs::remove_file(path).unwrap());
+    let (json, signed) = text.split_once('\n').unwrap();
+    let [manifest, mut signed] = [json, signed].map(|line| line.parse::<serde_json::Value>().unwrap());
+    let [moment_ms, taken_ms] = ["moment_ms", "taken_ms"].map(|member| manifest[member].as_u64().unwrap());
+    let seed = fs::read_to_string(site.bed.path("nodes/eu-1/audit.key")).unwrap();
+    let key = Ed25519KeyPair::from_seed_unchecked(&BASE64_STANDARD.decode(seed.trim()).unwrap()).unwrap();
+    let time = |ms: u64| date(&format!("@{}.{:03}", ms / 1_000, ms % 1_000));
+
+    // As if the backup had begun an hour before it took its states.
+    let begun_ms = moment_ms - 3_600_000;
+    let slow = json.replace(&format!(r#""moment_ms":{moment_ms}"#), &format!(r#""moment_ms":{begun_ms}"#));
+    let released = slow.replace(&format!(r#","taken_ms":{taken_ms}"#), "");
+    for json in [slow, released] {
+        let signature = key.sign(format!("holdfast backup manifest\n{json}").as_bytes());
+        signed["signature"] = BASE64_STANDARD.encode(signature).into();
+        fs::write(path, format!("{json}\n{signed}\n")).unwrap();
+        // The second attempt resumes the first.
+        for _ in 0..2 {
+            fails(&restore(&site.bed, "eu-1", &["--at", &time(begun_ms + 1)]), "was being taken then");
+        }
+    }
+    done(&restore(&site.bed, "eu-1", &["--at", &time(taken_ms)]));
+    site.bed.restart("eu-1").await;
+    site.has("eu-1", "late").await;
 }

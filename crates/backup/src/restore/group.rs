@@ -138,6 +138,9 @@ impl Source {
                     group.name()
                 )));
             }
+            if let Some(at_ms) = self.at_ms.filter(|_| index == 0) {
+                chain.refuse_later_stamp(at_ms, rebuild.machine().hlc().wall_ms()).map_err(io::Error::other)?;
+            }
             mark = Mark { segment: index + 1, ..Mark::default() };
             // A link without rows needs no stored mark: repeating it changes nothing.
             if step.segment.is_some() || is_bridge { rebuild.mark(&encode(&mark)) } else { Ok(()) }

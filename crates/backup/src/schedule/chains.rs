@@ -1,4 +1,4 @@
-//! Lists the chains of backups at a destination. It reads two manifests of each; the inspection looks at the files.
+//! Lists the chains of backups at a destination. It reads only the ends of each; the inspection looks at the files.
 
 use crate::types::BackupChain;
 use crate::{Catalog, ManifestError};
@@ -14,10 +14,16 @@ pub(super) fn list(all: &Catalog) -> Result<Vec<BackupChain>, ManifestError> {
         && let Some(last) = all.last_readable(*numbers.start()..=end)?
     {
         let full = all.last_readable(last.full..=last.full)?;
+        let taken_ms = match &full {
+            Some(full) if full.taken_ms > 0 => full.taken_ms,
+            // Older feature versions do not record it, but it precedes the next backup.
+            _ => all.last_readable(last.full + 1..=last.full + 1)?.map_or(last.moment_ms, |next| next.moment_ms),
+        };
         chains.push(BackupChain {
             first: last.full,
             last: last.number,
             from_ms: last.full_ms,
+            taken_ms,
             until_ms: last.moment_ms,
             continues: full.as_ref().is_some_and(|full| full.continues),
             broken: is_reported || full.is_none() || last.number != end,
@@ -32,7 +38,19 @@ pub(super) fn list(all: &Catalog) -> Result<Vec<BackupChain>, ManifestError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::tests::written;
+    use crate::Manifest;
+    use crate::catalog::tests::{key, written};
+
+    #[test]
+    fn a_full_backup_was_taken_by_its_recorded_time_or_by_the_next_backup() {
+        let folder = tempfile::tempdir().unwrap();
+        let all = written(folder.path(), 4, &[1, 4]);
+        let taken = || list(&all).unwrap().iter().map(|one| one.taken_ms).collect::<Vec<_>>();
+        assert_eq!(taken(), [40, 20]);
+        let full = Manifest { number: 5, full: 5, moment_ms: 50, taken_ms: 57, ..all.manifest(4).unwrap() };
+        full.store(&*all.store, &key(1)).unwrap();
+        assert_eq!(taken(), [57, 50, 20]);
+    }
 
     #[test]
     fn a_chain_without_its_full_backup_is_broken() {

@@ -134,23 +134,25 @@ function RestorePoints() {
         {({ chains }) =>
           chains ? (
             <Table class="stacked" columns={["Any moment from", "Until", "Backups", "State"]}>
-              {chains.map(({ first, last, from_ms, until_ms, continues, broken }, index) => (
-                <tr key={first}>
-                  <td data-label="from">
-                    <Time ms={from_ms} />
-                  </td>
-                  <td data-label="until">
-                    <Time
-                      ms={!broken && chains[index - 1]?.continues ? (chains[index - 1]?.from_ms ?? until_ms) : until_ms}
-                    />
-                  </td>
-                  <td data-label="backups">{first === last ? first : `${first} to ${last}`}</td>
-                  <td>
-                    {broken ? <Badge tone="bad">files are lost or damaged</Badge> : "files not checked here"}{" "}
-                    {!continues && index < chains.length - 1 && <Badge tone="warn">after a gap</Badge>}
-                  </td>
-                </tr>
-              ))}
+              {chains.map(({ first, last, taken_ms, until_ms, continues, broken }, index) => {
+                const next = chains[index - 1];
+                const endMs = !broken && next?.continues ? next.from_ms : until_ms;
+                return (
+                  <tr key={first}>
+                    <td data-label="from">
+                      <Time ms={Math.min(taken_ms, endMs)} />
+                    </td>
+                    <td data-label="until">
+                      <Time ms={endMs} />
+                    </td>
+                    <td data-label="backups">{first === last ? first : `${first} to ${last}`}</td>
+                    <td>
+                      {broken ? <Badge tone="bad">files are lost or damaged</Badge> : "files not checked here"}{" "}
+                      {!continues && index < chains.length - 1 && <Badge tone="warn">after a gap</Badge>}
+                    </td>
+                  </tr>
+                );
+              })}
             </Table>
           ) : (
             <Empty>The destination has no backup that can be read.</Empty>
