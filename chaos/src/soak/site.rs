@@ -153,7 +153,14 @@ impl Site {
                 self.wipe(&region.name, "ca.pem")?;
                 let line =
                     format!("restore region {} {}", self.backups_of(&region.name), at.as_deref().unwrap_or_default());
-                let said = self.holdfast(&line).await?;
+                let said = match self.holdfast(&line).await {
+                    // The full backup after a gap has outrun the point in time.
+                    Err(error) if at.is_some() && format!("{error:#}").contains("was being taken then") => {
+                        has_gap = true;
+                        break;
+                    }
+                    said => said?,
+                };
                 let entries =
                     said.split_once(", entries ").and_then(|(_, rest)| rest.split('.').next()?.parse::<u64>().ok());
                 has_gap |= said.contains("have a gap");

@@ -18,6 +18,8 @@ pub struct Chain {
     pub last: Manifest,
     /// The places of partitions in the first one, as in [`Manifest::moved`].
     pub moved: BTreeMap<u16, u16>,
+    /// The last ones, from that which [bridges](Manifest::bridges) a move on. They have partitions in other places.
+    pub(crate) bridged: Vec<Manifest>,
     /// The archive of events in the first one.
     pub archive: Option<Segment>,
     /// The [`Manifest::taken_ms`] of the first one.
@@ -126,7 +128,10 @@ impl Catalog {
             Some(before) => {
                 // The backup of this very point in time may be a full one after damaged ones.
                 let exact = self.last_before(&numbers, at_ms + 1)?.filter(|found| found.moment_ms == at_ms);
-                self.chain_to(exact.map_or(before.number + 1, |exact| exact.number), at_ms)?.refuse_later_changes(at_ms)
+                let chain = self.chain_to(exact.map_or(before.number + 1, |exact| exact.number), at_ms)?;
+                chain
+                    .refuse_later_changes(at_ms)
+                    .or_else(|refusal| self.chain_across(&before)?.ok_or(refusal)?.refuse_later_changes(at_ms))
             }
             // No backup is earlier, so only the exact time of the first one can be restored.
             None => match self.manifest(*numbers.start())? {
@@ -137,6 +142,19 @@ impl Catalog {
                 }
             },
         }
+    }
+
+    /// Returns the previous chain with the increments of a full backup and of its successor, which can both be cut at a
+    /// time during that full backup. There is none after a gap, or once the previous chain has expired.
+    fn chain_across(&self, full: &Manifest) -> Result<Option<Chain>, Broken> {
+        if !full.is_full() || !full.continues || self.numbers(0)?.is_none_or(|all| *all.start() >= full.number) {
+            return Ok(None);
+        }
+        let read = |number| self.manifest(number).map_err(|cause| self.broken(number, cause));
+        let (before, after) = (read(full.number - 1)?, read(full.number + 1)?);
+        // No increment has the records of a tenant that was copied before the full backup, and handed over after it.
+        let has_all = !full.bridges || before.has_copies_of(after.parts.values().map(|part| &part.state));
+        has_all.then(|| self.chain_from(before.full, after)).transpose()
     }
 
     /// Returns the chain that ends with the backup `number`. `at_ms` is a point in time that it covers, or `u64::MAX`.
@@ -150,9 +168,13 @@ impl Catalog {
             true => read(number - 1)?.full,
             false => last.full,
         };
-        let (mut moved, mut taken_ms) = (BTreeMap::new(), 0);
+        self.chain_from(base, last)
+    }
+
+    fn chain_from(&self, base: u64, last: Manifest) -> Result<Chain, Broken> {
+        let (mut moved, mut bridged, mut taken_ms) = (BTreeMap::new(), Vec::new(), 0);
         let (mut links, mut archive, mut before) = (Vec::new(), None, None::<Manifest>);
-        for (number, manifest) in self.manifests(base..=number) {
+        for (number, manifest) in self.manifests(base..=last.number) {
             let manifest = manifest.map_err(|cause| self.broken(number, cause))?;
             // Each manifest names the digest of the one before, so that no backup of another history gets in between.
             match &before {
@@ -162,10 +184,13 @@ impl Catalog {
                 Some(before) if manifest.previous == Some(before.digest()) => {}
                 Some(_) => return Err(self.broken(number, ManifestError::Gap(self.name(number)))),
             }
+            if before.is_some() && manifest.bridges || !bridged.is_empty() {
+                bridged.push(manifest.clone());
+            }
             links.push(link(before.as_ref(), &manifest));
             before = Some(manifest);
         }
-        Ok(Chain { links, last, moved, archive, taken_ms })
+        Ok(Chain { links, last, moved, bridged, archive, taken_ms })
     }
 
     pub(crate) fn uncovered_error(&self, after: &Manifest) -> ManifestError {
@@ -247,18 +272,32 @@ mod tests {
     }
 
     #[test]
-    fn a_point_in_time_is_refused_if_its_full_backup_has_much_later_changes() {
-        let folder = tempfile::tempdir().unwrap();
-        let catalog = written(folder.path(), 1, &[1]);
-        for (number, moment_ms, taken_ms) in [(2, 2_000, 5_000), (3, 9_000, 0)] {
-            let last = catalog.manifest(number - 1).unwrap();
-            let next = Manifest { number, full: 2, moment_ms, taken_ms, previous: Some(last.digest()), ..last };
-            Manifest { continues: true, ..next }.store(&*catalog.store, &key(1)).unwrap();
-        }
-        let chain = |at_ms| numbers(&catalog, Some(at_ms));
-        assert_eq!([1_999, 2_000, 4_000].map(|at_ms| chain(at_ms).unwrap()), [vec![1, 2], vec![2], vec![2, 3]]);
-        for refusal in [2_001, 3_999].map(|at_ms| chain(at_ms).unwrap_err()) {
-            assert!(refusal.contains(&format!("before {}, or from {} on", time(2_000), time(5_000))), "{refusal}");
+    fn a_point_in_time_during_a_slow_full_backup_needs_the_previous_chain() {
+        for (continues, is_handed_over) in [(true, false), (true, true), (false, false)] {
+            let folder = tempfile::tempdir().unwrap();
+            let catalog = written(folder.path(), 1, &[1]);
+            for (number, moment_ms, taken_ms) in [(2, 2_000, 5_000), (3, 9_000, 0)] {
+                let last = catalog.manifest(number - 1).unwrap();
+                let mut next = Manifest { number, full: 2, moment_ms, taken_ms, previous: Some(last.digest()), ..last };
+                (next.continues, next.bridges) = (continues || number == 3, continues && number == 2);
+                if is_handed_over && number == 3 {
+                    next.parts.entry("data-0".into()).or_default().state.copies.insert(7, vec!["whole".into()]);
+                }
+                next.store(&*catalog.store, &key(1)).unwrap();
+            }
+            let chain = |at_ms| numbers(&catalog, Some(at_ms));
+            assert_eq!([2_000, 4_000].map(|at_ms| chain(at_ms).unwrap()), [vec![2], vec![2, 3]]);
+            for found in [2_001, 3_999].map(chain) {
+                if continues && !is_handed_over {
+                    assert_eq!(found.unwrap(), [1, 2, 3]);
+                } else {
+                    assert!(found.unwrap_err().contains(&format!(
+                        "before {}, or from {} on",
+                        time(2_000),
+                        time(5_000)
+                    )));
+                }
+            }
         }
     }
 

@@ -186,6 +186,15 @@ impl Manifest {
         parts.flatten().chain(&self.archive)
     }
 
+    /// Returns whether each moved tenant shares one of its [states](State::copies) here with these later ones.
+    pub(crate) fn has_copies_of<'a>(&self, later: impl Iterator<Item = &'a State>) -> bool {
+        let before: BTreeMap<_, _> = self.parts.values().flat_map(|part| &part.state.copies).collect();
+        let unmoved = vec![String::new()];
+        later.flat_map(|now| &now.copies).all(|(tenant, now)| {
+            before.get(tenant).copied().unwrap_or(&unmoved).iter().any(|state| now.contains(state))
+        })
+    }
+
     fn json(&self) -> String {
         serde_json::to_string(self).expect("a manifest has only types that JSON has")
     }

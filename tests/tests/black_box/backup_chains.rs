@@ -116,8 +116,78 @@ async fn a_region_whose_backups_end_earlier_is_restored_with_the_others() {
     }
 }
 
+/// Returns the text of a manifest with other content.
+fn sign_again(site: &Site, text: &str, json: &str) -> String {
+    let seed = fs::read_to_string(site.bed.path("nodes/eu-1/audit.key")).unwrap();
+    let key = Ed25519KeyPair::from_seed_unchecked(&BASE64_STANDARD.decode(seed.trim()).unwrap()).unwrap();
+    let mut signed: serde_json::Value = text.split_once('\n').unwrap().1.parse().unwrap();
+    signed["signature"] =
+        BASE64_STANDARD.encode(key.sign(format!("holdfast backup manifest\n{json}").as_bytes())).into();
+    format!("{json}\n{signed}\n")
+}
+
+fn time(ms: u64) -> String {
+    date(&format!("@{}.{:03}", ms / 1_000, ms % 1_000))
+}
+
+/// Returns the manifests from the last one before `at` on, each with its text and path.
+fn manifests_from(site: &Site, at: &str) -> Vec<(serde_json::Value, String, PathBuf)> {
+    let paths = stored(site).into_iter().filter(|path| path.extension() == Some("manifest".as_ref()));
+    let read = |path| {
+        let text = fs::read_to_string(&path).unwrap();
+        (text.lines().next().unwrap().parse::<serde_json::Value>().unwrap(), text, path)
+    };
+    let mut all: Vec<_> = paths.map(read).collect();
+    let from = all.iter().rposition(|(one, ..)| time(one["moment_ms"].as_u64().unwrap()).as_str() < at).unwrap();
+    all.split_off(from)
+}
+
+/// Makes the full backup before `at` look as if it had taken an hour.
+fn slow_down(site: &Site, at: &str) {
+    let all = manifests_from(site, at);
+    let taken_ms = all[0].0["taken_ms"].as_u64().unwrap();
+    let [mut old, mut new] = [taken_ms, taken_ms + 3_600_000].map(|ms| format!(r#""taken_ms":{ms}"#));
+    for (_, text, path) in &all {
+        let json = text.lines().next().unwrap();
+        let changed = json.replace(&old, &new);
+        fs::write(path, sign_again(site, text, &changed)).unwrap();
+        // The next one names this one's digest.
+        [old, new] = [json, &changed].map(|json| blake3::hash(json.as_bytes()).to_string());
+    }
+}
+
 #[tokio::test]
-async fn a_moment_that_a_slow_full_backup_has_outrun_is_refused_whichever_release_made_it() {
+async fn a_moment_during_the_slow_full_backup_of_a_move_is_restored() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    done(&site.run("cluster add-groups --total 4 --yes"));
+    back_up(&site.bed, &site.admin);
+    // A scheduled backup can come in between, so it may take several moves.
+    let mut round = 0;
+    let at = until("a moment follows the backup of a move", async || {
+        round += 1;
+        site.write("eu-1", &format!("before-{round}")).await;
+        done(&site.run(&format!("cluster move-partition acme --group {} --yes", 2 + round % 2)));
+        back_up(&site.bed, &site.admin);
+        site.write("eu-1", &format!("during-{round}")).await;
+        let at = now().await;
+        site.write("eu-1", &format!("after-{round}")).await;
+        back_up(&site.bed, &site.admin);
+        (manifests_from(&site, &at)[0].0["bridges"] == true).then_some(at)
+    })
+    .await;
+    destroy(&mut site.bed, "eu-1");
+    slow_down(&site, &at);
+    let said = done(&restore(&site.bed, "eu-1", &["--at", &at]));
+    assert!(!said.contains("gap"), "{said}");
+    site.bed.restart("eu-1").await;
+    site.has("eu-1", &format!("before-{round}")).await;
+    site.has("eu-1", &format!("during-{round}")).await;
+    site.app("eu-1").get(&record("acme", &format!("after-{round}"))).await.is(404);
+    site.write("eu-1", "anew").await;
+}
+
+#[tokio::test]
+async fn a_moment_that_the_only_full_backup_has_outrun_is_refused_whichever_release_made_it() {
     let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
     site.write("eu-1", "late").await;
     done(&site.run("backups create --full"));
@@ -127,21 +197,16 @@ async fn a_moment_that_a_slow_full_backup_has_outrun_is_refused_whichever_releas
     let path = manifests.iter().rfind(|path| fs::read_to_string(path).unwrap().contains("taken_ms")).unwrap();
     let text = fs::read_to_string(path).unwrap();
     manifests.iter().for_each(|path| fs::remove_file(path).unwrap());
-    let (json, signed) = text.split_once('\n').unwrap();
-    let [manifest, mut signed] = [json, signed].map(|line| line.parse::<serde_json::Value>().unwrap());
+    let json = text.lines().next().unwrap();
+    let manifest: serde_json::Value = json.parse().unwrap();
     let [moment_ms, taken_ms] = ["moment_ms", "taken_ms"].map(|member| manifest[member].as_u64().unwrap());
-    let seed = fs::read_to_string(site.bed.path("nodes/eu-1/audit.key")).unwrap();
-    let key = Ed25519KeyPair::from_seed_unchecked(&BASE64_STANDARD.decode(seed.trim()).unwrap()).unwrap();
-    let time = |ms: u64| date(&format!("@{}.{:03}", ms / 1_000, ms % 1_000));
 
     // As if the backup had begun an hour before it took its states.
     let begun_ms = moment_ms - 3_600_000;
     let slow = json.replace(&format!(r#""moment_ms":{moment_ms}"#), &format!(r#""moment_ms":{begun_ms}"#));
     let released = slow.replace(&format!(r#","taken_ms":{taken_ms}"#), "");
     for json in [slow, released] {
-        let signature = key.sign(format!("holdfast backup manifest\n{json}").as_bytes());
-        signed["signature"] = BASE64_STANDARD.encode(signature).into();
-        fs::write(path, format!("{json}\n{signed}\n")).unwrap();
+        fs::write(path, sign_again(&site, &text, &json)).unwrap();
         // The second attempt resumes the first.
         for _ in 0..2 {
             fails(&restore(&site.bed, "eu-1", &["--at", &time(begun_ms + 1)]), "was being taken then");

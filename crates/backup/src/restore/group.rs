@@ -2,9 +2,8 @@
 
 use super::control::Plane;
 use super::{Progress, Source, invalid};
-use crate::Chain;
-use crate::defects;
 use crate::schedule::part::{part_name, state_of};
+use crate::{Chain, Manifest, defects};
 use anyhow::Context as _;
 use machine::backups::rebuild::Rebuild;
 use machine::state::log_writer::AuditLogWriter;
@@ -121,13 +120,14 @@ impl Source {
             // A backup can have changes from shortly after its time, but none from after that of the next one. So
             // only the last two links can have changes that must be cut off.
             let cut_ms = self.cut_ms(chain).filter(|_| index > 0 && index + 2 >= chain.links.len());
-            let is_bridge = chain.last.bridges && index > 0 && index + 1 == chain.links.len();
-            if file.is_some() || is_bridge {
+            let bridged = chain.bridged.iter().find(|one| one.number == chain.links[index].number);
+            if file.is_some() || bridged.is_some() {
                 rebuild.begin(here, cut_ms.map(|at_ms| Hlc::new(at_ms, u16::MAX)));
                 let mut loader = Loader::new(&mut rebuild, index == 0, mark);
-                match file {
-                    Some(file) if !is_bridge => self.read(file, progress, |batch| loader.push(batch))?,
-                    _ => self.bridge(chain, (group, cluster.groups), progress, &mut loader)?,
+                if let Some(link) = bridged {
+                    self.bridge(chain, link, (group, cluster.groups), progress, &mut loader)?;
+                } else if let Some(file) = file {
+                    self.read(file, progress, |batch| loader.push(batch))?;
                 }
                 loader.finish()?;
             }
@@ -143,21 +143,22 @@ impl Source {
             }
             mark = Mark { segment: index + 1, ..Mark::default() };
             // A link without rows needs no stored mark: repeating it changes nothing.
-            if step.segment.is_some() || is_bridge { rebuild.mark(&encode(&mark)) } else { Ok(()) }
+            if step.segment.is_some() || bridged.is_some() { rebuild.mark(&encode(&mark)) } else { Ok(()) }
         })?;
         Ok(rebuild)
     }
 
-    /// Reads a group's share of the last link, in which its partitions may be in other parts.
+    /// Reads a group's share of a link in which its partitions may be in other parts.
     fn bridge(
         &self,
         chain: &Chain,
+        link: &Manifest,
         (group, groups): (GroupId, u16),
         progress: Progress<'_>,
         loader: &mut Loader<'_>,
     ) -> io::Result<()> {
         let place = |partition| chain.group_of(partition, groups);
-        for (name, part) in &chain.last.parts {
+        for (name, part) in &link.parts {
             let is_own = *name == part_name(group);
             let is_needed =
                 is_own || part.state.partitions.keys().any(|one| place(model::PartitionId::new(*one)) == group);

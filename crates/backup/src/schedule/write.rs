@@ -237,11 +237,7 @@ impl BackupWriter {
             if has_moved && !self.is_full {
                 return Err(io::Error::new(io::ErrorKind::NotFound, "data has moved since the last backup"));
             }
-            let before: BTreeMap<_, _> = self.last_states().flat_map(|state| &state.copies).collect();
-            let unmoved = vec![String::new()];
-            let has_same_copies = states.values().flat_map(|(now, _)| &now.copies).all(|(tenant, now)| {
-                before.get(tenant).copied().unwrap_or(&unmoved).iter().any(|state| now.contains(state))
-            });
+            let has_same_copies = last.is_some_and(|last| last.has_copies_of(states.values().map(|(now, _)| now)));
             manifest.continues &= !has_moved || has_same_copies && control.edition >= since::HEALING;
             manifest.bridges = has_moved && manifest.continues;
         }
