@@ -119,37 +119,49 @@ impl<'a> Inspector<'a> {
     pub(super) async fn report(&self, full: u64, damage: &ManifestError) -> io::Result<()> {
         if self.broken.load(Ordering::Relaxed) != full {
             let reason = format!("the chain of backups is broken, and a full backup follows: {damage}");
-            tracing::error!("{reason}");
-            self.node.metrics.backup_failures.inc();
-            record(self.node, audit::Action::BackupOverdue, None, Some(reason)).await?;
-            let finding = Err("files were lost or damaged within the last hour".into());
-            self.node.observe(OBSERVATION, &self.node.region.name, finding).await.map_err(io::Error::other)?;
+            report(self.node, reason).await?;
             self.broken.store(full, Ordering::Relaxed);
         }
         Ok(())
     }
 }
 
-/// Raises the alert about the newest earlier chain that lacks a file, unless it ends with the backup `reported`.
-pub(super) async fn inspect_earlier(node: &Node, to: &Arc<Destination>, keep_ms: u64, reported: &mut u64) {
-    let found = to.with(node, move |all| earlier_damage(&all, keep_ms).map_err(io::Error::other)).await;
+/// Raises the alert about damage, and lets the measures fail.
+async fn report(node: &Node, reason: String) -> io::Result<()> {
+    tracing::error!("{reason}");
+    node.metrics.backup_failures.inc();
+    record(node, audit::Action::BackupOverdue, None, Some(reason)).await?;
+    let finding = Err("files were found lost or damaged within the last hour".into());
+    node.observe(OBSERVATION, &node.region.name, finding).await.map_err(io::Error::other)
+}
+
+/// Reports the newest damaged chain that has ended after `since_ms`, unless it ends with the backup `reported`.
+pub(super) async fn inspect_earlier(node: &Node, to: &Arc<Destination>, since_ms: u64, reported: &mut u64) {
+    let scrubs = node.is_observed();
+    let found = to.with(node, move |all| earlier_damage(&all, since_ms, scrubs).map_err(io::Error::other)).await;
     let found = found.inspect_err(|error| tracing::warn!(%error, "earlier backups cannot be inspected"));
     if let Ok(Some((last, damage))) = found {
         let reason = format!("the earlier chain of backups that ends with {last} is broken: {damage}");
-        if *reported != last && record(node, audit::Action::BackupOverdue, None, Some(reason)).await.is_ok() {
+        if *reported != last && report(node, reason).await.is_ok() {
             *reported = last;
         }
     }
 }
 
-fn earlier_damage(all: &Catalog, keep_ms: u64) -> Result<Option<(u64, ManifestError)>, ManifestError> {
+fn earlier_damage(all: &Catalog, since_ms: u64, scrubs: bool) -> Result<Option<(u64, ManifestError)>, ManifestError> {
     let Some(numbers) = all.numbers(0)? else { return Ok(None) };
     let mut full = all.manifest(all.manifest(*numbers.end())?.full)?;
     // A full backup names no previous one if it is the first, or follows a chain that was reported as broken.
-    while full.previous.is_some() && full.moment_ms > keep_ms {
+    while full.previous.is_some() && full.moment_ms > since_ms {
         let number = full.number - 1;
-        let compared =
-            all.manifest(number).and_then(|last| Expected::default().compare(all, &last).map(|()| last.full));
+        let compared = all.manifest(number).and_then(|last| {
+            let mut expected = Expected::default();
+            expected.compare(all, &last)?;
+            if scrubs {
+                expected.scrub(all, &last)?;
+            }
+            Ok(last.full)
+        });
         match compared.and_then(|first| all.manifest(first)) {
             Ok(earlier) => full = earlier,
             Err(error) if error.is_damage() => return Ok(Some((number, error))),

@@ -55,7 +55,7 @@ impl LeasedTask for Upkeep {
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let (node, mut last_round, mut cleared) = (Arc::clone(&lease.node), (0, 0), 0);
-        let (mut inspected_day, mut reported, mut checked_ms) = (0, 0, 0);
+        let (mut inspected, mut reported, mut checked_ms) = ((0, 0), 0, 0);
         loop {
             tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
             let (status, now_ms) = (Status::of(&node).unwrap_or_default(), node.world.clock.wall_ms());
@@ -78,9 +78,12 @@ impl LeasedTask for Upkeep {
                 continue;
             }
             let keep_ms = plan::keep_ms(status.moment_ms, now_ms, self.0.config.keep_days);
-            // Once a day, because it reads every manifest.
-            if std::mem::replace(&mut inspected_day, now_ms / DAY_MS) != now_ms / DAY_MS {
-                inspect_earlier(&node, &self.0, keep_ms, &mut reported).await;
+            // All chains only once a day, because it reads every manifest. One that has just ended at once, or a full
+            // backup would hide the damage that it follows.
+            let (day, full_ms) = std::mem::replace(&mut inspected, (now_ms / DAY_MS, status.full_ms));
+            if (day, full_ms) != inspected {
+                let since_ms = if day == inspected.0 { full_ms.max(keep_ms) } else { keep_ms };
+                inspect_earlier(&node, &self.0, since_ms, &mut reported).await;
             }
             if has_last_copy(&node) {
                 tracing::warn!("no backup expires while the data of a tenant is missing");
