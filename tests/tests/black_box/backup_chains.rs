@@ -7,6 +7,7 @@ use crate::restores::{destroy, restore, start};
 use crate::site::Site;
 use aws_lc_rs::signature::Ed25519KeyPair;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -159,6 +160,7 @@ fn slow_down(site: &Site, at: &str) {
 #[tokio::test]
 async fn a_moment_during_the_slow_full_backup_of_a_move_is_restored() {
     let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    site.write("eu-1", "erased").await;
     done(&site.run("cluster add-groups --total 4 --yes"));
     back_up(&site.bed, &site.admin);
     // A scheduled backup can come in between, so it may take several moves.
@@ -175,12 +177,17 @@ async fn a_moment_during_the_slow_full_backup_of_a_move_is_restored() {
         (manifests_from(&site, &at)[0].0["bridges"] == true).then_some(at)
     })
     .await;
+    site.owner.post("/v1/tenants/acme/erasures", json!({"records": {"contacts": ["erased"]}})).await.is(202);
+    let hold = json!({"holds": [{"tenant": "acme", "reason": "file 7"}]});
+    site.admin.ask(reqwest::Method::PATCH, "/v1/retention").json(&hold).send().await.is(200);
+    back_up(&site.bed, &site.admin);
     destroy(&mut site.bed, "eu-1");
     slow_down(&site, &at);
     let said = done(&restore(&site.bed, "eu-1", &["--at", &at]));
-    assert!(!said.contains("gap"), "{said}");
+    assert!(!said.contains("gap") && said.contains("stays: file 7"), "{said}");
     site.bed.restart("eu-1").await;
     site.has("eu-1", &format!("before-{round}")).await;
+    site.app("eu-1").get(&record("acme", "erased")).await.is(404);
     site.has("eu-1", &format!("during-{round}")).await;
     site.app("eu-1").get(&record("acme", &format!("after-{round}"))).await.is(404);
     site.write("eu-1", "anew").await;
