@@ -1,7 +1,7 @@
 //! A region notices what happens to its backups, a trial leaves them alone, and regions are restored independently.
 
 use crate::backups::{back_up, backed_up, date, done, fails, files, now};
-use crate::bed::{holdfast, until};
+use crate::bed::{holdfast, said, until};
 use crate::people::record;
 use crate::restores::{destroy, restore, start};
 use crate::site::Site;
@@ -61,6 +61,21 @@ async fn missing_files_of_recordings_and_of_earlier_chains_raise_the_alert() {
         site.bed.stop("eu-1").await;
         site.bed.restart("eu-1").await;
     }
+}
+
+#[tokio::test]
+async fn a_damaged_file_of_an_earlier_chain_lets_the_measure_fail() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    done(&site.run("controls setup"));
+    back_up(&site.bed, &site.admin);
+    done(&site.run("backups create --full"));
+    site.bed.stop("eu-1").await;
+    let file = stored(&site).into_iter().find(|file| file.to_str().unwrap().contains("0000000001-control")).unwrap();
+    fs::write(file, "damaged").unwrap();
+    site.bed.restart("eu-1").await;
+    reports(&site, "the earlier chain").await;
+    let has_failed = async || said(&site.run("controls explain tom-9.a")).contains("lost or damaged").then_some(());
+    until("the measure fails", has_failed).await;
 }
 
 #[tokio::test]
