@@ -3,7 +3,7 @@
 use crate::config::{Config, RootKeyLocation};
 use anyhow::{Context, bail};
 use archive::Archive;
-use encryption::key_file::{FILE, KeyFile};
+use encryption::key_file::{self, FILE, KeyFile};
 use encryption::{Files, RootKey};
 use model::entropy::Entropy;
 use replica::Node;
@@ -50,15 +50,28 @@ pub fn look(data: &Path, root: Option<&RootKey>, entropy: &Arc<dyn Entropy>) -> 
 /// As for [`look`], or the new key cannot be written.
 pub(crate) fn open(config: &Config, root: Option<&RootKey>, entropy: &Arc<dyn Entropy>) -> anyhow::Result<Files> {
     let (data, Some(root)) = (&config.data, root) else { return Ok(Files::plain()) };
-    if let Some(files) = look(data, Some(root), entropy)? {
-        return Ok(files);
+    let files = if let Some(files) = look(data, Some(root), entropy)? {
+        files
+    } else {
+        let (_, key) = KeyFile::create(data, root, entropy)?;
+        tracing::info!(root_key = root.id(), "this node's data is encrypted from now on");
+        Files::encrypted(key)
+    };
+    if let Err(error) = note_root_key(config) {
+        tracing::warn!(%error, "commands that take --data may not find the root key");
     }
-    let (mut file, key) = KeyFile::create(data, root, entropy)?;
-    if let Some(RootKeyLocation::File(path)) = &config.keys.root {
-        file.note_root_key_file(Some(&std::path::absolute(path)?))?;
+    Ok(files)
+}
+
+/// Notes where the root key is, for commands that know only the data folder. It may have moved since the last start.
+fn note_root_key(config: &Config) -> anyhow::Result<()> {
+    let Some(RootKeyLocation::File(path)) = &config.keys.root else { return Ok(()) };
+    let path = std::path::absolute(path)?;
+    let _lock = key_file::lock(&config.data)?;
+    if let Some(mut file) = KeyFile::read(&config.data)?.filter(|file| file.root_key_file() != Some(&path)) {
+        file.note_root_key_file(Some(&path))?;
     }
-    tracing::info!(root_key = root.id(), "this node's data is encrypted from now on");
-    Ok(Files::encrypted(key))
+    Ok(())
 }
 
 /// Encrypts tables and archived events from before the encryption, one after another, and ends when there are none.

@@ -1,7 +1,8 @@
 //! The cluster that the second release stored grows, and loses its first region, with all its records.
 
 use super::{Expected, RELEASE, SOON};
-use crate::bed::until;
+use crate::backups::done;
+use crate::bed::{holdfast, until};
 use crate::released::expected::compare;
 use crate::released::{Age, at, start, stored};
 use reqwest::Method;
@@ -32,6 +33,8 @@ async fn grows() {
     // Neither a tenant under a legal hold nor a deleted one can leave a region.
     admin.ask(Method::PATCH, "/v1/retention").json(&json!({"holds": [{"tenant": "heldco"}]})).send().await.is(200);
     admin.ask(Method::POST, "/v1/tenants/goneco/restore").send().await.is(200);
+    // Nor can a region leave with the only copy of a dead letter.
+    done(&holdfast(&["pipeline", "dead-letters", "delete", "--data", &bed.path("nodes/eu-1/data"), "--all", "--yes"]));
 
     let bed = crate::growth::walk(bed, &tokens["ada"]).await;
     compare(&bed, &expected.reads, &tokens, Age::Fresh).await;
