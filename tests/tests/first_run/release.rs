@@ -28,6 +28,7 @@ fn repository() -> Machine {
     for (file, text) in [
         ("checkout/dev", DEV),
         ("checkout/fuzz/targets/rules.rs", ""),
+        ("checkout/tests/long.rs", "#[ignore = \"slow\"]\nasync fn grows() {}\n"),
         ("bin/cargo", CARGO),
         ("home/failing", ""),
         ("home/stopping", ""),
@@ -66,6 +67,7 @@ fn a_release_continues_within_the_step_in_which_it_stopped() {
     assert_eq!(calls, ["soak 100 180 18", "soak 100 180 19"]);
     assert!(release(&machine, &["--only", "upgrade"]).2.is_empty(), "it has passed");
     assert_eq!(release(&machine, &["upgrade"]).2, ["upgrade --release old", "upgrade --release new"]);
+    assert_eq!(release(&machine, &["slow"]).2[..2], ["test slow grows", "test slow a_hundred_thousand"]);
     assert_eq!(release(&machine, &["--new", "demo"]).0, Some(1), "the other steps are open again");
     assert!(fs::read_to_string(slice).unwrap().ends_with('\n'), "a new run draws its seeds");
 }
