@@ -4,8 +4,8 @@ use crate::catalog::Catalog;
 use crate::manifest::{Manifest, ManifestError};
 use crate::segment::Segment;
 use crate::time;
-use model::{GroupId, PartitionId};
-use std::collections::BTreeMap;
+use model::{GroupId, PartitionId, TenantId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The time by which a restored change may be later than the requested point in time.
 const PRECISION_MS: u64 = 1_000;
@@ -20,6 +20,8 @@ pub struct Chain {
     pub moved: BTreeMap<u16, u16>,
     /// The last ones, from that which [bridges](Manifest::bridges) a move on. They have partitions in other places.
     pub(crate) bridged: Vec<Manifest>,
+    /// The tenants that were copied to the region during those. The chain lacks their records.
+    pub(crate) copied: BTreeSet<TenantId>,
     /// The archive of events in the first one.
     pub archive: Option<Segment>,
     /// The [`Manifest::taken_ms`] of the first one.
@@ -151,10 +153,7 @@ impl Catalog {
             return Ok(None);
         }
         let read = |number| self.manifest(number).map_err(|cause| self.broken(number, cause));
-        let (before, after) = (read(full.number - 1)?, read(full.number + 1)?);
-        // No increment has the records of a tenant that was copied before the full backup, and handed over after it.
-        let has_all = !full.bridges || before.has_copies_of(after.parts.values().map(|part| &part.state));
-        has_all.then(|| self.chain_from(before.full, after)).transpose()
+        self.chain_from(read(full.number - 1)?.full, read(full.number + 1)?).map(Some)
     }
 
     /// Returns the chain that ends with the backup `number`. `at_ms` is a point in time that it covers, or `u64::MAX`.
@@ -172,7 +171,7 @@ impl Catalog {
     }
 
     fn chain_from(&self, base: u64, last: Manifest) -> Result<Chain, Broken> {
-        let (mut moved, mut bridged, mut taken_ms) = (BTreeMap::new(), Vec::new(), 0);
+        let (mut moved, mut bridged, mut copied, mut taken_ms) = (BTreeMap::new(), Vec::new(), BTreeSet::new(), 0);
         let (mut links, mut archive, mut before) = (Vec::new(), None, None::<Manifest>);
         for (number, manifest) in self.manifests(base..=last.number) {
             let manifest = manifest.map_err(|cause| self.broken(number, cause))?;
@@ -184,13 +183,14 @@ impl Catalog {
                 Some(before) if manifest.previous == Some(before.digest()) => {}
                 Some(_) => return Err(self.broken(number, ManifestError::Gap(self.name(number)))),
             }
-            if before.is_some() && manifest.bridges || !bridged.is_empty() {
+            if let Some(before) = before.as_ref().filter(|_| manifest.bridges || !bridged.is_empty()) {
+                copied.extend(manifest.copied_since(before));
                 bridged.push(manifest.clone());
             }
             links.push(link(before.as_ref(), &manifest));
             before = Some(manifest);
         }
-        Ok(Chain { links, last, moved, bridged, archive, taken_ms })
+        Ok(Chain { links, last, moved, bridged, copied, archive, taken_ms })
     }
 
     pub(crate) fn uncovered_error(&self, after: &Manifest) -> ManifestError {
@@ -273,22 +273,25 @@ mod tests {
 
     #[test]
     fn a_point_in_time_during_a_slow_full_backup_needs_the_previous_chain() {
-        for (continues, is_handed_over) in [(true, false), (true, true), (false, false)] {
+        for continues in [true, false] {
             let folder = tempfile::tempdir().unwrap();
             let catalog = written(folder.path(), 1, &[1]);
             for (number, moment_ms, taken_ms) in [(2, 2_000, 5_000), (3, 9_000, 0)] {
                 let last = catalog.manifest(number - 1).unwrap();
                 let mut next = Manifest { number, full: 2, moment_ms, taken_ms, previous: Some(last.digest()), ..last };
                 (next.continues, next.bridges) = (continues || number == 3, continues && number == 2);
-                if is_handed_over && number == 3 {
-                    next.parts.entry("data-0".into()).or_default().state.copies.insert(7, vec!["whole".into()]);
-                }
+                // Tenant 7 arrives, and tenant 8 leaves.
+                let states: [&[&str]; 2] =
+                    if number == 2 { [&["whole", ""], &["", "gone"]] } else { [&["whole"], &["gone"]] };
+                let states = states.map(|all| all.iter().map(ToString::to_string).collect());
+                next.parts.entry("data-0".into()).or_default().state.copies = (7..).zip(states).collect();
                 next.store(&*catalog.store, &key(1)).unwrap();
             }
             let chain = |at_ms| numbers(&catalog, Some(at_ms));
             assert_eq!([2_000, 4_000].map(|at_ms| chain(at_ms).unwrap()), [vec![2], vec![2, 3]]);
             for found in [2_001, 3_999].map(chain) {
-                if continues && !is_handed_over {
+                if continues {
+                    assert_eq!(catalog.chain(Some(2_001)).unwrap().copied, [TenantId::new(7)].into());
                     assert_eq!(found.unwrap(), [1, 2, 3]);
                 } else {
                     assert!(found.unwrap_err().contains(&format!(

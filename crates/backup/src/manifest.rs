@@ -7,6 +7,7 @@ use crate::segment::Segment;
 use crate::signed::{self, Refused};
 use crate::store::Store;
 use keyring::{SigningKey, VerifyingKey};
+use model::TenantId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -188,11 +189,20 @@ impl Manifest {
 
     /// Returns whether each moved tenant shares one of its [states](State::copies) here with these later ones.
     pub(crate) fn has_copies_of<'a>(&self, later: impl Iterator<Item = &'a State>) -> bool {
-        let before: BTreeMap<_, _> = self.parts.values().flat_map(|part| &part.state.copies).collect();
-        let unmoved = vec![String::new()];
-        later.flat_map(|now| &now.copies).all(|(tenant, now)| {
-            before.get(tenant).copied().unwrap_or(&unmoved).iter().any(|state| now.contains(state))
-        })
+        later.flat_map(|now| &now.copies).all(|(tenant, now)| now.iter().any(|state| self.has_copy(*tenant, state)))
+    }
+
+    /// Returns the tenants whose copy has become whole since the backup before. No increment has their records.
+    pub(crate) fn copied_since(&self, before: &Self) -> impl Iterator<Item = TenantId> {
+        let copies = self.parts.values().flat_map(|part| &part.state.copies);
+        copies
+            .filter(|(tenant, states)| matches!(&states[..], [whole, _] if !before.has_copy(**tenant, whole)))
+            .map(|(tenant, _)| TenantId::new(*tenant))
+    }
+
+    fn has_copy(&self, tenant: u64, state: &String) -> bool {
+        let states = self.parts.values().find_map(|part| part.state.copies.get(&tenant));
+        states.map_or(state.is_empty(), |states| states.contains(state))
     }
 
     fn json(&self) -> String {

@@ -134,7 +134,8 @@ async fn a_region_whose_backups_end_earlier_is_restored_with_the_others() {
 
 /// Returns the text of a manifest with other content.
 fn sign_again(site: &Site, text: &str, json: &str) -> String {
-    let seed = fs::read_to_string(site.bed.path("nodes/eu-1/audit.key")).unwrap();
+    let region = json.parse::<serde_json::Value>().unwrap()["region"].as_str().unwrap().to_owned();
+    let seed = fs::read_to_string(site.bed.path(&format!("nodes/{region}-1/audit.key"))).unwrap();
     let key = Ed25519KeyPair::from_seed_unchecked(&BASE64_STANDARD.decode(seed.trim()).unwrap()).unwrap();
     let mut signed: serde_json::Value = text.split_once('\n').unwrap().1.parse().unwrap();
     signed["signature"] =
@@ -146,21 +147,26 @@ fn time(ms: u64) -> String {
     date(&format!("@{}.{:03}", ms / 1_000, ms % 1_000))
 }
 
-/// Returns the manifests from the last one before `at` on, each with its text and path.
-fn manifests_from(site: &Site, at: &str) -> Vec<(serde_json::Value, String, PathBuf)> {
+/// Returns the manifests of a region, each with its text and path.
+fn manifests(site: &Site, region: &str) -> Vec<(serde_json::Value, String, PathBuf)> {
     let paths = stored(site).into_iter().filter(|path| path.extension() == Some("manifest".as_ref()));
     let read = |path| {
         let text = fs::read_to_string(&path).unwrap();
         (text.lines().next().unwrap().parse::<serde_json::Value>().unwrap(), text, path)
     };
-    let mut all: Vec<_> = paths.map(read).collect();
+    paths.map(read).filter(|(one, ..)| one["region"] == region).collect()
+}
+
+/// Returns those from the last one before `at` on.
+fn manifests_from(site: &Site, region: &str, at: &str) -> Vec<(serde_json::Value, String, PathBuf)> {
+    let mut all = manifests(site, region);
     let from = all.iter().rposition(|(one, ..)| time(one["moment_ms"].as_u64().unwrap()).as_str() < at).unwrap();
     all.split_off(from)
 }
 
 /// Makes the full backup before `at` look as if it had taken an hour.
-fn slow_down(site: &Site, at: &str) {
-    let all = manifests_from(site, at);
+fn slow_down(site: &Site, region: &str, at: &str) {
+    let all = manifests_from(site, region, at);
     let taken_ms = all[0].0["taken_ms"].as_u64().unwrap();
     let [mut old, mut new] = [taken_ms, taken_ms + 3_600_000].map(|ms| format!(r#""taken_ms":{ms}"#));
     for (_, text, path) in &all {
@@ -189,7 +195,7 @@ async fn a_moment_during_the_slow_full_backup_of_a_move_is_restored() {
         let at = now().await;
         site.write("eu-1", &format!("after-{round}")).await;
         back_up(&site.bed, &site.admin);
-        (manifests_from(&site, &at)[0].0["bridges"] == true).then_some(at)
+        (manifests_from(&site, "eu", &at)[0].0["bridges"] == true).then_some(at)
     })
     .await;
     site.owner.post("/v1/tenants/acme/erasures", json!({"records": {"contacts": ["erased"]}})).await.is(202);
@@ -197,7 +203,7 @@ async fn a_moment_during_the_slow_full_backup_of_a_move_is_restored() {
     site.admin.ask(reqwest::Method::PATCH, "/v1/retention").json(&hold).send().await.is(200);
     back_up(&site.bed, &site.admin);
     destroy(&mut site.bed, "eu-1");
-    slow_down(&site, &at);
+    slow_down(&site, "eu", &at);
     let said = done(&restore(&site.bed, "eu-1", &["--at", &at]));
     assert!(!said.contains("gap") && said.contains("stays: file 7"), "{said}");
     site.bed.restart("eu-1").await;
@@ -206,6 +212,38 @@ async fn a_moment_during_the_slow_full_backup_of_a_move_is_restored() {
     site.has("eu-1", &format!("during-{round}")).await;
     site.app("eu-1").get(&record("acme", &format!("after-{round}"))).await.is(404);
     site.write("eu-1", "anew").await;
+}
+
+#[tokio::test]
+async fn a_moment_during_the_slow_full_backups_around_a_hand_over_is_restored() {
+    const NODES: [&str; 2] = ["eu-1", "us-1"];
+    let mut site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
+    site.write("eu-1", "old").await;
+    back_up(&site.bed, &site.admin);
+    done(&site.run("tenants move acme --regions us --yes"));
+    site.write("us-1", "new").await;
+    for node in NODES {
+        back_up(&site.bed, &site.bed.client(node).with(site.admin.token.as_ref().unwrap()));
+    }
+    // Each region backs up a whole copy while the other one has the tenant: us before the hand-over, and eu after it.
+    let has_spare_copy = |manifest: &serde_json::Value| {
+        let parts = manifest["parts"].as_object().unwrap().values();
+        parts.filter_map(|part| part["state"]["copies"].as_object()).flatten().any(|(_, states)| states[1].is_string())
+    };
+    for (slow, owner) in [("us", "eu"), ("eu", "us")] {
+        site.lose(&NODES);
+        let (full, ..) = manifests(&site, slow).into_iter().find(|(one, ..)| has_spare_copy(one)).unwrap();
+        let at = time(full["moment_ms"].as_u64().unwrap() + 1);
+        slow_down(&site, slow, &at);
+        let said = NODES.map(|node| done(&restore(&site.bed, node, &["--at", &at]))).concat();
+        assert!(!said.contains("gap") && !said.contains("lacks"), "{said}");
+        assert!(said.contains(&format!("tenant acme are only in the backups of {owner}")), "{said}");
+        start(&mut site.bed, &NODES).await;
+        let [slow, owner] = [slow, owner].map(|region| format!("{region}-1"));
+        site.has(&owner, "old").await;
+        site.app(&owner).get(&record("acme", "new")).await.is(404);
+        until("the spare copy is erased", async || site.recordings(&slow).is_empty().then_some(())).await;
+    }
 }
 
 #[tokio::test]

@@ -131,6 +131,7 @@ impl Source {
             tables.extend(control.tables_in(here).into_iter().filter(is_unknown));
             tables.retain(|(tenant, table)| control.gap(here, *tenant, *table) != Some(Gap::All));
         }
+        tables.retain(|(tenant, _)| !chain.copied.contains(tenant));
         Ok(Plane { control, cluster, tables, left, stopped_at, history: histories.changes })
     }
 

@@ -19,7 +19,8 @@ pub fn routes(space: &dyn StateStore, mut emit: impl FnMut(Write<'_>) -> io::Res
 }
 
 /// Returns the states of a moved tenant that a backup can stand for. An increment leads from one backup to the next if
-/// they share one. A whole copy of another region's tenant has two, so it links both sides of a hand-over.
+/// they share one. A whole copy of another region's tenant has two, whole and absent, so it links both sides of a
+/// hand-over.
 ///
 /// The empty text is the state of a tenant that was never moved, and of an unfinished copy, which a restore erases.
 pub fn copy_of(
