@@ -135,6 +135,16 @@ impl Site {
         self.holdfast(&format!("restore tenant {tenant} --yes {} {session}", self.backups_of(region))).await.map(drop)
     }
 
+    /// Returns whether a restore was refused because of a full backup that no earlier chain leads to.
+    async fn is_outrun_after_gap(&self, region: &str, error: &anyhow::Error) -> Result<bool> {
+        let said = format!("{error:#}");
+        let Some((before, _)) = said.split_once(" was being taken then") else { return Ok(false) };
+        let number: u64 = before.rsplit(' ').next().unwrap_or_default().parse()?;
+        let line = format!("backups list --json --config nodes/{}/node.toml", self.lab.nodes_of(region)[0]);
+        let listed: Vec<serde_json::Value> = serde_json::from_str(&self.holdfast(&line).await?)?;
+        Ok(listed.iter().any(|one| one["number"] == number && one["continues"] == false))
+    }
+
     /// Destroys the cluster, and restores it to a point in time, or else to its last backups. Returns which it was.
     pub async fn restore(&mut self, mut at_ms: Option<u64>) -> Result<Option<u64>> {
         let running = self.running();
@@ -154,8 +164,7 @@ impl Site {
                 let line =
                     format!("restore region {} {}", self.backups_of(&region.name), at.as_deref().unwrap_or_default());
                 let said = match self.holdfast(&line).await {
-                    // The full backup after a gap has outrun the point in time.
-                    Err(error) if at.is_some() && format!("{error:#}").contains("was being taken then") => {
+                    Err(error) if self.is_outrun_after_gap(&region.name, &error).await? => {
                         has_gap = true;
                         break;
                     }

@@ -4150,9 +4150,9 @@ export interface components {
             last: number;
             /**
              * Format: int64
-             * @description The time by which the full backup had been taken. A restore to a moment between the two may be refused.
+             * @description The time from which all its moments can be restored. Earlier ones would need the chain before.
              */
-            taken_ms: number;
+            restorable_ms: number;
             /**
              * Format: int64
              * @description The time of the last backup.

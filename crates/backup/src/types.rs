@@ -67,8 +67,8 @@ pub struct BackupChain {
     pub last: u64,
     /// The time of the full backup, in milliseconds since 1970.
     pub from_ms: u64,
-    /// The time by which the full backup had been taken. A restore to a moment between the two may be refused.
-    pub taken_ms: u64,
+    /// The time from which all its moments can be restored. Earlier ones would need the chain before.
+    pub restorable_ms: u64,
     /// The time of the last backup.
     pub until_ms: u64,
     /// Whether the moments between the previous chain and this one can be restored too.

@@ -9,25 +9,32 @@ const CHAINS_MAX: usize = 100;
 /// Returns the chains, newest first.
 pub(super) fn list(all: &Catalog) -> Result<Vec<BackupChain>, ManifestError> {
     let Some(numbers) = all.numbers(0)? else { return Ok(Vec::new()) };
-    let (mut chains, mut end, mut is_reported) = (Vec::new(), *numbers.end(), false);
+    let (mut chains, mut end) = (Vec::<BackupChain>::new(), *numbers.end());
+    let (mut is_reported, mut leads_across) = (false, false);
     while chains.len() < CHAINS_MAX
         && let Some(last) = all.last_readable(*numbers.start()..=end)?
     {
         let full = all.last_readable(last.full..=last.full)?;
-        let taken_ms = match &full {
+        let restorable_ms = match &full {
             Some(full) if full.taken_ms > 0 => full.taken_ms,
             // Older feature versions do not record it, but it precedes the next backup.
             _ => all.last_readable(last.full + 1..=last.full + 1)?.map_or(last.moment_ms, |next| next.moment_ms),
         };
+        let broken = is_reported || full.is_none() || last.number != end;
+        // A restore takes this chain for the time in which the next full backup was taken.
+        if let Some(next) = chains.last_mut().filter(|_| leads_across && !broken) {
+            next.restorable_ms = next.from_ms;
+        }
         chains.push(BackupChain {
             first: last.full,
             last: last.number,
             from_ms: last.full_ms,
-            taken_ms,
+            restorable_ms,
             until_ms: last.moment_ms,
             continues: full.as_ref().is_some_and(|full| full.continues),
-            broken: is_reported || full.is_none() || last.number != end,
+            broken,
         });
+        leads_across = full.as_ref().is_some_and(|full| full.continues && full.taken_ms > 0);
         // A full backup names no previous one if it follows a chain that was reported as broken.
         is_reported = full.is_some_and(|full| full.previous.is_none());
         end = last.full.saturating_sub(1);
@@ -42,14 +49,19 @@ mod tests {
     use crate::catalog::tests::{key, written};
 
     #[test]
-    fn a_full_backup_was_taken_by_its_recorded_time_or_by_the_next_backup() {
+    fn the_time_of_a_full_backup_is_restorable_only_if_a_sound_chain_leads_there() {
         let folder = tempfile::tempdir().unwrap();
         let all = written(folder.path(), 4, &[1, 4]);
-        let taken = || list(&all).unwrap().iter().map(|one| one.taken_ms).collect::<Vec<_>>();
-        assert_eq!(taken(), [40, 20]);
-        let full = Manifest { number: 5, full: 5, moment_ms: 50, taken_ms: 57, ..all.manifest(4).unwrap() };
-        full.store(&*all.store, &key(1)).unwrap();
-        assert_eq!(taken(), [57, 50, 20]);
+        let restorable = || list(&all).unwrap().iter().map(|one| one.restorable_ms).collect::<Vec<_>>();
+        assert_eq!(restorable(), [40, 20]);
+        for (number, continues) in [(5, false), (6, true)] {
+            let (last, moment_ms) = (all.manifest(number - 1).unwrap(), number * 10);
+            let full = Manifest { number, full: number, moment_ms, full_ms: moment_ms, continues, ..last };
+            Manifest { taken_ms: moment_ms + 7, ..full }.store(&*all.store, &key(1)).unwrap();
+        }
+        assert_eq!(restorable(), [60, 57, 50, 20]);
+        all.store.remove(&[all.name(5)]).unwrap();
+        assert_eq!(restorable()[0], 67);
     }
 
     #[test]

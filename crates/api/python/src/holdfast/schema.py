@@ -536,8 +536,8 @@ class BackupChain(TypedDict):
     """The time of the full backup, in milliseconds since 1970."""
     last: int
     """The number of the last backup."""
-    taken_ms: int
-    """The time by which the full backup had been taken. A restore to a moment between the two may be refused."""
+    restorable_ms: int
+    """The time from which all its moments can be restored. Earlier ones would need the chain before."""
     until_ms: int
     """The time of the last backup."""
 

@@ -134,13 +134,13 @@ function RestorePoints() {
         {({ chains }) =>
           chains ? (
             <Table class="stacked" columns={["Any moment from", "Until", "Backups", "State"]}>
-              {chains.map(({ first, last, taken_ms, until_ms, continues, broken }, index) => {
+              {chains.map(({ first, last, restorable_ms, until_ms, continues, broken }, index) => {
                 const next = chains[index - 1];
                 const endMs = !broken && next?.continues ? next.from_ms : until_ms;
                 return (
                   <tr key={first}>
                     <td data-label="from">
-                      <Time ms={Math.min(taken_ms, endMs)} />
+                      <Time ms={Math.min(restorable_ms, endMs)} />
                     </td>
                     <td data-label="until">
                       <Time ms={endMs} />
