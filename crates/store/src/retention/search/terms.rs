@@ -12,7 +12,9 @@ const DIGITS: std::ops::RangeInclusive<usize> = 7..=19;
 const BARE_DIGITS_MIN: usize = 9;
 /// The size of the shortest value that is found inside a text, and the most words that it may have.
 const MENTION_BYTES_MIN: usize = 6;
-const MENTION_WORDS_MAX: usize = 4;
+const MENTION_WORDS_MAX: usize = 32;
+/// Each word costs a hash, so a text is read past this many only if a longer value begins with them.
+const BEGINNING_WORDS: usize = 4;
 /// The country codes of ITU-T E.164 with two digits. 1 and 7 have one, and all others three.
 const TWO_DIGIT_CODES: &str = "20 27 30 31 32 33 34 36 39 40 41 43 44 45 46 47 48 49 51 52 53 54 55 56 57 58 60 61 62 63 \
                                64 65 66 81 82 84 86 90 91 92 93 94 95 98";
@@ -27,6 +29,8 @@ enum Form {
     National = 2,
     Subject = 3,
     Name = 4,
+    /// The first words of a long text.
+    Beginning = 5,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +71,9 @@ pub fn name(person: &Fingerprints, table: TableId, name: &str) -> u128 {
 /// Adds a value, and a telephone number in all its spellings.
 pub fn add(person: &mut Fingerprints, value: &str) {
     let mut forms = vec![(Form::Text, plain(value))];
+    if let Some((beginning, [_, ..])) = words(&value.to_lowercase()).split_at_checked(BEGINNING_WORDS) {
+        forms.push((Form::Beginning, beginning.concat()));
+    }
     if let Some(number) = number(value) {
         let is_bare = number.len() >= BARE_DIGITS_MIN && !number.starts_with(['0', '+']);
         let (mut others, mut national) = (Vec::new(), None);
@@ -167,20 +174,28 @@ fn contains_address(person: &Fingerprints, text: &str) -> bool {
         .any(|word| (word.contains('@') || word.parse::<IpAddr>().is_ok()) && has(person, Form::Text, &plain(word)))
 }
 
+fn words(text: &str) -> Vec<&str> {
+    text.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty()).collect()
+}
+
 fn contains_words(person: &Fingerprints, text: &str) -> bool {
     let text = text.to_lowercase();
-    let words: Vec<&str> =
-        text.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty()).collect();
-    let mut joined = String::new();
-    (0..words.len()).any(|first| {
+    let (words, mut joined) = (words(&text), String::new());
+    for first in 0..words.len() {
         joined.clear();
-        words[first..].iter().take(MENTION_WORDS_MAX).any(|word| {
+        for (count, word) in words[first..].iter().take(MENTION_WORDS_MAX).enumerate() {
+            if count == BEGINNING_WORDS && !has(person, Form::Beginning, &joined) {
+                break;
+            }
             // The time 12:34:56 does not mention the customer 123456.
             let is_split_number = !joined.is_empty() && joined.chars().chain(word.chars()).all(is_digit);
             joined.push_str(word);
-            joined.len() >= MENTION_BYTES_MIN && !is_split_number && has(person, Form::Text, &joined)
-        })
-    })
+            if joined.len() >= MENTION_BYTES_MIN && !is_split_number && has(person, Form::Text, &joined) {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 pub fn in_text(person: &Fingerprints, text: &str) -> Option<Degree> {
@@ -268,6 +283,14 @@ mod tests {
         assert_all("ann@example.com", Some(Degree::Whole), "https://x.example/?m=ann%40example.com");
         assert_all("CH93 0076 2011", Some(Degree::Whole), "ch9300762011");
         assert_all("Ann O'Lee", Some(Degree::Mention), "asked for ann o'lee, who was out");
+    }
+
+    #[test]
+    fn a_long_name_is_found_inside_a_text() {
+        let name = "María del Carmen García López";
+        assert_all(name, Some(Degree::Mention), "asked for MARÍA DEL CARMEN GARCÍA-LÓPEZ, who was out");
+        assert_all(name, None, "asked for María del Carmen García Ruiz|asked for María del Carmen García");
+        assert_all("CH93 0076 2011 6238 5295 7", Some(Degree::Mention), "refund to ch93 0076 2011 6238 5295 7 today");
     }
 
     #[test]
