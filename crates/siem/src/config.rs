@@ -27,7 +27,8 @@ pub struct DetectionConfig {
     /// The file of sources, transforms and sinks, reloaded when it changes. It replaces `syslog_udp`, `syslog_tcp`,
     /// `file` and `webhook`.
     pub pipeline: Option<PathBuf>,
-    /// The maximum size of the dead-letter queue, 256 MiB by default. Beyond it the oldest letters are deleted.
+    /// The maximum size of the dead-letter queue, 256 MiB by default. Beyond it, the tenant with the most bytes
+    /// loses its oldest letters.
     pub dead_letters_bytes_max: u64,
     /// The address that receives syslog over UDP.
     pub syslog_udp: Option<SocketAddr>,

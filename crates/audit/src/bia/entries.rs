@@ -37,7 +37,7 @@ pub struct Covers {
     pub nodes: Vec<Name>,
     /// Each as `TENANT/TABLE`.
     pub tables: Vec<Name>,
-    /// Each by its service: `link`, `api`, `metrics` or `sources.NAME`.
+    /// Each by its service: `link`, `api`, `metrics`, `s3` or `sources.NAME`.
     pub listeners: Vec<Name>,
 }
 
