@@ -59,7 +59,7 @@ impl Call for Look {
     type Response = Positions;
 }
 
-/// Asks for [`is_current`].
+/// Asks for [`is_current`]. A node without a destination refuses.
 #[derive(Serialize, Deserialize)]
 pub(super) struct CatchUp(pub(super) GroupId);
 
@@ -189,7 +189,7 @@ impl Holder {
     }
 
     async fn catch_up(self: Arc<Self>, _: Peer, request: CatchUp) -> Option<bool> {
-        let data = self.held(request.0)?;
+        let data = self.held(request.0).filter(|_| self.to.lock().is_some())?;
         Some(is_current(&data.group).await)
     }
 
@@ -199,7 +199,7 @@ impl Holder {
     }
 
     async fn begin(&self, sender: NodeId, request: Take) -> io::Result<(String, BTreeSet<PartitionId>)> {
-        let missing = || io::Error::other("its node.toml has no section [backup]: all nodes of the region need it");
+        let missing = || io::Error::other("its settings have no section [backup]");
         let (to, node) = (self.to.lock().clone().ok_or_else(missing)?, Arc::clone(&self.node));
         let Take { group, ticket, before, is_full } = request;
         let take = move |_| Source::of_group(&node, group, serde_json::from_str(&before)?, is_full);

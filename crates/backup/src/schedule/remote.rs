@@ -49,11 +49,26 @@ impl Remote {
         Self { ticket: self.ticket.wrapping_add(1), ..self }
     }
 
-    /// Waits until the holder has applied all that the group has acknowledged.
-    pub(super) async fn catch_up(self, node: &Node) -> io::Result<()> {
-        match node.call(self.holder, &CatchUp(self.group)).await {
+    /// Waits until the holder has applied all that the group has acknowledged. If it refuses, as one without
+    /// a destination does, another voter becomes the holder.
+    pub(super) async fn catch_up(&mut self, node: &Node) -> io::Result<()> {
+        let request = CatchUp(self.group);
+        let mut response = node.call(self.holder, &request).await;
+        if matches!(response, Err(LinkError::Refused(_))) {
+            let voters = node.topology().voters(node.region.id, self.group).to_vec();
+            for voter in voters {
+                if let Ok(is_current) = node.call(voter, &request).await {
+                    (self.holder, response) = (voter, Ok(is_current));
+                    break;
+                }
+            }
+        }
+        match response {
             Ok(true) => Ok(()),
             Ok(false) => Err(without_leader(self.group)),
+            Err(LinkError::Refused(_)) => {
+                Err(delayed(format!("no node with group {} and a section [backup] responds", self.group.name())))
+            }
             Err(error) => Err(self.lost(node, &error)),
         }
     }

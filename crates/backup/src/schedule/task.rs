@@ -268,8 +268,8 @@ impl BackupTask {
         if last.is_none() {
             copier.compare_again();
         }
-        let remote = Remote::all(node).await?;
-        let now_ms = catch_up(node, &remote).await?;
+        let mut remote = Remote::all(node).await?;
+        let now_ms = catch_up(node, &mut remote).await?;
         // A clock that went back must not change the order.
         let moment_ms = now_ms.max(progress.status.moment_ms);
         let writer = BackupWriter {
@@ -386,7 +386,7 @@ fn damage(checked: Result<(), ManifestError>) -> io::Result<Option<ManifestError
 }
 
 /// Waits until the nodes that write have applied all that the region had acknowledged at some time. Returns that time.
-async fn catch_up(node: &Node, remote: &[Remote]) -> io::Result<u64> {
+async fn catch_up(node: &Node, remote: &mut [Remote]) -> io::Result<u64> {
     // A region that is cut off is backed up with the control plane as it knows it.
     if node.control.group.is_led() {
         is_current(&node.control.group).await;
@@ -395,13 +395,15 @@ async fn catch_up(node: &Node, remote: &[Remote]) -> io::Result<u64> {
     // A full backup also contains writes that arrive during the wait, so a long wait is repeated with a later time.
     for _ in 0..CATCH_UP_ATTEMPTS {
         since_ms = node.world.clock.wall_ms();
-        let mut others = Vec::new();
         for (group, data) in node.data.iter() {
-            if let Some(other) = remote.iter().find(|other| other.group == *group) {
-                others.push(other.catch_up(node));
-            } else if node.edition() >= since::READ_INDEX && !is_current(&data.group).await {
+            let is_own = remote.iter().all(|other| other.group != *group);
+            if is_own && node.edition() >= since::READ_INDEX && !is_current(&data.group).await {
                 return Err(without_leader(*group));
             }
+        }
+        let mut others = Vec::new();
+        for other in &mut *remote {
+            others.push(other.catch_up(node));
         }
         try_join_all(others).await?;
         if node.world.clock.wall_ms() <= since_ms + CATCH_UP_MS_MAX {

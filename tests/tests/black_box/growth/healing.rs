@@ -2,9 +2,11 @@
 
 use super::load::{Load, TENANT};
 use super::operator::{Operator, items, run};
-use crate::backups::{done, files, now};
+use crate::backups::{RECIPIENT, back_up, done, files, now};
 use crate::bed::{Bed, until};
 use crate::people::{self, Tenant, record};
+use crate::settings::append;
+use crate::site::Site;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -62,6 +64,29 @@ async fn of_five_nodes_one_dies_and_two_join() {
         agent.get(&record(&name, "d")).await.is(200);
     }
     operator.finish();
+}
+
+#[tokio::test]
+async fn a_group_whose_leader_has_no_destination_is_backed_up() {
+    let _alone = super::LARGE_CLUSTER.lock().await;
+    let configure = |bed: &Bed| {
+        let section = format!("[backup]\nto = {:?}\nrecipients = [{RECIPIENT:?}]\n", bed.path("backups"));
+        std::fs::create_dir_all(bed.path("backups")).unwrap();
+        ["eu-1", "eu-2", "eu-4", "eu-5"].iter().for_each(|node| append(&bed.config(node), &section));
+    };
+    let site = Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "5"], configure).await, &["eu"]).await;
+    done(&site.run("cluster healing off --yes"));
+    done(&site.run("cluster add-groups --total 12 --yes"));
+    done(&site.run("cluster rebalance --yes"));
+    until("eu-3 leads a group that the possible makers of backups lack", async || {
+        let topology = site.admin.get("/v1/topology").await.is(200).json();
+        let nodes = items(&topology["regions"][0]["nodes"]);
+        let is_remote = |group| nodes[..2].iter().all(|node| !items(&node["holds"]).contains(group));
+        items(&nodes[2]["leads"]).iter().any(is_remote).then_some(())
+    })
+    .await;
+    site.write("eu-1", "new").await;
+    back_up(&site.bed, &site.admin);
 }
 
 /// Returns 50 kB. Sizes are estimated with one ratio of compression for each group, which a repeated letter distorts.

@@ -228,7 +228,8 @@ impl Join {
         }
         if self.like.is_none() {
             eprintln!(
-                "holdfast: stored settings come by themselves, and their secrets belong into {SECRETS}/ beside {shown}; `holdfast status` says what the node lacks"
+                "holdfast: stored settings come by themselves, and their secrets belong into {SECRETS}/ beside {shown}; \
+                 without stored settings, copy [backup] and [detection] from another node. `holdfast status` says what the node lacks"
             );
         }
         let prepared = Prepared::read(config, cluster, StartFlags::default());
