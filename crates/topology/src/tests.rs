@@ -224,6 +224,18 @@ fn a_node_is_dead_only_if_it_fails_alone_and_nobody_reaches_it() {
 }
 
 #[test]
+fn a_drain_beside_another_change_is_among_the_last_changes() {
+    let (mut case, change) = (Case::with_nodes(6), Change::Drain(NodeId::new(5)));
+    let plan = case.plan(&change).unwrap();
+    case.topology = case.with_facts(|facts| coordinator::begin(facts, change, plan, "ada".into())).topology;
+    case.down = [NodeId::new(1)].into();
+    let next = case.with_facts(|facts| outages::plan(facts, NodeId::new(1))).unwrap().update.topology;
+    let last = next.finished.last().unwrap();
+    assert!(last.id == next.epoch && last.title.contains("which does not respond"), "{last:?}");
+    assert_eq!(next.running.unwrap().by, "ada");
+}
+
+#[test]
 fn a_dead_node_is_drained_if_there_is_room_and_for_good_if_it_flaps() {
     let node = NodeId::new(1);
     let dead = |nodes| Case { down: [node].into(), ..Case::with_nodes(nodes) };

@@ -2,9 +2,9 @@
 
 use crate::coordinator;
 use crate::place::active_nodes;
-use crate::plan::{Facts, Plan, Refusal};
+use crate::plan::{Facts, Plan, Refusal, record};
 use model::duration::DAY_MS;
-use model::topology::{COPIES, Change, Outage};
+use model::topology::{COPIES, Change, Finished, HEALER, Outage};
 use model::{NodeId, Topology};
 
 /// Of this many nodes one may fail at a time. More suggest a fault of the network or of a rack, which copying worsens.
@@ -54,6 +54,9 @@ pub(crate) fn plan(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
         // Its cancellation must not bring the dead node's votes back.
         running.before.replicas.clone_from(&next.layout.replicas);
         running.before.control.clone_from(&next.layout.control);
+        let (title, now_ms) = (format!("{} (as a part of change {})", plan.title, running.id), facts.now_ms);
+        let (id, by) = (next.epoch, HEALER.into());
+        record(next, Finished { id, title, by, began_ms: now_ms, ended_ms: now_ms, is_cancelled: false });
     }
     Ok(plan)
 }

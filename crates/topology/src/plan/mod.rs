@@ -105,7 +105,12 @@ impl Step {
 /// Ends the running change of a topology that is about to be committed.
 pub(crate) fn end(next: &mut Topology, ended_ms: u64, is_cancelled: bool) {
     let Some(Running { id, title, by, began_ms, .. }) = next.running.take() else { return };
-    next.finished.push(Finished { id, title, by, began_ms, ended_ms, is_cancelled });
+    record(next, Finished { id, title, by, began_ms, ended_ms, is_cancelled });
+}
+
+/// Adds a change to the last ones.
+pub(crate) fn record(next: &mut Topology, change: Finished) {
+    next.finished.push(change);
     next.finished.drain(..next.finished.len().saturating_sub(FINISHED_MAX));
 }
 
