@@ -14,7 +14,7 @@ pub(super) fn plan(plan: &TopologyPlan) -> String {
     let mut lines = vec![format!("Plan: {}", plan.title)];
     lines.extend(plan.steps.iter().map(|step| format!("  {step}")));
     lines.extend((plan.bytes > 0).then(|| format!("It copies about {}.", DecimalBytes(plan.bytes))));
-    lines.extend(plan.tolerance.iter().map(|line| format!("Afterwards {line}.")));
+    lines.extend(plan.tolerance.iter().map(|line| format!("Afterwards, if no node is down, {line}.")));
     lines.extend(plan.warnings.iter().map(|line| format!("Note: {line}.")));
     lines.extend(plan.only_copies.iter().map(|copy| {
         let otherwise = if copy.awaited { "waits" } else { "is refused" };

@@ -96,7 +96,7 @@ pub(super) async fn lacking(node: &Node) -> Vec<String> {
             Some(Arrears { absent: count @ 1.., .. }) => format!("{count} files have no copy that can be read"),
             None | Some(Arrears { is_partial: true, .. }) => "their files are not checked yet".to_owned(),
             Some(arrears) if arrears.below_majority.files == 0 => return None,
-            Some(arrears) => format!("{} files are on their way", arrears.below_majority.files),
+            Some(arrears) => format!("{} files are not yet on a majority of their nodes", arrears.below_majority.files),
         };
         Some(format!("recordings of tenant {}: {state}", node.tenant_name(tenant).unwrap_or_default()))
     };

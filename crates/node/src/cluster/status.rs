@@ -17,7 +17,7 @@ use futures::future::join_all;
 use identity::Action;
 use machine::command::Lease;
 use model::cluster::Region;
-use model::topology::NodeState;
+use model::topology::{NodeState, Outage};
 use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
 use replica::problems::internal;
 use replication::inbox::State;
@@ -258,9 +258,14 @@ impl Overview {
                 _ if topology.trust.revoked.contains(&node.id) => {
                     Some(Stuck { what, why: "is revoked: remove it as dead".into(), since_ms: None })
                 }
+                Some(Probe::Reported(_)) if topology.is_evacuated(node.id) => {
+                    let why = "runs, but has failed twice within a day, and stays drained until `cluster undrain`";
+                    let is_repeated = topology.extension.outages.get(&node.id) == Some(&Outage::Repeated);
+                    is_repeated.then(|| Stuck { what, why: why.into(), since_ms: None })
+                }
                 _ if topology.is_evacuated(node.id) => Some(Stuck {
                     what,
-                    why: "was drained as dead; erasures wait for it while it is down".into(),
+                    why: "was drained as dead; its disk keeps erased data until it is back or destroyed".into(),
                     since_ms: None,
                 }),
                 Some(Probe::Silent) if is_active || is_voter(&topology, node.id) => {
