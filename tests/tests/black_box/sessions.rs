@@ -132,7 +132,11 @@ async fn a_session_is_of_its_address_and_ends_everywhere() {
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let token = admin.token.clone().unwrap();
     let elsewhere = bed.client_from("eu-1", "127.0.0.2").with(&token);
-    elsewhere.get("/v1/me").await.problem(401, "session-ip-mismatch");
+    // A refusal waits for its audit entry, whose outcome is unknown if the new cluster's leaders spread just then.
+    let refusal = async |client: &Client| {
+        until("a leader records it", async || Some(client.get("/v1/me").await).filter(|one| one.status != 503)).await
+    };
+    refusal(&elsewhere).await.problem(401, "session-ip-mismatch");
     for node in ["eu-1", "eu-2", "eu-3"] {
         until("the session is known", async || {
             (bed.client(node).with(&token).get("/v1/me").await.status == 200).then_some(())
@@ -140,11 +144,11 @@ async fn a_session_is_of_its_address_and_ends_everywhere() {
         .await;
     }
     for nonsense in ["x", "AAAA", &token[..token.len() - 2], &format!("{token}A")] {
-        bed.client("eu-1").with(nonsense).get("/v1/me").await.problem(401, "session-invalid");
+        refusal(&bed.client("eu-1").with(nonsense)).await.problem(401, "session-invalid");
     }
-    bed.client("eu-1").get("/v1/me").await.problem(401, "session-missing");
+    refusal(&bed.client("eu-1")).await.problem(401, "session-missing");
     admin.ask(Method::DELETE, "/v1/sessions/current").send().await.is(204);
-    admin.get("/v1/me").await.problem(401, "session-revoked");
+    refusal(&admin).await.problem(401, "session-revoked");
     for node in ["eu-2", "eu-3"] {
         let client = bed.client(node).with(&token);
         until("the session is over", async || (client.get("/v1/me").await.kind() == "session-revoked").then_some(()))
