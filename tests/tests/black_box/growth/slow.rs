@@ -1,7 +1,7 @@
-//! Healing with the default settings, which takes over ten minutes.
+//! Healing that takes minutes.
 
-use crate::backups::done;
-use crate::bed::{Bed, until};
+use crate::backups::{backed_up, done};
+use crate::bed::{Bed, said, until};
 use crate::site::Site;
 use std::time::{Duration, Instant};
 
@@ -33,4 +33,29 @@ async fn a_cluster_that_nobody_has_changed_is_adopted_and_healed() {
     // The groups have three voters again, so they bear another loss.
     site.bed.kill("eu-3");
     site.has("eu-1", "0").await;
+}
+
+#[tokio::test]
+#[ignore = "slow"]
+async fn the_status_of_a_node_that_fails_twice_follows_its_state() {
+    let mut site = Site::on(backed_up("eu", "4").await, &["eu"]).await;
+    done(&site.run("cluster healing on --dead-after 10s --yes"));
+    let reports = async |site: &Site, text: &str, is_so: bool| {
+        until(text, async || (said(&site.run("status")).contains(text) == is_so).then_some(())).await;
+    };
+    let is_active = async |site: &Site| {
+        let topology = site.admin.get("/v1/topology").await.json();
+        topology["regions"][0]["nodes"][3]["state"] == "active"
+    };
+    for is_repeated in [false, true] {
+        until("eu-4 is active", async || is_active(&site).await.then_some(())).await;
+        site.finish();
+        site.bed.kill("eu-4");
+        reports(&site, "was drained as dead", true).await;
+        // A drained node is not ready.
+        site.bed.spawn("eu-4", &[]);
+        reports(&site, "was drained as dead", false).await;
+        assert!(!is_active(&site).await);
+        reports(&site, "has failed twice", is_repeated).await;
+    }
 }
