@@ -266,9 +266,26 @@ test("measures", async ({ open, world }) => {
   await shoot(page, "measures", 900);
 });
 
-test("overviews", async ({ open, world: { admin, ines, sam, tina } }) => {
-  const viewers = { overview: ines, sources: ines, status: admin, usage: admin, subjects: tina, registers: sam };
+test("overviews", async ({ open, world: { admin, ines } }) => {
+  const viewers = { overview: ines, sources: ines, status: admin, usage: admin };
   for (const [name, user] of Object.entries(viewers)) await shoot(await open(user, name), name, 640);
+});
+
+test("data subjects and registers", async ({ open, world: { admin, sam, tina } }) => {
+  for (const [index, right] of ["access", "erasure", "portability"].entries()) {
+    const request = { id: `ticket-471${index}`, right, received_ms: Date.now() - (25 - 11 * index) * 86_400_000 };
+    await tina.request("POST", "/v1/subject-requests", { ...request, owner: "acme-ann" });
+  }
+  await shoot(await open(tina, "subjects"), "subjects", 400);
+
+  for (const subject of ["passwords", "retention", "workplace"]) {
+    const policy = { title: `Policy on ${subject}`, owner: "sam", fields: { subject } };
+    await admin.request("PUT", `/v1/registers/policy/${subject}`, policy);
+  }
+  await admin.request("POST", "/v1/registers/policy/retention/evidence", { topic: "review", text: "No changes." });
+  const page = await open(sam, "registers");
+  await page.locator("summary", { hasText: "retention" }).click();
+  await shoot(page, "registers", 640);
 });
 
 test("login", async ({ open }) => {
