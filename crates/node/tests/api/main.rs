@@ -16,6 +16,7 @@ mod globex;
 mod hostile;
 mod incidents;
 mod instructions;
+mod leaders;
 mod logs;
 mod masks;
 mod measures;

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use transport::{FRAME_BYTES_MAX, LinkError, Service};
 
 /// With at least this many callers, the leader lingers for those that just got a response: they are about to send
@@ -39,6 +39,8 @@ const RESULTS_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * 1024;
 /// The time that a batch looks for a leader before it fails.
 pub(crate) const LEADER_WAIT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that a former leader has for its response. It is shorter than the election after a crash.
+const HANDOVER_WAIT: Duration = Duration::from_millis(500);
 /// The wait of an entry for a copy that falls behind the writes. After the last pause it is proposed anyway.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(5);
 const CONGESTION_PAUSES_MAX: u32 = 120;
@@ -276,19 +278,20 @@ impl BatchSender {
         response
     }
 
-    /// Sends commands to a leader on another node. Gives up as soon as the group has a new leader.
+    /// Sends commands to a leader on another node. Gives up soon after the group has a new leader.
     async fn forward(&self, leader: NodeId, commands: Vec<Bytes>) -> Response {
         let request = Forwarded { group: self.id, commands }.encode();
         let call = self.world.link.call(leader, Service::Propose, request.into(), RESPONSE_TIMEOUT);
         tokio::pin!(call);
-        let mut changes = self.group.changes();
+        let (mut changes, deadline) = (self.group.changes(), Instant::now() + HANDOVER_WAIT);
         let response = loop {
             tokio::select! {
                 biased;
                 response = &mut call => break response,
                 changed = changes.changed() => {
                     if changed.is_err() || self.group.leader().is_some_and(|now| now != leader) {
-                        return Err(ProposeFailed::Unknown);
+                        // A leader that has handed over still responds, and knows the outcome.
+                        break timeout_at(deadline, call).await.map_err(|_| ProposeFailed::Unknown)?;
                     }
                 }
             }
