@@ -259,9 +259,13 @@ impl Overview {
                     Some(Stuck { what, why: "is revoked: remove it as dead".into(), since_ms: None })
                 }
                 Some(Probe::Reported(_)) if topology.is_evacuated(node.id) => {
-                    let why = "runs, but has failed twice within a day, and stays drained until `cluster undrain`";
-                    let is_repeated = topology.extension.outages.get(&node.id) == Some(&Outage::Repeated);
-                    is_repeated.then(|| Stuck { what, why: why.into(), since_ms: None })
+                    let cause = match topology.extension.outages.get(&node.id) {
+                        Some(Outage::Repeated) => "has failed twice within a day",
+                        _ if !self.node.control().heals() => "healing is off",
+                        _ => return None,
+                    };
+                    let why = format!("runs, but {cause}, and stays drained until `cluster undrain`");
+                    Some(Stuck { what, why, since_ms: None })
                 }
                 _ if topology.is_evacuated(node.id) => Some(Stuck {
                     what,

@@ -57,5 +57,10 @@ async fn the_status_of_a_node_that_fails_twice_follows_its_state() {
         reports(&site, "was drained as dead", false).await;
         assert!(!is_active(&site).await);
         reports(&site, "has failed twice", is_repeated).await;
+        if !is_repeated {
+            done(&site.run("cluster healing off --yes"));
+            reports(&site, "runs, but healing is off", true).await;
+            done(&site.run("cluster healing on --yes"));
+        }
     }
 }
