@@ -7,6 +7,7 @@ use crate::problems::{RETRY_AFTER, failed, internal};
 use crate::raft::batch::ProposeFailed;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
+use consensus::Group;
 use machine::data::DataMachine;
 use model::{RegionId, Tenant, TenantId, VersionVector};
 use std::time::Duration;
@@ -14,6 +15,8 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The time that a read or write waits for the changes in its consistency token.
 pub const SEEN_WAIT: Duration = Duration::from_secs(2);
+/// The time that a replica has to catch up in [`is_current`].
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Node {
     /// Waits at most `wait` until this node has the changes in `wanted`, and returns whether it has them.
@@ -49,6 +52,12 @@ pub async fn reach(data: &DataGroup, index: u64) -> ApiResult<()> {
             RETRY_AFTER,
         )),
     }
+}
+
+/// Waits until this node has applied all that a group has acknowledged. Returns whether it has in time.
+pub async fn is_current(group: &Group) -> bool {
+    let applied = async { group.wait_applied(group.read_index().await?).await.ok() };
+    tokio::time::timeout(CATCH_UP_TIMEOUT, applied).await.is_ok_and(|applied| applied.is_some())
 }
 
 /// Runs long work on a blocking thread. In the simulator it runs inline, to stay deterministic.

@@ -1,10 +1,13 @@
 //! Erasures: the data of persons and of deleted tenants leaves every region, and the audit log still verifies.
 
-use crate::bed::{Bed, holdfast, said, until};
+use crate::backups::{done, run};
+use crate::bed::{Bed, WITHIN, holdfast, said, until};
 use crate::client::Client;
 use crate::people::{self, Tenant, record};
+use crate::site::{BUCKET, Site};
 use reqwest::Method;
 use serde_json::{Value, json};
+use std::time::{Duration, Instant};
 
 const SECRET: &str = "0041-44-555-01-02";
 
@@ -92,4 +95,28 @@ async fn persons_and_tenants_leave_every_region_and_the_audit_log_holds() {
     assert!(listed.contains("us: erased") && listed.contains("everything"), "{listed}");
     assert_eq!(listed.matches("keys destroyed").count(), 4, "two erasures in two regions: {listed}");
     bed.assert_no_panic();
+}
+
+#[tokio::test]
+async fn an_erasure_is_not_verified_while_a_node_is_down() {
+    let mut site = Site::on(Bed::start("eu", "3").await, &["eu"]).await;
+    site.admin.patch("/v1/retention", json!({"logs": {"changes": 1}})).await.is(200);
+    let recording = json!({"name": "a", "content": "AAAA", "metadata": {"subject": "c-9"}});
+    site.owner.post(&format!("{BUCKET}/recordings"), recording).await.is(201);
+    site.bed.stop("eu-3").await;
+    let erase = async || Some(site.owner.post("/v1/tenants/acme/erasures", json!({"subjects": ["c-9"]})).await);
+    until("the groups have leaders", async || erase().await.filter(|one| one.status != 503)).await.is(202);
+    let list = |site: &Site| done(&run(&site.bed, &site.owner, &["erasures", "list"]));
+    let has_result = |report: &String| report.contains("could not search") || report.contains("was verified");
+    let report = until("the erasure has searched", async || Some(list(&site)).filter(has_result)).await;
+    assert!(report.contains("the disk of node eu-3, which does not respond"), "{report}");
+    assert!(!report.contains("was verified"), "{report}");
+    site.bed.restart("eu-3").await;
+    // The nodes are asked again only after a pause.
+    let (began, mut ticks) = (Instant::now(), tokio::time::interval(Duration::from_secs(1)));
+    while !list(&site).contains("was verified") {
+        assert!(began.elapsed() < 3 * WITHIN, "{}", list(&site));
+        ticks.tick().await;
+    }
+    site.bed.assert_no_panic();
 }

@@ -6,10 +6,10 @@
 use super::destination::Destination;
 use super::part::{PartOptions, PartWriter, Segments, Source};
 use crate::manifest::Lists;
-use consensus::Group;
 use model::{GroupId, NodeId, PartitionId, VersionVector};
 use parking_lot::Mutex;
 use replica::call::{Call, Calls};
+use replica::wait::is_current;
 use replica::{DataGroup, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,18 +21,10 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use transport::Peer;
 
-/// The time that a group has to confirm that this node has all its entries.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for which a state waits to be written. Then it is released, because it keeps deleted data on the disk.
 const ORDER_WAIT: Duration = Duration::from_secs(60);
 /// The time for which one [`Write`] waits for the files.
 const WRITE_WAIT: Duration = Duration::from_secs(2);
-
-/// Waits until this node has applied all that a group has acknowledged. Returns whether it has in time.
-pub(super) async fn is_current(group: &Group) -> bool {
-    let applied = async { group.wait_applied(group.read_index().await?).await.ok() };
-    timeout(CATCH_UP_TIMEOUT, applied).await.is_ok_and(|applied| applied.is_some())
-}
 
 /// The numbers of a group's changes, events and audit log entries.
 #[derive(Serialize, Deserialize)]

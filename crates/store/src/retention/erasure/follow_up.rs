@@ -4,6 +4,7 @@
 //! The leader of the tenant's group in its home region does this. Each step is safe to repeat.
 
 use super::parse::Order;
+use super::replicas::lagging;
 use super::requests::{is_followed, restricted_by, table_name};
 use super::task::draft;
 use crate::defects;
@@ -105,10 +106,12 @@ impl Work<'_> {
     async fn advance(&self) -> ApiResult<bool> {
         let (node, family, last) = (&*self.topic.node, self.family(), self.follow_up.verification.as_ref());
         let has_ended = family.iter().all(|(_, erasure)| erasure.ended_ms.is_some());
-        if let Some(last) = last.filter(|last| last.unsearched.is_empty() && (last.is_final || !has_ended))
+        // While only nodes are missing, another search would find nothing new.
+        if let Some(last) = last.filter(|last| last.is_final || !has_ended)
+            && (last.unsearched.is_empty() || has_ended && last.unsearched == lagging(node, self.erasure).await)
             && self.obstacles(&last.waiting).await?.len() == each(&last.waiting).count()
         {
-            return Ok(!last.waiting.is_empty());
+            return Ok(!last.waiting.is_empty() || !last.unsearched.is_empty());
         }
         let (at_ms, known) = (node.world.clock.wall_ms(), self.known(&family));
         let mut found = self.search(known.clone()).await;
@@ -122,6 +125,9 @@ impl Work<'_> {
         }
         due.retain(|_, keys| !keys.is_empty() && !node.home().machine.has(defects::ERASURE_ABANDONED));
         result.is_final = has_ended && due.is_empty();
+        if result.is_final {
+            result.unsearched.extend(lagging(node, self.erasure).await);
+        }
         let waits = !result.unsearched.is_empty() || !due.is_empty();
         if !due.is_empty() {
             let next =

@@ -6,6 +6,7 @@ mod former;
 mod parse;
 mod recordings;
 mod records;
+mod replicas;
 mod requests;
 pub mod task;
 mod values;
@@ -15,5 +16,6 @@ pub use parse::Order;
 /// Registers the handlers of the requests of other nodes.
 pub fn register(calls: &mut replica::call::Calls, topic: &std::sync::Arc<super::Retention>) {
     former::register(calls, &topic.node);
+    replicas::register(calls, &topic.node);
     super::search::scan::register(calls, topic);
 }

@@ -1,0 +1,47 @@
+//! Asks all nodes whether they have applied an erasure. It ends with a majority, and the others keep the data meanwhile.
+
+use futures::future::join_all;
+use machine::control::erasure::Erasure;
+use replica::Node;
+use replica::call::{Call, Calls};
+use replica::wait::is_current;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Asks whether all replicas on a node have applied what their groups had committed before the request.
+#[derive(Serialize, Deserialize)]
+struct IsCurrent;
+
+impl Call for IsCurrent {
+    const NAME: &'static str = "erasure.is_current";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    const CROSSES_REGIONS: bool = true;
+    type Response = bool;
+}
+
+/// Registers the handler of the requests of other nodes.
+pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _, IsCurrent| async move {
+        // Also replicas that wait for their deletion, and those of groups that the tenant has left.
+        let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
+        let stored = groups.filter(|group| group.status().last_log.is_some());
+        Some(join_all(stored.map(is_current)).await.into_iter().all(|is_current| is_current))
+    });
+}
+
+/// Describes the nodes that may not have applied an erasure which has ended.
+pub(super) async fn lagging(node: &Node, erasure: &Erasure) -> BTreeSet<String> {
+    let topology = node.topology();
+    let ask = |id| async move {
+        let why = match node.call(id, &IsCurrent).await {
+            Ok(true) => return None,
+            Ok(false) => "has not caught up",
+            Err(_) => "does not respond: start it, or remove it",
+        };
+        Some(format!("the disk of node {}, which {why}", node.node_name(id)))
+    };
+    let nodes = erasure.regions.keys().flat_map(|region| topology.nodes_in(*region));
+    join_all(nodes.map(ask)).await.into_iter().flatten().collect()
+}
