@@ -4,6 +4,8 @@ use model::Defect;
 
 /// A restore keeps objects of the control plane that were deleted after the full backup.
 pub const DELETION_NOT_RESTORED: Defect = Defect::named("deletion-not-restored");
+/// A backup keeps asking a holder that has no destination.
+pub const HOLDER_KEPT: Defect = Defect::named("holder-kept");
 /// A restore stops at a gap in the data, and so lacks changes of the control plane that its region learnt of late.
 pub const LATE_CHANGES_LOST: Defect = Defect::named("late-changes-lost");
 /// A second restore of a point in time gives the regions the incarnations and the timeline of the first.

@@ -149,6 +149,7 @@ pub const TRIALS: &[Trial] = {
         change(topology::defects::DELETED_EARLY, "deletion", Script::Learners),
         change(machine::defects::LEAVER_SUPPLIED, "residency", Script::Leaver),
         change(topology::defects::HEALED_BY_MINORITY, "control", Script::Healing),
+        Trial { features: &[Backups], ..change(backup::defects::HOLDER_KEPT, "backups", Script::Healing) },
         change(store::defects::SEAL_ABANDONED, "progress", Script::Seals),
         mixed(topology::defects::ABSENT_TAKEN_FOR_GONE, |round| round.1 == Some(Sequel::Move), 3_000_001),
         mixed(

@@ -140,6 +140,8 @@ pub struct Shape {
     /// The first session key and account.
     pub bootstrap: (identity::SessionKey, identity::Account),
     pub has_backups: bool,
+    /// A node whose settings lack the destination of the backups.
+    pub without_destination: Option<NodeId>,
     /// Whether the topology changes. Nodes then also run the tasks that a real host has for that.
     pub is_elastic: bool,
 }
@@ -322,7 +324,8 @@ impl World {
                 limits: detection::rollout::RolloutLimits::default(),
                 addresses: None,
                 sinks: vec![Arc::clone(&self.outside) as _],
-                backup: self.shape.has_backups.then(|| destination(&self.vault)),
+                backup: (self.shape.has_backups && self.shape.without_destination != Some(id))
+                    .then(|| destination(&self.vault)),
                 blocks: Default::default(),
                 blobs: Some(Arc::clone(&machine.blobs) as _),
                 folder: None,

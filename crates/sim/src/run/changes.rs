@@ -23,6 +23,10 @@ const PAUSE: Duration = Duration::from_millis(120);
 pub(super) fn shape(options: &Options, scenario: Scenario) -> Shape {
     let (regions, nodes, groups) = scenario.size(options.seed);
     let mut shape = Shape { regions, nodes, groups, is_elastic: true, ..model::shape(&options.swarm()) };
+    if scenario.script == Script::Healing && options.seed % 2 == 1 {
+        // The first node that joins.
+        shape.without_destination = Some(::model::NodeId::new(nodes + 1));
+    }
     // A copy fetches one piece in each round trip, and these clients insert faster than the smallest pieces carry.
     if options.swarm().has(reference::Feature::Queries) || options.seed >= MIXED_FROM {
         shape.sizes.piece_bytes *= 8;

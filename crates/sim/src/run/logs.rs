@@ -36,6 +36,7 @@ pub(super) fn shape(seed: u64) -> Shape {
         rules: RuleSnapshot::of(setup::rules()),
         sizes: machine::Sizes::default(),
         has_backups: false,
+        without_destination: None,
         bootstrap: setup::bootstrap(seed, false),
     }
 }

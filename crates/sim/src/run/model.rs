@@ -40,6 +40,7 @@ pub(super) fn shape(swarm: &Swarm) -> Shape {
         sizes: machine::Sizes { piece_bytes: PIECE_BYTES },
         bootstrap: setup::bootstrap(seed, true),
         has_backups: swarm.has(Feature::Backups),
+        without_destination: None,
     }
 }
 
