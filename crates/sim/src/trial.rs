@@ -129,6 +129,7 @@ pub const TRIALS: &[Trial] = {
         subject(store::defects::PAST_UNSEARCHED, "subject"),
         subject(store::defects::REFERENCES_UNFOLLOWED, "subject"),
         subject(store::defects::ERASURE_ABANDONED, "subject"),
+        subject(store::defects::VERIFIED_BY_MAJORITY, "subject").at(20),
         subject(store::defects::TYPES_IGNORED, "stranger"),
         logs(Plant::EarlyAck, "durability"),
         logs(Plant::VoteForgotten, "durability"),

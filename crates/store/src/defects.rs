@@ -32,3 +32,5 @@ pub const REFERENCES_UNFOLLOWED: Defect = Defect::named("references-unfollowed")
 pub const TYPES_IGNORED: Defect = Defect::named("types-ignored");
 /// An erasure does not go on after a lock has ended, nor search again after a restore.
 pub const ERASURE_ABANDONED: Defect = Defect::named("erasure-abandoned");
+/// An erasure is verified while a node that is down still has the data.
+pub const VERIFIED_BY_MAJORITY: Defect = Defect::named("verified-by-majority");

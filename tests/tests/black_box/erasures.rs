@@ -106,17 +106,49 @@ async fn an_erasure_is_not_verified_while_a_node_is_down() {
     site.bed.stop("eu-3").await;
     let erase = async || Some(site.owner.post("/v1/tenants/acme/erasures", json!({"subjects": ["c-9"]})).await);
     until("the groups have leaders", async || erase().await.filter(|one| one.status != 503)).await.is(202);
-    let list = |site: &Site| done(&run(&site.bed, &site.owner, &["erasures", "list"]));
-    let has_result = |report: &String| report.contains("could not search") || report.contains("was verified");
-    let report = until("the erasure has searched", async || Some(list(&site)).filter(has_result)).await;
-    assert!(report.contains("the disk of node eu-3, which does not respond"), "{report}");
+    is_verified_only_with(&mut site, "eu-3").await;
+}
+
+#[tokio::test]
+async fn a_continued_erasure_waits_for_the_nodes_of_a_region_that_the_tenant_got_later() {
+    let mut site = Site::on(Bed::start("eu,us", "3").await, &["eu"]).await;
+    site.admin.patch("/v1/retention", json!({"logs": {"changes": 1}})).await.is(200);
+    let custodian =
+        people::person(&site.admin, "cora", "acme", json!([{"role": "custodian"}, {"role": "agent"}])).await;
+    let bucket = "/v1/tenants/acme/buckets/locked";
+    site.owner.post("/v1/tenants/acme/buckets", json!({"name": "locked", "object_lock": true})).await.is(201);
+    let recording = json!({"name": "a", "content": "AAAA", "metadata": {"subject": "c-9"}, "lock": {"hold": true}});
+    site.owner.post(&format!("{bucket}/recordings"), recording).await.is(201);
+    site.owner.post("/v1/tenants/acme/erasures", json!({"subjects": ["c-9"]})).await.is(202);
+    ended(&site.admin, 1).await;
+    done(&site.run("tenants move acme --regions eu,us --yes"));
+    site.bed.stop("us-3").await;
+    let release =
+        async || Some(custodian.put(&format!("{bucket}/recording/lock?name=a"), json!({"hold": false})).await);
+    until("the groups have leaders", async || release().await.filter(|one| one.status != 503)).await.is(204);
+    is_verified_only_with(&mut site, "us-3").await;
+}
+
+/// Checks that the report names a node that is down, and is verified once that has started.
+async fn is_verified_only_with(site: &mut Site, node: &str) {
+    const VERIFIED: &str = "the search found nothing";
+    let named = format!("the disk of node {node}, which does not respond");
+    let report = report_with(site, &[&named, VERIFIED]).await;
     assert!(!report.contains("was verified"), "{report}");
-    site.bed.restart("eu-3").await;
-    // The nodes are asked again only after a pause.
+    site.bed.restart(node).await;
+    report_with(site, &[VERIFIED]).await;
+    site.bed.assert_no_panic();
+}
+
+/// Waits for a report with one of these texts. That takes longer than usual, because an erasure pauses between searches.
+async fn report_with(site: &Site, texts: &[&str]) -> String {
     let (began, mut ticks) = (Instant::now(), tokio::time::interval(Duration::from_secs(1)));
-    while !list(&site).contains("was verified") {
-        assert!(began.elapsed() < 3 * WITHIN, "{}", list(&site));
+    loop {
+        let report = done(&run(&site.bed, &site.owner, &["erasures", "list"]));
+        if texts.iter().any(|text| report.contains(text)) {
+            return report;
+        }
+        assert!(began.elapsed() < 3 * WITHIN, "{report}");
         ticks.tick().await;
     }
-    site.bed.assert_no_panic();
 }

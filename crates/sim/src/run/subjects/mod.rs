@@ -34,6 +34,11 @@ const fn has_moves(options: &Options) -> bool {
     options.seed.is_multiple_of(3)
 }
 
+/// Returns whether a node is down until the erasure has ended. Such seeds have three nodes in each region.
+const fn has_outage(options: &Options) -> bool {
+    options.seed.is_multiple_of(20)
+}
+
 pub(super) fn shape(options: &Options) -> Shape {
     let nodes = if options.seed.is_multiple_of(10) { crate::setup::NODES } else { 1 };
     let usual = super::model::shape(&options.swarm());
@@ -70,7 +75,15 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     // An erasure ends once its changes have expired. Earlier, so short a time would leave gaps in the backups.
     let retention = json!({"logs": {"changes": 2, "deletions": 2}});
     paula.must(0, "PATCH", "/v1/retention", retention.clone()).await?;
+    // Requests go to the first node of a region.
+    let absent = has_outage(&options).then(|| world.of_region(random.index(2))[1 + random.index(2)]);
+    if let Some(node) = absent {
+        world.crash(node, 0).await;
+    }
     request(&dana, random.index(2), random.percent(30)).await?;
+    if let Some(node) = absent {
+        check_outage(&dana, &world.topology().ok_or("setup: no node")?.node_name(node)).await?;
+    }
     disturb(world, &mut nemesis).await;
     check(world, &dana, &points[1].1).await?;
     paula.back_up().await?;
@@ -192,16 +205,27 @@ fn rows_with(world: &World, text: &str) -> impl Iterator<Item = Row> {
     found.into_iter()
 }
 
+/// Returns the result of the last search of the first erasure in a list.
+fn verification(list: &Value) -> &Value {
+    items(&list["erasures"]).last().map_or(&Null, |first| &first["verification"])
+}
+
+/// Checks that the certificate names a node that is down, and is not verified.
+async fn check_outage(dana: &Desk, node: &str) -> Result<(), String> {
+    let is_verified = |list: &Value| verification(list)["verified_ms"].is_u64();
+    let is_named = |list: &Value| verification(list)["unsearched"].to_string().contains(&format!("node {node},"));
+    let list = dana.until(0, ("GET", "/v1/erasures", Null), |list| is_verified(list) || is_named(list)).await?;
+    (!is_verified(&list)).then_some(()).ok_or(format!("subject: the erasure is verified while {node} is down"))
+}
+
 /// Waits for a certificate that lists nothing of hers, and checks that it is true.
 async fn check(world: &World, dana: &Desk, others: &BTreeSet<Row>) -> Result<(), String> {
     let is_done = |list: &Value| {
-        let result = items(&list["erasures"]).last().map_or(&Null, |first| &first["verification"]);
+        let result = verification(list);
         let is_his = |remains: &Value| remains["why"] == "they were removed from the request";
         result["verified_ms"].is_u64() && items(&result["remains"]).all(is_his)
     };
     dana.until(0, ("GET", "/v1/erasures", Null), is_done).await?;
-    // Followers apply the last purges a moment later.
-    sleep(Duration::from_secs(1)).await;
     for text in [ANN.marker, ANN.email, ANN.phones[0]] {
         rows_with(world, text).next().map_or(Ok(()), |row| Err(format!("subject: {text} is left in {}", row.name)))?;
     }

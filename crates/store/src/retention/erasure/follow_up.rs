@@ -108,7 +108,7 @@ impl Work<'_> {
         let has_ended = family.iter().all(|(_, erasure)| erasure.ended_ms.is_some());
         // While only nodes are missing, another search would find nothing new.
         if let Some(last) = last.filter(|last| last.is_final || !has_ended)
-            && (last.unsearched.is_empty() || has_ended && last.unsearched == lagging(node, self.erasure).await)
+            && (last.unsearched.is_empty() || has_ended && last.unsearched == lagging(node, &family).await)
             && self.obstacles(&last.waiting).await?.len() == each(&last.waiting).count()
         {
             return Ok(!last.waiting.is_empty() || !last.unsearched.is_empty());
@@ -125,8 +125,8 @@ impl Work<'_> {
         }
         due.retain(|_, keys| !keys.is_empty() && !node.home().machine.has(defects::ERASURE_ABANDONED));
         result.is_final = has_ended && due.is_empty();
-        if result.is_final {
-            result.unsearched.extend(lagging(node, self.erasure).await);
+        if result.is_final && !node.home().machine.has(defects::VERIFIED_BY_MAJORITY) {
+            result.unsearched.extend(lagging(node, &family).await);
         }
         let waits = !result.unsearched.is_empty() || !due.is_empty();
         if !due.is_empty() {

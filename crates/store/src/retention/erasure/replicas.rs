@@ -31,8 +31,8 @@ pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
     });
 }
 
-/// Describes the nodes that may not have applied an erasure which has ended.
-pub(super) async fn lagging(node: &Node, erasure: &Erasure) -> BTreeSet<String> {
+/// Describes the nodes that may not have applied erasures which have ended. After a move, their regions differ.
+pub(super) async fn lagging(node: &Node, erasures: &[(u64, &Erasure)]) -> BTreeSet<String> {
     let topology = node.topology();
     let ask = |id| async move {
         let why = match node.call(id, &IsCurrent).await {
@@ -42,6 +42,7 @@ pub(super) async fn lagging(node: &Node, erasure: &Erasure) -> BTreeSet<String> 
         };
         Some(format!("the disk of node {}, which {why}", node.node_name(id)))
     };
-    let nodes = erasure.regions.keys().flat_map(|region| topology.nodes_in(*region));
+    let regions: BTreeSet<_> = erasures.iter().flat_map(|(_, erasure)| erasure.regions.keys().copied()).collect();
+    let nodes = regions.into_iter().flat_map(|region| topology.nodes_in(region));
     join_all(nodes.map(ask)).await.into_iter().flatten().collect()
 }
