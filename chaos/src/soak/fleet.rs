@@ -132,6 +132,7 @@ impl Machines for Fleet {
             Hazard::LastCopies(files, node) => state.hide(&files, Some(&name(node))),
             Hazard::Away(node) => state.site.lab.kill(&[name(node)]).map(drop),
             Hazard::Unseen(_) => Err(anyhow::anyhow!("only the simulator cuts single links")),
+            Hazard::FullDisk(_) => Err(anyhow::anyhow!("only the simulator gives each node a disk")),
             Hazard::SlowLink(node) => state.slow_down(name(node)),
             Hazard::SinkDown => state.site.collector.fail().await,
         })

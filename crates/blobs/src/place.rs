@@ -5,12 +5,25 @@
 use model::topology::{COPIES, NodeState};
 use model::{NodeId, RegionId, Topology};
 
-/// Returns all nodes of a region, the best place for a slot first. Nodes that are not active come last.
+/// The fitness of a node for a slot, the best first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Tier {
+    Active,
+    /// It has given the slot up for lack of room.
+    Full,
+    /// It still has its files.
+    Draining,
+    Joining,
+    /// It is about to destroy its files.
+    Leaving,
+}
+
+/// Returns all nodes of a region, the best place for a slot first.
 pub fn ranked(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
     let mut nodes = topology.nodes_in(region);
-    nodes.sort_by_cached_key(|node| (tier(topology, *node), score(*node, slot)));
+    nodes.sort_by_cached_key(|node| (tier(topology, *node, slot), score(*node, slot)));
     let rack = |node: &NodeId| topology.members.get(node)?.rack.as_deref();
-    let active = nodes.partition_point(|node| tier(topology, *node) == 0);
+    let active = nodes.partition_point(|node| tier(topology, *node, slot) == Tier::Active);
     for place in 1..COPIES.min(active) {
         let (chosen, rest) = nodes[..active].split_at_mut(place);
         let is_apart = |node: &NodeId| rack(node).is_none() || chosen.iter().all(|other| rack(other) != rack(node));
@@ -25,7 +38,7 @@ pub fn ranked(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
 /// small region would need them for its majority.
 pub fn eligible(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
     let mut nodes = ranked(topology, region, slot);
-    let serving = nodes.partition_point(|node| tier(topology, *node) <= 1);
+    let serving = nodes.partition_point(|node| tier(topology, *node, slot) <= Tier::Draining);
     if serving > 0 {
         nodes.truncate(serving);
     }
@@ -44,13 +57,14 @@ pub const fn majority(holders: usize) -> usize {
     holders / 2 + 1
 }
 
-/// A draining node still has its files, and a leaving one is about to destroy them.
-fn tier(topology: &Topology, node: NodeId) -> u8 {
+fn tier(topology: &Topology, node: NodeId, slot: u8) -> Tier {
+    let is_shed = topology.extension.shed.get(&node).is_some_and(|slots| slots.contains(&slot));
     match topology.state_of(node) {
-        Some(NodeState::Active) => 0,
-        Some(NodeState::Draining) => 1,
-        Some(NodeState::Joining) => 2,
-        Some(NodeState::Leaving) | None => 3,
+        Some(NodeState::Active) if is_shed => Tier::Full,
+        Some(NodeState::Active) => Tier::Active,
+        Some(NodeState::Draining) => Tier::Draining,
+        Some(NodeState::Joining) => Tier::Joining,
+        Some(NodeState::Leaving) | None => Tier::Leaving,
     }
 }
 

@@ -154,6 +154,8 @@ pub enum Hazard {
     Unseen(Vec<Node>),
     /// A node runs behind a slow link.
     SlowLink(Node),
+    /// A node reports that its disk is nearly full.
+    FullDisk(Node),
     /// All nodes have acknowledged events for a sink that is down.
     SinkDown,
 }

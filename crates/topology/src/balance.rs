@@ -5,6 +5,7 @@
 
 use crate::place::{GROUP_BYTES_MIN, active_nodes, rack_mates, refill};
 use crate::plan::{Facts, Plan, Refusal, unsettle};
+use crate::relief;
 use crate::room::Room;
 use model::topology::COPIES;
 use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
@@ -35,7 +36,7 @@ pub(crate) fn plan(facts: Facts<'_>) -> Plan {
     }
     let mut room = Room::of(facts.topology, facts.survey);
     spread_over_racks(&mut next, &regions, facts, &room);
-    let relieved = relieve(facts, &mut next, &mut room);
+    let relief = relief::plan(facts, &mut next, &mut room);
     for (region, of_region) in &sizes {
         while move_replica(facts, &mut next, &mut room, *region, of_region) {}
     }
@@ -47,7 +48,7 @@ pub(crate) fn plan(facts: Facts<'_>) -> Plan {
     let is_large = |region: &&RegionId| active_nodes(&next, **region).len() > COPIES * (groups - 1).max(1);
     let large: Vec<String> = regions.iter().filter(is_large).map(|region| next.region_name(*region)).collect();
     let mut plan = Plan::new("rebalance".into(), next);
-    plan.steps = relieved;
+    (plan.steps, plan.bytes) = (relief.steps, relief.file_bytes);
     plan.steps.extend((leaders > 0).then(|| format!("move {leaders} leaders")));
     let unused = |name: &String| {
         format!("region {name} has more nodes than its {groups} groups can use for records: see `cluster add-groups`")
@@ -67,35 +68,6 @@ pub(crate) fn plan_leaders(facts: Facts<'_>) -> Option<Plan> {
         helps |= most(planned.collect()) < most(present.collect());
     }
     helps.then(|| Plan::new("spread the leaders".into(), next))
-}
-
-/// Moves the largest replicas off the disks that are nearly full. Returns that in words.
-fn relieve(facts: Facts<'_>, next: &mut Topology, room: &mut Room) -> Vec<String> {
-    let mut steps = Vec::new();
-    for (node, mut excess) in room.excess.clone() {
-        let Some(region) = next.region_of(node).filter(|region| next.is_serving(*region)) else { continue };
-        // Every node has the home group, so its vote goes last. The archive follows it.
-        let home = next.cluster.home();
-        let size_of =
-            |group: &GroupId| if *group == home { 0 } else { facts.survey.group_bytes(facts.topology, region, *group) };
-        let mut groups: Vec<GroupId> = next.group_ids().collect();
-        groups.retain(|group| next.voters(region, *group).contains(&node));
-        groups.sort_by_key(size_of);
-        while let Some(group) = groups.pop().filter(|_| excess > 0) {
-            let mut voters: Vec<NodeId> =
-                next.voters(region, group).iter().copied().filter(|one| *one != node).collect();
-            let free = active_nodes(next, region)
-                .into_iter()
-                .filter(|to| !voters.contains(to) && room.fits(*to, size_of(&group)));
-            let Some(to) = free.min_by_key(|to| rack_mates(next, *to, &voters)) else { continue };
-            room.take(to, size_of(&group));
-            excess = excess.saturating_sub(size_of(&group));
-            voters.push(to);
-            next.layout.replicas.insert((region, group), voters);
-            steps.push(format!("relieve the disk of {} of group {}", next.node_name(node), group.get()));
-        }
-    }
-    steps
 }
 
 pub(crate) fn plan_partition(facts: Facts<'_>, partition: PartitionId, to: GroupId) -> Result<Plan, Refusal> {

@@ -179,7 +179,9 @@ async fn step(manager: &Manager, facts: Facts<'_>, running: &Running) -> Step {
         }
         Change::SetRack(..) | Change::SetHealing(_) => finish(),
         Change::AddGroups(_) => crate::groups::step(facts),
-        Change::Rebalance => Step::unless(rebalance_waits(facts), finish),
+        Change::Rebalance => {
+            Step::unless(rebalance_waits(facts), finish).after(recordings::relief_waits(&manager.node, facts).await)
+        }
         Change::MovePartition(..) => Step::unless(partition_waits(facts), finish),
         Change::MoveTenant(..) => tenants::step(manager, facts, running).await,
         Change::FenceRegion(_) | Change::UnfenceRegion(_) | Change::ForgetRegion { .. } | Change::RemoveRegion(_) => {

@@ -237,10 +237,19 @@ impl Healer<'_> {
             return Err(format!("{} has not reported its sizes", facts.topology.node_name(*id)));
         }
         let facts = Facts { survey: &survey, ..facts };
-        let full = |id| format!("the disk of {} is nearly full", facts.topology.node_name(id));
-        self.unbalanced = Room::of(facts.topology, &survey).excess.into_keys().map(full).collect();
-        let is_needed = is_reshaped || !self.unbalanced.is_empty();
-        match coordinator::plan(facts, &Change::Rebalance) {
+        let full = Room::of(facts.topology, &survey).excess;
+        let planned = coordinator::plan(facts, &Change::Rebalance);
+        let describe = |id: &NodeId| {
+            let is_relieved = planned.as_ref().is_ok_and(|plan| relieves(facts.topology, &plan.update.topology, *id));
+            let sequel = match is_relieved {
+                true => "so data moves off it",
+                false => "and nothing more can move off it: enlarge it, or add a node",
+            };
+            format!("the disk of {} is nearly full, {sequel}", facts.topology.node_name(*id))
+        };
+        self.unbalanced = full.keys().map(describe).collect();
+        let is_needed = is_reshaped || !full.is_empty();
+        match planned {
             Ok(plan)
                 if moves_data(facts.topology, &plan.update.topology)
                     && (is_needed || plan.bytes >= DRIFT_BYTES_MIN) =>
@@ -275,5 +284,11 @@ fn moves_data(before: &Topology, next: &Topology) -> bool {
         layout.replicas.values_mut().chain([&mut layout.control]).for_each(|voters| voters.sort());
         layout
     };
-    placed(before) != placed(next)
+    placed(before) != placed(next) || before.extension.shed != next.extension.shed
+}
+
+/// Returns whether a node gives up slots or votes.
+fn relieves(before: &Topology, next: &Topology, node: NodeId) -> bool {
+    let votes = |topology: &Topology| topology.layout.replicas.values().filter(|all| all.contains(&node)).count();
+    votes(next) < votes(before) || before.extension.shed.get(&node) != next.extension.shed.get(&node)
 }

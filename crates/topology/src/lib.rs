@@ -30,6 +30,7 @@ mod reconcile;
 mod recordings;
 mod regions;
 mod release;
+mod relief;
 mod requests;
 mod room;
 pub mod routes;

@@ -235,6 +235,7 @@ pub(crate) fn strike_off(next: &mut Topology, node: NodeId, removed_ms: u64) {
     next.layout.control.retain(|voter| *voter != node);
     next.layout.replicas.values_mut().for_each(|voters| voters.retain(|voter| *voter != node));
     next.extension.outages.remove(&node);
+    next.extension.shed.remove(&node);
     crate::trust::forget_node(next, node);
 }
 

@@ -8,7 +8,7 @@ use model::{NodeId, RegionId, TenantId};
 use replica::Node;
 use replica::backlog::{self, Amount, Arrears, Backlog, Leftovers, Scope};
 use replica::holdings::{Stored, Volume};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 fn files(Amount { files, bytes }: Amount) -> String {
     format!("{files} files of recordings ({})", size(bytes))
@@ -61,6 +61,16 @@ pub(crate) async fn drain_waits(node: &Node, facts: Facts<'_>, of: NodeId) -> Op
     let mut sum = Arrears::default();
     arrears(node, facts, region, Scope::Passed).await.values().for_each(|arrears| sum.add(arrears));
     reason(facts, region, &sum, sum.repairable)
+}
+
+/// Returns the files that are on their way in regions with a relieved disk. The next plan must see their effect.
+pub(crate) async fn relief_waits(node: &Node, facts: Facts<'_>) -> Vec<String> {
+    let (topology, mut waiting) = (facts.topology, Vec::new());
+    let regions: BTreeSet<RegionId> = topology.extension.shed.keys().filter_map(|of| topology.region_of(*of)).collect();
+    for of in regions.into_iter().flat_map(|region| facts.reachable(region)) {
+        waiting.extend(leftovers(node, facts, of, true).await);
+    }
+    waiting
 }
 
 /// Returns the running nodes of a region that may still have files of a tenant that it has left. Any other node removes

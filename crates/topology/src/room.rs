@@ -14,6 +14,8 @@ const SPARE_PERCENT: u64 = 25;
 pub(crate) struct Room {
     /// The bytes that each node can take, if it has measured its disk.
     left: BTreeMap<NodeId, u64>,
+    /// The part of that which recordings may take.
+    left_for_files: BTreeMap<NodeId, u64>,
     /// The nodes whose disks are nearly full, with the bytes that they should give up.
     pub excess: BTreeMap<NodeId, u64>,
 }
@@ -30,6 +32,7 @@ impl Room {
             for (node, free, size) in disks {
                 let spare = (size / 100 * SPARE_PERCENT).min(most_free / 2);
                 room.left.insert(node, free.saturating_sub(spare));
+                room.left_for_files.insert(node, free.saturating_sub(spare).min(survey.0[&node].file_room));
                 if free < spare.min(size / 100 * FULL_PERCENT) {
                     room.excess.insert(node, spare - free);
                 }
@@ -42,7 +45,14 @@ impl Room {
         self.left.get(&node).is_none_or(|left| *left > size_bytes)
     }
 
+    /// Unlike replicas, recordings go to no node whose room is unknown.
+    pub fn fits_files(&self, node: NodeId, size_bytes: u64) -> bool {
+        self.left_for_files.get(&node).is_some_and(|left| *left > size_bytes)
+    }
+
     pub fn take(&mut self, node: NodeId, size_bytes: u64) {
-        self.left.entry(node).and_modify(|left| *left = left.saturating_sub(size_bytes));
+        for all in [&mut self.left, &mut self.left_for_files] {
+            all.entry(node).and_modify(|left| *left = left.saturating_sub(size_bytes));
+        }
     }
 }

@@ -5,6 +5,7 @@ use futures::future::join_all;
 use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls};
+use replica::holdings::Volume;
 use replica::wait::aside;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,11 @@ pub(crate) struct Report {
     /// The size of its disk, if sizes were asked for. It has a call of its own, which earlier releases refuse.
     #[serde(skip)]
     pub disk_bytes: Option<u64>,
+    /// The estimated size of its recordings, and the room that its reserve leaves for more. They have a call too.
+    #[serde(skip)]
+    pub file_bytes: u64,
+    #[serde(skip)]
+    pub file_room: u64,
     pub has_leases: bool,
     pub lacks_archive: bool,
     /// The groups of which it has any state.
@@ -78,6 +84,9 @@ impl Survey {
             let mut report = node.call(id, &Look(with_sizes)).await.ok()?;
             if with_sizes && report.free_bytes.is_some() {
                 report.disk_bytes = node.call(id, &DiskSize).await.ok();
+                if let Ok(stored) = node.call(id, &Volume).await {
+                    (report.file_bytes, report.file_room) = (stored.bytes.values().sum(), stored.room);
+                }
             }
             Some((id, report))
         };
@@ -102,6 +111,11 @@ impl Survey {
 
     pub fn group_bytes(&self, topology: &Topology, region: RegionId, group: GroupId) -> u64 {
         self.replicas(topology, region, group).iter().map(|(_, replica)| replica.size_bytes).max().unwrap_or(0)
+    }
+
+    /// Returns the size of all copies of recordings in a region.
+    pub fn file_bytes(&self, topology: &Topology, region: RegionId) -> u64 {
+        topology.nodes_in(region).iter().filter_map(|id| self.0.get(id)).map(|report| report.file_bytes).sum()
     }
 
     /// Returns the size of each partition that has tenants in a region.
@@ -153,10 +167,10 @@ fn report(manager: &Manager, with_sizes: bool) -> Report {
         epoch: topology.epoch,
         description: description(&topology),
         free_bytes: (free_bytes > 0).then_some(free_bytes),
-        disk_bytes: None,
         lacks_archive: manager.lacks_archive.get().is_some_and(|lacks| lacks()),
         has_leases: leases.values().any(|lease| lease.holder == node.local.id),
         replicas,
+        ..Report::default()
     }
 }
 

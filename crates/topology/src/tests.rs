@@ -6,6 +6,7 @@ use crate::join::{Addresses, register};
 use crate::nodes::{step_admit, step_remove};
 use crate::plan::{Facts, Plan, Refusal, Step};
 use crate::survey::{Led, Replica, Report, Survey};
+use blobs::place::holders;
 use machine::control::Control;
 use model::cluster::Cluster;
 use model::topology::{Change, JoinToken, Outage, Running};
@@ -22,6 +23,9 @@ struct Case {
     free_bytes: Option<u64>,
     /// The size of the disk of eu-1. The others are ten times as large.
     small_disk: Option<u64>,
+    /// The size of the recordings in each slot.
+    slot_bytes: u64,
+    file_room: u64,
 }
 
 impl Case {
@@ -34,7 +38,14 @@ impl Case {
         let text =
             format!("name = 'test'\nenvironment = 'qa'\ngroups = {groups}\n[[regions]]\nid = 1\nname = 'eu'\n{node}");
         let topology = Topology::seed(&Cluster::parse(&text).unwrap()).next();
-        let mut case = Self { topology, down: BTreeSet::new(), free_bytes: None, small_disk: None };
+        let mut case = Self {
+            topology,
+            down: BTreeSet::new(),
+            free_bytes: None,
+            small_disk: None,
+            slot_bytes: 0,
+            file_room: u64::MAX,
+        };
         for number in 2..=count {
             let id = case.join(&format!("eu-{number}")).unwrap();
             case.apply(&Change::Admit(id));
@@ -60,9 +71,10 @@ impl Case {
                 *replica.partition_bytes.entry(partition).or_default() += TENANT_BYTES;
             }
         }
+        (report.file_bytes, report.file_room) = (self.slot_bytes * self.slots(node.get()), self.file_room);
         if let Some(size) = self.small_disk.map(|size| if node.get() == 1 { size } else { 10 * size }) {
             let used: u64 = report.replicas.values().map(|replica| replica.size_bytes).sum();
-            (report.disk_bytes, report.free_bytes) = (Some(size), Some(size - used));
+            (report.disk_bytes, report.free_bytes) = (Some(size), Some(size - used - report.file_bytes));
         }
         report
     }
@@ -70,7 +82,9 @@ impl Case {
     fn with_facts<T>(&self, decide: impl FnOnce(Facts<'_>) -> T) -> T {
         let up = self.topology.members.keys().filter(|node| !self.down.contains(node));
         let survey = Survey(up.map(|node| (*node, self.report(*node))).collect());
-        decide(Facts { control: &Control::default(), topology: &self.topology, survey: &survey, now_ms: 0 })
+        let mut control = Control::default();
+        control.edition = machine::compat::since::HEALING;
+        decide(Facts { control: &control, topology: &self.topology, survey: &survey, now_ms: 0 })
     }
 
     fn plan(&self, change: &Change) -> Result<Plan, Refusal> {
@@ -79,6 +93,10 @@ impl Case {
 
     fn held(&self, node: u64) -> u64 {
         self.report(NodeId::new(node)).replicas.values().map(|replica| replica.size_bytes).sum()
+    }
+
+    fn slots(&self, node: u64) -> u64 {
+        (0..=u8::MAX).filter(|slot| holders(&self.topology, EU, *slot).contains(&NodeId::new(node))).count() as u64
     }
 
     fn apply(&mut self, change: &Change) {
@@ -212,6 +230,40 @@ fn a_full_disk_is_relieved_and_not_filled_again() {
     case.small_disk = Some(held / 9 * 10 + 1_000);
     case.apply(&Change::Drain(NodeId::new(2)));
     assert_eq!(case.held(1), held, "the replicas of another node go elsewhere");
+}
+
+#[test]
+fn a_disk_that_recordings_fill_gives_up_as_many_slots_as_it_must_and_gets_them_back() {
+    let mut case = Case { slot_bytes: 100_000_000, ..Case::with_nodes(4) };
+    case.apply(&Change::Rebalance);
+    let (slots, held) = (case.slots(1), case.held(1));
+    let size = (slots * case.slot_bytes + held) / 9 * 10;
+    case.small_disk = Some(size);
+    for _ in 0..3 {
+        case.apply(&Change::Rebalance);
+        let free_percent = case.report(NodeId::new(1)).free_bytes.unwrap() * 100 / size;
+        assert_eq!((free_percent, case.held(1)), (25, held));
+    }
+    let mut drained = case.plan(&Change::Drain(NodeId::new(2))).unwrap().update.topology;
+    std::mem::swap(&mut case.topology, &mut drained);
+    assert_eq!(case.slots(1), 256, "a full node is a better holder than a drained one");
+    (case.topology, case.small_disk, case.down) = (drained, Some(2 * size), [NodeId::new(1)].into());
+    assert_eq!(case.with_facts(crate::balance::plan).update.topology.extension, case.topology.extension);
+    case.down.clear();
+    case.apply(&Change::Rebalance);
+    assert!(case.slots(1) == slots && case.topology.extension.shed.is_empty());
+}
+
+#[test]
+fn a_full_disk_keeps_the_slots_that_no_other_node_can_take() {
+    let mut case = Case { slot_bytes: 100_000_000, ..Case::with_nodes(3) };
+    case.small_disk = Some(256 * case.slot_bytes / 9 * 10);
+    case.apply(&Change::Rebalance);
+    assert!(case.topology.extension.shed.is_empty());
+    let mut case = Case { slot_bytes: 100_000_000, file_room: 150_000_000, ..Case::with_nodes(4) };
+    case.small_disk = Some(case.slots(1) * case.slot_bytes / 9 * 10);
+    case.apply(&Change::Rebalance);
+    assert_eq!(case.topology.extension.shed[&NodeId::new(1)].len(), 3, "each other node has room for one");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 mod checks;
 mod flood;
+mod full_disk;
 mod healing;
 mod load;
 pub mod operator;

@@ -15,6 +15,8 @@ pub struct Extension {
     pub founders: BTreeMap<(RegionId, GroupId), BTreeSet<NodeId>>,
     /// A tenant that grows faster than it is copied, with the delay of each of its writes in milliseconds.
     pub slowed: Option<(TenantId, u64)>,
+    /// The slots of recordings that a node has given up because its disk was nearly full.
+    pub shed: BTreeMap<NodeId, BTreeSet<u8>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

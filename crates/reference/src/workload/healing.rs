@@ -18,7 +18,7 @@ impl Operator {
         match self.run.swarm.seed % 3 {
             1 => self.hide_from_leader().await?,
             2 => self.stop_for_a_while().await?,
-            _ => {}
+            _ => self.fill_a_disk().await?,
         }
         // The failure may meet the addition of groups, or the rebalance.
         tokio::time::sleep(self.random.millis(0, 8_000)).await;
@@ -26,6 +26,7 @@ impl Operator {
         self.destroy(&[victim]).await?;
         let is_empty = |view: &View| view.nodes(|one| !one.is_active && one.groups.is_empty()).contains(&victim);
         self.watch("the dead node keeps its votes", is_empty).await?;
+        self.machines.lift().await.map_err(|why| (Check::Service, why))?;
         self.add_node(0, None).await?;
         let is_spread =
             |view: &View| view.groups() > 4 && view.nodes(|one| one.is_active && one.groups.is_empty()).is_empty();
@@ -58,6 +59,14 @@ impl Operator {
         self.machines.impose(Hazard::SlowLink(node)).await.map_err(failed)?;
         self.machines.lift().await.map_err(failed)?;
         self.watch("the node that is back stays drained", |view| view.active(0).contains(&node)).await
+    }
+
+    /// Checks that a node whose disk stays full gives up all that it can. The caller lifts the hazard.
+    async fn fill_a_disk(&mut self) -> Verdict {
+        let node = self.any(&self.view.active(0));
+        self.machines.impose(Hazard::FullDisk(node)).await.map_err(|why| (Check::Service, why))?;
+        let is_relieved = |view: &View| view.nodes(|one| one.groups.is_empty()).contains(&node);
+        self.watch("the full node keeps its votes", is_relieved).await
     }
 
     /// Waits, with faults during the next change, until none runs and a condition holds.

@@ -27,6 +27,7 @@ const DIGESTS_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for which machines are cut off before their destruction, so that they have writes that no other has.
 const DOOMED_FOR: Duration = Duration::from_millis(500);
 const REDEEM_TIMEOUT: Duration = Duration::from_secs(10);
+const DISK_BYTES: f64 = 1e10;
 
 enum Order {
     Install(NodeId, Node, Arc<Topology>),
@@ -115,6 +116,8 @@ pub(super) struct Fleet {
     is_disturbed: bool,
     disturbed_at: Instant,
     cut: Vec<(NodeId, NodeId)>,
+    /// The nodes whose disks are full. They measure theirs only once one has been.
+    full: Option<Vec<NodeId>>,
 }
 
 impl Fleet {
@@ -134,6 +137,7 @@ impl Fleet {
                 is_disturbed: false,
                 disturbed_at: now,
                 cut: Vec::new(),
+                full: None,
             },
             Arc::new(provider),
         )
@@ -175,6 +179,16 @@ impl Fleet {
             Err(_) => {}
         }
         world.let_leave().await;
+        self.measure_disks(world);
+    }
+
+    fn measure_disks(&self, world: &World) {
+        let Some(full) = &self.full else { return };
+        for node in world.nodes() {
+            let free = if full.contains(&node.local.id) { 0.1 } else { 0.9 };
+            node.metrics.disk_bytes.with_label_values(&["size"]).set(DISK_BYTES);
+            node.metrics.disk_bytes.with_label_values(&["free"]).set(free * DISK_BYTES);
+        }
     }
 
     /// Returns whether a short tick needs a look: if a partition is on its way, and else as often as in long ticks.
@@ -235,10 +249,12 @@ impl Fleet {
                 self.is_disturbed = true;
                 self.cut = leaders.into_iter().zip(unseen.into_iter().cycle()).collect();
             }
+            Order::Impose(Hazard::FullDisk(node)) => self.full = Some(ids(vec![node])),
             // Simulated nodes have no pipeline.
             Order::Impose(Hazard::SinkDown) => {}
             Order::Lift => {
                 world.unhide();
+                self.full.iter_mut().for_each(Vec::clear);
                 for (leader, unseen) in self.cut.drain(..) {
                     world.network.heal(leader, unseen);
                     world.network.heal(unseen, leader);

@@ -1,0 +1,114 @@
+//! Moves data off the disks that are nearly full: first slots of recordings, which clients do not feel, then replicas.
+
+use crate::place::{active_nodes, rack_mates};
+use crate::plan::{Facts, size};
+use crate::room::Room;
+use blobs::place::holders;
+use machine::compat::since;
+use model::topology::COPIES;
+use model::{GroupId, NodeId, RegionId, Topology};
+
+#[derive(Default)]
+pub(crate) struct Relief {
+    pub steps: Vec<String>,
+    /// The estimated size of the recordings that move.
+    pub file_bytes: u64,
+}
+
+/// Relieves the full nodes, and returns slots to those that have room again.
+pub(crate) fn plan(facts: Facts<'_>, next: &mut Topology, room: &mut Room) -> Relief {
+    let mut relief = Relief::default();
+    let regions = facts.topology.cluster.regions.iter().map(|region| region.id);
+    for region in regions.filter(|region| facts.topology.is_serving(*region)) {
+        // Ids are random, so all slots are about equally large.
+        let slot_bytes = facts.survey.file_bytes(next, region).div_ceil(256 * COPIES as u64);
+        for node in active_nodes(next, region) {
+            let name = next.node_name(node);
+            let Some(excess) = room.excess.get(&node).copied() else {
+                let slots = take_slots_back(next, room, node, slot_bytes);
+                relief.file_bytes += slots * slot_bytes;
+                relief.steps.extend((slots > 0).then(|| format!("return {slots} slots of recordings to {name}")));
+                continue;
+            };
+            // Earlier releases would not know the new places.
+            let may_shed = slot_bytes > 0 && facts.control.edition >= since::HEALING;
+            let shed = if may_shed { shed_slots(next, room, (region, node), slot_bytes, excess) } else { 0 };
+            relief.file_bytes += shed;
+            let groups = shed_replicas(facts, next, room, (region, node), excess.saturating_sub(shed));
+            let files = (shed > 0).then(|| format!("{} of recordings", size(shed)));
+            let all = files.into_iter().chain(groups.iter().map(|group| format!("group {}", group.get())));
+            relief.steps.extend(all.map(|what| format!("relieve the disk of {name} of {what}")));
+        }
+    }
+    next.extension.shed.retain(|_, slots| !slots.is_empty());
+    relief
+}
+
+/// Gives slots to other nodes with room, until `excess` bytes are freed. Returns the bytes that are.
+fn shed_slots(
+    next: &mut Topology,
+    room: &mut Room,
+    (region, node): (RegionId, NodeId),
+    slot_bytes: u64,
+    excess: u64,
+) -> u64 {
+    let mut freed = 0;
+    // Scattered, because nodes estimate their volume from their first slots.
+    for slot in (0..=u8::MAX).map(u8::reverse_bits) {
+        let before = holders(next, region, slot);
+        if freed >= excess || !before.contains(&node) || !next.extension.shed.entry(node).or_default().insert(slot) {
+            continue;
+        }
+        let mut gaining = holders(next, region, slot);
+        let has_left = !gaining.contains(&node);
+        gaining.retain(|to| !before.contains(to));
+        if has_left && gaining.iter().all(|to| room.fits_files(*to, slot_bytes)) {
+            gaining.into_iter().for_each(|to| room.take(to, slot_bytes));
+            freed += slot_bytes;
+        } else {
+            next.extension.shed.entry(node).or_default().remove(&slot);
+        }
+    }
+    freed
+}
+
+/// Returns the number of slots that a node gets back.
+fn take_slots_back(next: &mut Topology, room: &mut Room, node: NodeId, slot_bytes: u64) -> u64 {
+    let mut count = 0;
+    while room.fits_files(node, slot_bytes)
+        && next.extension.shed.get_mut(&node).is_some_and(|all| all.pop_last().is_some())
+    {
+        room.take(node, slot_bytes);
+        count += 1;
+    }
+    count
+}
+
+/// Moves the largest replicas to other nodes with room, until `excess` bytes are freed. Returns their groups.
+fn shed_replicas(
+    facts: Facts<'_>,
+    next: &mut Topology,
+    room: &mut Room,
+    (region, node): (RegionId, NodeId),
+    mut excess: u64,
+) -> Vec<GroupId> {
+    // Every node has the home group, so its vote goes last. The archive follows it.
+    let home = next.cluster.home();
+    let size_of =
+        |group: &GroupId| if *group == home { 0 } else { facts.survey.group_bytes(facts.topology, region, *group) };
+    let (mut groups, mut moved) = (Vec::from_iter(next.group_ids()), Vec::new());
+    groups.retain(|group| next.voters(region, *group).contains(&node));
+    groups.sort_by_key(size_of);
+    while let Some(group) = groups.pop().filter(|_| excess > 0) {
+        let mut voters: Vec<NodeId> = next.voters(region, group).iter().copied().filter(|one| *one != node).collect();
+        let free =
+            active_nodes(next, region).into_iter().filter(|to| !voters.contains(to) && room.fits(*to, size_of(&group)));
+        let Some(to) = free.min_by_key(|to| rack_mates(next, *to, &voters)) else { continue };
+        room.take(to, size_of(&group));
+        excess = excess.saturating_sub(size_of(&group));
+        voters.push(to);
+        next.layout.replicas.insert((region, group), voters);
+        moved.push(group);
+    }
+    moved
+}
