@@ -347,6 +347,10 @@ impl World {
         self.machine(id).incarnation = own.region.incarnation;
         // Backups wait to learn whether the node has an archive of events. A simulated node has none.
         topics.backups.events.get_or_init(|| None);
+        // Otherwise all nodes have the same tasks.
+        if self.shape.without_destination.is_some() {
+            tasks.spawn(logging::on(id, Arc::clone(&topics.settings).exchange_offers()));
+        }
         let opening = async move {
             node::host::recover(&topics.node).await;
             // A node refuses relayed requests until it has its router.

@@ -97,6 +97,13 @@ impl StoredSettings {
         Some(applied)
     }
 
+    /// Lets a simulated node, which takes up no settings, report its tasks and learn those of the others.
+    pub async fn exchange_offers(self: Arc<Self>) {
+        *self.applied.lock() = Some(Applied { has_rules: true, ..Applied::default() });
+        self.reconfigured.notify_one();
+        self.collect_offers().await;
+    }
+
     /// Learns which tasks the region's nodes can run, while this node assigns them. Runs until the node stops.
     pub(crate) async fn collect_offers(self: Arc<Self>) {
         let node = &*self.node;
