@@ -180,7 +180,12 @@ async fn step(manager: &Manager, facts: Facts<'_>, running: &Running) -> Step {
         Change::SetRack(..) | Change::SetHealing(_) => finish(),
         Change::AddGroups(_) => crate::groups::step(facts),
         Change::Rebalance => {
-            Step::unless(rebalance_waits(facts), finish).after(recordings::relief_waits(&manager.node, facts).await)
+            let waiting = [rebalance_waits(facts), recordings::relief_waits(&manager.node, facts).await].concat();
+            Step::unless(waiting, || {
+                let mut next = topology.next();
+                next.extension.shed.retain(|_, slots| !slots.is_empty());
+                Step::finish(next)
+            })
         }
         Change::MovePartition(..) => Step::unless(partition_waits(facts), finish),
         Change::MoveTenant(..) => tenants::step(manager, facts, running).await,

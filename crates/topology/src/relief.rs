@@ -40,7 +40,9 @@ pub(crate) fn plan(facts: Facts<'_>, next: &mut Topology, room: &mut Room) -> Re
             relief.steps.extend(all.map(|what| format!("relieve the disk of {name} of {what}")));
         }
     }
-    next.extension.shed.retain(|_, slots| !slots.is_empty());
+    // A node that gets its last slots back stays listed, so that the rebalance waits for their files.
+    let had_shed = |node: &NodeId| facts.topology.extension.shed.get(node).is_some_and(|slots| !slots.is_empty());
+    next.extension.shed.retain(|node, slots| !slots.is_empty() || had_shed(node));
     relief
 }
 

@@ -251,7 +251,7 @@ fn a_disk_that_recordings_fill_gives_up_as_many_slots_as_it_must_and_gets_them_b
     assert_eq!(case.with_facts(crate::balance::plan).update.topology.extension, case.topology.extension);
     case.down.clear();
     case.apply(&Change::Rebalance);
-    assert!(case.slots(1) == slots && case.topology.extension.shed.is_empty());
+    assert_eq!(case.slots(1), slots);
 }
 
 #[test]
