@@ -250,6 +250,7 @@ impl Repair {
                 ("files", stock.files),
                 ("bytes", stock.bytes),
                 ("damaged", self.holder.damaged_count()),
+                ("incomplete", self.leader.incomplete()),
                 ("below_majority", arrears.below_majority.files),
                 ("absent", arrears.absent),
                 ("uncounted", arrears.is_partial.into()),

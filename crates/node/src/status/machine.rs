@@ -53,6 +53,11 @@ impl Examiner {
             }
             Some(_) => found.otherwise_well("certificates", format!("valid for {} days or more", DAYS_MIN[1])),
         }
+        let incomplete = node.metrics.recordings.with_label_values(&["incomplete"]).get() as u64;
+        if incomplete > 0 {
+            let why = format!("{incomplete} files of the tenants that it leads lack a copy, which a node cannot store");
+            found.add(Warning, "disks", why, "free or enlarge that node's disk, or add a node");
+        }
         let [free, size] = ["free", "size"].map(|what| node.metrics.disk_bytes.with_label_values(&[what]).get() as u64);
         match (100 * free).checked_div(size) {
             None => found.add(Unknown, "disks", "not measured yet", "holdfast status"),
@@ -60,7 +65,7 @@ impl Examiner {
                 level(percent, PERCENT_MIN),
                 "disks",
                 format!("{percent} % are free"),
-                "enlarge the disk, or see holdfast retention show",
+                "enlarge the disk, or see holdfast cluster nodes and holdfast retention show",
             ),
             Some(_) => found.otherwise_well("disks", format!("{} % or more are free", PERCENT_MIN[1])),
         }

@@ -123,6 +123,10 @@ impl Leader {
         sum
     }
 
+    pub(super) fn incomplete(&self) -> u64 {
+        self.state.lock().queue.incomplete()
+    }
+
     pub(super) fn absent_files(&self, tenant: TenantId) -> Vec<([u8; 16], String)> {
         let state = self.state.lock();
         let names = state.queue.absent().filter(|name| name.tenant == tenant);

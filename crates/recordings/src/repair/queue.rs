@@ -249,6 +249,12 @@ impl Queue {
         all
     }
 
+    /// Returns the number of durable blobs that a holder keeps failing to fetch, as with a full disk.
+    pub(super) fn incomplete(&self) -> u64 {
+        let lasting = self.entries.values().filter(|entry| entry.attempts >= FRESH_ATTEMPTS);
+        lasting.filter(|entry| entry.need.found.has_majority && entry.need.found.has_failed).count() as u64
+    }
+
     pub(super) fn absent(&self) -> impl Iterator<Item = BlobName> {
         self.entries.values().filter(|entry| entry.need.found.is_absent).map(|entry| entry.need.name)
     }

@@ -261,7 +261,7 @@ impl Metrics {
             recordings: gauge(
                 "holdfast_recordings",
                 "Files of recordings: on this node (files, bytes, room_bytes, damaged), and of the tenants that it \
-                 leads (below_majority, absent, unreplicated).",
+                 leads (incomplete, below_majority, absent, unreplicated).",
                 &["what"],
             ),
             recordings_exposure_seconds: single(

@@ -1,8 +1,8 @@
 //! Recordings leave a disk that is nearly full, and return once it has room.
 
 use crate::backups::done;
-use crate::bed::{Bed, until};
-use crate::site::Site;
+use crate::bed::{Bed, RESERVE, said, until};
+use crate::site::{Site, edit};
 use std::process::Command;
 
 const RECORDINGS: usize = 24;
@@ -60,6 +60,15 @@ async fn recordings_leave_a_full_disk_and_return() {
     let has_room = || done(&site.run("cluster rebalance --plan")).contains("slots of recordings to eu-2");
     until("eu-2 has measured its disk", async || has_room().then_some(())).await;
     done(&site.run("cluster rebalance --yes"));
-    until("the files are back", async || (copies(&["eu-2"]) == share && has_three()).then_some(())).await;
+    assert!(copies(&["eu-2"]) == share && has_three());
     site.finish();
+}
+
+#[tokio::test]
+async fn the_status_tells_of_copies_that_a_full_node_cannot_store() {
+    let is_full = |bed: &Bed| edit(&bed.config("eu-2"), RESERVE, &format!("reserve_mib = {}", u32::MAX));
+    let site = Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "3"], is_full).await, &["eu"]).await;
+    site.write("eu-1", "call").await;
+    let is_told = || said(&site.run("status")).contains("1 files of the tenants that it leads lack a copy");
+    until("the status tells", async || is_told().then_some(())).await;
 }
