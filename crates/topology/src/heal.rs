@@ -232,7 +232,7 @@ impl Healer<'_> {
     }
 
     async fn spread_data(&mut self, facts: Facts<'_>, is_reshaped: bool) -> Result<(), Refusal> {
-        let survey = Survey::take(&self.manager.node, facts.topology, true).await;
+        let survey = Survey::for_plan(&self.manager.node, facts.topology, &Change::Rebalance).await;
         if let Some(id) = facts.survey.0.keys().find(|id| !survey.is_reachable(**id)) {
             return Err(format!("{} has not reported its sizes", facts.topology.node_name(*id)));
         }

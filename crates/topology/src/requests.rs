@@ -143,7 +143,8 @@ impl Manager {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         self.node.viewed(who, "topology/plans").await?;
         let control = self.confirmed_control().await?;
-        let (change, survey) = (resolve(&control, change)?, Survey::take(&self.node, &control.topology, true).await);
+        let change = resolve(&control, change)?;
+        let survey = Survey::for_plan(&self.node, &control.topology, &change).await;
         let now_ms = self.node.world.clock.wall_ms();
         let topology = &without_healing(&control.topology, now_ms);
         let facts = Facts { control: &control, topology, survey: &survey, now_ms };
@@ -164,7 +165,7 @@ impl Manager {
         if control.topology.epoch != request.epoch {
             return Err(without_healing(&control.topology, now_ms).running.as_ref().map_or_else(outdated, busy));
         }
-        let survey = Survey::take(&self.node, &control.topology, true).await;
+        let survey = Survey::for_plan(&self.node, &control.topology, &change).await;
         if !control.topology.is_adopted() {
             // An impossible change does not adopt the cluster.
             let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };

@@ -2,6 +2,7 @@
 
 use crate::manager::Manager;
 use futures::future::join_all;
+use model::topology::Change;
 use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls};
@@ -42,7 +43,7 @@ pub(crate) struct Report {
     /// The size of its disk, if sizes were asked for. It has a call of its own, which earlier releases refuse.
     #[serde(skip)]
     pub disk_bytes: Option<u64>,
-    /// The estimated size of its recordings, and the room that its reserve leaves for more. They have a call too.
+    /// The estimated size of its recordings, and the room that its reserve leaves for more; only for a rebalance.
     #[serde(skip)]
     pub file_bytes: u64,
     #[serde(skip)]
@@ -84,14 +85,26 @@ impl Survey {
             let mut report = node.call(id, &Look(with_sizes)).await.ok()?;
             if with_sizes && report.free_bytes.is_some() {
                 report.disk_bytes = node.call(id, &DiskSize).await.ok();
-                if let Ok(stored) = node.call(id, &Volume).await {
-                    (report.file_bytes, report.file_room) = (stored.bytes.values().sum(), stored.room);
-                }
             }
             Some((id, report))
         };
         let asked: Vec<_> = topology.members.keys().copied().map(ask).collect();
         Self(join_all(asked).await.into_iter().flatten().collect())
+    }
+
+    /// Takes the survey that the plan of a change needs. Only a rebalance is worth the listing of files.
+    pub async fn for_plan(node: &Node, topology: &Topology, change: &Change) -> Self {
+        let (mut survey, mut asked) = (Self::take(node, topology, true).await, Vec::new());
+        let measured = survey.0.iter_mut().filter(|(_, report)| report.disk_bytes.is_some());
+        for (id, report) in measured.filter(|_| matches!(change, Change::Rebalance)) {
+            asked.push(async move {
+                if let Ok(stored) = node.call(*id, &Volume).await {
+                    (report.file_bytes, report.file_room) = (stored.bytes.values().sum(), stored.room);
+                }
+            });
+        }
+        join_all(asked).await;
+        survey
     }
 
     pub fn is_reachable(&self, node: NodeId) -> bool {
