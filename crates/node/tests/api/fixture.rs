@@ -378,9 +378,11 @@ fn router(topics: &Topics, origins: &[&str]) -> Router {
 /// Panics on a response whose status the OpenAPI document does not list for the operation.
 async fn check_status(request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str).replace("{*", "{");
-    let method = request.method().as_str().to_lowercase();
+    let method = request.method().to_string();
     let response = next.run(request).await;
-    let (operation, status) = (&DOCUMENT["paths"][&route][&method], response.status());
+    // Methods are case-sensitive: `PoST` is not the document's `post`.
+    let key = if method == method.to_uppercase() { method.to_lowercase() } else { String::new() };
+    let (operation, status) = (&DOCUMENT["paths"][&route][&key], response.status());
     let is_documented = operation.is_null() || operation["responses"][status.as_str()].is_object();
     assert!(is_documented, "{method} {route} responds with {status}, which is not documented");
     response
