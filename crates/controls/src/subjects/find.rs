@@ -2,7 +2,7 @@
 //! searches again, because a record leads to others.
 
 use super::Subjects;
-use super::matches::{Matches, Running};
+use super::matches::{Match, Matches, Running};
 use crate::types::{SubjectAct, SubjectMatch, SubjectSearch, SubjectStep};
 use api::ApiResult;
 use api::extract::check_key;
@@ -132,6 +132,18 @@ impl Subjects {
         self.node.capability(&who.session).allows(Action::RecordRead, table).is_ok()
     }
 
+    /// Returns whether a match is in a field that the session's roles on its table leave out. Its key would tell whose
+    /// value that is.
+    pub(super) fn is_hidden(&self, who: &Who, table: &Table, found: &Match) -> bool {
+        let Ok(mask) = self.node.capability(&who.session).allows(Action::RecordRead, table.id) else { return false };
+        match table.field(&found.field) {
+            _ if mask.is_whole() || table.is_bucket() => false,
+            Some(field) => !mask.allows(field.id),
+            // Any other name is that of a retired or renamed field.
+            None => found.field != "key",
+        }
+    }
+
     /// Returns the records that a step names, and the ids of the versions that it names or has the subjects of.
     async fn named(&self, who: &Who, tenant: &Tenant, act: &SubjectAct) -> ApiResult<Vec<(TableId, String)>> {
         if act.subjects.len() + act.records.values().map(|keys| keys.len()).sum::<usize>() > MATCHES_MAX {
@@ -206,12 +218,13 @@ impl Subjects {
                     self.retention.find_recordings(who, (&tenant.name, &table.name), &wanted, MATCHES_MAX).await?;
                 names.extend(found.into_iter().map(|version| (version.id, version.name)));
             }
-            matches.extend(own.into_iter().map(|one| SubjectMatch {
+            let own = own.into_iter().map(|one| (one, self.is_hidden(who, table, one)));
+            matches.extend(own.map(|(one, is_hidden)| SubjectMatch {
                 id: all.id(one),
                 table: table.name.clone(),
                 dropped,
-                key: may_read.then(|| names.get(&one.key).unwrap_or(&one.key).clone()),
-                field: one.field.clone(),
+                key: (may_read && !is_hidden).then(|| names.get(&one.key).unwrap_or(&one.key).clone()),
+                field: if is_hidden { "(hidden)".into() } else { one.field.clone() },
                 place: one.place,
                 reason: one.reason,
                 state: one.state,

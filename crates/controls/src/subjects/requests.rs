@@ -302,18 +302,22 @@ impl Subjects {
         }
     }
 
-    /// Returns the keys by table, without those that a search has found in a table that the session may not read.
+    /// Returns the keys by table, without those that a search has found where the session may not read.
     fn shown_keys(&self, who: &Who, tenant: &Tenant, request: &Entry) -> BTreeMap<String, BTreeSet<String>> {
         let matches = Matches::of(request);
-        let (mut all, found) = (
-            matches.covered(&self.node.control(), tenant.id),
-            BTreeSet::from_iter(matches.found.iter().map(|one| &one.key)),
-        );
+        let control = self.node.control();
+        let mut all = matches.covered(&control, tenant.id);
+        // Not by table, because a key is also covered in the copies of its table.
+        let (mut found, mut hidden) = (BTreeSet::new(), BTreeSet::new());
+        for one in &matches.found {
+            found.insert(&one.key);
+            let table = control.all_tables(tenant.id).find(|table| table.id == one.table);
+            hidden.extend(table.is_some_and(|table| self.is_hidden(who, table, one)).then_some(&one.key));
+        }
         let shown = tenant.tables.iter().filter_map(|table| {
             let mut keys = all.remove(&table.id)?;
-            if !self.may_read(who, table.id) {
-                keys.retain(|key| !found.contains(key));
-            }
+            let withheld = if self.may_read(who, table.id) { &hidden } else { &found };
+            keys.retain(|key| !withheld.contains(key));
             Some((table.name.clone(), keys))
         });
         shown.collect()
