@@ -11,10 +11,11 @@ const choose = (page: Page, label: string, option: string) =>
   page.getByRole("dialog").getByLabel(label).selectOption(option);
 
 /** Lets the CTO approve the page's proposal, and carries it out after a reload, as on another day. */
-async function carryOut(page: Page, open: Open, { approvers }: Safe) {
+async function carryOut(page: Page, open: Open, { approvers }: Safe, change?: RegExp) {
   await expect(card(page, "Your proposals")).toContainText("waits for a second person");
   await expect(page.getByRole("alert")).toHaveCount(0);
   const theirs = await open(approvers[1], "access?of=proposals");
+  if (change) await expect(theirs.getByRole("listitem").filter({ hasText: ", and becomes " })).toHaveText([change]);
   await click(theirs, "Approve");
   await expect(theirs.getByText("acme-tina carries it out")).toBeVisible();
   await theirs.close();
@@ -52,7 +53,7 @@ test("an administrator makes a table, and gives it to a new group with a new mem
     await click(page, "Give to a group");
     await choose(page, "Group", "quality");
     await submitDialog(page, {});
-    await carryOut(page, open, safe);
+    await carryOut(page, open, safe, /^groups\.quality\.roles is .*calls.*, and becomes .*complaints/);
     await expect(card(page, "Groups")).toContainText("reader on calls; complaints");
   });
 

@@ -10,6 +10,10 @@ const ADVICE: [RegExp, string][] = [
   [/: `holdfast registers acknowledge .*?`/, ", with Acknowledge on the page Access"],
   [/runs `holdfast registers put categories (\S+) .*?`/, "selects Set categories under Tables, $1"],
   [/`holdfast access users change --superior`/, "Set superior on the page People"],
+  [
+    /^user: '(.*)' of the person is not on record, or has expired/,
+    "The person's attestation “$1” is missing or has expired: an administrator selects Attest on the page People",
+  ],
   [/then run `holdfast access request GROUP`/, "and let the person select Request access"],
   [/`holdfast service-accounts list`/, "the page Service accounts"],
   [/: see `holdfast registers list recipient`/, ": ask an administrator for its id"],

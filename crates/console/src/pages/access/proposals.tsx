@@ -10,6 +10,7 @@ import { Badge, Empty, Facts, Loaded } from "../../ui/parts";
 import { Time } from "../../ui/time";
 import { toast } from "../../ui/toast";
 import { CarryOut } from "./own-proposals";
+import { PolicyChanges } from "./policy-changes";
 
 const TONES: Record<string, string> = { waiting: "warn", done: "good" };
 
@@ -34,7 +35,7 @@ export function Proposals() {
 }
 
 function Proposal({ proposal, done }: { proposal: Schema<"ProposalView">; done: () => void }) {
-  const { login } = useSession();
+  const { login, tenant } = useSession();
   const { id, author, stage, decided_by, waits_for_you } = proposal;
   const isOpen = stage === "waiting" || stage === "approved";
   async function decide(approve: boolean, label: string, why?: string) {
@@ -86,6 +87,7 @@ function Proposal({ proposal, done }: { proposal: Schema<"ProposalView">; done: 
           Next: stage === "approved" && `${author} carries it out`,
           Hash: proposal.hash && <code title={proposal.hash}>{proposal.hash.slice(0, 16)}</code>,
           "Proposed settings": proposal.diff && <pre>{proposal.diff}</pre>,
+          Changes: proposal.policy && isOpen && proposal.tenant === tenant && <PolicyChanges to={proposal.policy} />,
           "Proposed policy": proposal.policy && <pre>{JSON.stringify(proposal.policy, null, 2)}</pre>,
         }}
       />

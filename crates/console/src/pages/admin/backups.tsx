@@ -232,6 +232,11 @@ function Recordings({ state: { recordings, last } }: { state: State }) {
               "Deleted before their copy": files(recordings.purged, "warn"),
             }}
           />
+          {recordings.purged > 0 && (
+            <p class="muted">
+              A deleted file needs no action: only a restore to a moment at which it existed lacks it.
+            </p>
+          )}
           <Notices texts={[recordings.failed]} />
         </>
       ) : (

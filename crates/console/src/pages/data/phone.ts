@@ -1,6 +1,6 @@
 // Phone numbers in their usual spellings: +44 20 7946 0017, 0044 (0)20 79460017 and 020 7946 0017 are the same.
 
-const DIGITS_MIN = 4;
+export const DIGITS_MIN = 4;
 /** A shorter text that begins with 00 is a part of a number, such as its last digits. */
 const DIALLED_MIN = 7;
 /** From this length on, a number that does not begin with 0 may have a country code without the plus. */

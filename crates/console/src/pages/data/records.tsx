@@ -12,7 +12,7 @@ import { Card, Empty, Loaded, Reloading, Scroller } from "../../ui/parts";
 import { Time } from "../../ui/time";
 import { showCreateDialog, showDeleteDialog, showEditDialog } from "./editor";
 import { showExportDialog } from "./export";
-import { phonePattern } from "./phone";
+import { DIGITS_MIN, phonePattern } from "./phone";
 import { TABLE, type TablePath } from "./requests";
 import { scanPage, scanQuery } from "./scan";
 import { dayField, namedIndexes, places, selection, sortColumn } from "./search";
@@ -83,6 +83,9 @@ export function Records({ table, params, changed }: Props) {
       <Search table={table} params={params} />
       {params.filter && phonePattern(params.q ?? "") && (
         <p class="muted">Together with a filter, a number is found only as it is stored.</p>
+      )}
+      {load.data?.records.length === 0 && params.q?.match(/^\d+$/) && params.q.length < DIGITS_MIN && (
+        <p class="muted">A part of a telephone number needs at least {DIGITS_MIN} digits.</p>
       )}
       {indexes ? (
         <IndexOffer path={path} indexes={indexes} added={changed} />
