@@ -221,9 +221,12 @@ impl Client {
     /// Waits until all records have expired; if they do so at a time of their own, those whose time is within the run.
     async fn await_expiry(&mut self, table: usize) -> Verdict {
         let (until, epoch_ms) = (Instant::now() + self.run.settings.patience, self.model().tables[table].epoch_ms);
-        let is_due = |record: &&Value| {
-            epoch_ms
-                .is_none_or(|epoch_ms| record["fields"]["until"].as_u64().is_some_and(|ms| ms < epoch_ms + NEVER_MS))
+        // The only node of a region writes by its own clock until it reaches another, and such a record expires late.
+        let has_single_node = self.run.cluster.regions().iter().any(|(_, nodes)| *nodes == 1);
+        let latest_ms = self.run.cluster.unix_ms() + self.run.settings.skew.as_millis() as u64;
+        let is_due = |record: &&Value| match epoch_ms {
+            Some(epoch_ms) => record["fields"]["until"].as_u64().is_some_and(|ms| ms < epoch_ms + NEVER_MS),
+            None => !(has_single_node && record["updated_ms"].as_u64().is_some_and(|ms| ms > latest_ms)),
         };
         loop {
             let node = self.node();
