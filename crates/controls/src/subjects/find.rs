@@ -12,12 +12,13 @@ use identity::Action;
 use machine::compat::since;
 use machine::control::follow_up::{UNDONE, contains, each};
 use model::register::Entry;
-use model::{Table, TableId, Tenant};
+use model::{Table, TableId, Tenant, TenantId};
 use replica::control::OLD_NODES;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use store::retention::Wanted;
 use store::retention::search::{MATCHES_MAX, Search, terms};
+use store::types::MatchReason;
 use tokio::time::Instant;
 
 const VALUES_MAX: usize = 20;
@@ -132,16 +133,26 @@ impl Subjects {
         self.node.capability(&who.session).allows(Action::RecordRead, table).is_ok()
     }
 
-    /// Returns whether a match is in a field that the session's roles on its table leave out. Its key would tell whose
-    /// value that is.
-    pub(super) fn is_hidden(&self, who: &Who, table: &Table, found: &Match) -> bool {
-        let Ok(mask) = self.node.capability(&who.session).allows(Action::RecordRead, table.id) else { return false };
-        match table.field(&found.field) {
-            _ if mask.is_whole() || table.is_bucket() => false,
-            Some(field) => !mask.allows(field.id),
-            // Any other name is that of a retired or renamed field.
-            None => found.field != "key",
+    /// Returns a test for the matches whose keys the session may not see, as they would tell whose value was found: all
+    /// in a table that it may not read whole, and all that may have been found through those.
+    pub(super) fn withheld(&self, who: &Who, tenant: &Tenant, all: &Matches) -> impl Fn(&Match) -> bool + use<> {
+        let (control, tenant) = (self.node.control(), tenant.id);
+        let tables: BTreeSet<TableId> =
+            all.found.iter().map(|one| one.table).chain(all.erased.keys().copied()).collect();
+        let closed = BTreeSet::from_iter(tables.into_iter().filter(|table| !self.may_read_whole(who, tenant, *table)));
+        // Nothing refers to an undone table, and a recording leads only to other recordings.
+        let has_records = closed.iter().any(|table| *table != UNDONE && !control.is_bucket(tenant, *table));
+        let has_recordings = closed.iter().any(|table| control.is_bucket(tenant, *table));
+        move |one| {
+            let is_followed = !matches!(one.reason, MatchReason::Value | MatchReason::Mention);
+            closed.contains(&one.table)
+                || is_followed && (has_records || has_recordings && control.is_bucket(tenant, one.table))
         }
+    }
+
+    fn may_read_whole(&self, who: &Who, tenant: TenantId, table: TableId) -> bool {
+        let mask = self.node.capability(&who.session).allows(Action::RecordRead, table);
+        mask.is_ok_and(|mask| mask.is_whole() || self.node.control().is_bucket(tenant, table))
     }
 
     /// Returns the records that a step names, and the ids of the versions that it names or has the subjects of.
@@ -207,6 +218,7 @@ impl Subjects {
     /// Returns the result of a search, with the keys and names that the session may read.
     pub(super) async fn search_view(&self, who: &Who, tenant: &Tenant, all: &Matches) -> ApiResult<SubjectSearch> {
         let (control, mut matches) = (self.node.control(), Vec::new());
+        let is_withheld = self.withheld(who, tenant, all);
         let undone = Table { id: UNDONE, name: "(undone by a restore)".into(), fields: Vec::new(), version: 0 };
         for table in control.all_tables(tenant.id).chain([&undone]) {
             let own: Vec<_> = all.found.iter().filter(|one| one.table == table.id).collect();
@@ -218,13 +230,13 @@ impl Subjects {
                     self.retention.find_recordings(who, (&tenant.name, &table.name), &wanted, MATCHES_MAX).await?;
                 names.extend(found.into_iter().map(|version| (version.id, version.name)));
             }
-            let own = own.into_iter().map(|one| (one, self.is_hidden(who, table, one)));
-            matches.extend(own.map(|(one, is_hidden)| SubjectMatch {
+            let hides_fields = may_read && !self.may_read_whole(who, tenant.id, table.id);
+            matches.extend(own.into_iter().map(|one| SubjectMatch {
                 id: all.id(one),
                 table: table.name.clone(),
                 dropped,
-                key: (may_read && !is_hidden).then(|| names.get(&one.key).unwrap_or(&one.key).clone()),
-                field: if is_hidden { "(hidden)".into() } else { one.field.clone() },
+                key: (!is_withheld(one)).then(|| names.get(&one.key).unwrap_or(&one.key).clone()),
+                field: if hides_fields { "(hidden)".into() } else { one.field.clone() },
                 place: one.place,
                 reason: one.reason,
                 state: one.state,

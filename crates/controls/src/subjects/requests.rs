@@ -308,12 +308,9 @@ impl Subjects {
         let control = self.node.control();
         let mut all = matches.covered(&control, tenant.id);
         // Not by table, because a key is also covered in the copies of its table.
-        let (mut found, mut hidden) = (BTreeSet::new(), BTreeSet::new());
-        for one in &matches.found {
-            found.insert(&one.key);
-            let table = control.all_tables(tenant.id).find(|table| table.id == one.table);
-            hidden.extend(table.is_some_and(|table| self.is_hidden(who, table, one)).then_some(&one.key));
-        }
+        let is_withheld = self.withheld(who, tenant, &matches);
+        let found: BTreeSet<_> = matches.found.iter().map(|one| &one.key).collect();
+        let hidden: BTreeSet<_> = matches.found.iter().filter(|one| is_withheld(one)).map(|one| &one.key).collect();
         let shown = tenant.tables.iter().filter_map(|table| {
             let mut keys = all.remove(&table.id)?;
             let withheld = if self.may_read(who, table.id) { &hidden } else { &found };

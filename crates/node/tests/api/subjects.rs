@@ -187,22 +187,20 @@ async fn a_search_covers_tables_that_the_caller_may_not_read_and_hides_their_key
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_match_in_a_hidden_field_shows_neither_its_key_nor_that_field() {
-    let globex = with_calls().await;
-    let group = json!({"owner": "olga", "roles": [{"role": "reader", "tables": ["people:number"]}]});
-    globex.edit_policy(|policy| policy["groups"]["desk"] = group).await;
-    globex.grant("otto", "desk").await;
-    let search = async |id: &str, value: &str| {
-        globex.ok("ada", "POST /v1/subject-requests", json!({"id": id, "right": "access", "owner": "otto"})).await;
-        let find = json!({"step": "find", "values": [value]});
-        globex.ok("otto", &format!("POST /v1/subject-requests/{id}"), find).await
-    };
-    let found = search("t-2", "ann@example.com").await;
-    assert_eq!(matches(&found)[0], "- (hidden) included");
-    let shown = format!("{found}{}", globex.ok("otto", "GET /v1/subject-requests", Null).await);
-    assert!(!shown.contains("c-9") && !shown.contains("email"), "{shown}");
-    assert_eq!(matches(&search("t-3", "4711").await)[0], "c-9 number included");
-    assert_eq!(matches(&search("t-4", "47-11").await)[0], "47-11 key included");
+async fn no_key_tells_whose_hidden_value_a_search_has_found() {
+    for tables in [json!(["people:number", "talks"]), json!(["talks"])] {
+        let globex = with_calls().await;
+        let group = json!({"owner": "olga", "roles": [{"role": "reader", "tables": tables}]});
+        globex.edit_policy(|policy| policy["groups"]["desk"] = group).await;
+        globex.grant("otto", "desk").await;
+        globex.ok("ada", "POST /v1/subject-requests", json!({"id": "t-2", "right": "access", "owner": "otto"})).await;
+        let find = json!({"step": "find", "values": ["ann@example.com"]});
+        let found = globex.ok("otto", "POST /v1/subject-requests/t-2", find).await;
+        assert_eq!(matches(&found)[1..], ["note note undecided", "- contact included"], "{tables}");
+        let shown = format!("{found}{}", globex.ok("otto", "GET /v1/subject-requests", Null).await);
+        assert!(!shown.contains("c-9") && !shown.contains("\"own\""), "{shown}");
+        assert_eq!(shown.contains("email"), tables == json!(["talks"]), "a hidden field has no name: {shown}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
