@@ -66,7 +66,8 @@ pub async fn run(topic: Arc<Retention>) {
                 pauses.insert(*id, Instant::now() + POLL_INTERVAL.max(PAUSE_FACTOR * began.elapsed()));
             }
         }
-        let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
+        let next = pauses.values().copied().fold(Instant::now() + POLL_INTERVAL, Instant::min);
+        let _ = tokio::time::timeout_at(next, changes.changed()).await;
     }
 }
 
