@@ -108,6 +108,8 @@ pub mod since {
     pub const SITE_HISTORY: Edition = Fourth;
     /// A log review stores how far it has read each audit log.
     pub const REVIEW_MARKS: Edition = Fourth;
+    /// An erasure sets stock to zero that it has left below.
+    pub const WRITE_OFFS: Edition = Fourth;
 }
 
 impl Edition {

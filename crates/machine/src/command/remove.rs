@@ -71,6 +71,20 @@ pub enum PurgeCommand {
     Expire(Expired),
     /// Like `Expire`, but compares the time in a field with [`Expired::before`]. Since feature version 3.
     Due(Expired, Due),
+    /// Sets stock to zero if it is below. Since feature version 4.
+    Overdrawn(Overdrawn),
+}
+
+/// Stock from which a region has taken units that an erasure has removed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Overdrawn {
+    pub tenant: TenantId,
+    pub table: TableId,
+    pub key: String,
+    pub field: FieldId,
+    /// The fields whose type or merge rule was changed.
+    pub evolved: EvolvedFields,
+    pub draft: AuditDraft,
 }
 
 /// The field by which records expire.

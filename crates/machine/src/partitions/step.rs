@@ -53,6 +53,7 @@ impl Step<'_> {
                 PurgeCommand::Conflicts(tenant, _) | PurgeCommand::Erase(EraseCommand::Tenant(tenant)) => owns(*tenant),
                 PurgeCommand::Records(expired) | PurgeCommand::Expire(expired) => owns(expired.tenant),
                 PurgeCommand::Due(expired, _) => owns(expired.tenant),
+                PurgeCommand::Overdrawn(stock) => owns(stock.tenant),
                 PurgeCommand::Erase(EraseCommand::Remains(rows)) => {
                     rows.iter().all(|key| self.owns_row(keys::DATA, key))
                 }

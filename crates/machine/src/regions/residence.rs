@@ -122,6 +122,7 @@ impl Step<'_> {
             Command::Copy(copy) => copy.tenant,
             Command::Purge(PurgeCommand::Records(expired) | PurgeCommand::Expire(expired)) => expired.tenant,
             Command::Purge(PurgeCommand::Due(expired, _)) => expired.tenant,
+            Command::Purge(PurgeCommand::Overdrawn(stock)) => stock.tenant,
             Command::Fence(tenant, Fence::Records(_)) => *tenant,
             _ => return Ok(None),
         };

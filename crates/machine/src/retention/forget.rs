@@ -3,7 +3,7 @@
 //! A task on the group's leader finds such rows and removes them through the log, so that all replicas stay equal.
 //! Purging is local to a region, except for records: they are deleted by changes, which replicate like any other.
 
-pub use crate::command::remove::{Due, Expired, PurgeCommand};
+pub use crate::command::remove::{Due, Expired, Overdrawn, PurgeCommand};
 
 use crate::command::{IDEMPOTENCY_KEPT_MS, IdempotencyRow, Outcome};
 use crate::data::{DataMachine, Step};
@@ -57,6 +57,7 @@ impl Step<'_> {
             PurgeCommand::Records(expired) => self.delete_records(expired)?,
             PurgeCommand::Expire(expired) => self.purge_expired(expired)?,
             PurgeCommand::Due(expired, due) => self.purge_due(expired, &due)?,
+            PurgeCommand::Overdrawn(stock) => self.write_off(stock)?,
             PurgeCommand::Erase(command) => return self.erase(command),
             PurgeCommand::Entries(before, draft) => {
                 let first = self.state.log_writer.truncate(self.view, before);

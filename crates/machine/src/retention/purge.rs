@@ -3,7 +3,7 @@
 //! They use [`OpKind::Purge`], which deletes only the values up to a stamp and spares later writes. So a region that
 //! knows of the deletion may use the key again at once.
 
-use crate::command::remove::{Due, ErasedRecords, Expired};
+use crate::command::remove::{Due, ErasedRecords, Expired, Overdrawn};
 use crate::data::Step;
 use crate::draft::AuditDraft;
 use crate::records::conditions::is_due;
@@ -61,6 +61,21 @@ impl Step<'_> {
         self.purge(tenant, 1, &ops, &erased.draft)
     }
 
+    /// Removes all increments of overdrawn stock. Unlike an increment, that adds no units if two regions do it at once.
+    pub(crate) fn write_off(&mut self, stock: Overdrawn) -> io::Result<()> {
+        let Some(old) = self.load(stock.tenant, stock.table, &stock.key)? else { return Ok(()) };
+        if !stock.applies_to(&old) {
+            return Ok(());
+        }
+        let slots = stock.evolved.get(&stock.field).into_iter().flat_map(|field| &field.slots).map(|slot| slot.id);
+        let observed = slots.chain([stock.field]).filter_map(|id| match old.fields.get(&id)? {
+            FieldState::Counter { added, .. } => Some((id, added.clone())),
+            FieldState::Register { .. } | FieldState::Extreme { .. } => None,
+        });
+        let kind = OpKind::Purge { until: Stamp::default(), observed: observed.collect() };
+        self.purge(stock.tenant, 1, &[Op { table: stock.table, key: stock.key, kind }], &stock.draft)
+    }
+
     fn purge(&mut self, tenant: TenantId, schema_version: u32, ops: &[Op], draft: &AuditDraft) -> io::Result<()> {
         for ops in ops.chunks(limit::TRANSACTION_OPERATIONS_MAX) {
             self.write_change(tenant, schema_version, ops.to_vec())?;
@@ -79,6 +94,16 @@ impl Step<'_> {
         }
         self.append_change(&Change::new(header, Body { request_id: None, trace: None, ops }, previous));
         Ok(())
+    }
+}
+
+impl Overdrawn {
+    /// Returns whether the increments of the stock have brought it below zero in this record.
+    pub fn applies_to(&self, record: &Record) -> bool {
+        let is_negative = |state: &FieldState| state.parts().map(|(_, left)| i128::from(left)).sum::<i128>() < 0;
+        // A negative value from before the field became a counter cannot be written off.
+        record.fields.values().any(is_negative)
+            && seen(record, &self.evolved).visible().any(|(id, state)| id == self.field && is_negative(state))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of counters in several regions: values that are set, and stock that moves.
 
 use super::{COUNT, Fixture, TABLE, TENANT, transact};
+use crate::command::remove::{ErasedRecords, Fence, Overdrawn, PurgeCommand};
 use crate::command::{Command, Condition, Deferral, KnownTable, OperationChange, Outcome, Refusal, Write};
 use crate::draft::AuditDraft;
 use crate::records::stock::{Handover, Want};
@@ -95,6 +96,36 @@ fn stock_of_several_regions_is_taken_at_once_and_no_more() {
     assert!(fetching(&mut beds, 0, stock(add(-3))));
     exchange(&mut beds);
     assert_eq!(beds.each_ref().map(count), [Some(0), Some(0)]);
+}
+
+#[test]
+fn stock_that_an_erasure_has_overdrawn_is_written_off_once() {
+    let mut beds = [Fixture::new(1), Fixture::new(2)];
+    let draft = AuditDraft::new(audit::Action::RecordErase);
+    let keys = [(TABLE, ["a".to_owned()].into())].into();
+    let erased = ErasedRecords { erasure: 1, at_ms: 0, keys, earlier: None, draft: draft.clone() };
+    let fence = Command::Fence(TENANT, Fence::Records(erased));
+    beds[1].one(fence.clone());
+    assert!(fetching(&mut beds, 0, stock(set(9))));
+    exchange(&mut beds);
+    assert!(fetching(&mut beds, 1, stock(set(2))));
+    exchange(&mut beds);
+    beds[0].one(fence);
+    exchange(&mut beds);
+    assert_eq!(beds.each_ref().map(count), [Some(-7), Some(-7)]);
+
+    let overdrawn =
+        Overdrawn { tenant: TENANT, table: TABLE, key: "a".into(), field: COUNT, evolved: [].into(), draft };
+    let write_off = |beds: &mut [Fixture; 2]| {
+        beds.iter_mut()
+            .for_each(|fixture| drop(fixture.one(Command::Purge(PurgeCommand::Overdrawn(overdrawn.clone())))));
+        exchange(beds);
+        beds.each_ref().map(count)
+    };
+    assert_eq!(write_off(&mut beds), [Some(0), Some(0)]);
+    assert!(fetching(&mut beds, 0, stock(add(3))));
+    assert_eq!(write_off(&mut beds), [Some(3), Some(3)], "a late repetition leaves new units");
+    assert!(fetching(&mut beds, 1, stock(add(-3))), "no debt is left");
 }
 
 #[test]

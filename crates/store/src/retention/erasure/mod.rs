@@ -8,6 +8,7 @@ mod recordings;
 mod records;
 mod replicas;
 mod requests;
+mod stock;
 pub mod task;
 mod values;
 

@@ -178,6 +178,9 @@ impl Work<'_> {
         if is_leader && !self.fence(progress).await? {
             return Ok(());
         }
+        if is_leader {
+            self.write_off_stock().await?;
+        }
         if self.node.control().is_held(self.id) {
             return Ok(());
         }
@@ -399,7 +402,7 @@ impl Work<'_> {
     }
 
     /// Returns the changes of the tenant's partition that this node has applied.
-    fn vector(&self) -> VersionVector {
+    pub(super) fn vector(&self) -> VersionVector {
         self.data.machine.vector(self.partition())
     }
 
