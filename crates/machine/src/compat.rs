@@ -110,6 +110,8 @@ pub mod since {
     pub const REVIEW_MARKS: Edition = Fourth;
     /// An erasure sets stock to zero that it has left below.
     pub const WRITE_OFFS: Edition = Fourth;
+    /// A restarted erasure tells new records by the first fences of all regions, and not only by their time.
+    pub const FIRST_FENCES: Edition = Fourth;
 }
 
 impl Edition {

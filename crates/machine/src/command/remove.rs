@@ -2,7 +2,7 @@
 //! [`crate::retention::forget`]).
 
 use crate::draft::AuditDraft;
-use model::{EvolvedFields, FieldId, Hlc, NodeId, Origin, PartitionId, TableId, TenantId, VersionVector};
+use model::{EvolvedFields, FieldId, Hlc, NodeId, Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,12 @@ pub enum Fence {
     /// Writes of records whose time in `field` is before `before` are deferred until the home region has deleted them.
     /// It includes `Constraints` for `version`, because a write from an older table may not know the field.
     Due { table: TableId, version: u32, field: FieldId, before: Hlc },
+    /// Like `Records` after a restore, but spares what regions wrote after their first fences. Since feature version 4.
+    Restarted(ErasedRecords, FirstFences),
 }
+
+/// The changes that each region had made at its first fence for an erasure.
+pub type FirstFences = BTreeMap<RegionId, VersionVector>;
 
 /// The records of an erasure.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -123,7 +123,7 @@ impl Step<'_> {
             Command::Purge(PurgeCommand::Records(expired) | PurgeCommand::Expire(expired)) => expired.tenant,
             Command::Purge(PurgeCommand::Due(expired, _)) => expired.tenant,
             Command::Purge(PurgeCommand::Overdrawn(stock)) => stock.tenant,
-            Command::Fence(tenant, Fence::Records(_)) => *tenant,
+            Command::Fence(tenant, Fence::Records(_) | Fence::Restarted(..)) => *tenant,
             _ => return Ok(None),
         };
         Ok(self.is_barred(tenant, None, false)?.then_some(Outcome::Deferred(Deferral::Outdated)))

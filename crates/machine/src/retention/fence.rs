@@ -4,7 +4,7 @@
 //! transaction that was built without knowing of the decision is deferred. The outcome of raising a fence covers all
 //! writes accepted before it, so a caller with the outcomes of all regions knows which changes to wait for.
 
-pub use crate::command::remove::{ErasedRecords, Fence};
+pub use crate::command::remove::{ErasedRecords, Fence, FirstFences};
 
 use crate::command::Outcome;
 use crate::compat::since;
@@ -30,7 +30,8 @@ impl Step<'_> {
             Fence::Constraints(table, version) => (table, version, Hlc::ZERO),
             Fence::Expiry(table, before) => (table, 0, before),
             Fence::Tenant => (WHOLE_TENANT, u32::MAX, Hlc::ZERO),
-            Fence::Records(records) => return self.erase_once(tenant, &records).map(Outcome::Reached),
+            Fence::Records(records) => return self.erase_once(tenant, &records, &[].into()).map(Outcome::Reached),
+            Fence::Restarted(records, first) => return self.erase_once(tenant, &records, &first).map(Outcome::Reached),
             Fence::Due { table, version, field, before } => {
                 self.fence_due(tenant, table, version, (field, before))?;
                 (table, version, Hlc::ZERO)
@@ -56,7 +57,12 @@ impl Step<'_> {
     }
 
     /// Erases records once per erasure: on a repetition, a record with the same key is a new one, and must stay.
-    fn erase_once(&mut self, tenant: TenantId, records: &ErasedRecords) -> io::Result<VersionVector> {
+    fn erase_once(
+        &mut self,
+        tenant: TenantId,
+        records: &ErasedRecords,
+        first: &FirstFences,
+    ) -> io::Result<VersionVector> {
         let row = keys::erasure(records.erasure);
         if let Some(done) = self.view.get(keys::DUTY, &row)? {
             return stored(&done);
@@ -66,7 +72,7 @@ impl Step<'_> {
             self.view.get(keys::DUTY, &keys::earlier_erasure(records.erasure))?.as_deref().map(stored).transpose()?;
         let changes = self.state.values.vector(tenant.partition(self.machine.partitions));
         let has_fenced = restored.iter().flatten().chain(&records.earlier).any(|earlier| changes.covers(earlier));
-        self.erase_records(tenant, records, has_fenced && !self.machine.has(defects::CUT_FORGOTTEN))?;
+        self.erase_records(tenant, records, first, has_fenced && !self.machine.has(defects::CUT_FORGOTTEN))?;
         let done = self.own_changes(tenant);
         self.view.put(keys::DUTY, row, encode(&done));
         Ok(done)

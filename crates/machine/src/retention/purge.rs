@@ -3,7 +3,7 @@
 //! They use [`OpKind::Purge`], which deletes only the values up to a stamp and spares later writes. So a region that
 //! knows of the deletion may use the key again at once.
 
-use crate::command::remove::{Due, ErasedRecords, Expired, Overdrawn};
+use crate::command::remove::{Due, ErasedRecords, Expired, FirstFences, Overdrawn};
 use crate::data::Step;
 use crate::draft::AuditDraft;
 use crate::records::conditions::is_due;
@@ -48,6 +48,7 @@ impl Step<'_> {
         &mut self,
         tenant: TenantId,
         erased: &ErasedRecords,
+        first: &FirstFences,
         has_fenced: bool,
     ) -> io::Result<()> {
         let (here, requested) = ((!has_fenced).then_some(self.machine.origin.region), Hlc::new(erased.at_ms, 0));
@@ -55,7 +56,7 @@ impl Step<'_> {
         self.state.values.scalars.hlc = stamp::observe(self.state.values.scalars.hlc, requested);
         let mut ops = Vec::new();
         for (table, key) in erased.keys.iter().flat_map(|(table, keys)| keys.iter().map(move |key| (*table, key))) {
-            let kind = self.load(tenant, table, key)?.and_then(|old| erasure_of(&old, here, requested));
+            let kind = self.load(tenant, table, key)?.and_then(|old| erasure_of(&old, here, requested, first));
             ops.extend(kind.map(|kind| Op { table, key: key.clone(), kind }));
         }
         self.purge(tenant, 1, &ops, &erased.draft)
@@ -109,7 +110,7 @@ impl Overdrawn {
 
 /// Returns the purge that erases a record; `None` if nothing is left to erase, or the key has a new record by now.
 /// `here` is this region, if all its writes are erased whatever their time.
-fn erasure_of(record: &Record, here: Option<RegionId>, requested: Hlc) -> Option<OpKind> {
+fn erasure_of(record: &Record, here: Option<RegionId>, requested: Hlc, first: &FirstFences) -> Option<OpKind> {
     let is_later = |stamp: Stamp| stamp.hlc.wall_ms() > requested.wall_ms() + SKEW_MS_MAX;
     // A client of this region has deleted the record after the request, and so has created what is there now.
     if record.tombstone.is_some_and(|deletion| Some(deletion.origin.region) == here && is_later(deletion)) {
@@ -119,8 +120,12 @@ fn erasure_of(record: &Record, here: Option<RegionId>, requested: Hlc) -> Option
         FieldState::Extreme { candidates } => candidates.keys().copied().collect(),
         other => vec![other.stamp()],
     });
+    // A wrong clock may have dated the request after the first writes of a new record.
+    let is_new =
+        |stamp: &Stamp| first.get(&stamp.origin.region).is_some_and(|fence| stamp.sequence > fence.get(stamp.origin));
     // Purge up to the latest value that this region wrote, or that was written before the request.
-    let until = stamps.filter(|stamp| Some(stamp.origin.region) == here || stamp.hlc < requested).max();
+    let until =
+        stamps.filter(|stamp| Some(stamp.origin.region) == here || stamp.hlc < requested && !is_new(stamp)).max();
     // Even without such a value, this region's increments may be left in a counter.
     let parts = record.fields.values().flat_map(FieldState::parts);
     let mut writers = parts.filter(|(_, left)| *left != 0).filter_map(|(account, _)| account.writer());

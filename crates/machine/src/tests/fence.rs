@@ -119,6 +119,21 @@ fn a_region_that_learns_late_of_an_erasure_erases_what_it_wrote_meanwhile() {
 }
 
 #[test]
+fn a_restarted_erasure_spares_a_new_record_that_is_dated_before_the_request() {
+    let mut beds = [Fixture::new(1), Fixture::new(2)];
+    assert!(is_written(&mut beds[0], set("a", NAME, "person")));
+    let Fence::Records(records) = erasure(1, beds[0].wall_ms + 900) else { unreachable!() };
+    let Outcome::Reached(fence) = beds[0].one(Command::Fence(TENANT, Fence::Records(records.clone()))) else {
+        panic!()
+    };
+    assert!(is_written(&mut beds[0], set("a", COUNT, "another")));
+    exchange(&mut beds);
+    let first = [(beds[0].machine.origin.region, fence)].into();
+    beds[1].one(Command::Fence(TENANT, Fence::Restarted(records, first)));
+    assert_eq!(fields(&beds[1]), [None, Some(text("another"))]);
+}
+
+#[test]
 fn a_record_that_gets_an_erased_key_stays() {
     let mut beds = [Fixture::new(1), Fixture::new(2)];
     assert!(is_written(&mut beds[0], set("a", NAME, "person")));

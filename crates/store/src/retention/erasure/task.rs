@@ -120,11 +120,22 @@ pub(crate) fn fence_of(node: &Node, id: u64, erasure: &Erasure) -> Fence {
 
 /// Returns the command that raises the fence of an erasure in this region.
 fn own_fence(node: &Node, id: u64, erasure: &Erasure) -> Command {
-    let mut fence = fence_of(node, id, erasure);
-    if let Fence::Records(records) = &mut fence {
-        // Only a restarted erasure has an earlier fence. Records that this region wrote after it are new, and stay.
-        records.earlier = node.control().cuts.get(&id).and_then(|cut| cut.fences.get(&node.region.id)).cloned();
-    }
+    let control = node.control();
+    let fence = match (fence_of(node, id, erasure), control.cuts.get(&id)) {
+        // Only a restarted erasure has earlier fences. Records that a region wrote after its own are new, and stay.
+        (Fence::Records(records), Some(cut)) => {
+            let records = ErasedRecords { earlier: cut.fences.get(&node.region.id).cloned(), ..records };
+            let mut first = cut.fences.clone();
+            // For a region that raised none, the cut has the deletions of all, which may lack its earlier writes.
+            first.retain(|region, changes| changes.iter().all(|(origin, _)| origin.region == *region));
+            if control.edition >= since::FIRST_FENCES {
+                Fence::Restarted(records, first)
+            } else {
+                Fence::Records(records)
+            }
+        }
+        (fence, _) => fence,
+    };
     Command::Fence(erasure.tenant, fence)
 }
 
