@@ -79,6 +79,16 @@ impl Desk {
         }
     }
 
+    /// Returns the first response to a `GET`, whatever its status. The node may still be starting after a fault.
+    pub async fn read(&self, region: usize, path: &str) -> Result<Response, String> {
+        for _ in 0..ATTEMPTS {
+            if let Some(response) = self.send(region, "GET", path, Value::Null).await {
+                return Ok(response);
+            }
+        }
+        Err(format!("service: no response to {path}"))
+    }
+
     pub async fn must(&self, region: usize, method: &'static str, path: &str, body: Value) -> Result<Value, String> {
         self.until(region, (method, path, body), |_| true).await
     }

@@ -257,8 +257,7 @@ async fn check_routes(dana: &Desk) -> Result<(), String> {
     for region in 0..2 {
         let mut shows_him = false;
         for path in &paths {
-            let response =
-                dana.send(region, "GET", path, Null).await.ok_or(format!("service: no response to {path}"))?;
+            let response = dana.read(region, path).await?;
             let text = format!("{} {}", response.body, String::from_utf8_lossy(&response.bytes));
             if text.contains(ANN.marker) || response.status == 400 {
                 return Err(format!("subject: {path} returns {text}"));
