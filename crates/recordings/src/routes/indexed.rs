@@ -34,8 +34,11 @@ pub(super) struct Heard {
     resource: String,
     /// The time at which an earlier bucket of this name was dropped.
     from_ms: u64,
-    name: String,
-    id: Option<Id>,
+    /// The hash of the name, which itself must not reach a region that the tenant has left.
+    name: [u8; 32],
+    /// The prefix of the index under which the listens are.
+    prefix: Vec<u8>,
+    has_id: bool,
 }
 
 impl Call for Heard {
@@ -85,8 +88,9 @@ pub(super) async fn heard(
                 group,
                 resource: format!("tenants/{}/tables/{bucket}/records/", rows.tenant.name),
                 from_ms: dropped_ms.unwrap_or(0),
-                name: name.into(),
-                id,
+                name: hash(name),
+                prefix: id.map_or_else(|| index::of_name(name), |id| index::of_version(&id.to_string())),
+                has_id: id.is_some(),
             };
             asking.push(async move {
                 (region, tokio::time::timeout(Heard::TIMEOUT, node.call_region(region, group, &request)).await)
@@ -102,20 +106,23 @@ pub(super) async fn heard(
     (all, incomplete)
 }
 
+fn hash(name: &str) -> [u8; 32] {
+    blake3::hash(name.as_bytes()).into()
+}
+
 pub(super) async fn serve_heard(node: Arc<Node>, peer: Peer, request: Heard) -> Option<(BTreeSet<Id>, bool)> {
     (node.control().tenants.get(&request.tenant)?.allows(peer.region) && node.holds(request.group)).then_some(())?;
     let (log, mut ids) = (GroupLog::open(&node, request.group, Freshness::Committed).await.ok()?, BTreeSet::new());
-    let prefix = request.id.map_or_else(|| index::of_name(&request.name), |id| index::of_version(&id.to_string()));
     let note = |event: AuditEvent, detail: Option<Detail>| {
         // An erasure removes the name, and leaves the id.
         let is_named = detail
             .and_then(|detail| detail.new)
-            .map_or(request.id.is_some(), |new| new["recording"]["name"] == request.name);
+            .map_or(request.has_id, |new| new["recording"]["name"].as_str().map(hash) == Some(request.name));
         let id = event.resource.and_then(|resource| Id::parse(resource.strip_prefix(&request.resource)?));
         ids.extend(id.filter(|_| is_named && event.time_ms >= request.from_ms));
         true
     };
-    let end = read_index(&node, request.group, &log, &prefix, note).await.ok()?;
+    let end = read_index(&node, request.group, &log, &request.prefix, note).await.ok()?;
     Some((ids, end.is_some_and(|end| end <= log.head.first)))
 }
 
