@@ -20,7 +20,7 @@ pub enum Fence {
     /// Writes of records whose time in `field` is before `before` are deferred until the home region has deleted them.
     /// It includes `Constraints` for `version`, because a write from an older table may not know the field.
     Due { table: TableId, version: u32, field: FieldId, before: Hlc },
-    /// Like `Records` after a restore, but spares what regions wrote after their first fences. Since feature version 4.
+    /// Like `Records` after a restore, but the first fences tell erased writes from new ones. Since feature version 4.
     Restarted(ErasedRecords, FirstFences),
 }
 

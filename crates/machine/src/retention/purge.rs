@@ -113,19 +113,21 @@ impl Overdrawn {
 fn erasure_of(record: &Record, here: Option<RegionId>, requested: Hlc, first: &FirstFences) -> Option<OpKind> {
     let is_later = |stamp: Stamp| stamp.hlc.wall_ms() > requested.wall_ms() + SKEW_MS_MAX;
     // A client of this region has deleted the record after the request, and so has created what is there now.
-    if record.tombstone.is_some_and(|deletion| Some(deletion.origin.region) == here && is_later(deletion)) {
+    let recreated_in = record.tombstone.filter(|deletion| is_later(*deletion)).map(|deletion| deletion.origin.region);
+    if here.is_some() && recreated_in == here {
         return None;
     }
     let stamps = record.visible().flat_map(|(_, state)| match state {
         FieldState::Extreme { candidates } => candidates.keys().copied().collect(),
         other => vec![other.stamp()],
     });
-    // A wrong clock may have dated the request after the first writes of a new record.
-    let is_new =
-        |stamp: &Stamp| first.get(&stamp.origin.region).is_some_and(|fence| stamp.sequence > fence.get(stamp.origin));
-    // Purge up to the latest value that this region wrote, or that was written before the request.
-    let until =
-        stamps.filter(|stamp| Some(stamp.origin.region) == here || stamp.hlc < requested && !is_new(stamp)).max();
+    // A first fence is exact, unlike a clock. Its region may be restored without the writes that it erased then.
+    let is_earlier = |stamp: &Stamp| match first.get(&stamp.origin.region) {
+        Some(fence) => stamp.sequence <= fence.get(stamp.origin) && recreated_in != Some(stamp.origin.region),
+        None => stamp.hlc < requested,
+    };
+    // Purge up to the latest value that this region wrote, or that was written before the erasure.
+    let until = stamps.filter(|stamp| Some(stamp.origin.region) == here || is_earlier(stamp)).max();
     // Even without such a value, this region's increments may be left in a counter.
     let parts = record.fields.values().flat_map(FieldState::parts);
     let mut writers = parts.filter(|(_, left)| *left != 0).filter_map(|(account, _)| account.writer());

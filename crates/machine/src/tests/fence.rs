@@ -134,6 +134,21 @@ fn a_restarted_erasure_spares_a_new_record_that_is_dated_before_the_request() {
 }
 
 #[test]
+fn a_restarted_erasure_takes_an_erased_write_that_is_dated_after_the_request() {
+    let mut beds = [Fixture::new(1), Fixture::new(2)];
+    let Fence::Records(records) = erasure(1, beds[0].wall_ms) else { unreachable!() };
+    beds[0].wall_ms += 600_000;
+    assert!(is_written(&mut beds[0], set("a", NAME, "person")));
+    exchange(&mut beds);
+    let Outcome::Reached(fence) = beds[0].one(Command::Fence(TENANT, Fence::Records(records.clone()))) else {
+        panic!()
+    };
+    let first = [(beds[0].machine.origin.region, fence)].into();
+    beds[1].one(Command::Fence(TENANT, Fence::Restarted(records, first)));
+    assert_eq!(fields(&beds[1]), [None, None]);
+}
+
+#[test]
 fn a_record_that_gets_an_erased_key_stays() {
     let mut beds = [Fixture::new(1), Fixture::new(2)];
     assert!(is_written(&mut beds[0], set("a", NAME, "person")));
