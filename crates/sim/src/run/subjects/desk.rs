@@ -8,6 +8,7 @@ use identity::totp::TotpSecret;
 use identity::{Account, Role};
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
+use model::duration::MINUTE_MS;
 use reference::{Cluster as _, Node, Request, Response, Sent};
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -111,17 +112,19 @@ impl Desk {
         Err(format!("subject: {method} {path} {body} still gets {last}"))
     }
 
-    /// Backs both regions up, with the files of their recordings.
-    pub async fn back_up(&self) -> Result<(), String> {
+    /// Backs both regions up, with the files of their recordings. Returns whether a backup is dated in the future.
+    pub async fn back_up(&self) -> Result<bool, String> {
+        let mut is_misdated = false;
         for region in 0..2 {
             let requested_ms = self.must(region, "POST", "/v1/backups", Value::Null).await?["requested_ms"].as_u64();
             let is_made = |now: &Value| {
                 now["last"]["moment_ms"].as_u64() >= requested_ms
                     && now["recordings"]["through"].as_u64() >= now["last"]["number"].as_u64()
             };
-            self.until(region, ("GET", "/v1/backups", Value::Null), is_made).await?;
+            let made = self.until(region, ("GET", "/v1/backups", Value::Null), is_made).await?;
+            is_misdated |= made["last"]["moment_ms"].as_u64() > Some(self.api.unix_ms() + MINUTE_MS);
         }
-        Ok(())
+        Ok(is_misdated)
     }
 }
 

@@ -53,7 +53,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     paula.must(0, "POST", "/v1/tenants", json!({"name": "acme", "allowed_regions": regions})).await?;
     let mut dana = Desk::create(world, "dana", "acme", &[Role::TenantAdmin, Role::Agent, Role::Auditor]).await?;
     history::begin(&dana).await?;
-    let mut points = Vec::new();
+    let (mut points, mut is_misdated) = (Vec::new(), false);
     for _ in 0..2 {
         let [one, other] =
             [0, 1].map(|region| Client { desk: &dana, region, random: Random::new(random.next_u64(), 0) });
@@ -65,7 +65,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
             relocate(&paula, &regions, &mut random).await?;
             settle(world, Instant::now() + HEAL_WITHIN, || unsettled(world)).await?;
         }
-        paula.back_up().await?;
+        is_misdated |= paula.back_up().await?;
         points.push((
             dana.api.unix_ms(),
             rows_with(world, BOB.marker).filter(|row| row.is_lasting).collect::<BTreeSet<_>>(),
@@ -93,7 +93,8 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     dana.log_in().await?;
     paula.log_in().await?;
     paula.must(0, "PATCH", "/v1/retention", retention).await?;
-    check(world, &dana, others).await
+    // A region whose backups a wrong clock has dated returns to an earlier state, which may lack his data.
+    check(world, &dana, &if is_misdated { BTreeSet::new() } else { others.clone() }).await
 }
 
 /// Moves the tenant to another group, or out of a region and back, which leaves its audit entries behind.
@@ -176,7 +177,7 @@ async fn request(dana: &Desk, region: usize, was_restricted: bool) -> Result<(),
     step(ERASURE, "erase").await.map(drop)
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Row {
     name: String,
     /// Whether only an erasure removes it during a run: a record of a table, or values in the audit log.
