@@ -8,10 +8,12 @@ use api::types::{Caller, Precondition, RecordAt, Who, WriteOptions};
 use iam::types::Login;
 use identity::totp::TotpSecret;
 use identity::{Account, Role};
-use machine::control::retention::RetentionChange;
+use machine::command::{Command, Condition, KnownTable, OperationChange, Write, record};
+use machine::control::erasure::ErasureChange;
+use machine::control::retention::{Kept, RetentionChange};
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
-use model::{FieldKind, Merge, NodeId};
+use model::{FieldId, FieldKind, Merge, NodeId, TableId};
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -144,4 +146,38 @@ async fn a_record_goes_at_its_time_unless_it_is_held_or_a_region_that_is_away_ha
     machines.network.heal_all();
     until("the record is deleted", async || is_gone("due")).await;
     assert!([1, 2, 3].into_iter().all(|node| machines.has(node, ACME, "extended")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn stock_under_an_erased_key_is_written_off_also_after_the_erasure_has_ended() {
+    let shop = Shop::start(None).await;
+    let (node, table) = (&shop.node, TableId::new(1));
+    let admin = administrator(&shop, "tia", &[Role::TenantAdmin]).await;
+    let seats = json!({"add_fields": [{"name": "seats", "kind": "int", "merge": "counter", "minimum": 0}]});
+    let seats = serde_json::from_value(seats).unwrap();
+    shop.topics.catalog.change_table(&admin, ACME, PEOPLE, seats, Check::Conversions).await.unwrap();
+    shop.put(PEOPLE, "erased", json!({"seats": 9})).await;
+    let changes = vec![RetentionChange::Time(Kept::Changes, 1_000)];
+    node.propose_control(&ControlCommand::Retain { changes, draft: draft() }).await.unwrap();
+    let change = ErasureChange::Records(shop.tenant, [(table, ["erased".to_owned()].into())].into());
+    node.propose_control(&ControlCommand::Erase { change, draft: draft() }).await.unwrap();
+    until("the erasure ends", async || node.control().erasures[&1].ended_ms).await;
+
+    // Like a late change of another region, this command is not checked against the minimum.
+    for key in ["erased", "other"] {
+        let mut transact = record(table, key.into(), Condition::Nothing, Vec::new(), draft());
+        transact.tenant = shop.tenant;
+        transact.operations[0].change =
+            OperationChange::Upsert { set: Vec::new(), increment: vec![(FieldId::new(4), -7)] };
+        let tables = [(table, KnownTable { version: 2, ..KnownTable::default() })].into();
+        let write = Write { transact, tables, home: node.region.id, has_asked: false, view: None, residence: None };
+        node.propose_and_apply(node.group_of(shop.tenant), &Command::Write(write)).await.unwrap();
+    }
+    let seats = async |key| {
+        let read = shop.topics.records.get_record(&shop.who, &at(key), &ReadOptions::default()).await.unwrap();
+        read.value.fields["seats"].clone()
+    };
+    assert_eq!(seats("erased").await, -7);
+    sleep(Duration::from_secs(120)).await;
+    assert_eq!([seats("erased").await, seats("other").await], [0, -7]);
 }

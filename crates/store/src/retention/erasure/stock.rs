@@ -1,7 +1,8 @@
 //! Writes off the stock that an erasure has overdrawn.
 //!
 //! A region that has raised its fence may take units that another region adds, or sees, before its own. That one then
-//! erases the units, and the decrement stays.
+//! erases the units, and the decrement stays. New units can hide that until a cut-off region's decrement of them
+//! arrives, however late, so the check goes on after the erasure has ended.
 
 use super::task::{ErasureError, Work, draft};
 use machine::command::{Command, Select};
@@ -24,6 +25,7 @@ impl Work<'_> {
             let floors = fields.filter(|field| details.rules.get(&field.id).is_some_and(|of| of.is_floor(field.merge)));
             for field in floors.map(|field| field.id).collect::<Vec<_>>() {
                 for key in keys {
+                    tokio::task::yield_now().await;
                     let found = self.data.machine.read_local(tenant, table.id, &Select::Key(key.clone()))?;
                     let Some((key, record)) = found.records.into_iter().next() else { continue };
                     let draft = draft(self.node, self.id, tenant, audit::Action::RecordErase);

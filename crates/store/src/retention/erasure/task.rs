@@ -46,10 +46,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The pause while an erasure is unfinished, and before a fence is proposed again.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause while there is nothing to erase.
+/// The pause while there is nothing to erase, and between two checks of the stock of ended erasures.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The reason why an erasure is delayed. It is retried.
@@ -86,10 +87,15 @@ pub async fn run(topic: Arc<Retention>) {
     let node = &*topic.node;
     let mut changes = node.control.machine.changes();
     let mut progress: BTreeMap<u64, Progress> = BTreeMap::new();
+    let mut stock_checked = Instant::now();
     loop {
         let control = node.control();
+        let checks_stock = stock_checked.elapsed() >= PAUSE_MAX;
+        if checks_stock {
+            stock_checked = Instant::now();
+        }
         let mut due = control.erasures.clone();
-        due.retain(|_, erasure| is_due(node, erasure));
+        due.retain(|_, erasure| is_due(node, erasure) || (checks_stock && erasure.ended_ms.is_some()));
         progress.retain(|id, _| due.contains_key(id));
         for (id, erasure) in &due {
             let Some(owner) = control.tenants.get(&erasure.tenant) else { continue };
@@ -180,12 +186,15 @@ pub(super) struct Work<'a> {
 impl Work<'_> {
     /// Takes the steps that are possible now, and returns early at the first one that has to wait.
     async fn advance(&self, progress: &mut Progress) -> Result<(), ErasureError> {
+        let is_leader = self.data.group.is_leader() && self.data.machine.owns(self.partition());
+        if self.erasure.ended_ms.is_some() {
+            return if is_leader { self.write_off_stock().await } else { Ok(()) };
+        }
         let place = self.place();
         if progress.place != place {
             *progress = Progress { place, ..Progress::default() };
         }
         // Step 1. It comes before the check for a legal hold, because clients may use the erased keys again.
-        let is_leader = self.data.group.is_leader() && self.data.machine.owns(self.partition());
         if is_leader && !self.fence(progress).await? {
             return Ok(());
         }
