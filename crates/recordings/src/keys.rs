@@ -4,7 +4,7 @@
 //! and root key, and go with the tenant. Regions that make the first one at once keep both.
 //! The key with the lowest id is the current one. Earlier ones stay, for uploads that were under way.
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::row::Blob;
 use crate::rows::Rows;
 use blobs::{BlobName, Id};
@@ -77,6 +77,8 @@ impl TenantKey {
 /// Returns the key of a blob.
 pub(crate) async fn of_blob(rows: &Rows<'_>, id: Id, blob: &Blob) -> Result<Secret> {
     let key = TenantKey::read(rows, Select::Key(blob.tenant_key.to_string())).await?;
-    let secret = key.and_then(|key| key.open(rows.blob_name(id), blob));
+    // A snapshot from another region brings the keys after the rows.
+    let key = key.ok_or_else(|| Error::unavailable("the key of the recording has not arrived in this region"))?;
+    let secret = key.open(rows.blob_name(id), blob);
     secret.ok_or_else(|| internal("the key of a recording does not open", &rows.blob_name(id)).into())
 }

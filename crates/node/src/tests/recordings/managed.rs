@@ -3,7 +3,7 @@
 use super::*;
 use model::bucket::{BucketLimits, LifecycleRule};
 use model::duration::DAY_MS;
-use recordings::row::{Body, Row};
+use recordings::row::{Body, Content, Layout, Row};
 use recordings::rows::{Rows, Write};
 
 impl Exchange {
@@ -114,6 +114,18 @@ async fn after_a_rotation_no_row_needs_the_old_key() {
     let keys: BTreeSet<_> = rows.iter().filter_map(Row::blob).map(|(_, blob)| blob.tenant_key).collect();
     assert!(keys.len() == 1 && !keys.contains(&part.blob.tenant_key));
     assert_eq!((pbx.get(1, "69").await.unwrap(), pbx.get(1, "parts").await.unwrap()), (vec![69], b"part".into()));
+    pbx.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_recording_whose_key_has_not_arrived_is_unavailable() {
+    let pbx = Exchange::start(2, BucketSettings::default()).await;
+    let mut version = pbx.put(named("a"), b"x").await;
+    let Body::Content(Content { layout: Layout::Whole(blob), .. }) = &mut version.body else { panic!("{version:?}") };
+    blob.tenant_key = blobs::Id([0; 16]);
+    pbx.rewrite([version]).await;
+    let read = pbx.get(0, "a").await;
+    assert!(matches!(read, Err(Error::Problem(api::Problem::Unavailable { .. }))), "{read:?}");
     pbx.stop().await;
 }
 
