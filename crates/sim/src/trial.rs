@@ -89,6 +89,7 @@ pub const TRIALS: &[Trial] = {
             .at(1072),
         model(Inside(store::defects::ERASED_ONCE), "removal", &[Erasures]).under(&[Fault::Sever]).at(141),
         model(Inside(store::defects::EXPIRY_EARLY), "records", &[Expiry]).under(&[Fault::Sever]).at(88),
+        model(Inside(store::defects::EXPIRY_SKIPPED), "removal", &[Expiry]).at(10),
         Trial { load: None, ..model(Inside(machine::defects::PAGE_TORN), "atomicity", &[Bank]) },
         model(Inside(store::defects::FEED_OUTDATED), "feed", &[Feed, Fields]).at(70),
         model(Inside(store::defects::INDEX_RECHOSEN), "pages", &[Pages, Indexes]).at(7),

@@ -12,6 +12,8 @@ pub const UNDECIDED: Defect = Defect::named("undecided");
 pub const ERASED_ONCE: Defect = Defect::named("erased-once");
 /// Records expire without waiting for the writes of other regions.
 pub const EXPIRY_EARLY: Defect = Defect::named("expiry-early");
+/// Records stay after the retention period of their table.
+pub const EXPIRY_SKIPPED: Defect = Defect::named("expiry-skipped");
 /// A change feed that waits for changes keeps an outdated definition of its table.
 pub const FEED_OUTDATED: Defect = Defect::named("feed-outdated");
 /// Each page of a query chooses its index anew.

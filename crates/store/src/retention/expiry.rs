@@ -44,6 +44,9 @@ impl<'a> Expiry<'a> {
         if is_destroyed(self.node, Discarded::Table(tenant, table)) {
             return Some(END_OF_TIME);
         }
+        if self.data.machine.has(defects::EXPIRY_SKIPPED) {
+            return None;
+        }
         // Recordings have locks, so their own collector applies the period of a bucket.
         let period_ms = control.retention_ms(tenant, table).filter(|_| !control.is_bucket(tenant, table))?;
         Some(Hlc::new(self.now_ms.saturating_sub(period_ms), 0))
