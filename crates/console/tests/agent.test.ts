@@ -71,6 +71,8 @@ test("an agent gets access, finds a call by number and day, and plays it", async
   });
 
   await test.step("find a call", async () => {
+    await find("017");
+    await expect(card(page, "Records")).toContainText("A part of a telephone number needs at least 4 digits.");
     for (const [typed, ...found] of [
       ["020 7946 0017", "call-117"],
       ["0044 (0)20 7946-0001", "call-101", "call-156"],

@@ -51,3 +51,12 @@ test("a full backup begins a new span of restore points", async ({ open, safe: {
   await expect(spans).toHaveCount(before + 1);
   await expectAccessible(page);
 });
+
+test("a file that was deleted before its backup needs no action", async ({ open, safe: { operator } }) => {
+  const real = await operator.request<object>("GET", "/v1/backups");
+  const page = await open(operator);
+  const recordings = { through: 1, missing: 0, purged: 2 };
+  await page.route("**/v1/backups?others=true", (route) => route.fulfill({ json: { ...real, recordings } }));
+  await page.getByRole("link", { name: "Backups", exact: true }).click();
+  await expect(card(page, "Recordings")).toContainText("2 filesA deleted file needs no action");
+});

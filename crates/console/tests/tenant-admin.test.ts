@@ -69,6 +69,11 @@ test("an administrator makes a table, and gives it to a new group with a new mem
     await click(page, "Set superior");
     await choose(page, "Superior", "acme-sue");
     await submitDialog(page, {});
+    await acknowledge(pia);
+    await expect(join(pia, "quality", "support", safe.approvers)).rejects.toThrow("is not on record");
+    const owners = await open(safe.approvers[2]);
+    await click(owners, "Grant");
+    await expect(owners.getByText("is missing or has expired: an administrator selects Attest")).toBeVisible();
     for (const Document of ["Passport", "Signed NDA"]) {
       await click(page, "Attest");
       await submitDialog(page, { Document });
@@ -76,8 +81,8 @@ test("an administrator makes a table, and gives it to a new group with a new mem
     }
     await expectAccessible(page);
     await registerDevice(safe.admin, "acme-pia");
-    await acknowledge(pia);
-    await join(pia, "quality", "support", safe.approvers);
+    await click(owners, "Grant");
+    await expect(owners.getByText("done")).toBeVisible();
     await safe.clerk.request("PUT", `${TABLES}/complaints/records/c-1`, { fields: { topic: "A long wait" } });
     await expect(card(await open(pia, "data?table=complaints"), "Records")).toContainText("A long wait");
   });
