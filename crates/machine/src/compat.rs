@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use storage::StateStore;
 
-/// The feature version, 1 to 4, by whose rules an entry is applied. The variants' order is part of the wire format.
+/// The feature version, 1 to 5, by whose rules an entry is applied. The variants' order is part of the wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Edition {
     /// The first release.
@@ -20,8 +20,10 @@ pub enum Edition {
     Second,
     /// The third release.
     Third,
-    /// This version.
+    /// The fourth release.
     Fourth,
+    /// This version.
+    Fifth,
 }
 
 /// The first edition with each behaviour. Other code compares with these names, never with an edition itself.
@@ -116,7 +118,7 @@ pub mod since {
 
 impl Edition {
     /// The newest edition that this program supports.
-    pub const NEWEST: Self = Self::Fourth;
+    pub const NEWEST: Self = Self::Fifth;
 
     /// Returns the newest edition that both this program and another node support.
     ///
@@ -127,6 +129,7 @@ impl Edition {
             0 => Self::First,
             1 => Self::Second,
             2 => Self::Third,
+            3 => Self::Fourth,
             _ => Self::NEWEST,
         }
     }
@@ -140,7 +143,7 @@ impl Edition {
     /// - `view`: the request to return the written records in the response.
     pub fn write(self, write: Write) -> Command {
         match self {
-            Self::Third | Self::Fourth => Command::Write(write),
+            Self::Third | Self::Fourth | Self::Fifth => Command::Write(write),
             Self::Second => exact_or_plain(write),
             // Any request can ask for a view, so it is dropped here. Floors and changed fields need no dropping: no
             // table has them before `since::MANAGEMENT`. The result is thus a plain `Transact`.
