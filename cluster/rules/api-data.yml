@@ -8,17 +8,29 @@ detection:
   condition: selection
 level: informational
 ---
-title: Probing beyond a tenant's scope
-name: cross_tenant_probe
-references: [runbooks/cross_tenant_probe.md]
-description: One address is denied again and again what is outside its scope.
-tags: [attack.discovery, attack.t1526]
+# The refusals of an office are not added up.
+title: Access denied to one account repeatedly
+name: access_denied_often
 correlation:
   type: event_count
   rules: [access_denied]
-  group-by: [src_endpoint.ip]
+  group-by: [src_endpoint.ip, actor.user.name]
+  defaults: {actor.user.name: '-'}
   timespan: 5m
   condition: {gte: 10}
+level: informational
+---
+title: Probing beyond a tenant's scope
+name: cross_tenant_probe
+references: [runbooks/cross_tenant_probe.md]
+description: One account is denied again and again what is outside its scope.
+tags: [attack.discovery, attack.t1526]
+correlation:
+  type: event_count
+  rules: [access_denied_often]
+  group-by: [src_endpoint.ip]
+  timespan: 5m
+  condition: {gte: 1}
 level: high
 ---
 title: Record read by a person

@@ -1,4 +1,5 @@
 # Logins on every product without rules of its own: all but sshd, SIP and the platform's API.
+# README.md says how the rules tell an office's typing errors from an attack.
 title: Login failed
 name: login_failed
 logsource: {}
@@ -69,11 +70,19 @@ correlation:
   timespan: 10m
 level: critical
 ---
-title: Password spraying
-name: password_spraying
-references: [runbooks/password_spraying.md]
-description: One address fails to log in as many accounts.
-tags: [attack.credential-access, attack.t1110.003, holdfast.shared]
+title: Several people log in from one address
+name: login_address_shared
+correlation:
+  type: value_count
+  rules: [login_succeeded]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 10m
+  condition: {field: user.name, gte: 3}
+level: informational
+---
+title: Logins from one address failed under several names
+name: login_names_failed
 correlation:
   type: value_count
   rules: [login_failed]
@@ -81,4 +90,67 @@ correlation:
   defaults: {metadata.tenant_uid: platform}
   timespan: 10m
   condition: {field: user.name, gte: 10}
+level: informational
+---
+title: Logins failed under several names, or several people log in, after a pause
+name: login_names_failed_or_shared
+correlation:
+  type: first_seen
+  rules: [login_names_failed, login_address_shared]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  timespan: 10m
+level: informational
+---
+title: Logins failed under several names before several people logged in
+name: login_names_failed_first
+correlation:
+  type: temporal
+  rules: [login_names_failed_or_shared, login_names_failed]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  timespan: 1s
+level: informational
+---
+title: Logins failed under several names from an address that is not shared
+name: login_stranger_sprayed
+correlation:
+  type: temporal
+  rules: [login_names_failed, login_address_shared]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  timespan: 1m
+  condition: login_names_failed and not login_address_shared
+level: informational
+---
+title: Login failed, and was not corrected
+name: login_uncorrected
+correlation:
+  type: temporal_ordered
+  rules: [login_failed, login_succeeded]
+  group-by: [metadata.tenant_uid, src_endpoint.ip, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 2m
+  condition: login_failed and not login_succeeded
+level: informational
+---
+title: Logins under many names were not corrected
+name: logins_uncorrected
+correlation:
+  type: value_count
+  rules: [login_uncorrected]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  timespan: 10m
+  condition: {field: user.name, gte: 20}
+level: informational
+---
+title: Password spraying
+name: password_spraying
+references: [runbooks/password_spraying.md]
+description: One address fails to log in as many accounts, and typing errors do not explain it.
+tags: [attack.credential-access, attack.t1110.003, holdfast.shared]
+correlation:
+  type: temporal
+  rules: [login_names_failed_first, login_stranger_sprayed, logins_uncorrected]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 10m
+  condition: {gte: 1}
 level: medium

@@ -198,6 +198,48 @@ correlation:
   condition: {gte: 30}
 level: medium
 ---
+title: Several phones log in from one address
+name: sip_address_shared
+correlation:
+  type: value_count
+  rules: [sip_login_succeeded]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 1m
+  condition: {field: user.name, gte: 3}
+level: informational
+---
+title: SIP logins failed for several extensions that do not log in from that address
+name: sip_strangers_failed
+correlation:
+  type: value_count
+  rules: [sip_stranger_failed]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  timespan: 30m
+  condition: {field: user.name, gte: 15}
+level: informational
+---
+# The agents of a large shift mistype so many extensions now and then.
+title: SIP logins failed for several extensions, and no shift went on logging in
+name: sip_strangers_alone
+correlation:
+  type: temporal_ordered
+  rules: [sip_strangers_failed, sip_address_shared]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  timespan: 1m
+  condition: sip_strangers_failed and not sip_address_shared
+level: informational
+---
+title: SIP logins failed for many extensions that do not log in from that address
+name: sip_strangers_many
+correlation:
+  type: value_count
+  rules: [sip_stranger_failed]
+  group-by: [metadata.tenant_uid, src_endpoint.ip]
+  timespan: 30m
+  condition: {field: user.name, gte: 20}
+level: informational
+---
 title: Scan of SIP extensions
 name: sip_extension_scan
 references: [runbooks/sip_extension_scan.md]
@@ -205,12 +247,12 @@ description: One address fails to log in as many extensions that do not log in f
 alerts: true
 tags: [attack.discovery, attack.t1087, attack.credential-access, attack.t1110.003, holdfast.shared]
 correlation:
-  type: value_count
-  rules: [sip_stranger_failed]
+  type: temporal
+  rules: [sip_strangers_many, sip_strangers_alone]
   group-by: [metadata.tenant_uid, src_endpoint.ip]
   defaults: {metadata.tenant_uid: platform}
   timespan: 30m
-  condition: {field: user.name, gte: 15}
+  condition: {gte: 1}
 level: high
 ---
 title: Many SIP passwords refused at one address

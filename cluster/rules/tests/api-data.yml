@@ -122,3 +122,8 @@
     - {count: 25, every_s: 30, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records", count: 50}}
     - {count: 9, every_s: 86400, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records", count: 50}}
     - {count: 50, every_s: 30, audit: {action: record.query, outcome: success, user: billing, user_type: Service, resource: "tenants/acme/tables/calls/records", count: 50}}
+- name: thirty people of an office are denied once each
+  expect: []
+  near: [cross_tenant_probe]
+  events:
+    - {count: 30, audit: {action: denied, outcome: denied, user: "agent{n}", address: 203.0.113.9, resource: tenants/acme/tables/pay}}

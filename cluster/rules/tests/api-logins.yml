@@ -46,3 +46,56 @@
   events:
     - {count: 3, every_s: 20, audit: {action: login.failed, outcome: failure, user: ann, address: "203.0.113.{n}", region: eu}}
     - {after_s: 1800, count: 3, every_s: 20, audit: {action: login.failed, outcome: failure, user: ann, address: "198.51.100.{n}", region: us}}
+- name: a colleague logs in after five guesses
+  expect: [api_brute_force]
+  near: [api_brute_force_succeeded]
+  events:
+    - {count: 5, audit: {action: login.failed, outcome: failure, user: "dev", address: 203.0.113.9, tenant: acme}}
+    - {audit: {action: login, outcome: success, user: "amira", address: 203.0.113.9, tenant: acme}}
+- name: five people mistype once, and a sixth logs in
+  expect: []
+  near: [api_brute_force, api_brute_force_succeeded]
+  events:
+    - {count: 5, audit: {action: login.failed, outcome: failure, user: "agent{n}", address: 203.0.113.9, tenant: acme}}
+    - {audit: {action: login, outcome: success, user: "amira", address: 203.0.113.9, tenant: acme}}
+- name: a shift begins with mistyped passwords and names
+  expect: []
+  near: [api_brute_force, api_brute_force_succeeded, api_password_spraying]
+  events:
+    - {count: 40, audit: {action: login, outcome: success, user: "early{n}", address: 203.0.113.9, tenant: acme}}
+    - {count: 15, audit: {action: login.failed, outcome: failure, user: "agent{n}", address: 203.0.113.9, tenant: acme}}
+    - {count: 5, audit: {action: login.failed, outcome: failure, user: "agent{n}", address: 203.0.113.9, tenant: acme}}
+    - {count: 5, audit: {action: login.failed, outcome: failure, user: "agent{n}", address: 203.0.113.9, tenant: acme}}
+    - {count: 12, audit: {action: login.failed, outcome: failure, user: "agnet{n}", address: 203.0.113.9}}
+    - {count: 160, audit: {action: login, outcome: success, user: "agent{n}", address: 203.0.113.9, tenant: acme}}
+- name: people are asked for their codes
+  expect: []
+  near: [api_brute_force, api_password_spraying]
+  events:
+    - {count: 20, audit: {action: login.failed, outcome: failure, user: "agent{n}", address: 203.0.113.9, tenant: acme, reason: second factor missing}}
+    - {count: 20, audit: {action: login, outcome: success, user: "agent{n}", address: 203.0.113.9, tenant: acme}}
+- name: an account is guessed at from the office
+  expect: [api_brute_force, api_brute_force_succeeded]
+  events:
+    - {count: 40, audit: {action: login, outcome: success, user: "agent{n}", address: 203.0.113.9, tenant: acme}}
+    - {count: 5, audit: {action: login.failed, outcome: failure, user: "ann", address: 203.0.113.9, tenant: acme}}
+    - {audit: {action: login, outcome: success, user: "ann", address: 203.0.113.9, tenant: acme}}
+- name: eight accounts are sprayed from the busy office, and one of their owners logs in later
+  expect: [api_password_spraying]
+  near: [api_brute_force_succeeded]
+  events:
+    - {count: 40, audit: {action: login, outcome: success, user: "agent{n}", address: 203.0.113.9, tenant: acme}}
+    - {count: 8, audit: {action: login.failed, outcome: failure, user: "user{n}", address: 203.0.113.9, tenant: acme}}
+    - {count: 150, audit: {action: login, outcome: success, user: "late{n}", address: 203.0.113.9, tenant: acme}}
+    - {audit: {action: login, outcome: success, user: "user3", address: 203.0.113.9, tenant: acme}}
+- name: twenty unknown names are sprayed from the busy office
+  expect: [api_password_spraying]
+  events:
+    - {count: 40, audit: {action: login, outcome: success, user: "agent{n}", address: 203.0.113.9, tenant: acme}}
+    - {count: 20, audit: {action: login.failed, outcome: failure, user: "user{n}", address: 203.0.113.9}}
+    - {count: 40, audit: {action: login, outcome: success, user: "late{n}", address: 203.0.113.9, tenant: acme}}
+- name: a stranger sprays eight accounts, and gets into one of them
+  expect: [api_brute_force, api_password_spraying, api_brute_force_succeeded]
+  events:
+    - {count: 8, audit: {action: login.failed, outcome: failure, user: "user{n}", address: 203.0.113.9, tenant: acme}}
+    - {audit: {action: login, outcome: success, user: "user3", address: 203.0.113.9, tenant: acme}}

@@ -52,3 +52,40 @@
   expect: []
   events:
     - {count: 9, every_s: 2, syslog: "<38>1 {time} host1 sshd 10{n} - - Connection closed by 10.0.0.2 port 4{n} [preauth]"}
+- name: a deployment offers two keys to each server
+  expect: []
+  near: [ssh_brute_force, ssh_brute_force_succeeded]
+  events:
+    - {count: 9, syslog: "<38>1 {time} host1 sshd 4{n} - - Failed publickey for deploy from 203.0.113.9 port 4{n} ssh2: RSA SHA256:a"}
+    - {count: 9, syslog: "<38>1 {time} host1 sshd 4{n} - - Accepted publickey for deploy from 203.0.113.9 port 4{n} ssh2: ED25519 SHA256:b"}
+- name: five connections offer only wrong keys, and a sixth gets in
+  expect: [ssh_brute_force, ssh_brute_force_succeeded]
+  events:
+    - {count: 5, syslog: "<38>1 {time} host1 sshd 4{n} - - Failed publickey for deploy from 203.0.113.9 port 4{n} ssh2: RSA SHA256:a{n}"}
+    - {syslog: "<38>1 {time} host1 sshd 50 - - Accepted publickey for deploy from 203.0.113.9 port 50 ssh2: RSA SHA256:b"}
+- name: a colleague logs in after five guesses
+  expect: [ssh_brute_force]
+  near: [ssh_brute_force_succeeded]
+  events:
+    - {count: 5, syslog: "<38>1 {time} host1 sshd 4{n} - - Failed password for root from 203.0.113.9 port 4{n} ssh2"}
+    - {syslog: "<38>1 {time} host1 sshd 50 - - Accepted password for ann from 203.0.113.9 port 50 ssh2"}
+- name: a stranger tries five names, and gets in as one of them
+  expect: [ssh_brute_force, ssh_brute_force_succeeded]
+  events:
+    - {count: 5, syslog: "<38>1 {time} host1 sshd 4{n} - - Failed password for user{n} from 203.0.113.9 port 4{n} ssh2"}
+    - {syslog: "<38>1 {time} host1 sshd 50 - - Accepted password for user3 from 203.0.113.9 port 50 ssh2"}
+- name: a shift begins with mistyped passwords and names
+  expect: []
+  near: [ssh_brute_force, ssh_brute_force_succeeded]
+  events:
+    - {count: 40, syslog: "<38>1 {time} host1 sshd 3{n} - - Accepted password for early{n} from 203.0.113.9 port 3{n} ssh2"}
+    - {count: 15, syslog: "<38>1 {time} host1 sshd 4{n} - - Failed password for agent{n} from 203.0.113.9 port 4{n} ssh2"}
+    - {count: 5, syslog: "<38>1 {time} host1 sshd 4{n} - - Failed password for agent{n} from 203.0.113.9 port 4{n} ssh2"}
+    - {count: 12, syslog: "<38>1 {time} host1 sshd 5{n} - - Failed password for invalid user agnet{n} from 203.0.113.9 port 5{n} ssh2"}
+    - {count: 160, syslog: "<38>1 {time} host1 sshd 4{n} - - Accepted password for agent{n} from 203.0.113.9 port 4{n} ssh2"}
+- name: twenty accounts are sprayed from the busy office
+  expect: [ssh_brute_force]
+  events:
+    - {count: 40, syslog: "<38>1 {time} host1 sshd 3{n} - - Accepted password for agent{n} from 203.0.113.9 port 3{n} ssh2"}
+    - {count: 20, syslog: "<38>1 {time} host1 sshd 4{n} - - Failed password for user{n} from 203.0.113.9 port 4{n} ssh2"}
+    - {count: 40, syslog: "<38>1 {time} host1 sshd 5{n} - - Accepted password for late{n} from 203.0.113.9 port 5{n} ssh2"}

@@ -33,3 +33,23 @@
   near: [password_spraying]
   events:
     - {count: 9, every_s: 30, json: {product: okta, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "user{n}", src_endpoint.ip: "203.0.113.9"}}
+- name: a shift begins with mistyped passwords and names
+  expect: []
+  near: [password_spraying, password_guessing]
+  events:
+    - {count: 40, json: {product: okta, class_uid: 3002, activity_id: 1, status_id: 1, user.name: "early{n}", src_endpoint.ip: "203.0.113.9"}}
+    - {count: 15, json: {product: okta, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "agent{n}", src_endpoint.ip: "203.0.113.9"}}
+    - {count: 5, json: {product: okta, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "agent{n}", src_endpoint.ip: "203.0.113.9"}}
+    - {count: 12, json: {product: okta, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "agnet{n}", src_endpoint.ip: "203.0.113.9"}}
+    - {count: 160, json: {product: okta, class_uid: 3002, activity_id: 1, status_id: 1, user.name: "agent{n}", src_endpoint.ip: "203.0.113.9"}}
+- name: twenty accounts are sprayed from the busy office
+  expect: [password_spraying]
+  events:
+    - {count: 40, json: {product: okta, class_uid: 3002, activity_id: 1, status_id: 1, user.name: "agent{n}", src_endpoint.ip: "203.0.113.9"}}
+    - {count: 20, json: {product: okta, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "user{n}", src_endpoint.ip: "203.0.113.9"}}
+    - {count: 40, json: {product: okta, class_uid: 3002, activity_id: 1, status_id: 1, user.name: "late{n}", src_endpoint.ip: "203.0.113.9"}}
+- name: ten accounts are sprayed from the office while nobody logs in
+  expect: [password_spraying]
+  events:
+    - {count: 40, json: {product: okta, class_uid: 3002, activity_id: 1, status_id: 1, user.name: "agent{n}", src_endpoint.ip: "203.0.113.9"}}
+    - {after_s: 120, count: 10, json: {product: okta, class_uid: 3002, activity_id: 1, status_id: 2, user.name: "user{n}", src_endpoint.ip: "203.0.113.9"}}

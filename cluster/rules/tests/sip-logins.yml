@@ -112,3 +112,14 @@
   near: [sip_prefix_scan]
   events:
     - {count: 19, json: {category: sip, metadata.event_code: ExtensionNotFound, src_endpoint.ip: 203.0.113.9, call.to: "{n}005352345678"}}
+- name: a shift begins with mistyped extensions
+  expect: []
+  near: [sip_extension_scan, sip_scan_succeeded]
+  events:
+    - {count: 19, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, src_endpoint.ip: "203.0.113.9", user.name: "1{n}", status_detail: unknown user}}
+    - {count: 100, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, src_endpoint.ip: "203.0.113.9", user.name: "2{n}"}}
+- name: a scan while a shift begins
+  expect: [sip_extension_scan, sip_extension_scan_slow, sip_scan_succeeded]
+  events:
+    - {count: 20, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 2, src_endpoint.ip: "203.0.113.9", user.name: "1{n}", status_detail: unknown user}}
+    - {count: 100, json: {category: sip, class_uid: 3002, activity_id: 1, status_id: 1, src_endpoint.ip: "203.0.113.9", user.name: "2{n}"}}

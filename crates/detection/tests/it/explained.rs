@@ -144,7 +144,7 @@ fn what_the_pack_raises_is_explained() {
         )
     };
     let few: Vec<Event> = (0..4).map(failed).collect();
-    let told = explain_correlations(&rules, Some("api_brute_force"), &few);
+    let told = explain_correlations(&rules, Some("api_account_guessed"), &few);
     assert_eq!((told[0].fired, told[0].groups[0].best.as_str()), (0, "at most 4 of 5 events within the timespan"));
     let enough: Vec<Event> = (0..5).map(failed).collect();
     let told = explain_correlations(&rules, Some("api_brute_force"), &enough);
