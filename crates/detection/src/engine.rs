@@ -209,6 +209,20 @@ impl Detector {
         self.sweep(now_ms, u64::MAX, Some(Watermark::END), effects);
     }
 
+    /// Returns whether the state is close to one of its limits.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        let Options { keys_max, entries_max, bytes_max, remembered_max, .. } = self.options;
+        let keys = self.correlators.iter().map(Correlator::key_count).max().unwrap_or(0);
+        let sizes = [keys, self.usage.entries, self.usage.bytes, self.streams.remembered()];
+        sizes.into_iter().zip([keys_max, entries_max, bytes_max, remembered_max]).any(|(size, max)| size > max / 8 * 7)
+    }
+
+    /// Stops waiting for events before a time, and frees the state that waited for them.
+    pub(crate) fn finish_before(&mut self, now_ms: u64, time_ms: u64, effects: &mut Vec<Effect>) {
+        self.streams.advance_all(time_ms);
+        self.sweep(now_ms, 0, Some(Watermark { time_ms, quiet_ms: time_ms, ..Watermark::END }), effects);
+    }
+
     /// Returns the match records for correlations across regions since the last call. The caller must take them
     /// together with the rows, and store both together.
     pub fn take_tuples(&mut self) -> Vec<MatchRecord> {
@@ -230,7 +244,7 @@ impl Detector {
         self.report_due_losses(read_ms, effects);
     }
 
-    /// Finalises all correlations up to their watermarks. `end` replaces every watermark once the input has ended.
+    /// Finalises all correlations up to their watermarks. `end` replaces every watermark of a finite input.
     fn sweep(&mut self, now_ms: u64, read_ms: u64, end: Option<Watermark>, effects: &mut Vec<Effect>) {
         let grace_ms = self.options.idle_after_ms.saturating_add(self.options.allowed_lateness_ms);
         let slowest_ms = end.map_or_else(|| self.streams.slowest_ms(), |end| end.time_ms);

@@ -24,8 +24,17 @@ pub(super) struct Absent {
 
 impl Absent {
     /// Reads the next entry. Returns how many entries were dropped before their windows were judged.
-    pub(super) fn step(&mut self, entry: &Entry, on_drop: &mut dyn FnMut(&Entry)) -> u64 {
+    pub(super) fn step(
+        &mut self,
+        plan: &CorrelationPlan,
+        terms: &[Term],
+        entry: &Entry,
+        on_drop: &mut dyn FnMut(&Entry),
+    ) -> u64 {
         self.kept.insert(entry.key, entry.clone());
+        if self.kept.len() > KEPT_MAX / 2 {
+            self.surplus(plan, terms).and_then(|key| self.kept.remove(&key)).iter().for_each(&mut *on_drop);
+        }
         let mut lost = 0;
         while self.kept.len() > KEPT_MAX {
             if let Some((key, first)) = self.kept.pop_first() {
@@ -34,6 +43,16 @@ impl Absent {
             }
         }
         lost
+    }
+
+    /// Returns the middle one of the last three entries if they are matches of one negated rule within a timespan. Any
+    /// window that it would negate has one of the other two.
+    fn surplus(&self, plan: &CorrelationPlan, terms: &[Term]) -> Option<OrderKey> {
+        let mut keys = self.kept.keys().rev();
+        let (last, middle, first) = (keys.next()?, keys.next()?, keys.next()?);
+        let only_negates = terms.iter().all(|term| !term.positive.is_empty() && !term.positive.contains(&last.slot));
+        let is_run = [first.slot, middle.slot] == [last.slot; 2] && last.time_ms - first.time_ms <= plan.timespan_ms;
+        (only_negates && is_run).then_some(*middle)
     }
 
     /// Judges windows that ended before `until_ms` until one is satisfied, and returns that one.

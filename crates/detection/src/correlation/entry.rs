@@ -6,7 +6,8 @@ use crate::summary::EventSummary;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The maximum number of pending entries of one key. Beyond it the older half is finalised early.
+/// The maximum number of pending entries of one key. Beyond it the older half is finalised early, which
+/// is a loss only if an earlier entry follows.
 pub const PENDING_MAX: usize = 65_536;
 
 /// The approximate memory use of an entry in bytes, without its texts but with its nodes in trees.

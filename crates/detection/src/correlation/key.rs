@@ -8,15 +8,20 @@ use super::delta::Delta;
 use super::entry::{Entry, GroupKey, KEY_BYTES, OrderKey, PENDING_MAX, Pace, Usage, Watermarks};
 use super::pending::PendingEntries;
 use super::reading::{Context, Evaluator, Outcome};
-use super::window_state::{Chain, ExtraState};
+use super::shape::Shape;
+use super::window_state::{Chain, ExtraState, WindowState};
 use crate::id::AlertId;
-use crate::rules::CorrelationPlan;
+use crate::rules::{CorrelationPlan, Origin};
 use model::codec::{CodecError, decode, encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The resolution at which the last receipt of a key is recorded.
 const TOUCH_EVERY_MS: u64 = 5_000;
+/// The number of pending entries from which a key saves memory, if its condition allows that.
+const BUSY_ENTRIES: usize = 4_096;
+/// A key with a baseline is busy if these entries lie within this time.
+const BUSY_MS: u64 = 120_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct KeyState {
@@ -25,6 +30,10 @@ pub(super) struct KeyState {
     folded_until_ms: u64,
     /// The watermark when the key was created. Earlier entries may be missing.
     since_ms: u64,
+    /// Entries before this time were finalised to make room, without waiting for the watermark.
+    hurried_until_ms: u64,
+    /// The number of pending entries at which they are thinned out next.
+    thin_at: usize,
     pending: PendingEntries,
     bursts: Bursts,
     streams: BTreeSet<u32>,
@@ -93,6 +102,8 @@ impl KeyState {
             folded: reading.clone(),
             folded_until_ms: 0,
             since_ms: 0,
+            hurried_until_ms: 0,
+            thin_at: BUSY_ENTRIES,
             pending: PendingEntries::new(reading),
             bursts: Bursts::default(),
             streams: BTreeSet::new(),
@@ -126,7 +137,7 @@ impl KeyState {
         for entry in entries {
             state.bytes += entry.bytes;
             if entry.key.time_ms < row.folded_until_ms {
-                let mut on_drop = |removed: &Entry| state.bytes = state.bytes.saturating_sub(removed.bytes);
+                let mut on_drop = drop_accounting(&mut state.changed.entries, &mut state.bytes);
                 let _ = state.folded.window_state.step(ctx.plan, &entry, &mut on_drop);
             } else {
                 state.pending.insert_only(entry);
@@ -194,6 +205,18 @@ impl KeyState {
     /// Returns whether an entry of that time is older than the finalised state.
     pub(super) fn is_behind(&self, time_ms: u64) -> bool {
         time_ms < self.folded_until_ms
+    }
+
+    /// Returns whether an entry of that time is behind the finalised state only because the key had to make room.
+    pub(super) fn was_not_awaited(&self, time_ms: u64, watermarks: Watermarks<'_>) -> bool {
+        time_ms < self.hurried_until_ms && self.watermark(false, watermarks).is_none_or(|mark_ms| mark_ms <= time_ms)
+    }
+
+    /// Returns whether [`Self::add_late`] leaves nothing to reprocess for an entry that was not awaited: its window is
+    /// still open. A baseline also does without a few entries at the end of a window that has thousands.
+    pub(super) fn absorbs(&self, plan: &CorrelationPlan, key: &OrderKey) -> bool {
+        let is_open = matches!(&self.folded.window_state, WindowState::Window(window) if window.begins_before(key));
+        is_open || (plan.shape.times_usual().is_some() && key.time_ms.saturating_add(BUSY_MS) >= self.hurried_until_ms)
     }
 
     pub(super) fn holds(&self, key: &OrderKey) -> bool {
@@ -290,14 +313,42 @@ impl KeyState {
         } else {
             outcome = self.pending.put(ctx, entry);
         }
-        let before = self.pending.entries().len();
-        if before > PENDING_MAX {
-            let middle_ms = self.pending.entries().keys().nth(PENDING_MAX / 2).map_or(0, |key| key.time_ms);
-            // The middle entry's own time is included, because all entries may have the same time.
-            outcome.add(self.fold(ctx, middle_ms.saturating_add(1)).0);
-            outcome.lost.early += (before - self.pending.entries().len()) as u64;
+        if self.pending.entries().len() >= self.thin_at {
+            self.thin_out(ctx);
+        }
+        if self.is_crowded(ctx.plan) {
+            outcome.add(self.hurry(ctx));
         }
         outcome
+    }
+
+    /// Drops pending repetitions of values, if distinct values are counted. A key in a burst keeps them, because its
+    /// alert counts them, and so does one that other correlations feed, because they may withdraw an entry.
+    fn thin_out(&mut self, ctx: Context<'_>) {
+        let plan = ctx.plan;
+        let is_of_values = matches!(plan.shape, Shape::Distinct { .. })
+            && plan.feeds.iter().all(|feed| matches!(feed.origin, Origin::Rule(_)));
+        let is_recent = |last_ms: u64| self.pending.first_ms() <= last_ms.saturating_add(plan.timespan_ms);
+        if !is_of_values || !self.pending.is_unsatisfied() || self.folded.chain.last_ms.is_some_and(is_recent) {
+            return;
+        }
+        self.pending.thin_out(ctx, &self.folded, &mut drop_accounting(&mut self.changed.entries, &mut self.bytes));
+        self.thin_at = BUSY_ENTRIES.max(2 * self.pending.entries().len());
+    }
+
+    fn is_crowded(&self, plan: &CorrelationPlan) -> bool {
+        let is_dense = || self.newest_ms().saturating_sub(self.pending.first_ms()) <= BUSY_MS;
+        let count = self.pending.entries().len();
+        count > PENDING_MAX || (count > BUSY_ENTRIES && plan.shape.times_usual().is_some() && is_dense())
+    }
+
+    /// Finalises the older half of the pending entries. That loses nothing, unless an earlier entry follows.
+    fn hurry(&mut self, ctx: Context<'_>) -> Outcome {
+        let entries = self.pending.entries();
+        // The middle entry's own time is included, because all entries may have the same time.
+        let until_ms = entries.keys().nth(entries.len() / 2).map_or(0, |key| key.time_ms).saturating_add(1);
+        (self.hurried_until_ms, self.thin_at) = (until_ms, BUSY_ENTRIES);
+        self.fold(ctx, until_ms).0
     }
 
     /// Returns whether entries wait for [`Self::settle`].

@@ -130,6 +130,9 @@ impl Correlator {
         // an isolated key, so that a replayed log can satisfy an eager rule on its own.
         let may_be_isolated = !source.is_late && !self.plan.shape.is_closed();
         let known = self.keys.get(group);
+        let hurried = known.filter(|state| !source.is_late && state.was_not_awaited(time_ms, watermarks));
+        let is_absorbed = hurried.is_some_and(|state| state.absorbs(&self.plan, &entry.key));
+        lost.early = u64::from(hurried.is_some() && !is_absorbed);
         let is_isolated = may_be_isolated && known.is_some_and(is_behind);
         let isolated = is_isolated.then(|| isolated(group, source.streams));
         let group = isolated.as_ref().unwrap_or(group);
@@ -167,7 +170,7 @@ impl Correlator {
         let may_lack_entries = source.is_late || time_ms <= gap_ms;
         outcome.late = is_isolated || is_behind || (may_lack_entries && !state.is_complete_at(&self.plan, time_ms));
         // Reprocessing has no baseline, and would withdraw its alerts.
-        outcome.late &= self.plan.shape.times_usual().is_none();
+        outcome.late &= self.plan.shape.times_usual().is_none() && !is_absorbed;
         outcome.isolated = is_isolated && !is_behind;
         outcome.add(if is_behind { state.add_late(ctx, &entry) } else { state.insert(ctx, entry) });
         if state.is_unsettled() {

@@ -6,7 +6,7 @@
 //! An `Evaluator` is the state after some entries. Its `peak` is the most entries kept since the checkpoint before.
 
 use super::burst::Role;
-use super::entry::{Entry, Match, OrderKey};
+use super::entry::{Amount, Entry, Match, OrderKey};
 use super::reading::{Context, Evaluator, Outcome};
 use super::shape::Shape;
 use crate::alert::Alert;
@@ -45,6 +45,35 @@ impl PendingEntries {
 
     pub(super) fn entries(&self) -> &BTreeMap<OrderKey, Entry> {
         &self.entries
+    }
+
+    /// Returns the time of the first entry, or 0.
+    pub(super) fn first_ms(&self) -> u64 {
+        self.entries.first_key_value().map_or(0, |(key, _)| key.time_ms)
+    }
+
+    /// Returns whether all entries are evaluated, and none completes a satisfied window.
+    pub(super) fn is_unsatisfied(&self) -> bool {
+        self.unsettled.is_none() && self.results.is_empty()
+    }
+
+    /// Drops each entry between two of the same value that lie within one timespan. Every window still has the same
+    /// distinct values, so a threshold is reached at the same time, whatever arrives later.
+    pub(super) fn thin_out(&mut self, ctx: Context<'_>, folded: &Evaluator, on_drop: &mut dyn FnMut(&Entry)) {
+        // For each value, the last entry that stays for certain, and the last entry.
+        let mut last_of: BTreeMap<&Option<Amount>, (OrderKey, OrderKey)> = BTreeMap::new();
+        let mut surplus = Vec::new();
+        for (key, entry) in &self.entries {
+            let (kept, last) = last_of.entry(&entry.value).or_insert((*key, *key));
+            if last != kept && key.time_ms - kept.time_ms <= ctx.plan.timespan_ms {
+                surplus.push(*last);
+            } else {
+                *kept = *last;
+            }
+            *last = *key;
+        }
+        surplus.iter().filter_map(|key| self.entries.remove(key)).for_each(|entry| on_drop(&entry));
+        self.reevaluate(ctx, folded);
     }
 
     /// Returns the time, the events and the role in bursts of each entry.

@@ -46,7 +46,7 @@ pub(crate) struct EvictionCounts {
     pub(crate) keys: u64,
     /// Entries of windows.
     pub(crate) entries: u64,
-    /// Entries that were finalised before the watermark passed them.
+    /// Entries that came in time, but after their key had finalised later ones to make room.
     pub(crate) early: u64,
     /// Event ids that were remembered to recognise duplicates.
     pub(crate) remembered: u64,

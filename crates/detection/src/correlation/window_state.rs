@@ -179,8 +179,8 @@ impl WindowState {
                 lost = window.step(*measure, entry, on_drop);
                 false
             }
-            (Self::Absent(absent), Shape::Absent { .. }) => {
-                lost = absent.step(entry, on_drop);
+            (Self::Absent(absent), Shape::Absent { terms, .. }) => {
+                lost = absent.step(plan, terms, entry, on_drop);
                 false
             }
             _ => false,
@@ -195,8 +195,8 @@ impl WindowState {
             (Self::Window(window), Shape::Window { .. }) if window.begins_before(&entry.key) => {
                 self.step(plan, entry, on_drop).lost
             }
-            (Self::Absent(absent), Shape::Absent { .. }) if absent.may_need(plan, &entry.key) => {
-                absent.step(entry, on_drop)
+            (Self::Absent(absent), Shape::Absent { terms, .. }) if absent.may_need(plan, &entry.key) => {
+                absent.step(plan, terms, entry, on_drop)
             }
             // No open window needs it. The eager shapes below are rebuilt from their entries and the new one.
             (Self::Window(_) | Self::Absent(_), _) => {

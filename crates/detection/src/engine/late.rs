@@ -5,7 +5,7 @@ use super::{Detector, Effect, Input, Options};
 use crate::alert::Alert;
 use crate::correlation::{EvictionCounts, GroupKey};
 use crate::id::{AlertId, EventId};
-use crate::rules::{RuleSet, feeders};
+use crate::rules::{Origin, RuleSet, feeders};
 use events::Event;
 use events::event::{HOST_FIELD, TENANT_FIELD};
 use serde::{Deserialize, Serialize};
@@ -80,6 +80,23 @@ impl Detector {
                 self.record_loss(now_ms, (reference.id.clone(), reference.title.clone()), lost, effects);
             }
         }
+    }
+}
+
+impl ReprocessSpans {
+    /// Returns the indexes of the rules whose matches [`judge_again`] needs. Other events change nothing in its result.
+    pub fn needs(&self, rules: &RuleSet) -> BTreeSet<usize> {
+        let (mut correlations, mut needed) = (affected(rules, self), BTreeSet::new());
+        // Feeders precede their correlations, so none is visited twice.
+        while let Some(index) = correlations.pop_last() {
+            for feed in &rules.correlations[index].feeds {
+                match feed.origin {
+                    Origin::Rule(rule) => needed.insert(rule),
+                    Origin::Correlation(other) => correlations.insert(other),
+                };
+            }
+        }
+        needed
     }
 }
 

@@ -16,6 +16,8 @@ use std::sync::Arc;
 
 /// The maximum number of streams. Beyond it, those that were silent for the longest time are forgotten.
 pub(super) const STREAMS_MAX: usize = 16_384;
+/// The silence after which a stream is forgotten, so that hosts that come and go never reach that number.
+const GONE_AFTER_MS: u64 = 30 * model::duration::DAY_MS;
 /// The number of streams that are forgotten at once, so that the search for them is rare.
 const EVICTED_AT_ONCE: usize = 64;
 /// The minimum number of consecutive events without a newer timestamp before this is reported.
@@ -251,11 +253,24 @@ impl Streams {
         }
     }
 
+    /// Advances the watermarks of all streams.
+    pub(super) fn advance_all(&mut self, watermark_ms: u64) {
+        self.floor = None;
+        for number in self.known.keys().copied().collect::<Vec<_>>() {
+            self.advance_watermark(number, watermark_ms);
+            self.changed.insert(number);
+        }
+    }
+
     /// Records that everything received before `read_ms` was read. Streams that are silent or whose timestamps stand
     /// still then stop holding windows open.
     pub(super) fn tick(&mut self, read_ms: u64) {
         self.read_ms = self.read_ms.max(read_ms);
         self.floor = None;
+        let gone = self.known.iter().filter(|(_, known)| known.stream.seen_ms.saturating_add(GONE_AFTER_MS) < read_ms);
+        for number in gone.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.evict(number);
+        }
         // Report once a stream that is behind and whose events kept arriving long after its timestamps last advanced.
         let stall_ms = self.idle_after_ms.saturating_add(self.lateness_ms);
         let is_newly_stalled = |stream: &Stream| {

@@ -18,6 +18,8 @@ const NOW_MS: u64 = u64::MAX / 4;
 const DAY_MS: f64 = model::duration::DAY_MS as f64;
 /// The minimum time span. Events of less than an hour count as those of an hour.
 const SPAN_MIN_MS: u64 = 3_600_000;
+/// Once the detector is nearly full, it stops waiting for events that are this much older than the current one.
+const DISORDER_MS: u64 = 600_000;
 
 /// The result of a backtest.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -97,12 +99,19 @@ pub struct Run<'a> {
     effects: Vec<Effect>,
     first_ms: u64,
     last_ms: u64,
+    /// The time before which the detector waits for no more events.
+    finished_ms: u64,
 }
 
 impl<'a> Run<'a> {
     pub fn new(rules: &'a RuleSet) -> Self {
+        Self::within(rules, Options::default())
+    }
+
+    /// Begins a backtest whose detector has these limits.
+    pub fn within(rules: &'a RuleSet, limits: Options) -> Self {
         // The lateness is unlimited, because no past event is late.
-        let options = Options { allowed_lateness_ms: u64::MAX / 8, ..Options::default() };
+        let options = Options { allowed_lateness_ms: u64::MAX / 8, ..limits };
         Self {
             rules,
             worker: rules.program().worker(),
@@ -114,6 +123,7 @@ impl<'a> Run<'a> {
             effects: Vec::new(),
             first_ms: u64::MAX,
             last_ms: 0,
+            finished_ms: 0,
         }
     }
 
@@ -137,7 +147,18 @@ impl<'a> Run<'a> {
             *last_ms = time_ms.max(*last_ms);
         }
         if self.worker.hits().len() > 0 && self.detector.raw_for(NOW_MS, raw, owner, &mut self.effects).is_ok() {
+            self.make_room(time_ms);
             self.alerts.take(&mut self.effects);
+        }
+    }
+
+    /// Frees the state of the past when it is about to reach a limit, so that any number of events in order fits.
+    fn make_room(&mut self, time_ms: u64) {
+        if time_ms < self.finished_ms {
+            self.detector.unseen(NOW_MS, &"streams".into(), 1, &mut self.effects);
+        } else if time_ms - self.finished_ms > 2 * DISORDER_MS && self.detector.is_nearly_full() {
+            self.finished_ms = time_ms - DISORDER_MS;
+            self.detector.finish_before(NOW_MS, self.finished_ms, &mut self.effects);
         }
     }
 

@@ -3,12 +3,13 @@
 
 use crate::support;
 
-use detection::engine::{COVERAGE_DEGRADED, Detector, Effect, Input, Options};
-use detection::rules::RuleSet;
-use events::Event;
+use detection::engine::{COVERAGE_DEGRADED, Detector, Effect, Input, Options, ReprocessSpans};
+use detection::report::Run;
+use detection::rules::{RuleSet, load_dir};
+use events::{Event, Owner, Position, RawEvent, SourceKind};
 use serde_json::json;
 use std::collections::BTreeSet;
-use support::{NOW_MS, plain};
+use support::{NOW_MS, audit, plain};
 
 const BEGIN_MS: u64 = NOW_MS - 10_000_000;
 
@@ -43,11 +44,102 @@ fn is_told(effects: &[Effect]) -> bool {
 
 #[test]
 fn entries_of_one_moment_do_not_wait_without_end() {
-    let rules = rules(&["type: value_count, rules: a, timespan: 60s, condition: {field: user, gte: 3}"]);
+    let rules = rules(&["type: event_count, rules: a, timespan: 60s, condition: {gte: 100000}"]);
     let mut detector = Detector::new(rules, Options::default());
-    let effects = step(&mut detector, (0..66_000).map(|n| event(n, 0, "a", &format!("u{}", n % 2))));
-    assert!(detector.counts().early > 30_000, "{:?}", detector.counts());
+    let effects = step(&mut detector, (0..66_000).map(|n| event(n, 0, "a", "ann")));
+    assert_eq!(detector.counts().early, 66_000 - 65_537, "these came after their moment was finalised");
     assert!(is_told(&effects));
+}
+
+#[test]
+fn a_crowded_key_loses_nothing_until_an_earlier_entry_follows() {
+    let rules = rules(&["type: event_count, rules: a, timespan: 60s, condition: {gte: 70000}"]);
+    let mut detector = Detector::new(rules, Options::default());
+    assert_eq!(step(&mut detector, (0..69_999).map(|n| event(n, n / 10, "a", "ann"))), []);
+    let effects = step(&mut detector, [event(69_999, 7_000, "a", "ann")]);
+    assert!(matches!(&effects[..], [Effect::Alert(alert)] if alert.events.len() == 70_000));
+    assert!(is_told(&step(&mut detector, [event(70_000, 1, "a", "ann")])));
+}
+
+#[test]
+fn a_service_that_reads_steadily_raises_nothing_and_needs_little_state() {
+    let (pack, _) = load_dir(&support::pack());
+    let (mut detector, mut effects, mut rows) = (Detector::new(pack, Options::default()), Vec::new(), BTreeSet::new());
+    // 11,000 reads a second, of which each thousandth is five seconds late.
+    for n in 0..80_000 {
+        let (after_ms, late_ms) = (5_000 + n / 11, if n % 1_000 == 999 { 5_000 } else { 0 });
+        let read = json!({"action": "record.view", "outcome": "success", "tenant": "acme", "user": "router",
+            "user_type": "Service", "resource": format!("tenants/acme/tables/routes/records/{}", n % 50)});
+        detector.step(NOW_MS, Input::Event(audit(n, after_ms - late_ms, read)), &mut effects);
+        if n % 10_000 == 0 {
+            for (key, row) in detector.take_rows() {
+                let _ = if row.is_some() { rows.insert(key) } else { rows.remove(&key) };
+            }
+            assert!(rows.len() < 10_000, "{} rows after {n} reads", rows.len());
+        }
+    }
+    assert_eq!((effects, detector.take_late()), (Vec::new(), Vec::new()));
+}
+
+#[test]
+fn late_values_complete_the_same_window_of_a_busy_key() {
+    let rules = rules(&["type: value_count, rules: a, timespan: 2s, condition: {field: user, gte: 4}"]);
+    // `u0` pauses for longer than the timespan, so that only the second of the late events makes four.
+    let user = |n: u64| format!("u{}", if (5_000..9_000).contains(&n) { 1 + n % 2 } else { n % 3 });
+    let mut detector = Detector::new(rules, Options::default());
+    assert_eq!(step(&mut detector, (0..20_000).map(|n| event(n, n, "a", &user(n)))), []);
+    assert!(detector.take_rows().len() < 5_000);
+    let effects = step(&mut detector, [event(20_000, 6_999, "a", "late"), event(20_001, 12_000, "a", "late")]);
+    assert!(matches!(&effects[..], [Effect::Alert(alert)] if alert.last_ms == BEGIN_MS + 12_000), "{effects:?}");
+}
+
+#[test]
+fn frequent_matches_of_a_negated_rule_push_nothing_out() {
+    let rules = rules(&["type: temporal, rules: [a, b], group-by: user, timespan: 10s, condition: a and not b"]);
+    let kind = |n: u64| if n.is_multiple_of(7_000) { "a" } else { "b" };
+    let events = (0..15_000).map(|n| event(n, n, kind(n), "ann")).chain([event(15_000, 25_001, "a", "ann")]);
+    let net = support::feed(&mut Detector::new(rules, Options::default()), events);
+    assert_eq!(Vec::from_iter(net.alerts.values().map(|alert| alert.first_ms)), [BEGIN_MS + 25_001]);
+}
+
+#[test]
+fn hosts_that_come_and_go_leave_no_rows() {
+    let (mut detector, mut effects) = (Detector::new(rules(&[]), Options::default()), Vec::new());
+    step(&mut detector, (0..100).map(|n| plain(n, NOW_MS, json!({"device.hostname": format!("pod-{n}")}))));
+    detector.take_rows();
+    let mut deleted_after = |days: u64| {
+        detector.step(NOW_MS + days * 86_400_000, Input::Tick, &mut effects);
+        detector.take_rows().iter().filter(|(_, row)| row.is_none()).count()
+    };
+    assert_eq!([deleted_after(29), deleted_after(31)], [0, 100]);
+    assert_eq!(effects, []);
+}
+
+#[test]
+fn a_backtest_takes_more_events_in_order_than_its_detector_holds() {
+    let rules = rules(&["type: event_count, rules: a, group-by: user, timespan: 5m, condition: {gte: 3}"]);
+    let alerts = |minutes: &[u64]| {
+        let mut run = Run::within(&rules, Options { keys_max: 100, entries_max: 200, ..Options::default() });
+        for (sequence, minute) in (0..).zip(minutes) {
+            let line = json!({"kind": "a", "user": format!("u{}", minute / 3), "time": NOW_MS + minute * 60_000});
+            let (position, bytes) = (Some(Position { stream: "file".into(), sequence }), line.to_string().into());
+            run.take(&RawEvent { source: SourceKind::Ndjson, received_ms: 2 * NOW_MS, position, bytes }, Owner::Itself);
+        }
+        Vec::from_iter(run.end().alerts.into_iter().map(|(rule, forecast)| (rule, forecast.alerts)))
+    };
+    let mut minutes = Vec::from_iter(0..3_000);
+    assert_eq!(alerts(&minutes), [("x0".into(), 1_000)]);
+    minutes.push(0);
+    assert_eq!(alerts(&minutes), [(COVERAGE_DEGRADED.into(), 1), ("x0".into(), 1_000)]);
+}
+
+#[test]
+fn a_late_login_needs_no_reads_to_be_judged_again() {
+    let (pack, _) = load_dir(&support::pack());
+    let (group, events) = Default::default();
+    let span = ReprocessSpans { rule: "api_account_guessed".into(), group, from_ms: 0, to_ms: 0, events, apart: false };
+    let needed = span.needs(&pack).into_iter().map(|rule| &*pack.rules()[rule].header.reference.id);
+    assert_eq!(Vec::from_iter(needed), ["api_login_failed", "api_login_succeeded"]);
 }
 
 #[test]

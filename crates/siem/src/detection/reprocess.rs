@@ -30,7 +30,7 @@ const WAITING_MAX: usize = 1_024;
 const AGE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 /// The maximum number of stored events read for one span.
 const READ_MAX: usize = 2_000_000;
-/// The maximum number of matching events in one span. They are evaluated in one go.
+/// The maximum number of events in one span that its correlations count. They are evaluated in one go.
 const EVENTS_MAX: usize = 20_000;
 /// Reading a stream without marks stops after this many consecutive turns (batches) with only events from before the
 /// span. One is not enough, because a clock may have been set back.
@@ -197,7 +197,7 @@ async fn reprocess(
     first_event: u64,
 ) -> Option<Vec<Effect>> {
     let mut worker = rules.program().worker();
-    let options = Options::default();
+    let (options, needed) = (Options::default(), span.needs(&rules));
     let (mut events, mut read) = (Vec::new(), 0);
     for stream in streams::detected(&node) {
         let (mut before, mut turns_before) = (u64::MAX, 0);
@@ -218,9 +218,9 @@ async fn reprocess(
             let all = || turn.events.iter().filter_map(|(_, stored)| stored.as_ref());
             for stored in all().filter(|stored| !is_of_probe(&stored.raw)) {
                 let (raw, owner) = (&stored.raw, stored.owner());
-                // Only events that match a rule are parsed, and only those within the span are kept.
-                let is_matched =
-                    rules.program().run_raw_for(&mut worker, raw, owner).is_ok() && worker.hits().len() > 0;
+                // Only events that match a needed rule are parsed, and only those within the span are kept.
+                let is_matched = rules.program().run_raw_for(&mut worker, raw, owner).is_ok()
+                    && worker.hits().any(|rule| needed.contains(&rule));
                 let event = is_matched.then(|| normalise_for(raw, owner).ok()).flatten();
                 // As in live detection, the time of a clock that is ahead is not believed.
                 let happened_ms = |event: &Event| options.trusted_ms(event.time_ms, raw.received_ms);
