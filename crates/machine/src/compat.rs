@@ -28,7 +28,7 @@ pub enum Edition {
 
 /// The first edition with each behaviour. Other code compares with these names, never with an edition itself.
 pub mod since {
-    use super::Edition::{self, Fourth, Second, Third};
+    use super::Edition::{self, Fifth, Fourth, Second, Third};
 
     /// Entries name their edition, the leader evaluates them, and the log has their effects.
     pub const EFFECTS: Edition = Second;
@@ -114,6 +114,9 @@ pub mod since {
     pub const WRITE_OFFS: Edition = Fourth;
     /// A restarted erasure tells new records by the first fences of all regions, and not only by their time.
     pub const FIRST_FENCES: Edition = Fourth;
+
+    /// The position in a stream of events has a time, and is purged once the stream has been silent for long.
+    pub const PURGED_POSITIONS: Edition = Fifth;
 }
 
 impl Edition {

@@ -2,19 +2,27 @@
 //!
 //! A client that does not know whether its events were stored sends them again. Sources that can be read again are
 //! deduplicated by position. Other events are deduplicated by identity; a limited number of identities is kept for a
-//! limited time. The time is taken from the log entry, so that all replicas expire the same identities.
+//! limited time, and so is the position of a silent stream. The time is taken from the log entry, so that all replicas
+//! expire the same rows.
 
 pub use crate::state::recent::{REMEMBERED_MAX, REMEMBERED_MS, Recent};
 
 use crate::command::{DedupKey, Idempotency, Identity, Ingest, Outcome, Refusal};
+use crate::compat::since;
 use crate::data::{DataMachine, State, Step};
 use crate::defects;
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::view::stored;
-use model::codec::encode;
+use model::codec::{decode, encode};
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Bound;
+
+/// The silence after which a stream's position may be purged. A source delivers again only what it had in flight.
+pub const POSITION_KEPT_MS: u64 = 30 * model::duration::DAY_MS;
+/// The number of positions that each new stream examines, so that old ones go faster than new ones come.
+const EXAMINED: usize = 8;
 
 impl Step<'_> {
     /// Stores events received from other systems, except those that were delivered before.
@@ -44,15 +52,36 @@ impl Step<'_> {
     /// Stores the events of a stream that are after its last stored one. Streams are delivered in order.
     fn by_position(&mut self, stream: &str, sequences: Vec<u64>, events: Vec<Vec<u8>>) -> io::Result<()> {
         let known = self.view.get(keys::DUTY, &keys::next_sequence(stream))?;
-        let mut next: Option<u64> = known.as_deref().map(stored).transpose()?;
+        let mut next: Option<u64> = known.as_deref().map(position).transpose()?.map(|(next, _)| next);
         for (event, sequence) in events.into_iter().zip(sequences) {
             if next.is_none_or(|next| sequence >= next) {
                 next = Some(sequence.saturating_add(1));
                 self.append_event(event);
             }
         }
-        if let Some(next) = next {
-            self.view.put(keys::DUTY, keys::next_sequence(stream), encode(&next));
+        let Some(next) = next else { return Ok(()) };
+        let has_time = self.edition >= since::PURGED_POSITIONS;
+        let row = if has_time { encode(&(next, self.wall_ms)) } else { encode(&next) };
+        self.view.put(keys::DUTY, keys::next_sequence(stream), row);
+        if has_time && known.is_none() { self.purge_positions() } else { Ok(()) }
+    }
+
+    /// Examines the next positions in turn, and deletes the old ones. Those without a time get the present one.
+    fn purge_positions(&mut self) -> io::Result<()> {
+        let (first, end) = keys::NEXT_SEQUENCES;
+        let last = self.view.get(keys::DUTY, keys::EXAMINED_SEQUENCE)?;
+        let after = last.as_deref().map(stored::<Vec<u8>>).transpose()?.unwrap_or_else(|| first.to_vec());
+        let rows = self.view.scan(keys::DUTY, Bound::Excluded(&after), Bound::Excluded(end), EXAMINED)?;
+        let last = rows.get(EXAMINED - 1).map_or(first, |(key, _)| key);
+        self.view.put(keys::DUTY, keys::EXAMINED_SEQUENCE, encode(&last));
+        for (key, row) in rows {
+            match position(&row)? {
+                (next, None) => self.view.put(keys::DUTY, key, encode(&(next, self.wall_ms))),
+                (_, Some(at_ms)) if at_ms.saturating_add(POSITION_KEPT_MS) < self.wall_ms => {
+                    self.view.delete(keys::DUTY, key);
+                }
+                _ => {}
+            }
         }
         Ok(())
     }
@@ -91,6 +120,11 @@ impl Step<'_> {
         }
         Ok(true)
     }
+}
+
+/// Decodes the next sequence number of a stream, and the time of its last delivery if the row has one.
+fn position(row: &[u8]) -> io::Result<(u64, Option<u64>)> {
+    decode(row).map(|(next, at_ms)| (next, Some(at_ms))).or_else(|_| Ok((stored(row)?, None)))
 }
 
 /// Returns the identities of recent events. They are read when the first events arrive.

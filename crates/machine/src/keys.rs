@@ -242,6 +242,11 @@ pub fn next_sequence(stream: &str) -> Vec<u8> {
     [b"d", stream.as_bytes()].concat()
 }
 
+/// The bounds of those keys, both excluded.
+pub const NEXT_SEQUENCES: (&[u8], &[u8]) = (b"d", b"e");
+/// `d` alone: the key of the sequence number that was last examined for its age.
+pub const EXAMINED_SEQUENCE: &[u8] = b"d";
+
 /// `i` number: identities of stored events, by the number of the first of them.
 pub fn identities(number: u64) -> Vec<u8> {
     [b"i".as_slice(), &number.to_be_bytes()].concat()

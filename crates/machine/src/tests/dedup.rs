@@ -2,7 +2,8 @@
 
 use super::Fixture;
 use crate::command::{Command, DedupKey, Idempotency, Identity, Ingest, Outcome, Refusal};
-use crate::dedup::{REMEMBERED_MAX, REMEMBERED_MS};
+use crate::compat::Edition;
+use crate::dedup::{POSITION_KEPT_MS, REMEMBERED_MAX, REMEMBERED_MS};
 use crate::draft::AuditDraft;
 use model::codec::{decode, encode};
 use proptest::prelude::*;
@@ -53,6 +54,26 @@ fn events_that_their_source_delivers_again_are_kept_once() {
     fixture.one(ingest(&["17"], DedupKey::Off));
     assert_eq!(fixture.events(), ["0", "17", "40", "77", "17", "17"]);
     assert_eq!(fixture.leaves().len(), 4, "what was delivered again is recorded too");
+}
+
+#[test]
+fn new_files_purge_the_positions_of_those_that_are_long_silent() {
+    let mut fixture = Fixture::new(1);
+    // Returns how many of the files were unknown.
+    let deliver = |fixture: &mut Fixture, name: &str, files: usize| {
+        let file = |number| ingest(&["a"], DedupKey::Positions(format!("{name}/{number}"), vec![0]));
+        (0..files).filter(|number| fixture.one(file(*number)) == took(1)).count()
+    };
+    fixture.edition = Edition::Fourth;
+    assert_eq!([deliver(&mut fixture, "old", 20), deliver(&mut fixture, "upgraded", 5)], [20, 5]);
+    fixture.edition = Edition::NEWEST;
+    fixture.wall_ms += 2 * POSITION_KEPT_MS;
+    assert_eq!([deliver(&mut fixture, "january", 20), deliver(&mut fixture, "upgraded", 5)], [20, 0]);
+    fixture.wall_ms += POSITION_KEPT_MS / 2;
+    assert_eq!(deliver(&mut fixture, "recent", 20), 20);
+    fixture.wall_ms += POSITION_KEPT_MS / 2 + 1;
+    assert_eq!(deliver(&mut fixture, "march", 20), 20);
+    assert_eq!(["recent", "january", "old"].map(|name| deliver(&mut fixture, name, 20)), [0, 20, 20]);
 }
 
 #[test]
