@@ -138,6 +138,8 @@ async fn a_change_of_words_comes_into_charge_at_once_and_counts_go_on() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     let events = fixture.node.metrics.detection.with_label_values(&["0", "matches"]);
     assert_eq!(events.get(), 3, "a counter takes nothing back when rules change");
+    let read = fixture.node.metrics.detection.with_label_values(&["0", "events"]);
+    assert_eq!(fixture.node.metrics.detection_read.get(), read.get());
     let keys = fixture.node.metrics.detection_state.with_label_values(&["0", "keys"]);
     assert_eq!(keys.get(), 1);
     fixture.stop().await;

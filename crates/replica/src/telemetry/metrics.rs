@@ -48,6 +48,8 @@ pub struct Metrics {
     pub guarded_writes: IntCounterVec,
     /// Counters of the detector, by shard and kind.
     pub detection: IntCounterVec,
+    /// The events that detection has read, counted by the first shard alone.
+    pub detection_read: prometheus::IntCounter,
     /// The age of the oldest unread event of a shard, by stream; set on the node that runs the shard.
     pub detection_lag_seconds: GaugeVec,
     /// The time for which requests have waited, so that detection keeps up.
@@ -179,9 +181,14 @@ impl Metrics {
             conflicts: counter("holdfast_conflicts_total", "Concurrent writes that lost.", &["group"]),
             detection: counter(
                 "holdfast_detection_events_total",
-                "Events processed by detection, and their outcomes.",
+                "Events processed by each shard of detection, and their outcomes. Every shard reads every event.",
                 &["shard", "what"],
             ),
+            detection_read: prometheus::IntCounter::new(
+                "holdfast_detection_read_events_total",
+                "Events that detection has read, each counted once.",
+            )
+            .expect("the name is valid"),
             detection_lag_seconds: gauge(
                 "holdfast_detection_lag_seconds",
                 "Age of the next event that a shard reads.",
@@ -320,6 +327,7 @@ impl Metrics {
             Box::new(self.conflicts.clone()),
             Box::new(self.guarded_writes.clone()),
             Box::new(self.detection.clone()),
+            Box::new(self.detection_read.clone()),
             Box::new(self.detection_lag_seconds.clone()),
             Box::new(self.paced_seconds.clone()),
             Box::new(self.detection_state.clone()),

@@ -54,6 +54,9 @@ impl Gauges {
             let counter = self.node.metrics.detection.with_label_values(&[self.shard.as_str(), name]);
             counter.inc_by(current.saturating_sub(before));
         }
+        if self.shard == "0" {
+            self.node.metrics.detection_read.inc_by(current.events.saturating_sub(self.previous.events));
+        }
         self.previous = current;
         let state = [("keys", current.keys), ("remembered", current.remembered), ("late_spans", late_waiting as u64)];
         for (what, count) in state {
