@@ -1,4 +1,4 @@
-# A group has three copies, so one node may be away. A joining or drained node is not ready, and counts as that one.
+# A group has three copies, so one node may be away. A joining node is not ready, and counts as that one.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

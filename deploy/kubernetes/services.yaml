@@ -34,6 +34,9 @@ metadata:
   namespace: holdfast
 spec:
   selector: {app.kubernetes.io/name: holdfast, app.kubernetes.io/instance: eu}
+  # The records of one exchange must reach one node, also after a quiet night. A day is the longest timeout.
+  sessionAffinity: ClientIP
+  sessionAffinityConfig: {clientIP: {timeoutSeconds: 86400}}
   # No number is there twice, because `kubectl apply` merges ports by their number alone.
   ports:
     - {name: syslog-udp, port: 5514, protocol: UDP, targetPort: syslog-udp}

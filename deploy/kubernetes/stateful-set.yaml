@@ -76,8 +76,7 @@ spec:
             - {name: syslog-tls, containerPort: 6514}
             - {name: otlp-grpc, containerPort: 4317}
             - {name: otlp-http, containerPort: 4318}
-          # The port opens after the storage. A node that joins, is drained or has no quorum is alive and not ready:
-          # only the readiness probe may use /readyz.
+          # The port opens after the storage. A node that joins or has no quorum is alive and not ready.
           startupProbe:
             httpGet: {path: /healthz, port: metrics}
             periodSeconds: 5
@@ -88,8 +87,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # With /readyz, a drained node would hold every rolling update and eviction back.
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            httpGet: {path: /serving, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2

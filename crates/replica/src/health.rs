@@ -15,8 +15,18 @@ impl Node {
         Health { status: "ok", clock: self.clocks.fault(), node, region }
     }
 
-    /// Checks that the node is set up and not stopping, and that every group has a leader and has caught up with it.
+    /// Checks that the node should get clients: it is set up, active and not stopping, and every group has a leader and
+    /// has caught up with it.
     pub fn readiness(&self) -> ApiResult<Health> {
+        self.readiness_in(&[NodeState::Active])
+    }
+
+    /// Like [`Self::readiness`], but a drained node passes too: it serves its groups, and relays other requests.
+    pub fn can_serve(&self) -> ApiResult<Health> {
+        self.readiness_in(&[NodeState::Active, NodeState::Draining])
+    }
+
+    fn readiness_in(&self, states: &[NodeState]) -> ApiResult<Health> {
         let not_ready = |reason, detail: String| Err(Problem::unavailable(reason, detail, Duration::from_secs(1)));
         if self.stopping.load(Ordering::Acquire) {
             return not_ready(Unavailable::ShuttingDown, "the node is stopping".into());
@@ -26,7 +36,7 @@ impl Node {
             return not_ready(Unavailable::Starting, "the control plane has not been set up or read yet".into());
         }
         let topology = self.topology();
-        if topology.state_of(self.local.id) != Some(NodeState::Active) {
+        if !topology.state_of(self.local.id).is_some_and(|state| states.contains(&state)) {
             return not_ready(Unavailable::ShuttingDown, "the node is drained, joining or being removed".into());
         }
         if !topology.is_serving(self.region.id) {

@@ -1,4 +1,4 @@
-//! The endpoint for scrapers and load balancers: `/metrics`, `/healthz` and `/readyz`. It responds before the node is
+//! The endpoint for scrapers and load balancers: `/metrics`, and the health checks. It responds before the node is
 //! ready, and reports that it is not.
 //!
 //! The port speaks both HTTP and HTTPS, so that a token for `/metrics` changes nothing for probes.
@@ -26,6 +26,13 @@ const REQUEST_BYTES_MAX: usize = 8 * 1024;
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first byte that a TLS client sends: the record type `handshake` (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
+
+/// Whether the node should get requests. A component of the pipeline may fail on all nodes at once, so it does not count.
+const READY: &[u8] = b"/readyz";
+/// Whether it should get events too.
+const PIPELINE_READY: &[u8] = b"/readyz/pipeline";
+/// Whether it can serve requests, even if it is drained. Kubernetes updates and evicts pods only while the others pass.
+const SERVING: &[u8] = b"/serving";
 
 /// The state behind the endpoint.
 pub(crate) struct MetricsServer {
@@ -113,15 +120,15 @@ impl MetricsServer {
                 (None, None) => (UNAVAILABLE, "text/plain", format!("{}\n", self.starting_message())),
             },
             b"/healthz" => ("200 OK", "text/plain", "ok\n".into()),
-            b"/readyz" => match self.ready() {
-                Ok(clock) => ("200 OK", "text/plain", format!("ready\n{clock}")),
+            READY | PIPELINE_READY | SERVING => match self.ready(path) {
+                Ok(warnings) => ("200 OK", "text/plain", format!("ready\n{warnings}")),
                 Err(why) => (UNAVAILABLE, "text/plain", format!("{why}\n")),
             },
             b"/stoppable" => match self.may_stop().await {
                 Ok(()) => ("200 OK", "text/plain", "stoppable\n".into()),
                 Err(why) => (UNAVAILABLE, "text/plain", format!("{why}\n")),
             },
-            _ => ("404 Not Found", "text/plain", "try /metrics, /healthz, /readyz or /stoppable\n".into()),
+            _ => ("404 Not Found", "text/plain", "try /metrics, /healthz, /readyz, /readyz/pipeline, /serving or /stoppable\n".into()),
         };
         let challenge = if status == UNAUTHORIZED { "WWW-Authenticate: Bearer\r\n" } else { "" };
         let head = format!(
@@ -133,15 +140,11 @@ impl MetricsServer {
         stream.shutdown().await
     }
 
-    /// Returns why the node should get no traffic, or else a warning about its clock, which may be empty.
-    fn ready(&self) -> Result<String, String> {
+    /// Returns why the node should get no traffic, or else its warnings, which may be empty.
+    fn ready(&self, path: &[u8]) -> Result<String, String> {
         let (overview, pipeline) = self.node.get().ok_or_else(|| self.starting_message())?;
-        let health = overview.node.readiness().map_err(|problem| problem.to_string())?;
-        let down = pipeline.down();
-        if !down.is_empty() {
-            return Err(format!("not running in the pipeline: {}", down.join(", ")));
-        }
-        Ok(health.clock.map(|fault| fault + "\n").unwrap_or_default())
+        let health = if path == SERVING { overview.node.can_serve() } else { overview.node.readiness() };
+        warnings(path, health.map_err(|problem| problem.to_string())?.clock, &pipeline.down())
     }
 
     async fn may_stop(&self) -> Result<(), String> {
@@ -164,5 +167,28 @@ impl MetricsServer {
         metrics.resident_bytes.set(crate::cluster::load::resident_bytes().unwrap_or(0.0));
         metrics.clock_ahead_seconds.set(node.clock_ahead_ms() as f64 / 1_000.0);
         tasks::observe_disk(node, &self.data);
+    }
+}
+
+/// Returns the lines that follow `ready`, or an error if the path asks for the pipeline and components are `down`.
+fn warnings(path: &[u8], clock: Option<String>, down: &[Arc<str>]) -> Result<String, String> {
+    match (!down.is_empty()).then(|| format!("not running in the pipeline: {}", down.join(", "))) {
+        Some(fault) if path == PIPELINE_READY => Err(fault),
+        fault => Ok(clock.into_iter().chain(fault).map(|line| line + "\n").collect()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_component_keeps_only_senders_of_events_away() {
+        let (down, fault) = (["lake".into()], "not running in the pipeline: lake");
+        for path in [READY, SERVING] {
+            assert_eq!(warnings(path, None, &down), Ok(format!("{fault}\n")));
+        }
+        assert_eq!(warnings(PIPELINE_READY, None, &down), Err(fault.into()));
+        assert_eq!(warnings(PIPELINE_READY, None, &[]), Ok(String::new()));
     }
 }
