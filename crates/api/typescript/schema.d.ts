@@ -450,7 +450,7 @@ export interface paths {
         /**
          * Apply a business impact analysis
          * @description It must be complete; a refusal names the faults with their lines. Its recovery points limit the writes of tenants
-         *     that have chosen that; backups keep those of each node's configuration.
+         *     that have chosen that; the schedule of backups follows them too.
          */
         put: operations["apply_bia"];
         post?: never;
@@ -4288,7 +4288,7 @@ export interface components {
                 [key: string]: string;
             };
         };
-        /** @description The analysis in a node's configuration. */
+        /** @description The analysis that a node follows. */
         BiaInUse: {
             /** @description Whether its recovery points are those of the applied analysis. */
             agrees: boolean;

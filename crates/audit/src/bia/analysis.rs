@@ -2,6 +2,7 @@
 
 use super::entries::{Covers, DerivedMeasure, Flow, Scope, Status, Threat, Zone};
 use super::terms::{Class, Disruption, Impacts, Minimum, Target};
+use model::Tenant;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -28,6 +29,15 @@ pub struct Asset {
     /// The byte offset of its name in the file.
     #[serde(skip)]
     pub(super) offset: usize,
+}
+
+impl Asset {
+    fn covers_table_of(&self, tenant: &Tenant) -> bool {
+        let is_match = |pattern: &str, name: &str| pattern == "*" || pattern == name;
+        self.covers.tables.iter().filter_map(|pattern| pattern.get_ref().split_once('/')).any(|(owner, table)| {
+            is_match(owner, &tenant.name) && tenant.tables.iter().any(|one| is_match(table, &one.name))
+        })
+    }
 }
 
 /// An analysis that contradicts itself nowhere. One of an earlier release has only classes and assets.
@@ -61,8 +71,26 @@ impl Bia {
         asset.targets.get(&disruption).copied().unwrap_or_else(|| self.target(asset.class, disruption))
     }
 
-    /// Returns all that a node takes from an analysis: for each class, the recovery points in milliseconds from which
-    /// the schedule of backups and the target of replication follow.
+    /// Returns the strictest recovery point of these tenants' classes, in milliseconds; `None` without tenants.
+    pub fn class_rpo_ms(&self, tenants: &[&Tenant], disruption: Disruption) -> Option<u64> {
+        let is_used = |class: &Class| tenants.iter().any(|tenant| tenant.continuity_class == class.number());
+        Class::ALL.into_iter().filter(is_used).map(|class| self.target(class, disruption).rpo_ms).min()
+    }
+
+    /// Like [`Self::class_rpo_ms`], and also counts the existing assets that cover a table of these tenants.
+    pub fn strictest_rpo_ms(&self, tenants: &[&Tenant], disruption: Disruption) -> Option<u64> {
+        let mut strictest_ms = self.class_rpo_ms(tenants, disruption)?;
+        for asset in self.assets.iter().filter(|asset| asset.status == Status::Existing) {
+            let rpo_ms = self.asset_target(asset, disruption).rpo_ms;
+            if rpo_ms < strictest_ms && tenants.iter().any(|tenant| asset.covers_table_of(tenant)) {
+                strictest_ms = rpo_ms;
+            }
+        }
+        Some(strictest_ms)
+    }
+
+    /// Returns for each class the recovery points in milliseconds from which the schedule of backups and the target of
+    /// replication follow.
     pub fn recovery_points(&self) -> [[u64; 2]; Class::COUNT] {
         let used = [Disruption::LogicalCorruption, Disruption::RegionDestroyed];
         Class::ALL.map(|class| used.map(|disruption| self.target(class, disruption).rpo_ms))

@@ -45,7 +45,7 @@ pub struct BackupConfig {
     pub recipients: Vec<String>,
     /// The public key that the backup zone signs its reports with, as `holdfast backups test` prints it.
     pub zone: Option<String>,
-    /// The business impact analysis from which the schedule follows; without one, the built-in analysis.
+    /// A business impact analysis whose classes the schedule follows where they are stricter than the applied ones.
     pub continuity: Option<PathBuf>,
     /// The number of days between two full backups.
     #[serde(default = "full_every_days")]

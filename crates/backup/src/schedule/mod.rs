@@ -8,6 +8,7 @@ mod demand;
 pub mod destination;
 mod holder;
 mod inspection;
+pub mod objectives;
 pub mod part;
 mod plan;
 pub mod recipient;
@@ -22,11 +23,13 @@ pub mod write;
 
 use destination::Destination;
 use holder::Holder;
+use objectives::Objectives;
 use recordings::Recordings;
 use replica::Node;
 use replica::call::Calls;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
+use store::records::recovery_point::AnalysisCache;
 
 /// The handlers and tasks of the region's backups.
 pub struct Scheduler {
@@ -34,6 +37,7 @@ pub struct Scheduler {
     holder: Arc<Holder>,
     recordings: Arc<Recordings>,
     demand: demand::Slot,
+    analysis: AnalysisCache,
     /// Set once the node knows whether it has an archive. Until then, a full backup would lack it.
     pub events: OnceLock<Option<Events>>,
 }
@@ -42,6 +46,10 @@ impl Scheduler {
     /// Returns the destination, if the region has one and this node has started.
     pub fn destination(&self) -> Option<Arc<Destination>> {
         self.holder.to.lock().clone().filter(|_| self.events.get().is_some())
+    }
+
+    pub fn objectives(&self) -> Objectives {
+        Objectives::new(self.analysis.get(&self.node), self.destination())
     }
 
     pub fn is_configured(&self) -> bool {
@@ -55,7 +63,8 @@ impl Scheduler {
 
     pub fn new(node: Arc<Node>, to: Option<Arc<Destination>>, recordings: Arc<Recordings>) -> Self {
         let holder = Arc::new(Holder::new(Arc::clone(&node), to));
-        Self { node, holder, recordings, demand: Default::default(), events: Default::default() }
+        let analysis = AnalysisCache::new(&node);
+        Self { node, holder, recordings, analysis, demand: Default::default(), events: Default::default() }
     }
 
     /// Registers the handlers by which this node writes parts of another node's backups, and takes demands for one.

@@ -1,8 +1,9 @@
 //! The interval of a region's backups, which follows from the strictest recovery point objective (RPO) of its tenants.
 
-use audit::bia::{Bia, Class, Disruption};
-use model::TenantId;
+use super::objectives::Objectives;
+use audit::bia::{Class, Disruption};
 use model::duration::DAY_MS;
+use model::{Tenant, TenantId};
 use replica::Node;
 use std::time::Duration;
 
@@ -21,18 +22,17 @@ pub struct Plan {
 
 impl Plan {
     /// Derives the schedule from the tenants that this region may hold.
-    pub fn of(node: &Node, bia: &Bia) -> Self {
+    pub fn of(node: &Node, objectives: &Objectives) -> Self {
         let control = node.control();
-        let here = || control.tenants.values().filter(|t| t.id != TenantId::PLATFORM && t.allows(node.region.id));
-        let count = |class: Class| here().filter(|tenant| tenant.continuity_class == class.number()).count();
-        Self::for_tenants(bia, Class::ALL.map(count))
+        let here = control.tenants.values().filter(|t| t.id != TenantId::PLATFORM && t.allows(node.region.id));
+        Self::for_tenants(objectives, &here.map(|tenant| &**tenant).collect::<Vec<_>>())
     }
 
-    fn for_tenants(bia: &Bia, counts: [usize; Class::COUNT]) -> Self {
-        let point = |class| Duration::from_millis(bia.target(class, Disruption::LogicalCorruption).rpo_ms);
-        let classes: Vec<_> =
-            Class::ALL.into_iter().zip(counts).map(|(class, count)| (class, point(class), count)).collect();
-        let strictest = classes.iter().filter(|(.., count)| *count > 0).map(|(_, point, _)| *point).min();
+    fn for_tenants(objectives: &Objectives, tenants: &[&Tenant]) -> Self {
+        let point = |class| Duration::from_millis(objectives.class_rpo_ms(class, Disruption::LogicalCorruption));
+        let count = |class: Class| tenants.iter().filter(|tenant| tenant.continuity_class == class.number()).count();
+        let classes = Class::ALL.map(|class| (class, point(class), count(class))).into();
+        let strictest = objectives.rpo_ms(tenants, Disruption::LogicalCorruption).map(Duration::from_millis);
         // A change just after a backup waits for a whole interval, and the next backup takes some time too.
         let every = strictest.map_or(EVERY_MAX, |point| point / 2).clamp(EVERY_MIN, EVERY_MAX);
         Self { every, classes }
@@ -54,6 +54,12 @@ pub(super) fn keep_ms(last_ms: u64, now_ms: u64, days: impl Into<u64>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cipher::Identities;
+    use crate::schedule::destination::{CONTINUITY, Destination};
+    use audit::bia::Bia;
+    use model::cluster::Environment;
+    use std::sync::Arc;
+    use store::records::recovery_point::Analysis;
 
     #[test]
     fn a_clock_that_jumps_ahead_and_back_neither_removes_nor_stops_backups() {
@@ -64,13 +70,42 @@ mod tests {
         assert_eq!(interval_start_ms(wrong, today, today + 5), today, "and the next one after the usual time");
     }
 
+    /// Returns the interval in seconds for tenants of these classes.
+    fn every(objectives: &Objectives, classes: &[u8]) -> u64 {
+        let tenant = |class: &u8| Tenant {
+            id: TenantId::new(1),
+            name: "acme".into(),
+            allowed_regions: Vec::new(),
+            continuity_class: *class,
+            tables: Vec::new(),
+        };
+        let tenants: Vec<Tenant> = classes.iter().map(tenant).collect();
+        Plan::for_tenants(objectives, &Vec::from_iter(&tenants)).every.as_secs()
+    }
+
     #[test]
     fn the_most_urgent_tenant_decides() {
-        let bia = Bia::parse(super::super::destination::CONTINUITY).unwrap();
-        let every = |counts| Plan::for_tenants(&bia, counts).every.as_secs();
-        assert_eq!(every([0, 0, 0, 0]), 3_600);
-        assert_eq!(every([0, 0, 0, 9]), 1_800);
-        assert_eq!(every([0, 0, 1, 9]), 150);
-        assert_eq!(every([1, 0, 0, 0]), 4, "as often as makes sense");
+        let built_in = Objectives::new(None, None);
+        assert_eq!(every(&built_in, &[]), 3_600);
+        assert_eq!(every(&built_in, &[3, 3]), 1_800);
+        assert_eq!(every(&built_in, &[3, 2, 3]), 150);
+        assert_eq!(every(&built_in, &[0]), 4, "as often as makes sense");
+    }
+
+    #[test]
+    fn the_applied_analysis_decides_unless_a_named_file_is_stricter() {
+        let applied = |rpo: &str, is_binding| {
+            let bia = Bia::parse(&CONTINUITY.replace("rpo = \"1 h\"", &format!("rpo = \"{rpo}\""))).unwrap();
+            Some(Arc::new(Analysis { bia, is_binding }))
+        };
+        assert_eq!(every(&Objectives::new(applied("10 min", true), None), &[3]), 300);
+        assert_eq!(every(&Objectives::new(applied("90 min", true), None), &[3]), 2_700);
+        assert_eq!(every(&Objectives::new(applied("90 min", false), None), &[3]), 1_800, "from before the upgrade");
+
+        let (file, key) = (concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/bia.toml"), Identities::generate().1);
+        let config = toml::from_str(&format!("to = 'none'\nrecipients = ['{key}']\ncontinuity = '{file}'")).unwrap();
+        let to = Arc::new(Destination::new(&config, "eu", Environment::Development, "data".as_ref()).unwrap());
+        assert_eq!(every(&Objectives::new(applied("10 min", true), Some(Arc::clone(&to))), &[3]), 300);
+        assert_eq!(every(&Objectives::new(applied("90 min", true), Some(to)), &[3]), 1_800);
     }
 }

@@ -37,10 +37,11 @@ impl Scheduler {
     pub fn backups_view(&self) -> ApiResult<Backups> {
         let (region, signer) = (self.node.region.name.clone(), self.node.audit_key.verifying_key().to_base64());
         let Some(to) = self.destination() else { return Ok(Backups { region, signer, ..Backups::default() }) };
-        let (plan, config, lock) = (Plan::of(&self.node, &to.bia), &to.config, upkeep::lock(&self.node));
+        let objectives = self.objectives();
+        let (plan, config, lock) = (Plan::of(&self.node, &objectives), &to.config, upkeep::lock(&self.node));
         let class = |(class, point, tenants): &(audit::bia::Class, Duration, usize)| BackupClass {
             class: class.number(),
-            name: to.bia.class_name(*class).to_owned(),
+            name: objectives.class_name(*class).to_owned(),
             recovery_point_seconds: point.as_secs(),
             tenants: *tenants,
         };

@@ -156,7 +156,7 @@ impl BackupTask {
 
     /// Makes a backup if one is due, and records its outcome.
     async fn tick(&self, node: &Arc<Node>, progress: &mut Progress, beside: &Companions<'_>) {
-        let (plan, now_ms) = (Plan::of(node, &self.to.bia), node.world.clock.wall_ms());
+        let (plan, now_ms) = (Plan::of(node, &self.topic.objectives()), node.world.clock.wall_ms());
         let every_ms = plan.every.as_millis() as u64;
         node.metrics.backup_seconds.with_label_values(&["interval"]).set(plan.every.as_secs_f64());
         if now_ms.abs_diff(progress.recipient_checked_ms) >= RECIPIENT_EVERY_MS {

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 /// The analysis that comes with the program.
 const SHIPPED: &str = backup::schedule::destination::CONTINUITY;
+const LIMITS: &str = "A tenant that enforces its recovery point now has the strictest of its class and its assets.";
 
 #[derive(Subcommand)]
 #[command(after_help = "Examples:\n  \
@@ -79,7 +80,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let text = read(&file)?;
             complete(&file, &text)?;
             let applied = remote.connect().await?.put("/v1/bia", &NewBia { text }).await?;
-            remote.print(&applied, |view: BiaView| state(&view))?;
+            remote.print(&applied, |view: BiaView| format!("{}\n{LIMITS}", state(&view)))?;
         }
         Command::Show { toml } => {
             let response = get(&remote.connect().await?, "/v1/bia").await?;
@@ -184,14 +185,14 @@ fn state(view: &BiaView) -> String {
         let points = match (&one.sha256, one.agrees) {
             (None, _) => "not reported yet",
             (_, true) => "as applied",
-            (_, false) => "DIFFER: name the applied file in backup.continuity",
+            (_, false) => "DIFFER: remove backup.continuity, and apply the analysis again",
         };
         cells![one.node, one.sha256, points]
     };
     let head = show::lines([
         format!("SHA-256 {}, applied at {} by {}.", view.sha256, time(view.applied_ms), view.applied_by),
         plan,
-        "Backups and the target of replication follow the analysis in each node's configuration:".to_owned(),
+        "Backups and the target of replication follow these analyses:".to_owned(),
     ]);
     format!("{head}\n{}", show::table(["node", "analysis", "recovery points"], view.nodes.iter().map(row)))
 }

@@ -1,10 +1,12 @@
 //! Compares the applied analysis with this cluster: its nodes, tables and listeners, and the recovery points in use.
 
-use super::stored::{self, NodeReport};
+use super::stored::{self, Applied, NodeReport};
 use crate::types::BiaInUse;
 use api::ApiResult;
 use audit::bia::{Bia, Difference, Inventory, Subject};
+use machine::control::platform::CONTINUITY;
 use replica::Node;
+use store::records::recovery_point::ANALYSIS;
 
 const SILENT: &str = "has not reported its listeners; a node that runs does so within a minute";
 
@@ -37,10 +39,17 @@ pub(super) fn is_silence(difference: &Difference) -> bool {
 
 /// Returns the analysis that drives each node's backups and target of replication.
 pub(super) fn in_use(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<BiaInUse>> {
-    let view = |(node, report): (String, Option<NodeReport>)| BiaInUse {
-        node,
-        agrees: report.as_ref().is_some_and(|report| report.recovery_points == bia.recovery_points()),
-        sha256: report.map(|report| report.sha256),
+    let is_binding = node.json_record::<Applied>(CONTINUITY, ANALYSIS)?.is_some_and(|(_, applied)| applied.is_binding);
+    let points = bia.recovery_points();
+    let follows = |report: &NodeReport| {
+        let mut pairs = report.recovery_points.as_flattened().iter().zip(points.as_flattened());
+        let is_stricter = pairs.any(|(own_ms, applied_ms)| own_ms < applied_ms);
+        is_binding && report.is_named.is_some_and(|is_named| !(is_named && is_stricter))
+    };
+    let view = |(node, report): (String, Option<NodeReport>)| match report {
+        Some(report) if follows(&report) => BiaInUse { node, agrees: true, sha256: Some(bia.sha256().to_owned()) },
+        Some(report) => BiaInUse { node, agrees: report.recovery_points == points, sha256: Some(report.sha256) },
+        None => BiaInUse { node, agrees: false, sha256: None },
     };
     Ok(stored::reports(node, now_ms)?.into_iter().map(view).collect())
 }

@@ -56,7 +56,7 @@ pub(crate) const ALL: &[Condition] = &[
     Condition {
         name: "bia-in-use",
         holds: "The backups and the replication of every node follow the recovery points of the analysis.",
-        next: "Name the applied file in backup.continuity of each node, and restart it; see `holdfast bia show`.",
+        next: "Remove backup.continuity from the settings, and apply the analysis again; see `holdfast bia show`.",
         test: Test::Cluster(|facts| analysed(facts, in_use)),
     },
     Condition {

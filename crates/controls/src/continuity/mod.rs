@@ -1,8 +1,8 @@
 //! Continuity: the cluster's business impact analysis, its comparison with what runs, the plan, and the drills.
 //!
 //! The rules of an analysis are in `audit::bia`. The applied one limits the writes of tenants that have chosen that
-//! (`store::records::recovery_point`). For backups, a node takes the recovery points from its own configuration, and
-//! reports them here.
+//! (`store::records::recovery_point`). Backups follow it too (`backup::schedule::objectives`), and each node reports
+//! here what its configuration adds.
 
 mod comparison;
 pub(crate) mod conditions;
@@ -13,7 +13,7 @@ mod stored;
 mod tenant;
 
 pub use drill::parse_drill_report;
-pub(crate) use stored::has_node;
+pub(crate) use stored::{has_node, limit_and_target_ms};
 pub use stored::{analysis, check_entry, is_wanted, lint, publish};
 
 use replica::Node;

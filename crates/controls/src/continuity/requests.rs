@@ -36,7 +36,7 @@ impl Continuity {
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, "bia").await?;
         require_upgraded(node)?;
         let by = who.session.account().login.as_str().to_owned();
-        let applied = Applied { text: request.text, at_ms: node.world.clock.wall_ms(), by };
+        let applied = Applied { text: request.text, at_ms: node.world.clock.wall_ms(), by, is_binding: true };
         let bia = node.audit_refusal(who, audit::Action::BiaApply, "bia".into(), checked(&applied)).await?;
         let resource = Some(format!("bia/{}", bia.sha256()));
         let draft = AuditDraft { resource, ..node.draft(who, audit::Action::BiaApply) };

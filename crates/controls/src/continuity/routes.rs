@@ -24,7 +24,7 @@ pub fn router() -> OpenApiRouter<Arc<Continuity>> {
 /// Apply a business impact analysis
 ///
 /// It must be complete; a refusal names the faults with their lines. Its recovery points limit the writes of tenants
-/// that have chosen that; backups keep those of each node's configuration.
+/// that have chosen that; the schedule of backups follows them too.
 #[utoipa::path(put, path = "/v1/bia", tag = "controls", request_body = NewBia,
     responses((status = 200, body = BiaView)))]
 async fn apply_bia(topic: State<Continuity>, who: Who, _: NoQuery, request: Json<NewBia>) -> ApiResult<Response> {

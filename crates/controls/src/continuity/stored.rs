@@ -5,19 +5,20 @@ use crate::condition::established_nodes;
 use crate::types::DrillReport;
 use api::ApiResult;
 use api::problem::Problem;
-use audit::bia::{Bia, BiaError, Class, Listener};
+use audit::bia::{Bia, BiaError, Class, Disruption, Listener};
+use backup::schedule::objectives::Objectives;
 use machine::command::Condition;
 use machine::control::platform::CONTINUITY;
 use machine::draft::AuditDraft;
-use model::TenantId;
 use model::duration::DAY_MS;
 use model::register::{Content, items, kind, safeguard};
+use model::{Tenant, TenantId};
 use replica::Node;
 use replica::audit_log::record::draft;
 use replica::observation::REFRESH_MS;
 use replica::problems::internal;
 use serde::{Deserialize, Serialize};
-use store::records::recovery_point::ANALYSIS;
+use store::records::recovery_point::{ANALYSIS, Analysis};
 
 pub(super) const DRILLS: &str = "drills/";
 /// The age from which a node's report no longer counts.
@@ -28,6 +29,9 @@ pub(super) struct Applied {
     pub text: String,
     pub at_ms: u64,
     pub by: String,
+    /// See [`Analysis::is_binding`].
+    #[serde(default)]
+    pub is_binding: bool,
 }
 
 /// The facts that only a node itself knows.
@@ -37,6 +41,9 @@ pub(super) struct NodeReport {
     /// The SHA-256 of the analysis in its configuration.
     pub sha256: String,
     pub recovery_points: [[u64; 2]; Class::COUNT],
+    /// Whether its configuration names that analysis; `None` from an earlier release, which follows no applied one.
+    #[serde(default)]
+    pub is_named: Option<bool>,
     /// See [`backup::rehearsal::machine`].
     #[serde(default)]
     pub machine: Option<String>,
@@ -121,10 +128,11 @@ pub fn is_wanted(node: &Node) -> bool {
 }
 
 /// Stores this node's listeners and the analysis of its configuration, unless the same were stored a short time ago.
-pub async fn publish(node: &Node, listeners: Vec<Listener>, bia: &Bia) -> ApiResult<()> {
+pub async fn publish(node: &Node, listeners: Vec<Listener>, objectives: &Objectives) -> ApiResult<()> {
+    let (bia, is_named) = (objectives.configured(), Some(objectives.is_named()));
     let (name, at_ms) = (&node.local.name, node.world.clock.wall_ms());
     let (sha256, recovery_points) = (bia.sha256().to_owned(), bia.recovery_points());
-    let report = NodeReport { listeners, sha256, recovery_points, machine: backup::rehearsal::machine(), at_ms };
+    let report = NodeReport { listeners, sha256, recovery_points, is_named, machine: backup::rehearsal::machine(), at_ms };
     let recent = report_of(node, name)?.filter(|known| at_ms.abs_diff(known.at_ms) < REFRESH_MS);
     if recent.is_some_and(|known| NodeReport { at_ms, ..known } == report) {
         return Ok(());
@@ -144,6 +152,14 @@ pub(crate) fn has_node(node: &Node, machine: &str) -> bool {
 /// Returns the applied analysis.
 pub fn analysis(node: &Node) -> Option<Bia> {
     Some(applied(node).ok()??.1)
+}
+
+/// Returns the enforced limit of a tenant that has chosen one, and the strictest target of its class and assets, in
+/// milliseconds.
+pub(crate) fn limit_and_target_ms(node: &Node, tenant: &Tenant) -> Option<(u64, u64)> {
+    let (applied, bia) = applied(node).ok()??;
+    let target_ms = bia.strictest_rpo_ms(&[tenant], Disruption::RegionDestroyed)?;
+    Some((Analysis { bia, is_binding: applied.is_binding }.limit_ms(tenant), target_ms))
 }
 
 fn report_of(node: &Node, name: &str) -> ApiResult<Option<NodeReport>> {

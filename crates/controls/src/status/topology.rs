@@ -47,8 +47,10 @@ pub(crate) const ALL: &[Condition] = &[
     },
     Condition {
         name: "recovery-point",
-        holds: "A tenant that has chosen to enforce its recovery point has two regions that serve.",
-        next: "Give the tenant another region with `holdfast tenants move`: until then its writes are refused.",
+        holds: "A tenant that has chosen to enforce its recovery point has two regions that serve, and a limit that \
+                meets the targets of its assets.",
+        next: "Give the tenant another region with `holdfast tenants move`: until then its writes are refused. If the \
+               limit is too high, run `holdfast bia apply FILE` again.",
         test: Test::Tenant(recovery_point),
     },
 ];
@@ -128,10 +130,14 @@ fn recovery_point(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let Some(choice) = facts.control.safeguard(tenant.id, safeguard::RECOVERY_POINT) else {
         return Finding::passed("not chosen: writes go on however far the other regions lag");
     };
-    match tenant.allowed_regions.iter().filter(|region| facts.control.topology.is_serving(**region)).count() {
-        0 | 1 => Finding::failed("no second region serves, so writes are refused"),
-        _ => Finding::passed(format!("enforced, in the mode `{}`", choice.field("mode"))),
+    if tenant.allowed_regions.iter().filter(|region| facts.control.topology.is_serving(**region)).count() < 2 {
+        return Finding::failed("no second region serves, so writes are refused");
     }
+    let (limit_ms, target_ms) = crate::continuity::limit_and_target_ms(facts.node, tenant).unwrap_or_default();
+    if limit_ms > target_ms {
+        return Finding::failed(format!("the limit is {limit_ms} ms, but an asset may lose only {target_ms} ms"));
+    }
+    Finding::passed(format!("enforced, in the mode `{}`, with a limit of {limit_ms} ms", choice.field("mode")))
 }
 
 #[cfg(test)]

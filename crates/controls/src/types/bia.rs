@@ -32,7 +32,7 @@ pub struct BiaView {
     pub nodes: Vec<BiaInUse>,
 }
 
-/// The analysis in a node's configuration.
+/// The analysis that a node follows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BiaInUse {
     /// The name of the node.

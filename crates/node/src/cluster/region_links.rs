@@ -5,16 +5,12 @@ use super::reading::Reading;
 use super::recordings::Backlogs;
 use super::report::Probe;
 use crate::types::RegionLink;
-use audit::bia::{Bia, Class, Disruption};
-use backup::schedule::destination::CONTINUITY;
+use audit::bia::Disruption;
 use model::cluster::Region;
 use model::{NodeId, TenantId};
 use replication::inbox::State;
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
 use store::replication::links::link_state;
-
-static BUILT_IN: LazyLock<Bia> = LazyLock::new(|| Bia::parse(CONTINUITY).expect("the built-in analysis is tested"));
 
 impl Overview {
     /// Returns a link for each direction between two regions.
@@ -46,13 +42,11 @@ impl Overview {
 
     /// Returns the strictest recovery point objective for the loss of a region, among the tenants of both regions.
     fn recovery_point_ms(&self, from: &Region, to: &Region) -> Option<u64> {
-        let destination = self.backups.destination();
-        let bia = destination.as_ref().map_or(&*BUILT_IN, |destination| &destination.bia);
         let control = self.node.control();
         let tenants = control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM);
         let shared = tenants.filter(|tenant| tenant.allows(from.id) && tenant.allows(to.id));
-        let classes = shared.filter_map(|tenant| Class::new(tenant.continuity_class));
-        classes.map(|class| bia.target(class, Disruption::RegionDestroyed).rpo_ms).min()
+        let shared: Vec<_> = shared.map(|tenant| &**tenant).collect();
+        self.backups.objectives().rpo_ms(&shared, Disruption::RegionDestroyed)
     }
 }
 

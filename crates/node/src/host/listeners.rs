@@ -3,8 +3,7 @@
 //! The sockets are read from the kernel, so a port that a library has opened is found too.
 
 use crate::config::Sockets;
-use audit::bia::{Bia, Listener, Port, Protocol};
-use backup::schedule::destination::CONTINUITY;
+use audit::bia::{Listener, Port, Protocol};
 use controls::continuity;
 use model::TenantId;
 use pipeline::resource::Resource;
@@ -68,7 +67,7 @@ fn configured(sockets: Sockets, topology: &Topology) -> Vec<Configured> {
     all
 }
 
-/// Stores the observation `listeners`, and publishes the listeners with the analysis that this node's backups follow.
+/// Stores the observation `listeners`, and publishes the listeners with the analysis of this node's configuration.
 /// Runs until the node stops.
 pub(crate) async fn run(
     node: Arc<Node>,
@@ -76,20 +75,18 @@ pub(crate) async fn run(
     topologies: watch::Receiver<Topology>,
     backups: Arc<backup::schedule::Scheduler>,
 ) {
-    let built_in = || Bia::parse(CONTINUITY).expect("the built-in analysis is tested");
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         if !continuity::is_wanted(&node) {
             continue;
         }
-        let bia = backups.destination().map_or_else(built_in, |destination| destination.bia.clone());
         let real = tokio::task::spawn_blocking(listening).await.unwrap_or_else(|error| Err(io::Error::other(error)));
         let configured = configured(sockets, &topologies.borrow());
         let is_strict = node.control().is_strict(TenantId::PLATFORM);
         let finding = match real {
             Ok(real) => {
                 // The next round repeats a write that has failed.
-                let _ = continuity::publish(&node, named(&configured, &real), &bia).await;
+                let _ = continuity::publish(&node, named(&configured, &real), &backups.objectives()).await;
                 compare(&configured, &real, is_strict)
             }
             Err(error) => Err(format!("the sockets cannot be read from /proc/self: {error}")),

@@ -73,7 +73,7 @@ impl Bolt {
     }
 
     async fn apply(&self, text: &str) {
-        let applied = json!({"text": text, "at_ms": 0, "by": "ada"});
+        let applied = json!({"text": text, "at_ms": 0, "by": "ada", "is_binding": true});
         let first = self.machines.node(1);
         first.keep_json(CONTINUITY, ANALYSIS.into(), Condition::Nothing, &applied, draft()).await.unwrap();
         until("the analysis has replicated", async || {
@@ -171,5 +171,15 @@ async fn a_write_waits_for_a_bounded_time_and_a_new_analysis_changes_the_limit()
     bolt.cut();
     assert_eq!(bolt.write(1, Durability::Region).await, Ok(Durable::Locally));
     assert_eq!(bolt.write(1, Durability::Region).await.unwrap_err().kind(), "rpo-guard");
+    bolt.machines.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_asset_with_a_stricter_target_sets_the_limit() {
+    let bolt = Bolt::start("refuse").await;
+    // Unlike its class, the asset `audit` may lose nothing.
+    bolt.apply(&BIA.replace("name = \"audit\"\n", "name = \"audit\"\ncovers.tables = [\"bolt/people\"]\n")).await;
+    bolt.cut();
+    assert_eq!(bolt.write(1, Durability::Region).await, Ok(Durable::Locally));
     bolt.machines.stop().await;
 }

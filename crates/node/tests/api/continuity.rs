@@ -2,10 +2,14 @@
 
 use crate::fixture::{Client, until};
 use crate::globex::{accepted, assert_refused};
-use audit::bia::{Bia, Listener};
+use audit::bia::{Disruption, Listener};
+use machine::command::Condition;
+use machine::control::platform::CONTINUITY;
+use machine::draft::AuditDraft;
 use model::{NodeId, RegionId};
 use serde_json::{Value, json};
 use std::time::Duration;
+use store::records::recovery_point::ANALYSIS;
 use transport::{Link as _, LinkError, MemoryNetwork, Peer, Service};
 
 const BIA: &str = include_str!("../../../../cluster/bia.toml");
@@ -15,12 +19,17 @@ async fn apply(client: &Client, text: &str) -> crate::fixture::Answer {
     client.json("PUT", "/v1/bia", &[], json!({"text": text})).await
 }
 
+async fn apply_before_upgrade(client: &Client, text: &str) {
+    let (applied, draft) = (json!({"text": text, "at_ms": 0, "by": "ada"}), AuditDraft::new(audit::Action::BiaApply));
+    client.node.keep_json(CONTINUITY, ANALYSIS.into(), Condition::Nothing, &applied, draft).await.unwrap();
+}
+
 /// Publishes what a node on a real machine would.
-async fn publish(client: &Client, bia: &str) {
+async fn publish(client: &Client) {
     let listener =
         |(service, port): (&str, &str)| Listener { service: service.into(), port: port.to_owned().try_into().unwrap() };
     let listeners = [("link", "udp/1"), ("api", "tcp/2"), ("metrics", "tcp/3"), ("s3", "tcp/4")].map(listener).to_vec();
-    controls::continuity::publish(&client.node, listeners, &Bia::parse(bia).unwrap()).await.unwrap();
+    controls::continuity::publish(&client.node, listeners, &client.topics.backups.objectives()).await.unwrap();
 }
 
 async fn differences(client: &Client) -> Vec<String> {
@@ -49,15 +58,44 @@ async fn a_silent_node_a_new_table_and_other_recovery_points_are_noticed() {
     let carol = Client::start("carol").await;
     accepted(&apply(&carol, BIA).await);
     assert_eq!(differences(&carol).await, ["eu-1"]);
-    publish(&carol, BIA).await;
+    publish(&carol).await;
     assert_eq!(differences(&carol).await, [""; 0]);
     carol.of("alice").create_table("leads").await;
     assert_eq!(differences(&carol).await, ["acme/leads"]);
 
     let reworded = accepted(&apply(&carol, &BIA.replace("head of finance", "treasurer")).await);
     assert_eq!(reworded["nodes"][0]["agrees"], true);
-    let stricter = accepted(&apply(&carol, &BIA.replace("rpo = \"1 h\"", "rpo = \"30 min\"")).await);
-    assert_eq!(stricter["nodes"][0]["agrees"], false);
+    let stricter = BIA.replace("rpo = \"1 h\"", "rpo = \"30 min\"");
+    apply_before_upgrade(&carol, &stricter).await;
+    assert_eq!(accepted(&carol.get("/v1/bia").await)["nodes"][0]["agrees"], false);
+    assert_eq!(accepted(&apply(&carol, &stricter).await)["nodes"][0]["agrees"], true);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_strictest_asset_of_a_tenant_sets_its_recovery_points_once_this_version_applies_it() {
+    let [alice, _us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
+    let carol = alice.of("carol");
+    let choice = json!({"title": "RPO", "fields": {"mode": "wait"}});
+    let finding = async || {
+        let all = accepted(&alice.get("/v1/controls").await);
+        let checks = all["measures"].as_array().unwrap().iter().flat_map(|one| one["checks"].as_array().unwrap());
+        checks.filter(|check| check["name"] == "recovery-point").map(Value::to_string).collect::<String>()
+    };
+    let backups_ms = || {
+        let acme = carol.node.control().tenant("acme").cloned().unwrap();
+        carol.topics.backups.objectives().rpo_ms(&[&acme], Disruption::LogicalCorruption)
+    };
+    apply_before_upgrade(&carol, BIA).await;
+    alice.create_table("routing").await;
+    accepted(&alice.json("PUT", "/v1/registers/safeguard/recovery-point", &[], choice).await);
+    assert!(finding().await.contains("is 300000 ms, but an asset may lose only 1000 ms"), "{}", finding().await);
+    assert_eq!(backups_ms(), Some(3_600_000));
+
+    accepted(&apply(&carol, BIA).await);
+    assert!(finding().await.contains("with a limit of 1000 ms"), "{}", finding().await);
+    assert_eq!(backups_ms(), Some(1_000));
+    accepted(&apply(&carol, &BIA.replace("*/routing", "globex/routing")).await);
+    assert_eq!(backups_ms(), Some(3_600_000), "the asset is another tenant's");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,13 +1,14 @@
-//! The state with which a node enforces recovery points: the limit of each class, and the changes passed over.
+//! The state with which a node follows recovery points: the applied analysis, and the changes passed over.
 
-use audit::bia::{Bia, Class, Disruption};
+use audit::bia::{Bia, Disruption};
 use machine::control::platform::CONTINUITY;
-use model::TenantId;
+use model::{Tenant, TenantId};
 use parking_lot::Mutex;
 use replica::Node;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The key of the applied business impact analysis in the platform's table of continuity.
@@ -15,43 +16,74 @@ pub const ANALYSIS: &str = "analysis";
 
 /// The state of the enforcement on one node.
 pub(super) struct RecoveryPoints {
-    pub analysis: Mutex<Analysis>,
+    pub analysis: AnalysisCache,
     /// By tenant: the changes after `start` and up to `end` are all of other tenants of its partition.
     pub skipped: Mutex<BTreeMap<TenantId, Range<u64>>>,
 }
 
-pub(super) struct Analysis {
-    changes: watch::Receiver<()>,
-    text: String,
-    /// The RPO of each class. It is 0 until an analysis has reached this region.
-    pub limits_ms: [u64; Class::COUNT],
+/// The applied analysis.
+pub struct Analysis {
+    pub bia: Bia,
+    /// Whether its assets limit writes, and backups follow it. One that an earlier release has applied does neither, so
+    /// that an upgrade stops no writes and makes no backups rarer.
+    pub is_binding: bool,
 }
 
-#[derive(Deserialize)]
+/// The applied analysis, which is parsed only when it changes.
+pub struct AnalysisCache(Mutex<Known>);
+
+struct Known {
+    changes: watch::Receiver<()>,
+    stored: Option<Applied>,
+    parsed: Option<Arc<Analysis>>,
+}
+
+#[derive(PartialEq, Deserialize)]
 struct Applied {
     text: String,
+    #[serde(default)]
+    is_binding: bool,
 }
 
 impl RecoveryPoints {
     pub(super) fn new(node: &Node) -> Self {
-        let mut changes = node.home().machine.platform_changes();
-        changes.mark_changed();
-        let analysis = Analysis { changes, text: String::new(), limits_ms: [0; Class::COUNT] };
-        Self { analysis: Mutex::new(analysis), skipped: Mutex::default() }
+        Self { analysis: AnalysisCache::new(node), skipped: Mutex::default() }
     }
 }
 
 impl Analysis {
-    pub(super) fn refresh(&mut self, node: &Node) {
-        if !self.changes.borrow_and_update().has_changed() {
-            return;
+    /// Returns the limit of a tenant that enforces its recovery point, in milliseconds.
+    pub fn limit_ms(&self, tenant: &Tenant) -> u64 {
+        let rpo_ms = if self.is_binding { Bia::strictest_rpo_ms } else { Bia::class_rpo_ms };
+        rpo_ms(&self.bia, &[tenant], Disruption::RegionDestroyed).unwrap_or(0)
+    }
+}
+
+impl AnalysisCache {
+    pub fn new(node: &Node) -> Self {
+        let mut changes = node.home().machine.platform_changes();
+        changes.mark_changed();
+        Self(Mutex::new(Known { changes, stored: None, parsed: None }))
+    }
+
+    /// Returns `None` until an analysis that can be read has reached this region.
+    pub fn get(&self, node: &Node) -> Option<Arc<Analysis>> {
+        let mut known = self.0.lock();
+        if known.changes.borrow_and_update().has_changed() {
+            known.refresh(node);
         }
+        known.parsed.clone()
+    }
+}
+
+impl Known {
+    fn refresh(&mut self, node: &Node) {
         match node.json_record::<Applied>(CONTINUITY, ANALYSIS) {
-            Ok(Some((_, Applied { text }))) if text != self.text => {
-                let bia = Bia::parse(&text).inspect_err(|error| tracing::error!(%error, "the analysis cannot be read"));
-                let limit = |class| bia.as_ref().map_or(0, |bia| bia.target(class, Disruption::RegionDestroyed).rpo_ms);
-                self.limits_ms = Class::ALL.map(limit);
-                self.text = text;
+            Ok(Some((_, applied))) if self.stored.as_ref() != Some(&applied) => {
+                let bia = Bia::parse(&applied.text);
+                let bia = bia.inspect_err(|error| tracing::error!(%error, "the analysis cannot be read"));
+                self.parsed = bia.ok().map(|bia| Arc::new(Analysis { bia, is_binding: applied.is_binding }));
+                self.stored = Some(applied);
             }
             Ok(_) => {}
             Err(_) => self.changes.mark_changed(),

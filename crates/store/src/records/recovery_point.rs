@@ -4,7 +4,7 @@
 //! durable. A write is checked before its proposal, so that a refusal has done nothing, and again before its response,
 //! because this node's state may have been stale and the commit slow. Both checks read only this region's state.
 
-pub use super::recovery_limits::ANALYSIS;
+pub use super::recovery_limits::{ANALYSIS, Analysis, AnalysisCache};
 
 use super::Records;
 use crate::types::Durable;
@@ -46,9 +46,7 @@ impl Records {
     pub(super) fn guard(&self, tenant: &Tenant) -> Option<Guard> {
         let control = self.node.control();
         let should_wait = control.safeguard(tenant.id, safeguard::RECOVERY_POINT)?.field("mode") == "wait";
-        let mut analysis = self.recovery_points.analysis.lock();
-        analysis.refresh(&self.node);
-        let limit_ms = analysis.limits_ms.get(usize::from(tenant.continuity_class)).copied().unwrap_or(0);
+        let limit_ms = self.recovery_points.analysis.get(&self.node).map_or(0, |analysis| analysis.limit_ms(tenant));
         Some(Guard { limit_ms, should_wait })
     }
 

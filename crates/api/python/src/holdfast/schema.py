@@ -645,7 +645,7 @@ class BiaFirewalls(TypedDict):
 
 
 class BiaInUse(TypedDict):
-    """The analysis in a node's configuration."""
+    """The analysis that a node follows."""
 
     agrees: bool
     """Whether its recovery points are those of the applied analysis."""

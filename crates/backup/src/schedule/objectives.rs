@@ -1,0 +1,58 @@
+//! The recovery point objectives (RPO) that backups and the target of replication follow.
+//!
+//! The applied analysis replaces the built-in one. A file in `backup.continuity` still counts where it is stricter,
+//! because change control covers that setting, whereas one administrator applies an analysis.
+
+use super::destination::{CONTINUITY, Destination};
+use audit::bia::{Bia, Class, Disruption};
+use model::Tenant;
+use std::sync::{Arc, LazyLock};
+use store::records::recovery_point::Analysis;
+
+static BUILT_IN: LazyLock<Bia> = LazyLock::new(|| Bia::parse(CONTINUITY).expect("a test reads this analysis"));
+
+/// The analyses of a node at one time.
+pub struct Objectives {
+    applied: Option<Arc<Analysis>>,
+    to: Option<Arc<Destination>>,
+}
+
+impl Objectives {
+    pub(super) fn new(applied: Option<Arc<Analysis>>, to: Option<Arc<Destination>>) -> Self {
+        Self { applied: applied.filter(|applied| applied.is_binding), to }
+    }
+
+    /// Returns the analysis that the configuration names, or else the built-in one.
+    pub fn configured(&self) -> &Bia {
+        self.to.as_ref().map_or_else(|| &*BUILT_IN, |to| &to.bia)
+    }
+
+    /// Returns whether the configuration names an analysis.
+    pub fn is_named(&self) -> bool {
+        self.to.as_ref().is_some_and(|to| to.config.continuity.is_some())
+    }
+
+    /// Returns the strictest RPO of these tenants in milliseconds; `None` without tenants.
+    pub fn rpo_ms(&self, tenants: &[&Tenant], disruption: Disruption) -> Option<u64> {
+        let applied = self.applied().and_then(|bia| bia.strictest_rpo_ms(tenants, disruption));
+        applied.into_iter().chain(self.own().and_then(|bia| bia.class_rpo_ms(tenants, disruption))).min()
+    }
+
+    pub(super) fn class_rpo_ms(&self, class: Class, disruption: Disruption) -> u64 {
+        let all = self.applied().into_iter().chain(self.own());
+        all.map(|bia| bia.target(class, disruption).rpo_ms).min().expect("one of the analyses counts")
+    }
+
+    pub(super) fn class_name(&self, class: Class) -> &str {
+        self.applied().unwrap_or_else(|| self.configured()).class_name(class)
+    }
+
+    fn applied(&self) -> Option<&Bia> {
+        self.applied.as_ref().map(|applied| &applied.bia)
+    }
+
+    /// Returns the configured analysis, unless the applied one replaces it.
+    fn own(&self) -> Option<&Bia> {
+        (self.applied.is_none() || self.is_named()).then(|| self.configured())
+    }
+}
