@@ -117,6 +117,8 @@ pub mod since {
 
     /// The position in a stream of events has a time, and is purged once the stream has been silent for long.
     pub const PURGED_POSITIONS: Edition = Fifth;
+    /// The audit log entry of a role names its proposal, or the set-up while there is no data.
+    pub const EXPLAINED_ROLES: Edition = Fifth;
 }
 
 impl Edition {

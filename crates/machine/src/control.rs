@@ -155,7 +155,8 @@ impl ControlMachine {
             true => admission::admit(control, view, &mut command, hlc.wall_ms()),
             false => admission::admit_before_upgrade(&command),
         };
-        let consequences = Consequences::of(control, edition, &command);
+        let proposal = admitted.as_ref().ok().and_then(Admitted::proposal);
+        let consequences = Consequences::of(control, edition, &command, proposal);
         let attested = consequence::attestations_before(control, &command);
         let mut more = Vec::new();
         let ((outcome, mut draft), admitted) = match admitted {

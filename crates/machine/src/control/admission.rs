@@ -35,6 +35,11 @@ pub(super) struct Admitted {
 type Refusal = Box<(ControlOutcome, AuditDraft)>;
 
 impl Admitted {
+    /// Returns the number of the proposal whose approval it uses.
+    pub fn proposal(&self) -> Option<u64> {
+        self.approval.as_ref().map(|approval| approval.id)
+    }
+
     /// Uses the approval up, and returns the entries to record after the command's own.
     pub fn finish(self, control: &mut Control, view: &mut View) -> Vec<AuditDraft> {
         if let Some(approval) = self.approval {

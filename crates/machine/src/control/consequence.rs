@@ -26,19 +26,19 @@ pub(super) struct Consequences {
 }
 
 impl Consequences {
-    /// Finds the consequences of a command, if it stores an account.
-    pub fn of(control: &Control, edition: Edition, command: &ControlCommand) -> Option<Self> {
+    /// Finds the consequences of a command, if it stores an account. `proposal` is the one that approves it.
+    pub fn of(control: &Control, edition: Edition, command: &ControlCommand, proposal: Option<u64>) -> Option<Self> {
         match command {
             ControlCommand::CreateUser { account, draft } => {
                 // The id of a new account is ignored, and 0 is that of none.
                 let account = Account { id: super::user::FALLBACK, ..account.clone() };
-                Some(Self::of_account(control, edition, (&account, None), draft))
+                Some(Self::of_account(control, edition, (&account, None), draft, proposal))
             }
             ControlCommand::UpdateUser { account, draft } => {
-                Some(Self::of_account(control, edition, (account, None), draft))
+                Some(Self::of_account(control, edition, (account, None), draft, proposal))
             }
             ControlCommand::KeepUser { account, profile, draft } => {
-                Some(Self::of_account(control, edition, (account, Some(profile)), draft))
+                Some(Self::of_account(control, edition, (account, Some(profile)), draft, proposal))
             }
             _ => None,
         }
@@ -50,16 +50,13 @@ impl Consequences {
         edition: Edition,
         (account, next): (&Account, Option<&Profile>),
         cause: &AuditDraft,
+        proposal: Option<u64>,
     ) -> Self {
         let old = control.users.get(&account.id).map(Arc::as_ref);
         let mut drafts = grant::drafts(old, account, cause);
-        // The first administrators of an empty tenant are part of its set-up, and no privilege outside a change.
-        let is_empty = || account.tenant != TenantId::PLATFORM && control.all_tables(account.tenant).next().is_none();
-        if control.binds(account.tenant, model::register::safeguard::GRANTS)
-            && is_empty()
-            && !control.is_set_up(account.tenant)
-        {
-            drafts.iter_mut().for_each(|draft| draft.resource = Some(format!("changes/setup/users/{}", account.login)));
+        if let Some(change) = implied_change(control, edition, (old, account), cause, proposal) {
+            let resource = Some(format!("changes/{change}/users/{}", account.login));
+            drafts.iter_mut().for_each(|draft| draft.resource.clone_from(&resource));
         }
         let mut found = Self { cause: cause.clone(), drafts, exposed: Vec::new(), is_bound: false };
         if edition < since::STRICT_MODE {
@@ -117,6 +114,32 @@ impl Consequences {
         }
         self.drafts
     }
+}
+
+/// Returns the change to which an account's roles belong although its request names none: the set-up, in which the first
+/// two administrators are appointed before there is data, or an approved proposal. Detection alerts on all others.
+fn implied_change(
+    control: &Control,
+    edition: Edition,
+    (old, account): (Option<&Account>, &Account),
+    cause: &AuditDraft,
+    proposal: Option<u64>,
+) -> Option<String> {
+    let tenant = account.tenant;
+    let is_early = control.binds(tenant, model::register::safeguard::GRANTS) && !control.is_set_up(tenant);
+    if is_early && tenant != TenantId::PLATFORM && control.all_tables(tenant).next().is_none() {
+        return Some("setup".into());
+    }
+    if edition < since::EXPLAINED_ROLES || cause.resource.as_ref().is_some_and(|named| named.starts_with("changes/")) {
+        return None;
+    }
+    let mut gained = account.grants.iter().filter(|grant| old.is_none_or(|old| !old.grants.contains(grant)));
+    let is_appointed = is_early && control.is_strict(tenant) && gained.all(|grant| grant.role.is_administrator());
+    let is_empty = || match tenant {
+        TenantId::PLATFORM => control.customers().all(|customer| control.has_had_no_writer(customer.id)),
+        _ => control.has_had_no_writer(tenant),
+    };
+    proposal.map(|id| format!("proposal-{id}")).or_else(|| (is_appointed && is_empty()).then(|| "setup".into()))
 }
 
 /// Returns the people for whom a command may change the end of their attestations, each with the present end.

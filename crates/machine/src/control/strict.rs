@@ -8,11 +8,11 @@ use crate::keys;
 use crate::view::View;
 use identity::rights::Held;
 use identity::strict::{Scope, StrictChange, StrictMode};
-use identity::{Account, Action};
+use identity::{Account, Action, Role};
 use model::codec::encode;
 use model::duration::HOUR_MS;
 use model::register::{kind, safeguard};
-use model::{TenantId, UserId};
+use model::{Tenant, TenantId, UserId};
 use std::collections::BTreeSet;
 
 impl Control {
@@ -62,6 +62,23 @@ impl Control {
 
     pub fn is_set_up(&self, tenant: TenantId) -> bool {
         self.strict_mode(tenant).is_set_up || self.approvers(tenant, None).len() >= 2
+    }
+
+    /// Returns whether a tenant is younger than the probes, and no account may write its data or had a grant to.
+    pub fn has_had_no_writer(&self, tenant: TenantId) -> bool {
+        let is_writer = |account: &Account| {
+            let granted = self.access.of(account.id).filter(|access| access.was_granted());
+            let granted = granted.flat_map(|access| self.access.signed_roles(access)).map(|role| &role.grant);
+            account.grants.iter().chain(granted).any(|grant| matches!(grant.role, Role::Agent | Role::Soc))
+        };
+        self.probe_tenant.is_some_and(|probes| probes < tenant)
+            && !self.accounts_in(tenant).any(|account| is_writer(account))
+    }
+
+    /// Returns all tenants, also deleted ones, but the platform's and those of probes and drills.
+    pub fn customers(&self) -> impl Iterator<Item = &Tenant> {
+        let own = [Some(TenantId::PLATFORM), self.probe_tenant, self.drill_tenant];
+        self.tenants.values().map(|tenant| &**tenant).filter(move |tenant| !own.contains(&Some(tenant.id)))
     }
 
     /// Returns the people who can approve an act of `author` in a tenant. If a tenant that is set up has lost all its

@@ -15,6 +15,7 @@ use identity::strict::{PROPOSAL_MS, ProposalStage, Scope, StrictChange, StrictMo
 use identity::{Account, Grant, Login, Profile, Role};
 use model::duration::{DAY_MS, HOUR_MS};
 use model::entropy::Entropy;
+use model::register::{Content, RegisterChange, kind, safeguard};
 use model::{RegionId, SessionId, TenantId, UserId};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -159,15 +160,45 @@ impl Cluster {
         self.control().effective_account(self.user(login).id, self.now_ms).unwrap().grants.clone()
     }
 
-    /// Returns the audit entries of people's requests, each as its action, tenant and fields.
-    fn entries(&self) -> Vec<String> {
+    fn events(&self) -> Vec<AuditEvent> {
         let space = self.plane.machine.read_space();
         let rows = space.scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
-        let events = rows.iter().map(|(_, leaf)| AuditEvent::decode(leaf).unwrap());
+        rows.iter().map(|(_, leaf)| AuditEvent::decode(leaf).unwrap()).collect()
+    }
+
+    /// Returns the audit entries of people's requests, each as its action, tenant and fields.
+    fn entries(&self) -> Vec<String> {
+        let events = self.events().into_iter();
         let line = |event: AuditEvent| {
             format!("{} {} [{}]", event.action.as_str(), event.tenant.as_deref().unwrap_or("-"), event.fields.join(","))
         };
         events.filter(|event| event.session.is_some()).map(line).collect()
+    }
+
+    /// Returns a cluster as `init --safe` makes it, with the tenant `bolt`, its table and its administrator ann.
+    fn safe(edition: Edition) -> (Self, TenantId) {
+        let mut cluster = Self { plane: Plane::new(), edition, now_ms: 1_000 };
+        let tenant = TenantId::PLATFORM;
+        assert_done(cluster.run(ControlCommand::Strict { tenant, change: StrictChange::Enable, draft: system() }));
+        let grants = Content { kind: kind::SAFEGUARD.into(), id: safeguard::GRANTS.into(), ..Content::default() };
+        let changes = vec![RegisterChange::Put(grants)];
+        assert_done(cluster.run(ControlCommand::Register { tenant, changes, draft: system() }));
+        cluster.run(ControlCommand::CreateProbeTenant { draft: system() });
+        assert_done(cluster.create(system(), person("pia", tenant, &[Role::PlatformAdmin])));
+        let (name, allowed_regions) = ("bolt".to_owned(), vec![RegionId::new(1)]);
+        cluster.run(ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: system() });
+        let tenant = cluster.control().tenant("bolt").unwrap().id;
+        assert_done(cluster.create(by("pia"), person("ann", tenant, &[Role::TenantAdmin])));
+        let fields = vec![("name".to_owned(), model::FieldKind::Text, model::Merge::Lww)];
+        cluster.run(ControlCommand::CreateTable { tenant, name: "people".into(), fields, draft: system() });
+        assert_eq!(cluster.control().all_tables(tenant).count(), 1);
+        (cluster, tenant)
+    }
+
+    /// Creates an account, and returns the change under which its roles are audited.
+    fn appoint(&mut self, actor: &str, account: Account) -> Option<String> {
+        assert_done(self.create(by(actor), account));
+        self.events().into_iter().rfind(|event| event.action == audit::Action::RoleGrant).unwrap().resource
     }
 }
 
@@ -177,6 +208,32 @@ fn a_tenant_appoints_its_second_approver_alone_and_no_third() {
     assert_eq!(cluster.entries().last().unwrap(), "access.setup acme [approver]");
     assert_eq!(proposed(cluster.create(by("ada"), person("cleo", ACME, &[Role::TenantAdmin]))), 1);
     assert!(cluster.control().user("cleo").is_none());
+}
+
+#[test]
+fn a_second_administrator_is_part_of_the_set_up_until_there_may_be_data() {
+    let appoint_both = |edition, has_writer: bool| {
+        let (mut cluster, bolt) = Cluster::safe(edition);
+        if has_writer {
+            assert_done(cluster.create(system(), person("app", bolt, &[Role::Agent])));
+        }
+        let bob = cluster.appoint("ann", person("bob", bolt, &[Role::TenantAdmin]));
+        [bob, cluster.appoint("pia", person("pat", TenantId::PLATFORM, &[Role::PlatformAdmin]))]
+    };
+    let set_up = ["bob", "pat"].map(|login| Some(format!("changes/setup/users/{login}")));
+    assert_eq!(appoint_both(Edition::NEWEST, false), set_up);
+    assert_eq!(appoint_both(Edition::NEWEST, true), [None, None]);
+    assert_eq!(appoint_both(Edition::Fourth, false), [None, None]);
+    let pat = person("pat", TenantId::PLATFORM, &[Role::PlatformAdmin, Role::Soc]);
+    assert_eq!(Cluster::safe(Edition::NEWEST).0.appoint("pia", pat), None, "the set-up needs no other role");
+}
+
+#[test]
+fn an_approved_role_is_audited_with_its_proposal() {
+    let (mut cluster, cleo) = (Cluster::strict(), person("cleo", ACME, &[Role::TenantAdmin]));
+    assert_eq!(proposed(cluster.create(by("ada"), cleo.clone())), 1);
+    assert_done(cluster.approve("bea", 1));
+    assert_eq!(cluster.appoint("ada", cleo).unwrap(), "changes/proposal-1/users/cleo");
 }
 
 #[test]
