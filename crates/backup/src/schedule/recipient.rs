@@ -33,14 +33,11 @@ pub(super) fn count(node: &Node, config: &BackupConfig, bytes: u64) {
 /// Checks the recipient for the platform and for every tenant of the region, warns, and stores the observation.
 pub(super) async fn observe(node: &Node, config: &BackupConfig) {
     let control = node.control();
-
-    let of_platform = check(node, &control, config.recipient.as_deref(), TenantId::PLATFORM);
-    let of_tenants = objection(node, node.region.id, config.recipient.as_deref());
-    let is_checked = config.recipient.is_some() || control.needs_recipient(TenantId::PLATFORM);
-    if let Some(reason) = of_platform.clone().err().filter(|_| is_checked).or(of_tenants) {
+    if let Some(reason) = violation(node, config.recipient.as_deref(), node.world.clock.wall_ms()) {
         node.warn_of_transfer(audit::Action::TransferRefuse, format!("backups/{}", node.region.name), reason);
     }
     let recipient = config.recipient.as_deref().unwrap_or_default();
+    let of_platform = check(node, &control, config.recipient.as_deref(), TenantId::PLATFORM);
     // The observation counts for all tenants, so no agreement decides it.
     let finding = of_platform.and_then(|()| match own_site(node, &control, config) {
         Some(site) => Err(format!("the backups are at {site}, which belongs to the region itself")),
@@ -52,6 +49,24 @@ pub(super) async fn observe(node: &Node, config: &BackupConfig) {
     {
         tracing::warn!(%problem, "the observation of the backups' recipient cannot be stored");
     }
+}
+
+/// Returns the reason why the backups of this region raise an alert.
+pub fn violation(node: &Node, recipient: Option<&str>, now_ms: u64) -> Option<String> {
+    let control = node.control();
+    let is_checked = match recipient {
+        Some(id) => !is_awaited(node, &control, id, now_ms),
+        None => control.needs_recipient(TenantId::PLATFORM),
+    };
+    let of_platform = check(node, &control, recipient, TenantId::PLATFORM).err().filter(|_| is_checked);
+    of_platform.or_else(|| objection(node, node.region.id, recipient))
+}
+
+/// Returns whether a new cluster has yet to register a recipient. It makes backups before anybody can log in.
+fn is_awaited(node: &Node, control: &Control, id: &str, now_ms: u64) -> bool {
+    control.recipient(TenantId::PLATFORM, id).is_none_or(|found| found.entry.evidence.is_empty())
+        && control.safeguard(TenantId::PLATFORM, safeguard::RECIPIENTS).is_none()
+        && node.is_cluster_being_set_up(control, now_ms)
 }
 
 /// Returns the reason why the agreement of a tenant with data in a region does not allow a recipient of its backups.

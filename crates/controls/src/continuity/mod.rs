@@ -13,8 +13,8 @@ mod stored;
 mod tenant;
 
 pub use drill::parse_drill_report;
-pub(crate) use stored::{has_node, limit_and_target_ms};
 pub use stored::{analysis, check_entry, is_wanted, lint, publish};
+pub(crate) use stored::{has_node, limit_and_target_ms};
 
 use replica::Node;
 use std::sync::Arc;

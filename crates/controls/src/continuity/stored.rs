@@ -132,7 +132,8 @@ pub async fn publish(node: &Node, listeners: Vec<Listener>, objectives: &Objecti
     let (bia, is_named) = (objectives.configured(), Some(objectives.is_named()));
     let (name, at_ms) = (&node.local.name, node.world.clock.wall_ms());
     let (sha256, recovery_points) = (bia.sha256().to_owned(), bia.recovery_points());
-    let report = NodeReport { listeners, sha256, recovery_points, is_named, machine: backup::rehearsal::machine(), at_ms };
+    let report =
+        NodeReport { listeners, sha256, recovery_points, is_named, machine: backup::rehearsal::machine(), at_ms };
     let recent = report_of(node, name)?.filter(|known| at_ms.abs_diff(known.at_ms) < REFRESH_MS);
     if recent.is_some_and(|known| NodeReport { at_ms, ..known } == report) {
         return Ok(());

@@ -1,13 +1,16 @@
 //! Compares an assessment with the one before it: the rows to store, and the measures that have broken.
 
+use super::heartbeat;
 use super::history::{Change, Mark, Marks, Row, Scope, ScopeMarks, assessed_slot, exception_slot};
 use super::plan::PLAN;
 use super::round::Round;
+use crate::catalogue::Check;
 use crate::types::{CheckState, MeasureState};
 use api::ApiResult;
 use machine::control::platform::ASSESSMENTS;
 use model::TenantId;
 use replica::Node;
+use replica::ledger::SET_UP_MS;
 use replica::platform::decode_record;
 use std::collections::BTreeMap;
 
@@ -21,24 +24,32 @@ pub(super) struct Snapshot {
     pub marks: BTreeMap<Scope, Marks>,
     /// The findings of the checks that have not passed, by scope and slot; none of a tenant's own.
     details: BTreeMap<(Scope, usize), String>,
+    /// The time of the assessment, and that of each scope's first one, in Unix milliseconds.
+    at_ms: u64,
+    first_ms: BTreeMap<Scope, u64>,
+    /// Whether the cluster was being set up.
+    is_early: bool,
 }
 
 impl Snapshot {
     /// Returns the marks at the end of the stored history.
     pub fn stored(node: &Node) -> ApiResult<Self> {
-        let mut snapshot = Self::default();
+        let at_ms = heartbeat::last_ms(node)?.unwrap_or(0);
+        let is_early = node.is_cluster_being_set_up(&node.control(), at_ms);
+        let mut snapshot = Self { at_ms, is_early, ..Self::default() };
         node.each_record(ASSESSMENTS, "", |key, record| {
             if let Some(scope) = Scope::of(&key)
                 && let Some((_, row)) = decode_record::<Row>(&key, &record)
             {
                 snapshot.marks.entry(scope).or_default().apply(&row);
+                snapshot.first_ms.entry(scope).or_insert(row.at_ms);
             }
         })?;
         Ok(snapshot)
     }
 
     /// Runs all checks for all customers.
-    pub fn take(node: &Node) -> ApiResult<Self> {
+    pub fn take(node: &Node, before: &Self) -> ApiResult<Self> {
         let control = node.control();
         let round = Round::new(node, &control)?;
         let customers = round.customers();
@@ -67,7 +78,12 @@ impl Snapshot {
             }
         }
         marks.extend(customers.iter().map(|tenant| Scope::Tenant(tenant.id)).zip(own));
-        Ok(Self { marks, details })
+        let (at_ms, mut first_ms) = (round.facts.now_ms, before.first_ms.clone());
+        first_ms.retain(|scope, _| before.marks.contains_key(scope));
+        for scope in marks.keys() {
+            first_ms.entry(*scope).or_insert(at_ms);
+        }
+        Ok(Self { marks, details, at_ms, first_ms, is_early: node.is_cluster_being_set_up(&control, at_ms) })
     }
 
     /// Returns the marks that decide a scope's measures.
@@ -91,17 +107,38 @@ impl Snapshot {
     }
 
     /// Returns the new state of each measure that has broken since `before`, by its place in the plan. Tenants count
-    /// singly, so that one which has never met a measure does not hide another that stops meeting it.
+    /// singly, so that one which has never met a measure does not hide another that stops meeting it. One that lacks
+    /// what all others have breaks a measure too, once it has had its time for the set-up.
     pub fn broken(&self, before: &Self) -> BTreeMap<usize, MeasureState> {
-        let mut broken = BTreeMap::new();
+        let (mut broken, settled) = (BTreeMap::new(), [before, self].map(|snapshot| snapshot.settled(self)));
         for scope in self.marks.keys().copied().filter(|scope| *scope != Scope::Shared) {
-            let Some((was, is)) = before.scope_marks(scope).zip(self.scope_marks(scope)) else { continue };
+            let Some((mut was, mut is)) = before.scope_marks(scope).zip(self.scope_marks(scope)) else { continue };
+            if scope == Scope::Customers {
+                (was.own, is.own) = (&settled[0], &settled[1]);
+            }
             if was.shared != is.shared || was.own != is.own {
                 let places = (0..PLAN.measures.len()).filter(|place| has_broken(was, is, *place));
+                // A check that passes while there are no people or recipients fails between the steps that add them.
+                let places = places.filter(|place| !before.is_early || has_probe_failed(was, is, *place));
                 broken.extend(places.map(|place| (place, is.state(place))));
             }
         }
         broken
+    }
+
+    /// Returns the worst results of the customers that have been assessed for [`SET_UP_MS`], and are still in `latest`.
+    fn settled(&self, latest: &Self) -> Marks {
+        let is_settled = |scope: &Scope| {
+            matches!(scope, Scope::Tenant(_))
+                && latest.marks.contains_key(scope)
+                && self.first_ms.get(scope).is_some_and(|first_ms| first_ms + SET_UP_MS <= self.at_ms)
+        };
+        let own: Vec<&Marks> = self.marks.iter().filter(|(scope, _)| is_settled(scope)).map(|(_, own)| own).collect();
+        let mut worst = Marks::default();
+        for slot in 0..PLAN.items.len() {
+            worst.0[slot] = own.iter().map(|marks| marks.check(slot)).max().map(Mark::Check);
+        }
+        worst
     }
 }
 
@@ -117,6 +154,13 @@ fn has_broken(was: ScopeMarks<'_>, is: ScopeMarks<'_>, place: usize) -> bool {
         && (was.state(place) == MeasureState::Satisfied || PLAN.measures[place].items.iter().any(has_turned))
 }
 
+/// Returns whether a violation that a measure forbids has begun to get through.
+fn has_probe_failed(was: ScopeMarks<'_>, is: ScopeMarks<'_>, place: usize) -> bool {
+    let mut probes =
+        PLAN.measures[place].items.iter().filter(|slot| matches!(PLAN.items[**slot].check, Check::Probe { .. }));
+    probes.any(|slot| is.check(*slot) == CheckState::Failed && was.check(*slot) != CheckState::Failed)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,7 +171,7 @@ mod tests {
         let mut marks = Marks::default();
         marks.0[..PLAN.items.len()].fill(Some(Mark::Check(state)));
         let marks = [Scope::Shared, Scope::Customers, ACME].map(|scope| (scope, marks.clone())).into();
-        Snapshot { marks, details: BTreeMap::new() }
+        Snapshot { marks, at_ms: SET_UP_MS, first_ms: [(ACME, 0)].into(), ..Snapshot::default() }
     }
 
     fn set(snapshot: &mut Snapshot, scope: Scope, slot: usize, mark: Mark) {
@@ -152,5 +196,35 @@ mod tests {
         assert_eq!(keys, ["7/own/000000000000005/0"]);
         set(&mut after, Scope::Shared, exception_slot(place), Mark::Exception(MeasureState::RiskAccepted));
         assert_eq!(after.broken(&before).get(&place), None);
+    }
+
+    #[test]
+    fn a_new_tenant_breaks_what_it_has_never_met_only_after_its_set_up() {
+        let slot = PLAN.items.iter().position(|item| item.key == "condition.access-log-review").unwrap();
+        let with_new_tenant = |age_ms: u64| {
+            let (mut snapshot, bolt) = (all(CheckState::Passed), Scope::Tenant(TenantId::new(8)));
+            snapshot.marks.insert(bolt, snapshot.marks[&ACME].clone());
+            snapshot.first_ms.insert(bolt, snapshot.at_ms);
+            snapshot.at_ms += age_ms;
+            for scope in [bolt, Scope::Customers] {
+                set(&mut snapshot, scope, slot, Mark::Check(CheckState::Failed));
+            }
+            snapshot
+        };
+        assert!(with_new_tenant(0).broken(&all(CheckState::Passed)).is_empty());
+        assert!(!with_new_tenant(SET_UP_MS).broken(&with_new_tenant(SET_UP_MS - 1)).is_empty());
+        assert!(with_new_tenant(SET_UP_MS + 1).broken(&with_new_tenant(SET_UP_MS)).is_empty());
+    }
+
+    #[test]
+    fn only_probes_break_measures_while_the_cluster_is_set_up() {
+        let breaks = |key: &str, is_early: bool| {
+            let slot = PLAN.items.iter().position(|item| item.key.starts_with(key)).unwrap();
+            let mut after = all(CheckState::Passed);
+            set(&mut after, Scope::Shared, slot, Mark::Check(CheckState::Failed));
+            !after.broken(&Snapshot { is_early, ..all(CheckState::Passed) }).is_empty()
+        };
+        let papers = "condition.recipient-security";
+        assert_eq!([breaks(papers, true), breaks(papers, false), breaks("probe.", true)], [false, true, true]);
     }
 }

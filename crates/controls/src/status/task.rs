@@ -103,7 +103,8 @@ impl Gauge<'_> {
 async fn assess(lease: &mut LeaseHandle, known: Option<Snapshot>) -> ApiResult<Result<Snapshot, LeaseLost>> {
     let (node, reader) = (Arc::clone(&lease.node), Arc::clone(&lease.node));
     let read = move || -> ApiResult<(Snapshot, Snapshot)> {
-        Ok((known.map_or_else(|| Snapshot::stored(&reader), Ok)?, Snapshot::take(&reader)?))
+        let before = known.map_or_else(|| Snapshot::stored(&reader), Ok)?;
+        Snapshot::take(&reader, &before).map(|snapshot| (before, snapshot))
     };
     let (mut before, mut snapshot) = aside(read).await??;
     // The entries come before the rows: after a crash between them a break is reported twice, rather than never.

@@ -51,8 +51,8 @@ fn described(regions: &[u64]) -> Cluster {
 }
 
 impl Machines {
-    /// Starts the regions, and creates one tenant in all of them and one in the last region only.
-    pub(super) async fn start(regions: &[u64]) -> Self {
+    /// Starts the regions, without tenants.
+    pub(super) async fn empty(regions: &[u64]) -> Self {
         let cluster = Arc::new(described(regions));
         let mut machines =
             Self { cluster, network: MemoryNetwork::new(3), began: Instant::now(), lives: BTreeMap::new() };
@@ -60,6 +60,12 @@ impl Machines {
         for id in all {
             machines.begin(id, MemoryEngine::auto_sync(), Disk::New).await.unwrap();
         }
+        machines
+    }
+
+    /// Starts the regions, and creates one tenant in all of them and one in the last region only.
+    pub(super) async fn start(regions: &[u64]) -> Self {
+        let machines = Self::empty(regions).await;
         let last = machines.cluster.regions.last().unwrap().id;
         let everywhere = machines.cluster.regions.iter().map(|region| region.id).collect();
         for (name, allowed_regions) in [("acme", everywhere), ("stays", vec![last])] {

@@ -20,6 +20,7 @@ mod recordings;
 mod recovery_point;
 mod retention;
 mod sessions;
+mod set_up;
 mod shards;
 mod shop;
 mod soc;

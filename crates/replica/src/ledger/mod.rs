@@ -11,3 +11,4 @@ mod row;
 mod uses;
 
 pub use counts::{Amount, BACKUP, Days, Delivery, EXPORT, Ledger, SINK, SinkSummary, Use};
+pub use uses::SET_UP_MS;

@@ -9,14 +9,18 @@ use crate::node::Node;
 use crate::platform::put;
 use api::ApiResult;
 use identity::role::Cover;
-use identity::{Account, Action, Role, Session};
+use identity::{Action, Role, Session};
 use machine::command::Condition;
 use machine::control::Control;
 use machine::control::platform::PROCESSING;
 use model::duration::DAY_MS;
 use model::limit::TRANSACTION_OPERATIONS_MAX;
+use model::register::safeguard;
 use model::{Table, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The time that people have for the papers of a new cluster or tenant, before their lack raises an alert.
+pub const SET_UP_MS: u64 = 7 * DAY_MS;
 
 /// The maximum size of each set in memory. Further uses are noted after the next flush.
 const USES_MAX: usize = 100_000;
@@ -59,14 +63,15 @@ impl Node {
     /// Returns whether a tenant holds no data yet: no account was ever let write any, and no table was used. Uses are
     /// complete only for a tenant that is younger than the probes.
     pub fn is_being_set_up(&self, control: &Control, tenant: &Tenant) -> bool {
-        let is_writer = |account: &Account| {
-            let granted = control.access.of(account.id).filter(|access| access.was_granted());
-            let granted = granted.flat_map(|access| control.access.signed_roles(access)).map(|role| &role.grant);
-            account.grants.iter().chain(granted).any(|grant| matches!(grant.role, Role::Agent | Role::Soc))
-        };
-        control.probe_tenant.is_some_and(|probes| probes < tenant.id)
-            && !control.accounts_in(tenant.id).any(|account| is_writer(account))
+        control.has_had_no_writer(tenant.id)
             && matches!(self.first_json_record::<(Use, Days)>(PROCESSING, &prefix(tenant.id)), Ok(None))
+    }
+
+    /// Returns whether the cluster began with its safeguards less than [`SET_UP_MS`] ago, and no customer has data yet.
+    pub fn is_cluster_being_set_up(&self, control: &Control, now_ms: u64) -> bool {
+        let first = control.safeguard(TenantId::PLATFORM, safeguard::BASELINE).filter(|entry| entry.by.is_none());
+        first.is_some_and(|entry| now_ms < entry.created_ms + SET_UP_MS)
+            && control.customers().all(|tenant| self.is_being_set_up(control, tenant))
     }
 
     /// Returns the uses of a tenant's tables: those that any node has stored, and the latest of this one.

@@ -124,7 +124,7 @@ fn the_install_page_works() {
     let page = "docs/operate/install.md";
     // Blocks for systemd need a machine of their own. `./dev package` tries that way.
     let mut commands = blocks(page, "sh");
-    commands.retain(|block| !block.contains("/etc/"));
+    commands.retain(|block| !block.contains("/etc/") && !block.contains("/mnt/backups"));
     let operator = std::fs::read_to_string(format!("{DATA}/operator.sh")).unwrap();
     let commands = format!("{operator}cat >machines.toml <<END\n{}END\n{}", blocks(page, "toml")[0], commands.concat());
     let commands = commands
@@ -138,9 +138,12 @@ fn the_install_page_works() {
         "holdfast login ada",
     );
     let commands = insert(&commands, "shows ready holdfast tables show acme/contacts", "SECRET=");
+    // Detection reads events in order, so it has judged all earlier ones once it reports the last role.
+    let commands = commands + "holdfast login ada\nshows acme-app holdfast alerts list --json\nholdfast alerts list\n";
     let typed = (0..ATTEMPTS).find_map(|_| type_in(&commands)).expect("a node has started");
     let (waits, approved) = ("`holdfast proposals approve 1`", "Proposal 1 is approved");
     for shown in ["acme/prometheus.yml", "as acme-ann until", waits, approved, "c-1   Bern   Grace", "Logged out."] {
         assert!(typed.text.contains(shown), "{shown} is not in:\n{}", typed.text);
     }
+    assert!(typed.text.contains("Role granted") && !typed.text.contains("outside a change"), "{}", typed.text);
 }
