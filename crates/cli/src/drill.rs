@@ -38,7 +38,7 @@ const DRILLS: &str = "/v1/bia/drills";
 pub struct Options {
     /// The plan, with the commands that inject and heal each fault.
     plan: PathBuf,
-    /// The drills to run. Default: all of the plan.
+    /// The drills to run. Default: all of the plan without `only_by_name`.
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// Print the commands, and change nothing.
@@ -55,6 +55,9 @@ pub async fn run(options: &Options) -> Result<()> {
     let path = || options.plan.display().to_string();
     let plan = Plan::parse(&std::fs::read_to_string(&options.plan).with_context(path)?).with_context(path)?;
     let drills = plan.select(&options.names)?;
+    for drill in plan.drill.iter().filter(|drill| drill.only_by_name && options.names.is_empty()) {
+        say(&format!("Drill {} is left out: it runs only if you name it.", drill.name));
+    }
     let admin = options.remote.connect().await?.discover().await;
     let status: ClusterStatus = admin.read(stage::STATUS).await?;
     check_cluster(&plan, &status)?;

@@ -23,7 +23,7 @@ pub struct Plan {
     pub cluster: String,
     #[serde(default)]
     pub load: Pace,
-    drill: Vec<Drill>,
+    pub drill: Vec<Drill>,
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -49,6 +49,9 @@ pub struct Drill {
     pub region: String,
     /// The node to strike, instead of the leader of the drill's tenant.
     pub node: Option<String>,
+    /// Whether it runs only if the command names it.
+    #[serde(default)]
+    pub only_by_name: bool,
     /// Commands, each a list of arguments. They run once for each struck node.
     #[serde(default)]
     pub inject: Vec<Vec<String>>,
@@ -112,7 +115,8 @@ impl Plan {
             let known: Vec<&str> = self.drill.iter().map(|drill| drill.name.as_str()).collect();
             bail!("the plan has no drill '{unknown}': it has {}", known.join(", "));
         }
-        Ok(self.drill.iter().filter(|drill| names.is_empty() || names.contains(&drill.name)).collect())
+        let is_chosen = |drill: &&Drill| names.contains(&drill.name) || names.is_empty() && !drill.only_by_name;
+        Ok(self.drill.iter().filter(is_chosen).collect())
     }
 }
 
@@ -144,10 +148,15 @@ mod tests {
     const EXAMPLE: &str = include_str!("../../../../deploy/drills/plan.toml");
 
     #[test]
-    fn the_example_has_a_drill_for_each_disruption() {
+    fn the_example_has_a_drill_for_each_disruption_and_deletes_data_only_by_name() {
         let plan = Plan::parse(EXAMPLE).unwrap();
-        let tried: Vec<Disruption> = plan.select(&[]).unwrap().iter().map(|drill| drill.disruption).collect();
-        assert_eq!(tried, Disruption::ALL);
+        assert_eq!(Vec::from_iter(plan.drill.iter().map(|drill| drill.disruption)), Disruption::ALL);
+        let deletes = |names: &[String]| {
+            Vec::from_iter(
+                plan.select(names).unwrap().iter().map(|drill| format!("{:?}", drill.inject).contains("-delete")),
+            )
+        };
+        assert_eq!((deletes(&[]), deletes(&["node-and-disk".into()])), (vec![false; 4], vec![true]));
     }
 
     #[test]

@@ -143,7 +143,11 @@ pub fn choose(
 ) -> Result<Vec<ListedNode>> {
     let (name, region) = (&drill.name, &drill.region);
     let mut struck: Vec<ListedNode> = nodes.iter().filter(|node| node.region == *region).cloned().collect();
-    ensure!(!struck.is_empty(), "{name}: the tenant of drills has no node in '{region}': see `holdfast tenants list`");
+    ensure!(
+        !struck.is_empty(),
+        "{name}: the tenant of drills has no node in '{region}': if that region is new, name it with the others in \
+         `holdfast tenants move holdfast-drills --regions …`"
+    );
     if !drill.strikes_region() {
         let is_chosen = |node: &ListedNode| match (&drill.node, group) {
             (Some(named), _) => node.name == *named,
