@@ -56,6 +56,71 @@ tests:
             exp_annotations:
               summary: "The control group has no leader: a majority of the nodes of all regions cannot be reached"
 
+  - name: a rolling restart, and a node that does not come back
+    interval: 1m
+    input_series:
+      - {series: 'up{job="holdfast", instance="eu-1", region="eu"}', values: '1x4 0x2 1x22'}
+      - {series: 'up{job="holdfast", instance="eu-2", region="eu"}', values: '1x8 0x2 1x18'}
+      - {series: 'up{job="holdfast", instance="eu-3", region="eu"}', values: '1x12 0x17'}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: HoldfastNodeDown}
+      - {eval_time: 11m, alertname: HoldfastNodeDown}
+      - eval_time: 19m
+        alertname: HoldfastNodeDown
+        exp_alerts:
+          - exp_labels: {severity: critical, job: holdfast, instance: eu-3, region: eu}
+            exp_annotations: {summary: "Node eu-3 of region eu does not answer"}
+
+  - name: steady writes that are scraped ten seconds apart, and a node that is stuck
+    interval: 15s
+    input_series:
+      - {series: 'holdfast_raft_applied_index{job="holdfast", instance="eu-1", region="eu", group="0"}', values: '5000+7500x20'}
+      - {series: 'holdfast_raft_applied_index{job="holdfast", instance="eu-2", region="eu", group="0"}', values: '0+7500x20'}
+      - {series: 'holdfast_raft_applied_index{job="holdfast", instance="eu-3", region="eu", group="0"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: HoldfastNodeBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: holdfast, instance: eu-3, region: eu, group: "0"}
+            exp_annotations: {summary: "Node eu-3 is behind in group 0"}
+
+  - name: a load balancer that checks a drained node, and requests that fail
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_api_requests_total{job="holdfast", instance="eu-1", region="eu", route="/readyz", status="503"}', values: '0+120x12'}
+      - {series: 'holdfast_api_requests_total{job="holdfast", instance="eu-2", region="eu", route="/v1/events", status="503"}', values: '0+120x12'}
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: HoldfastServerErrors
+        exp_alerts:
+          - exp_labels: {severity: warning, region: eu, route: /v1/events}
+            exp_annotations: {summary: "Requests to /v1/events fail in region eu"}
+
+  - name: steady uploads of recordings, and files that are stuck
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_recordings{job="holdfast", instance="eu-1", region="eu", what="below_majority"}', values: '3x80'}
+      - {series: 'holdfast_recordings{job="holdfast", instance="eu-1", region="eu", what="below_majority_seconds"}', values: '2x80'}
+      - {series: 'holdfast_backup_recordings{job="holdfast", instance="eu-1", region="eu", what="backups_behind"}', values: '1x80'}
+      - {series: 'holdfast_backup_number{job="holdfast", instance="eu-1", region="eu", what="copied"}', values: '0+15x80'}
+      - {series: 'holdfast_backup_number{job="holdfast", instance="eu-1", region="eu", what="last"}', values: '1+15x80'}
+      - {series: 'holdfast_recordings{job="holdfast", instance="us-1", region="us", what="below_majority"}', values: '3x80'}
+      - {series: 'holdfast_recordings{job="holdfast", instance="us-1", region="us", what="below_majority_seconds"}', values: '0+60x80'}
+      - {series: 'holdfast_backup_recordings{job="holdfast", instance="us-1", region="us", what="backups_behind"}', values: '1x80'}
+      - {series: 'holdfast_backup_number{job="holdfast", instance="us-1", region="us", what="copied"}', values: '7x80'}
+      - {series: 'holdfast_backup_number{job="holdfast", instance="us-1", region="us", what="last"}', values: '8x80'}
+    alert_rule_test:
+      - eval_time: 65m
+        alertname: HoldfastRecordingsLackCopies
+        exp_alerts:
+          - exp_labels: {severity: warning, region: us}
+            exp_annotations: {summary: "Region us: files of recordings stay on fewer than a majority of their nodes"}
+      - eval_time: 65m
+        alertname: HoldfastRecordingsNotBackedUp
+        exp_alerts:
+          - exp_labels: {severity: warning, region: us, what: backups_behind}
+            exp_annotations: {summary: "Backups of region us lack files of recordings (backups_behind): `holdfast backups status` says why"}
+
   - name: a disk that fills up, and one that is nearly full
     interval: 1m
     input_series:

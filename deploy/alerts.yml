@@ -2,7 +2,10 @@ groups:
   - name: holdfast
     rules:
       - alert: HoldfastNodeDown
-        expr: up{job="holdfast"} == 0
+        # A node gets five minutes for a restart, while most of its region runs.
+        expr: |
+          max_over_time(up{job="holdfast"}[4m]) == 0 and up{job="holdfast"} == 0
+            or up{job="holdfast"} == 0 and on (region) avg by (region) (up{job="holdfast"}) <= 0.5
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -73,8 +76,12 @@ groups:
         annotations:
           summary: "No backup of region {{ $labels.region }} was restored for a test in eight days: look at `holdfast backups test`"
       - alert: HoldfastRecordingsNotBackedUp
-        # Files are copied after their backup, so some wait for a while.
-        expr: max by (region, what) (holdfast_backup_recordings{what=~"missing|backups_behind"}) > 0
+        # Under steady load the last backups always wait for their files, but those of ten minutes ago have them.
+        expr: |
+          max by (region, what) (holdfast_backup_recordings{what="missing"}) > 0
+            or max by (region, what) (holdfast_backup_recordings{what="backups_behind"}) > 0
+            unless on (region) max by (region) (holdfast_backup_number{what="copied"})
+              >= max by (region) (holdfast_backup_number{what="last"} offset 10m)
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -118,7 +125,8 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} cannot write its archive of events: look at its disk"
       - alert: HoldfastNodeBehind
-        expr: max by (region, group) (holdfast_raft_applied_index) - on (region, group) group_right () holdfast_raft_applied_index > 1000
+        # Nodes are scraped at different moments, so each is compared with what the others had a minute ago.
+        expr: max by (region, group) (holdfast_raft_applied_index offset 1m) - on (region, group) group_right () holdfast_raft_applied_index > 1000
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -150,8 +158,10 @@ groups:
         annotations:
           summary: "Region {{ $labels.region }}: no node that responds has a copy of {{ $value }} files of recordings"
       - alert: HoldfastRecordingsLackCopies
-        # A few files are always on their way from other regions.
-        expr: sum by (region) (min_over_time(holdfast_recordings{what="below_majority"}[30m])) > 0
+        # A few files are always on their way from other regions, but none for ten minutes.
+        expr: |
+          sum by (region) (min_over_time(holdfast_recordings{what="below_majority"}[30m])) > 0
+            unless max by (region) (holdfast_recordings{what="below_majority_seconds"}) < 600
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -180,7 +190,8 @@ groups:
         annotations:
           summary: "Changes of {{ $labels.from }} take over 5 s to be durable in {{ $labels.region }}"
       - alert: HoldfastServerErrors
-        expr: sum by (region, route) (rate(holdfast_api_requests_total{status=~"5.."}[5m])) > 0.1
+        # A drained node responds to each check of a load balancer with 503.
+        expr: sum by (region, route) (rate(holdfast_api_requests_total{status=~"5..", route!="/readyz"}[5m])) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -245,13 +245,16 @@ impl Repair {
             tokio::time::sleep(self.node.world.until_beat(MEASURE_INTERVAL)).await;
             slot = slot.wrapping_add(1);
             let (stock, room) = (self.sweeper.count(slot).await, self.holder.room().await);
-            let arrears = self.leader.own_arrears();
+            let (arrears, now_ms) = (self.leader.own_arrears(), self.node.world.clock.wall_ms());
+            let lacking_ms =
+                arrears.lacking_since_ms.values().min().map_or(0, |since_ms| now_ms.saturating_sub(*since_ms));
             let counts = [
                 ("files", stock.files),
                 ("bytes", stock.bytes),
                 ("damaged", self.holder.damaged_count()),
                 ("incomplete", self.leader.incomplete()),
                 ("below_majority", arrears.below_majority.files),
+                ("below_majority_seconds", lacking_ms / 1_000),
                 ("absent", arrears.absent),
                 ("uncounted", arrears.is_partial.into()),
                 ("unreplicated", arrears.unreplicated),
@@ -259,7 +262,6 @@ impl Repair {
             for (what, count) in counts.into_iter().chain(room.map(|bytes| ("room_bytes", bytes))) {
                 metrics.recordings.with_label_values(&[what]).set(count as f64);
             }
-            let now_ms = self.node.world.clock.wall_ms();
             let exposed_ms = arrears.unreplicated_since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
             metrics.recordings_exposure_seconds.set(exposed_ms as f64 / 1e3);
         }

@@ -135,6 +135,8 @@ impl<'a> Copier<'a> {
         for (what, count) in [("missing", missing), ("purged", purged), ("backups_behind", behind)] {
             self.node.metrics.backup_recordings.with_label_values(&[what]).set(count as f64);
         }
+        self.node.metrics.backup_number.with_label_values(&["copied"]).set(through as f64);
+        self.node.metrics.backup_number.with_label_values(&["last"]).set(state.chain.last as f64);
         Some(BlobStatus { through, missing, purged, failure: state.failure.clone().or_else(|| state.damage.clone()) })
     }
 
@@ -346,6 +348,7 @@ impl Drop for Copier<'_> {
     fn drop(&mut self) {
         // The next holder of the lease reports them.
         self.node.metrics.backup_recordings.reset();
+        self.node.metrics.backup_number.reset();
     }
 }
 

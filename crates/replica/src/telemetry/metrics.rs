@@ -84,6 +84,7 @@ pub struct Metrics {
     pub backup_bytes: GaugeVec,
     /// The files of recordings that backups name and lack; set on the node that makes them.
     pub backup_recordings: GaugeVec,
+    pub backup_number: GaugeVec,
     pub backup_failures: IntCounter,
     pub archive_errors: IntCounter,
     /// The bytes of recordings that this node has written to its files, or read from them for a transfer.
@@ -248,6 +249,11 @@ impl Metrics {
                 "Files of recordings that backups lack (missing, purged), and backups whose files wait (backups_behind).",
                 &["what"],
             ),
+            backup_number: gauge(
+                "holdfast_backup_number",
+                "Number of the last backup (last), and of the last one whose recordings are copied (copied).",
+                &["what"],
+            ),
             backup_failures: IntCounter::new("holdfast_backup_failures_total", "Backups that failed; each is tried again.")
                 .expect("the name is well formed"),
             copied_bytes: counter(
@@ -268,7 +274,8 @@ impl Metrics {
             recordings: gauge(
                 "holdfast_recordings",
                 "Files of recordings: on this node (files, bytes, room_bytes, damaged), and of the tenants that it \
-                 leads (incomplete, below_majority, absent, unreplicated).",
+                 leads (incomplete, below_majority, absent, unreplicated); the age of the oldest that is below its \
+                 majority (below_majority_seconds).",
                 &["what"],
             ),
             recordings_exposure_seconds: single(
@@ -348,6 +355,7 @@ impl Metrics {
             Box::new(self.backup_seconds.clone()),
             Box::new(self.backup_bytes.clone()),
             Box::new(self.backup_recordings.clone()),
+            Box::new(self.backup_number.clone()),
             Box::new(self.backup_failures.clone()),
             Box::new(self.archive_errors.clone()),
             Box::new(self.copied_bytes.clone()),
