@@ -157,7 +157,7 @@ def create_secret(name, files, literals):
 
 parser = argparse.ArgumentParser()
 parser.add_argument("words", nargs="+")
-for option in ["-n", "-c", "-f", "--replicas", "--wait"]:
+for option in ["-n", "-c", "-f", "--wait"]:
     parser.add_argument(option)
 for option in ["--from-file", "--from-literal"]:
     parser.add_argument(option, action="append", default=[])
@@ -168,8 +168,6 @@ match [given.n, *given.words]:
     case [None, "apply"]:
         (STATE / "applied").write_text("---\n".join(path.read_text() for path in Path(given.f).glob("*.yaml")))
         scale(stateful_set()["replicas"])
-    case ["holdfast", "scale", "statefulset/eu"]:
-        scale(int(given.replicas))
     case ["holdfast", "rollout", "status", "statefulset/eu"]:
         await_ready()
     case ["holdfast", "create", "secret", "generic", name]:
