@@ -69,6 +69,10 @@ fn the_unit_permits_the_documented_folders() {
     let tree = Tree::repository();
     assert!(tree.get(UNIT).is_some_and(|unit| unit.contains("\nProtectSystem=strict\n")) && tree.holds(DROP_INS));
     clean(&[folders(&tree), drop_ins(&tree)].concat());
+    let unit = tree.get(UNIT).unwrap_or_default();
+    let created = unit.lines().find_map(|line| line.split_once(" mkdir -p -m 700 ")).expect("it creates folders").1;
+    let permitted = unit.split_whitespace().filter_map(|word| word.split_once("-/etc/holdfast/nodes/%i/"));
+    assert_eq!(Vec::from_iter(created.split(' ')), Vec::from_iter(permitted.map(|(_, folder)| folder)));
 }
 
 #[test]
