@@ -12,7 +12,7 @@ use crate::proxy::Proxies;
 use axum::Router;
 use client::Clients;
 use connection::{Connection, PROTOCOLS};
-use limit::{ConnectionLimit, Permit, Slot};
+use limit::{Permit, Slot};
 use std::future::Future;
 use std::io;
 use std::net::IpAddr;
@@ -66,7 +66,7 @@ pub async fn serve_with(
     let mut tls = rustls::ServerConfig::clone(&tls);
     tls.alpn_protocols = PROTOCOLS[usize::from(!profile.has_http2)..].iter().map(|name| name.to_vec()).collect();
     let acceptor = TlsAcceptor::from(Arc::new(tls));
-    let clients = Arc::new(Clients { proxies, limit: ConnectionLimit::new() });
+    let clients = Arc::new(Clients::new(proxies));
     let (stop, stopped) = watch::channel(());
     let mut connections = JoinSet::new();
     let mut shutdown = pin!(shutdown);

@@ -9,10 +9,11 @@ use crate::proxy::header::Header;
 use crate::proxy::protocol::{PROXY_HEADER_BYTES_MAX, Preamble, parse_preamble};
 use crate::proxy::{ClientError, Mechanism, Proxies};
 use crate::server::limit::{ConnectionLimit, Permit};
-use http::{Extensions, Request};
+use http::{Extensions, HeaderMap, Request};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
@@ -20,10 +21,16 @@ use tokio::net::TcpStream;
 /// The time after which to retry if a client has too many requests in flight.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// The number of unlisted proxies that a listener warns of. Any client can send their headers, so further ones pass
+/// in silence.
+const UNLISTED_MAX: usize = 64;
+
 /// The trusted proxies and the limits of a listener.
 pub(crate) struct Clients {
     pub(crate) proxies: Proxies,
     pub(crate) limit: ConnectionLimit,
+    /// The clients that have sent the header of a proxy.
+    unlisted: Mutex<BTreeSet<IpAddr>>,
 }
 
 /// The sender of a connection's requests.
@@ -38,6 +45,28 @@ pub(crate) enum Sender {
 }
 
 impl Clients {
+    pub(crate) fn new(proxies: Proxies) -> Self {
+        Self { proxies, limit: ConnectionLimit::new(), unlisted: Mutex::default() }
+    }
+
+    /// Warns once of a client that sends the header of a proxy. Returns whether it did.
+    pub(crate) fn warn_if_unlisted(&self, sender: &Sender, headers: &HeaderMap) -> bool {
+        let Sender::Client(address) = sender else { return false };
+        if !headers.contains_key("x-forwarded-for") && !headers.contains_key(http::header::FORWARDED) {
+            return false;
+        }
+        let mut unlisted = self.unlisted.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_new = unlisted.len() < UNLISTED_MAX && unlisted.insert(*address);
+        if is_new {
+            tracing::warn!(
+                %address,
+                "a forwarding header is ignored: if this is your proxy, list it in api.proxies, or all its clients \
+                 share its address and its lockouts"
+            );
+        }
+        is_new
+    }
+
     /// Reads the PROXY protocol header if the peer is trusted to send one, and then takes a permit for the client.
     /// Returns `None` if the connection must be closed. The caller limits the time.
     pub(crate) async fn sender(
@@ -152,7 +181,7 @@ mod tests {
 
     fn clients() -> Arc<Clients> {
         let section = json!({"proxy_protocol": ["10.0.0.1"], "x_forwarded_for": ["10.0.0.2"]});
-        Arc::new(Clients { proxies: serde_json::from_value(section).unwrap(), limit: ConnectionLimit::new() })
+        Arc::new(Clients::new(serde_json::from_value(section).unwrap()))
     }
 
     /// Returns both ends of a connection.
@@ -229,5 +258,14 @@ mod tests {
             assert!(request.extensions().get::<Peer>().is_none());
             assert!(matches!(request.extensions().get::<NoPeer>(), Some(NoPeer::Refused(_))));
         }
+    }
+
+    #[test]
+    fn an_unlisted_proxy_is_warned_of_once() {
+        let (clients, unlisted) = (clients(), Sender::Client([10, 0, 0, 3].into()));
+        let request = Request::builder().header("X-Forwarded-For", "192.0.2.1").body(()).unwrap();
+        assert!(!clients.warn_if_unlisted(&unlisted, &HeaderMap::new()));
+        assert!(!clients.warn_if_unlisted(&Sender::Proxy(Header::XForwardedFor, clients.clone()), request.headers()));
+        assert_eq!([(); 2].map(|()| clients.warn_if_unlisted(&unlisted, request.headers())), [true, false]);
     }
 }

@@ -92,6 +92,7 @@ impl Connection {
         let (sending, activity, close) = (Sending::default(), Activity::new(), Arc::new(Notify::new()));
         let handler = Handler {
             sender,
+            clients: Arc::clone(&self.clients),
             gateway: self.gateway,
             router: self.router,
             sending: sending.clone(),
@@ -150,6 +151,7 @@ async fn open(
 #[derive(Clone)]
 struct Handler {
     sender: Sender,
+    clients: Arc<Clients>,
     gateway: Arc<dyn Gateway>,
     router: Router,
     sending: Sending,
@@ -161,6 +163,7 @@ struct Handler {
 impl Handler {
     async fn handle(mut self, mut request: Request<Incoming>) -> Result<Response, Infallible> {
         let _in_flight = self.activity.begin_request();
+        self.clients.warn_if_unlisted(&self.sender, request.headers());
         let _permit = self.sender.identify(&mut request);
         let is_h2 = request.version() == http::Version::HTTP_2;
         // `drain` discards the part of the body that the route leaves unread; `is_read` is false if that fails.
