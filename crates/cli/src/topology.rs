@@ -253,7 +253,9 @@ fn invitation(invitation: InvitationView) -> String {
     let InvitationView { name, expires_ms, token, plan, .. } = invitation;
     format!(
         "{}\n\nThe token works once, until {}, and is shown only now. On the machine of {name}:\n  \
-         holdfast join {} --folder /etc/holdfast/nodes/{name} --host ADDRESS --root-key FILE\nAdd --like OTHER/node.toml for [sessions], [api] and all settings that are not stored.",
+         holdfast join {} --folder /etc/holdfast/nodes/{name} --host ADDRESS --root-key FILE\nAdd --like OTHER/node.toml for [sessions], [api] and all settings that are not stored.\n\
+         If the nodes have firewalls, first add its network to the zone `protected`, and load `holdfast bia firewall` again.\n\
+         Afterwards, add it to load balancers and to Prometheus.",
         plan.as_ref().map(view::plan).unwrap_or_default(),
         time(expires_ms),
         show::plain(&token.unwrap_or_default())

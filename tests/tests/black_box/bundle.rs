@@ -28,6 +28,7 @@ fn bundle(bed: &Bed, name: &str, api: &str, token: &str) -> BTreeMap<String, Str
     let output = holdfast(&[&command[..], &["--api", api, "--ca", &ca, "--token", token]].concat());
     assert!(output.status.success(), "{}", said(&output));
     eprint!("{}", said(&output));
+    assert_eq!(said(&output).contains("INCOMPLETE"), said(&output).contains(" is missing: "));
     let read = |entry: std::fs::DirEntry| {
         (entry.file_name().into_string().unwrap(), std::fs::read_to_string(entry.path()).unwrap())
     };

@@ -113,6 +113,10 @@ impl Bia {
         self.assets.iter().find(|asset| asset.name == name)
     }
 
+    pub fn zones(&self) -> &[Zone] {
+        &self.zones
+    }
+
     pub fn flows(&self) -> &[Flow] {
         &self.flows
     }

@@ -112,6 +112,9 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             };
             let unknown = || anyhow!("there is no node '{}': the nodes are {}", plain(&node), list(all.nodes.keys()));
             let rules = all.nodes.get(&node).ok_or_else(unknown)?;
+            if let Some(warning) = example_networks(rules) {
+                eprintln!("holdfast: warning: {warning}");
+            }
             remote.print(&Response(json!({"rules": rules})), |_: serde_json::Value| rules.trim_end().to_owned())?;
         }
     }
@@ -174,6 +177,15 @@ fn firewalls(cluster: &Path, bia: &Path) -> Result<BiaFirewalls> {
     let cluster = Cluster::parse(&read(cluster)?).with_context(|| cluster.display().to_string())?;
     let nodes = cluster.nodes().map(|(_, node)| (node.name.clone(), audit::bia::firewall(&bia, &cluster, node)));
     Ok(BiaFirewalls { nodes: nodes.collect() })
+}
+
+/// Returns a warning if rules have networks of the template. It is no error, because they may be the operator's too.
+fn example_networks(rules: &str) -> Option<String> {
+    let template = Bia::parse(SHIPPED).expect("a test reads this analysis");
+    let all = template.zones().iter().flat_map(|zone| &zone.networks).map(|network| network.0.to_string());
+    let kept: Vec<String> = all.filter(|network| rules.contains(&format!(" {network} "))).collect();
+    let advice = "unless they are yours, these rules LOCK YOU OUT; correct the zones of the analysis";
+    (!kept.is_empty()).then(|| format!("the rules have the template's example networks {}: {advice}", list(&kept)))
 }
 
 fn state(view: &BiaView) -> String {
@@ -242,4 +254,16 @@ pub fn drills(all: DrillList) -> String {
     let header = ["drill", "time", "asset", "runs", "RTO", "target", "RPO", "target", "result"];
     let table = show::table_or("No drill is imported.", header, all.drills.into_iter().map(row));
     if all.untried.is_empty() { table } else { format!("{table}\nNot tried: {}", list(&all.untried)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rules_with_the_template_s_networks_get_a_warning() {
+        let warning = |network: &str| example_networks(&format!("    ip saddr {network} tcp dport 22 accept\n"));
+        assert!(warning("10.30.0.0/16").unwrap().contains("networks 10.30.0.0/16:"));
+        assert_eq!(warning("110.30.0.0/16"), None);
+    }
 }

@@ -57,7 +57,11 @@ impl Bundle {
             "missing": missing,
         });
         self.write("bundle.json", &pretty(&summary))?;
-        println!("{}", if self.remote.json { format!("{summary:#}") } else { format!("The bundle is in {folder}.") });
+        match (self.remote.json, missing.is_empty()) {
+            (true, _) => println!("{summary:#}"),
+            (false, true) => println!("The bundle is in {folder}."),
+            (false, false) => println!("The bundle is in {folder}. It is INCOMPLETE: it lacks {}.", missing.join(", ")),
+        }
         Ok(())
     }
 

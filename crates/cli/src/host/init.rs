@@ -82,6 +82,9 @@ fn print_text(init: &Init, cluster: &Cluster, bootstrap: &Bootstrap) {
     for concern in plan::concerns(cluster) {
         println!("Note: {concern}.");
     }
+    if init.machines.is_some() && !init.strict {
+        println!("Note: whoever reaches a node can read its metrics: set metrics.token, or use --strict.");
+    }
     println!(
         "Administrator: {}  password: {}  one-time codes: {}",
         bootstrap.login, bootstrap.password, bootstrap.totp
@@ -150,7 +153,7 @@ fn print_safeguards(init: &Init, bootstrap: &Bootstrap) {
     println!(
         "\nRegister the company that keeps the backups as the recipient `vault`, with its NDA and evidence of its\n\
          security: `holdfast registers put`, then `holdfast registers attest`.\n\
-         Until then, backups are made, but raise the alert `transfer_refused`, which opens an incident.\n\
+         Do so within a week, and before a tenant gets data: later backups raise the alert `transfer_refused`.\n\
          \n{folder}/settings is a copy of the stored settings, for `holdfast settings push`.\n\
          {folder}/{ZONE} has the only key that opens the backups: keep a copy, and move it to a machine of its own.\n\
          There it tests the backups every day:\n  holdfast start --config {folder}/{ZONE}/node.toml"

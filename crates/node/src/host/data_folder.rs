@@ -229,6 +229,13 @@ pub(crate) fn concern(data: &Path) -> Option<String> {
     (mode & 0o077 != 0).then(|| format!("{0}: others on this machine can read it: chmod 700 {0}", data.display()))
 }
 
+/// Returns a warning about a file with the secrets of a new cluster that a node still has after its first start.
+pub(crate) fn leftover_secrets(config: &Path, given: Option<&Path>) -> Option<String> {
+    let left =
+        given.map(Path::to_owned).into_iter().chain([config.with_file_name(SECRETS)]).find(|path| path.exists())?;
+    Some(format!("{} has the cluster's secrets: delete it once the administrator has logged in", left.display()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -245,5 +252,14 @@ mod tests {
         assert!(concern(&data).unwrap().contains("chmod 700"));
         make_private(&data).unwrap();
         assert_eq!(concern(&data), None);
+    }
+
+    #[test]
+    fn secrets_that_are_left_beside_the_configuration_are_named() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = folder.path().join("node.toml");
+        assert_eq!(leftover_secrets(&config, None), None);
+        std::fs::write(folder.path().join(SECRETS), "").unwrap();
+        assert!(leftover_secrets(&config, None).unwrap().contains("/bootstrap.toml has the cluster's secrets"));
     }
 }

@@ -128,7 +128,11 @@ impl MetricsServer {
                 Ok(()) => ("200 OK", "text/plain", "stoppable\n".into()),
                 Err(why) => (UNAVAILABLE, "text/plain", format!("{why}\n")),
             },
-            _ => ("404 Not Found", "text/plain", "try /metrics, /healthz, /readyz, /readyz/pipeline, /serving or /stoppable\n".into()),
+            _ => (
+                "404 Not Found",
+                "text/plain",
+                "try /metrics, /healthz, /readyz, /readyz/pipeline, /serving or /stoppable\n".into(),
+            ),
         };
         let challenge = if status == UNAUTHORIZED { "WWW-Authenticate: Bearer\r\n" } else { "" };
         let head = format!(

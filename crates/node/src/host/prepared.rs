@@ -46,6 +46,11 @@ const NO_RECORDINGS: &str = "this node takes no uploads and keeps no recordings:
 const ADOPTED: &str =
     "environment and detection_shards in cluster.toml are ignored: the cluster was adopted with others";
 
+/// The setting with which the kernel ends all processes of a container when it ends one, and the warning about it.
+const OOM_GROUP: &str = "/sys/fs/cgroup/memory.oom.group";
+const ENDS_WITH_SEARCH: &str =
+    "a search that lacks memory ends this node too: in Kubernetes, set singleProcessOOMKill in the kubelet";
+
 const TRIAL: &str =
     "this is a trial restore: it writes no backups, runs no pipeline, notifies nobody, and connects to no other node";
 
@@ -111,6 +116,10 @@ impl Prepared {
         }
         if matches!(folder_state.mode, StartMode::Kept(_)) {
             concerns.extend(crate::host::data_folder::concern(&config.data));
+            concerns.extend(crate::host::data_folder::leftover_secrets(&config.path, flags.secrets));
+        }
+        if std::fs::read_to_string(OOM_GROUP).is_ok_and(|value| value.trim() == "1") {
+            concerns.push(ENDS_WITH_SEARCH.into());
         }
         let leaked = config.sessions.leaked_passwords.as_deref().map(Leaked::open).transpose();
         let leaked = leaked.context("sessions.leaked_passwords")?;
