@@ -119,6 +119,8 @@ pub mod since {
     pub const PURGED_POSITIONS: Edition = Fifth;
     /// The audit log entry of a role names its proposal, or the set-up while there is no data.
     pub const EXPLAINED_ROLES: Edition = Fifth;
+    /// The secret of a service account can be extended, and strict mode tells that from showing a new one.
+    pub const EXTENDED_SECRETS: Edition = Fifth;
 }
 
 impl Edition {

@@ -14,7 +14,8 @@ pub const PATH: &str = "/v1/programs";
     after_help = "An application sends the secret as its bearer token; the clients read it from HOLDFAST_TOKEN.\n\n\
     Examples:\n  \
     holdfast service-accounts create acme-billing --role agent --table acme/invoices --table acme/contacts:name,city\n  \
-    holdfast service-accounts rotate acme-billing"
+    holdfast service-accounts rotate acme-billing\n  \
+    holdfast service-accounts extend acme-recorder"
 )]
 pub enum Command {
     /// List service accounts with their owners, their next review, and when they and their secrets expire.
@@ -46,7 +47,15 @@ pub enum Command {
         network: Vec<String>,
     },
     /// Generate and print a new secret. The previous one works for another day.
-    Rotate(Name),
+    Rotate {
+        /// The service account.
+        name: String,
+        /// End the previous secret and its key for S3 at once, as after a leak.
+        #[arg(long)]
+        revoke: bool,
+    },
+    /// Keep a service account, its present secret and its key for S3 for a year from now.
+    Extend(Name),
     /// Change the roles, the expiry, the owner or the networks of a service account.
     Change {
         /// The service account.
@@ -92,9 +101,11 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
             let new = NewProgram { name, tenant, owner, grants, expires_ms: expires, networks: network };
             return remote.print(&client.post(PATH, &new).await?, secret);
         }
-        Command::Rotate(Name { name }) => {
-            return remote.print(&client.trigger(&format!("{}/secret", path(&name))).await?, secret);
+        Command::Rotate { name, revoke } => {
+            let path = format!("{}/secret{}", path(&name), when(revoke, "?revoke=true"));
+            return remote.print(&client.trigger(&path).await?, secret);
         }
+        Command::Extend(Name { name }) => (name, ProgramChanges { extend: true, ..none }),
         Command::Change { name, expires, owner, role, mut table, network } => {
             if !table.is_empty() {
                 let ProgramList { programs } = client.read(PATH).await?;

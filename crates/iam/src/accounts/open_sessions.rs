@@ -144,7 +144,7 @@ async fn sweep(node: &Node, region: RegionId, after: Option<String>) -> ApiResul
     Ok(page.more)
 }
 
-fn is_logged_out(node: &Node, session: SessionId) -> ApiResult<bool> {
+pub(super) fn is_logged_out(node: &Node, session: SessionId) -> ApiResult<bool> {
     Ok(!node.platform_records(platform::REVOCATIONS, &Select::Key(session.to_string()))?.records.is_empty())
 }
 

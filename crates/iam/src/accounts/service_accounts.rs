@@ -4,6 +4,7 @@
 //! tenant is checked as `ABSENT`, and a missing account as the platform's, so that a refusal does not reveal them.
 
 use super::Accounts;
+use super::open_sessions::is_logged_out;
 use crate::types::{Grant as GrantView, NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView, UserView};
 use crate::view::{check_separation, parse_grants, user_view};
 use api::ApiResult;
@@ -12,6 +13,7 @@ use api::types::Who;
 use identity::password::PasswordHash;
 use identity::service_account::{self, LIFETIME_MS_MAX, NETWORKS_MAX, Network, ServiceAccount};
 use identity::{Account, Action, Grant, Login, Profile, Role, Session};
+use machine::compat::since;
 use machine::control::{Control, ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::cluster::Environment;
@@ -104,8 +106,16 @@ impl Accounts {
         if let Some(owner) = &changes.owner {
             program.owner = self.owner(&who.session, tenant, owner)?;
         }
-        if changes.expires_ms.is_some() {
+        let has_expired = program.expires_ms <= self.node.now_ms();
+        if changes.expires_ms.is_some() || changes.extend {
             program.expires_ms = self.service_account_expiry(changes.expires_ms)?;
+        }
+        if changes.extend && has_expired {
+            return Err(Problem::conflict(
+                "the service account has expired: change expires_ms, then rotate its secret",
+            ));
+        } else if changes.extend {
+            self.extend_secret(&control, known.id, program)?;
         }
         if let Some(named) = &changes.networks {
             program.networks = networks(named)?;
@@ -128,8 +138,21 @@ impl Accounts {
         changed.ok_or_else(starting)
     }
 
+    fn extend_secret(&self, control: &Control, user: UserId, program: &mut ServiceAccount) -> ApiResult<()> {
+        if control.edition < since::EXTENDED_SECRETS {
+            return Err(Problem::conflict(replica::control::OLD_NODES));
+        }
+        let ended = || Problem::conflict("the secret has ended, and cannot be extended: rotate it");
+        let secret = program.extend_secret(self.node.now_ms()).ok_or_else(ended)?.session();
+        if control.is_exposed(user, secret) {
+            return Err(Problem::conflict("a former owner may know this secret: name a new owner, and rotate it"));
+        }
+        if is_logged_out(&self.node, secret)? { Err(ended()) } else { Ok(()) }
+    }
+
     /// Gives a service account its next secret. Service accounts may do so for themselves, and owners for theirs.
-    pub async fn rotate_secret(&self, who: &Who, name: &str) -> ApiResult<NewSecret> {
+    /// With `revokes`, the previous one ends at once.
+    pub async fn rotate_secret(&self, who: &Who, name: &str, revokes: bool) -> ApiResult<NewSecret> {
         let control = self.node.control();
         let found = control.user(name).filter(|account| owner_of(&control, account).is_some());
         let resource = format!("programs/{name}");
@@ -153,10 +176,11 @@ impl Accounts {
             ));
         }
         let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::ProgramSecret) };
-        self.next_secret(name, draft).await
+        let draft = AuditDraft { fields: Vec::from_iter(revokes.then(|| "revoke".to_owned())), ..draft };
+        self.next_secret(name, revokes, draft).await
     }
 
-    async fn next_secret(&self, name: &str, draft: AuditDraft) -> ApiResult<NewSecret> {
+    async fn next_secret(&self, name: &str, revokes: bool, draft: AuditDraft) -> ApiResult<NewSecret> {
         let control = self.node.control();
         let account = control.user(name).ok_or(Problem::not_found("program"))?;
         let mut profile = next_profile(&control, account.id);
@@ -164,6 +188,9 @@ impl Accounts {
         let now_ms = self.node.world.clock.wall_ms();
         if program.expires_ms <= now_ms {
             return Err(Problem::conflict("the service account has expired: change expires_ms first"));
+        }
+        if revokes {
+            program.secrets.clear();
         }
         let secret = program.rotate(&account.login, now_ms, &*self.node.world.entropy);
         self.store_service_account(Account::clone(account), profile, draft).await?;

@@ -57,7 +57,11 @@ impl Accounts {
 
     /// Ends the session: on this node immediately, elsewhere after replication.
     pub async fn logout(&self, who: &Who) -> ApiResult<()> {
-        let set = vec![(UNTIL_MS, Merge::Max, Value::Int(who.session.expires_ms().cast_signed()))];
+        // Another region may be extending a secret at this moment.
+        let is_secret = self.node.control().profile(who.session.user()).program.is_some();
+        let until_ms =
+            who.session.expires_ms() + if is_secret { identity::service_account::LIFETIME_MS_MAX } else { 0 };
+        let set = vec![(UNTIL_MS, Merge::Max, Value::Int(until_ms.cast_signed()))];
         let draft = self.node.draft(who, audit::Action::Logout);
         self.node
             .keep(platform::REVOCATIONS, who.session.id().to_string(), Condition::Nothing, set, Vec::new(), draft)

@@ -51,6 +51,11 @@ pub struct ProgramChanges {
     // Nodes of the second release refuse this member, so it is sent only when it is set.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reviewed: bool,
+    /// Extends the service account to `expires_ms`, by default a year from now, and its present secret with it. The
+    /// secret and its credentials for S3 stay the same.
+    // Earlier releases refuse this member too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub extend: bool,
 }
 
 /// A service account.

@@ -14,7 +14,7 @@ use std::fmt;
 /// The beginning of every secret, by which scanners find those that were published by mistake.
 pub const PREFIX: &str = "hfp_";
 
-/// The time for which a secret is valid: a quarter.
+/// The time for which a secret is valid unless people extend it: a quarter.
 pub const SECRET_MS: u64 = 90 * DAY_MS;
 /// The time for which the previous secret stays valid, so that all instances of the application can get the new one.
 pub const OVERLAP_MS: u64 = DAY_MS;
@@ -71,6 +71,14 @@ impl ServiceAccount {
     /// Returns whether its secrets work from some networks only.
     pub fn is_bound(&self) -> bool {
         !self.networks.is_empty() && self.networks.iter().all(|network| network.parts().1 > 0)
+    }
+
+    /// Lets the newest secret work for as long as the account does. Returns it, or `None` if it has ended: nobody
+    /// guards such a secret any more, so it never works again.
+    pub fn extend_secret(&mut self, now_ms: u64) -> Option<&ServiceAccountSecret> {
+        let newest = self.secrets.first_mut().filter(|secret| now_ms < secret.expires_ms)?;
+        newest.expires_ms = newest.expires_ms.max(self.expires_ms);
+        Some(newest)
     }
 
     /// Generates a secret. The previous one stays valid for [`OVERLAP_MS`], and earlier ones end. Returns the token,

@@ -4,6 +4,7 @@
 
 use super::command::ControlCommand;
 use super::state::Control;
+use crate::compat::since;
 use identity::access::AccessPolicy;
 use identity::service_account::{Network, ServiceAccount, is_wide};
 use identity::strict::{Scope, StrictChange};
@@ -230,7 +231,11 @@ impl<'a> Review<'a> {
     ) {
         let login = &new.login;
         let before = old.map(|(_, before)| before);
-        let has_new_secret = before.is_none_or(|before| before.secrets.first() != program.secrets.first());
+        let newest = before.and_then(|before| before.secrets.first()).zip(program.secrets.first());
+        let is_extended = self.control.edition >= since::EXTENDED_SECRETS
+            && newest.is_some_and(|(old, new)| old.session() == new.session() && old.expires_ms < new.expires_ms);
+        let has_new_secret =
+            !is_extended && before.is_none_or(|before| before.secrets.first() != program.secrets.first());
         let has_new_networks = before.is_none_or(|before| before.networks != program.networks);
         if (has_new_secret || has_new_networks) && !program.is_bound() {
             self.add(
@@ -263,6 +268,10 @@ impl<'a> Review<'a> {
         if has_new_secret && new.id != self.actor.id {
             let kind = if old.is_some() { "secret" } else { "service-account" };
             self.add(kind, Demand::SecondPerson, format!("show a new secret of {login} to {}", self.actor.login));
+        }
+        if is_extended {
+            let text = format!("let the present secret of {login} work for up to a year from now");
+            self.add("service-account", Demand::SecondPerson, text);
         }
         if old.is_some_and(|(old, before)| old.disabled && !new.disabled || before.expires_ms < program.expires_ms) {
             self.add("service-account", Demand::SecondPerson, format!("enable {login}, or extend its lifetime"));

@@ -3,14 +3,16 @@
 use crate::accounts::Accounts;
 use crate::types::{NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView};
 use api::ApiResult;
-use api::extract::{InUser, Json, NoQuery, State};
+use api::extract::{InUser, Json, NoQuery, Query, State};
 use api::openapi::parameters::ProgramDoc;
 use api::problem::Problem;
 use api::response::json;
 use api::types::Who;
 use axum::response::Response;
 use http::StatusCode;
+use serde::Deserialize;
 use std::sync::Arc;
+use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -58,11 +60,25 @@ async fn change_program(
     json(StatusCode::OK, &topic.change_service_account(&who, &name, request.value).await?)
 }
 
+/// The parameters of a rotation.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct RotationQuery {
+    /// Whether the previous secret and its credentials for S3 end at once, as after a leak.
+    revoke: Option<bool>,
+}
+
 /// Rotate a service account's secret
 ///
 /// The previous secret stays valid for a day. A service account may rotate its own secret.
-#[utoipa::path(post, path = "/v1/programs/{program}/secret", tag = "programs", params(ProgramDoc),
+#[utoipa::path(post, path = "/v1/programs/{program}/secret", tag = "programs", params(ProgramDoc, RotationQuery),
     responses((status = 201, body = NewSecret)))]
-async fn rotate_secret(topic: State<Accounts>, who: Who, InUser(name): InUser, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.rotate_secret(&who, &name).await?)
+async fn rotate_secret(
+    topic: State<Accounts>,
+    who: Who,
+    InUser(name): InUser,
+    Query(query): Query<RotationQuery>,
+) -> ApiResult<Response> {
+    json(StatusCode::CREATED, &topic.rotate_secret(&who, &name, query.revoke == Some(true)).await?)
 }
