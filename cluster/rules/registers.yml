@@ -24,3 +24,30 @@ detection:
     unmapped.fields: overdue
   condition: selection
 level: medium
+---
+# Reminders of secrets, grants, attestations and offices, in the same form. `holdfast status` has the same list.
+title: Something that a service depends on ends soon
+name: deadline_near
+references: [runbooks/deadline_near.md]
+description: A service's secret or grant, or the rights of the last administrator or approver, end within 40 days.
+tags: [attack.impact, attack.t1489, holdfast.shared]
+logsource: {product: holdfast, service: audit}
+detection:
+  selection:
+    api.operation: deadline.near
+    unmapped.fields: soon
+  condition: selection
+level: low
+---
+title: Something that a service depends on is about to end
+name: deadline_urgent
+references: [runbooks/deadline_urgent.md]
+description: Within a week a service loses its grant or its agreement, or a tenant its last administrator or approver.
+tags: [attack.impact, attack.t1489, holdfast.shared]
+logsource: {product: holdfast, service: audit}
+detection:
+  selection:
+    api.operation: deadline.near
+    unmapped.fields: urgent
+  condition: selection
+level: medium

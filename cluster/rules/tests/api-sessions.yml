@@ -63,7 +63,7 @@
 - name: the secret of a service ends soon
   expect: [program_secret_ends]
   events:
-    - {audit: {action: program.expiring, outcome: failure, reason: the secret ends in 13 days, resource: programs/acme-billing}}
+    - {audit: {action: program.expiring, outcome: failure, reason: the secret ends in 6 days, resource: programs/acme-billing}}
 - name: a service gets its next secret
   near: [program_secret_ends]
   expect: []

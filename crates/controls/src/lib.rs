@@ -7,6 +7,7 @@
 pub mod catalogue;
 pub mod condition;
 pub mod continuity;
+pub mod deadlines;
 mod permission;
 pub mod probes;
 pub mod processing;

@@ -239,6 +239,8 @@ actions! {
     RegisterAcknowledge = "register.acknowledge",
     /// An entry of a register, or its evidence, expires soon or has expired.
     RegisterDue = "register.due",
+    /// Something that a service or a tenant depends on ends soon.
+    DeadlineNear = "deadline.near",
     /// The request of a data subject was registered, or a step was taken for it.
     SubjectRequest = "subject.request",
     /// The tenant of the probes was created.

@@ -1,10 +1,12 @@
 //! `holdfast access logs`: reviews of failed logins and of access to records.
 
 use crate::connection::{Client, Remote, Response, query};
+use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, parse_time, text, time, when, word};
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use iam::types::{LogDecision, LogItem, LogKind, LogReview, SignLogReview};
+use topology::types::NodeList;
 
 #[derive(Args)]
 pub struct Review {
@@ -14,9 +16,14 @@ pub struct Review {
     /// The end of the reviewed period. Default: now, or earlier if there are too many items for one review.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     until: Option<u64>,
-    /// Sign the review that this command printed.
-    #[arg(long, value_name = "REVIEW")]
+    /// The region whose log it is. Default: that of the node.
+    #[arg(long)]
+    region: Option<String>,
+    /// Sign the review that this command printed. Without a value: print it, ask, and sign that.
+    #[arg(long, value_name = "REVIEW", num_args = 0..=1, default_missing_value = "")]
     sign: Option<String>,
+    #[command(flatten)]
+    confirmation: Confirmation,
     /// A finding: the number of an item, and what is wrong with it. It raises an alert.
     #[arg(long, alias = "open", requires = "sign", value_name = "NUMBER=REASON")]
     finding: Vec<String>,
@@ -26,15 +33,26 @@ impl Review {
     /// Prints the review with a value `UNTIL_MS-HASH`. Given that as `--sign`, signs it: items without a finding pass.
     pub async fn run(&self, remote: &Remote, client: &Client) -> Result<()> {
         let path = format!("/v1/access/logs/{}", text(&self.kind));
-        let Some(sign) = &self.sign else {
+        let client = &in_region(client, self.region.as_deref()).await?;
+        let mut sign = self.sign.clone().unwrap_or_default();
+        if sign.is_empty() {
             let (review, mut response) = summary(client, &path, self.until).await?;
             if let Some(shorter_ms) = review.signable_until_ms {
                 let until = time(shorter_ms);
                 eprintln!("Too many items for one review: this one ends at {until}. Sign it, then review the rest.");
                 response = summary(client, &path, Some(shorter_ms)).await?.1;
             }
-            return remote.print(&response, describe);
-        };
+            if self.sign.is_none() {
+                return remote.print(&response, |review| {
+                    format!("{}\nTo sign it: --sign {}", describe(&review), signing(&review))
+                });
+            }
+            ensure!(self.finding.is_empty(), "a finding names an item of a printed review: give --sign its value");
+            let review = response.read()?;
+            eprintln!("{}", describe(&review));
+            self.confirmation.require("Sign that all of this is in order?")?;
+            sign = signing(&review);
+        }
         let read = sign.split_once('-').and_then(|(until_ms, hash)| Some((until_ms.parse().ok()?, hash.to_owned())));
         let (until_ms, hash) = read.context("--sign: give the value that this command prints without it")?;
         let (review, _) = summary(client, &path, Some(until_ms)).await?;
@@ -50,6 +68,23 @@ impl Review {
     }
 }
 
+/// Returns a client of a region's nodes.
+async fn in_region(client: &Client, region: Option<&str>) -> Result<Client> {
+    let Some(region) = region else { return Ok(client.clone()) };
+    let list: NodeList = client.read("/v1/nodes").await?;
+    if list.region == region {
+        return Ok(client.clone());
+    }
+    let urls: Vec<&str> =
+        list.nodes.iter().filter(|node| node.region == region).map(|node| node.url.as_str()).collect();
+    ensure!(!urls.is_empty(), "--region: no node serves a region named {region}");
+    client.at(&urls.join(","))
+}
+
+fn signing(review: &LogReview) -> String {
+    format!("{}-{}", review.until_ms, review.hash)
+}
+
 /// Requests a review until the node has read its whole period. Returns it typed, and raw for `--json`.
 async fn summary(client: &Client, path: &str, mut until_ms: Option<u64>) -> Result<(LogReview, Response)> {
     loop {
@@ -61,9 +96,9 @@ async fn summary(client: &Client, path: &str, mut until_ms: Option<u64>) -> Resu
     }
 }
 
-fn describe(review: LogReview) -> String {
+fn describe(review: &LogReview) -> String {
     let late = when(review.overlaps, "\nAfter an upgrade or a restore, the end of the last period counts again.");
-    let LogReview { kind, region, from_ms, until_ms, due_ms, items, others, cut, hash, .. } = review;
+    let LogReview { kind, region, from_ms, until_ms, due_ms, items, others, cut, .. } = review.clone();
     let row = |(number, item): (usize, LogItem)| {
         cells![number, item.user, item.address.or(item.table), item.count, item.changes, time(item.last_ms)]
     };
@@ -71,5 +106,5 @@ fn describe(review: LogReview) -> String {
     let more = when(others > 0 || cut, "\nThe period has more items than one review lists.");
     let ([from, until, due], kind) = ([from_ms, until_ms, due_ms].map(time), text(&kind));
     let title = format!("{kind} of {region} from {from} to {until}, due {due}");
-    format!("{title}\n{table}{more}{late}\nTo sign it: --sign {until_ms}-{hash}")
+    format!("{title}\n{table}{more}{late}")
 }

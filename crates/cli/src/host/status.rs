@@ -1,16 +1,18 @@
-//! `holdfast status`: the whole cluster on one screen.
+//! `holdfast status`: the whole cluster and the deadlines on one screen.
 
-use crate::connection::{Remote, Response};
+use crate::connection::{Remote, Response, kind};
 use crate::terminal::show;
 use anyhow::Result;
 use clap::Args;
-use node::types::{StatusFinding, StatusLevel, StatusReport};
+use holdfast_client::Kind;
+use node::types::{StatusFinding, StatusLevel, StatusReport, StatusScope};
 
 /// The number of places that a line names.
 const PLACES_MAX: usize = 4;
 
 #[derive(Args)]
-#[command(after_help = "The exit code is that of a monitoring plugin: 0 ok, 1 warning, 2 critical, 3 unknown.")]
+#[command(after_help = "Every login sees its deadlines, and the platform's staff also see the cluster.\n\
+    The exit code is that of a monitoring plugin: 0 ok, 1 warning, 2 critical, 3 unknown.")]
 pub struct Status {
     #[command(flatten)]
     remote: Remote,
@@ -20,13 +22,11 @@ impl Status {
     pub async fn run(self) -> Result<()> {
         let asked = async { self.remote.connect().await?.read("/v1/status").await };
         let report = asked.await.unwrap_or_else(|error| {
-            let (level, text, next) =
-                (StatusLevel::Unknown, format!("{error:#}"), Some("check the address and the login".into()));
-            StatusReport {
-                cluster: String::new(),
-                level,
-                findings: vec![StatusFinding { level, area: "nodes".into(), places: Vec::new(), text, next }],
-            }
+            let (level, text, (area, next)) = (StatusLevel::Unknown, format!("{error:#}"), advice(&error));
+            let (area, next) = (area.into(), next.map(str::to_owned));
+            let findings =
+                vec![StatusFinding { level, area, places: Vec::new(), text, next, due_ms: None, kind: None }];
+            StatusReport { cluster: String::new(), level, scope: StatusScope::Own, findings }
         });
         self.remote.print(&Response(serde_json::json!(report)), |all: StatusReport| {
             show::lines(all.findings.iter().flat_map(lines))
@@ -40,12 +40,34 @@ impl Status {
     }
 }
 
-fn lines(StatusFinding { level, area, places, text, next }: &StatusFinding) -> Vec<String> {
+/// Returns the area of a failed request, and the next step unless the error says it.
+fn advice(error: &anyhow::Error) -> (&'static str, Option<&'static str>) {
+    use Kind::{SessionExpired, SessionInvalid, SessionIpMismatch, SessionRevoked};
+    match kind(error) {
+        Some(Kind::MustChangePassword) => ("login", Some("holdfast account change-password")),
+        Some(Kind::MfaRequired) => ("login", Some("log in with a one-time code, or holdfast account change-totp")),
+        Some(SessionExpired | SessionInvalid | SessionIpMismatch | SessionRevoked) => {
+            ("login", Some("log in again, or give a valid token"))
+        }
+        Some(Kind::Forbidden) => ("login", Some("use a login with the platform's role platform-admin, soc or auditor")),
+        None if error.downcast_ref::<holdfast_client::Error>().is_some() => {
+            ("nodes", Some("check the address, the CA, and that the node runs"))
+        }
+        _ => ("nodes", None),
+    }
+}
+
+fn lines(StatusFinding { level, area, places, text, next, due_ms, .. }: &StatusFinding) -> Vec<String> {
     let places = match places.len() {
         0 => String::new(),
         1..=PLACES_MAX => format!("{}: ", places.join(", ")),
         count => format!("{} and {} more: ", places[..PLACES_MAX].join(", "), count - PLACES_MAX),
     };
-    let first = format!("{:<9}{area:<13}{places}{text}", show::text(level).to_uppercase());
+    let label = match level {
+        StatusLevel::Ok if due_ms.is_some() => "DUE".to_owned(),
+        StatusLevel::Ok if area == "scope" => "NOTE".to_owned(),
+        _ => show::text(level).to_uppercase(),
+    };
+    let first = format!("{label:<9}{area:<13}{places}{text}");
     [first].into_iter().chain(next.iter().map(|next| format!("{:22}next: {next}", ""))).collect()
 }

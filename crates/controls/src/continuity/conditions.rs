@@ -79,6 +79,15 @@ pub(crate) const ALL: &[Condition] = &[
     },
 ];
 
+/// The name of each drill's scenario, with the end of its report.
+type DrillEnds = Vec<(String, u64)>;
+
+/// Returns the times from which the applied analysis and the drills no longer count.
+pub(crate) fn ends_ms(node: &replica::Node) -> ApiResult<(Option<u64>, DrillEnds)> {
+    let drills = stored::drills(node)?.into_iter().map(|one| (one.scenario, one.at_ms.saturating_add(AGE_MS_MAX)));
+    Ok((stored::applied(node)?.map(|(applied, _)| applied.at_ms.saturating_add(AGE_MS_MAX)), drills.collect()))
+}
+
 /// Runs a test on the applied analysis, if that is young enough and still complete by this version's rules.
 fn analysed(facts: &Facts<'_>, test: fn(&Facts<'_>, &Bia) -> ApiResult<Finding>) -> Finding {
     let finding = stored::applied(facts.node).and_then(|applied| match applied {

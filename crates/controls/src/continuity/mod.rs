@@ -12,6 +12,7 @@ pub mod routes;
 mod stored;
 mod tenant;
 
+pub(crate) use conditions::ends_ms;
 pub use drill::parse_drill_report;
 pub use stored::{analysis, check_entry, is_wanted, lint, publish};
 pub(crate) use stored::{has_node, limit_and_target_ms};

@@ -5,8 +5,30 @@ use crate::types::RegisterDueView;
 use model::duration::DAY_MS;
 use model::register::{Entry, Register};
 
-/// The time before an expiry from which it is due. For evidence it is at most a quarter of its period.
-const WARNING_MS: u64 = 30 * DAY_MS;
+/// The time before any deadline from which people are asked: somebody who looks once a month still has over a week.
+pub const WARNING_MS: u64 = 40 * DAY_MS;
+
+/// The end of an entry, or of its evidence on a topic.
+pub struct Due<'a> {
+    pub entry: &'a Entry,
+    pub topic: Option<&'a str>,
+    pub due_ms: u64,
+    /// The time before `due_ms` from which it is due.
+    pub warning_ms: u64,
+}
+
+impl Due<'_> {
+    pub fn view(&self) -> RegisterDueView {
+        let content = &self.entry.content;
+        let (kind, id, owner) = (content.kind.clone(), content.id.clone(), content.owner.clone());
+        RegisterDueView { kind, id, owner, topic: self.topic.map(str::to_owned), due_ms: self.due_ms }
+    }
+}
+
+/// Returns [`WARNING_MS`], or the last quarter of a period that is no longer than that, and would always be due.
+pub const fn warning_ms(period_ms: u64) -> u64 {
+    if period_ms > WARNING_MS { WARNING_MS } else { period_ms / 4 }
+}
 
 /// Returns whether an entry is an enquiry that has its answer, so that its deadline no longer counts.
 pub fn is_answered(entry: &Entry) -> bool {
@@ -18,24 +40,20 @@ pub fn latest(entry: &Entry) -> impl Iterator<Item = &model::register::Evidence>
     entry.evidence.iter().filter(move |one| entry.latest(&one.topic).is_some_and(|last| std::ptr::eq(last, *one)))
 }
 
+/// Returns the ends of all open entries and of their latest evidence.
+pub fn each(register: &Register) -> impl Iterator<Item = Due<'_>> {
+    register.entries().filter(|entry| entry.is_open() && !is_answered(entry)).flat_map(|entry| {
+        let own = entry.content.expires_ms.map(|due_ms| Due { entry, topic: None, due_ms, warning_ms: WARNING_MS });
+        own.into_iter().chain(latest(entry).map(move |one| {
+            let warning_ms = warning_ms(one.expires_ms.saturating_sub(one.dated_ms));
+            Due { entry, topic: Some(&one.topic), due_ms: one.expires_ms, warning_ms }
+        }))
+    })
+}
+
 /// Returns everything that is due in a register.
 pub fn all(register: &Register, now_ms: u64) -> Vec<RegisterDueView> {
-    let mut found = Vec::new();
-    for entry in register.entries().filter(|entry| entry.is_open() && !is_answered(entry)) {
-        let content = &entry.content;
-        let own = content.expires_ms.map(|due_ms| (None, due_ms, WARNING_MS));
-        let of_evidence = latest(entry).map(|one| {
-            let warning_ms = WARNING_MS.min(one.expires_ms.saturating_sub(one.dated_ms) / 4);
-            (Some(&one.topic), one.expires_ms, warning_ms)
-        });
-        for (topic, due_ms, warning_ms) in own.into_iter().chain(of_evidence) {
-            if due_ms <= now_ms.saturating_add(warning_ms) {
-                let (kind, id, owner) = (content.kind.clone(), content.id.clone(), content.owner.clone());
-                found.push(RegisterDueView { kind, id, owner, topic: topic.cloned(), due_ms });
-            }
-        }
-    }
-    found
+    each(register).filter(|one| one.due_ms <= now_ms.saturating_add(one.warning_ms)).map(|one| one.view()).collect()
 }
 
 #[cfg(test)]
@@ -65,6 +83,6 @@ mod tests {
         let due = |now_ms| all(&register, now_ms).iter().map(|one| one.due_ms / DAY_MS).collect::<Vec<_>>();
         assert_eq!(due(16 * DAY_MS - 1), [0_u64; 0]);
         assert_eq!(due(16 * DAY_MS), [18]);
-        assert_eq!(due(70 * DAY_MS), [100, 18]);
+        assert_eq!(due(60 * DAY_MS), [100, 18]);
     }
 }

@@ -1,16 +1,15 @@
 //! Registers: sites, policies, devices, suppliers, vulnerabilities and the like, with their evidence.
 //!
 //! Read [`kinds`] first. `values`, `content` and `rules` turn input into the normal form on which the state machine
-//! relies, `rights` decides who reads and writes, and `changes` commits. [`reminders`] is a background task.
+//! relies, `rights` decides who reads and writes, and `changes` commits.
 
 mod changes;
 pub(crate) mod conditions;
 mod content;
 pub mod dates;
-mod due;
+pub(crate) mod due;
 mod import;
 pub mod kinds;
-pub mod reminders;
 mod requests;
 mod rights;
 pub mod routes;
@@ -20,6 +19,7 @@ mod view;
 
 #[cfg(fuzzing)]
 pub use import::fuzz;
+pub(crate) use rights::require_complete_login;
 
 use replica::Node;
 use std::sync::Arc;

@@ -57,7 +57,7 @@ pub(super) fn missed(node: &Node, tenant: Option<&Tenant>, period_ms: &Range<u64
         }
         None::<()>
     }))?;
-    for draft in iam::access::reminders::due(&control, node.local.id, now_ms) {
+    for draft in crate::deadlines::reminders::drafts(&control, node.local.id, now_ms) {
         if draft.action == audit::Action::AccessOverdue {
             reminders.add((draft.tenant, draft.resource, draft.refused), now_ms, true);
         }

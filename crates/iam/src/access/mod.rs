@@ -1,7 +1,7 @@
 //! The access workflow: policies, requests, approvals, grants and reviews. Its rules are in `identity::access`.
 //!
 //! Start with `requests`, which has the handlers; `strict` and `proposals` have those of strict mode.
-//! `notifications`, `reminders` and `uses` are background tasks.
+//! `notifications` and `uses` are background tasks.
 
 mod log_review;
 mod log_scan;
@@ -10,7 +10,6 @@ pub mod notifications;
 pub mod plans;
 mod policy;
 mod proposals;
-pub mod reminders;
 mod requests;
 pub mod routes;
 mod strict;

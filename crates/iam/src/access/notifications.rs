@@ -29,7 +29,7 @@ pub async fn run(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
     let mut changes = node.control.machine.changes();
     while !sinks.is_empty() {
         if node.home().group.is_leader()
-            && let Err(problem) = store(&node, &sinks).await
+            && let Err(problem) = store(&node, &sinks, waiting(&node.control(), node.now_ms())).await
         {
             tracing::warn!(%problem, "an access notification could not be stored; retrying in a minute");
         }
@@ -38,14 +38,16 @@ pub async fn run(node: Arc<Node>, sinks: Vec<Arc<dyn Sink>>) {
     }
 }
 
-async fn store(node: &Node, sinks: &[Arc<dyn Sink>]) -> ApiResult<()> {
+fn waiting(control: &Control, now_ms: u64) -> Vec<Notification> {
+    let of_proposals = control.proposals.values().flat_map(|proposal| to_approve(control, proposal, now_ms));
+    control.access.accesses.values().flat_map(|access| due(control, access, now_ms)).chain(of_proposals).collect()
+}
+
+/// Stores those of these notifications that a sink wants and that no region has stored. They name people by login.
+pub async fn store(node: &Node, sinks: &[Arc<dyn Sink>], all: Vec<Notification>) -> ApiResult<()> {
     let (control, now_ms) = (node.control(), node.now_ms());
     let serving = node.serving_regions();
     let region_index = serving.iter().position(|region| *region == node.region.id).unwrap_or(serving.len()) as u64;
-    let all: Vec<Notification> = {
-        let of_proposals = control.proposals.values().flat_map(|proposal| to_approve(&control, proposal, now_ms));
-        control.access.accesses.values().flat_map(|access| due(&control, access, now_ms)).chain(of_proposals).collect()
-    };
     // The requests and proposals of probes wait for nobody.
     let probes = control.probe_tenant.and_then(|tenant| node.tenant_name(tenant));
     for notice in all {
@@ -118,7 +120,7 @@ fn to_approve(control: &Control, proposal: &Proposal, now_ms: u64) -> Vec<Notifi
 
 /// Returns the people who can take the next step. The candidates are holders of an office (CIO, CTO), deputies, the
 /// superior and the group's owner. Of these, a waiting request needs its next approver, any other access its reviewer.
-pub(super) fn deciders(control: &Control, access: &Access, now_ms: u64) -> BTreeSet<UserId> {
+pub fn deciders(control: &Control, access: &Access, now_ms: u64) -> BTreeSet<UserId> {
     let policy = control.access.concept(access.tenant);
     let requester = control.requester(access.user);
     let superior = control.profile(requester).superior;

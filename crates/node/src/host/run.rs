@@ -23,7 +23,7 @@ use backup::restore::region;
 use backup::schedule::Events;
 use consensus::Timing;
 use encryption::Files;
-use iam::access::{reminders, uses};
+use iam::access::uses;
 use machine::state::known_topology::KnownTopology;
 use model::GroupId;
 use model::cluster::Cluster;
@@ -287,7 +287,6 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     tasks.spawn(iam::accounts::open_sessions::run(Arc::clone(&node)));
     tasks.spawn(super::user_recovery::run(Arc::clone(&topics.accounts), config.data.clone()));
     tasks.spawn(tasks::notify(Arc::clone(&node), topics.incidents.sinks.clone()));
-    tasks.spawn(reminders::run(Arc::clone(&node)));
     let mut admission = JoinSet::new();
     admission.spawn(super::program::run(Arc::clone(&node), config.data.clone()));
     tasks.spawn(restore::record_restore(Arc::clone(&node), config.data.clone()));

@@ -1,5 +1,6 @@
 //! Background tasks of a node on a real machine: recovery, notices, metrics, merges of files, faults and signals.
 
+use controls::deadlines::reminders;
 use iam::access::notifications;
 use pipeline::switch::Outlets;
 use replica::Node;
@@ -28,12 +29,13 @@ pub async fn recover(node: &Node) {
     }
 }
 
-/// Stores the notifications about access that the current sinks want. Runs until the node stops.
+/// Stores the notifications about access and deadlines that the current sinks want. Runs until the node stops.
 pub(crate) async fn notify(node: Arc<Node>, sinks: Outlets) {
     let mut changes = sinks.changes();
     loop {
         let notifying = async {
-            notifications::run(Arc::clone(&node), sinks.current()).await;
+            let of_access = notifications::run(Arc::clone(&node), sinks.current());
+            futures::future::join(of_access, reminders::notify(Arc::clone(&node), sinks.current())).await;
             std::future::pending::<()>().await;
         };
         tokio::select! {

@@ -207,7 +207,7 @@ impl Running {
         self.tasks.spawn(retention::task::run(Arc::clone(&self.topics.retention)));
         self.tasks.spawn(erasure::follow_up::run(Arc::clone(&self.topics.retention)));
         self.tasks.spawn(erasure::task::run(Arc::clone(&self.topics.retention)));
-        self.tasks.spawn(controls::registers::reminders::run(Arc::clone(node)));
+        self.tasks.spawn(controls::deadlines::reminders::run(Arc::clone(node)));
         self.tasks.spawn(controls::processing::upkeep::run(Arc::clone(node)));
         self.tasks.spawn(controls::reports::countersign::run(Arc::clone(node)));
         let (tasks, following) = Arc::clone(&self.topics).follow_leased_tasks(settings);

@@ -1,11 +1,22 @@
 //! Collects findings, and merges those of all places.
 
 use crate::types::{StatusFinding, StatusLevel};
+use serde::{Deserialize, Serialize};
+
+/// A finding as nodes of all releases send it to each other. It can never get another field.
+#[derive(Serialize, Deserialize, Clone)]
+pub(super) struct Finding {
+    level: StatusLevel,
+    area: String,
+    places: Vec<String>,
+    text: String,
+    next: Option<String>,
+}
 
 /// The findings about one region or node, or about the cluster.
 pub(super) struct Findings {
     place: Option<String>,
-    pub all: Vec<StatusFinding>,
+    pub all: Vec<Finding>,
 }
 
 impl Findings {
@@ -16,7 +27,7 @@ impl Findings {
     pub fn add(&mut self, level: StatusLevel, area: &str, text: impl ToString, next: &str) {
         let (places, next) =
             (self.place.iter().cloned().collect(), (level != StatusLevel::Ok).then(|| next.to_owned()));
-        self.all.push(StatusFinding { level, area: area.into(), places, text: text.to_string(), next });
+        self.all.push(Finding { level, area: area.into(), places, text: text.to_string(), next });
     }
 
     /// Says that an area is well, unless it has a finding.
@@ -27,10 +38,11 @@ impl Findings {
     }
 }
 
-/// Joins equal findings of several places, and puts the worst first.
-pub(super) fn merge(all: Vec<StatusFinding>) -> Vec<StatusFinding> {
+/// Joins equal findings of several places.
+pub(super) fn merge(all: Vec<Finding>) -> Vec<StatusFinding> {
     let mut merged: Vec<StatusFinding> = Vec::new();
-    for new in all {
+    for Finding { level, area, places, text, next } in all {
+        let new = StatusFinding { level, area, places, text, next, due_ms: None, kind: None };
         match merged
             .iter_mut()
             .find(|known| (known.level, &known.area, &known.text) == (new.level, &new.area, &new.text))
@@ -40,6 +52,5 @@ pub(super) fn merge(all: Vec<StatusFinding>) -> Vec<StatusFinding> {
         }
     }
     merged.iter_mut().for_each(|one| one.places.dedup());
-    merged.sort_by_key(|one| one.level);
     merged
 }

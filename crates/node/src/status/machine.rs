@@ -1,10 +1,9 @@
 //! The findings about one node: its certificates, its disk and its settings.
 
 use super::Examiner;
-use super::finding::Findings;
+use super::finding::{Finding, Findings};
 use crate::settings::applied::Applied;
 use crate::settings::own;
-use crate::types::StatusFinding;
 use crate::types::StatusLevel::{self, Critical, Unknown, Warning};
 use model::duration::DAY_MS;
 use prometheus::core::Collector as _;
@@ -23,7 +22,7 @@ pub(super) struct Examine;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Machine {
-    pub findings: Vec<StatusFinding>,
+    pub findings: Vec<Finding>,
     pub applied: Applied,
     /// The hashes of the keys in its own files that count.
     hashes: BTreeMap<String, [u8; 32]>,

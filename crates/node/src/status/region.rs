@@ -1,9 +1,9 @@
 //! The findings about this node's region.
 
 use super::Examiner;
-use super::finding::Findings;
+use super::finding::{Finding, Findings};
 use crate::types::StatusLevel::{Critical, Unknown, Warning};
-use crate::types::{StatusFinding, Stuck};
+use crate::types::Stuck;
 use api::ApiResult;
 use model::duration::{DAY_MS, MINUTE_MS};
 use replica::call::Call;
@@ -23,11 +23,11 @@ impl Call for Examine {
     const NAME: &'static str = "status.region";
     const TIMEOUT: Duration = Duration::from_secs(12);
     const CROSSES_REGIONS: bool = true;
-    type Response = Vec<StatusFinding>;
+    type Response = Vec<Finding>;
 }
 
 impl Examiner {
-    pub(super) async fn region(&self) -> Vec<StatusFinding> {
+    pub(super) async fn region(&self) -> Vec<Finding> {
         let found = &mut Findings::about(Some(&self.node.region.name));
         let mut results = vec![self.replication(found).await];
         // Without a leader, this node's copy of the region's state may be of any age.

@@ -1,16 +1,17 @@
-//! The route that asks all nodes and regions, and adds the findings about the cluster.
+//! The route of the status: the findings of all nodes and regions, and the deadlines.
 
-use super::finding::{Findings, merge};
+use super::finding::{Finding, Findings, merge};
 use super::machine::{self, Machine};
 use super::{Examiner, region};
 use crate::settings::nodes::ask_all;
 use crate::types::StatusLevel::{self, Unknown, Warning};
-use crate::types::{StatusFinding, StatusReport};
+use crate::types::{StatusFinding, StatusReport, StatusScope};
 use api::ApiResult;
 use api::extract::{NoQuery, State};
 use api::response::json;
 use api::types::Who;
 use axum::response::Response;
+use controls::deadlines::view::{self as deadlines, Line};
 use controls::status::routes::own_assessment;
 use controls::types::MeasureState;
 use futures::future::{join, join_all};
@@ -24,6 +25,7 @@ use transport::Peer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+const DEADLINES: &str = "deadlines";
 const SILENT: &str = "no response";
 const START: &str = "start the node, or finish the upgrade";
 
@@ -31,13 +33,51 @@ pub fn router() -> OpenApiRouter<Arc<Examiner>> {
     OpenApiRouter::new().routes(routes!(status_report))
 }
 
-/// Get the state of all regions at a glance
+/// Get the state of all regions at a glance, and the deadlines
 ///
-/// Anything that could not be asked is `unknown`.
+/// Anything that could not be asked is `unknown`. Only the platform's administrators, SOC and auditors get the state of
+/// the cluster. Administrators and auditors get the deadlines of their tenant, and every account its own.
 #[utoipa::path(get, path = "/v1/status", tag = "cluster", responses((status = 200, body = StatusReport)))]
 async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    let (node, mut found) = (&*topic.node, Findings::about(None));
-    node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, "status").await?;
+    let (node, mut found) = (&topic.node, Findings::about(None));
+    let mut scope = if deadlines::sees_tenant(node, &who) { StatusScope::Tenant } else { StatusScope::Own };
+    let lines = if node.capability(&who.session).permits(Action::ClusterRead, TenantId::PLATFORM).is_ok() {
+        node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, "status").await?;
+        scope = StatusScope::Cluster;
+        // A region without a quorum cannot audit the read, and its state is needed most then.
+        let ((), lines) = join(examine(&topic, &who, &mut found), deadlines::lines(node, &who)).await;
+        lines
+            .inspect_err(|problem| found.add(Unknown, DEADLINES, problem, "holdfast cluster status"))
+            .unwrap_or_default()
+    } else {
+        // A monitor of the platform that has lost its role must not turn green.
+        let level = if who.session.tenant() == TenantId::PLATFORM { Unknown } else { StatusLevel::Ok };
+        let whose = if scope == StatusScope::Tenant { "your tenant's" } else { "your own" };
+        let text = format!("only {whose} deadlines: this login may not examine the cluster");
+        found.add(level, "scope", text, "for the cluster, use a login with the role platform-admin, soc or auditor");
+        deadlines::lines(node, &who).await?
+    };
+    if lines.is_empty() {
+        found.otherwise_well(DEADLINES, format!("nothing is due within {} days", deadlines::WARNING_DAYS));
+    }
+    let mut findings = merge(found.all);
+    findings.extend(lines.into_iter().map(|Line { kind, text, due_ms, is_urgent, next }| StatusFinding {
+        level: if is_urgent { Warning } else { StatusLevel::Ok },
+        area: DEADLINES.into(),
+        places: Vec::new(),
+        text,
+        next,
+        due_ms: Some(due_ms),
+        kind: Some(kind.into()),
+    }));
+    findings.sort_by_key(|one| one.level);
+    let level = findings.first().map_or(Unknown, |worst| worst.level);
+    json(StatusCode::OK, &StatusReport { cluster: node.cluster().name.clone(), level, scope, findings })
+}
+
+/// Asks all nodes and regions, and adds the findings about the cluster.
+async fn examine(topic: &Examiner, who: &Who, found: &mut Findings) {
+    let node = &*topic.node;
     let (cluster, machines) = (node.cluster(), ask_all(node, &machine::Examine).await);
     let mut asked = Vec::new();
     for region in &cluster.regions {
@@ -46,7 +86,7 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
             topic.ask_region(region, own.filter_map(|(_, name, one)| Some((name.as_str(), one.as_ref()?))).collect()),
         );
     }
-    let (regions, assessment) = join(join_all(asked), own_assessment(&topic.assessor, &who)).await;
+    let (regions, assessment) = join(join_all(asked), own_assessment(&topic.assessor, who)).await;
     found.all.extend(regions.into_iter().flatten());
     for (_, name, machine) in &machines {
         let mut silent = Findings::about(Some(name));
@@ -70,7 +110,7 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
         0 => found.otherwise_well("settings", "the nodes' own files agree in each region"),
         version => found.otherwise_well("settings", format!("all nodes run version {version}")),
     }
-    topic.changes(&mut found);
+    topic.changes(found);
     let next = "holdfast controls status";
     match assessment {
         Ok(all) => match [MeasureState::Failed, MeasureState::NoEvidence, MeasureState::Waiting]
@@ -83,15 +123,6 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
         },
         Err(problem) => found.add(Unknown, "measures", problem, next),
     }
-    let findings = merge(found.all);
-    json(
-        StatusCode::OK,
-        &StatusReport {
-            cluster: cluster.name.clone(),
-            level: findings.first().map_or(Unknown, |worst| worst.level),
-            findings,
-        },
-    )
 }
 
 impl Examiner {
@@ -100,7 +131,7 @@ impl Examiner {
         calls.on(self, |topic, _: Peer, region::Examine| async move { Some(topic.region().await) });
     }
 
-    async fn ask_region(&self, region: &Region, nodes: Vec<(&str, &Machine)>) -> Vec<StatusFinding> {
+    async fn ask_region(&self, region: &Region, nodes: Vec<(&str, &Machine)>) -> Vec<Finding> {
         let mut found = Findings::about(Some(&region.name));
         // A node that lacks some settings would report its region as lacking them.
         let best = nodes.iter().max_by_key(|(_, one)| one.applied.offers().values().filter(|fits| **fits).count());

@@ -64,6 +64,22 @@ async fn people_who_must_act_are_notified_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deadline_reaches_its_person_once() {
+    let mail = Scripted::file();
+    let fixture = Fixture::start(vec![mail.clone()]).await;
+    let mut tasks = JoinSet::new();
+    tasks.spawn(controls::deadlines::reminders::notify(Arc::clone(&fixture.node), vec![mail.clone()]));
+    fixture.organise().await;
+    let sent = || {
+        let all = mail.taken(Topic::Access).into_iter().filter(|one| one.to == ["carol@example.org"]);
+        Vec::from_iter(all.filter(|one| one.body.contains("holdfast access logs failed-logins --region eu --sign")))
+    };
+    until("a reminder", async || sent().pop()).await;
+    tokio::time::sleep(std::time::Duration::from_secs(61)).await;
+    assert_eq!(sent().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_use_counts_for_the_access_that_permits_it() {
     let fixture = Fixture::start(Vec::new()).await;
     let mut tasks = JoinSet::new();

@@ -3,15 +3,31 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The findings about all regions.
+/// The findings about all regions, and the deadlines, as far as the session sees them.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct StatusReport {
     /// The name of the cluster.
     pub cluster: String,
     /// The worst level of any finding.
     pub level: StatusLevel,
+    /// The extent of the report. Only with `cluster` does `level` say anything about the cluster.
+    #[serde(default)]
+    pub scope: StatusScope,
     /// The findings, worst first.
     pub findings: Vec<StatusFinding>,
+}
+
+/// The extent of a report.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum StatusScope {
+    /// The cluster was examined.
+    #[default]
+    Cluster,
+    /// It has only the deadlines of the session's tenant.
+    Tenant,
+    /// It has only the deadlines of the session's account.
+    Own,
 }
 
 /// The gravity of a finding, worst first.
@@ -33,13 +49,20 @@ pub enum StatusLevel {
 pub struct StatusFinding {
     /// The gravity.
     pub level: StatusLevel,
-    /// One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`, `changes`
-    /// and `measures`.
+    /// One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`, `changes`,
+    /// `measures`, `deadlines` and `scope`.
     pub area: String,
     /// The regions or nodes; none for the whole cluster.
     pub places: Vec<String>,
     /// The finding in words.
     pub text: String,
-    /// The next step, unless all is well.
+    /// The next step, unless all is well. For a deadline it is a command line, also at the level `ok`, in which words
+    /// in capitals stand for what a person must supply; `null` if the caller has nothing to do now.
     pub next: Option<String>,
+    /// The time of a deadline, in Unix milliseconds.
+    #[serde(default)]
+    pub due_ms: Option<u64>,
+    /// The kind of a deadline, such as `secret`, `grant` or `password`.
+    #[serde(default)]
+    pub kind: Option<String>,
 }

@@ -24,6 +24,7 @@ use siem::rules::snapshot::RuleSnapshot;
 use std::any::Any;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -61,6 +62,7 @@ pub struct Client {
     pub address: IpAddr,
     pub bearer: Option<String>,
     router: Router,
+    clock: Arc<VirtualClock>,
     /// Keeps the node running until its last client is dropped.
     _running: Arc<dyn Any>,
 }
@@ -144,7 +146,7 @@ impl Client {
         };
         let cluster = format!("{head}groups = {groups}\n") + &(1..).zip(regions).map(region).collect::<String>();
         let cluster = Arc::new(Cluster::parse(&cluster).unwrap());
-        let (clock, mut clients) = (Arc::new(VirtualClock(Instant::now())), Vec::new());
+        let (clock, mut clients) = (Arc::new(VirtualClock(Instant::now(), AtomicU64::new(0))), Vec::new());
         for region in regions {
             let name = format!("{region}-1");
             clients.push(Self::start_node(&cluster, network, clock.clone(), name, defect, rules.clone()).await);
@@ -160,11 +162,12 @@ impl Client {
     async fn start_node(
         cluster: &Arc<Cluster>,
         network: &MemoryNetwork,
-        clock: Arc<dyn Clock>,
+        virtual_clock: Arc<VirtualClock>,
         name: String,
         defect: model::Planted,
         rules: RuleSnapshot,
     ) -> Self {
+        let clock: Arc<dyn Clock> = virtual_clock.clone();
         let (region, member) = cluster.node_named(&name).unwrap();
         let link = network.join(transport::Peer { node: member.id, region: region.id, zone: member.zone.clone() });
         let (background, engine) = (tokio::runtime::Handle::current(), Arc::new(storage::MemoryEngine::auto_sync()));
@@ -213,7 +216,21 @@ impl Client {
         let intake = Intake::load(&config, (&data, &files), &clock, &gate).unwrap();
         let pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await.unwrap();
         let (router, _running) = (router(&topics, &[]), Arc::new((running, pipeline, publisher, folder)));
-        Self { node, topics, data, address: HOME.parse().unwrap(), bearer: None, router, _running }
+        Self {
+            node,
+            topics,
+            data,
+            address: HOME.parse().unwrap(),
+            bearer: None,
+            router,
+            clock: virtual_clock,
+            _running,
+        }
+    }
+
+    /// Moves the calendar of all nodes ahead, without running their timers.
+    pub fn skip(&self, ms: u64) {
+        self.clock.1.fetch_add(ms, Ordering::Relaxed);
     }
 
     async fn populate(&self) {
@@ -342,11 +359,12 @@ pub async fn until<T>(mut check: impl AsyncFnMut() -> Option<T>) -> T {
     }
 }
 
-struct VirtualClock(Instant);
+/// The start, and the milliseconds that were skipped.
+struct VirtualClock(Instant, AtomicU64);
 
 impl Clock for VirtualClock {
     fn wall_ms(&self) -> u64 {
-        BEGIN_MS + self.0.elapsed().as_millis() as u64
+        BEGIN_MS + self.0.elapsed().as_millis() as u64 + self.1.load(Ordering::Relaxed)
     }
 
     fn monotonic(&self) -> Duration {

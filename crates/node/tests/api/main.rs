@@ -8,6 +8,7 @@ mod change_control;
 mod console;
 mod continuity;
 mod cors;
+mod deadlines;
 mod directory;
 mod events;
 mod feed;

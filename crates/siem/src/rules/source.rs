@@ -69,6 +69,8 @@ runbooks!(
     "control_disabled",
     "costly_destination_called",
     "cross_tenant_probe",
+    "deadline_near",
+    "deadline_urgent",
     "detection_state_lost",
     "first_call_to_country",
     "impossible_presence",

@@ -1,0 +1,170 @@
+//! A deadline, and the survey of a tenant that collects them.
+
+use crate::registers::dates;
+use crate::registers::due::{WARNING_MS, warning_ms};
+use crate::types::RegisterDueView;
+use identity::{Account, Action, Grant, Role};
+use machine::control::Control;
+use model::duration::DAY_MS;
+use model::{Tenant, TenantId, UserId};
+
+/// The time before a vital deadline from which it is urgent.
+const URGENT_MS: u64 = 7 * DAY_MS;
+/// The longest time for which something that has ended is listed. After it, the end counts as intended.
+const LAPSED_MS: u64 = 14 * DAY_MS;
+
+#[derive(Clone)]
+pub(super) struct Deadline {
+    /// The stable name of its kind, as in the API.
+    pub kind: &'static str,
+    pub tenant: TenantId,
+    /// The work, as an order: `change the password of ann`.
+    pub task: String,
+    pub due_ms: u64,
+    /// The time before `due_ms` from which people are asked.
+    pub warning_ms: u64,
+    /// The command line that does the work. Words in capitals stand for what a person must supply.
+    pub next: Option<String>,
+    /// The people who may run `next`.
+    pub actors: Vec<UserId>,
+    /// The other accounts that are told, whatever their roles and their tenant.
+    pub concerned: Vec<UserId>,
+    /// Whether missing it stops a service, or leaves a tenant without somebody whom it needs.
+    pub is_vital: bool,
+    pub report: Option<Report>,
+}
+
+/// The audit action of its own by which a deadline is reported. Rules and reports rely on each.
+#[derive(Clone)]
+pub(super) enum Report {
+    /// `program.expiring`, about this resource.
+    Secret(String),
+    /// `program.orphaned`, about this resource.
+    Orphan(String),
+    /// `access.overdue`, once the review has been due for `grace_ms`.
+    Review { resource: String, grace_ms: u64 },
+    /// `register.due`.
+    Register(RegisterDueView),
+}
+
+impl Deadline {
+    /// Sets the time for which the thing was given, or after which it recurs.
+    pub(super) fn every(self, period_ms: u64) -> Self {
+        Self { warning_ms: warning_ms(period_ms), ..self }
+    }
+
+    pub(super) fn by(self, actors: &[UserId], next: impl Into<String>) -> Self {
+        Self { actors: actors.to_vec(), next: Some(next.into()), ..self }
+    }
+
+    pub(super) fn asked_ms(&self) -> u64 {
+        self.due_ms.saturating_sub(self.warning_ms)
+    }
+
+    /// Returns whether something is about to break, has broken, or is overdue.
+    pub(super) fn is_urgent(&self, now_ms: u64) -> bool {
+        let is_overdue = match &self.report {
+            Some(Report::Review { grace_ms, .. }) => self.due_ms.saturating_add(*grace_ms) <= now_ms,
+            Some(Report::Register(_)) => self.due_ms <= now_ms,
+            _ => false,
+        };
+        is_overdue || self.is_vital && self.due_ms <= now_ms.saturating_add(URGENT_MS.min(self.warning_ms / 2))
+    }
+
+    pub(super) fn text(&self, now_ms: u64) -> String {
+        let when = if now_ms < self.due_ms { " by" } else { ", due since" };
+        format!("{}{when} {}", self.task, dates::day(self.due_ms))
+    }
+}
+
+/// The deadlines of one tenant, while they are collected.
+pub(super) struct Survey<'a> {
+    pub control: &'a Control,
+    pub tenant: &'a Tenant,
+    pub now_ms: u64,
+    /// The people who manage the tenant's accounts, and who read its audit log.
+    pub administrators: Vec<UserId>,
+    pub auditors: Vec<UserId>,
+    pub found: Vec<Deadline>,
+}
+
+impl<'a> Survey<'a> {
+    pub fn new(control: &'a Control, tenant: &'a Tenant, now_ms: u64) -> Self {
+        let is_auditor = |grant: &Grant| grant.role == Role::Auditor && !grant.omits(Action::AuditRead);
+        let auditors = people_with(control, tenant.id, now_ms, is_auditor);
+        let administrators = people_with(control, tenant.id, now_ms, manages);
+        Self { control, tenant, now_ms, administrators, auditors, found: Vec::new() }
+    }
+
+    /// Returns a deadline of this tenant that concerns nobody yet.
+    pub const fn deadline(&self, kind: &'static str, task: String, due_ms: u64) -> Deadline {
+        Deadline {
+            kind,
+            tenant: self.tenant.id,
+            task,
+            due_ms,
+            warning_ms: WARNING_MS,
+            next: None,
+            actors: Vec::new(),
+            concerned: Vec::new(),
+            is_vital: false,
+            report: None,
+        }
+    }
+
+    /// Lists a duty, which stays until it is done. One that recurs within [`WARNING_MS`] is thus always listed.
+    pub fn duty(&mut self, one: Deadline) {
+        if one.due_ms <= self.now_ms.saturating_add(WARNING_MS.max(one.warning_ms)) {
+            self.found.push(one);
+        }
+    }
+
+    /// Lists the end of something that people may also let lapse.
+    pub fn end(&mut self, one: Deadline) {
+        if self.now_ms < one.due_ms.saturating_add(LAPSED_MS.min(one.warning_ms)) {
+            self.duty(one);
+        }
+    }
+
+    pub fn administrators_but(&self, user: UserId) -> Vec<UserId> {
+        self.administrators.iter().copied().filter(|one| *one != user).collect()
+    }
+
+    pub fn platform_administrators(&self) -> Vec<UserId> {
+        people_with(self.control, TenantId::PLATFORM, self.now_ms, |grant| grant.role == Role::PlatformAdmin)
+    }
+}
+
+pub(super) fn manages(grant: &Grant) -> bool {
+    grant.role.is_administrator() && !grant.omits(Action::UserManage)
+}
+
+pub(super) fn is_person(control: &Control, account: &Account) -> bool {
+    !account.disabled && control.profile(account.id).program.is_none()
+}
+
+/// Returns whether an account has such a role at a time, and the role counts.
+pub(super) fn holds(control: &Control, account: &Account, at_ms: u64, is_such: impl Fn(&Grant) -> bool) -> bool {
+    control.roles(account, at_ms).iter().any(|role| role.withheld.is_none() && is_such(&role.grant))
+}
+
+pub(super) fn people_with(control: &Control, tenant: TenantId, at_ms: u64, is_such: fn(&Grant) -> bool) -> Vec<UserId> {
+    let people = control.accounts_in(tenant).filter(|account| is_person(control, account));
+    people.filter(|account| holds(control, account, at_ms, is_such)).map(|account| account.id).collect()
+}
+
+/// Returns a text as one word of a POSIX shell.
+pub(super) fn quoted(text: &str) -> String {
+    let is_plain =
+        !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:@".contains(&byte));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_purpose_cannot_add_a_command() {
+        assert_eq!(super::quoted("support"), "support");
+        assert_eq!(super::quoted("it's $(id); ok"), r"'it'\''s $(id); ok'");
+    }
+}

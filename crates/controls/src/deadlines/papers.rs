@@ -1,0 +1,108 @@
+//! The deadlines of registers, of the business impact analysis, and of drills.
+
+use super::deadline::{Deadline, Report, Survey, is_person, people_with, quoted};
+use crate::continuity;
+use crate::registers::due::{self, Due};
+use crate::registers::kinds::{ANSWER, ENQUIRY, ENTRY_REVIEW, VULNERABILITY};
+use api::ApiResult;
+use identity::Role;
+use identity::access::REVIEW_MS;
+use machine::control::register::REQUEST;
+use model::register::{Entry, kind};
+use replica::Node;
+
+/// The kinds without which records are no longer processed, or sinks and backups refuse their recipient.
+const VITAL: [&str; 4] = [kind::AGREEMENT, kind::APPLICATION, kind::RECIPIENT, "nda"];
+
+pub(super) fn survey(survey: &mut Survey<'_>) {
+    let (control, tenant, now_ms) = (survey.control, survey.tenant.id, survey.now_ms);
+    let register = control.register(tenant);
+    for one in due::each(register).filter(|one| one.due_ms <= now_ms.saturating_add(due::WARNING_MS)) {
+        let content = &one.entry.content;
+        let owner = control.user(&content.owner).filter(|owner| owner.tenant == tenant && is_person(control, owner));
+        let mut found = if one.topic.is_some() { evidence(survey, &one) } else { entry(survey, &one) };
+        // An owner attests an entry without any role, but signs no visits.
+        let may_act = one.topic.is_some_and(|topic| topic != ENTRY_REVIEW);
+        (if may_act { &mut found.actors } else { &mut found.concerned }).extend(owner.map(|owner| owner.id));
+        let is_vital =
+            VITAL.contains(&content.kind.as_str()) && (one.topic.is_none() || content.kind == kind::RECIPIENT);
+        survey.duty(Deadline {
+            warning_ms: one.warning_ms,
+            is_vital,
+            report: Some(Report::Register(one.view())),
+            ..found
+        });
+    }
+    for site in register.open(kind::SITE) {
+        if site.field("type") == "server" && site.latest(ENTRY_REVIEW).is_none() {
+            survey.duty(visits(survey, site, site.created_ms.saturating_add(REVIEW_MS)));
+        }
+    }
+    register.open(kind::POLICY).for_each(|policy| acknowledgements(survey, policy));
+}
+
+fn entry(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
+    let (kind, id) = (one.entry.content.kind.as_str(), quoted(&one.entry.content.id));
+    let mut actors = survey.administrators.clone();
+    let (task, next) = match kind {
+        VULNERABILITY => {
+            actors
+                .extend(people_with(survey.control, survey.tenant.id, survey.now_ms, |grant| grant.role == Role::Soc));
+            ("mend", format!("holdfast registers close {kind} {id}"))
+        }
+        ENQUIRY => {
+            actors = survey.platform_administrators();
+            let tenant = &survey.tenant.name;
+            ("answer", format!("holdfast registers attest {kind} {id} {ANSWER} --tenant {tenant} --text TEXT"))
+        }
+        REQUEST => ("carry out and answer", format!("holdfast subjects close {id} --answer TEXT")),
+        _ => ("renew or close", format!("holdfast registers put {kind} {id} --expires DATE")),
+    };
+    let of = if kind == ENQUIRY { format!(" of {}", survey.tenant.name) } else { String::new() };
+    survey.deadline("entry", format!("{task} the {kind} {id}{of}"), one.due_ms).by(&actors, next)
+}
+
+fn evidence(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
+    let (kind, id, topic) = (&one.entry.content.kind, quoted(&one.entry.content.id), one.topic.unwrap_or_default());
+    if topic == ENTRY_REVIEW {
+        return visits(survey, one.entry, one.due_ms);
+    }
+    let found = survey.deadline("evidence", format!("renew the evidence '{topic}' of the {kind} {id}"), one.due_ms);
+    found.by(&survey.administrators, format!("holdfast registers attest {kind} {id} {topic} --file FILE"))
+}
+
+fn visits(survey: &Survey<'_>, site: &Entry, due_ms: u64) -> Deadline {
+    let (id, actors) = (quoted(&site.content.id), [&survey.auditors[..], &survey.administrators[..]].concat());
+    let found = survey.deadline("evidence", format!("review the visits of the site {id}"), due_ms);
+    found.by(&actors, format!("holdfast sites review {id}"))
+}
+
+/// Lists a required policy for everybody, and any other for those who have acknowledged it before.
+fn acknowledgements(survey: &mut Survey<'_>, policy: &Entry) {
+    let (control, id) = (survey.control, quoted(&policy.content.id));
+    for person in control.accounts_in(survey.tenant.id).filter(|account| is_person(control, account)) {
+        let due_ms = policy.acknowledged_until(person.id).max(policy.changed_ms);
+        let one =
+            survey.deadline("acknowledgement", format!("acknowledge the policy {id} as {}", person.login), due_ms);
+        let one = one.by(&[person.id], format!("holdfast registers acknowledge policy {id}"));
+        if policy.field("required") == "yes" {
+            survey.duty(one);
+        } else if policy.acknowledged.contains_key(&person.id) {
+            survey.end(one);
+        }
+    }
+}
+
+/// Lists the analysis and the drills, which are the platform's and are stored outside the control plane.
+pub(super) fn continuity(survey: &mut Survey<'_>, node: &Node) -> ApiResult<()> {
+    let (analysis_ms, drills) = continuity::ends_ms(node)?;
+    if let Some(due_ms) = analysis_ms {
+        let one = survey.deadline("analysis", "review the business impact analysis".into(), due_ms);
+        survey.duty(one.by(&survey.administrators, "holdfast bia apply FILE"));
+    }
+    for (scenario, due_ms) in drills {
+        let one = survey.deadline("drill", format!("repeat the drill {scenario}"), due_ms);
+        survey.end(one.by(&survey.administrators, "holdfast bia drills import FILE"));
+    }
+    Ok(())
+}
