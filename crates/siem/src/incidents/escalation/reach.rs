@@ -59,15 +59,12 @@ fn probes(policy: &Policy, channel: &Channel) -> Vec<Notification> {
     tenants.iter().map(probe).collect()
 }
 
-/// Logs and counts the contacts that no sink of this node can page, and logs the warnings of the policies.
-pub(super) fn observe(node: &Node, sinks: &[Arc<dyn Sink>], config: &EscalationConfig) {
+/// Logs and counts the contacts that no sink of this node can page.
+pub(super) fn observe(node: &Node, unreached: &[(String, String)]) {
     node.metrics.unreached.reset();
-    for (policy, who) in unreached(config, sinks) {
+    for (policy, who) in unreached {
         tracing::error!(policy, who, "no sink of this node can page a contact of the escalation policy");
-        node.metrics.unreached.with_label_values(&[&policy]).inc();
-    }
-    for warning in config.warnings() {
-        tracing::warn!(warning, "the escalation policy has a warning");
+        node.metrics.unreached.with_label_values(&[policy]).inc();
     }
 }
 

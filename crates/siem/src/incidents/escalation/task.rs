@@ -28,7 +28,7 @@ use machine::command::Condition;
 use machine::control::platform;
 use model::duration::format as span;
 use model::{RegionId, TenantId, VersionVector};
-use pipeline::sink::{Notification, Sink, Topic};
+use pipeline::sink::{Notification, Topic};
 use pipeline::switch::Outlets;
 use replica::Node;
 use replica::audit_log::record::draft;
@@ -67,10 +67,16 @@ impl LeasedTask for Escalation {
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let mut planner = Planner::default();
-        let mut tickets_due_ms = 0u64;
+        let (mut tickets_due_ms, mut unreached) = (0u64, Vec::new());
         let _gauges = Gauges(Arc::clone(&lease.node.metrics));
         loop {
             let Ok(wait) = planner.run_due(self, &mut lease).await else { return LeaseLost };
+            // The sinks change without the policy.
+            let found = planner.policy.as_ref().map(|(_, config)| reach::unreached(config, &self.sinks.current()));
+            if let Some(found) = found.filter(|found| *found != unreached) {
+                reach::observe(&lease.node, &found);
+                unreached = found;
+            }
             let now_ms = lease.node.now_ms();
             if now_ms >= tickets_due_ms {
                 tickets_due_ms = now_ms.saturating_add(TICKETS_EVERY_MS);
@@ -172,7 +178,7 @@ impl Planner {
         node: &Node,
         now_ms: u64,
     ) -> ApiResult<(Vec<PlannedStep>, Vec<Vec<Notification>>, u64)> {
-        let config = self.policy(node, &task.sinks.current())?;
+        let config = self.policy(node)?;
         let (mutes, weights) = (active_mutes(node)?, config.has_conditions().then(|| weights(config)));
         let runs = node.json_records::<Run>(platform::ESCALATIONS, "")?;
         let runs: BTreeMap<IncidentId, Run> = runs.into_iter().map(|(_, _, run)| (run.incident, run)).collect();
@@ -233,7 +239,7 @@ impl Planner {
     }
 
     /// Returns the escalation policies that were applied last. Without any, nobody is paged.
-    fn policy(&mut self, node: &Node, sinks: &[Arc<dyn Sink>]) -> ApiResult<&EscalationConfig> {
+    fn policy(&mut self, node: &Node) -> ApiResult<&EscalationConfig> {
         let revision = policy_document(node)?.map(|document| (document.revision, document));
         let (revision, document) = revision.map_or((0, None), |(revision, document)| (revision, Some(document)));
         if self.policy.as_ref().map(|(known, _)| *known) != Some(revision) {
@@ -245,7 +251,7 @@ impl Planner {
                     EscalationConfig::default()
                 },
             );
-            reach::observe(node, sinks, &config);
+            config.warnings().iter().for_each(|warning| tracing::warn!(warning, "the escalation policy has a warning"));
             self.policy = Some((revision, EscalationConfig { applied_ms, ..config }));
         }
         self.policy.as_ref().map(|(_, config)| config).ok_or(Problem::Internal)
