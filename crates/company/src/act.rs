@@ -1,0 +1,84 @@
+//! The things that happen in the company. A program that plays them decides how each reaches Holdfast.
+
+use crate::people::{Agent, Caller};
+use serde::Serialize;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Happening {
+    pub at_s: u64,
+    /// A customer, or the provider.
+    pub tenant: &'static str,
+    #[serde(flatten)]
+    pub act: Act,
+}
+
+impl Happening {
+    /// Returns the line, if this is one of a log.
+    pub fn line(&self) -> Option<&str> {
+        if let Act::Log { line } = &self.act { Some(line) } else { None }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "act", rename_all = "kebab-case")]
+pub enum Act {
+    /// An exchange or a server logs a line, in the form of RFC 5424.
+    Log {
+        line: String,
+    },
+    /// An agent logs in from the office, after so many wrong passwords.
+    Login {
+        agent: String,
+        typos: u64,
+    },
+    /// A call that came in has ended. The exchange also logs it.
+    Call(Call),
+    /// The router reads the caller with this key.
+    Lookup {
+        key: String,
+    },
+    /// The customer's own system delivers callers.
+    Import {
+        callers: Vec<Caller>,
+    },
+    Join {
+        agent: Agent,
+    },
+    Leave {
+        agent: Agent,
+    },
+    /// A caller asks for erasure.
+    Erasure {
+        caller: Caller,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Call {
+    pub start_s: u64,
+    pub caller: Caller,
+    pub queue: Queue,
+    /// The agent who answered. A call without one was missed, and has no recording.
+    pub agent: Option<String>,
+    /// The time after the answer.
+    pub seconds: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Queue {
+    Support,
+    Sales,
+    Billing,
+}
+
+impl Queue {
+    /// Returns the first seconds of a call in this queue, spoken by eSpeak NG, as a WAV file: mono, 8 kHz, 8 bits.
+    pub const fn recording(self) -> &'static [u8] {
+        match self {
+            Self::Support => include_bytes!("../sounds/support.wav"),
+            Self::Sales => include_bytes!("../sounds/sales.wav"),
+            Self::Billing => include_bytes!("../sounds/billing.wav"),
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Collects happenings, and writes the lines of Asterisk and sshd as rsyslog forwards them.
+
+use crate::act::{Act, Call, Happening};
+use crate::people::PROVIDER;
+
+const ISO: &str = "%Y-%m-%dT%H:%M:%S";
+/// The length of an extension. Other numbers are reached through the trunk.
+const EXTENSION_DIGITS: usize = 4;
+const RING_S: u64 = 6;
+
+/// The happenings of one tenant, in any order.
+pub(crate) struct Diary {
+    tenant: &'static str,
+    pub all: Vec<Happening>,
+}
+
+impl Diary {
+    pub const fn of(tenant: &'static str) -> Self {
+        Self { tenant, all: Vec::new() }
+    }
+
+    pub fn add(&mut self, at_s: u64, act: Act) {
+        self.all.push(Happening { at_s, tenant: self.tenant, act });
+    }
+
+    fn log(&mut self, at_s: u64, program: &str, process: u64, message: &str) {
+        let host = if self.tenant == PROVIDER { "bastion".to_owned() } else { format!("pbx-{}", self.tenant) };
+        let line = format!("<37>1 {}Z {host} {program} {process} - - {message}", stamp(at_s, ISO));
+        self.add(at_s, Act::Log { line });
+    }
+
+    /// Adds a line about an SSH connection, such as `Accepted password`.
+    pub fn ssh(&mut self, at_s: u64, outcome: &str, user: &str, address: &str, port: u64) {
+        let key = if outcome.ends_with("publickey") {
+            format!(": ED25519 SHA256:{:A<43}", self.all.len())
+        } else {
+            "".into()
+        };
+        self.log(at_s, "sshd", port / 4, &format!("{outcome} for {user} from {address} port {port} ssh2{key}"));
+    }
+
+    /// Adds a line of Asterisk's security log.
+    pub fn security(&mut self, at_s: u64, event: &str, extension: u64, address: &str) {
+        let message = format!(
+            "SECURITY[845]: res_security_log.c:114 in security_event_stasis_cb: SecurityEvent=\"{event}\",\
+             EventTV=\"{}.000+0000\",Severity=\"Informational\",Service=\"PJSIP\",EventVersion=\"1\",\
+             AccountID=\"{extension}\",SessionID=\"{at_s}\",LocalAddress=\"IPV4/UDP/192.0.2.5/5060\",\
+             RemoteAddress=\"IPV4/UDP/{address}/5060\"",
+            stamp(at_s, ISO)
+        );
+        self.log(at_s, "asterisk", 812, &message);
+    }
+
+    /// Adds the notice with which Asterisk repeats a failure of its security log.
+    pub fn notice(&mut self, at_s: u64, extension: u64, address: &str) {
+        let message = format!(
+            "NOTICE[845]: res_pjsip/pjsip_distributor.c:676 in log_failed_request: Request 'REGISTER' from \
+             '<sip:{extension}@pbx>' failed for '{address}:5060' (callid: {at_s}) - Failed to authenticate"
+        );
+        self.log(at_s, "asterisk", 812, &message);
+    }
+
+    /// Adds a line of `Master.csv`. A call without time to talk was not answered.
+    pub fn dial(&mut self, start_s: u64, from: &str, to: &str, talk_s: u64) {
+        let (id, duration_s) = (self.all.len(), RING_S + talk_s);
+        let [caller, callee] = [from, to].map(|number| if number.len() == EXTENSION_DIGITS { number } else { "trunk" });
+        let context = if caller == "trunk" { "from-trunk" } else { "from-internal" };
+        let [start, answer, end] = [0, RING_S, duration_s].map(|after_s| stamp(start_s + after_s, "%Y-%m-%d %H:%M:%S"));
+        let (answer, disposition) =
+            if talk_s > 0 { (format!("\"{answer}\""), "ANSWERED") } else { (String::new(), "NO ANSWER") };
+        let line = format!(
+            "\"\",\"{from}\",\"{to}\",\"{context}\",\"<{from}>\",\"PJSIP/{caller}-{id:08x}\",\
+             \"PJSIP/{callee}-1{id:07x}\",\"Dial\",\"PJSIP/{to}\",\"{start}\",{answer},\"{end}\",\
+             {duration_s},{talk_s},\"{disposition}\",\"DOCUMENTATION\",\"{start_s}.{id}\",\"\""
+        );
+        self.log(start_s + duration_s, "asterisk", 812, &line);
+    }
+
+    /// Adds a call that comes in, with the router's read and the exchange's line.
+    pub fn receive(&mut self, call: Call, extension: u64) {
+        self.add(call.start_s, Act::Lookup { key: call.caller.key.clone() });
+        self.dial(call.start_s, &call.caller.phones[0], &extension.to_string(), call.seconds);
+        self.add(call.start_s + RING_S + call.seconds, Act::Call(call));
+    }
+}
+
+fn stamp(at_s: u64, format: &str) -> String {
+    let time = i64::try_from(at_s).ok().and_then(|second| jiff::Timestamp::from_second(second).ok());
+    time.unwrap_or(jiff::Timestamp::MAX).strftime(format).to_string()
+}

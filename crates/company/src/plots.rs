@@ -1,0 +1,52 @@
+//! The events that can be planted in the company's life. Each has happened within the half hour before `end_s`, and
+//! is returned oldest first.
+
+use crate::act::{Act, Call, Happening, Queue};
+use crate::logs::Diary;
+use crate::people::{Agent, CUSTOMERS, Caller, PROVIDER};
+
+pub const FRAUDSTER: &str = "198.51.100.23";
+pub const STOLEN_EXTENSION: u64 = 2_001;
+/// Two satellite networks, Cuba and Somalia, without `+`.
+pub const COSTLY_NUMBERS: [&str; 4] = ["8821300000001", "8816000000002", "5370000003", "252610000004"];
+pub const INTRUDER: &str = "203.0.113.66";
+
+/// Somebody registers as a phone of the first customer, after so many wrong passwords, and calls costly numbers.
+pub fn toll_fraud(end_s: u64, guesses: u64) -> Vec<Happening> {
+    const CALL_S: u64 = 300;
+    let (mut diary, registered_s) = (Diary::of(CUSTOMERS[0]), end_s - 5 * CALL_S);
+    for at_s in registered_s - guesses..registered_s {
+        diary.security(at_s, "ChallengeResponseFailed", STOLEN_EXTENSION, FRAUDSTER);
+    }
+    diary.security(registered_s, "SuccessfulAuth", STOLEN_EXTENSION, FRAUDSTER);
+    for (start_s, number) in (registered_s + 30..).step_by(CALL_S as usize).zip(COSTLY_NUMBERS) {
+        diary.dial(start_s, &STOLEN_EXTENSION.to_string(), &format!("00{number}"), CALL_S - 20);
+    }
+    diary.all
+}
+
+/// Somebody guesses a password on the provider's bastion until one works.
+pub fn break_in(end_s: u64) -> Vec<Happening> {
+    const GUESSES: u64 = 12;
+    let mut diary = Diary::of(PROVIDER);
+    for guess in 0..=GUESSES {
+        let outcome = if guess < GUESSES { "Failed password" } else { "Accepted password" };
+        diary.ssh(end_s - 2 * (GUESSES - guess), outcome, "supervisor", INTRUDER, 40_000 + 4 * guess);
+    }
+    diary.all
+}
+
+/// A new caller of the first customer calls twice, and then asks to be forgotten.
+pub fn erasure(end_s: u64) -> Vec<Happening> {
+    let (mut diary, caller) = (Diary::of(CUSTOMERS[0]), Caller::new(998, "Ruth Okafor".into()));
+    let Agent { name, extension } = Agent::on(0, end_s / crate::day::DAY_S);
+    diary.add(end_s - 1_500, Act::Import { callers: vec![caller.clone()] });
+    for (start_s, queue) in [(end_s - 1_200, Queue::Sales), (end_s - 600, Queue::Billing)] {
+        diary.receive(
+            Call { start_s, caller: caller.clone(), queue, agent: Some(name.clone()), seconds: 180 },
+            extension,
+        );
+    }
+    diary.add(end_s, Act::Erasure { caller });
+    diary.all
+}
