@@ -4,6 +4,7 @@ use crate::bed::{program, until};
 use crate::client::Client;
 use reqwest::Method;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -50,19 +51,45 @@ async fn a_trial_is_filled_and_leaves_nothing() {
     assert!(entries["entries"].as_array().unwrap().len() >= 3, "{entries:#}");
     let requests = client.get("/v1/access/requests?of=waiting").await.is(200).json().to_string();
     assert!(requests.contains("acme-noah"), "{requests}");
-    assert_eq!(client.get("/v1/tenants/acme/tables/call_log/count").await.is(200).json()["count"], 360);
-    for (role, path) in [("agent", record(&told)), ("auditor", "/v1/audit/logs".to_owned())] {
+    let call = client.get("/v1/tenants/acme/tables/call_log/records?limit=9").await.is(200).json();
+    let name = call["records"].as_array().unwrap().iter().find_map(|call| call["fields"]["recording"].as_str());
+    let listed = client.get(&format!("/v1/tenants/acme/buckets/recordings/recordings?prefix={}", name.unwrap())).await;
+    assert!(listed.is(200).text.contains("caller-"), "a call has a recording with a subject");
+    let mut sessions = Vec::new();
+    for role in ["agent", "auditor"] {
         let session = client.ask(Method::POST, "/v1/sessions").json(&told[role]).send().await.is(201).json();
-        client.with(session["token"].as_str().unwrap()).get(&path).await.is(200);
+        sessions.push(client.with(session["token"].as_str().unwrap()));
     }
-    let analyst = client.with(told["soc"]["token"].as_str().unwrap());
+    let (agent, auditor, analyst) = (&sessions[0], &sessions[1], client.with(told["soc"]["token"].as_str().unwrap()));
+    let paths = [&record(&told), "/v1/tenants/birch/tables/call_log/count", "/v1/audit/entries", "/v1/incidents"];
+    for (who, may) in [(agent, [0].as_slice()), (&client, &[0, 2]), (auditor, &[2]), (&analyst, &[3])] {
+        for (at, path) in paths.iter().enumerate() {
+            let answer = who.get(path).await;
+            assert_eq!(
+                answer.status.is_success(),
+                may.contains(&at),
+                "{path} for one who may {may:?}: {}",
+                answer.text
+            );
+        }
+    }
     assert_eq!(analyst.get("/v1/settings").await.is(200).json()["version"], 1, "exceptions can be saved");
-    let is_critical = async || {
-        let incidents = analyst.get("/v1/incidents").await.is(200).json();
-        incidents["incidents"].as_array().unwrap().iter().any(|one| one["severity"] == "critical").then_some(incidents)
+
+    let is_restored = async || {
+        let measures = auditor.get("/v1/controls").await.is(200).json()["measures"].take();
+        let satisfied = |one: &&Value| one["state"] == "satisfied";
+        let ids: Vec<Value> = measures.as_array()?.iter().filter(satisfied).map(|one| one["id"].clone()).collect();
+        ids.contains(&json!("tom-9.e")).then_some(ids.len())
     };
-    let incidents = until("the sample incident is there", is_critical).await;
-    assert_eq!(incidents["incidents"].as_array().unwrap().len(), 1, "the setup is no incident: {incidents:#}");
+    assert!(until("a test restore is evidence", is_restored).await >= 20);
+    let has_both = async || {
+        let incidents = analyst.get("/v1/incidents").await.is(200).json()["incidents"].take();
+        let grave = incidents.as_array()?.iter().filter(|one| one["severity"] != "low");
+        let titles: BTreeSet<String> = grave.map(|one| one["title"].as_str().unwrap().to_owned()).collect();
+        (titles.len() >= 2).then_some(titles)
+    };
+    let titles = Vec::from_iter(until("the attacks are incidents", has_both).await);
+    assert_eq!(titles, ["SSH brute force succeeded", "Toll fraud by calls to costly destinations"]);
     let folder = Path::new(told["ca"].as_str().unwrap()).parent().unwrap().to_owned();
     assert!(folder.exists());
     stop(child).await;

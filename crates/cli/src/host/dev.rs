@@ -1,45 +1,46 @@
 //! `holdfast dev`: starts a one-node cluster with sample data, and removes it at the end unless it is kept.
 
-mod calls;
+mod papers;
 mod people;
 mod recorder;
 mod stories;
+mod week;
 
 use super::init::{self, Init};
-use crate::accounts::grants::grant;
 use crate::accounts::s3_credentials;
 use crate::connection::Client;
 use crate::terminal::show::now_ms;
 use anyhow::{Context, bail};
 use clap::Args;
+use company::{CUSTOMERS, PROVIDER};
 use encryption::key_file::replace_secret;
-use iam::types::{CreatedUser, NewUser, S3Credentials};
+use iam::types::{NewUser, S3Credentials};
 use identity::totp::{STEP_SECONDS, TotpSecret};
-use model::time::Clock as _;
 use node::bootstrap::Bootstrap;
 use node::config::Config;
 use node::host::data_folder::StartFlags;
 use node::host::prepared::Prepared;
 use node::host::{self, telemetry};
 use node::types::{SettingsChange, SettingsFiles};
-use people::{AGENT, ANALYST, AUDITOR, FIRST_PASSWORD, USER, own_password};
+use papers::Shell;
+use people::{AGENT, ANALYST, AUDITOR, NEIGHBOUR, USER, codes, new_user, own_password};
 use pipeline::gate::{Gate, Passage};
-use replica::world::SystemClock;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use store::types::NewTenant;
+use week::Week;
 
 /// The disk space that recordings leave free.
 const RESERVE_MIB: u32 = 256;
 const NODE: &str = "eu-1";
-const TENANT: &str = "acme";
+const TENANT: &str = CUSTOMERS[0];
 const TABLE: &str = "contacts";
 /// The file with the logins, in the cluster's folder.
 const ACCESS: &str = "access.json";
 const READY_LIMIT: Duration = Duration::from_secs(30);
+const TEST_RESTORE_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The arguments of `holdfast dev`.
@@ -58,7 +59,7 @@ pub struct Dev {
     /// When the cluster is ready, print one line of JSON instead of text. Implies --no-samples.
     #[arg(long)]
     json: bool,
-    /// Give a new cluster sample calls, an incident and an access request, also with --json.
+    /// Give a new cluster a week of a contact centre, also with --json, which then waits for its data.
     #[arg(long, conflicts_with = "no_samples")]
     samples: bool,
     /// Give a new cluster only its users, the table `contacts` and an empty bucket.
@@ -124,12 +125,16 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     let folder = dev.keep.clone().or_else(|| scratch.as_ref().map(|folder| folder.path().to_owned()));
     let folder = folder.context("a folder is kept or made")?;
     let is_new = !folder.join("cluster.toml").exists();
+    let config = folder.join("nodes").join(NODE).join("node.toml");
     if is_new {
         check_ports_free(dev.port)?;
         init::create(&Init::single(&folder, dev.port))?;
         stories::except_setup(&folder, now_ms())?;
+        if dev.has_samples() {
+            papers::configure_backups(&folder, &config)?;
+        }
     }
-    let (mut config, cluster) = Config::load(&folder.join("nodes").join(NODE).join("node.toml"))?;
+    let (mut config, cluster) = Config::load(&config)?;
     config.telemetry.log = "error".into();
     config.stop.notice_ms = 0;
     // A tenth of the disk, the default, is not free on many workstations, and the samples have recordings.
@@ -149,35 +154,101 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
         let flags = StartFlags { first: is_new, rejoin: false, secrets: is_new.then_some(secrets.as_path()) };
         let prepared = Prepared::read(config, cluster, flags)?;
         let mut node = std::pin::pin!(host::run(prepared, gate, runtimes.threads()));
-        let announced = async {
+        let set_up = async {
             wait_until_ready(&ready).await?;
-            let client = Client::new(&api, Some(&folder.join("ca.pem")))?;
-            let (mut access, session) =
-                if is_new { populate(dev, &client, &folder).await? } else { resume(&client, &folder).await? };
-            let s3 = recorder::set_up(&session, TENANT, &mut access.recorder).await;
-            save(&folder, &access)?;
-            let s3 = match s3 {
-                // The user may have changed a kept cluster in any way, and its records are still of use.
-                Err(error) if !is_new => {
-                    eprintln!("holdfast: S3 is not set up: {error:#}");
-                    None
-                }
-                s3 => Some(s3?),
-            };
-            if is_new && dev.has_samples() {
-                add_samples(&session, &client.with(&access.soc.token)).await.context("the samples cannot be made")?;
-            }
-            announce(dev, &folder, &access, &session, s3.as_ref(), is_new)
+            set_up(dev, &Client::new(&api, Some(&folder.join("ca.pem")))?, &folder, is_new).await
         };
-        // The node runs while the sample data is set up. After the announcement it runs on, and handles signals itself.
-        tokio::select! {
+        // The node runs while it is set up. After the announcement it runs on, and handles signals itself.
+        let (session, samples) = tokio::select! {
             biased;
             ended = &mut node => return ended,
             stopped = host::signal() => return Ok(stopped?),
-            announced = announced => announced?,
+            announced = set_up => announced?,
+        };
+        tokio::select! {
+            biased;
+            ended = &mut node => return ended,
+            stopped = host::signal() => stopped?,
+            // The node is of use all the same.
+            Err(error) = carry_on(dev, &folder, &session, samples) => eprintln!("holdfast: the sample: {error:#}"),
         }
         node.await
     })
+}
+
+/// The sessions with which the samples of a new cluster are written.
+struct Samples {
+    week: Week,
+    operator: Client,
+    developer: Client,
+}
+
+/// Fills a new cluster or logs in to a kept one, and announces it. Returns the developer's session, and the samples
+/// that are not complete yet.
+async fn set_up(dev: &Dev, client: &Client, folder: &Path, is_new: bool) -> anyhow::Result<(Client, Option<Samples>)> {
+    let (mut access, session, operator) = if is_new {
+        populate(dev, client, folder).await.map(|(access, session, operator)| (access, session, Some(operator)))?
+    } else {
+        resume(client, folder).await.map(|(access, session)| (access, session, None))?
+    };
+    let s3 = recorder::set_up(&session, TENANT, &mut access.recorder).await;
+    save(folder, &access)?;
+    let s3 = match s3 {
+        // The user may have changed a kept cluster in any way, and its records are still of use.
+        Err(error) if !is_new => {
+            eprintln!("holdfast: S3 is not set up: {error:#}");
+            None
+        }
+        s3 => Some(s3?),
+    };
+    let samples = operator.filter(|_| dev.has_samples());
+    let samples = samples.map(|operator| Samples { week: Week::until(now_ms()), operator, developer: session.clone() });
+    if let Some(samples) = &samples {
+        let first = async {
+            samples.week.write_records(&session, TENANT).await?;
+            stories::request_access(&session, TENANT, week::TABLE, now_ms()).await?;
+            // A program cannot see when the data has arrived.
+            if dev.json { samples.fill().await } else { Ok(()) }
+        };
+        first.await.context("the samples cannot be made")?;
+    }
+    announce(dev, folder, &access, &session, s3.as_ref(), is_new)?;
+    Ok((session, samples))
+}
+
+/// Completes the samples behind the announcement, and then tests their backups every day. It ends only by an error.
+async fn carry_on(dev: &Dev, folder: &Path, session: &Client, samples: Option<Samples>) -> anyhow::Result<()> {
+    if let Some(samples) = &samples {
+        if !dev.json {
+            samples.fill().await?;
+        }
+        papers::file(&Shell { folder, session: &samples.operator }).await?;
+    }
+    papers::test_restore(&Shell { folder, session }).await?;
+    if samples.is_some() {
+        eprintln!("holdfast: the sample week is complete");
+    }
+    loop {
+        tokio::time::sleep(TEST_RESTORE_INTERVAL).await;
+        papers::test_restore(&Shell { folder, session }).await?;
+    }
+}
+
+impl Samples {
+    /// Adds the events and recordings, the second customer, and a caller's request.
+    async fn fill(&self) -> anyhow::Result<()> {
+        let (Self { week, operator, developer }, [first, second]) = (self, CUSTOMERS);
+        week.send_events(operator, PROVIDER).await?;
+        week.send_events(developer, first).await?;
+        let (.., neighbour) = people::found(operator, second, NEIGHBOUR, "Bea Lindqvist").await?;
+        week.upload_recordings(developer, first).await?;
+        neighbour.post(&format!("/v1/tenants/{second}/buckets"), &json!({"name": recorder::BUCKET})).await?;
+        week.write_records(&neighbour, second).await?;
+        week.send_events(&neighbour, second).await?;
+        week.upload_recordings(&neighbour, second).await?;
+        let request = json!({"id": "ticket-1001", "right": "erasure", "owner": USER});
+        developer.post("/v1/subject-requests", &request).await.map(drop)
+    }
 }
 
 /// Checks that the ports are free before any file is created.
@@ -200,41 +271,12 @@ async fn wait_until_ready(url: &str) -> anyhow::Result<()> {
     tokio::time::timeout(READY_LIMIT, ready).await.with_context(|| format!("{url}: not ready within {READY_LIMIT:?}"))
 }
 
-/// Returns the TOTP codes of the previous, current and next time step. The server accepts each once, in this order.
-/// Just before the end of a step it waits for the next one, because the first code would expire before it is used.
-async fn codes(secret: &str) -> anyhow::Result<[String; 3]> {
-    const MARGIN_MS: u64 = 3_000;
-    let secret = TotpSecret::from_base32(secret).context("not a base32 secret")?;
-    let step_ms = STEP_SECONDS * 1_000;
-    let clock = SystemClock::new();
-    let left_ms = step_ms - clock.wall_ms() % step_ms;
-    if left_ms < MARGIN_MS {
-        tokio::time::sleep(Duration::from_millis(left_ms)).await;
-    }
-    let now_ms = clock.wall_ms();
-    Ok([now_ms - step_ms, now_ms, now_ms + step_ms].map(|at| secret.code(at)))
-}
-
-/// Creates a tenant, a table, records and the people over the API.
-async fn populate(dev: &Dev, client: &Client, folder: &Path) -> anyhow::Result<(Access, Client)> {
+/// Creates a tenant, a table, records and the people. Returns also the sessions of the developer and the operator.
+async fn populate(dev: &Dev, client: &Client, folder: &Path) -> anyhow::Result<(Access, Client, Client)> {
     let text = std::fs::read_to_string(folder.join("bootstrap.toml"))?;
     let first: Bootstrap = toml::from_str(&text)?;
     let admin = client.login(&first.login, &first.password, Some(&codes(&first.totp).await?[0])).await?;
-    admin
-        .post("/v1/tenants", &NewTenant { name: TENANT.into(), allowed_regions: Vec::new(), continuity_class: 0 })
-        .await?;
-    let new_user = |login: &str, person: &str, tenant: Option<&str>, roles: &str| {
-        let grants = roles.split(' ').map(|role| grant(role.into(), &[])).collect();
-        let (login, person, tenant) = (login.into(), person.into(), tenant.map(Into::into));
-        NewUser { login, person, tenant, password: FIRST_PASSWORD.into(), grants, change: None }
-    };
-    let user = new_user(USER, "Developer", Some(TENANT), "tenant-admin agent auditor soc");
-    let CreatedUser { totp_uri, .. } = admin.post("/v1/users", &user).await?.read()?;
-    let uri = totp_uri.context("an administrator without an enrolment")?;
-    let totp = uri.split_once("secret=").and_then(|(_, rest)| rest.split('&').next()).context("no secret")?;
-    // The code of the next time step is left for the console.
-    let [login, change, _] = codes(totp).await?;
-    let (password, session) = own_password(client, USER, Some([login, change])).await?;
+    let (password, totp, session) = people::found(&admin, TENANT, USER, "Developer").await?;
     let table = json!({"name": TABLE, "fields": [
         {"name": "name", "kind": "text"}, {"name": "city", "kind": "text"},
         {"name": "visits", "kind": "int", "merge": "counter"}]});
@@ -242,7 +284,7 @@ async fn populate(dev: &Dev, client: &Client, folder: &Path) -> anyhow::Result<(
     for (key, name, city) in [("c-1", "Grace", "Bern"), ("c-2", "Alan", "Lyon"), ("c-3", "Edsger", "Delft")] {
         session.put(&record(key), &json!({"fields": {"name": name, "city": city}})).await?;
     }
-    admin.post("/v1/users", &new_user(ANALYST, "Analyst", None, "soc auditor")).await?;
+    admin.post("/v1/users", &new_user(ANALYST, "Analyst", None, "soc")).await?;
     let (own, analyst) = own_password(client, ANALYST, None).await?;
     let soc = Analyst { login: ANALYST.into(), password: own, token: analyst.token().to_owned() };
     let (mut agent, mut auditor) = (None, None);
@@ -255,33 +297,18 @@ async fn populate(dev: &Dev, client: &Client, folder: &Path) -> anyhow::Result<(
         let SettingsFiles { files } = admin.read("/v1/settings/node-files").await?;
         admin.patch("/v1/settings", &SettingsChange { files, reason: "import".into(), ..Default::default() }).await?;
     }
-    let admin = Administrator { login: first.login, password: first.password, totp: first.totp };
+    let operator = Administrator { login: first.login, password: first.password, totp: first.totp };
     let token = session.token().to_owned();
-    let access = Access {
-        login: USER.into(),
-        password,
-        totp: totp.to_owned(),
-        token,
-        admin,
-        soc,
-        recorder: None,
-        agent,
-        auditor,
-    };
+    let access =
+        Access { login: USER.into(), password, totp, token, admin: operator, soc, recorder: None, agent, auditor };
     save(folder, &access)?;
-    Ok((access, session))
+    Ok((access, session, admin))
 }
 
 async fn add_person(admin: &Client, user: NewUser) -> anyhow::Result<Person> {
     admin.post("/v1/users", &user).await?;
     let (password, _) = own_password(admin, &user.login, None).await?;
     Ok(Person { login: user.login, password })
-}
-
-async fn add_samples(developer: &Client, analyst: &Client) -> anyhow::Result<()> {
-    stories::break_in(analyst, now_ms()).await?;
-    calls::create(developer, TENANT, now_ms()).await?;
-    stories::request_access(developer, TENANT, calls::TABLE, now_ms()).await
 }
 
 fn save(folder: &Path, access: &Access) -> anyhow::Result<()> {
@@ -338,6 +365,7 @@ fn announce(
     let bucket = s3.map(|_| format!("Clients of S3 find the bucket '{}'.\n", recorder::BUCKET)).unwrap_or_default();
     let aws = s3.map(|s3| format!("export {}\n", s3_credentials::variables(s3, Some(&ca)).join(" ")));
     let aws = aws.unwrap_or_default();
+    let week = if is_new && dev.has_samples() { "A sample week is filling in, within a minute.\n" } else { "" };
     let (ca, soc, record, kept) = (
         ca.display(),
         &access.soc.token,
@@ -353,7 +381,7 @@ fn announce(
     };
     let console = console_logins(api, access, is_new);
     println!(
-        "Holdfast runs at {api}, with the tenant '{TENANT}' and its table '{TABLE}'.\n{bucket}{kept}\n\n{console}\n\n\
+        "Holdfast runs at {api}, with the tenant '{TENANT}' and its table '{TABLE}'.\n{bucket}{week}{kept}\n\n{console}\n\n\
          In another terminal:\n\n\
          export HOLDFAST_API={api} HOLDFAST_CA={ca} HOLDFAST_TOKEN={token} \
          HOLDFAST_SOC_TOKEN={soc}\n{aws}{path}\

@@ -1,17 +1,25 @@
 //! The people of `holdfast dev`, and their first login.
 
+use crate::accounts::grants::grant;
 use crate::connection::Client;
 use crate::host::init;
 use anyhow::Context as _;
 use holdfast_client::{Method, Request};
-use iam::types::{ChangePassword, PasswordChanged};
-use replica::world::SystemEntropy;
+use iam::types::{ChangePassword, CreatedUser, NewUser, PasswordChanged};
+use identity::totp::{STEP_SECONDS, TotpSecret};
+use model::time::Clock as _;
+use replica::world::{SystemClock, SystemEntropy};
+use std::time::Duration;
+use store::types::NewTenant;
 
+pub(super) const OPERATOR: &str = "ada";
 pub(super) const USER: &str = "dev";
 /// The analyst's login. The analyst sees the alerts and incidents of all tenants, and none of their records.
 pub(super) const ANALYST: &str = "ines";
 pub(super) const AGENT: &str = "amira";
 pub(super) const AUDITOR: &str = "aurel";
+/// The administrator of the second customer, who only writes its samples.
+pub(super) const NEIGHBOUR: &str = "birch-bea";
 /// The initial password of new users. It is replaced before anybody else learns of the account.
 pub(super) const FIRST_PASSWORD: &str = "Quiet-Harbour-Lamp-71";
 
@@ -31,4 +39,44 @@ pub(super) async fn own_password(
     let session =
         changed.session.with_context(|| format!("{login} has no session after the change of the password"))?;
     Ok((password, client.with(&session.token)))
+}
+
+pub(super) fn new_user(login: &str, person: &str, tenant: Option<&str>, roles: &str) -> NewUser {
+    let grants = roles.split(' ').map(|role| grant(role.into(), &[])).collect();
+    let (login, person, tenant) = (login.into(), person.into(), tenant.map(Into::into));
+    NewUser { login, person, tenant, password: FIRST_PASSWORD.into(), grants, change: None }
+}
+
+/// Creates a tenant with one person who has all roles. Returns her password, her TOTP secret and her session.
+pub(super) async fn found(
+    operator: &Client,
+    tenant: &str,
+    login: &str,
+    person: &str,
+) -> anyhow::Result<(String, String, Client)> {
+    let new = NewTenant { name: tenant.into(), allowed_regions: Vec::new(), continuity_class: 0 };
+    operator.post("/v1/tenants", &new).await?;
+    let user = new_user(login, person, Some(tenant), "tenant-admin agent auditor soc");
+    let CreatedUser { totp_uri, .. } = operator.post("/v1/users", &user).await?.read()?;
+    let uri = totp_uri.context("an administrator without an enrolment")?;
+    let totp = uri.split_once("secret=").and_then(|(_, rest)| rest.split('&').next()).context("no secret")?;
+    // The code of the next time step is left for the console.
+    let [first, second, _] = codes(totp).await?;
+    let (password, session) = own_password(operator, login, Some([first, second])).await?;
+    Ok((password, totp.to_owned(), session))
+}
+
+/// Returns the TOTP codes of the previous, current and next time step. The server accepts each once, in this order.
+/// Just before the end of a step it waits for the next one, because the first code would expire before it is used.
+pub(super) async fn codes(secret: &str) -> anyhow::Result<[String; 3]> {
+    const MARGIN_MS: u64 = 3_000;
+    let secret = TotpSecret::from_base32(secret).context("not a base32 secret")?;
+    let step_ms = STEP_SECONDS * 1_000;
+    let clock = SystemClock::new();
+    let left_ms = step_ms - clock.wall_ms() % step_ms;
+    if left_ms < MARGIN_MS {
+        tokio::time::sleep(Duration::from_millis(left_ms)).await;
+    }
+    let now_ms = clock.wall_ms();
+    Ok([now_ms - step_ms, now_ms, now_ms + step_ms].map(|at| secret.code(at)))
 }

@@ -1,11 +1,11 @@
-//! The sample incident and access request of `holdfast dev`, and the exception that keeps its own setup from alerting.
+//! The sample access request of `holdfast dev`, and the exception that keeps its own setup from alerting.
 
-use super::people::{AGENT, ANALYST, AUDITOR, FIRST_PASSWORD, USER, own_password};
+use super::people::{AGENT, ANALYST, AUDITOR, FIRST_PASSWORD, NEIGHBOUR, OPERATOR, USER, own_password};
 use super::recorder;
 use crate::connection::Client;
 use anyhow::{Context as _, Result};
 use model::duration::DAY_MS;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::Path;
 
 /// The folder with rules beside the built-in ones, in the cluster's folder.
@@ -13,9 +13,7 @@ pub(super) const RULES: &str = "rules";
 /// The login of the person who requests access.
 const JOINER: &str = "acme-noah";
 /// The time after the creation of the cluster for which acts on the accounts of the setup raise no alert.
-const SETUP_MS: u64 = 60_000;
-/// More than the rule `password_guessing` needs.
-const GUESSES: u64 = 12;
+const SETUP_MS: u64 = 120_000;
 
 /// Writes the exception. One person creates all accounts, which is an incident in any other cluster.
 pub(super) fn except_setup(folder: &Path, now_ms: u64) -> Result<()> {
@@ -27,24 +25,12 @@ pub(super) fn except_setup(folder: &Path, now_ms: u64) -> Result<()> {
            rules: [role_granted, privilege_granted_outside_change, sensitive_act_event, routine_act_event]\n  \
            setup:\n    \
              resources.name|endswith: [/{USER}, /{ANALYST}, /{AGENT}, /{AUDITOR}, /{recorder}, /{JOINER}, \
-               /ada, access/concept]\n    \
+               /{NEIGHBOUR}, /{OPERATOR}, access/concept]\n    \
              time|lte: {until_ms}\n  \
            condition: not setup\n"
     );
     let written = std::fs::create_dir_all(&rules).and_then(|()| std::fs::write(rules.join("setup.yml"), filter));
     written.with_context(|| rules.display().to_string())
-}
-
-/// Sends the events of an address that guesses the password of the exchange's web interface until one works.
-pub(super) async fn break_in(analyst: &Client, now_ms: u64) -> Result<()> {
-    let login = |attempt: u64| {
-        let (status_id, result) = if attempt < GUESSES { (2, "Wrong password") } else { (1, "Accepted password") };
-        json!({"class_uid": 3002, "activity_id": 1, "status_id": status_id, "time": now_ms - (GUESSES - attempt) * 100,
-            "user": {"name": "supervisor"}, "src_endpoint": {"ip": "203.0.113.66"}, "device": {"hostname": "pbx-1"},
-            "message": format!("{result} for supervisor from 203.0.113.66 (sample)")})
-    };
-    let events: Vec<Value> = (0..=GUESSES).map(login).collect();
-    analyst.post("/v1/events?source=samples", &events).await.map(drop)
 }
 
 /// Lets a new colleague request access to a table. The developer holds all offices that decide on it.

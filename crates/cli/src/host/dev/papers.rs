@@ -1,0 +1,124 @@
+//! The sample company's registers, evidence, probes and backups in `holdfast dev`, set up by its own commands.
+//!
+//! The trial lets one person do everything, so it leaves out the company's people, access policy and safeguards.
+
+use super::people::OPERATOR;
+use crate::connection::Client;
+use anyhow::{Context as _, Result, ensure};
+use backup::cipher::Identities;
+use encryption::key_file::replace_secret;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+macro_rules! sample {
+    ($($path:literal),*) => {
+        [$(($path, include_str!(concat!("../../../../../cluster/controls/sample/", $path)))),*]
+    };
+}
+
+const COMPANY: [(&str, &str); 3] = sample!("company.toml", "reports/scan.sarif", "platform/events.ndjson");
+const EVIDENCE: [(&str, &str); 7] = sample!(
+    "platform/evidence/certificate.csv",
+    "platform/evidence/device.csv",
+    "platform/evidence/policy.csv",
+    "platform/evidence/process.csv",
+    "platform/evidence/recipient.csv",
+    "platform/evidence/server.csv",
+    "platform/evidence/site.csv"
+);
+const BACKUP_KEY: &str = "backup.key";
+
+/// Runs commands of this program in the cluster's folder, in one session.
+pub(super) struct Shell<'a> {
+    pub folder: &'a Path,
+    pub session: &'a Client,
+}
+
+impl Shell<'_> {
+    /// Runs a line of words without spaces, and returns its output.
+    pub async fn run(&self, line: &str) -> Result<String> {
+        // Unlike the program's path, this still leads to it after a new build.
+        let mut command = tokio::process::Command::new("/proc/self/exe");
+        command.args(line.split(' ')).current_dir(self.folder).stdin(Stdio::null()).kill_on_drop(true).env_clear();
+        // The shell's own settings must not choose another cluster, but a preloaded clock must hold.
+        command.envs(std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("HOLDFAST_")));
+        let (api, token) = (self.session.api(), self.session.token());
+        let done = command.envs([("HOLDFAST_API", api), ("HOLDFAST_CA", "ca.pem"), ("HOLDFAST_TOKEN", token)]);
+        let done = done.output().await.context("holdfast cannot be started")?;
+        ensure!(done.status.success(), "holdfast {line}: {}", String::from_utf8_lossy(&done.stderr).trim());
+        Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+    }
+
+    /// Runs a command that ends with the name of a file with this text.
+    async fn run_on(&self, line: &str, name: &str, text: &str) -> Result<()> {
+        let path = PathBuf::from("sample").join(Path::new(name).file_name().context("a file has a name")?);
+        std::fs::create_dir_all(self.folder.join("sample"))?;
+        std::fs::write(self.folder.join(&path), text)?;
+        self.run(&format!("{line} {}", path.display())).await.map(drop)
+    }
+}
+
+/// Adds backups to the configuration of a new node. Their key stays in the cluster's folder.
+pub(super) fn configure_backups(folder: &Path, config: &Path) -> Result<()> {
+    let (private, public) = Identities::generate();
+    let zone = Identities::parse(&private)?.signing_key().verifying_key().to_base64();
+    replace_secret(&folder.join(BACKUP_KEY), private)?;
+    std::fs::create_dir(folder.join("backups"))?;
+    let section = format!("\n[backup]\nto = \"../../backups\"\nrecipients = [\"{public}\"]\nzone = \"{zone}\"\n");
+    let archive = "\n[archive]\nretention_days = [1096, 1096, 1096, 1096]\n";
+    Ok(std::fs::write(config, std::fs::read_to_string(config)? + &section + archive)?)
+}
+
+/// Fills the registers, turns the probes on, and makes a backup.
+pub(super) async fn file(operator: &Shell<'_>) -> Result<()> {
+    let [company, scan, (_, events)] = COMPANY;
+    operator.run_on("apply --yes", company.0, &registers(company.1)?).await?;
+    for (name, text) in EVIDENCE {
+        let kind = Path::new(name).file_stem().unwrap_or_default().display();
+        operator.run_on(&format!("registers import --sample {kind}"), name, &in_europe(text)).await?;
+    }
+    operator.run_on("registers import --sample --server eu-1 vulnerability", scan.0, scan.1).await?;
+    let events: Vec<Value> = in_europe(events).lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+    let readings = Vec::from_iter(events.iter().filter(|event| event["product"] == "sensor"));
+    operator.session.post("/v1/events?source=sample-sites", &readings).await?;
+    operator.run_on("bia apply", "bia.toml", &operator.run("bia template").await?).await?;
+    operator.run("controls setup").await?;
+    operator.run("controls probe").await?;
+    operator.run("backups create").await.map(drop)
+}
+
+/// Does the work of the backup zone, if the cluster has the sample's backups.
+pub(super) async fn test_restore(shell: &Shell<'_>) -> Result<()> {
+    if shell.folder.join(BACKUP_KEY).exists() {
+        shell.run(&format!("backups test --config nodes/eu-1/node.toml --identity {BACKUP_KEY}")).await?;
+    }
+    Ok(())
+}
+
+fn is_american(text: &str) -> bool {
+    text.contains("us-") || text.contains("-us")
+}
+
+fn in_europe(text: &str) -> String {
+    text.lines().filter(|line| !is_american(line)).flat_map(|line| [line, "\n"]).collect()
+}
+
+/// Returns the company's file with only the registers that fit the trial. Its operator stands for all the staff.
+fn registers(company: &str) -> Result<String> {
+    let mut file: toml::Table = company.parse()?;
+    file.retain(|section, _| ["tenant", "sample", "registers"].contains(&section));
+    let kinds = file.get_mut("registers").and_then(toml::Value::as_table_mut).context("no registers")?;
+    kinds.retain(|kind, _| !["safeguard", "badge"].contains(&kind));
+    for entries in kinds.iter_mut().filter_map(|(_, entries)| entries.as_table_mut()) {
+        entries.retain(|id, _| !is_american(id));
+        for fields in entries.iter_mut().filter_map(|(_, fields)| fields.as_table_mut()) {
+            // A required policy would withhold the roles of every account that the user creates.
+            fields.retain(|name, _| !["group", "required"].contains(&name));
+            fields.iter_mut().filter(|(name, _)| *name == "user" || *name == "owner").for_each(|(_, login)| {
+                *login = OPERATOR.into();
+            });
+        }
+    }
+    Ok(toml::to_string(&file)?)
+}
