@@ -13,12 +13,25 @@ use std::sync::atomic::Ordering::Relaxed;
 /// The size of the first parts. It doubles every [`PARTS_OF_A_SIZE`] parts, because S3 allows at most 10,000.
 const PART_BYTES: usize = 8 << 20;
 const PARTS_OF_A_SIZE: usize = 1_000;
+/// The size of all parts at Cloudflare R2, which refuses unequal ones. The size of a file is not known in advance.
+const EQUAL_PART_BYTES: usize = 64 << 20;
+const PARTS_MAX: usize = 10_000;
+
+/// Returns the size of the next part of an upload to the bucket at `url`, or `None` if the file can have no more.
+fn part_bytes(url: &str, parts: usize) -> Option<usize> {
+    let is_r2 = |url: http::Uri| url.host().is_some_and(|host| host.ends_with(".r2.cloudflarestorage.com"));
+    let needs_equal_parts = url.to_lowercase().parse().is_ok_and(is_r2);
+    (parts < PARTS_MAX)
+        .then(|| if needs_equal_parts { EQUAL_PART_BYTES } else { PART_BYTES << (parts / PARTS_OF_A_SIZE) })
+}
 
 pub(super) struct BucketUpload {
     shared: Arc<Shared>,
     name: String,
     path: Path,
     part: Vec<u8>,
+    /// The size at which `part` is full.
+    part_bytes: usize,
     parts: usize,
     sent_bytes: u64,
     upload: Option<Box<dyn MultipartUpload>>,
@@ -28,6 +41,7 @@ impl BucketUpload {
     pub(super) fn new(shared: Arc<Shared>, name: &str) -> io::Result<Self> {
         Ok(Self {
             path: shared.path(name)?,
+            part_bytes: part_bytes(&shared.url, 0).expect("a file has a first part"),
             shared,
             name: name.to_owned(),
             part: Vec::new(),
@@ -49,10 +63,6 @@ impl BucketUpload {
         shared
             .run(&self.name, send(&shared.without_checksums))
             .inspect(|_| shared.refuses_checksums.store(true, Relaxed))
-    }
-
-    fn part_bytes(&self) -> usize {
-        PART_BYTES << (self.parts / PARTS_OF_A_SIZE)
     }
 
     fn send_part(&mut self) -> io::Result<()> {
@@ -101,10 +111,13 @@ fn is_about_checksums(error: &io::Error) -> bool {
 
 impl Write for BucketUpload {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.part.len() >= self.part_bytes() {
+        if self.part.len() >= self.part_bytes {
             self.send_part()?;
+            let why = "the file is too large for this bucket: spread the data over more groups, or use another bucket";
+            let too_large = || self.shared.error(&self.name, ErrorKind::FileTooLarge, why);
+            self.part_bytes = part_bytes(&self.shared.url, self.parts).ok_or_else(too_large)?;
         }
-        let count = bytes.len().min(self.part_bytes() - self.part.len());
+        let count = bytes.len().min(self.part_bytes - self.part.len());
         self.part.extend_from_slice(&bytes[..count]);
         Ok(count)
     }
@@ -148,5 +161,17 @@ impl Drop for BucketUpload {
             // Otherwise the bucket keeps the parts until its own rules remove them.
             let _ = self.shared.run(&self.name, upload.abort());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_are_equal_at_r2_and_grow_elsewhere() {
+        let sizes = |url| [0, 1_000, 9_999, 10_000].map(|parts| part_bytes(url, parts).map(|bytes| bytes >> 20));
+        assert_eq!(sizes("https://a1.eu.r2.cloudflarestorage.com/vault"), [Some(64), Some(64), Some(64), None]);
+        assert_eq!(sizes("https://s3.example.com/vault"), [Some(8), Some(16), Some(4_096), None]);
     }
 }
