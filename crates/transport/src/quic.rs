@@ -16,6 +16,7 @@ mod call;
 mod dial;
 mod error;
 mod hello;
+mod names;
 mod serve;
 mod shared;
 mod slot;
@@ -143,6 +144,7 @@ impl QuicLink {
             boot: options.entropy.number(),
             entropy: options.entropy,
             slots: Mutex::new(slots.map(|(node, address)| (node, Slot::new(node, Some(address)))).collect()),
+            names: names::Names::of_system(),
             handler: OnceLock::new(),
             threads: Handle::current(),
             bulk_threads: OnceLock::new(),

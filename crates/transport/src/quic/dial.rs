@@ -2,6 +2,7 @@
 
 use super::error::Code;
 use super::hello::{reason, refuse};
+use super::names::Found;
 use super::serve::serve_connection;
 use super::shared::{BULK_ID_BYTES, Shared};
 use super::slot::{Established, Route, Slot};
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Timeout of dialling, including the hello.
+/// Timeout of dialling, including the hello, but not the look-up of a name.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Sent in the handshake but not checked, because a node's name is in its certificate.
 const SERVER_NAME: &str = "node.holdfast";
@@ -32,8 +33,10 @@ enum DialError {
     Connection(#[from] quinn::ConnectionError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    #[error("the name {name} cannot be looked up: {error}")]
-    Name { name: String, error: io::Error },
+    #[error("the name {name} cannot be looked up: {why}")]
+    Name { name: String, why: String },
+    #[error("{error} at the last address of {name}, which cannot be looked up: {why}")]
+    Stale { name: String, why: String, error: Box<DialError> },
     #[error("this node's socket failed: {0}")]
     Local(io::Error),
     #[error("no response within {} s", DIAL_TIMEOUT.as_secs())]
@@ -62,8 +65,7 @@ pub(super) async fn connection(shared: &Arc<Shared>, slot: &Arc<Slot>) -> Result
 }
 
 async fn run(shared: Arc<Shared>, slot: Arc<Slot>, address: Address) {
-    let dialled = timeout(DIAL_TIMEOUT, dial(&shared, &slot, &address)).await;
-    match dialled.unwrap_or(Err(DialError::Timeout)) {
+    match reach(&shared, &slot, &address).await {
         Ok((identity, established)) => {
             slot.register(established.clone());
             serve_connection(shared, slot, identity.peer(), established.connection).await;
@@ -72,16 +74,19 @@ async fn run(shared: Arc<Shared>, slot: Arc<Slot>, address: Address) {
     }
 }
 
-/// Resolves the name again for each connection, because its address may change while this node runs.
-async fn look_up(address: &Address, local: SocketAddr) -> Result<SocketAddr, DialError> {
+async fn reach(shared: &Shared, slot: &Slot, address: &Address) -> Result<(Identity, Established), DialError> {
+    let dial = async |to| timeout(DIAL_TIMEOUT, dial(shared, slot, to)).await.unwrap_or(Err(DialError::Timeout));
     let name = match &address.host {
-        Host::Ip(ip) => return Ok(SocketAddr::new(*ip, address.port)),
-        Host::Name(name) => name,
+        Host::Ip(ip) => return dial(SocketAddr::new(*ip, address.port)).await,
+        Host::Name(name) => name.clone(),
     };
-    let unknown = |error| DialError::Name { name: name.clone(), error };
-    let found = tokio::net::lookup_host((name.as_str(), address.port)).await.map_err(unknown)?;
-    let chosen = choose(found, local);
-    chosen.ok_or_else(|| unknown(io::Error::new(io::ErrorKind::NotFound, "it has no address of this kind")))
+    let Found { mut addresses, trouble } = shared.names.find(&name).await;
+    addresses.iter_mut().for_each(|one| one.set_port(address.port));
+    match (choose(addresses.into_iter(), shared.endpoint.local_addr().map_err(DialError::Local)?), trouble) {
+        (Some(to), None) => dial(to).await,
+        (Some(to), Some(why)) => dial(to).await.map_err(|error| DialError::Stale { name, why, error: error.into() }),
+        (None, why) => Err(DialError::Name { name, why: why.unwrap_or("it has no address of this kind".into()) }),
+    }
 }
 
 /// Returns the address of a name that a socket at `local` dials.
@@ -95,9 +100,8 @@ fn choose(found: impl Iterator<Item = SocketAddr>, local: SocketAddr) -> Option<
     usable.min_by_key(|found| !(local.ip().is_unspecified() && found.is_ipv4() && has_route(*found)))
 }
 
-async fn dial(shared: &Shared, slot: &Slot, address: &Address) -> Result<(Identity, Established), DialError> {
+async fn dial(shared: &Shared, slot: &Slot, address: SocketAddr) -> Result<(Identity, Established), DialError> {
     let to = slot.node();
-    let address = look_up(address, shared.endpoint.local_addr().map_err(DialError::Local)?).await?;
     let mut client = quinn::ClientConfig::clone(&shared.client.load());
     if slot.is_bulk() {
         let mut id = [0; BULK_ID_BYTES];

@@ -1,6 +1,7 @@
 //! The state that the tasks of a QUIC link share.
 
 use super::admission::Admission;
+use super::names::Names;
 use super::slot::Slot;
 use crate::identity::{Identity, IdentityError};
 use crate::link::{Handler, Peer, Service};
@@ -37,6 +38,7 @@ pub(super) struct Shared {
     /// A random id of this process, by which peers recognise a restart.
     pub(super) boot: u64,
     pub(super) slots: Mutex<BTreeMap<NodeId, Arc<Slot>>>,
+    pub(super) names: Names,
     pub(super) handler: OnceLock<Arc<dyn Handler>>,
     /// The threads of connections. Those of the caller that dials may have a low priority.
     pub(super) threads: Handle,
