@@ -76,9 +76,19 @@ impl Request {
         if let Some(fault) = &self.fault {
             return Err(Failure::NotSent { why: fault.clone(), is_untrusted: false });
         }
-        let url = format!("{node}{}", self.path);
-        let request = http.request(self.method.clone(), url).headers(self.headers.clone()).timeout(limit);
-        let answer = request.body(self.body.clone()).send().await.map_err(|error| failure(&error))?;
+        let (url, began) = (format!("{node}{}", self.path), tokio::time::Instant::now());
+        let left = || limit.saturating_sub(began.elapsed());
+        let send = || {
+            let request = http.request(self.method.clone(), &url).headers(self.headers.clone()).timeout(left());
+            request.body(self.body.clone()).send()
+        };
+        let mut sent = send().await;
+        if let Some(url) = sent.as_ref().err().filter(|error| error.is_connect()).and_then(reqwest::Error::url)
+            && crate::names::arrives_late(url, left()).await
+        {
+            sent = send().await;
+        }
+        let answer = sent.map_err(|error| failure(&error))?;
         let (status, headers) = (answer.status(), answer.headers().clone());
         let body = answer.bytes().await.map_err(|error| Failure::Lost(innermost(&error).to_string()))?;
         Ok(Answer { status, headers, body })

@@ -1,6 +1,7 @@
 //! Connections: addresses, authorities, and what the environment says about them.
 
 use crate::error::Error;
+use crate::names::Names;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use std::path::Path;
@@ -53,7 +54,7 @@ pub(crate) fn connections(ca: Option<&Path>, more: &[String]) -> Result<reqwest:
     let mut tls = tls.map_err(|error| wrong(error.to_string()))?.with_root_certificates(roots).with_no_client_auth();
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let http = reqwest::Client::builder().tls_backend_preconfigured(tls).connect_timeout(CONNECT_WITHIN);
-    let http = http.redirect(reqwest::redirect::Policy::none()).tcp_nodelay(true);
+    let http = http.redirect(reqwest::redirect::Policy::none()).tcp_nodelay(true).dns_resolver(Names::of_system());
     http.build().map_err(|error| wrong(error.to_string()))
 }
 

@@ -13,6 +13,7 @@ mod connect;
 mod discover;
 mod error;
 mod finite;
+mod names;
 mod nodes;
 mod position;
 mod request;

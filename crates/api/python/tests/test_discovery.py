@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
+import ssl
 import unittest
 from typing import TYPE_CHECKING
 from unittest import mock
 
 import holdfast
 from holdfast.cluster import Answer
+from holdfast.connections import Streams
 from holdfast.nodes import Nodes
 
 if TYPE_CHECKING:
@@ -136,6 +139,19 @@ class Requests(unittest.TestCase):
         settings = {"HOLDFAST_API": "https://e1", "HOLDFAST_TOKEN": "secret", "HOLDFAST_DISCOVER": "no"}
         with mock.patch.dict(os.environ, settings, clear=True):
             self.assertEqual(self.write(holdfast.connect().copy()), "e1")
+
+
+class Names(unittest.IsolatedAsyncioTestCase):
+    async def test_a_slow_look_up_does_not_count_against_the_connection(self) -> None:
+        async def look_up(*_: object, **__: object) -> list[tuple[tuple[str, int]]]:
+            await asyncio.sleep(0.02)
+            return [(("192.0.2.1", 1),), (("192.0.2.2", 1),)]
+
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self.enterContext(mock.patch.object(asyncio.get_running_loop(), "getaddrinfo", look_up))
+        with mock.patch("asyncio.open_connection", side_effect=[ConnectionRefusedError, (None, None)]) as connect:
+            await Streams().open("e1", 1, tls, 0.01)
+        connect.assert_called_with("192.0.2.2", 1, ssl=tls, server_hostname="e1")
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ import io
 import json
 import os
 import selectors
+import socket
 import ssl
 import time
 from abc import ABC, abstractmethod
@@ -111,8 +112,21 @@ class Streams(Connection):
     async def open(self, host: str, port: int, tls: ssl.SSLContext, seconds: float) -> None:
         self._host = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         self._loop = asyncio.get_running_loop()
+        # The look-up is not timed, as in the blocking client: passing over a silent name server takes 5 s.
+        found = await self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        *others, last = (str(address[0]) for *_, address in found)
         async with asyncio.timeout(seconds):
-            self._reader, self._writer = await asyncio.open_connection(host, port, ssl=tls)
+            for address in others:
+                try:
+                    return await self._connect(address, port, tls, host)
+                except ssl.SSLError:
+                    raise
+                except OSError:
+                    continue
+            return await self._connect(last, port, tls, host)
+
+    async def _connect(self, address: str, port: int, tls: ssl.SSLContext, host: str) -> None:
+        self._reader, self._writer = await asyncio.open_connection(address, port, ssl=tls, server_hostname=host)
 
     async def exchange(self, message: Message, seconds: float) -> Answer:
         body = message.body or b""
