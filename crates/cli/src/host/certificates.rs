@@ -52,6 +52,26 @@ pub fn run(Command::Renew { folder, mut nodes, replace_foreign }: Command) -> an
     Ok(())
 }
 
+/// Renews a node's certificates of the cluster's own CA once half of their year is over, and prints nothing.
+pub(super) fn keep_valid(folder: &Path, node: &str) -> anyhow::Result<()> {
+    let now_ms = SystemClock::new().wall_ms();
+    let soon_ms = now_ms + transport::authority::CERTIFICATE_VALIDITY.as_secs() * 1_000 / 2;
+    for name in ["node.pem", "api.pem"] {
+        let certificate = folder.join("nodes").join(node).join(name);
+        let Ok(old) = read(&certificate) else { continue };
+        if transport::expires_ms(old.as_bytes()).is_some_and(|expires_ms| expires_ms < soon_ms)
+            && let Ok(key) = read(&folder.join("ca.key"))
+            && let authority = Authority::load(&read(&folder.join("ca.pem"))?, &key)?
+            && is_issued_by(&authority, &old)?
+        {
+            let issued = authority.renew(&old, now_ms, &SystemEntropy)?;
+            replace(&certificate.with_extension("key"), &issued.key_pem, 0o600)?;
+            replace(&certificate, &issued.certificate_pem, 0o644)?;
+        }
+    }
+    Ok(())
+}
+
 fn renew_node(authority: &Authority, folder: &Path, replace_foreign: bool) -> anyhow::Result<()> {
     let now_ms = SystemClock::new().wall_ms();
     let mut renewed = Vec::new();

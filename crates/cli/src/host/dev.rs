@@ -134,6 +134,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
             papers::configure_backups(&folder, &config)?;
         }
     }
+    super::certificates::keep_valid(&folder, NODE)?;
     let (mut config, cluster) = Config::load(&config)?;
     config.telemetry.log = "error".into();
     config.stop.notice_ms = 0;
