@@ -275,4 +275,4 @@ groups:
         expr: holdfast_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }}: its {{ $labels.certificate }} certificate expires within two weeks, or cannot be read"
+          summary: "Node {{ $labels.instance }}: its {{ $labels.certificate }} certificate expires within two weeks, or cannot be read: see holdfast status"

@@ -121,6 +121,8 @@ pub mod since {
     pub const EXPLAINED_ROLES: Edition = Fifth;
     /// The secret of a service account can be extended, and strict mode tells that from showing a new one.
     pub const EXTENDED_SECRETS: Edition = Fifth;
+    /// The control plane stores what the offline authority has signed for clients.
+    pub const SIGNATURES: Edition = Fifth;
 }
 
 impl Edition {

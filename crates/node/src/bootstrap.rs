@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use transport::Issued;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -39,6 +40,18 @@ pub struct Bootstrap {
     /// The first stored settings of a safe cluster, which also begins with probes and renewing certificates.
     #[serde(default, skip_serializing_if = "Files::is_empty")]
     pub settings: Files,
+    /// The first online authority of a safe cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authority: Option<FirstAuthority>,
+}
+
+/// An online authority that the offline one has signed. All is PEM.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FirstAuthority {
+    pub certificate: String,
+    pub key: String,
+    pub cross_certificate: String,
 }
 
 /// The state that a new cluster begins with.
@@ -47,6 +60,7 @@ pub struct FirstState {
     pub account: Account,
     pub is_strict: bool,
     pub settings: Files,
+    pub authority: Option<FirstAuthority>,
 }
 
 /// Reads the first session key and administrator from the file that `holdfast init` wrote.
@@ -78,6 +92,7 @@ pub fn read(path: &Path) -> anyhow::Result<FirstState> {
         account,
         is_strict: bootstrap.strict,
         settings: bootstrap.settings,
+        authority: bootstrap.authority,
     })
 }
 
@@ -118,7 +133,7 @@ pub(crate) async fn set_up_strict(node: Arc<Node>, topology: Arc<topology::Manag
         }
     }
     while !first.settings.is_empty()
-        && let Err(error) = add_safeguards(&node, &topology, &first.settings).await
+        && let Err(error) = add_safeguards(&node, &topology, &first).await
     {
         tracing::warn!(error = format!("{error:#}"), "the safeguards are not on yet; retrying");
         tokio::time::sleep(RETRY_AFTER).await;
@@ -126,15 +141,25 @@ pub(crate) async fn set_up_strict(node: Arc<Node>, topology: Arc<topology::Manag
     set_up(node, first.key, first.account).await;
 }
 
-async fn add_safeguards(node: &Node, topology: &topology::Manager, settings: &Files) -> anyhow::Result<()> {
+async fn add_safeguards(node: &Node, topology: &topology::Manager, first: &FirstState) -> anyhow::Result<()> {
     node.confirmed_now().await.context("the control group has no leader")?;
     if !node.control().keys.is_empty() {
         return Ok(());
     }
     let draft = |action| AuditDraft { tenant: Some("platform".into()), node: node.local.id, ..AuditDraft::new(action) };
+    if let Some(FirstAuthority { certificate, key, .. }) = &first.authority {
+        topology.first_authority.get_or_init(|| Issued { certificate_pem: certificate.clone(), key_pem: key.clone() });
+    }
     topology.adopt_as(draft(audit::Action::TopologyAdopt)).await?;
+    if let Some(FirstAuthority { certificate, cross_certificate, .. }) = &first.authority
+        && node.topology().trust.online.iter().any(|root| root.certificate == *certificate)
+        && node.control().signatures.is_empty()
+    {
+        let signed = std::slice::from_ref(cross_certificate);
+        topology::trust::store_signatures(topology, signed, draft(audit::Action::CertificateRenew)).await?;
+    }
     if node.control().settings_version() == 0 {
-        node.submit(&crate::settings::first_version(settings, draft(audit::Action::ConfigUpdate))?).await?;
+        node.submit(&crate::settings::first_version(&first.settings, draft(audit::Action::ConfigUpdate))?).await?;
     }
     let entry =
         |id: &str| Content { kind: kind::SAFEGUARD.into(), id: id.into(), title: id.into(), ..Content::default() };

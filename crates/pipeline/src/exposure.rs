@@ -6,9 +6,10 @@ use crate::resource::{Invalid, Resource};
 use crate::sink::SinkConfig;
 use crate::sink::webhook::WebhookConfig;
 use crate::source::SourceConfig;
-use crate::tls::ServerTls;
+use crate::tls::{Role, ServerTls};
 use crate::topology::Topology;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 
 const CLIENT_CA: &str = "tls = { certificate = \"…\", key = \"…\", client_ca = \"…\" }";
 const CLIENT_CERTIFICATE: &str = "tls = { certificate = \"…\", key = \"…\" }";
@@ -20,6 +21,35 @@ pub fn of_topology(topology: &Topology) -> Vec<String> {
     let sinks = topology.sinks.iter();
     let sinks = sinks.filter_map(|one| Some(format!("sinks.{}.{}", one.name, of_sink(one.config.as_ref()?)?)));
     sources.chain(sinks).collect()
+}
+
+/// Returns the files of certificates in a topology, each with its key.
+pub fn certificates(topology: &Topology) -> Vec<(String, Role, &Path)> {
+    let mut all = Vec::new();
+    for source in &topology.sources {
+        let tls = match &source.config {
+            SourceConfig::Syslog(syslog) => syslog.tls.as_ref(),
+            SourceConfig::Otlp(otlp) => otlp.tls.as_ref(),
+            SourceConfig::Http(http) => http.tls.as_ref(),
+            SourceConfig::File(_) | SourceConfig::BadgeCsv(_) => None,
+        };
+        let (Some(tls), name) = (tls, &source.name) else { continue };
+        all.push((format!("sources.{name}"), Role::Listener, tls.certificate.as_path()));
+        all.extend(tls.client_ca.as_deref().map(|path| (format!("sources.{name}.client_ca"), Role::Authority, path)));
+    }
+    for sink in &topology.sinks {
+        let tls = match &sink.config {
+            Some(SinkConfig::Webhook(webhook)) => Some(&webhook.tls),
+            Some(SinkConfig::Syslog(syslog)) => syslog.tls.as_ref(),
+            Some(SinkConfig::Otlp(otlp)) => Some(&otlp.tls),
+            Some(SinkConfig::Parquet(parquet)) => parquet.bucket.as_ref().map(|bucket| &bucket.tls),
+            Some(SinkConfig::Smtp(_) | SinkConfig::Directory(_)) | None => None,
+        };
+        let (Some(tls), name) = (tls, &sink.name) else { continue };
+        all.extend(tls.certificate.as_deref().map(|path| (format!("sinks.{name}"), Role::Client, path)));
+        all.extend(tls.ca.as_deref().map(|path| (format!("sinks.{name}.ca"), Role::Authority, path)));
+    }
+    all
 }
 
 /// Returns the setting that exposes a source, if one does.

@@ -6,17 +6,43 @@ use crate::resource::{Invalid, OpenError, resolve};
 use arc_swap::ArcSwap;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
 /// The minimum interval between a listener's checks for changed certificates.
 pub const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Returns the certificate that has replaced one from a file, if the node renews that one by itself.
+pub type Successor = Box<dyn Fn(&CertificateDer<'_>) -> Option<Arc<CertifiedKey>> + Send + Sync>;
+
+/// Set by the node of this process, which never writes the files that it is given.
+pub static SUCCESSOR: OnceLock<Successor> = OnceLock::new();
+
+/// The use of a file of certificates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Listener,
+    Client,
+    Authority,
+}
+
+/// A listener's certificate, which follows the node's renewals.
+#[derive(Debug)]
+struct Following(Arc<CertifiedKey>);
+
+impl ResolvesServerCert for Following {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let successor = SUCCESSOR.get().zip(self.0.cert.first()).and_then(|(find, own)| find(own));
+        Some(successor.unwrap_or_else(|| Arc::clone(&self.0)))
+    }
+}
 
 /// The certificate of a listener, and the clients that it accepts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,9 +99,9 @@ impl ServerTls {
                 builder.with_client_cert_verifier(verifier)
             }
         };
-        let mut config = builder
-            .with_single_cert(certificates(&self.certificate)?, key(&self.key)?)
+        let own = CertifiedKey::from_der(certificates(&self.certificate)?, key(&self.key)?, builder.crypto_provider())
             .map_err(|error| tls(&self.certificate, error))?;
+        let mut config = builder.with_cert_resolver(Arc::new(Following(Arc::new(own))));
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
         Ok(config)
     }

@@ -51,10 +51,12 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
         "is about the keys and authorities of nodes",
         &[
             "GET /v1/trust",
+            "GET /v1/trust/signing-requests",
             "POST /v1/trust/audit-keys",
             "POST /v1/trust/authorities",
             "POST /v1/trust/revocations",
             "POST /v1/trust/session-keys",
+            "POST /v1/trust/signatures",
         ],
     ),
     ("gives a session its form for the S3 protocol, which has tests of its own", &["POST /v1/s3-credentials"]),

@@ -105,6 +105,7 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
     let entropy = &*node.world.entropy;
     let link = issuer(CertificateUse::Link)?.certify_node(&identity, &link_key, now_ms, entropy);
     let api = issuer(CertificateUse::Api)?.certify_api_server(&hosts, &api_key, now_ms, entropy);
+    let api = api.map(|own| own + trust::cross_certificate(&topology.trust, &control).unwrap_or_default());
     let mut cluster = topology.cluster.clone();
     for region in &mut cluster.regions {
         region.incarnation = control.incarnation(region);

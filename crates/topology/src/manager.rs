@@ -28,6 +28,8 @@ pub struct Manager {
     pub lacks_archive: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// The text of this node's `[archive]`, for the nodes that it admits.
     pub archive_section: OnceLock<String>,
+    /// The first online authority, if `holdfast init` has created it and this node sets the cluster up.
+    pub first_authority: OnceLock<transport::Issued>,
     /// Kept while this node leads the control group, with the title of the change that it is about.
     pub(crate) progress: Mutex<(Option<String>, Progress)>,
     /// The things without another copy that the running change, by its number, was last held up by.
@@ -37,8 +39,8 @@ pub struct Manager {
     /// The reasons why healing does not act, while this node leads the control group.
     pub(crate) unhealed: Mutex<Vec<String>>,
     pub(crate) fill: Mutex<Option<FillSample>>,
-    /// The certificates in use; none in the simulator.
-    pub(crate) certificates: Mutex<Option<model::topology::HeldCertificates>>,
+    /// The certificates in use, and the text of the API's; none in the simulator.
+    pub(crate) certificates: Mutex<Option<(model::topology::HeldCertificates, String)>>,
 }
 
 /// The things that the coordinator waits for.
@@ -64,6 +66,7 @@ impl Manager {
             links,
             lacks_archive: OnceLock::new(),
             archive_section: OnceLock::new(),
+            first_authority: OnceLock::new(),
             progress: Mutex::default(),
             only_copies: Mutex::default(),
             silent_since: Mutex::default(),

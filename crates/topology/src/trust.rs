@@ -1,19 +1,22 @@
 //! The keys that hold a cluster together: pinned keys of nodes, online authorities, session keys and audit keys.
 //!
 //! `authority` creates and rotates authorities, `nodes` pins and revokes the keys of nodes, `signing` rotates the others.
+//! `signatures` keeps what the offline authority has signed for clients.
 //! Only a node on a real machine has certificates. Without them nothing here creates an authority or pins a key.
 
 mod authority;
 mod nodes;
 mod report;
 mod routes;
+mod signatures;
 mod signing;
 mod submit;
 mod view;
 
-pub use authority::issuer;
+pub use authority::{cross_certificate, issuer};
 pub(crate) use nodes::{admit_key, forget_node};
 pub(crate) use routes::router;
+pub use signatures::store as store_signatures;
 
 use crate::manager::Manager;
 use api::ApiResult;
@@ -28,12 +31,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     report::register(calls, manager);
+    signatures::register(calls, manager);
     signing::register(calls, &manager.node);
 }
 
-/// Notes the certificates that this node uses now.
-pub fn hold(manager: &Manager, held: HeldCertificates) {
-    *manager.certificates.lock() = Some(held);
+/// Notes the certificates that this node uses now. `api_pem` is that of its API.
+pub fn hold(manager: &Manager, held: HeldCertificates, api_pem: String) {
+    *manager.certificates.lock() = Some((held, api_pem));
 }
 
 /// Pins this node's key, and takes rotations from step to step while it leads the control group. Runs until it stops.

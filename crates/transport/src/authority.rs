@@ -3,7 +3,7 @@
 //! All keys are ECDSA P-256, because browsers and old TLS stacks reject Ed25519. This module takes and returns PEM
 //! text; callers handle the files. It must never issue a name of another cluster, or one that `Identity` would reject.
 
-use crate::certificate::{cluster_of, fingerprint};
+use crate::certificate::{cluster_of, fingerprint, may_cross_sign};
 use crate::identity::Identity;
 use model::address::Host;
 use model::entropy::Entropy;
@@ -26,6 +26,8 @@ pub const AUTHORITY_VALIDITY: Duration = Duration::from_secs(3650 * DAY.as_secs(
 pub const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(365 * DAY.as_secs());
 /// Validity of a certificate that its node renews by itself.
 pub const SHORT_VALIDITY: Duration = Duration::from_secs(30 * DAY.as_secs());
+/// Validity of an API server's certificate in place of a cross-certificate. Apple's systems accept at most 825 days.
+pub const LONG_VALIDITY: Duration = Duration::from_secs(820 * DAY.as_secs());
 /// The size of an uncompressed point of P-256.
 const PUBLIC_KEY_BYTES: usize = 65;
 /// Certificates are valid from this long before their issue, for clocks that are behind.
@@ -51,6 +53,9 @@ pub enum AuthorityError {
     /// The signing request is malformed, has another kind of key, or is not signed with its key.
     #[error("not a signing request for a key of ECDSA P-256, signed with that key")]
     Request,
+    /// The authority's certificate forbids authorities below it, as those of the first four releases do.
+    #[error("this CA may not sign another one")]
+    PathLength,
     /// The requested name belongs to another cluster or is malformed.
     #[error("the CA of '{cluster}' does not issue '{name}'")]
     Name { cluster: String, name: String },
@@ -92,26 +97,26 @@ pub struct Authority {
 }
 
 impl Authority {
+    /// Creates an offline authority, which may sign online ones.
     pub fn create(cluster: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Self, AuthorityError> {
-        Self::named(cluster, "authority", now_ms, entropy)
+        Self::named(cluster, "authority", 1, now_ms, entropy)
     }
 
     /// Creates an authority whose key the nodes keep. Its name is unique, because some clients choose a root by name.
     pub fn create_online(cluster: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Self, AuthorityError> {
-        Self::named(cluster, &format!("CA {:08x}", entropy.number() >> 32), now_ms, entropy)
+        Self::named(cluster, &format!("CA {:08x}", entropy.number() >> 32), 0, now_ms, entropy)
     }
 
-    fn named(cluster: &str, title: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Self, AuthorityError> {
-        let name = format!("spiffe://{cluster}");
-        if model::schema::check_name(cluster).is_err() {
-            return Err(AuthorityError::Name { cluster: cluster.to_owned(), name });
-        }
+    fn named(
+        cluster: &str,
+        title: &str,
+        path_length: u8,
+        now_ms: u64,
+        entropy: &dyn Entropy,
+    ) -> Result<Self, AuthorityError> {
+        let params =
+            authority_params(cluster, &format!("Holdfast {title} of {cluster}"), path_length, now_ms, entropy)?;
         let key = KeyPair::generate()?;
-        let mut params = params(now_ms, AUTHORITY_VALIDITY, entropy);
-        params.distinguished_name.push(DnType::CommonName, format!("Holdfast {title} of {cluster}"));
-        params.subject_alt_names.push(SanType::URI(name.try_into()?));
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate_pem = params.self_signed(&key)?.pem();
         Ok(Self { cluster: cluster.to_owned(), certificate_pem, issuer: Issuer::new(params, key) })
     }
@@ -202,6 +207,38 @@ impl Authority {
         self.sign(params, &PublicKey::of_certificate(certificate_pem)?.0)
     }
 
+    /// Like [`Self::extend`], for [`LONG_VALIDITY`], and only for an API server.
+    pub fn prolong(
+        &self,
+        certificate_pem: &str,
+        api: &Host,
+        now_ms: u64,
+        entropy: &dyn Entropy,
+    ) -> Result<String, AuthorityError> {
+        let params = self.like(params(now_ms, LONG_VALIDITY, entropy), certificate_pem, Some(api))?;
+        if let Some(SanType::URI(name)) = params.subject_alt_names.first() {
+            return Err(AuthorityError::Name { cluster: self.cluster.clone(), name: name.to_string() });
+        }
+        self.sign(params, &PublicKey::of_certificate(certificate_pem)?.0)
+    }
+
+    /// Returns a cross-certificate for an online authority of this cluster. An API server sends it after its own
+    /// certificate, so that clients need to trust only this authority.
+    pub fn cross_sign(&self, online_pem: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<String, AuthorityError> {
+        if !may_cross_sign(&self.certificate_pem) {
+            return Err(AuthorityError::PathLength);
+        }
+        let der = CertificateDer::from_pem_slice(online_pem.as_bytes()).map_err(|_| AuthorityError::Certificate)?;
+        let (_, online) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::Certificate)?;
+        let name = online.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
+        let name = name.filter(|_| cluster_of(online_pem).as_ref() == Some(&self.cluster));
+        let mut params = authority_params(&self.cluster, name.ok_or(AuthorityError::Certificate)?, 0, now_ms, entropy)?;
+        // Servers that take this authority for their clients' must not accept the online one's.
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+        params.use_authority_key_identifier_extension = true;
+        Ok(params.signed_by(&PublicKey::of_certificate(online_pem)?.0, &self.issuer)?.pem())
+    }
+
     fn for_node(&self, mut params: CertificateParams, node: &Identity) -> Result<CertificateParams, AuthorityError> {
         let name = node.to_string();
         if node.cluster != self.cluster || name.parse().as_ref() != Ok(node) {
@@ -274,6 +311,26 @@ impl Authority {
 fn address(bytes: &[u8]) -> Option<IpAddr> {
     let four = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     four.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+}
+
+/// Returns the parameters of an authority's certificate, below which there may be `path_length` further authorities.
+fn authority_params(
+    cluster: &str,
+    name: &str,
+    path_length: u8,
+    now_ms: u64,
+    entropy: &dyn Entropy,
+) -> Result<CertificateParams, AuthorityError> {
+    let uri = format!("spiffe://{cluster}");
+    if model::schema::check_name(cluster).is_err() {
+        return Err(AuthorityError::Name { cluster: cluster.to_owned(), name: uri });
+    }
+    let mut params = params(now_ms, AUTHORITY_VALIDITY, entropy);
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.subject_alt_names.push(SanType::URI(uri.try_into()?));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(path_length));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(params)
 }
 
 /// Returns the parameters that all certificates share: validity from `now_ms`, a random serial number, an empty name.
@@ -351,6 +408,27 @@ mod tests {
     }
 
     #[test]
+    fn a_cross_certificate_leads_clients_to_the_offline_authority_and_counts_for_nothing_else() {
+        use crate::certificate::{is_issued_by, is_trusted_by};
+        let offline = Authority::create("mesh", NOW_MS, &Counting).expect("creates");
+        let online = Authority::create_online("mesh", NOW_MS, &Counting).expect("creates");
+        let cross = offline.cross_sign(online.certificate_pem(), NOW_MS, &Counting).expect("signs");
+        let own = online.issue_api_server(&[], &[], NOW_MS, &Counting).expect("issues").certificate_pem;
+        let (root, chain) = (offline.certificate_pem(), format!("{own}{cross}"));
+        assert!(is_trusted_by(&chain, root) && is_trusted_by(&chain, online.certificate_pem()));
+        assert!(!is_trusted_by(&own, root) && !is_issued_by(&chain, root));
+        assert!(matches!(online.cross_sign(root, NOW_MS, &Counting), Err(AuthorityError::PathLength)));
+        assert!(matches!(offline.cross_sign(&own, NOW_MS, &Counting), Err(AuthorityError::Certificate)));
+    }
+
+    #[test]
+    fn a_long_certificate_is_never_one_for_links() {
+        let (authority, api) = (Authority::create("mesh", NOW_MS, &Counting).expect("creates"), Host::Name("a".into()));
+        let link = authority.issue_node(&eu_1(), NOW_MS, &Counting).expect("issues").certificate_pem;
+        assert!(matches!(authority.prolong(&link, &api, NOW_MS, &Counting), Err(AuthorityError::Name { .. })));
+    }
+
+    #[test]
     fn another_cluster_is_not_issued() {
         let authority = Authority::create("other", NOW_MS, &Counting).expect("creates");
         assert!(matches!(authority.issue_node(&eu_1(), NOW_MS, &Counting), Err(AuthorityError::Name { .. })));
@@ -384,6 +462,7 @@ mod tests {
         #[test]
         fn arbitrary_text_never_panics(certificate in "\\PC{0,200}", key in "\\PC{0,200}", now_ms: u64) {
             let _ = Authority::load(&certificate, &key);
+            let _ = may_cross_sign(&certificate);
             let _ = Authority::create("mesh", now_ms, &Counting);
         }
     }

@@ -50,9 +50,36 @@ pub fn roots(pem: &str) -> Vec<Root> {
 }
 
 /// Returns whether one of the authorities has signed a certificate, whether or not it has expired. All are PEM.
+/// Cross-certificates do not count: what an online authority signs is not of the offline one.
 pub fn is_issued_by(pem: &str, authorities: &str) -> bool {
+    let mut chain: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
+    chain.retain(|one| !is_cross_der(one));
+    chains_to(&chain, &store(authorities))
+}
+
+/// Like [`is_issued_by`], for a client, which follows cross-certificates too.
+pub fn is_trusted_by(pem: &str, authorities: &str) -> bool {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
     chains_to(&chain, &store(authorities))
+}
+
+/// Returns whether an authority's certificate allows another authority below it. OpenSSL and Go insist on that.
+pub fn may_cross_sign(pem: &str) -> bool {
+    let Ok(der) = CertificateDer::from_pem_slice(pem.as_bytes()) else { return false };
+    let Ok((_, certificate)) = X509Certificate::from_der(&der) else { return false };
+    let constraints = certificate.basic_constraints().ok().flatten();
+    constraints.is_some_and(|one| one.value.ca && one.value.path_len_constraint != Some(0))
+}
+
+/// Returns whether this is a result of [`crate::Authority::cross_sign`].
+pub fn is_cross(pem: &str) -> bool {
+    CertificateDer::from_pem_slice(pem.as_bytes()).is_ok_and(|der| is_cross_der(&der))
+}
+
+pub(crate) fn is_cross_der(der: &[u8]) -> bool {
+    X509Certificate::from_der(der).is_ok_and(|(_, certificate)| {
+        cluster_in(&certificate).is_some() && matches!(certificate.extended_key_usage(), Ok(Some(_)))
+    })
 }
 
 pub(crate) fn store(authorities: &str) -> RootCertStore {
@@ -75,7 +102,10 @@ pub(crate) fn chains_to(chain: &[CertificateDer<'_>], roots: &RootCertStore) -> 
 /// Returns the name of the cluster, if this is the certificate of an [`crate::Authority`].
 pub fn cluster_of(pem: &str) -> Option<String> {
     let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
-    let (_, certificate) = X509Certificate::from_der(&der).ok()?;
+    cluster_in(&X509Certificate::from_der(&der).ok()?.1)
+}
+
+fn cluster_in(certificate: &X509Certificate<'_>) -> Option<String> {
     let names = certificate.subject_alternative_name().ok()??;
     let &[GeneralName::URI(uri)] = names.value.general_names.as_slice() else {
         return None;

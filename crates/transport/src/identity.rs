@@ -71,6 +71,9 @@ pub enum IdentityError {
     /// The certificate is of an authority that counts only for pinned keys.
     #[error("not the key that the cluster knows of {0}")]
     NotPinned(NodeId),
+    /// The chain would pass a certificate of an online authority off as one of the offline authority.
+    #[error("a cross-certificate does not count between nodes")]
+    CrossSigned,
     /// Another node answers at this address.
     #[error("expected {expected}, found {found}")]
     OtherNode {

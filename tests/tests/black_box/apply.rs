@@ -13,7 +13,7 @@ use std::fs;
 use std::process::Output;
 
 /// Logs somebody in who has a second factor, and replaces the first password.
-async fn first_login(bed: &Bed, login: &str, password: &str, mut codes: Codes) -> Client {
+pub async fn first_login(bed: &Bed, login: &str, password: &str, mut codes: Codes) -> Client {
     let client = people::login(&bed.client("eu-1"), login, password, Some(codes.next().await)).await;
     let change = client.ask(Method::PUT, "/v1/me/password").header("prefer", "return=representation");
     let changed = change.json(&json!({"current": password, "new": CHOSEN})).send().await.is(200).json();

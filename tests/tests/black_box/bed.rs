@@ -195,8 +195,12 @@ impl Bed {
 
     /// Starts a node, which appends to its log.
     pub fn spawn(&mut self, name: &str, arguments: &[&str]) {
+        self.spawn_as(Command::new(program()), name, arguments);
+    }
+
+    /// Like [`Bed::spawn`], with a prepared command of the program.
+    pub fn spawn_as(&mut self, mut command: Command, name: &str, arguments: &[&str]) {
         let log = File::options().create(true).append(true).open(self.log(name)).expect("a log can be opened");
-        let mut command = Command::new(program());
         command.args(["start", "--config", &self.config(name)]).args(arguments);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         self.nodes.insert(name.to_owned(), command.spawn().expect("the program can be started"));

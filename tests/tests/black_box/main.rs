@@ -13,6 +13,7 @@ mod backup_chains;
 mod backups;
 mod bed;
 mod bundle;
+mod certificates;
 mod client;
 mod command_line;
 mod config;

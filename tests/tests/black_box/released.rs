@@ -84,7 +84,7 @@ async fn the_third_release_s_backups_restore() {
 }
 
 /// Returns the command that runs a program with another wall clock. Its arguments begin with the time.
-fn faketime() -> Command {
+pub fn faketime() -> Command {
     // A process that is killed under libfaketime leaves files named by its id, and the next one with that id fails.
     for file in fs::read_dir("/dev/shm").into_iter().flatten().flatten() {
         let name = file.file_name().to_string_lossy().into_owned();

@@ -423,7 +423,7 @@ actions! {
     NodePin = "node.pin",
     /// The key of a node is revoked.
     NodeRevoke = "node.revoke",
-    /// A node has renewed its own certificate.
+    /// A node has renewed its own certificate, or the offline authority has signed for clients.
     CertificateRenew = "certificate.renew",
     /// The first online authority is created.
     AuthorityCreate = "authority.create",

@@ -19,10 +19,12 @@ use anyhow::bail;
 use files::METRICS_TOKEN;
 use model::address::Address;
 use model::cluster::Cluster;
+use model::time::Clock as _;
 use node::bootstrap::Bootstrap;
 use plan::Plan;
-use replica::world::SystemEntropy;
+use replica::world::{SystemClock, SystemEntropy};
 use std::path::Path;
+use transport::Authority;
 
 const KEEP_ROOT_KEYS: &str =
     "Keep a copy of each node's root key in a safe place too: without it nobody can read the node's data.";
@@ -56,7 +58,11 @@ fn write(init: &Init) -> anyhow::Result<(Plan, Bootstrap)> {
     let safe = init.safe.then(|| safe::Safe::ask(init)).transpose()?;
     safe.iter().try_for_each(|safe| safe.check(&plan.cluster))?;
     bootstrap.settings = safe.as_ref().map(safe::Safe::settings).transpose()?.unwrap_or_default();
-    files::write(init, &plan, &bootstrap, safe.as_ref())?;
+    let now_ms = SystemClock::new().wall_ms();
+    let authority = Authority::create(&plan.cluster.name, now_ms, &SystemEntropy)?;
+    bootstrap.authority =
+        init.safe.then(|| bootstrap::online_authority(&authority, now_ms, &SystemEntropy)).transpose()?;
+    files::write(init, &plan, &bootstrap, authority, safe.as_ref())?;
     Ok((plan, bootstrap))
 }
 

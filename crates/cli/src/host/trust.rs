@@ -1,11 +1,19 @@
 //! The commands of `holdfast cluster` for certificates and keys.
 
-use crate::connection::Remote;
+use crate::connection::{Client, Remote};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, list, time};
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Subcommand;
-use topology::types::{CertificateView, NewAuditKey, NewAuthority, NewRevocation, NewSessionKey, NodeList, TrustView};
+use model::time::Clock as _;
+use replica::world::{SystemClock, SystemEntropy};
+use std::path::{Path, PathBuf};
+use topology::types::{
+    CertificateView, NewAuditKey, NewAuthority, NewRevocation, NewSessionKey, NewSignatures, NodeList, SigningRequests,
+    TrustView,
+};
+use transport::Authority;
+use transport::certificate::may_cross_sign;
 
 #[derive(Subcommand)]
 pub enum TrustCommand {
@@ -13,6 +21,13 @@ pub enum TrustCommand {
     Authorities,
     /// Show the authorities, each node's certificates, the signing keys, and what a rotation waits for.
     Certificates,
+    /// Sign with the offline authority, so that clients with the ca.pem of `holdfast init` keep accepting all nodes.
+    #[command(after_help = "The key stays on this machine. `holdfast status` says when to run this.")]
+    Sign {
+        /// The file ca.key that `holdfast init` wrote.
+        #[arg(long, value_name = "FILE")]
+        ca_key: PathBuf,
+    },
     /// Shut a stolen node out: the others close its connections and refuse it for ever.
     #[command(after_help = "Then rotate the authority, the session key and its region's audit key, and remove it.")]
     Revoke {
@@ -25,7 +40,9 @@ pub enum TrustCommand {
         confirmation: Confirmation,
     },
     /// Replace the online authority. The nodes trust both, replace their certificates, and drop the old one.
-    #[command(after_help = "Give clients the output of `holdfast cluster authorities` before the API changes.")]
+    #[command(
+        after_help = "Before the API changes, run `holdfast cluster sign`, or give clients the output of `holdfast cluster authorities`."
+    )]
     RotateAuthority {
         /// The time that clients get to trust the new authority.
         #[arg(long, value_name = "HOURS", default_value_t = 168)]
@@ -63,6 +80,7 @@ pub(crate) async fn run(remote: &Remote, command: TrustCommand) -> Result<()> {
             return remote.print(&found, |found: NodeList| found.authorities.concat().trim_end().to_owned());
         }
         TrustCommand::Certificates => client.get("/v1/trust").await?,
+        TrustCommand::Sign { ca_key } => return sign(remote, &client, &ca_key).await,
         TrustCommand::Revoke { node, accept_outage, confirmation } => {
             confirmation.require(&format!("Revoke {node}? This cannot be undone."))?;
             client.post("/v1/trust/revocations", &NewRevocation { node, accept_outage }).await?
@@ -84,6 +102,37 @@ pub(crate) async fn run(remote: &Remote, command: TrustCommand) -> Result<()> {
         }
     };
     remote.print(&response, describe)
+}
+
+async fn sign(remote: &Remote, client: &Client, key_path: &Path) -> Result<()> {
+    let key = std::fs::read_to_string(key_path).with_context(|| key_path.display().to_string())?;
+    let requests: SigningRequests = client.read("/v1/trust/signing-requests").await?;
+    let authority = requests.offline.iter().find_map(|pem| Authority::load(pem, &key).ok());
+    let authority = authority
+        .with_context(|| format!("{}: not the key of an offline authority of this cluster", key_path.display()))?;
+    let (now_ms, mut certificates, mut lines) = (SystemClock::new().wall_ms(), Vec::new(), Vec::new());
+    let signs_nodes = !may_cross_sign(authority.certificate_pem());
+    if signs_nodes {
+        for one in &requests.nodes {
+            let signed = authority.prolong(&one.certificate, &one.host.parse()?, now_ms, &SystemEntropy)?;
+            lines.push(format!(
+                "Signed the API of {} until {}.",
+                one.node,
+                time(transport::expires_ms(signed.as_bytes()))
+            ));
+            certificates.push(signed);
+        }
+        lines.push("This ca.pem allows no authority below it, so repeat this for each new node.".into());
+    } else {
+        for online in &requests.online {
+            certificates.push(authority.cross_sign(online, now_ms, &SystemEntropy)?);
+        }
+        lines.push("Signed the online authority: clients need only ca.pem, also for new nodes.".into());
+    }
+    let response = client.post("/v1/trust/signatures", &NewSignatures { certificates }).await?;
+    remote.print(&response, |_: TrustView| lines.join("\n"))?;
+    ensure!(!signs_nodes || requests.silent.is_empty(), "repeat this once these respond: {}", list(&requests.silent));
+    Ok(())
 }
 
 fn describe(trust: TrustView) -> String {

@@ -108,6 +108,7 @@ impl Control {
                 self.rotations.insert(id, rotation);
             }
             Some(b'S') => self.secrets = Arc::new(stored(value)?),
+            Some(b'O') => self.signatures = Arc::new(stored(value)?),
             Some(b'H') => self.heals_by_default = true,
             Some(b'T') => self.set_topology(stored(value)?),
             Some(b'G') => self.gaps.extend([stored::<(RegionId, Arc<_>)>(value)?]),

@@ -13,9 +13,11 @@ use model::RegionId;
 use model::codec::encode;
 use model::topology::Fingerprint;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const ROW: &[u8] = b"S";
+const SIGNATURES_ROW: &[u8] = b"O";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
@@ -39,6 +41,8 @@ pub enum SecretChange {
     ReplaceSessionKeys(SessionKey),
     /// Gives a region a new audit key. `verifiers` has the public keys of its configuration and of the new one.
     ReplaceAuditKey { region: RegionId, salt: Hidden, verifiers: [String; 2] },
+    /// Replaces [`Control::signatures`].
+    ReplaceSignatures(BTreeMap<Fingerprint, String>),
 }
 
 impl Control {
@@ -55,7 +59,8 @@ pub(super) fn change(
     change: SecretChange,
     (edition, now_ms): (Edition, u64),
 ) -> ControlOutcome {
-    if edition < since::TOPOLOGY {
+    if edition < if matches!(change, SecretChange::ReplaceSignatures(_)) { since::SIGNATURES } else { since::TOPOLOGY }
+    {
         return ControlOutcome::Invalid("this requires all nodes of the cluster to be upgraded".into());
     }
     let mut secrets = Secrets::clone(&control.secrets);
@@ -101,6 +106,10 @@ pub(super) fn change(
             let mut verifiers = secrets.audit.remove(&region).map_or_else(|| vec![configured], |old| old.verifiers);
             verifiers.push(new);
             secrets.audit.insert(region, AuditKeys { salt, verifiers });
+        }
+        SecretChange::ReplaceSignatures(signatures) => {
+            view.put(keys::DATA, SIGNATURES_ROW, encode(&signatures));
+            control.signatures = Arc::new(signatures);
         }
     }
     view.put(keys::DATA, ROW, encode(&secrets));

@@ -83,6 +83,8 @@ pub struct Control {
     pub keys: Vec<SessionKey>,
     /// The keys of online authorities, and the state of rotations of session keys and audit keys.
     pub secrets: Arc<super::secret_state::Secrets>,
+    /// The offline authority's certificates for the keys of online authorities and of API servers, as PEM.
+    pub signatures: Arc<BTreeMap<model::topology::Fingerprint, String>>,
     /// The incarnations of regions that lost all their disks.
     pub incarnations: BTreeMap<RegionId, u16>,
     /// The indexes and retired fields of tables that were changed.

@@ -142,6 +142,7 @@ impl Observer {
 
     /// Runs a check and stores its finding. Returns whether it has passed.
     async fn observe(&self, check: Check) -> anyhow::Result<bool> {
+        self.certificate.catch_up();
         let finding = match check {
             Check::Encryption => self.encryption().await?,
             Check::Exposure => self.exposure(),

@@ -170,8 +170,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let search = Arc::clone(&topics.search);
     let lacks_archive = move || search.opened.get().is_none() || search.is_awaited() && !search.is_remote();
     topics.topology.lacks_archive.get_or_init(|| Box::new(lacks_archive));
-    let (manager, renewed) = (Arc::clone(&topics.topology), Arc::clone(&certificate));
-    upkeep.spawn(certificates::watch(manager, Arc::clone(&link), renewed, config.clone())?);
+    let renewed = certificates::Certificates::start(&topics, &link, &certificate, &config)?;
+    upkeep.spawn(Arc::clone(&renewed).run());
     upkeep.spawn(tasks::measure_disk(Arc::clone(&node), config.data.clone()));
     membership::spawn(&mut upkeep, &topics.topology, &link);
     let is_removed = tokio::select! {
@@ -220,6 +220,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let forecasting =
         reload::keep_forecasting(rules_sender.clone(), rules_sender.subscribe(), Arc::clone(&topics.search));
     let (follower, intake) = super::settings::Follower::start(&topics, &config, rules_sender, intake).await?;
+    renewed.open(intake.topologies());
     tracing::info!(node = %config.node, api = %sockets.api, metrics = %sockets.metrics, link = %sockets.link, "started");
     let mut tasks = JoinSet::new();
     tasks.spawn_on(archiver::run(Arc::clone(&topics.search)), &node.world.background);

@@ -5,17 +5,17 @@ use super::finding::{Finding, Findings};
 use crate::settings::applied::Applied;
 use crate::settings::own;
 use crate::types::StatusLevel::{self, Critical, Unknown, Warning};
-use model::duration::DAY_MS;
-use prometheus::core::Collector as _;
 use replica::call::Call;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub(super) const AREAS: [&str; 3] = ["certificates", "disks", "settings"];
-/// The days of a certificate, and the free percent of a disk, below which they are critical and get a warning.
-const DAYS_MIN: [u64; 2] = [3, 14];
+/// The free percent of a disk below which it is critical, and gets a warning.
 const PERCENT_MIN: [u64; 2] = [5, 15];
+
+/// Returns the level, text and next step of each finding about the node's certificates.
+pub(crate) type CertificateConcerns = Box<dyn Fn() -> Option<Vec<(StatusLevel, String, String)>> + Send + Sync>;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Examine;
@@ -39,19 +39,11 @@ impl Examiner {
     pub(super) async fn machine(&self) -> Option<Machine> {
         let (node, applied, own) = (&*self.node, self.settings.report()?, self.settings.own.get()?.clone());
         let (mut found, is_stored) = (Findings::about(Some(&node.local.name)), applied.version > 0);
-        let families = node.metrics.certificates.collect();
-        let ends_ms = families
-            .iter()
-            .flat_map(|family| family.get_metric())
-            .map(|one| one.get_gauge().get_value() as u64 * 1_000);
-        let next = "holdfast cluster certificates";
-        match ends_ms.min().map(|ms| ms.saturating_sub(node.now_ms()) / DAY_MS) {
-            None => found.add(Unknown, "certificates", "not read yet", next),
-            Some(days) if days < DAYS_MIN[1] => {
-                found.add(level(days, DAYS_MIN), "certificates", format!("one expires in {days} days"), next)
-            }
-            Some(_) => found.otherwise_well("certificates", format!("valid for {} days or more", DAYS_MIN[1])),
+        match self.certificates.get().and_then(|concerns| concerns()) {
+            None => found.add(Unknown, "certificates", "not read yet", "holdfast cluster certificates"),
+            Some(all) => all.iter().for_each(|(level, text, next)| found.add(*level, "certificates", text, next)),
         }
+        found.otherwise_well("certificates", "none needs renewing by hand");
         let incomplete = node.metrics.recordings.with_label_values(&["incomplete"]).get() as u64;
         if incomplete > 0 {
             let why = format!("{incomplete} files of the tenants that it leads lack a copy, which a node cannot store");

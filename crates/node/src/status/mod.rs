@@ -22,6 +22,8 @@ pub struct Examiner {
     detection: Arc<Detection>,
     incidents: Arc<Incidents>,
     assessor: Arc<Assessor>,
+    /// Unset where the node has no certificates.
+    pub(crate) certificates: std::sync::OnceLock<machine::CertificateConcerns>,
 }
 
 impl Examiner {
@@ -39,6 +41,7 @@ impl Examiner {
             detection: Arc::clone(detection),
             incidents: Arc::clone(incidents),
             assessor: Arc::clone(assessor),
+            certificates: std::sync::OnceLock::new(),
         }
     }
 }

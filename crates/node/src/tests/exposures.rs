@@ -17,7 +17,7 @@ const EXPOSURE: &str = "metrics.token: anybody can read /metrics";
 
 fn strict_state() -> FirstState {
     let (key, account) = bootstrap(account("ada", TenantId::PLATFORM, &[Role::PlatformAdmin]));
-    FirstState { key, account, is_strict: true, settings: Default::default() }
+    FirstState { key, account, is_strict: true, settings: Default::default(), authority: None }
 }
 
 /// Starts the task of a node with one exposure, and returns its gate.

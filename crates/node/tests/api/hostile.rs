@@ -54,6 +54,7 @@ const PLACES: [(&str, &str); 45] = [
     ("POST", "/v1/topology/tokens"),
     ("POST", "/v1/topology/destructions"),
     ("POST", "/v1/trust/revocations"),
+    ("POST", "/v1/trust/signatures"),
     ("GET", "/v1/audit/entries"),
     ("GET", "/v1/audit/logs/eu-0/tile/0/000"),
 ];

@@ -14,7 +14,6 @@ use machine::control::secrets::{Hidden, SecretChange};
 use model::Topology;
 use model::duration::HOUR_MS;
 use model::topology::{AuthorityRotation, CertificateUse, Fingerprint, HeldCertificates, Root, Trust};
-use replica::Node;
 use replica::audit_log::record::described;
 use replica::problems::{internal, starting};
 use transport::Authority;
@@ -29,14 +28,23 @@ pub fn issuer(trust: &Trust, control: &Control, of: CertificateUse) -> Option<Au
     Authority::load(&root.certificate, &control.secrets.authorities.get(&root.key)?.0).ok()
 }
 
+/// Returns the cross-certificate that API servers send after a certificate of their present issuer, if there is one.
+pub fn cross_certificate<'a>(trust: &Trust, control: &'a Control) -> Option<&'a str> {
+    control.signatures.get(&trust.api_issuer).map(String::as_str).filter(|_| !trust.offline.is_empty())
+}
+
 /// Returns the short name of an authority.
 pub(super) fn id(key: &Fingerprint) -> String {
     hex::encode(&key[..6])
 }
 
 /// Creates an authority, lists it in the topology, and returns its keys. The first one issues at once.
-fn add(node: &Node, next: &mut Topology, held: HeldCertificates) -> ApiResult<(Fingerprint, Hidden)> {
-    let created = Authority::create_online(&next.cluster.name, node.world.clock.wall_ms(), &*node.world.entropy);
+fn add(manager: &Manager, next: &mut Topology, held: HeldCertificates) -> ApiResult<(Fingerprint, Hidden)> {
+    let world = &manager.node.world;
+    let created = match manager.first_authority.get().filter(|_| next.trust.online.is_empty()) {
+        Some(first) => Authority::load(&first.certificate_pem, &first.key_pem),
+        None => Authority::create_online(&next.cluster.name, world.clock.wall_ms(), &*world.entropy),
+    };
     let created = created.map_err(|error| internal("an authority could not be created", &error))?;
     let root: Root = transport::certificate::roots(created.certificate_pem()).pop().ok_or(Problem::Internal)?;
     let (trust, key) = (&mut next.trust, root.key);
@@ -49,7 +57,7 @@ fn add(node: &Node, next: &mut Topology, held: HeldCertificates) -> ApiResult<(F
 
 /// Stores the key of the first authority, before the adoption commits the topology that lists it.
 pub(super) async fn add_at_adoption(manager: &Manager, next: &mut Topology, held: HeldCertificates) -> ApiResult<()> {
-    let (key, private) = add(&manager.node, next, held)?;
+    let (key, private) = add(manager, next, held)?;
     let draft = manager.system_draft(audit::Action::AuthorityCreate, RESOURCE.into(), &id(&key));
     submit(manager, SecretChange::AddAuthority { key, private, update: None }, Vec::new(), draft).await
 }
@@ -63,7 +71,7 @@ impl Manager {
         }
         let Some(held) = report::held(self) else { return Ok(()) };
         let mut next = topology.next();
-        let (key, private) = add(&self.node, &mut next, held)?;
+        let (key, private) = add(self, &mut next, held)?;
         let draft = self.system_draft(audit::Action::AuthorityCreate, RESOURCE.into(), &id(&key));
         submit(self, SecretChange::AddAuthority { key, private, update: Some(next.into()) }, Vec::new(), draft).await
     }
@@ -83,7 +91,7 @@ pub(super) async fn rotate(manager: &Manager, who: &Who, request: &NewAuthority)
     if next.trust.online.len() >= ONLINE_MAX {
         return Err(Problem::conflict("too many rotations are unfinished: see what the last one waits for"));
     }
-    let (key, private) = add(node, &mut next, held)?;
+    let (key, private) = add(manager, &mut next, held)?;
     let drops_offline = request.drop_offline || next.trust.rotation.is_some_and(|running| running.drops_offline);
     let api_from_ms = node.world.clock.wall_ms() + u64::from(hours) * HOUR_MS;
     next.trust.rotation = Some(AuthorityRotation { api_from_ms, drops_offline });

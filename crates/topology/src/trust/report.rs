@@ -39,7 +39,7 @@ pub(super) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 
 /// Returns the certificates of this node, if it has any.
 pub(super) fn held(manager: &Manager) -> Option<HeldCertificates> {
-    manager.certificates.lock().clone()
+    manager.certificates.lock().as_ref().map(|(held, _)| held.clone())
 }
 
 /// Returns the reports of the nodes that respond, and are not revoked.

@@ -2,9 +2,11 @@
 
 use super::submit::RESOURCE;
 use super::view::view;
-use super::{authority, nodes, signing};
+use super::{authority, nodes, signatures, signing};
 use crate::manager::Manager;
-use crate::types::{NewAuditKey, NewAuthority, NewRevocation, NewSessionKey, TrustView};
+use crate::types::{
+    NewAuditKey, NewAuthority, NewRevocation, NewSessionKey, NewSignatures, SigningRequests, TrustView,
+};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
@@ -22,6 +24,8 @@ pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
         .routes(routes!(get_trust))
         .routes(routes!(revoke_node))
         .routes(routes!(rotate_authority))
+        .routes(routes!(get_signing_requests))
+        .routes(routes!(store_signatures))
         .routes(routes!(rotate_session_key))
         .routes(routes!(rotate_audit_key))
 }
@@ -61,6 +65,34 @@ async fn rotate_authority(
     let done = authority::rotate(&topic, &who, &request.value).await;
     topic.node.audit_refusal(&who, audit::Action::AuthorityRotate, RESOURCE.into(), done).await?;
     json(StatusCode::ACCEPTED, &view(&topic).await)
+}
+
+/// Get what the offline authority has to sign
+///
+/// `holdfast cluster sign` signs it, so that clients need no other authority.
+#[utoipa::path(get, path = "/v1/trust/signing-requests", tag = "cluster",
+    responses((status = 200, body = SigningRequests)))]
+async fn get_signing_requests(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    topic.node.permit(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    json(StatusCode::OK, &signatures::requests(&topic.node).await?)
+}
+
+/// Store certificates of the offline authority
+///
+/// The nodes send them to clients within seconds.
+#[utoipa::path(post, path = "/v1/trust/signatures", tag = "cluster", request_body = NewSignatures,
+    responses((status = 200, body = TrustView)))]
+async fn store_signatures(
+    topic: State<Manager>,
+    who: Who,
+    _: NoQuery,
+    request: Json<NewSignatures>,
+) -> ApiResult<Response> {
+    topic.node.permit(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+    let draft = topic.node.draft(&who, audit::Action::CertificateRenew);
+    let done = signatures::store(&topic, &request.value.certificates, draft).await;
+    topic.node.audit_refusal(&who, audit::Action::CertificateRenew, RESOURCE.into(), done).await?;
+    json(StatusCode::OK, &view(&topic).await)
 }
 
 /// Rotate the session key

@@ -146,6 +146,38 @@ pub struct NewAuthority {
     pub drop_offline: bool,
 }
 
+/// The certificates whose keys the offline authority signs. All are PEM.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SigningRequests {
+    /// The offline authorities that can sign.
+    pub offline: Vec<String>,
+    /// The online authorities, which it cross-signs if its certificate allows that.
+    pub online: Vec<String>,
+    /// The API servers, which it signs otherwise. Those with a certificate of another CA are left out.
+    pub nodes: Vec<SigningRequest>,
+    /// The names of the nodes that do not respond.
+    pub silent: Vec<String>,
+}
+
+/// The API server of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SigningRequest {
+    /// The name of the node.
+    pub node: String,
+    /// The host at which clients reach it.
+    pub host: String,
+    /// Its present certificate, as PEM.
+    pub certificate: String,
+}
+
+/// Certificates of the offline authority.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewSignatures {
+    /// Cross-certificates of online authorities, or certificates of API servers, as PEM.
+    pub certificates: Vec<String>,
+}
+
 /// A rotation of the session key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

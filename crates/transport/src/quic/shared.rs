@@ -71,6 +71,9 @@ impl Shared {
         let chain = chain.downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>();
         let chain = chain.map_err(|_| IdentityError::NotACertificate)?;
         let identity = Identity::of_certificate(chain.first().ok_or(IdentityError::NotACertificate)?)?;
+        if chain.iter().any(|one| crate::certificate::is_cross_der(one)) {
+            return Err(IdentityError::CrossSigned);
+        }
         let is_removed = self.admission.borrow().as_ref().is_some_and(|rules| rules.removed.contains(&identity.node));
         self.identity.accepts(&identity, &*self.allowed).map_err(|error| match error {
             IdentityError::NotDescribed { node, .. } if is_removed => IdentityError::Removed(node),

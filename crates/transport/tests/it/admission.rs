@@ -76,6 +76,26 @@ async fn the_online_authority_admits_only_the_pinned_key_and_the_offline_one_any
 }
 
 #[tokio::test]
+async fn a_cross_certificate_admits_nobody() {
+    let (mesh, online) = (Mesh::new(), online());
+    let cross = mesh.authority.cross_sign(online.certificate_pem(), NOW_MS, &Random).expect("signs");
+    let (pinned, mut other) = (joined(&online), joined(&online));
+    other.certificate_pem.push_str(&cross);
+    let two = QuicLink::bind(mesh.options(other.clone(), &[])).expect("binds");
+    two.serve(Arc::new(Echo::default()));
+    // A node has no rules yet after a restore, or with a new disk.
+    for admission in [None, Some(pinning(&mesh, &online, &pinned))] {
+        let (one, dialler) = (mesh.server(1, &[]), mesh.node(3, &[(2, address(&two))]));
+        for link in [&one, &dialler] {
+            admission.iter().for_each(|rules| link.admit(rules.clone()).expect("has roots"));
+        }
+        assert!(connect(&mesh, &one, &other).await.is_err());
+        assert!(dialler.call(TWO, Service::Raft, body(1), DEADLINE).await.is_err());
+        assert!(dialler.status().peers[&TWO].error.as_ref().expect("says why").contains("cross-certificate"));
+    }
+}
+
+#[tokio::test]
 async fn a_revocation_closes_the_connection_and_refuses_every_certificate() {
     let (mesh, online) = (Mesh::new(), online());
     let (one, pinned) = (mesh.server(1, &[]), joined(&online));

@@ -5,7 +5,8 @@ use identity::password;
 use identity::totp::TotpSecret;
 use keyring::Secret;
 use model::entropy::Entropy;
-use node::bootstrap::Bootstrap;
+use node::bootstrap::{Bootstrap, FirstAuthority};
+use transport::Authority;
 
 /// Generates the secrets of a new cluster.
 pub(super) fn generate(login: &str, strict: bool, entropy: &dyn Entropy) -> anyhow::Result<Bootstrap> {
@@ -20,7 +21,19 @@ pub(super) fn generate(login: &str, strict: bool, entropy: &dyn Entropy) -> anyh
         session_key: Secret::generate(entropy).to_base64().to_string(),
         strict,
         settings: Default::default(),
+        authority: None,
     })
+}
+
+/// Creates the first online authority, and signs it while the key of the offline one is at hand.
+pub(super) fn online_authority(
+    offline: &Authority,
+    now_ms: u64,
+    entropy: &dyn Entropy,
+) -> anyhow::Result<FirstAuthority> {
+    let online = Authority::create_online(offline.cluster(), now_ms, entropy)?;
+    let cross_certificate = offline.cross_sign(online.certificate_pem(), now_ms, entropy)?;
+    Ok(FirstAuthority { certificate: online.certificate_pem().to_owned(), key: online.key_pem(), cross_certificate })
 }
 
 /// Generates a password of 24 characters that the password policy accepts.

@@ -35,10 +35,15 @@ struct Writer<'a> {
 }
 
 /// Writes all files to the cluster's folder.
-pub(super) fn write(init: &Init, plan: &Plan, bootstrap: &Bootstrap, safe: Option<&Safe>) -> anyhow::Result<()> {
+pub(super) fn write(
+    init: &Init,
+    plan: &Plan,
+    bootstrap: &Bootstrap,
+    authority: Authority,
+    safe: Option<&Safe>,
+) -> anyhow::Result<()> {
     let (folder, cluster) = (&init.folder, &plan.cluster);
     let now_ms = SystemClock::new().wall_ms();
-    let authority = Authority::create(&cluster.name, now_ms, &SystemEntropy)?;
     let metrics_token = (init.strict && init.machines.is_some()).then(|| Secret::generate(&SystemEntropy));
     let writer = Writer { init, safe, cluster, authority, metrics_token, now_ms };
     // Checked before anything is written, because the folder of rules may not be suitable for copying.

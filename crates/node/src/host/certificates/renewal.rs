@@ -3,117 +3,100 @@
 //! A renewal keeps the key, and uses the authority's key in this node's copy of the control plane. So it needs no other
 //! node, and works after the certificate has expired.
 
-use super::checks;
 use super::files::{Files, admission, name, signed_by};
 use super::pair::Pair;
-use super::server::ApiCertificate;
-use crate::config::Config;
+use super::server::{ApiCertificate, names};
 use anyhow::{Context, ensure};
-use machine::command::Command;
+use machine::control::Control;
 use machine::draft::AuditDraft;
+use model::address::Host;
 use model::duration::DAY_MS;
 use model::topology::{CertificateUse, HeldCertificate, HeldCertificates, Root, SignedBy, Trust};
-use rustls::pki_types::ServerName;
+use replica::Node;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
 use topology::Manager;
 use transport::certificate::{Summary, is_issued_by};
 use transport::{Issued, QuicLink};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval between warnings about a certificate that expires soon.
-const WARN_INTERVAL: Duration = Duration::from_secs(12 * 60 * 60);
 /// The remaining validity at which a certificate of the online authority is renewed: half.
 const RENEW_BEFORE_MS: u64 = 15 * DAY_MS;
-/// The same for a link's certificate of the offline authority. Until then it stays, because a node that has lost its
-/// disk trusts only the authorities in its configuration.
-const OFFLINE_LINK_MS: u64 = 45 * DAY_MS;
-/// The same for the API, whose clients may not trust the online authority.
-const OFFLINE_API_MS: u64 = DAY_MS;
+/// The same for a certificate of the offline authority. Until then it stays, because a node that has lost its disk
+/// trusts only the authorities in its configuration.
+const OFFLINE_MS: u64 = 45 * DAY_MS;
+/// The same for the API while the online authority is not cross-signed, so that clients may not trust it.
+const LAST_RESORT_MS: u64 = DAY_MS;
 const USES: [CertificateUse; 2] = [CertificateUse::Link, CertificateUse::Api];
 
-struct Renewal {
+pub(super) struct Renewal {
     manager: Arc<Manager>,
     link: Arc<QuicLink>,
     api: Arc<ApiCertificate>,
     files: Files,
+    pairs: Vec<(CertificateUse, Pair)>,
     /// The authorities in the configuration at the start.
     roots: Vec<Root>,
     link_in_use: Issued,
     api_in_use: Issued,
 }
 
-/// Notes the certificates in use, and returns the task that keeps them and the cluster's keys current.
-pub(crate) fn watch(
-    manager: Arc<Manager>,
-    link: Arc<QuicLink>,
-    api: Arc<ApiCertificate>,
-    config: Config,
-) -> anyhow::Result<impl Future<Output = ()> + Send + 'static> {
-    let files = Files::of(&config);
-    let pairs = USES.map(|of| (of, Pair::of(files.configured(of))));
-    let (link_in_use, api_in_use) = (files.read(CertificateUse::Link)?, files.read(CertificateUse::Api)?);
-    let roots = files.configured_roots();
-    let renewal = Renewal { manager: Arc::clone(&manager), link, api, files, roots, link_in_use, api_in_use };
-    renewal.publish()?;
-    Ok(async move {
-        futures::join!(renewal.run(pairs), topology::trust::run(&manager));
-    })
-}
-
 /// Returns whether the online authority shall replace a certificate now.
-fn is_due(trust: &Trust, of: CertificateUse, signed_by: SignedBy, validity: Summary, now_ms: u64) -> bool {
+fn is_due(
+    trust: &Trust,
+    of: CertificateUse,
+    signed_by: SignedBy,
+    is_cross_signed: bool,
+    validity: Summary,
+    now_ms: u64,
+) -> bool {
     let left_ms = validity.until_ms.saturating_sub(now_ms);
     let is_ending = match (signed_by, of) {
         // One that begins in the future was issued while the clock was wrong.
         (SignedBy::Online(_), _) => left_ms < RENEW_BEFORE_MS || validity.from_ms > now_ms,
-        (SignedBy::Offline, CertificateUse::Link) => left_ms < OFFLINE_LINK_MS,
-        (SignedBy::Offline, CertificateUse::Api) => left_ms < OFFLINE_API_MS,
+        (SignedBy::Offline, CertificateUse::Api) if !is_cross_signed => left_ms < LAST_RESORT_MS,
+        (SignedBy::Offline, _) => left_ms < OFFLINE_MS,
         (SignedBy::Retired | SignedBy::Foreign, _) => false,
     };
     is_ending || trust.is_superseded(of, signed_by)
 }
 
+pub(super) fn draft(node: &Node, action: audit::Action, purpose: &str) -> AuditDraft {
+    let resource = Some(format!("certificates/{}/{purpose}", node.local.name));
+    AuditDraft { resource, node: node.local.id, ..AuditDraft::new(action) }
+}
+
 impl Renewal {
-    async fn run(mut self, mut pairs: [(CertificateUse, Pair); 2]) {
-        let node = Arc::clone(&self.manager.node);
-        let (mut warned_at, mut warnings, mut renewals) = (None::<Instant>, Vec::new(), Vec::new());
-        let mut is_replaced = self.round(&mut pairs, &mut renewals);
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            is_replaced |= self.round(&mut pairs, &mut renewals);
-            if std::mem::take(&mut is_replaced) || warned_at.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
-                warned_at = Some(Instant::now());
-                warnings = checks::expiring(&node, &self.files);
-            }
-            // Without a leader nothing can be recorded. The next round tries again.
-            for drafts in [&mut renewals, &mut warnings] {
-                while let Some(draft) = drafts.last() {
-                    if node.propose(node.home_id(), &Command::Audit(AuditDraft::clone(draft))).await.is_err() {
-                        break;
-                    }
-                    drafts.pop();
-                }
-            }
-        }
+    pub(super) fn new(
+        manager: Arc<Manager>,
+        link: Arc<QuicLink>,
+        api: Arc<ApiCertificate>,
+        files: Files,
+    ) -> anyhow::Result<Self> {
+        let pairs = USES.map(|of| (of, Pair::of(files.configured(of)))).into();
+        let (link_in_use, api_in_use) = (files.read(CertificateUse::Link)?, files.read(CertificateUse::Api)?);
+        let roots = files.configured_roots();
+        let renewal = Self { manager, link, api, files, pairs, roots, link_in_use, api_in_use };
+        renewal.publish()?;
+        Ok(renewal)
     }
 
     /// Loads changed files and renews what is due. Returns whether a certificate may have been replaced.
-    fn round(&mut self, pairs: &mut [(CertificateUse, Pair); 2], renewals: &mut Vec<AuditDraft>) -> bool {
-        let mut is_replaced = false;
-        for (of, pair) in pairs {
+    pub(super) fn round(&mut self, renewals: &mut Vec<AuditDraft>) -> bool {
+        let (mut is_replaced, mut pairs) = (false, std::mem::take(&mut self.pairs));
+        for (of, pair) in &mut pairs {
             is_replaced |= pair.reload_if_changed(|| self.reload(*of));
             match self.renew(*of) {
                 Ok(false) => {}
                 Ok(true) => {
                     tracing::info!(purpose = name(*of), "the certificate has renewed itself");
-                    renewals.push(checks::draft(&self.manager.node, audit::Action::CertificateRenew, name(*of)));
+                    renewals.push(draft(&self.manager.node, audit::Action::CertificateRenew, name(*of)));
                     is_replaced = true;
                 }
                 Err(error) => tracing::warn!(purpose = name(*of), "the certificate cannot renew itself: {error:#}"),
             }
         }
+        self.pairs = pairs;
         if let Err(error) = self.publish() {
             tracing::warn!("{error:#}");
         }
@@ -139,7 +122,8 @@ impl Renewal {
             anyhow::Ok(HeldCertificate { key: summary.key, signed_by, expires_ms: summary.until_ms })
         };
         let (link, api) = (held(CertificateUse::Link)?, held(CertificateUse::Api)?);
-        topology::trust::hold(&self.manager, HeldCertificates { link, api, roots: self.roots.clone() });
+        let held = HeldCertificates { link, api, roots: self.roots.clone() };
+        topology::trust::hold(&self.manager, held, self.api_in_use.certificate_pem.clone());
         Ok(())
     }
 
@@ -177,33 +161,68 @@ impl Renewal {
     /// Renews a certificate if it is due, and returns whether it did.
     fn renew(&mut self, of: CertificateUse) -> anyhow::Result<bool> {
         let node = Arc::clone(&self.manager.node);
-        let (known, now_ms) = (node.topology(), node.world.clock.wall_ms());
+        let (known, control, now_ms) = (node.topology(), node.control(), node.world.clock.wall_ms());
         let (trust, old) = (&known.trust, self.in_use(of));
         let Some((_, own)) = known.cluster.node(node.local.id) else { return Ok(false) };
         if trust.online.is_empty() || trust.revoked.contains(&own.id) {
             return Ok(false);
         }
         let (summary, signed_by) = self.inspect(of, &old.certificate_pem, trust)?;
+        if of == CertificateUse::Api
+            && let Some(signed) = self.signed_offline(trust, &control, (summary, signed_by), &own.api.host, now_ms)
+        {
+            return self.take(of, signed.to_owned());
+        }
+        let cross = topology::trust::cross_certificate(trust, &control).filter(|_| of == CertificateUse::Api);
+        let is_due = is_due(trust, of, signed_by, cross.is_some(), summary, now_ms);
         let is_wanted = match of {
             // Peers would refuse the online authority's signature for another key.
-            CertificateUse::Link => {
-                trust.keys.get(&own.id) == Some(&summary.key) && is_due(trust, of, signed_by, summary, now_ms)
-            }
+            CertificateUse::Link => trust.keys.get(&own.id) == Some(&summary.key) && is_due,
             CertificateUse::Api => {
                 let can_be_named = ServerName::try_from(own.api.host.to_string()).is_ok();
-                let has_moved =
-                    matches!(signed_by, SignedBy::Online(_)) && can_be_named && !self.api.names(&own.api.host);
-                has_moved || is_due(trust, of, signed_by, summary, now_ms)
+                let has_moved = can_be_named && !self.api.names(&own.api.host);
+                let lacks_cross = cross.is_some_and(|cross| !old.certificate_pem.ends_with(cross));
+                is_due || matches!(signed_by, SignedBy::Online(_)) && (has_moved || lacks_cross)
             }
         };
         // The key of a new authority may arrive later than the topology.
-        let issuer = is_wanted.then(|| topology::trust::issuer(trust, &node.control(), of)).flatten();
+        let issuer = is_wanted.then(|| topology::trust::issuer(trust, &control, of)).flatten();
         let Some(issuer) = issuer else { return Ok(false) };
         let certificate_pem = issuer.extend(&old.certificate_pem, &own.api.host, now_ms, &*node.world.entropy)?;
+        self.take(of, certificate_pem + cross.unwrap_or_default())
+    }
+
+    /// Returns the offline authority's certificate for the API's key, if it is better than the one in use.
+    fn signed_offline<'a>(
+        &self,
+        trust: &Trust,
+        control: &'a Control,
+        (in_use, signer): (Summary, SignedBy),
+        host: &Host,
+        now_ms: u64,
+    ) -> Option<&'a str> {
+        let (of, pem) = (CertificateUse::Api, control.signatures.get(&in_use.key)?);
+        let validity = Summary::of(pem).filter(|one| one.from_ms <= now_ms)?;
+        let is_cross_signed = topology::trust::cross_certificate(trust, control).is_some();
+        let is_better = match signer {
+            SignedBy::Offline => validity.until_ms > in_use.until_ms,
+            SignedBy::Online(_) | SignedBy::Retired => true,
+            SignedBy::Foreign => false,
+        };
+        let is_usable = || {
+            !is_due(trust, of, SignedBy::Offline, is_cross_signed, validity, now_ms)
+                && signed_by(pem, of, &self.roots, trust) == SignedBy::Offline
+                && CertificateDer::from_pem_slice(pem.as_bytes()).is_ok_and(|own| names(&own, host))
+        };
+        (is_better && is_usable()).then_some(pem)
+    }
+
+    /// Stores and uses a new certificate for the same key.
+    fn take(&mut self, of: CertificateUse, certificate_pem: String) -> anyhow::Result<bool> {
         if let Err(error) = self.files.keep(of, &certificate_pem) {
             tracing::warn!(%error, "a renewed certificate cannot be stored: the next start issues it again");
         }
-        let issued = Issued { certificate_pem, key_pem: old.key_pem.clone() };
+        let issued = Issued { certificate_pem, key_pem: self.in_use(of).key_pem.clone() };
         self.install(of, issued)?;
         Ok(true)
     }
@@ -217,7 +236,9 @@ mod tests {
     fn a_certificate_is_renewed_at_half_and_after_its_expiry_but_never_that_of_another_authority() {
         let (trust, online) = (Trust::default(), SignedBy::Online([0; 32]));
         let validity = Summary { key: [0; 32], from_ms: 10 * DAY_MS, until_ms: 100 * DAY_MS };
-        let due = |of, signed_by, days: [u64; 2]| days.map(|day| is_due(&trust, of, signed_by, validity, day * DAY_MS));
+        let due = |of, signed_by, days: [u64; 2]| {
+            days.map(|day| is_due(&trust, of, signed_by, false, validity, day * DAY_MS))
+        };
         for of in USES {
             assert_eq!(due(of, online, [85, 86]), [false, true]);
             assert_eq!(due(of, online, [9, 200]), [true, true]);
@@ -226,5 +247,6 @@ mod tests {
         }
         assert_eq!(due(CertificateUse::Link, SignedBy::Offline, [55, 56]), [false, true]);
         assert_eq!(due(CertificateUse::Api, SignedBy::Offline, [99, 100]), [false, true]);
+        assert!(is_due(&trust, CertificateUse::Api, SignedBy::Offline, true, validity, 56 * DAY_MS), "cross-signed");
     }
 }

@@ -1,0 +1,131 @@
+//! The offline authority's signatures, by which clients with only its certificate accept every node.
+//!
+//! It cross-signs the online authorities. If its certificate forbids that, it signs the key of each node's API instead.
+//! Its own key never reaches a node, and no signature here admits anybody between nodes.
+
+use super::authority::id;
+use super::submit::{RESOURCE, submit};
+use crate::manager::Manager;
+use crate::types::{SigningRequest, SigningRequests};
+use api::{ApiResult, Problem};
+use machine::compat::since;
+use machine::control::Control;
+use machine::control::secrets::SecretChange;
+use machine::draft::AuditDraft;
+use model::topology::{Root, SignedBy};
+use replica::Node;
+use replica::audit_log::record::described;
+use replica::call::{Call, Calls};
+use replica::problems::starting;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use transport::certificate::{Summary, cluster_of, is_cross, is_issued_by, is_trusted_by, may_cross_sign, roots};
+use transport::{Authority, Peer};
+
+/// Asks a node for the certificate of its API. The response is `None` if that is of the operator's own authority.
+#[derive(Serialize, Deserialize)]
+struct ApiCertificate;
+
+impl Call for ApiCertificate {
+    const NAME: &'static str = "trust.api-certificate";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Option<String>;
+}
+
+pub(super) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
+    calls.on(manager, |manager, _: Peer, _: ApiCertificate| async move {
+        let (held, pem) = manager.certificates.lock().clone()?;
+        Some((held.api.signed_by != SignedBy::Foreign).then_some(pem))
+    });
+}
+
+/// Returns the control plane, if it can store signatures.
+async fn current(node: &Node) -> ApiResult<Arc<Control>> {
+    node.confirmed_now().await.ok_or_else(starting)?;
+    let control = node.control();
+    if control.edition < since::SIGNATURES {
+        return Err(Problem::conflict(replica::control::OLD_NODES));
+    }
+    if control.topology.trust.online.is_empty() {
+        return Err(Problem::conflict("the cluster has no online authority: run `holdfast cluster adopt` first"));
+    }
+    Ok(control)
+}
+
+/// Returns the offline authorities that `holdfast init` has created.
+fn signers(control: &Control) -> impl Iterator<Item = &Root> {
+    control.topology.trust.offline.iter().filter(|root| cluster_of(&root.certificate).is_some())
+}
+
+pub(super) async fn requests(node: &Node) -> ApiResult<SigningRequests> {
+    let control = current(node).await?;
+    let (cluster, trust) = (&control.topology.cluster, &control.topology.trust);
+    let mut asked = Vec::new();
+    for (_, one) in cluster.nodes() {
+        if !trust.revoked.contains(&one.id) {
+            asked.push(async move { (one, node.call(one.id, &ApiCertificate).await) });
+        }
+    }
+    let mut requests = SigningRequests {
+        offline: signers(&control).map(|root| root.certificate.clone()).collect(),
+        online: trust.online.iter().map(|root| root.certificate.clone()).collect(),
+        nodes: Vec::new(),
+        silent: Vec::new(),
+    };
+    for (one, response) in futures::future::join_all(asked).await {
+        let (node, host) = (one.name.clone(), one.api.host.to_string());
+        match response {
+            Ok(Some(certificate)) => requests.nodes.push(SigningRequest { node, host, certificate }),
+            Ok(None) => {}
+            Err(_) => requests.silent.push(node),
+        }
+    }
+    Ok(requests)
+}
+
+/// Returns whether clients of an offline authority would accept what a node sends with this certificate.
+fn is_sound(node: &Node, control: &Control, signed: &Root) -> bool {
+    if !is_cross(&signed.certificate) {
+        return signers(control).any(|root| is_issued_by(&signed.certificate, &root.certificate));
+    }
+    let online = control.topology.trust.online.iter().find(|root| root.key == signed.key);
+    let sample = online.zip(control.secrets.authorities.get(&signed.key)).and_then(|(root, key)| {
+        let online = Authority::load(&root.certificate, &key.0).ok()?;
+        online.issue_api_server(&[], &[], node.world.clock.wall_ms(), &*node.world.entropy).ok()
+    });
+    sample.map(|sample| sample.certificate_pem + &signed.certificate).is_some_and(|chain| {
+        signers(control).any(|root| may_cross_sign(&root.certificate) && is_trusted_by(&chain, &root.certificate))
+    })
+}
+
+/// Stores certificates of the offline authority, as PEM, and drops those that are of no use any more.
+///
+/// Nobody has to approve that: the holder of the authority's key could give clients any certificate anyway.
+pub async fn store(manager: &Manager, certificates: &[String], draft: AuditDraft) -> ApiResult<()> {
+    let node = &manager.node;
+    let (control, now_ms) = (current(node).await?, node.world.clock.wall_ms());
+    let trust = &control.topology.trust;
+    let count_max = trust.online.len() + control.topology.members.len();
+    if certificates.len() > count_max {
+        return Err(Problem::invalid("certificates", "at most one for each online authority and node"));
+    }
+    let mut all = BTreeMap::clone(&control.signatures);
+    all.retain(|key, pem| {
+        Summary::of(pem).is_some_and(|one| one.until_ms > now_ms) && trust.retired.iter().all(|root| root.key != *key)
+    });
+    let mut keys = Vec::new();
+    for pem in certificates {
+        let is_valid = Summary::of(pem).is_some_and(|one| (one.from_ms..one.until_ms).contains(&now_ms));
+        let Some(signed) = roots(pem).into_iter().next().filter(|one| is_valid && is_sound(node, &control, one)) else {
+            let why = "one is not of the cluster's offline authority, or is not valid now: check ca.key and your clock";
+            return Err(Problem::invalid("certificates", why));
+        };
+        keys.push(id(&signed.key));
+        all.insert(signed.key, signed.certificate);
+    }
+    let draft = described(draft, RESOURCE.into(), &serde_json::json!({"signed_offline": keys}));
+    submit(manager, SecretChange::ReplaceSignatures(all), Vec::new(), draft).await
+}
