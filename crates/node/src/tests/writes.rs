@@ -159,12 +159,15 @@ async fn stock_under_an_erased_key_is_written_off_also_after_the_erasure_has_end
     shop.put(PEOPLE, "erased", json!({"seats": 9})).await;
     let changes = vec![RetentionChange::Time(Kept::Changes, 1_000)];
     node.propose_control(&ControlCommand::Retain { changes, draft: draft() }).await.unwrap();
-    let change = ErasureChange::Records(shop.tenant, [(table, ["erased".to_owned()].into())].into());
-    node.propose_control(&ControlCommand::Erase { change, draft: draft() }).await.unwrap();
-    until("the erasure ends", async || node.control().erasures[&1].ended_ms).await;
+    for (id, key, pause_s) in [(1, "settled", 250), (2, "erased", 0)] {
+        let change = ErasureChange::Records(shop.tenant, [(table, [key.to_owned()].into())].into());
+        node.propose_control(&ControlCommand::Erase { change, draft: draft() }).await.unwrap();
+        until("the erasure ends", async || node.control().erasures[&id].ended_ms).await;
+        sleep(Duration::from_secs(pause_s)).await;
+    }
 
     // Like a late change of another region, this command is not checked against the minimum.
-    for key in ["erased", "other"] {
+    for key in ["erased", "other", "settled"] {
         let mut transact = record(table, key.into(), Condition::Nothing, Vec::new(), draft());
         transact.tenant = shop.tenant;
         transact.operations[0].change =

@@ -2,23 +2,65 @@
 //!
 //! A region that has raised its fence may take units that another region adds, or sees, before its own. That one then
 //! erases the units, and the decrement stays. New units can hide that until a cut-off region's decrement of them
-//! arrives, however late, so the check goes on after the erasure has ended.
+//! arrives, however late, so the check goes on after the erasure has ended. It stops once all such decrements are here,
+//! and no key has a record.
 
 use super::task::{ErasureError, Work, draft};
 use machine::command::{Command, Select};
 use machine::compat::since;
 use machine::control::erasure::Subject;
 use machine::retention::forget::{Overdrawn, PurgeCommand};
+use model::VersionVector;
+
+/// The progress of a leader with the stock of an ended erasure. Another leader begins again.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) enum Watch {
+    /// Some region has not reported that it has all fences.
+    #[default]
+    Fences,
+    /// These changes include all that any region wrote before it had them.
+    Arrival(VersionVector),
+    Done,
+}
+
+impl Watch {
+    /// Returns the next state. `reports` has the changes of each other region, and `here` those before the check.
+    fn next(
+        &self,
+        (fences, reports): (&VersionVector, &[VersionVector]),
+        here: &VersionVector,
+        is_empty: bool,
+    ) -> Self {
+        match self {
+            Self::Fences if reports.iter().all(|report| report.covers(fences)) => {
+                let mut all = fences.clone();
+                reports.iter().for_each(|report| all.join(report));
+                Self::Arrival(all)
+            }
+            Self::Arrival(awaited) if is_empty && here.covers(awaited) => Self::Done,
+            _ => self.clone(),
+        }
+    }
+}
 
 impl Work<'_> {
+    pub(super) async fn watch_stock(&self, watch: &mut Watch) -> Result<(), ErasureError> {
+        let here = self.vector();
+        let is_empty = self.write_off_stock().await?;
+        *watch = watch.next((&self.erasure.deleted.clone().unwrap_or_default(), &self.reports()), &here, is_empty);
+        Ok(())
+    }
+
     /// Sets negative stock under the erased keys to zero, once all fences have arrived. Until then, one may mend it.
-    pub(super) async fn write_off_stock(&self) -> Result<(), ErasureError> {
+    /// Returns whether the keys of tables with stock are known to have no record.
+    pub(super) async fn write_off_stock(&self) -> Result<bool, ErasureError> {
         let (control, tenant) = (self.node.control(), self.owner.id);
-        let Subject::Records(records) = &self.erasure.subject else { return Ok(()) };
+        let Subject::Records(records) = &self.erasure.subject else { return Ok(true) };
         let has_fences = self.erasure.deleted.as_ref().is_some_and(|deleted| self.vector().covers(deleted));
         if !has_fences || control.edition < since::WRITE_OFFS {
-            return Ok(());
+            return Ok(false);
         }
+        let mut is_empty = true;
         for table in control.all_tables(tenant) {
             let Some((keys, details)) = records.get(&table.id).zip(control.details(tenant, table.id)) else { continue };
             let fields = table.fields.iter();
@@ -28,6 +70,7 @@ impl Work<'_> {
                     tokio::task::yield_now().await;
                     let found = self.data.machine.read_local(tenant, table.id, &Select::Key(key.clone()))?;
                     let Some((key, record)) = found.records.into_iter().next() else { continue };
+                    is_empty = false;
                     let draft = draft(self.node, self.id, tenant, audit::Action::RecordErase);
                     let evolved = details.evolved.clone();
                     let stock = Overdrawn { tenant, table: table.id, key, field, evolved, draft };
@@ -38,6 +81,26 @@ impl Work<'_> {
                 }
             }
         }
-        Ok(())
+        Ok(is_empty)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::{Origin, RegionId};
+
+    fn changes(own: u64, other: u64) -> VersionVector {
+        [(1, own), (2, other)].map(|(region, last)| (Origin::new(RegionId::new(region), 0), last)).into_iter().collect()
+    }
+
+    #[test]
+    fn the_watch_ends_once_all_that_was_written_without_the_fences_is_here_and_has_left_nothing() {
+        let next = |watch: &Watch, report, here, is_empty| watch.next((&changes(5, 5), &[report]), &here, is_empty);
+        assert_eq!(next(&Watch::Fences, changes(4, 6), changes(9, 9), true), Watch::Fences);
+        let awaiting = next(&Watch::Fences, changes(5, 7), changes(5, 5), true);
+        assert_eq!(next(&awaiting, changes(9, 9), changes(9, 6), true), awaiting);
+        assert_eq!(next(&awaiting, changes(9, 9), changes(9, 7), false), awaiting);
+        assert_eq!(next(&awaiting, changes(9, 9), changes(9, 7), true), Watch::Done);
     }
 }

@@ -23,6 +23,7 @@
 //! the first run, which tell erased records from new ones with the same keys.
 
 use super::departed;
+use super::stock::Watch;
 use crate::catalog::purge;
 use crate::defects;
 use crate::replication::home;
@@ -87,6 +88,8 @@ pub async fn run(topic: Arc<Retention>) {
     let node = &*topic.node;
     let mut changes = node.control.machine.changes();
     let mut progress: BTreeMap<u64, Progress> = BTreeMap::new();
+    // By erasure and time of its end, because a restore restarts erasures.
+    let mut watches: BTreeMap<(u64, u64), Watch> = BTreeMap::new();
     let mut stock_checked = Instant::now();
     loop {
         let control = node.control();
@@ -95,12 +98,22 @@ pub async fn run(topic: Arc<Retention>) {
             stock_checked = Instant::now();
         }
         let mut due = control.erasures.clone();
-        due.retain(|_, erasure| is_due(node, erasure) || (checks_stock && erasure.ended_ms.is_some()));
+        due.retain(|id, erasure| match erasure.ended_ms {
+            Some(ended_ms) => checks_stock && watches.get(&(*id, ended_ms)) != Some(&Watch::Done),
+            None => is_due(node, erasure),
+        });
         progress.retain(|id, _| due.contains_key(id));
         for (id, erasure) in &due {
             let Some(owner) = control.tenants.get(&erasure.tenant) else { continue };
             let work = Work { node, topic: &topic, id: *id, erasure, owner, data: node.data_of(owner.id) };
-            if let Err(error) = work.advance(progress.entry(*id).or_default()).await {
+            let result = match erasure.ended_ms {
+                None => work.advance(progress.entry(*id).or_default()).await,
+                Some(ended_ms) if work.is_leader() => {
+                    work.watch_stock(watches.entry((*id, ended_ms)).or_default()).await
+                }
+                Some(_) => Ok(()),
+            };
+            if let Err(error) = result {
                 tracing::debug!(%error, erasure = id, "an erasure is delayed");
             }
         }
@@ -186,11 +199,7 @@ pub(super) struct Work<'a> {
 impl Work<'_> {
     /// Takes the steps that are possible now, and returns early at the first one that has to wait.
     async fn advance(&self, progress: &mut Progress) -> Result<(), ErasureError> {
-        let is_leader = self.data.group.is_leader() && self.data.machine.owns(self.partition());
-        if self.erasure.ended_ms.is_some() {
-            return if is_leader { self.write_off_stock().await } else { Ok(()) };
-        }
-        let place = self.place();
+        let (is_leader, place) = (self.is_leader(), self.place());
         if progress.place != place {
             *progress = Progress { place, ..Progress::default() };
         }
@@ -402,10 +411,18 @@ impl Work<'_> {
 
     /// Returns the number of other regions that have these changes.
     fn regions_with(&self, changes: &VersionVector) -> usize {
-        let (confirmed, nothing) = (self.data.machine.progress(), VersionVector::new());
-        let others = self.others().into_iter();
-        let vectors = others.map(|region| confirmed.get(&region).and_then(|all| all.get(&self.partition())));
-        vectors.filter(|vector| vector.unwrap_or(&nothing).covers(changes)).count()
+        self.reports().iter().filter(|report| report.covers(changes)).count()
+    }
+
+    /// Returns the changes that each other region has reported to have.
+    pub(super) fn reports(&self) -> Vec<VersionVector> {
+        let confirmed = self.data.machine.progress();
+        let report = |region| confirmed.get(&region).and_then(|all| all.get(&self.partition())).cloned();
+        self.others().into_iter().map(|region| report(region).unwrap_or_default()).collect()
+    }
+
+    fn is_leader(&self) -> bool {
+        self.data.group.is_leader() && self.data.machine.owns(self.partition())
     }
 
     /// Returns whether the whole tenant is erased, rather than some of its records.
