@@ -120,7 +120,7 @@ pub struct Expired {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum EraseCommand {
     /// Removes the rows of deleted records, by row key. Unlike [`PurgeCommand::Deletions`], it also removes the totals
-    /// of counters: nobody may use the keys again.
+    /// of counters: nobody may use the keys again, as in an erased tenant or a destroyed table.
     Remains(Vec<Vec<u8>>),
     /// Removes rows by keyspace and key: earlier versions, conflicts, results of requests, and values of audit entries.
     Rows(Vec<(u8, Vec<u8>)>),

@@ -125,8 +125,14 @@ const fn is_expired(at_ms: u64, now_ms: u64) -> bool {
 
 /// Returns whether only a tombstone is left of a record, and no region can still have a write that it hides.
 pub fn is_forgettable(record: &Record, stable: &VersionVector, before: Hlc) -> bool {
+    // The totals of counters stay: a deletion in a region that still has them would subtract them from new ones.
+    record.fields.is_empty() && is_deleted_everywhere(record, stable, before)
+}
+
+/// Returns whether a record is deleted, and all writes that are concurrent with its deletion have arrived.
+pub fn is_deleted_everywhere(record: &Record, stable: &VersionVector, before: Hlc) -> bool {
     let is_stable = |deletion: model::Stamp| deletion.hlc < before && deletion.sequence <= stable.get(deletion.origin);
-    record.fields.is_empty() && record.tombstone.is_some_and(is_stable)
+    !record.exists() && record.tombstone.is_some_and(is_stable)
 }
 
 impl DataMachine {

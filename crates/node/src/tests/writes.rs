@@ -183,4 +183,23 @@ async fn stock_under_an_erased_key_is_written_off_also_after_the_erasure_has_end
     assert_eq!(seats("erased").await, -7);
     sleep(Duration::from_secs(120)).await;
     assert_eq!([seats("erased").await, seats("other").await], [0, -7]);
+    assert_eq!(seats("settled").await, -7, "no such change can arrive any more, so nobody reads the key");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_totals_of_counters_go_with_their_table() {
+    let shop = Shop::start(None).await;
+    shop.change(vec![TableChange::AddField("calls".into(), FieldKind::Int, Merge::Counter)]).await;
+    for key in ["deleted", "left"] {
+        shop.put(PEOPLE, key, json!({"calls": 9})).await;
+    }
+    shop.write(PEOPLE, &names(&["deleted"]), Change::Delete, None).await.unwrap();
+    let changes = [Kept::Deletions, Kept::DroppedTables].map(|kept| RetentionChange::Time(kept, 1_000)).into();
+    shop.node.propose_control(&ControlCommand::Retain { changes, draft: draft() }).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    let machine = &shop.node.data_of(shop.tenant).machine;
+    let deleted = machine::keys::record(shop.tenant, TableId::new(1), "deleted");
+    assert!(machine.read_space().get(machine::keys::DATA, &deleted).unwrap().is_some(), "the key may be used again");
+    shop.replace().await;
+    until("no row is left", async || (!machine.has_records(shop.tenant).unwrap()).then_some(())).await;
 }

@@ -1,6 +1,6 @@
 //! The laws of merging. Each law is also run with an artificial bug, which it must detect.
 
-use crate::world::{LWW, MergeFn, Step, TABLE, TENANT, World, had_seen, lww_writes, origin, replay, steps};
+use crate::world::{LWW, MergeFn, Step, TABLE, TENANT, What, World, had_seen, lww_writes, origin, replay, steps};
 use model::{FieldState, Hlc, Origin, Record, Stamp, VersionVector};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner};
@@ -193,6 +193,26 @@ fn a_planted_double_count_is_found() {
 #[test]
 fn a_planted_silent_loss_is_found() {
     breaks(3_000, conflicts_are_exact(silent));
+}
+
+/// Regions purge at different times, and a restore undoes a purge, however long all have had the deletion.
+#[test]
+fn a_region_that_purged_the_totals_of_a_deleted_counter_would_count_wrongly() {
+    let values = |purges: bool| {
+        let mut world = World::new(2, merge);
+        for (at, what) in
+            [(0, What::Add(10)), (0, What::Delete), (0, What::Add(3)), (1, What::Delete), (1, What::Add(1))]
+        {
+            if purges && matches!(what, What::Add(3)) {
+                world.regions[0].records.clear();
+            }
+            world.run(&[Step::Write { at, wall: 0, key: 0, what: vec![what] }]);
+            world.heal();
+        }
+        let value = |at: usize| world.regions[at].records["k0"].visible().next().map(|(_, state)| state.value());
+        [0, 1].map(|at| value(at).and_then(|value| value.to_json().as_i64()))
+    };
+    assert_eq!([values(false), values(true)], [[Some(1), Some(1)], [Some(-9), Some(1)]]);
 }
 
 // Invariant (convergence): A deleted value does not return.

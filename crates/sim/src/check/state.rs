@@ -7,6 +7,7 @@ use super::evidence::{Evidence, Findings, rows};
 use crate::door::PINNED_MARK;
 use crate::setup::TENANTS;
 use crate::world::World;
+use machine::control::destroy::Discarded;
 use machine::keys::{self, KEYSPACES};
 use machine::kinds;
 use model::codec::decode;
@@ -111,7 +112,11 @@ pub fn regions_are_equal(evidence: &Evidence, findings: &mut Findings) {
 fn records_of(node: &replica::Node, tenant: TenantId) -> BTreeMap<Vec<u8>, Record> {
     let space = node.data_of(tenant).machine.read_space();
     let own = rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&tenant.get().to_be_bytes()));
-    let records = own.map(|(key, row)| (key, Record { tombstone: None, ..decode(&row).unwrap_or_default() }));
+    let is_destroyed = |key: &[u8]| node.control().is_destroyed(Discarded::Table(tenant, keys::parse_record(key).1));
+    let records = own.map(|(key, row)| (key, decode::<Record>(&row).unwrap_or_default()));
+    // The same goes for the totals of counters in destroyed tables.
+    let records = records.filter(|(key, record)| record.exists() || !is_destroyed(key));
+    let records = records.map(|(key, record)| (key, Record { tombstone: None, ..record }));
     records.filter(|(_, record)| !record.fields.is_empty()).collect()
 }
 

@@ -16,7 +16,7 @@ use replica::{DataGroup, Node};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The cutoff of a destroyed table: all its records have expired.
-const END_OF_TIME: Hlc = Hlc::from_bits(u64::MAX);
+pub(super) const END_OF_TIME: Hlc = Hlc::from_bits(u64::MAX);
 
 /// The expiry of one round.
 pub(super) struct Expiry<'a> {

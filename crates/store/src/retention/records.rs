@@ -1,16 +1,20 @@
 //! Sweeps the records of a group cyclically: deletes expired ones, and purges tombstones that no region needs any more.
 
-use super::expiry::Expiry;
+use super::decide::is_destroyed;
+use super::expiry::{self, END_OF_TIME, Expiry};
 use super::round::{RetentionError, cutoff_at, purge};
 use super::scan::{Rows, TIME_BUDGET, decode_record, is_end, rows};
 use super::settled::Settled;
 use super::versions;
 use crate::defects;
+use machine::control::destroy::Discarded;
 use machine::control::erasure::Subject;
 use machine::control::retention::Kept;
 use machine::keys;
-use machine::retention::forget::{PurgeCommand, is_forgettable};
-use model::{Hlc, PartitionId, RegionId, TableId, TenantId, VersionVector};
+use machine::retention::erase::EraseCommand;
+use machine::retention::forget::{PurgeCommand, is_deleted_everywhere, is_forgettable};
+use model::limit::TRANSACTION_OPERATIONS_MAX;
+use model::{FieldState, Hlc, PartitionId, RegionId, TableId, TenantId, VersionVector};
 use replica::backlog::ORPHAN_MS;
 use replica::{DataGroup, Node};
 use std::collections::BTreeMap;
@@ -132,6 +136,7 @@ impl Sweep {
             })
         };
         let (mut deletions, mut expired) = (BTreeMap::<PartitionId, Vec<Vec<u8>>>::new(), Keys::new());
+        let (mut totals, mut strays) = (BTreeMap::<PartitionId, Vec<Vec<u8>>>::new(), Keys::new());
         for (row, value) in rows {
             let ((tenant, table, key), record) = (keys::parse_record(row), decode_record(value)?);
             let partition = node.partition_of(tenant);
@@ -141,6 +146,10 @@ impl Sweep {
             let stable = self.stable.get(&partition).unwrap_or(&nothing);
             let is_bucket = || control.table_details.get(&(tenant, table)).is_some_and(|of| of.bucket.is_some());
             let before = if !record.exists() && is_bucket() { before.min(before_in_buckets) } else { before };
+            let is_leftover = || {
+                record.fields.values().all(|state| matches!(state, FieldState::Counter { .. }))
+                    && is_destroyed(node, Discarded::Table(tenant, table))
+            };
             // Forgettable: only a tombstone is left, which `stable` covers and which is older than `before`.
             if is_forgettable(&record, stable, before) && !is_erased(tenant, table, key) {
                 deletions.entry(partition).or_default().push(row.clone());
@@ -148,12 +157,24 @@ impl Sweep {
                 && expiry.cutoff(tenant, table).is_some_and(|cutoff| record.version().hlc < cutoff)
             {
                 expired.entry((tenant, table)).or_default().push(key.to_owned());
+            } else if is_deleted_everywhere(&record, stable, before) && is_leftover() && !is_erased(tenant, table, key)
+            {
+                // Nobody counts in a destroyed table again.
+                totals.entry(partition).or_default().push(row.clone());
+            } else if record.exists() && is_leftover() {
+                // A restored region keeps the counters that a snapshot lacks, and the home has nothing left to delete.
+                strays.entry((tenant, table)).or_default().push(key.to_owned());
             }
         }
         let deletions = deletions.into_iter().map(|(partition, records)| {
             let stable = self.stable.get(&partition).cloned().unwrap_or_default();
             PurgeCommand::Deletions { partition, stable, before, records }
         });
-        Ok((deletions.collect(), expired))
+        let totals = totals.into_values().map(|rows| PurgeCommand::Erase(EraseCommand::Remains(rows)));
+        let strays = strays.iter().flat_map(|((tenant, table), keys)| {
+            let delete = |keys| PurgeCommand::Records(expiry::expired(node, *tenant, *table, END_OF_TIME, keys));
+            keys.chunks(TRANSACTION_OPERATIONS_MAX).map(delete)
+        });
+        Ok((deletions.chain(totals).chain(strays).collect(), expired))
     }
 }
