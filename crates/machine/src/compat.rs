@@ -123,6 +123,12 @@ pub mod since {
     pub const EXTENDED_SECRETS: Edition = Fifth;
     /// The control plane stores what the offline authority has signed for clients.
     pub const SIGNATURES: Edition = Fifth;
+    /// No two accounts of a tenant get the same `externalId`.
+    pub const UNIQUE_EXTERNAL_IDS: Edition = Fifth;
+    /// The id of a person's access key hides the session's address.
+    pub const HIDDEN_ADDRESSES: Edition = Fifth;
+    /// Ended accesses and the platform's spent records are purged, and lapsed requests count against no limit.
+    pub const PURGED_ACCESSES: Edition = Fifth;
 }
 
 impl Edition {

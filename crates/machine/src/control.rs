@@ -16,6 +16,7 @@ mod copy;
 pub mod destroy;
 pub mod duty;
 mod effective;
+mod ended;
 pub mod erasure;
 mod evolve;
 mod expiry;
@@ -264,6 +265,9 @@ impl ControlMachine {
                 let outcome;
                 (outcome, *more) = access::order(control, view, &order, hlc.wall_ms(), &mut draft);
                 (outcome, draft)
+            }
+            ControlCommand::PurgeAccesses { tenant, mut draft } => {
+                (ended::purge(control, view, tenant, hlc.wall_ms(), &mut draft), draft)
             }
             ControlCommand::Settings { version, draft, .. } => {
                 (settings::store(control, view, SettingsVersion { at_ms: hlc.wall_ms(), ..*version }), draft)

@@ -201,6 +201,8 @@ actions! {
     AccessUse = "access.use",
     /// Somebody was notified that an access request or grant needs their action.
     AccessNotice = "access.notice",
+    /// Requests and grants that had ended long ago were purged. The values list their numbers.
+    AccessPurge = "access.purge",
     /// Somebody reviewed a log.
     LogsReview = "logs.review",
     /// A review of access or of a log is overdue.

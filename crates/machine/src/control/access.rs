@@ -6,6 +6,7 @@
 pub use super::state::{AccessBook, ReviewMark, ReviewMarks};
 
 use super::state::{Control, ControlOutcome};
+use crate::compat::since;
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::view::View;
@@ -81,7 +82,7 @@ impl AccessBook {
     pub fn reviewed_until(&self, tenant: TenantId, kind: LogKind, region: RegionId) -> u64 {
         self.reviewed.get(&(tenant, kind, region)).copied().unwrap_or_else(|| self.concept(tenant).since_ms)
     }
-    /// Returns all accesses that a person ever requested, oldest first.
+    /// Returns a person's accesses, oldest first.
     pub fn of(&self, user: UserId) -> impl Iterator<Item = &Arc<Access>> {
         self.of_user.get(&user).into_iter().flatten().filter_map(|id| self.accesses.get(id))
     }
@@ -135,7 +136,10 @@ impl Control {
             (None, None) => None,
         };
         let access = access.as_ref().filter(|access| access.tenant == order.tenant).ok_or(None)?;
-        if order.id.is_none() && self.access.of(order.by).filter(|access| access.is_open()).count() >= WAITING_MAX {
+        // Nobody can approve a request whose time is over.
+        let has_lapsed = |one: &Access| self.edition >= since::PURGED_ACCESSES && one.request.until_ms <= now_ms;
+        let waiting = self.access.of(order.by).filter(|one| one.is_open() && !has_lapsed(one));
+        if order.id.is_none() && waiting.count() >= WAITING_MAX {
             return Err(Some(Refused::Stage("too many of your requests wait already")));
         }
         let mut changed = access.clone();
@@ -299,6 +303,16 @@ fn end(
 pub(super) fn put(control: &mut Control, view: &mut View, access: Access) {
     view.put(keys::DATA, [b"x".as_slice(), &access.id.to_be_bytes()].concat(), encode(&access));
     control.access.insert(access);
+}
+
+pub(super) fn delete(control: &mut Control, view: &mut View, access: &Access) {
+    let book = &mut control.access;
+    view.delete(keys::DATA, [b"x".as_slice(), &access.id.to_be_bytes()].concat());
+    book.accesses.remove(&access.id);
+    book.of_user.entry(access.user).or_default().remove(&access.id);
+    if book.signed.remove(&access.id).is_some() {
+        view.delete(keys::DATA, [b"y".as_slice(), &access.id.to_be_bytes()].concat());
+    }
 }
 
 /// Records up to which time a log was reviewed, unless an earlier review covers that time.

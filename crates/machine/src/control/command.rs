@@ -188,4 +188,6 @@ pub enum ControlCommand {
     SetStorageQuota { tenant: TenantId, quota: Quota, stored_bytes: u64, draft: AuditDraft },
     /// Like `SignLog`, with the marks at which the next review continues. Since feature version 4.
     SignMarkedLog { log: (TenantId, LogKind, RegionId), until_ms: u64, marks: ReviewMarks, draft: AuditDraft },
+    /// Purges some of a tenant's accesses that ended long ago. Since feature version 5.
+    PurgeAccesses { tenant: TenantId, draft: AuditDraft },
 }

@@ -196,7 +196,7 @@ pub struct AccessBook {
     pub reviewed: BTreeMap<(TenantId, LogKind, RegionId), u64>,
     /// The marks of those reviews; none for a review from before feature version 4.
     pub marks: BTreeMap<(TenantId, LogKind, RegionId), Arc<ReviewMarks>>,
-    /// Every access that was ever asked for, by number.
+    /// The accesses that are not purged, by number.
     pub accesses: BTreeMap<u64, Arc<Access>>,
     /// The roles that were signed, for the accesses whose group has had other roles since.
     pub(super) signed: BTreeMap<u64, Arc<Vec<GroupRole>>>,

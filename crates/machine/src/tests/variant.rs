@@ -396,8 +396,9 @@ fn variants_of_moves_keep_their_numbers() {
     let commands = [
         ControlCommand::Topology { update: Box::new(model::Topology::default().into()), draft: draft() },
         ControlCommand::CreateDrillTenant { draft: draft() },
+        ControlCommand::PurgeAccesses { tenant: TENANT, draft: draft() },
     ];
-    assert_eq!(commands.map(number), [29, 31]);
+    assert_eq!(commands.map(number), [29, 31, 38]);
 }
 
 #[test]

@@ -165,6 +165,16 @@ impl MetricsServer {
         for (what, value) in [("syncs", log.syncs), ("entries", log.entries), ("bytes", log.bytes)] {
             metrics.log.with_label_values(&[what]).set(value as f64);
         }
+        let control = node.control();
+        for (kind, count) in [
+            ("accounts", control.users.len()),
+            ("accesses", control.access.accesses.len()),
+            ("proposals", control.proposals.len()),
+            ("erasures", control.erasures.len()),
+            ("register_entries", control.registers.values().map(|register| register.count()).sum()),
+        ] {
+            metrics.rows.with_label_values(&[kind]).set(count as i64);
+        }
         let status = self.link.status();
         metrics.transport.with_label_values(&["refused"]).set(status.refused as f64);
         metrics.transport.with_label_values(&["peers"]).set(status.peers.len() as f64);

@@ -286,6 +286,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     tasks.spawn(replica::auth::session::confirm(Arc::clone(&node)));
     tasks.spawn(uses::run(Arc::clone(&node)));
     tasks.spawn(iam::accounts::open_sessions::run(Arc::clone(&node)));
+    tasks.spawn(store::retention::platform::run(Arc::clone(&node)));
     tasks.spawn(super::user_recovery::run(Arc::clone(&topics.accounts), config.data.clone()));
     tasks.spawn(tasks::notify(Arc::clone(&node), topics.incidents.sinks.clone()));
     let mut admission = JoinSet::new();

@@ -6,12 +6,14 @@ use iam::access::{notifications, uses};
 use iam::types::AccessView;
 use identity::access::{AccessPolicy, Group, GroupRole};
 use identity::{Account, Action, Grant, Profile, Role};
-use machine::control::ControlCommand;
+use machine::command::Select;
+use machine::control::{ControlCommand, platform};
 use machine::draft::AuditDraft;
 use model::TenantId;
 use pipeline::sink::Topic;
 use serde_json::{from_value, json};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 impl Fixture {
@@ -75,8 +77,31 @@ async fn a_deadline_reaches_its_person_once() {
         Vec::from_iter(all.filter(|one| one.body.contains("holdfast access logs failed-logins --region eu --sign")))
     };
     until("a reminder", async || sent().pop()).await;
-    tokio::time::sleep(std::time::Duration::from_secs(61)).await;
+    tokio::time::sleep(Duration::from_secs(61)).await;
     assert_eq!(sent().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn ended_requests_and_logouts_take_no_rows_after_their_time() {
+    let fixture = Fixture::start(Vec::new()).await;
+    let (node, mut tasks) = (&fixture.node, JoinSet::new());
+    tasks.spawn(store::retention::platform::run(Arc::clone(node)));
+    fixture.organise().await;
+    for _ in 0..3 {
+        fixture.ask_for("reader", false).await;
+    }
+    fixture.topics.accounts.logout(&fixture.who).await.unwrap();
+    let revocations =
+        || node.platform_records(platform::REVOCATIONS, &Select::Key(fixture.who.session.id().to_string()));
+    let left = || (node.control().access.accesses.len(), revocations().unwrap().records.len());
+    let metric = node.metrics.rows.with_label_values(&["revocations"]);
+    until("the logout is counted", async || (metric.get() == 1).then_some(())).await;
+    assert_eq!(left(), (3, 1));
+    for (days, expected) in [(2, (3, 0)), (400, (1, 0))] {
+        tokio::time::advance(Duration::from_secs(days * 86_400)).await;
+        until("they are purged", async || (left() == expected).then_some(())).await;
+    }
+    assert_eq!(metric.get(), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -36,6 +36,8 @@ pub struct Metrics {
     /// The size of this node's tables and archived events that are not encrypted yet, if new ones are.
     pub plain_bytes: Gauge,
     pub keyspace_bytes: GaugeVec,
+    /// The objects of the control plane; on the leader of the home group, also some of the platform's records.
+    pub rows: IntGaugeVec,
     /// The start time of this process, in Unix seconds.
     pub start_seconds: Gauge,
     pub log: GaugeVec,
@@ -149,6 +151,11 @@ impl Metrics {
             ),
             encrypted: single("holdfast_data_encrypted", "1 where this node encrypts its data."),
             keyspace_bytes: gauge("holdfast_keyspace_bytes", "Size of the tables of all groups.", &["keyspace"]),
+            rows: int_gauge(
+                "holdfast_rows",
+                "Objects of the control plane; on the home group's leader also the platform's records, counted hourly.",
+                &["kind"],
+            ),
             plain_bytes: single(
                 "holdfast_data_not_encrypted_yet_bytes",
                 "Unencrypted data that is being encrypted in the background.",
@@ -326,6 +333,7 @@ impl Metrics {
             Box::new(self.encrypted.clone()),
             Box::new(self.plain_bytes.clone()),
             Box::new(self.keyspace_bytes.clone()),
+            Box::new(self.rows.clone()),
             Box::new(self.start_seconds.clone()),
             Box::new(self.log.clone()),
             Box::new(self.remote_durable_seconds.clone()),

@@ -9,6 +9,7 @@ pub mod erasure;
 mod events;
 mod expiry;
 pub mod lagging;
+pub mod platform;
 mod records;
 mod round;
 pub mod routes;

@@ -1,0 +1,212 @@
+//! Purges the platform's own data that is over: ended accesses, and the records that sessions, logins, reviews and
+//! detection leave behind. Alerts, incidents and tickets are evidence, and stay.
+
+use api::ApiResult;
+use identity::service_account::ServiceAccountSecret;
+use machine::command::{Command, Select};
+use machine::compat::since;
+use machine::control::{Control, ControlCommand, ControlOutcome, platform};
+use machine::draft::AuditDraft;
+use machine::retention::forget::{Expired, PurgeCommand};
+use model::duration::{DAY_MS, HOUR_MS};
+use model::limit::TRANSACTION_OPERATIONS_MAX;
+use model::{FieldState, Hlc, Record, TableId, TenantId, UserId, Value};
+use replica::Node;
+use replica::problems::{failed, failed_in_control};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause between two looks at the clock. A pass follows when its hour has changed.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The time for which a notification may wait for its sink, and a match record for the same one of another region.
+const SENT_KEPT_MS: u64 = 30 * DAY_MS;
+
+/// The tables, with their labels in the metric.
+const TABLES: [(TableId, &str); 7] = [
+    (platform::REVOCATIONS, "revocations"),
+    (platform::SESSIONS, "sessions"),
+    (platform::FACTORS, "factors"),
+    (platform::PASSKEYS, "passkeys"),
+    (platform::USES, "uses"),
+    (platform::NOTICES, "notices"),
+    (platform::TUPLES, "match_records"),
+];
+
+/// Runs until the node stops. The leader of the control group purges accesses, and that of each home group records.
+pub async fn run(node: Arc<Node>) {
+    let mut passed = None;
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let leads = [node.control.group.is_leader(), node.home().group.is_leader()];
+        let turn = Some((node.world.clock.wall_ms() / HOUR_MS, leads));
+        if passed == turn || node.control().edition < since::PURGED_ACCESSES {
+            continue;
+        }
+        if !leads[1] {
+            TABLES.iter().for_each(|(_, label)| drop(node.metrics.rows.remove_label_values(&[label])));
+        }
+        if leads.contains(&true) {
+            // Only a majority confirms the time, and that no hold or grant is unknown here.
+            let Some(now_ms) = node.confirmed_now().await else { continue };
+            if let Err(problem) = pass(&node, leads, now_ms).await {
+                tracing::warn!(%problem, "ended data of the platform could not be purged; retrying in an hour");
+            }
+        }
+        passed = turn;
+    }
+}
+
+async fn pass(node: &Node, [leads_control, leads_home]: [bool; 2], now_ms: u64) -> ApiResult<()> {
+    if leads_control {
+        purge_accesses(node, now_ms).await?;
+    }
+    if leads_home {
+        for (table, label) in TABLES {
+            let kept = purge_records(node, table, now_ms).await?;
+            node.metrics.rows.with_label_values(&[label]).set(kept as i64);
+        }
+    }
+    Ok(())
+}
+
+async fn purge_accesses(node: &Node, now_ms: u64) -> ApiResult<()> {
+    let next = || node.control().purgeable_accesses(now_ms).next().map(|access| access.tenant);
+    while let Some(tenant) = next() {
+        let draft = draft(node, audit::Action::AccessPurge, tenant, "access".into());
+        let outcome = node.propose_control(&ControlCommand::PurgeAccesses { tenant, draft }).await;
+        if outcome.map_err(failed_in_control)? != ControlOutcome::Noted {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the number of records that stay.
+async fn purge_records(node: &Node, table: TableId, now_ms: u64) -> ApiResult<usize> {
+    let (mut after, mut kept) = (None, 0);
+    loop {
+        let select = Select::Range { from: String::new(), to: None, after, limit: TRANSACTION_OPERATIONS_MAX as u32 };
+        let (page, control) = (node.platform_records(table, &select)?, node.control());
+        let judge = Judge::new(&control, table, now_ms);
+        let over = page.records.iter().filter(|(key, record)| judge.is_over(key, record));
+        let keys: Vec<String> = over.map(|(key, _)| key.clone()).collect();
+        kept += page.records.len() - keys.len();
+        if !keys.is_empty() {
+            let (tenant, before) = (TenantId::PLATFORM, Hlc::new(now_ms.saturating_sub(DAY_MS), 0));
+            let draft = draft(node, audit::Action::RecordExpire, tenant, format!("platform/{}", table.get()));
+            let expired = Expired { tenant, table, schema_version: 1, keys, before, draft };
+            node.propose(node.home_id(), &Command::Purge(PurgeCommand::Expire(expired))).await.map_err(failed)?;
+        }
+        after = page.more;
+        if after.is_none() {
+            return Ok(kept);
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+fn draft(node: &Node, action: audit::Action, tenant: TenantId, resource: String) -> AuditDraft {
+    let (tenant, resource) = (node.tenant_name(tenant), Some(resource));
+    AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(action) }
+}
+
+/// Decides which records of a table are over.
+struct Judge<'a> {
+    control: &'a Control,
+    table: TableId,
+    now_ms: u64,
+    /// The keys that revoke the present secrets of service accounts, whose end can be put off.
+    secrets: BTreeSet<String>,
+}
+
+impl<'a> Judge<'a> {
+    fn new(control: &'a Control, table: TableId, now_ms: u64) -> Self {
+        let profiles = (table == platform::REVOCATIONS).then(|| control.profiles.values()).into_iter().flatten();
+        let secrets = profiles.flat_map(|profile| &profile.program).flat_map(|program| &program.secrets);
+        let secrets = secrets.map(ServiceAccountSecret::session).map(|session| session.to_string()).collect();
+        Self { control, table, now_ms, secrets }
+    }
+
+    /// Every record stays for a day, which covers clocks and copies of the control plane that differ.
+    fn is_over(&self, key: &str, record: &Record) -> bool {
+        let Self { control, table, now_ms, .. } = *self;
+        let age_ms = now_ms.saturating_sub(record.version().hlc.wall_ms());
+        let is_sent = age_ms > SENT_KEPT_MS && control.retention.holds.is_empty();
+        let number = |text: &str| text.parse::<u64>().ok();
+        let profile = |user: &str| number(user).map(|id| control.profile(UserId::new(id)));
+        age_ms > DAY_MS
+            && match (table, &key.split('/').collect::<Vec<_>>()[..]) {
+                (platform::REVOCATIONS, _) => {
+                    let until = record.fields.get(&platform::ONLY).map(FieldState::value);
+                    matches!(until, Some(Value::Int(ms)) if ms.cast_unsigned().saturating_add(DAY_MS) < now_ms)
+                        && !self.secrets.contains(key)
+                }
+                (platform::FACTORS, [user]) => profile(user).is_some_and(|profile| profile.has_left),
+                (platform::PASSKEYS, [user, id]) => {
+                    profile(user).is_some_and(|profile| profile.passkeys.iter().all(|passkey| passkey.id() != *id))
+                }
+                (platform::USES, [id]) => number(id).is_some_and(|id| !control.access.accesses.contains_key(&id)),
+                // Without its record, a notification that is still due would be sent again.
+                (platform::NOTICES, ["access", id, ..]) => {
+                    let access = number(id).and_then(|id| control.access.accesses.get(&id));
+                    let is_due = access.is_some_and(|access| {
+                        access.is_waiting() || access.review_due_ms(now_ms).is_some_and(|due_ms| due_ms <= now_ms)
+                    });
+                    is_sent && !is_due
+                }
+                // A deadline that is still open after so long is worth another reminder.
+                (platform::NOTICES, ["proposals" | "deadlines", ..]) | (platform::TUPLES, _) => is_sent,
+                _ => false,
+            }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use identity::access::{Access, AccessRequest};
+    use identity::service_account::ServiceAccount;
+    use identity::{Login, Profile};
+    use model::Stamp;
+    use replica::world::SystemEntropy;
+
+    /// Returns the first day on which a record of day 0 is over, with the number 5 days as its value.
+    fn last_day(control: &Control, table: TableId, key: &str) -> Option<u64> {
+        let state = FieldState::Register { value: Value::Int(5 * DAY_MS as i64), stamp: Stamp::default() };
+        let record = Record { fields: [(platform::ONLY, state)].into(), tombstone: None };
+        (0..999).find(|day| Judge::new(control, table, day * DAY_MS + 1).is_over(key, &record))
+    }
+
+    #[test]
+    fn a_record_goes_once_nothing_needs_it() {
+        let (mut control, owner) = (Control::default(), UserId::new(1));
+        let mut program = ServiceAccount { owner, expires_ms: 9, networks: Vec::new(), secrets: Vec::new() };
+        program.rotate(&Login::parse("billing").unwrap(), 0, &SystemEntropy);
+        let secret = program.secrets[0].session().to_string();
+        control.profiles.insert(UserId::new(2), Arc::new(Profile { program: Some(program), ..Profile::default() }));
+        control.profiles.insert(UserId::new(3), Arc::new(Profile { has_left: true, ..Profile::default() }));
+        let request = AccessRequest { group: "g".into(), purpose: "p".into(), why: "w".into(), until_ms: 9 };
+        control.access.accesses.insert(1, Arc::new(Access::new(1, TenantId::PLATFORM, owner, request)));
+        for (table, key, day) in [
+            (platform::REVOCATIONS, "session", Some(6)),
+            (platform::REVOCATIONS, &secret, None),
+            (platform::SESSIONS, "1/session", None),
+            (platform::FACTORS, "1", None),
+            (platform::FACTORS, "3", Some(1)),
+            (platform::PASSKEYS, "3/key", Some(1)),
+            (platform::USES, "1", None),
+            (platform::USES, "2", Some(1)),
+            (platform::NOTICES, "access/1/sign-0/sue", None),
+            (platform::NOTICES, "access/2/sign-0/sue", Some(30)),
+            (platform::NOTICES, "proposals/1/approve-0/sue", Some(30)),
+            (platform::NOTICES, "deadlines/acme/secret/2027-01-01-7/sue", Some(30)),
+            (platform::NOTICES, "page/1", None),
+            (platform::TUPLES, "event-rule", Some(30)),
+        ] {
+            assert_eq!(last_day(&control, table, key), day, "{key} of {table}");
+        }
+        control.retention.holds.insert(TenantId::new(1), "a file".into());
+        assert_eq!(last_day(&control, platform::TUPLES, "event-rule"), None);
+    }
+}
