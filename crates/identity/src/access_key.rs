@@ -5,10 +5,12 @@
 //! access key is valid exactly as long as, and wherever, the token that it was made from.
 //!
 //! An id is public and proves nothing: anybody can write one for any claims. Only a signature with its secret does.
+//! It is in every presigned link, so the session's address in it is encrypted.
 
 use crate::session::{self, Claims};
 use crate::token::Kind;
 use crate::{Account, KeyId, Profile, Session, SessionError, SessionKeys, base32, service_account};
+use keyring::mac::MacKey;
 use model::{SessionId, UserId};
 use serde::{Serialize, de::DeserializeOwned};
 use std::fmt;
@@ -17,7 +19,9 @@ use std::sync::Arc;
 
 /// The longest id that clients of S3 accept. The longest claims just fit.
 pub const ID_CHARACTERS_MAX: usize = 128;
-const PERSON_PREFIX: &str = "HFU";
+const PERSON_PREFIX: &str = "HFS";
+/// The beginning of people's ids with a readable address, which releases before feature version 5 issue.
+const PLAIN_PREFIX: &str = "HFU";
 /// The beginning of the ids of service accounts.
 pub const SERVICE_ACCOUNT_PREFIX: &str = "HFP";
 /// The size of a secret. In base32 it has 40 characters, as those of AWS do.
@@ -38,15 +42,24 @@ pub struct AccessKeyId(Origin);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Origin {
+    /// A session, with its address passed through [`encipher`].
     Session(KeyId, Claims),
+    Plain(KeyId, Claims),
     /// A secret of a service account, by the session id of its requests.
     Secret(UserId, SessionId),
 }
 
 impl AccessKeyId {
-    pub fn of(session: &Session) -> Self {
+    /// Returns `None` if the key that signed the session has ended.
+    pub fn of(session: &Session, keys: &SessionKeys) -> Option<Self> {
+        let Some(key) = session.key else { return Some(Self::plain(session)) };
+        Some(Self(Origin::Session(key, encipher(keys.key(Kind::AccessKey, key)?, &session.claims))))
+    }
+
+    /// Returns the id that nodes of earlier releases read too.
+    pub fn plain(session: &Session) -> Self {
         Self(match session.key {
-            Some(key) => Origin::Session(key, session.claims.clone()),
+            Some(key) => Origin::Plain(key, session.claims.clone()),
             None => Origin::Secret(session.user(), session.id()),
         })
     }
@@ -56,9 +69,11 @@ impl AccessKeyId {
         if text.len() > ID_CHARACTERS_MAX {
             return None;
         }
-        let origin = match text.strip_prefix(PERSON_PREFIX) {
-            Some(rest) => decode(rest).map(|(key, claims)| Origin::Session(key, claims)),
-            None => decode(text.strip_prefix(SERVICE_ACCOUNT_PREFIX)?).map(|(user, id)| Origin::Secret(user, id)),
+        let origin = match text.split_at_checked(PERSON_PREFIX.len())? {
+            (PERSON_PREFIX, rest) => decode(rest).map(|(key, claims)| Origin::Session(key, claims)),
+            (PLAIN_PREFIX, rest) => decode(rest).map(|(key, claims)| Origin::Plain(key, claims)),
+            (SERVICE_ACCOUNT_PREFIX, rest) => decode(rest).map(|(user, id)| Origin::Secret(user, id)),
+            _ => None,
         };
         origin.map(Self).filter(|id| id.to_string() == text)
     }
@@ -77,8 +92,10 @@ impl AccessKeyId {
         };
         let message = format!("holdfast {label} secret 1 {self}");
         let tag = match &self.0 {
-            Origin::Session(_, claims) if purpose == Purpose::S3 && !claims.second_factor => return None,
-            Origin::Session(key, _) => keys.key(Kind::AccessKey, *key)?.sign(message.as_bytes()),
+            Origin::Session(key, claims) | Origin::Plain(key, claims) => {
+                let key = keys.key(Kind::AccessKey, *key).filter(|_| purpose != Purpose::S3 || claims.second_factor);
+                key?.sign(message.as_bytes())
+            }
             Origin::Secret(user, id) => profile(*user).program.as_ref()?.secret(*id)?.sign(message.as_bytes()),
         };
         Some(base32::encode(&tag.as_bytes()[..SECRET_BYTES]))
@@ -96,11 +113,13 @@ impl AccessKeyId {
         lookup: impl FnOnce(UserId) -> Option<(Arc<Account>, Arc<Profile>)>,
     ) -> Result<Session, SessionError> {
         match &self.0 {
-            Origin::Session(key, claims) => {
+            Origin::Session(key, claims) | Origin::Plain(key, claims) => {
                 // A long request is checked again, and the key may have ended meanwhile.
-                keys.key(Kind::AccessKey, *key).ok_or(SessionError::UnknownKey)?;
+                let cipher = keys.key(Kind::AccessKey, *key).ok_or(SessionError::UnknownKey)?;
+                let claims =
+                    if matches!(self.0, Origin::Plain(..)) { claims.clone() } else { encipher(cipher, claims) };
                 let account = |user| lookup(user).map(|(account, _)| account);
-                session::admit(*key, claims.clone(), peer, now_ms, revoked, account)
+                session::admit(*key, claims, peer, now_ms, revoked, account)
             }
             Origin::Secret(user, id) => {
                 let (account, profile) = lookup(*user).ok_or(SessionError::Malformed)?;
@@ -116,9 +135,24 @@ impl fmt::Display for AccessKeyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
             Origin::Session(key, claims) => write!(f, "{PERSON_PREFIX}{}", encode(&(key, claims))),
+            Origin::Plain(key, claims) => write!(f, "{PLAIN_PREFIX}{}", encode(&(key, claims))),
             Origin::Secret(user, id) => write!(f, "{SERVICE_ACCOUNT_PREFIX}{}", encode(&(user, id))),
         }
     }
+}
+
+/// Encrypts or decrypts the address, with the session's random id as the nonce. There is no room for a tag, and no need:
+/// a changed id has another secret.
+fn encipher(key: &MacKey, claims: &Claims) -> Claims {
+    fn xor<const N: usize>(octets: [u8; N], stream: &[u8]) -> [u8; N] {
+        std::array::from_fn(|index| octets[index] ^ stream[index])
+    }
+    let stream = key.sign(format!("holdfast address 1 {}", claims.session).as_bytes());
+    let address = match claims.address {
+        IpAddr::V4(address) => IpAddr::from(xor(address.octets(), stream.as_bytes())),
+        IpAddr::V6(address) => IpAddr::from(xor(address.octets(), stream.as_bytes())),
+    };
+    Claims { address, ..claims.clone() }
 }
 
 /// There is no room for the version byte: another format gets another prefix.
@@ -158,9 +192,32 @@ mod tests {
         }
     }
 
+    #[test]
+    fn an_id_shows_no_address_and_links_no_two_sessions_by_it() {
+        let key = crate::SessionKey { id: KeyId::FIRST, secret: keyring::Secret::from_bytes([1; 32]) };
+        let keys = SessionKeys::new([&key]).unwrap();
+        for address in ["10.1.0.1", "2001:db8::1"].map(|text| text.parse::<IpAddr>().unwrap()) {
+            let [one, other] = [1, 2].map(|byte| {
+                let (session, user, tenant) = (SessionId::new([byte; 16]), UserId::new(1), TenantId::new(1));
+                let claims = Claims {
+                    session,
+                    user,
+                    tenant,
+                    epoch: 1,
+                    address,
+                    issued_ms: 0,
+                    expires_ms: 9,
+                    second_factor: true,
+                };
+                encipher(keys.key(Kind::AccessKey, key.id).unwrap(), &claims).address
+            });
+            assert!(one != address && other != address && one != other, "{one} {other}");
+        }
+    }
+
     proptest! {
         #[test]
-        fn any_text_is_read_without_panic(text in "HF[UP][A-Z2-7]{0,130}|\\PC{0,40}") {
+        fn any_text_is_read_without_panic(text in "HF[SUP][A-Z2-7]{0,130}|\\PC{0,40}") {
             let _ = AccessKeyId::parse(&text);
         }
     }

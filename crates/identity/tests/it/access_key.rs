@@ -60,13 +60,13 @@ impl World {
 
     fn log_in(&self, second_factor: bool) -> (String, AccessKeyId) {
         let token = self.keys.issue(&self.account, OFFICE, second_factor, NOW_MS, HOUR_MS, SESSION).token;
-        let id = AccessKeyId::of(&self.verify(&token).unwrap());
+        let id = AccessKeyId::of(&self.verify(&token).unwrap(), &self.keys).unwrap();
         (token, id)
     }
 
     fn rotate(&mut self, seed: u8) -> (String, AccessKeyId) {
         let token = self.program.as_mut().unwrap().rotate(&self.account.login, NOW_MS, &Seed(seed));
-        let id = AccessKeyId::of(&self.verify(&token).unwrap());
+        let id = AccessKeyId::of(&self.verify(&token).unwrap(), &self.keys).unwrap();
         (token, id)
     }
 }
@@ -87,8 +87,28 @@ fn a_person_s_key_ends_with_the_session_and_with_the_key_that_signed_it() {
         assert_eq!(world.refusal(&token, &id), refusal);
     }
     let rotated = World { keys: keys(&[1, 2]), ..World::new() };
-    assert_eq!(AccessKeyId::of(&rotated.verify(&token).unwrap()), id, "no session moves to a newer key");
+    assert_eq!(
+        AccessKeyId::of(&rotated.verify(&token).unwrap(), &rotated.keys).unwrap(),
+        id,
+        "no session moves to a newer key"
+    );
     assert_eq!(World { keys: keys(&[2]), ..World::new() }.secret(&id, Purpose::S3), None);
+}
+
+#[test]
+fn a_key_of_the_fourth_release_still_works_and_only_it_shows_the_address() {
+    let world = World::new();
+    let (token, id) = world.log_in(true);
+    let plain = AccessKeyId::plain(&world.verify(&token).unwrap());
+    assert_eq!(
+        (plain.to_string().as_str(), world.secret(&plain, Purpose::S3).as_deref()),
+        (
+            "HFUAEEQUCYMBUHA6EARCIJRIFIWC4MAOBIDAAFACAABQCQPDQVRGSAP3TGEWE2AC",
+            Some("YCWQCFF5FSM23VVSK5Q3LTMG4AK753EDJH466NIY")
+        )
+    );
+    assert_eq!(world.refusal(&token, &plain), None);
+    assert_ne!(id.to_string()[3..], plain.to_string()[3..]);
 }
 
 #[test]

@@ -16,6 +16,7 @@ async fn a_key_acts_as_its_token_until_that_is_logged_out() {
     for (client, login) in [(recorder, "acme-recorder"), (alice, "alice")] {
         let given: S3Credentials = serde_json::from_value(client.send("POST", PATH, &[], "").await.json()).unwrap();
         let (node, id) = (&client.node, given.access_key_id);
+        assert!(id.starts_with(if login == "alice" { "HFS" } else { "HFP" }), "{id} shows an address");
         assert_eq!(node.access_secret(&id), Some(given.secret_access_key));
         assert_ne!(node.ticket_secret(&id), node.access_secret(&id));
         let as_token = client.send("GET", "/v1/me", &[("authorization", &format!("Bearer {id}"))], "").await;

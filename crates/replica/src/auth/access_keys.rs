@@ -7,6 +7,7 @@ use api::ApiResult;
 use api::problem::{Problem, Unauthenticated};
 use identity::Session;
 use identity::access_key::{AccessKeyId, Purpose};
+use machine::compat::since;
 
 impl Node {
     /// Returns the id and the secret with which a session signs requests of S3. A person needs a second factor.
@@ -33,10 +34,13 @@ impl Node {
     }
 
     fn key_for(&self, purpose: Purpose, session: &Session) -> ApiResult<(String, String)> {
-        let id = AccessKeyId::of(session);
+        let id = match self.control().edition >= since::HIDDEN_ADDRESSES {
+            true => self.session_keys().and_then(|keys| AccessKeyId::of(session, &keys)),
+            false => Some(AccessKeyId::plain(session)),
+        };
         // The session key or the service account's secret may have ended since the session was verified.
-        let secret = self.secret_for(purpose, &id).ok_or(Problem::Unauthenticated(Unauthenticated::SessionRevoked))?;
-        Ok((id.to_string(), secret))
+        let key = id.and_then(|id| Some((id.to_string(), self.secret_for(purpose, &id)?)));
+        key.ok_or(Problem::Unauthenticated(Unauthenticated::SessionRevoked))
     }
 
     fn secret_for(&self, purpose: Purpose, id: &AccessKeyId) -> Option<String> {
