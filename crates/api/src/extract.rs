@@ -47,6 +47,19 @@ impl<S: Send + Sync> FromRequestParts<S> for Who {
     }
 }
 
+/// The caller of a route of SCIM. The handler must limit a secret that other routes would refuse.
+pub struct Directory(pub Who);
+
+impl<S: Send + Sync> FromRequestParts<S> for Directory {
+    type Rejection = Problem;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        if let Some(arrival) = parts.extensions.get_mut::<Arrival>() {
+            arrival.caller.is_directory = true;
+        }
+        Who::from_request_parts(parts, state).await.map(Self)
+    }
+}
+
 /// The caller of a route that verifies a signature itself, instead of a bearer token.
 pub struct Signer(Arrival);
 

@@ -285,7 +285,16 @@ fn route_name(route: Option<&MatchedPath>) -> &str {
 fn caller(address: IpAddr, headers: &HeaderMap, info: &RequestInfo) -> Result<Caller, Problem> {
     let (bearer, recipient) = (bearer(headers)?, recipient(headers, info.route.as_ref())?);
     let trace = parent_of(headers);
-    Ok(Caller { address, request: info.id, trace, bearer, access_key: None, recipient, traffic: info.traffic.clone() })
+    Ok(Caller {
+        address,
+        request: info.id,
+        trace,
+        bearer,
+        access_key: None,
+        is_directory: false,
+        recipient,
+        traffic: info.traffic.clone(),
+    })
 }
 
 /// Reads the recipient of an export. Routes that would not check it refuse it, so that nobody relies on it there.

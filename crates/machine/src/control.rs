@@ -80,6 +80,7 @@ use tokio::sync::watch;
 pub use command::ControlCommand;
 pub use proposal::CLOSED_KEPT;
 pub use state::{Control, ControlOutcome, SettingsVersion};
+pub use user::EXTERNAL_ID_TAKEN;
 
 /// The state machine of the control group.
 pub struct ControlMachine {

@@ -69,6 +69,7 @@ impl ClientPool {
             trace: None,
             bearer,
             access_key: None,
+            is_directory: false,
             recipient: None,
             traffic: Traffic::default(),
         }

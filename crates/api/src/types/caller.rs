@@ -22,6 +22,8 @@ pub struct Caller {
     ///
     /// Ids are public: set it only after the signature was verified with the key's secret.
     pub access_key: Option<String>,
+    /// Whether the route is one of SCIM, where a directory's secret works even if a leaver may know it.
+    pub is_directory: bool,
     /// The recipient of an export, from `Holdfast-Recipient`.
     pub recipient: Option<String>,
     /// The traffic that the request causes.
@@ -41,7 +43,16 @@ impl Caller {
     /// Returns the caller of a request that did not come over HTTP.
     pub fn new(address: IpAddr, bearer: Option<String>) -> Self {
         let traffic = Traffic::default();
-        Self { address, request: 0, trace: None, bearer, access_key: None, recipient: None, traffic }
+        Self {
+            address,
+            request: 0,
+            trace: None,
+            bearer,
+            access_key: None,
+            is_directory: false,
+            recipient: None,
+            traffic,
+        }
     }
 
     /// Returns the id of the access key, or else the bearer token.

@@ -1,6 +1,6 @@
 //! The section `[sessions]` of the configuration, and the relying party and identity providers that are built from it.
 
-use super::provider::{MatchBy, Provider, ProviderConfig};
+use super::provider::{Provider, ProviderConfig};
 use anyhow::{Context as _, ensure};
 use identity::passkey::RelyingParty;
 use replica::auth::confirmation::Honoured;
@@ -22,13 +22,29 @@ impl Logins {
         for (name, provider) in &config.oidc {
             providers.insert(name.clone(), Provider::open(provider).with_context(|| format!("sessions.oidc.{name}"))?);
         }
+        for warning in warnings(config) {
+            tracing::warn!("{warning}");
+        }
         Ok(Self { party: party(config, api_port)?, providers })
     }
+}
 
-    /// Returns whether people of a tenant log in by the `externalId` of their accounts.
-    pub(super) fn matches_external_ids(&self, tenant: &str) -> bool {
-        self.providers.values().any(|one| one.config.tenant == tenant && one.config.match_by == MatchBy::ExternalId)
+/// Returns the ways in which one person could log in as another.
+fn warnings(config: &Sessions) -> Vec<String> {
+    let mut found = Vec::new();
+    for (name, provider) in &config.oidc {
+        let ProviderConfig { claim, tenant, issuer, .. } = provider;
+        // An address counts only if the provider has verified it.
+        if !["sub", "oid", "email"].contains(&claim.as_str()) {
+            found.push(format!(
+                "sessions.oidc.{name}: people who can set their claim '{claim}' can log in as others: prefer 'sub'"
+            ));
+        }
+        if config.oidc.values().any(|other| other.tenant == *tenant && other.issuer != *issuer) {
+            found.push(format!("sessions.oidc.{name}: it can log in the people of the other providers of {tenant}"));
+        }
     }
+    found
 }
 
 fn party(config: &Sessions, api_port: u16) -> anyhow::Result<RelyingParty> {
@@ -91,6 +107,21 @@ impl Default for Sessions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn doubtful_claims_and_shared_names_are_warned_of() {
+        let count = |providers: &[[&str; 3]]| {
+            let section = |[tenant, issuer, claim]: &[&str; 3]| {
+                let section =
+                    serde_json::json!({"tenant": tenant, "issuer": issuer, "client_id": "us", "claim": claim});
+                (format!("{tenant}-{issuer}"), serde_json::from_value(section).unwrap())
+            };
+            warnings(&Sessions { oidc: providers.iter().map(section).collect(), ..Sessions::default() }).len()
+        };
+        assert_eq!(count(&[["acme", "a", "oid"], ["bolt", "b", "email"]]), 0);
+        assert_eq!(count(&[["acme", "a", "preferred_username"]]), 1);
+        assert_eq!(count(&[["acme", "a", "sub"], ["acme", "b", "sub"]]), 2);
+    }
 
     #[test]
     fn passkeys_are_for_pages_of_their_domain() {

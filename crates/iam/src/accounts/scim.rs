@@ -1,5 +1,8 @@
 //! SCIM handlers: a tenant's directory creates, changes and closes accounts. It reaches only those accounts of its
 //! tenant that have an `sso_name`, and gives no roles.
+//!
+//! Strict mode distrusts a directory whose owner has left, since that person may know its secret. Leavers must lose
+//! access all the same, so it keeps [`Reach::Leavers`].
 
 use super::Accounts;
 use super::service_accounts::next_profile;
@@ -11,7 +14,7 @@ use api::types::Who;
 use identity::password::PasswordHash;
 use identity::scim::User;
 use identity::{Account, Action, Profile};
-use machine::control::{Control, ControlCommand, ControlOutcome};
+use machine::control::{Control, ControlCommand, ControlOutcome, EXTERNAL_ID_TAKEN};
 use model::{TenantId, UserId};
 use replica::audit_log::record::described;
 use replica::problems::{RETRY_AFTER, internal};
@@ -22,26 +25,48 @@ use std::sync::Arc;
 /// Earlier releases note no administrator's block, but raise the epoch with it. [`User::parse`] drops the member.
 const DISABLED_EPOCH: &str = "disabledEpoch";
 
+/// The power of a directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reach {
+    All,
+    /// It finds accounts and disables them, which can be undone and gives nobody a right.
+    Leavers,
+}
+
+impl Reach {
+    /// Returns an account as the directory may see it.
+    fn view(self, account: &Account, profile: &Profile) -> ApiResult<ScimUser> {
+        if self == Self::All {
+            return view(account, profile);
+        }
+        let scim = Some(json!({"externalId": profile.external_id()}).to_string());
+        view(account, &Profile { scim, sso_name: profile.sso_name.clone(), ..Profile::default() })
+    }
+}
+
 impl Accounts {
     /// Lists the accounts, oldest first.
     pub async fn scim_users(&self, who: &Who) -> ApiResult<Vec<ScimUser>> {
-        let control = self.require_provisioner(who).await?;
+        let (control, reach) = self.require_provisioner(who).await?;
         self.node.viewed(who, "users").await?;
-        control.linked(who.session.tenant()).map(|(account, _)| view(account, &control.profile(account.id))).collect()
+        let linked = control.linked(who.session.tenant());
+        linked.map(|(account, _)| reach.view(account, &control.profile(account.id))).collect()
     }
 
     pub async fn scim_user(&self, who: &Who, login: &str) -> ApiResult<ScimUser> {
-        let control = self.require_provisioner(who).await?;
+        let (control, reach) = self.require_provisioner(who).await?;
         let account = self.find_or_deny(who, &control, login).await?;
         self.node.viewed(who, &format!("users/{login}")).await?;
-        view(&account, &control.profile(account.id))
+        reach.view(&account, &control.profile(account.id))
     }
 
     /// Creates an account without roles and without a password.
     pub async fn scim_create(&self, who: &Who, user: User) -> ApiResult<ScimUser> {
-        let control = self.require_provisioner(who).await?;
+        let (control, reach) = self.require_provisioner(who).await?;
+        if reach == Reach::Leavers {
+            return Err(self.beyond_reach(who, "users".into()).await);
+        }
         let tenant = self.node.tenant_name(who.session.tenant()).unwrap_or_default();
-        self.check_external_id(&control, who.session.tenant(), &user)?;
         let account = Account {
             id: UserId::new(0),
             login: user.login(&tenant, |login| control.user_ids.contains_key(login))?,
@@ -66,7 +91,7 @@ impl Accounts {
 
     /// Changes an account. A deactivation takes effect even if a new name or id in the same request is refused.
     pub async fn scim_change(&self, who: &Who, login: &str, change: ScimChange) -> ApiResult<ScimUser> {
-        let mut control = self.require_provisioner(who).await?;
+        let (mut control, reach) = self.require_provisioner(who).await?;
         let mut known = self.find_or_deny(who, &control, login).await?;
         let before = view(&known, &control.profile(known.id))?.user;
         let user = match change {
@@ -74,6 +99,18 @@ impl Accounts {
             ScimChange::Patch(patch) => before.patched(&patch)?,
         };
         let disabled = user.is_active().map_or(known.disabled, |is_active| !is_active);
+        let is_relinked = user.external_id() != before.external_id() || user.user_name() != before.user_name();
+        // The name may be taken, or wait for a second person. The leaver must not stay active meanwhile.
+        if disabled && !known.disabled && (is_relinked || reach == Reach::Leavers) {
+            self.disable_leaver(who, &control, &known).await?;
+            control = self.node.control();
+            known = self.find_or_deny(who, &control, login).await?;
+        }
+        match reach {
+            Reach::All => {}
+            Reach::Leavers if disabled && !is_relinked => return reach.view(&known, &control.profile(known.id)),
+            Reach::Leavers => return Err(self.beyond_reach(who, format!("users/{login}")).await),
+        }
         let is_blocked = known.disabled && !may_directory_enable(&known, &control.profile(known.id));
         let directory = who.session.account().login.as_str();
         if is_blocked
@@ -82,21 +119,6 @@ impl Accounts {
         {
             let why = "an administrator has disabled this account, or may have: ask one to run `holdfast users enable`";
             return Err(self.node.deny(who, format!("users/{login}"), why, Problem::forbidden(why)).await);
-        }
-        let has_new_id = user.external_id() != before.external_id();
-        let is_relinked = has_new_id || user.user_name() != before.user_name();
-        // The name may be taken, or wait for a second person. The leaver must not stay active meanwhile.
-        if is_relinked && disabled && !known.disabled {
-            let account = Account { disabled, epoch: known.epoch + 1, ..Account::clone(&known) };
-            let mut profile =
-                Profile { scim: Some(before.attributes().to_string()), ..next_profile(&control, known.id) };
-            let_directory_enable(&account, &mut profile, true);
-            self.provision(who, audit::Action::UserDisable, (account, profile), &json!({"active": false})).await?;
-            control = self.node.control();
-            known = self.find_or_deny(who, &control, login).await?;
-        }
-        if has_new_id {
-            self.check_external_id(&control, known.tenant, &user)?;
         }
         let mut account = Account { person: user.person(), disabled, ..Account::clone(&known) };
         // A new epoch ends all sessions, so it must not follow when a directory sends the same attributes again.
@@ -117,28 +139,44 @@ impl Accounts {
         Ok(changed)
     }
 
-    /// Ends an account permanently.
+    /// Ends an account permanently. With [`Reach::Leavers`] it disables it, and fails, so that the directory tries again.
     pub async fn scim_delete(&self, who: &Who, login: &str) -> ApiResult<()> {
-        let control = self.require_provisioner(who).await?;
+        let (control, reach) = self.require_provisioner(who).await?;
         let known = self.find_or_deny(who, &control, login).await?;
+        if reach == Reach::Leavers {
+            if !known.disabled {
+                self.disable_leaver(who, &control, &known).await?;
+            }
+            return Err(self.beyond_reach(who, format!("users/{login}")).await);
+        }
         let left = control.profile(known.id).left(&known);
         self.provision(who, audit::Action::UserDelete, left, &json!({})).await
     }
 
-    /// Checks that a session is that of a directory, and returns the state that it works on.
-    async fn require_provisioner(&self, who: &Who) -> ApiResult<Arc<Control>> {
-        self.node.permit(who, Action::UserProvision, who.session.tenant(), "users").await?;
-        Ok(self.node.control())
+    /// Disables an active account, and changes nothing else.
+    async fn disable_leaver(&self, who: &Who, control: &Control, known: &Account) -> ApiResult<()> {
+        let scim = Some(view(known, &control.profile(known.id))?.user.attributes().to_string());
+        let account = Account { disabled: true, epoch: known.epoch + 1, ..known.clone() };
+        let mut profile = Profile { scim, ..next_profile(control, known.id) };
+        let_directory_enable(&account, &mut profile, true);
+        self.provision(who, audit::Action::UserDisable, (account, profile), &json!({"active": false})).await
     }
 
-    /// Refuses a new `externalId` that is taken, if people log in by it. Otherwise directories may send any value.
-    fn check_external_id(&self, control: &Control, tenant: TenantId, user: &User) -> ApiResult<()> {
-        let name = self.node.tenant_name(tenant).unwrap_or_default();
-        let is_login = self.logins.get().is_some_and(|logins| logins.matches_external_ids(&name));
-        if is_login && user.external_id().is_some_and(|id| !control.with_external_id(tenant, id).is_empty()) {
-            return Err(Problem::conflict("another account has this externalId"));
+    /// Checks that a session is that of a directory, and returns the state that it works on.
+    async fn require_provisioner(&self, who: &Who) -> ApiResult<(Arc<Control>, Reach)> {
+        let (control, session) = (self.node.control(), &who.session);
+        // The roles may have changed since an exposed secret was let in.
+        let is_exposed = control.is_strict(session.tenant()) && control.is_exposed(session.user(), session.id());
+        if is_exposed || control.may_only_disable(session.user(), session.id(), self.node.now_ms()) {
+            return Ok((control, Reach::Leavers));
         }
-        Ok(())
+        self.node.permit(who, Action::UserProvision, session.tenant(), "users").await?;
+        Ok((control, Reach::All))
+    }
+
+    async fn beyond_reach(&self, who: &Who, resource: String) -> Problem {
+        let why = "strict mode lets this directory only disable accounts: `holdfast strict show` names the reason";
+        self.node.deny(who, resource, why, Problem::forbidden(why)).await
     }
 
     async fn find_or_deny(&self, who: &Who, control: &Control, login: &str) -> ApiResult<Arc<Account>> {
@@ -156,6 +194,10 @@ impl Accounts {
         (account, profile): (Account, Profile),
         values: &Value,
     ) -> ApiResult<()> {
+        // The state machine refuses it too, but only after an upgrade, and after asking for a second person.
+        if self.node.control().takes_external_id(&account, &profile) {
+            return Err(Problem::conflict(EXTERNAL_ID_TAKEN));
+        }
         let draft = described(self.node.draft(who, action), format!("users/{}", account.login), values);
         let command = ControlCommand::KeepUser { account, profile, draft };
         match self.node.submit(&command).await? {

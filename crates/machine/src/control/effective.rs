@@ -3,8 +3,8 @@
 use super::state::Control;
 use super::user::FALLBACK;
 use identity::access::{AccessPolicy, Stage};
-use identity::rights::{Held, Holder};
-use identity::{Account, Grant, Profile};
+use identity::rights::{Held, Holder, Withheld};
+use identity::{Account, Action, Grant, Profile, Role};
 use model::{SessionId, UserId};
 use std::sync::{Arc, LazyLock};
 
@@ -102,6 +102,24 @@ impl Control {
     /// Returns whether a former owner of a service account may know the secret with this session id.
     pub fn is_exposed(&self, user: UserId, secret: SessionId) -> bool {
         self.is_orphaned(user) || self.access.exposed.get(&user).is_some_and(|secrets| secrets.contains(&secret))
+    }
+
+    /// Returns whether a secret is that of a directory which strict mode would refuse. It may still disable accounts,
+    /// since otherwise no later leaver would lose access.
+    pub fn may_only_disable(&self, user: UserId, secret: SessionId, now_ms: u64) -> bool {
+        use Withheld::{Orphaned, OwnerUnattested, Unapproved, Unbound};
+        let is_service = self.profile_of(user).program.is_some();
+        let Some(account) = self.account(user).filter(|one| is_service && self.is_strict(one.tenant)) else {
+            return false;
+        };
+        let mut roles = self.roles(account, now_ms);
+        roles.retain(|role| role.grant.role == Role::Provisioner && !role.grant.omits(Action::UserProvision));
+        match roles.iter().any(|role| role.withheld.is_none()) {
+            true => self.is_exposed(user, secret),
+            false => roles
+                .iter()
+                .any(|role| matches!(role.withheld, Some(Orphaned | OwnerUnattested(_) | Unapproved | Unbound))),
+        }
     }
 
     /// Like [`Control::profile`], without counting a reference: every request comes here.

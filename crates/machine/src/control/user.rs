@@ -15,6 +15,8 @@ use std::sync::Arc;
 /// account has this id, so in a command it also means "create".
 pub(super) const FALLBACK: UserId = UserId::new(0);
 
+pub const EXTERNAL_ID_TAKEN: &str = "another account has this externalId";
+
 /// The time of the command in Unix milliseconds, if profiles may be written; `None` while a node of the first release
 /// may be left, which could not read them.
 pub(super) type Since = Option<u64>;
@@ -79,6 +81,9 @@ pub(super) fn upsert(
     if profile.sso_name.as_ref().is_some_and(is_taken) {
         return ControlOutcome::Invalid("another account has this name at the identity provider".into());
     }
+    if control.edition >= crate::compat::since::UNIQUE_EXTERNAL_IDS && control.takes_external_id(&account, &profile) {
+        return ControlOutcome::Invalid(EXTERNAL_ID_TAKEN.into());
+    }
     if account.id == FALLBACK {
         let outcome = create(control, view, account, since);
         if let ControlOutcome::User(id) = outcome {
@@ -136,6 +141,14 @@ impl Control {
                 && profile.external_id().as_deref() == Some(id)
         };
         self.linked(tenant).map(|(account, _)| account.id).filter(has_id).collect()
+    }
+
+    /// Returns whether an account's next profile gains the `externalId` of another. Twins that an earlier release has
+    /// made can still be changed and disabled.
+    pub fn takes_external_id(&self, account: &Account, next: &Profile) -> bool {
+        let id_of = |profile: &Profile| profile.sso_name.as_ref().and(profile.external_id());
+        let gained = id_of(next).filter(|id| Some(id) != id_of(&self.profile(account.id)).as_ref());
+        gained.is_some_and(|id| !self.with_external_id(account.tenant, &id).is_empty())
     }
 
     /// Returns an account's profile.

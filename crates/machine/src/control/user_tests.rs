@@ -203,6 +203,112 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
     assert_eq!(run(&mut plane, 20, &elsewhere), ControlOutcome::Missing);
 }
 
+/// Creates ann and olga, who owns the group of [`concept`], which needs no attestation. Returns ann's request for it.
+fn clerks(plane: &mut Plane, change: impl FnOnce(&mut Group)) -> impl Fn(u64) -> AccessOrder + use<> {
+    let (name, allowed_regions) = ("acme".to_owned(), vec![RegionId::new(1)]);
+    let acme = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: draft() };
+    let ControlOutcome::Tenant(Tenant { id: tenant, .. }) = plane.run(Edition::NEWEST, 0, &acme) else { panic!() };
+    let [olga, by] = ["olga", "ann"].map(|login| {
+        let account = Account { tenant, ..named(login, &[], "one") };
+        plane.run(Edition::NEWEST, 0, &ControlCommand::CreateUser { account, draft: draft() });
+        plane.machine.control().user(login).unwrap().id
+    });
+    let mut concept = AccessPolicy { needs: [].into(), ..concept(olga) };
+    change(concept.groups.get_mut("clerks").unwrap());
+    plane.run(Edition::NEWEST, 0, &ControlCommand::SetConcept { tenant, concept, draft: draft() });
+    move |until_ms| {
+        let request = Some(AccessRequest { group: "clerks".into(), purpose: "p".into(), why: "w".into(), until_ms });
+        AccessOrder { tenant, id: None, request, act: Act::Request, by, is_manager: false, seen: None, why: None }
+    }
+}
+
+impl Plane {
+    fn order(&mut self, at_ms: u64, order: AccessOrder) -> Option<u64> {
+        match self.run(Edition::NEWEST, at_ms, &ControlCommand::Access { order, draft: draft() }) {
+            ControlOutcome::Access(access) => Some(access.id),
+            _ => None,
+        }
+    }
+
+    /// Purges the accesses of acme, and returns those that are left after a restart.
+    fn purge(&mut self, at_ms: u64) -> Vec<u64> {
+        let tenant = self.machine.control().tenant("acme").unwrap().id;
+        self.run(Edition::NEWEST, at_ms, &ControlCommand::PurgeAccesses { tenant, draft: draft() });
+        self.machine.reloaded().unwrap();
+        self.machine.control().access.accesses.keys().copied().collect()
+    }
+}
+
+// Invariant (sessions): Purging an ended grant ends no session, and revives none.
+#[test]
+fn ended_accesses_are_purged_and_the_epoch_stays() {
+    let mut plane = Plane::new();
+    let request = clerks(&mut plane, |group| group.emergency_hours = 1);
+    let (ann, tenant) = (request(0).by, request(0).tenant);
+    plane.order(10, request(1_000));
+    plane.order(10, AccessOrder { act: Act::Take, ..request(1_000) });
+    plane.order(10, request(2_000));
+    plane.order(10, request(1_000));
+    plane.order(10, AccessOrder { act: Act::Draft, ..request(1_000) });
+    plane.order(10, AccessOrder { act: Act::Draft, ..request(1_000) });
+    let epoch = |plane: &Plane| plane.machine.control().effective_account(ann, 9 * ended::KEPT_MS).unwrap().epoch;
+    assert_eq!((plane.purge(ended::KEPT_MS + 999).len(), epoch(&plane)), (6, 5));
+    assert_eq!((plane.purge(ended::KEPT_MS + 1_000), epoch(&plane)), (vec![2, 3, 4, 6], 5));
+
+    let now_ms = ended::KEPT_MS + 2_000;
+    for (reason, left) in [(Some("a file".to_owned()), vec![2, 3, 4, 6]), (None, vec![2, 4, 6])] {
+        let changes = vec![retention::RetentionChange::Hold(tenant, reason)];
+        plane.run(Edition::NEWEST, now_ms, &ControlCommand::Retain { changes, draft: draft() });
+        assert_eq!((plane.purge(now_ms), epoch(&plane)), (left, 5));
+    }
+    // The emergency waits for its review. The latest grant and the highest number have successors now.
+    assert_eq!(plane.order(now_ms, request(now_ms + 1_000)), Some(7));
+    assert_eq!((plane.purge(now_ms), epoch(&plane)), (vec![2, 7], 6));
+}
+
+#[test]
+fn the_latest_grant_of_each_administrator_stays_until_that_person_is_disabled() {
+    let mut plane = Plane::new();
+    let request = clerks(&mut plane, |group| group.roles[0].grant = Grant::whole(Role::TenantAdmin));
+    let olga = plane.machine.control().user("olga").unwrap().id;
+    for order in [request(1_000), request(1_000), AccessOrder { by: olga, ..request(1_000) }] {
+        plane.order(10, order);
+    }
+    let now_ms = 2 * ended::KEPT_MS;
+    assert_eq!(plane.purge(now_ms), [2, 3]);
+    let ann = Account::clone(plane.machine.control().user("ann").unwrap());
+    let account = Account { disabled: true, epoch: ann.epoch + 1, ..ann };
+    plane.run(Edition::NEWEST, now_ms, &ControlCommand::UpdateUser { account, draft: draft() });
+    assert_eq!(plane.purge(now_ms), [3]);
+}
+
+#[test]
+fn lapsed_requests_leave_room_for_new_ones() {
+    let mut plane = Plane::new();
+    let request = clerks(&mut plane, |group| group.is_automatic = false);
+    assert_eq!((0..20).filter_map(|_| plane.order(10, request(1_000))).count(), access::WAITING_MAX);
+    assert!(plane.order(1_000, request(2_000)).is_some());
+}
+
+#[test]
+fn no_account_gains_the_external_id_of_another_but_earlier_twins_can_change() {
+    let mut plane = Plane::new();
+    let keep = |plane: &mut Plane, edition, login: &str, id: &str| {
+        let control = plane.machine.control();
+        let new = || Account { id: UserId::new(0), ..named(login, &[], "one") };
+        let account = control.user(login).map_or_else(new, |known| Account::clone(known));
+        let (sso_name, scim) = (Some(login.to_owned()), Some(format!(r#"{{"externalId":"{id}"}}"#)));
+        let profile =
+            Profile { version: control.profile(account.id).version + 1, sso_name, scim, ..Profile::default() };
+        let outcome = plane.run(edition, 0, &ControlCommand::KeepUser { account, profile, draft: draft() });
+        matches!(outcome, ControlOutcome::User(_))
+    };
+    assert!(keep(&mut plane, Edition::Fourth, "ann", "1") && keep(&mut plane, Edition::Fourth, "bob", "1"));
+    let later = [("bob", "1"), ("cem", "1"), ("cem", "2"), ("bob", "2")];
+    let later = later.map(|(login, id)| keep(&mut plane, Edition::NEWEST, login, id));
+    assert_eq!(later, [true, false, true, false]);
+}
+
 #[test]
 fn a_critical_role_of_a_group_shortens_the_life_of_a_password() {
     const LIFE_MS: u64 = identity::profile::CRITICAL_PASSWORD_MS_MAX;

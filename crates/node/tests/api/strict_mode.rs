@@ -193,6 +193,71 @@ async fn a_directory_cannot_move_a_member_to_another_identity_alone() {
     assert_eq!(globex.ok(&globex.directory, patch, replace("active", json!(false))).await["active"], false);
 }
 
+// Invariant (sessions): A directory whose owner has left can disable accounts, and do nothing else.
+#[tokio::test(start_paused = true)]
+async fn a_directory_whose_owner_has_left_only_disables() {
+    let globex = Globex::strict().await;
+    let scim = async |request: &str, body: Value| globex.send(&globex.directory, request, body).await;
+    let replace = |path: &str, value: Value| json!({"Operations": [{"op": "replace", "path": path, "value": value}]});
+    let is_disabled = |login: &str| globex.client.node.control().user(login).unwrap().disabled;
+    for name in ["kim", "lee", "max"] {
+        let user = json!({"userName": name, "externalId": format!("id-{name}"), "displayName": "A Name"});
+        accepted(&scim("POST /scim/v2/Users", user).await);
+    }
+    accepted(&globex.send("hal", "DELETE /v1/users/ada", Null).await);
+
+    // Entra ID searches and patches; Okta reads and puts.
+    let found = accepted(&scim("GET /scim/v2/Users?filter=externalId+eq+%22id-kim%22", Null).await);
+    assert_eq!(found["Resources"][0]["id"], "globex-kim");
+    let mut lee = accepted(&scim("GET /scim/v2/Users/globex-lee", Null).await);
+    assert!(!format!("{found}{lee}").contains("A Name"), "{found} {lee}");
+    lee["active"] = json!(false);
+    for _ in 0..2 {
+        let kim = accepted(&scim("PATCH /scim/v2/Users/globex-kim", replace("active", json!("False"))).await);
+        assert_eq!(kim["active"], false);
+        accepted(&scim("PUT /scim/v2/Users/globex-lee", lee.clone()).await);
+    }
+    for (request, body) in [
+        ("POST /scim/v2/Users", json!({"userName": "new"})),
+        ("PATCH /scim/v2/Users/globex-kim", replace("active", json!(true))),
+        ("PATCH /scim/v2/Users/globex-kim", replace("userName", json!("other"))),
+        ("PATCH /scim/v2/Users/mia", replace("emails", json!([{"value": "ada@elsewhere.example"}]))),
+        ("DELETE /scim/v2/Users/globex-max", Null),
+    ] {
+        assert_refused(&scim(request, body).await, 403, "only disable");
+    }
+    assert_eq!(["globex-kim", "globex-lee", "globex-max", "mia"].map(is_disabled), [true, true, true, false]);
+    globex.ok("hal", "PATCH /v1/users/sam", json!({"disabled": true})).await;
+    for (secret, request) in [(&globex.directory, "GET /v1/me"), (&globex.billing, "GET /scim/v2/Users")] {
+        assert_eq!(globex.send(secret, request, Null).await.status, 401, "{request}");
+    }
+
+    // A new owner alone leaves the old secret limited. The new secret undoes what that has done.
+    globex.ok("hal", "PATCH /v1/programs/directory", json!({"owner": "hal"})).await;
+    let enable = async |secret: &str| {
+        globex.send(secret, "PATCH /scim/v2/Users/globex-lee", replace("active", json!(true))).await
+    };
+    assert_refused(&enable(&globex.directory).await, 403, "only disable");
+    let rotate = "POST /v1/programs/directory/secret";
+    let proposal = globex.send("hal", rotate, Null).await.json()["proposal"].as_u64().unwrap();
+    accepted(&globex.vote("olga", proposal, true).await);
+    let next = globex.ok("hal", rotate, Null).await["secret"].as_str().unwrap().to_owned();
+    assert_eq!(accepted(&enable(&next).await)["displayName"], "A Name");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_directory_whose_owner_lacks_an_attestation_still_disables() {
+    let globex = Globex::strict().await;
+    globex.ok("hal", "PATCH /v1/access/people/ada", json!({"withdrawn": ["identity"]})).await;
+    assert_refused(
+        &globex.send(&globex.directory, "POST /scim/v2/Users", json!({"userName": "new"})).await,
+        403,
+        "only",
+    );
+    let leave = json!({"Operations": [{"op": "replace", "value": {"active": false}}]});
+    assert_eq!(globex.ok(&globex.directory, "PATCH /scim/v2/Users/mia", leave).await["active"], false);
+}
+
 #[tokio::test(start_paused = true)]
 async fn in_strict_mode_nobody_gives_two_approvals_of_a_request() {
     let globex = Globex::start().await;

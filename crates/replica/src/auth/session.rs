@@ -71,7 +71,10 @@ impl Node {
         let session = verify(caller.address)?;
         let (user, tenant) = (session.user(), session.tenant());
         // Outside strict mode, a secret that a leaver may know works until it expires.
-        if control.is_strict(tenant) && control.is_exposed(user, session.id()) {
+        if control.is_strict(tenant)
+            && control.is_exposed(user, session.id())
+            && !(caller.is_directory && control.may_only_disable(user, session.id(), now_ms))
+        {
             return Err(SessionError::Revoked(Holder { session: session.id(), user, tenant }));
         }
         Ok(session)

@@ -4,7 +4,7 @@
 use crate::accounts::Accounts;
 use crate::types::{ScimChange, ScimUser};
 use api::ApiResult;
-use api::extract::{Path, State, body, is_of, parse_json};
+use api::extract::{Directory, Path, State, body, is_of, parse_json};
 use api::problem::Problem;
 use api::response::{empty, header, raw};
 use api::types::Who;
@@ -39,11 +39,11 @@ pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
 
 async fn serve(
     topic: State<Accounts>,
-    who: Result<Who, Problem>,
+    directory: Result<Directory, Problem>,
     path: Result<Path<String>, Problem>,
     request: Request,
 ) -> Response {
-    let response = async { dispatch(&topic, who?, path?.0.trim_end_matches('/'), request).await };
+    let response = async { dispatch(&topic, directory?.0, path?.0.trim_end_matches('/'), request).await };
     response.await.unwrap_or_else(|problem| error_response(&problem))
 }
 
