@@ -43,7 +43,10 @@ impl Unauthenticated {
             Self::SessionUnconfirmed => "this region is cut off and cannot confirm the session: log in here",
             Self::CredentialsRefused => "the login or password is incorrect",
             Self::ProofRefused(why) => why,
-            Self::PasskeyRequired => "log in with your passkey, or send a recovery code as totp",
+            Self::PasskeyRequired => {
+                "log in with your passkey, or send a recovery code as totp; for the command line, enrol one-time codes in \
+                 the console"
+            }
             Self::MfaRequired => {
                 "a one-time code is required: send the current code as totp; without a second factor, enrol one first \
                  with PUT /v1/me/second-factor"
