@@ -2463,8 +2463,9 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Get the state of all regions at a glance
-         * @description Anything that could not be asked is `unknown`.
+         * Get the state of all regions at a glance, and the deadlines
+         * @description Anything that could not be asked is `unknown`. Only the platform's administrators, SOC and auditors get the state of
+         *     the cluster. Administrators and auditors get the deadlines of their tenant, and every account its own.
          */
         get: operations["status_report"];
         put?: never;
@@ -3495,6 +3496,46 @@ export interface paths {
          * @description Sessions stay valid until they expire, unless the request ends them.
          */
         post: operations["rotate_session_key"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/trust/signatures": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Store certificates of the offline authority
+         * @description The nodes send them to clients within seconds.
+         */
+        post: operations["store_signatures"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/trust/signing-requests": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Get what the offline authority has to sign
+         * @description `holdfast cluster sign` signs it, so that clients need no other authority.
+         */
+        get: operations["get_signing_requests"];
+        put?: never;
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -6891,6 +6932,11 @@ export interface components {
             /** @description Whether all sessions end at once, also the caller's. */
             end_sessions?: boolean;
         };
+        /** @description Certificates of the offline authority. */
+        NewSignatures: {
+            /** @description Cross-certificates of online authorities, or certificates of API servers, as PEM. */
+            certificates: string[];
+        };
         /**
          * @description A request of a data subject that has arrived.
          * @example {
@@ -7471,6 +7517,12 @@ export interface components {
              * @default null
              */
             expires_ms?: number | null;
+            /**
+             * @description Extends the service account to `expires_ms`, by default a year from now, and its present secret with it. The
+             *     secret and its credentials for S3 stay the same.
+             * @default false
+             */
+            extend?: boolean;
             /**
              * @description The roles, instead of those before.
              * @default null
@@ -8953,6 +9005,26 @@ export interface components {
             /** @description The reviewer's findings. Mismatches and objections need them. */
             why?: string | null;
         };
+        /** @description The API server of a node. */
+        SigningRequest: {
+            /** @description Its present certificate, as PEM. */
+            certificate: string;
+            /** @description The host at which clients reach it. */
+            host: string;
+            /** @description The name of the node. */
+            node: string;
+        };
+        /** @description The certificates whose keys the offline authority signs. All are PEM. */
+        SigningRequests: {
+            /** @description The API servers, which it signs otherwise. Those with a certificate of another CA are left out. */
+            nodes: components["schemas"]["SigningRequest"][];
+            /** @description The offline authorities that can sign. */
+            offline: string[];
+            /** @description The online authorities, which it cross-signs if its certificate allows that. */
+            online: string[];
+            /** @description The names of the nodes that do not respond. */
+            silent: string[];
+        };
         /** @description The latest evidence of a site on a topic. */
         SiteAttestation: {
             /** @description The login that submitted it. */
@@ -9297,13 +9369,23 @@ export interface components {
         /** @description The state of one area in some places. */
         StatusFinding: {
             /**
-             * @description One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`, `changes`
-             *     and `measures`.
+             * @description One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`, `changes`,
+             *     `measures`, `deadlines` and `scope`.
              */
             area: string;
+            /**
+             * Format: int64
+             * @description The time of a deadline, in Unix milliseconds.
+             */
+            due_ms?: number | null;
+            /** @description The kind of a deadline, such as `secret`, `grant` or `password`. */
+            kind?: string | null;
             /** @description The gravity. */
             level: components["schemas"]["StatusLevel"];
-            /** @description The next step, unless all is well. */
+            /**
+             * @description The next step, unless all is well. For a deadline it is a command line, also at the level `ok`, in which words
+             *     in capitals stand for what a person must supply; `null` if the caller has nothing to do now.
+             */
             next?: string | null;
             /** @description The regions or nodes; none for the whole cluster. */
             places: string[];
@@ -9315,7 +9397,7 @@ export interface components {
          * @enum {string}
          */
         StatusLevel: "critical" | "unknown" | "warning" | "ok";
-        /** @description The findings about all regions. */
+        /** @description The findings about all regions, and the deadlines, as far as the session sees them. */
         StatusReport: {
             /** @description The name of the cluster. */
             cluster: string;
@@ -9323,7 +9405,14 @@ export interface components {
             findings: components["schemas"]["StatusFinding"][];
             /** @description The worst level of any finding. */
             level: components["schemas"]["StatusLevel"];
+            /** @description The extent of the report. Only with `cluster` does `level` say anything about the cluster. */
+            scope?: components["schemas"]["StatusScope"];
         };
+        /**
+         * @description The extent of a report.
+         * @enum {string}
+         */
+        StatusScope: "cluster" | "tenant" | "own";
         /** @description A reporting deadline to cancel because no report is needed. */
         StopClock: {
             /** @description The kind of the deadline. */
@@ -15965,7 +16054,10 @@ export interface operations {
     };
     rotate_secret: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Whether the previous secret and its credentials for S3 end at once, as after a leak. */
+                revoke?: boolean;
+            };
             header?: never;
             path: {
                 /**
@@ -21229,6 +21321,86 @@ export interface operations {
             409: components["responses"]["Conflict"];
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    store_signatures: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["NewSignatures"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TrustView"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    get_signing_requests: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["SigningRequests"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
             422: components["responses"]["Invalid"];
             429: components["responses"]["TooMany"];
             500: components["responses"]["Internal"];

@@ -29,6 +29,7 @@ SearchLanguage: TypeAlias = Literal["words", "sql"]
 Severity: TypeAlias = Literal["informational", "low", "medium", "high", "critical"]
 SiteDeviceState: TypeAlias = Literal["ok", "waiting", "silent", "out-of-range"]
 StatusLevel: TypeAlias = Literal["critical", "unknown", "warning", "ok"]
+StatusScope: TypeAlias = Literal["cluster", "tenant", "own"]
 SubjectRight: TypeAlias = Literal["access", "rectification", "erasure", "restriction", "portability"]
 SubjectStep: TypeAlias = Literal["find", "remove", "add", "export", "restrict", "lift", "erase", "close"]
 TicketState: TypeAlias = Literal["open", "in_progress", "waiting", "done"]
@@ -2769,6 +2770,13 @@ class NewSessionKey(TypedDict):
     """Whether all sessions end at once, also the caller's."""
 
 
+class NewSignatures(TypedDict):
+    """Certificates of the offline authority."""
+
+    certificates: list[str]
+    """Cross-certificates of online authorities, or certificates of API servers, as PEM."""
+
+
 class NewSubjectRequest(TypedDict):
     """A request of a data subject that has arrived."""
 
@@ -3255,6 +3263,10 @@ class ProgramChanges(TypedDict):
     """Whether the service account is disabled."""
     expires_ms: NotRequired[int | None]
     """The time at which the service account expires, at most a year from now."""
+    extend: NotRequired[bool]
+    """Extends the service account to `expires_ms`, by default a year from now, and its present secret with it. The
+    secret and its credentials for S3 stay the same.
+    """
     grants: NotRequired[list[Grant] | None]
     """The roles, instead of those before."""
     networks: NotRequired[list[str] | None]
@@ -4421,6 +4433,30 @@ class SignSiteReview(TypedDict):
     """The reviewer's findings. Mismatches and objections need them."""
 
 
+class SigningRequest(TypedDict):
+    """The API server of a node."""
+
+    certificate: str
+    """Its present certificate, as PEM."""
+    host: str
+    """The host at which clients reach it."""
+    node: str
+    """The name of the node."""
+
+
+class SigningRequests(TypedDict):
+    """The certificates whose keys the offline authority signs. All are PEM."""
+
+    nodes: list[SigningRequest]
+    """The API servers, which it signs otherwise. Those with a certificate of another CA are left out."""
+    offline: list[str]
+    """The offline authorities that can sign."""
+    online: list[str]
+    """The online authorities, which it cross-signs if its certificate allows that."""
+    silent: list[str]
+    """The names of the nodes that do not respond."""
+
+
 class SiteAttestation(TypedDict):
     """The latest evidence of a site on a topic."""
 
@@ -4692,12 +4728,18 @@ class StatusFinding(TypedDict):
 
     area: str
     """One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`,
-    `changes` and `measures`.
+    `changes`, `measures`, `deadlines` and `scope`.
     """
+    due_ms: NotRequired[int | None]
+    """The time of a deadline, in Unix milliseconds."""
+    kind: NotRequired[str | None]
+    """The kind of a deadline, such as `secret`, `grant` or `password`."""
     level: StatusLevel
     """The gravity."""
     next: NotRequired[str | None]
-    """The next step, unless all is well."""
+    """The next step, unless all is well. For a deadline it is a command line, also at the level `ok`, in which words
+    in capitals stand for what a person must supply; `null` if the caller has nothing to do now.
+    """
     places: list[str]
     """The regions or nodes; none for the whole cluster."""
     text: str
@@ -4705,7 +4747,7 @@ class StatusFinding(TypedDict):
 
 
 class StatusReport(TypedDict):
-    """The findings about all regions."""
+    """The findings about all regions, and the deadlines, as far as the session sees them."""
 
     cluster: str
     """The name of the cluster."""
@@ -4713,6 +4755,8 @@ class StatusReport(TypedDict):
     """The findings, worst first."""
     level: StatusLevel
     """The worst level of any finding."""
+    scope: NotRequired[StatusScope]
+    """The extent of the report. Only with `cluster` does `level` say anything about the cluster."""
 
 
 class StopClock(TypedDict):
