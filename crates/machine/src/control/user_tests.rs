@@ -204,7 +204,7 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
 }
 
 /// Creates ann and olga, who owns the group of [`concept`], which needs no attestation. Returns ann's request for it.
-fn clerks(plane: &mut Plane, change: impl FnOnce(&mut Group)) -> impl Fn(u64) -> AccessOrder + use<> {
+fn clerks(plane: &mut Plane, change: fn(&mut Group)) -> impl Fn(u64) -> AccessOrder + use<> {
     let (name, allowed_regions) = ("acme".to_owned(), vec![RegionId::new(1)]);
     let acme = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: draft() };
     let ControlOutcome::Tenant(Tenant { id: tenant, .. }) = plane.run(Edition::NEWEST, 0, &acme) else { panic!() };

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 const CASES: u32 = 400;
 
-const PLACES: [(&str, &str); 45] = [
+const PLACES: [(&str, &str); 46] = [
     ("POST", "/v1/sessions"),
     ("PUT", "/v1/me/password"),
     ("POST", "/v1/tenants"),
