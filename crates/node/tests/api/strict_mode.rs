@@ -204,7 +204,7 @@ async fn a_directory_whose_owner_has_left_only_disables() {
         let user = json!({"userName": name, "externalId": format!("id-{name}"), "displayName": "A Name"});
         accepted(&scim("POST /scim/v2/Users", user).await);
     }
-    accepted(&globex.send("hal", "DELETE /v1/users/ada", Null).await);
+    globex.ok("hal", "PATCH /v1/users/ada", json!({"left": true})).await;
 
     // Entra ID searches and patches; Okta reads and puts.
     let found = accepted(&scim("GET /scim/v2/Users?filter=externalId+eq+%22id-kim%22", Null).await);
