@@ -11,6 +11,7 @@ mod requests;
 mod stock;
 pub mod task;
 mod values;
+mod watch;
 
 pub use parse::Order;
 

@@ -6,42 +6,11 @@
 //! and no key has a record.
 
 use super::task::{ErasureError, Work, draft};
+use super::watch::Watch;
 use machine::command::{Command, Select};
 use machine::compat::since;
 use machine::control::erasure::Subject;
 use machine::retention::forget::{Overdrawn, PurgeCommand};
-use model::VersionVector;
-
-/// The progress of a leader with the stock of an ended erasure. Another leader begins again.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(super) enum Watch {
-    /// Some region has not reported that it has all fences.
-    #[default]
-    Fences,
-    /// These changes include all that any region wrote before it had them.
-    Arrival(VersionVector),
-    Done,
-}
-
-impl Watch {
-    /// Returns the next state. `reports` has the changes of each other region, and `here` those before the check.
-    fn next(
-        &self,
-        (fences, reports): (&VersionVector, &[VersionVector]),
-        here: &VersionVector,
-        is_empty: bool,
-    ) -> Self {
-        match self {
-            Self::Fences if reports.iter().all(|report| report.covers(fences)) => {
-                let mut all = fences.clone();
-                reports.iter().for_each(|report| all.join(report));
-                Self::Arrival(all)
-            }
-            Self::Arrival(awaited) if is_empty && here.covers(awaited) => Self::Done,
-            _ => self.clone(),
-        }
-    }
-}
 
 impl Work<'_> {
     pub(super) async fn watch_stock(&self, watch: &mut Watch) -> Result<(), ErasureError> {
@@ -82,25 +51,5 @@ impl Work<'_> {
             }
         }
         Ok(is_empty)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use model::{Origin, RegionId};
-
-    fn changes(own: u64, other: u64) -> VersionVector {
-        [(1, own), (2, other)].map(|(region, last)| (Origin::new(RegionId::new(region), 0), last)).into_iter().collect()
-    }
-
-    #[test]
-    fn the_watch_ends_once_all_that_was_written_without_the_fences_is_here_and_has_left_nothing() {
-        let next = |watch: &Watch, report, here, is_empty| watch.next((&changes(5, 5), &[report]), &here, is_empty);
-        assert_eq!(next(&Watch::Fences, changes(4, 6), changes(9, 9), true), Watch::Fences);
-        let awaiting = next(&Watch::Fences, changes(5, 7), changes(5, 5), true);
-        assert_eq!(next(&awaiting, changes(9, 9), changes(9, 6), true), awaiting);
-        assert_eq!(next(&awaiting, changes(9, 9), changes(9, 7), false), awaiting);
-        assert_eq!(next(&awaiting, changes(9, 9), changes(9, 7), true), Watch::Done);
     }
 }

@@ -23,7 +23,7 @@
 //! the first run, which tell erased records from new ones with the same keys.
 
 use super::departed;
-use super::stock::Watch;
+use super::watch::Watch;
 use crate::catalog::purge;
 use crate::defects;
 use crate::replication::home;
