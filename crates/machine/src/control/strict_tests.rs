@@ -46,7 +46,7 @@ fn system() -> AuditDraft {
 }
 
 fn person(login: &str, tenant: TenantId, roles: &[Role]) -> Account {
-    Account { id: UserId::new(0), login: Login::parse(login).unwrap(), tenant, ..account(roles) }
+    Account { id: UserId::new(0), login: Login::parse(login).unwrap(), person: login.into(), tenant, ..account(roles) }
 }
 
 /// Returns the number of the proposal that a command waits for.

@@ -95,7 +95,7 @@ async fn the_strictest_asset_of_a_tenant_sets_its_recovery_points_once_this_vers
     assert!(finding().await.contains("with a limit of 1000 ms"), "{}", finding().await);
     assert_eq!(backups_ms(), Some(1_000));
     accepted(&apply(&carol, &BIA.replace("*/routing", "globex/routing")).await);
-    assert_eq!(backups_ms(), Some(3_600_000), "the asset is another tenant's");
+    assert_eq!(backups_ms(), Some(300_000), "that asset is another tenant's, and the next covers `calls`");
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,6 +11,8 @@ holdfast() {
       passwords[$user]=Second-Kettle-4-Tea ;;
     'init try') read -r _ user _ passwords[ada] _ _ secrets[ada] <<<"$(command holdfast "$@" | grep ^Administrator)" ;;
     'users create') { read -r "passwords[$3]"; read -r "secrets[$3]"; } <<<"$(command holdfast "$@" | sed -n 's/.*only now: //p')" ;;
+    # The probes may have taken the first numbers.
+    'proposals approve') command holdfast "$1" "$2" "$(command holdfast proposals list --json | jq '.proposals[0].id')" ;;
     # The node replaces the shell of its job, so that it ends with it.
     'start '*) exec holdfast "$@" ;;
     *) command holdfast "$@" ;;

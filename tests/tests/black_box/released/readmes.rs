@@ -139,9 +139,11 @@ fn the_install_page_works() {
     );
     let commands = insert(&commands, "shows ready holdfast tables show acme/contacts", "SECRET=");
     // Detection reads events in order, so it has judged all earlier ones once it reports the last role.
-    let commands = commands + "holdfast login ada\nshows acme-app holdfast alerts list --json\nholdfast alerts list\n";
+    let commands = commands
+        + "holdfast login ada --api https://$(address api) --ca try/ca.pem\n\
+           shows acme-app holdfast alerts list\nholdfast alerts list\n";
     let typed = (0..ATTEMPTS).find_map(|_| type_in(&commands)).expect("a node has started");
-    let (waits, approved) = ("`holdfast proposals approve 1`", "Proposal 1 is approved");
+    let (waits, approved) = ("`holdfast proposals approve ", " is approved: acme-ann");
     for shown in ["acme/prometheus.yml", "as acme-ann until", waits, approved, "c-1   Bern   Grace", "Logged out."] {
         assert!(typed.text.contains(shown), "{shown} is not in:\n{}", typed.text);
     }
