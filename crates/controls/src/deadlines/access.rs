@@ -224,7 +224,7 @@ fn logs(survey: &mut Survey<'_>) {
     for (kind, region) in regions.flat_map(|region| LogKind::ALL.map(|kind| (kind, *region))) {
         let (log, place) = (kind.name(), control.topology.region_name(region));
         let due_ms = control.access.reviewed_until(tenant.id, kind, region).saturating_add(kind.every_ms());
-        let first = if survey.auditors.is_empty() { "give a person the role auditor, to " } else { "" };
+        let first = if survey.auditors.is_empty() { "find an auditor whose role is not withheld, to " } else { "" };
         let one = survey.deadline("log-review", format!("{first}review the log {log} of {place}"), due_ms);
         let one = one.by(&survey.auditors, format!("holdfast access logs {log} --region {place} --sign"));
         let report = Report::Review { resource: format!("logs/{log}/{region}"), grace_ms: LOGS_GRACE_MS };

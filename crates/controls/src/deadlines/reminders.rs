@@ -36,7 +36,7 @@ pub async fn run(node: Arc<Node>) {
     let mut reminded: BTreeMap<_, u64> = BTreeMap::new();
     loop {
         tokio::time::sleep(AUDIT_INTERVAL).await;
-        let (control, now_ms) = (node.control(), node.now_ms());
+        let (control, now_ms) = (node.control(), node.world.clock.wall_ms());
         if !node.control.group.is_leader() || control.edition < since::MANAGEMENT {
             continue;
         }
@@ -153,7 +153,7 @@ async fn store(node: &Arc<Node>, sinks: &[Arc<dyn Sink>]) -> ApiResult<()> {
 
 /// Returns a notification for each person, kind, day and stage. Its key says all four, so each is sent once.
 pub fn notices(node: &Node) -> ApiResult<Vec<Notification>> {
-    let (control, now_ms) = (node.control(), node.now_ms());
+    let (control, now_ms) = (node.control(), node.world.clock.wall_ms());
     let all = list::of(node, &control, None, now_ms)?;
     let mut groups = BTreeMap::<_, Vec<&Deadline>>::new();
     // A service account without an owner is due anew at each moment, and has its daily alert.

@@ -43,7 +43,7 @@ pub fn sees_tenant(node: &Node, who: &Who) -> bool {
 pub async fn lines(node: &Arc<Node>, who: &Who) -> ApiResult<Vec<Line>> {
     require_complete_login(who)?;
     let (user, own, now_ms, sees_all) =
-        (who.session.user(), who.session.tenant(), node.now_ms(), sees_tenant(node, who));
+        (who.session.user(), who.session.tenant(), node.world.clock.wall_ms(), sees_tenant(node, who));
     let (control, reader) = (node.control(), Arc::clone(node));
     let only = (own != TenantId::PLATFORM || control.profile(user).program.is_some()).then_some(own);
     let all = node.world.background.spawn_blocking(move || list::of(&reader, &control, only, now_ms)).await;
@@ -64,7 +64,7 @@ pub async fn lines(node: &Arc<Node>, who: &Who) -> ApiResult<Vec<Line>> {
         } else {
             // The reader's own deadline must not hide behind that of somebody else.
             let is_own = actors.contains(&user) || concerned.contains(&user);
-            rest.entry((*kind, is_urgent, is_own)).or_insert((line, 0)).1 += 1;
+            rest.entry((one.tenant, *kind, is_urgent, is_own)).or_insert((line, 0)).1 += 1;
         }
     }
     lines.extend(rest.into_values().map(|(line, count)| match count {

@@ -106,7 +106,7 @@ impl Accounts {
         if let Some(owner) = &changes.owner {
             program.owner = self.owner(&who.session, tenant, owner)?;
         }
-        let has_expired = program.expires_ms <= self.node.now_ms();
+        let has_expired = program.expires_ms <= self.node.world.clock.wall_ms();
         if changes.expires_ms.is_some() || changes.extend {
             program.expires_ms = self.service_account_expiry(changes.expires_ms)?;
         }
@@ -143,7 +143,7 @@ impl Accounts {
             return Err(Problem::conflict(replica::control::OLD_NODES));
         }
         let ended = || Problem::conflict("the secret has ended, and cannot be extended: rotate it");
-        let secret = program.extend_secret(self.node.now_ms()).ok_or_else(ended)?.session();
+        let secret = program.extend_secret(self.node.world.clock.wall_ms()).ok_or_else(ended)?.session();
         if control.is_exposed(user, secret) {
             return Err(Problem::conflict("a former owner may know this secret: name a new owner, and rotate it"));
         }

@@ -144,7 +144,7 @@ async fn doing_what_the_status_says_once_a_month_keeps_services_working_for_over
     let first_key = key().await;
     globex.do_as_told().await;
     for month in 1..=14 {
-        globex.client.skip(30 * DAY_MS);
+        globex.client.skip(30 * DAY_MS).await;
         assert!(globex.read(&router, "calls").await.is_some(), "month {month}");
         assert!(globex.read(&globex.billing, "payroll").await.is_some(), "month {month}");
         globex.ok(&globex.directory, "GET /scim/v2/Users", Null).await;
@@ -158,7 +158,7 @@ async fn doing_what_the_status_says_once_a_month_keeps_services_working_for_over
         );
         assert_eq!(
             globex.alarms(),
-            ["access.overdue logs/failed-logins/1"],
+            ["access.overdue logs/failed-logins/r1"],
             "month {month}: only a weekly duty is missed"
         );
         globex.do_as_told().await;
@@ -171,14 +171,14 @@ async fn doing_what_the_status_says_once_a_month_keeps_services_working_for_over
 #[tokio::test(start_paused = true)]
 async fn each_login_sees_its_share_of_the_deadlines_and_only_the_platform_the_cluster() {
     let globex = Globex::strict().await;
-    globex.client.skip(60 * DAY_MS);
+    globex.client.skip(60 * DAY_MS).await;
     for (who, scope) in
         [("carol", "cluster"), ("sol", "cluster"), ("ada", "tenant"), ("sam", "own"), (&globex.billing, "own")]
     {
         let report = globex.ok(who, "GET /v1/status", Null).await;
         let has = |area: &str| report["findings"].as_array().unwrap().iter().any(|one| one["area"] == area);
         assert_eq!(
-            (&report["scope"], has("nodes"), has("scope")),
+            (&report["scope"], has("changes"), has("scope")),
             (&json!(scope), scope == "cluster", scope != "cluster")
         );
     }
@@ -220,13 +220,13 @@ async fn the_end_of_the_last_administrator_is_told_early_and_is_an_alarm_only_in
         )
     };
     assert_eq!((globex.deadline("sam", "administrator").await, notified("sam").len()), (None, 0));
-    globex.client.skip(21 * DAY_MS);
+    globex.client.skip(21 * DAY_MS).await;
     assert_eq!((&globex.deadline("sam", "administrator").await.unwrap()["level"], alarm()), (&json!("ok"), false));
     let first = notified("sam");
     assert!(first[0].1.contains("holdfast access request admins --purpose work"), "{first:?}");
-    globex.client.skip(DAY_MS);
+    globex.client.skip(DAY_MS).await;
     assert_eq!(notified("sam"), first, "the same key is sent once");
-    globex.client.skip(32 * DAY_MS);
+    globex.client.skip(32 * DAY_MS).await;
     assert_ne!(notified("sam")[0].0, first[0].0);
     assert_eq!((&globex.deadline("sam", "administrator").await.unwrap()["level"], alarm()), (&json!("warning"), true));
     let of_platform = globex.deadline("carol", "administrator").await.unwrap();
@@ -245,10 +245,10 @@ async fn only_two_people_extend_a_secret_and_never_one_that_has_ended_or_is_expo
     let effects = globex.ok("olga", &format!("GET /v1/access/proposals/{proposal}"), Null).await["effects"].to_string();
     assert!(effects.contains("let the present secret of billing work") && !effects.contains("show"), "{effects}");
     globex.with_approval("ada", EXTEND, extend.clone()).await;
-    globex.client.skip(84 * DAY_MS);
+    globex.client.skip(84 * DAY_MS).await;
     assert!(globex.alarms().contains(&"program.expiring programs/directory".to_owned()));
     globex.replace_password("ada").await;
-    globex.client.skip(7 * DAY_MS);
+    globex.client.skip(7 * DAY_MS).await;
     assert!(globex.read(&globex.billing, "calls").await.is_some());
     assert_refused(&globex.send(&globex.directory, "GET /v1/me", Null).await, 401, "expired");
     assert_refused(&globex.send("ada", "PATCH /v1/programs/directory", extend.clone()).await, 409, "has ended");

@@ -229,8 +229,10 @@ impl Client {
     }
 
     /// Moves the calendar of all nodes ahead, without running their timers.
-    pub fn skip(&self, ms: u64) {
+    pub async fn skip(&self, ms: u64) {
         self.clock.1.fetch_add(ms, Ordering::Relaxed);
+        // A node believes its clock only once an entry of its log has that time.
+        self.node.record(TenantId::PLATFORM, machine::draft::AuditDraft::new(audit::Action::View)).await.unwrap();
     }
 
     async fn populate(&self) {
