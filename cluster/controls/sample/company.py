@@ -62,24 +62,24 @@ class Company:
         papers = [self.pager, self.staff, self.registers, self.customer, self.release, self.continuity]
         return [*papers, self.backups, self.keys, self.exceptions, self.probes, self.reviews]
 
-    def apply(self, admin: Person, file: str) -> None:
+    def apply(self, admin: Person, file: Path) -> None:
         """Apply a file, and let the new people log in."""
-        for made in admin.json("apply", HERE / file)["accounts"]:
+        for made in admin.json("apply", file)["accounts"]:
             person = Person(self.cluster, made["login"], made["password"], made["totp_uri"] or "")
             person.first_login()
             self.people[person.login] = person
 
-    def attest(self, admin: Person, file: str, folder: Path) -> None:
+    def attest(self, admin: Person, file: Path, folder: Path) -> None:
         """State that the people of a file were checked, and give the evidence for its registers."""
-        for login in tomllib.loads((HERE / file).read_text())["people"].keys() - {admin.login}:
+        for login in tomllib.loads(file.read_text())["people"].keys() - {admin.login}:
             admin("access", "users", "change", login, *CHECKS)
         for evidence in sorted(folder.glob("evidence/*.csv")):
             admin("registers", "import", evidence.stem, evidence, "--sample")
 
-    def grant(self, login: str, group: str, purpose: str) -> None:
-        """Request a group for a month: the superior signs, the CTO approves, and the owner grants."""
-        request = ["--purpose", purpose, "--reason", "Sample request", "--for", "30d"]
-        number = str(self.people[login].json("access", "request", group, *request)["id"])
+    def grant(self, login: str, group: str, purpose: str, *more: str) -> None:
+        """Request a group: the superior signs, the CTO approves, and the owner grants."""
+        request = ["--purpose", purpose, "--reason", "Sample request", "--for", "30d" if group == "halls" else "180d"]
+        number = str(self.people[login].json("access", "request", group, *request, *more)["id"])
         company = login.split("-", maxsplit=1)[0]
         self.people[f"{company}-lead"]("access", "approve", number)
         self.people[f"{company}-cto"]("access", "approve", number)
@@ -106,8 +106,8 @@ class Company:
 
     def staff(self) -> str:
         """Apply the company's file, and let its people acknowledge the policies and get their grants."""
-        self.apply(self.it, "company.toml")
-        self.attest(self.it, "company.toml", PLATFORM)
+        self.apply(self.it, HERE / "company.toml")
+        self.attest(self.it, HERE / "company.toml", PLATFORM)
         policies = tomllib.loads((HERE / "company.toml").read_text())["registers"]["policy"]
         for person in self.people.values():
             for policy in policies:
@@ -127,14 +127,19 @@ class Company:
         analyst.request("POST", "/v1/events?source=sample-sites", (PLATFORM / "events.ndjson").read_bytes())
         return "a scan is registered; readers and sensors reported"
 
-    def customer(self) -> str:
-        """Set up a tenant with its agreement, and let its clerk write and export records."""
-        self.apply(self.it, "customer.toml")
-        admin = self.people["customer-it"]
-        self.apply(admin, "customer.toml")
-        self.attest(admin, "customer.toml", CUSTOMER)
+    def admit(self, tenant: str, file: Path) -> None:
+        """Set up a customer with its agreement, its administrators and its auditor."""
+        self.apply(self.it, file)
+        admin = self.people[f"{tenant}-it"]
+        self.apply(admin, file)
+        self.attest(admin, file, CUSTOMER)
         admin("registers", "attest", "agreement", "dpa", "review", "--text", "Sample review")
-        self.appoint("customer")
+        self.appoint(tenant)
+        self.grant(f"{tenant}-reviewer", "audit", "audit")
+
+    def customer(self) -> str:
+        """Admit a customer, and let its clerk write and export records."""
+        self.admit("customer", HERE / "customer.toml")
         clerk = self.people["customer-clerk"]
         self.grant("customer-clerk", "support", "billing")
         clerk("records", "import", "customer/calls", CUSTOMER / "calls.csv", "--key", "key")
@@ -180,7 +185,8 @@ class Company:
         )
         self.it.with_approval(self.people["sample-cto"], "registers", "put", "plan", "recovery", *plan, "--sample")
         self.it("registers", "attest", "plan", "recovery", "exercise", "--text", "Sample exercise")
-        self.it("bia", "drills", "import", *self.drills)
+        if self.drills:
+            self.it("bia", "drills", "import", *self.drills)
         for node in self.cluster.configs:
             rules = self.cluster.folder / f"{node}.nft"
             rules.write_text(self.it("bia", "firewall", "--node", node))

@@ -36,7 +36,7 @@ def eventually(attempt: Callable[[], object], seconds: float = 30) -> None:
         except SampleError:
             if time.monotonic() > deadline:
                 raise
-            time.sleep(1)
+            time.sleep(0.25)
         else:
             return
 
@@ -56,12 +56,12 @@ def run(*words: Word, env: dict[str, str] | None = None) -> str:
 class Cluster:
     """A safe cluster for development with one node in each region, and the paging service beside it."""
 
-    def __init__(self, program: Path, folder: Path, admin: str, *, is_kept: bool) -> None:
-        """Write the cluster's files into a folder that is empty or missing."""
+    def __init__(self, program: Path, folder: Path, admin: str, *backups: Word, is_kept: bool) -> None:
+        """Write the cluster's files into a folder that is empty or missing. `backups` are options of `init`."""
         self.program, self.folder, self.is_kept = program, folder, is_kept
         # Backups and root keys count only on another file system than the data. Memory stands in for those disks.
         self.vault = Path(tempfile.mkdtemp(prefix="holdfast-sample-", dir="/dev/shm"))
-        safe: list[Word] = ["--safe", "--root-keys", self.vault / "keys", "--backup-to", self.vault]
+        safe: list[Word] = ["--safe", "--root-keys", self.vault / "keys", *(backups or ["--backup-to", self.vault])]
         shape = ["--regions", ",".join(REGIONS), "--nodes", "1", "--base-port", "0", "--environment", "development"]
         self.made = json.loads(
             run(program, "init", folder, "--name", "sample", "--admin", admin, *safe, "--json", *shape)
@@ -91,6 +91,10 @@ class Cluster:
         """Start all nodes, and wait until they are ready."""
         for node, config in self.configs.items():
             self.spawn(node, self.program, "start", "--config", config, *options)
+        self.wait_until_ready()
+
+    def wait_until_ready(self) -> None:
+        """Wait until all nodes are ready."""
 
         def check() -> None:
             for node in self.made["nodes"]:
@@ -133,18 +137,18 @@ class Person:
     totp: str = ""
     token: str = ""
 
-    def __call__(self, *words: Word, region: str = REGIONS[0]) -> str:
+    def __call__(self, *words: Word, region: str = REGIONS[0], **variables: str) -> str:
         """Run `holdfast` as this person, and return its output."""
         cluster = self.cluster
         env = {"HOLDFAST_API": cluster.apis[region], "HOLDFAST_CA": str(cluster.ca), "HOLDFAST_TOKEN": self.token}
-        return run(cluster.program, *words, env=env)
+        return run(cluster.program, *words, env=env | variables)
 
     def json(self, *words: Word, region: str = REGIONS[0]) -> Any:  # noqa: ANN401
         """Run `holdfast --json` as this person, and return the response."""
         return json.loads(self(*words, "--json", region=region))
 
-    def with_approval(self, approver: "Person", *words: Word) -> None:
-        """Run a command that must open a proposal, have that approved, and repeat the command."""
+    def with_approval(self, approver: "Person", *words: Word) -> str:
+        """Run a command that must open a proposal, have that approved, repeat the command, and return its output."""
         try:
             self(*words)
         except SampleError as error:
@@ -152,19 +156,18 @@ class Person:
             if proposal is None:
                 raise
             approver("proposals", "approve", proposal[1], "--yes")
-            self(*words)
-        else:
-            message = f"{' '.join(map(str, words))}: ran without a second person"
-            raise SampleError(message)
+            return self(*words)
+        message = f"{' '.join(map(str, words))}: ran without a second person"
+        raise SampleError(message)
 
-    def request(self, method: str, path: str, body: dict[str, Any] | bytes) -> Any:  # noqa: ANN401
+    def request(self, method: str, path: str, body: dict[str, Any] | bytes | None = None) -> Any:  # noqa: ANN401
         """Send an object as JSON or bytes as NDJSON to the API, and return the response."""
         is_lines = isinstance(body, bytes)
         headers = {"Content-Type": "application/x-ndjson" if is_lines else "application/json"}
         headers["Prefer"] = "return=representation"
         if self.token:
             headers["Authorization"] = f"Bearer {self.token}"
-        data = body if isinstance(body, bytes) else json.dumps(body).encode()
+        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         url = self.cluster.apis[REGIONS[0]] + path
         return json.loads(self.cluster.send(urllib.request.Request(url, data, headers, method=method)))  # noqa: S310
 
