@@ -102,7 +102,7 @@ mod tests {
         assert_eq!(every(&Objectives::new(applied("90 min", true), None), &[3]), 2_700);
         assert_eq!(every(&Objectives::new(applied("90 min", false), None), &[3]), 1_800, "from before the upgrade");
 
-        let (file, key) = (concat!(env!("CARGO_MANIFEST_DIR"), "/../../cluster/bia.toml"), Identities::generate().1);
+        let (file, key) = ("../../cluster/bia.toml", Identities::generate().1);
         let config = toml::from_str(&format!("to = 'none'\nrecipients = ['{key}']\ncontinuity = '{file}'")).unwrap();
         let to = Arc::new(Destination::new(&config, "eu", Environment::Development, "data".as_ref()).unwrap());
         assert_eq!(every(&Objectives::new(applied("10 min", true), Some(Arc::clone(&to))), &[3]), 300);
