@@ -20,7 +20,8 @@ use std::time::Duration;
 /// Returns the warnings about a node's certificates and keys before it starts, each with its file.
 pub(crate) fn concerns(config: &Config, topology: &Topology, now_ms: u64) -> Vec<String> {
     let files = Files::of(config);
-    let expiring = expiries(&files, &topology.trust, false)
+    // The signatures are not known yet. The running node warns if one is missing.
+    let expiring = expiries(&files, &topology.trust, true)
         .into_iter()
         .filter(|expiry| expiry.renewer != Renewer::Node)
         .filter_map(|expiry| Some(format!("{}: the certificate {}", expiry.path.display(), expiry.warning(now_ms)?)));
