@@ -34,6 +34,11 @@ class Judge:
 
         eventually(check, 60)
 
+    def sessions_count_everywhere(self):
+        """Wait until each region has confirmed the accounts again."""
+        for region in self.cluster.apis:
+            eventually(lambda region=region: self.operator("account", "show", region=region))
+
     def new_alerts(self):
         """Return the alerts above low that no earlier call has returned, once detection has read everything."""
 

@@ -139,6 +139,7 @@ class Life:
         clock.move(days * DAY, processes)
         self.judge.nodes_serve()
         chores.log_all_in(self.people.values())
+        self.judge.sessions_count_everywhere()
         for inventory in self.inventories:
             inventory.report()
         due = chores.deadlines(self.people.values())
@@ -153,6 +154,7 @@ class Life:
         self.judge.nodes_serve()
         self.judge.backups_are_tested()
         self.judge.measures_hold()
+        self.judge.sessions_count_everywhere()
         self.judge.at_most({"revocations": 0})
         self.judge.no_alerts("the step", but=OF_A_STEP)
         self.judge.close_incidents()
