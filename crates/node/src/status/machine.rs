@@ -14,9 +14,6 @@ pub(super) const AREAS: [&str; 3] = ["certificates", "disks", "settings"];
 /// The free percent of a disk below which it is critical, and gets a warning.
 const PERCENT_MIN: [u64; 2] = [5, 15];
 
-/// Returns the level, text and next step of each finding about the node's certificates.
-pub(crate) type CertificateConcerns = Box<dyn Fn() -> Option<Vec<(StatusLevel, String, String)>> + Send + Sync>;
-
 #[derive(Serialize, Deserialize)]
 pub(super) struct Examine;
 

@@ -9,11 +9,15 @@ pub mod routes;
 
 use crate::cluster::Overview;
 use crate::settings::StoredSettings;
+use crate::types::StatusLevel;
 use controls::status::Assessor;
 use replica::Node;
 use siem::detection::Detection;
 use siem::incidents::Incidents;
 use std::sync::Arc;
+
+/// Returns the level, text and next step of each finding about the node's certificates.
+pub(crate) type CertificateConcerns = Box<dyn Fn() -> Option<Vec<(StatusLevel, String, String)>> + Send + Sync>;
 
 pub struct Examiner {
     node: Arc<Node>,
@@ -23,7 +27,7 @@ pub struct Examiner {
     incidents: Arc<Incidents>,
     assessor: Arc<Assessor>,
     /// Unset where the node has no certificates.
-    pub(crate) certificates: std::sync::OnceLock<machine::CertificateConcerns>,
+    pub(crate) certificates: std::sync::OnceLock<CertificateConcerns>,
 }
 
 impl Examiner {
