@@ -233,7 +233,9 @@ mod tests {
             let words = translated(line.split(" --").next().unwrap());
             let help = parsed(&format!("{words} --help")).unwrap_err().to_string();
             for flag in ["--yes", "--no-prompt"] {
-                assert_eq!(help.contains(&format!("  {flag}")), words.contains(flag), "{line}");
+                // This one asks only if `--sign` has no value, which no release accepted.
+                let prompts = help.contains(&format!("  {flag}")) && !line.starts_with("access logs");
+                assert_eq!(prompts, words.contains(flag), "{line}");
             }
         }
     }
