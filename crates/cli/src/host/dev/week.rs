@@ -60,10 +60,11 @@ impl Week {
         let put = |table, key: &str, fields| json!({"op": "put", "table": table, "key": key, "fields": fields});
         let calls = self.calls(tenant);
         let callers = BTreeMap::from_iter(calls.iter().map(|(_, call)| (&call.caller.key, &call.caller)));
-        let mut operations: Vec<Value> = callers
-            .iter()
-            .map(|(key, one)| put("callers", key, json!({"name": one.name, "phones": one.phones})))
-            .collect();
+        let callers =
+            callers.iter().map(|(key, one)| put("callers", key, json!({"name": one.name, "phones": one.phones})));
+        // The calls refer to them.
+        transact(admin, tenant, &Vec::from_iter(callers)).await?;
+        let mut operations = Vec::new();
         for (age, (key, call)) in (0..).zip(calls.iter().rev()) {
             let mut fields = json!({"at": call.start_s * 1_000, "caller": call.caller.name, "phones": call.caller.phones,
                 "subject": call.caller.key, "queue": call.queue, "agent": call.agent, "state": "missed"});
@@ -77,8 +78,7 @@ impl Week {
             }
             operations.push(put(TABLE, key, fields));
         }
-        let transactions = operations.chunks(TRANSACTION_OPERATIONS_MAX).map(|some| json!({"operations": some}));
-        post_all(admin, &format!("/v1/tenants/{tenant}/transactions"), transactions).await
+        transact(admin, tenant, &operations).await
     }
 
     /// Uploads a customer's recordings, the latest first.
@@ -114,6 +114,11 @@ impl Week {
 
 fn recording(key: &str) -> String {
     format!("calls/{key}.wav")
+}
+
+async fn transact(client: &Client, tenant: &str, operations: &[Value]) -> Result<()> {
+    let transactions = operations.chunks(TRANSACTION_OPERATIONS_MAX).map(|some| json!({"operations": some}));
+    post_all(client, &format!("/v1/tenants/{tenant}/transactions"), transactions).await
 }
 
 async fn post_all(client: &Client, path: &str, bodies: impl Iterator<Item = Value>) -> Result<()> {
