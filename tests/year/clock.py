@@ -20,6 +20,8 @@ def move(seconds, processes=()):
     """Move the clock on. These processes wake up, and find that their timers are due."""
     for process in processes:
         process.send_signal(signal.SIGSTOP)
+        # Only a stop that has taken effect interrupts the waits of all threads.
+        os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
     with FILE.open("r+b") as file, mmap.mmap(file.fileno(), 0) as shared, memoryview(shared).cast("q") as offset:
         offset[0] += seconds
     for process in processes:

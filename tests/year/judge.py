@@ -31,6 +31,9 @@ class Judge:
             links = [name for name in values if re.match('holdfast_replication_link_state.*state="(?!live)', name)]
             require(not any(float(values[name]) for name in links), "a link between the regions is not live")
             self.cluster.wait_until_ready()
+            # The nodes renew their certificates once they agree on the time.
+            for api in self.cluster.apis.values():
+                run("curl", "--silent", "--show-error", "--noproxy", "*", "--cacert", self.cluster.ca, api)
 
         eventually(check, 60)
 

@@ -90,8 +90,7 @@ async fn an_authority_of_an_earlier_release_signs_each_node_and_the_alert_stays_
         let address = listener.get_or_init(|| crate::growth::operator::free_addresses().api.to_string());
         let tls = "tls = { certificate = 'api.pem', key = 'api.key' }";
         let source = format!("[sources.lines]\ntype = 'syslog'\nmode = 'tls'\naddress = '{address}'\n{tls}\n");
-        fs::write(bed.path("nodes/eu-1/pipeline.toml"), source + "[sinks.detector]\ninputs = ['lines']\n")
-            .unwrap();
+        fs::write(bed.path("nodes/eu-1/pipeline.toml"), source + "[sinks.detector]\ninputs = ['lines']\n").unwrap();
         append(&bed.config("eu-1"), "\n[detection]\npipeline = 'pipeline.toml'\n");
     };
     let mut bed = Bed::start_changed(&ONE_NODE, as_released).await;
