@@ -243,7 +243,7 @@ pub fn next_sequence(stream: &str) -> Vec<u8> {
 }
 
 /// The bounds of those keys, both excluded.
-pub const NEXT_SEQUENCES: (&[u8], &[u8]) = (b"d", b"e");
+pub const NEXT_SEQUENCES: (&[u8], &[u8]) = (b"d", &[b'd' + 1]);
 /// `d` alone: the key of the sequence number that was last examined for its age.
 pub const EXAMINED_SEQUENCE: &[u8] = b"d";
 

@@ -130,6 +130,7 @@ const OF_CONTROL: &[Kind] = &[
     (DATA, b"G", Backup::Object, Erasure::Nothing),
     (DATA, b"H", Backup::Object, Erasure::Nothing),
     (DATA, b"L", Backup::Object, Erasure::Nothing),
+    (DATA, b"O", Backup::Latest, Erasure::Nothing),
     (DATA, b"R", Backup::Object, Erasure::Found),
     (DATA, b"S", Backup::Latest, Erasure::Nothing),
     (DATA, b"T", Backup::Latest, Erasure::Nothing),
