@@ -1,6 +1,6 @@
 //! The entries and the evidence that expire soon or have expired.
 
-use super::kinds::{ANSWER, ENQUIRY};
+use super::kinds::{self, ANSWER, ENQUIRY};
 use crate::types::RegisterDueView;
 use model::duration::DAY_MS;
 use model::register::{Entry, Register};
@@ -45,8 +45,11 @@ pub fn each(register: &Register) -> impl Iterator<Item = Due<'_>> {
     register.entries().filter(|entry| entry.is_open() && !is_answered(entry)).flat_map(|entry| {
         let own = entry.content.expires_ms.map(|due_ms| Due { entry, topic: None, due_ms, warning_ms: WARNING_MS });
         own.into_iter().chain(latest(entry).map(move |one| {
-            let warning_ms = warning_ms(one.expires_ms.saturating_sub(one.dated_ms));
-            Due { entry, topic: Some(&one.topic), due_ms: one.expires_ms, warning_ms }
+            // An earlier release may have stored a longer period than the topic has now.
+            let topic = kinds::find(&entry.content.kind).and_then(|kind| kind.topic(&one.topic));
+            let end_ms = topic.map_or(u64::MAX, |topic| one.dated_ms.saturating_add(topic.freshness_ms));
+            let due_ms = one.expires_ms.min(end_ms);
+            Due { entry, topic: Some(&one.topic), due_ms, warning_ms: warning_ms(due_ms.saturating_sub(one.dated_ms)) }
         }))
     })
 }
@@ -77,12 +80,19 @@ mod tests {
     #[test]
     fn the_latest_evidence_and_the_entry_become_due_before_they_expire() {
         let mut register = Register::default();
-        register.insert(entry("device", 100, "encryption", &[0, 10]));
+        register.insert(entry("device", 100, "patches", &[0, 10]));
         register.insert(entry(ENQUIRY, 1, ANSWER, &[0]));
         register.insert(Entry { closed_ms: Some(0), ..entry("policy", 1, "review", &[0]) });
         let due = |now_ms| all(&register, now_ms).iter().map(|one| one.due_ms / DAY_MS).collect::<Vec<_>>();
         assert_eq!(due(16 * DAY_MS - 1), [0_u64; 0]);
         assert_eq!(due(16 * DAY_MS), [18]);
         assert_eq!(due(60 * DAY_MS), [100, 18]);
+    }
+
+    #[test]
+    fn evidence_is_due_by_the_present_period_of_its_topic() {
+        let mut register = Register::default();
+        register.insert(entry("device", 100, "encryption", &[0]));
+        assert_eq!(all(&register, 6 * DAY_MS)[0].due_ms, 7 * DAY_MS);
     }
 }

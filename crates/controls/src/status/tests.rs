@@ -69,6 +69,18 @@ fn each_measure_has_checks_and_none_is_enforced_by_registers_alone() {
 }
 
 #[test]
+fn no_measure_needs_evidence_sooner_than_its_deadline_asks_for_it() {
+    for measure in all() {
+        for check in &measure.checks {
+            if let Check::Register { register, topic: Some(topic), .. } = check {
+                let asked_ms = kinds::find(register).unwrap().topic(topic).unwrap().freshness_ms;
+                assert!(asked_ms <= measure.freshness_ms, "{}: {topic}", measure.id);
+            }
+        }
+    }
+}
+
+#[test]
 fn the_conditions_are_those_that_measures_name() {
     let defined: Vec<&str> = CONDITIONS.into_iter().flatten().map(|condition| condition.name).collect();
     let used = checks().filter_map(|check| match check {
