@@ -55,11 +55,27 @@ fn entry(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
             let tenant = &survey.tenant.name;
             ("answer", format!("holdfast registers attest {kind} {id} {ANSWER} --tenant {tenant} --text TEXT"))
         }
-        REQUEST => ("carry out and answer", format!("holdfast subjects close {id} --answer TEXT")),
+        REQUEST => ("carry out and answer", subject_step(one.entry, &id)),
         _ => ("renew or close", format!("holdfast registers put {kind} {id} --expires DATE")),
     };
     let of = if kind == ENQUIRY { format!(" of {}", survey.tenant.name) } else { String::new() };
     survey.deadline("entry", format!("{task} the {kind} {id}{of}"), one.due_ms).by(&actors, next)
+}
+
+/// Returns the command of the first step that the request of a data subject lacks. Closing it is the last.
+fn subject_step(request: &Entry, id: &str) -> String {
+    let is_done = |step| request.latest(step).is_some();
+    let act = match request.field("right") {
+        "erasure" => Some("erase"),
+        "access" | "portability" => Some("export"),
+        "restriction" => Some("restrict"),
+        _ => None,
+    };
+    match act.filter(|act| !is_done(act)) {
+        Some(_) if !is_done("find") && !is_done("add") => format!("holdfast subjects find {id} VALUE"),
+        Some(act) => format!("holdfast subjects {act} {id}"),
+        None => format!("holdfast subjects close {id} --answer TEXT"),
+    }
 }
 
 fn evidence(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
@@ -105,4 +121,22 @@ pub(super) fn continuity(survey: &mut Survey<'_>, node: &Node) -> ApiResult<()> 
         survey.end(one.by(&survey.administrators, "holdfast bia drills import FILE"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::register::{Content, Evidence};
+
+    #[test]
+    fn an_erasure_is_asked_for_before_the_answer() {
+        let next = |steps: &[&str]| {
+            let content = Content { fields: [("right".to_owned(), "erasure".to_owned())].into(), ..Content::default() };
+            let evidence = steps.iter().map(|step| Evidence { topic: (*step).into(), ..Evidence::default() }).collect();
+            subject_step(&Entry { content, evidence, ..Entry::default() }, "t-1")
+        };
+        assert_eq!(next(&[]), "holdfast subjects find t-1 VALUE");
+        assert_eq!(next(&["find"]), "holdfast subjects erase t-1");
+        assert_eq!(next(&["find", "erase"]), "holdfast subjects close t-1 --answer TEXT");
+    }
 }
