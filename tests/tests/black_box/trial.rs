@@ -75,13 +75,14 @@ async fn a_trial_is_filled_and_leaves_nothing() {
     }
     assert_eq!(analyst.get("/v1/settings").await.is(200).json()["version"], 1, "exceptions can be saved");
 
-    let is_restored = async || {
-        let measures = auditor.get("/v1/controls").await.is(200).json()["measures"].take();
-        let satisfied = |one: &&Value| one["state"] == "satisfied";
-        let ids: Vec<Value> = measures.as_array()?.iter().filter(satisfied).map(|one| one["id"].clone()).collect();
-        ids.contains(&json!("tom-9.e")).then_some(ids.len())
-    };
-    assert!(until("a test restore is evidence", is_restored).await >= 20);
+    for (what, count) in [("the registers have evidence", 5), ("the probes have passed", 20)] {
+        let has_enough = async || {
+            let measures = auditor.get("/v1/controls").await.is(200).json()["measures"].take();
+            (measures.as_array()?.iter().filter(|one| one["state"] == "satisfied").count() >= count).then_some(())
+        };
+        until(what, has_enough).await;
+    }
+    assert!(auditor.get("/v1/backups").await.is(200).json()["last"].is_object());
     let has_both = async || {
         let incidents = analyst.get("/v1/incidents").await.is(200).json()["incidents"].take();
         let grave = incidents.as_array()?.iter().filter(|one| one["severity"] != "low");
