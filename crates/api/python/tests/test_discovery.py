@@ -142,6 +142,8 @@ class Requests(unittest.TestCase):
 
 
 class Names(unittest.IsolatedAsyncioTestCase):
+    """The look-up of host names."""
+
     async def test_a_slow_look_up_does_not_count_against_the_connection(self) -> None:
         async def look_up(*_: object, **__: object) -> list[tuple[tuple[str, int]]]:
             await asyncio.sleep(0.02)
