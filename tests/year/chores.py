@@ -5,6 +5,7 @@ import base64
 import hmac
 import secrets
 import shlex
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import clock
@@ -13,6 +14,7 @@ from stage import SampleError
 
 ROUNDS_MAX = 12
 STEP_SECONDS = 30
+ARRIVAL_SECONDS = 10
 # Commands that ask before they act.
 CONFIRMED = ("proposals approve", "access logs", "sites review")
 used_steps = {}
@@ -20,7 +22,10 @@ used_steps = {}
 
 def code(person):
     """Return a one-time code that the person has not used."""
-    step = used_steps[person.login] = max(clock.now() // STEP_SECONDS - 1, used_steps.get(person.login, 0) + 1)
+    # A node accepts the previous, the present and the next code. The previous one must last until it arrives.
+    first = (clock.now() + ARRIVAL_SECONDS) // STEP_SECONDS - 1
+    step = used_steps[person.login] = max(first, used_steps.get(person.login, 0) + 1)
+    time.sleep(max(0, (step - 1) * STEP_SECONDS - clock.now()))
     secret = person.totp.split("secret=")[-1].split("&")[0]
     digest = hmac.digest(base64.b32decode(secret + "=" * (-len(secret) % 8)), (step).to_bytes(8), "sha1")
     return f"{(int.from_bytes(digest[digest[-1] & 15 :][:4]) & 0x7FFFFFFF) % 10**6:06}"
