@@ -1,7 +1,7 @@
 //! `holdfast init --safe`, `apply` and `describe`, with the files of the sample company.
 
 use crate::backups::{done, fails, run};
-use crate::bed::{Bed, holdfast, said, until};
+use crate::bed::{Bed, OUTSIDE, holdfast, said, until};
 use crate::client::Client;
 use crate::growth::operator::items;
 use crate::people::{self, CHOSEN, Codes};
@@ -36,22 +36,10 @@ async fn approve(bed: &Bed, approver: &Client) -> String {
     done(&run(bed, approver, &["proposals", "approve", &waiting[0]["id"].to_string()]))
 }
 
-async fn safe_cluster(outside: &str) -> (Bed, Client) {
-    fails(&holdfast(&["init", &format!("{outside}/none"), "--safe"]), "--root-keys");
-    let bed = Bed::start_with(&[
-        "--regions",
-        "eu,us",
-        "--nodes",
-        "1",
-        "--admin",
-        "sample-it",
-        "--safe",
-        "--root-keys",
-        outside,
-        "--backup-to",
-        outside,
-    ])
-    .await;
+async fn safe_cluster() -> (Bed, Client) {
+    let safe = ["--admin", "sample-it", "--safe", "--root-keys", OUTSIDE, "--backup-to", OUTSIDE];
+    let bed = Bed::start_with(&[&["--regions", "eu,us", "--nodes", "1"], &safe[..]].concat()).await;
+    fails(&holdfast(&["init", &bed.path("none"), "--safe"]), "--root-keys");
     let admin = first_login(&bed, &bed.first.login, &bed.first.password, Codes::new(&bed.first.totp)).await;
     for name in ["company.toml", "customer.toml"] {
         fs::copy(format!("../cluster/controls/sample/{name}"), bed.path(name)).unwrap();
@@ -72,15 +60,14 @@ fn is_settled(bed: &Bed, admin: &Client, file: &str) {
 
 #[tokio::test]
 async fn a_safe_cluster_takes_its_company_from_a_file_and_then_needs_two_people() {
-    let outside = tempfile::tempdir().unwrap();
-    let (bed, admin) = safe_cluster(outside.path().to_str().unwrap()).await;
+    let (bed, admin) = safe_cluster().await;
     assert_eq!(bed.cluster.groups, 5);
     assert!(admin.get("/v1/trust").await.is(200).json()["authorities"].to_string().contains("\"online\":true"));
     let mut zone = tokio::process::Command::new(crate::bed::program());
     let _zone =
         zone.args(["start", "--config", &bed.path("backup-zone/node.toml")]).kill_on_drop(true).spawn().unwrap();
     until("the zone reports its test", async || {
-        let all = crate::backups::files(outside.path());
+        let all = crate::backups::files(&bed.outside());
         all.iter().any(|path| path.to_string_lossy().contains("rehearsal")).then_some(())
     })
     .await;
@@ -104,8 +91,7 @@ async fn a_safe_cluster_takes_its_company_from_a_file_and_then_needs_two_people(
 
 #[tokio::test]
 async fn a_customer_s_file_changes_by_one_proposal_and_deletes_only_on_request() {
-    let outside = tempfile::tempdir().unwrap();
-    let (bed, operator) = safe_cluster(outside.path().to_str().unwrap()).await;
+    let (bed, operator) = safe_cluster().await;
     let file = bed.path("customer.toml");
     let apply = |by: &Client, more: &[&str]| run(&bed, by, &[&["apply", &file], more].concat());
     edit(&file, "[people]\n", "[people]\nzoe = { name = 'Zoe', roles = ['tenant-admin'] }\n");

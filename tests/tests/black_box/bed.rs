@@ -58,6 +58,10 @@ pub fn rules() -> String {
     std::fs::canonicalize("../cluster/rules").expect("the pack is in the repository").display().to_string()
 }
 
+/// Stands for a folder beside the cluster's among the arguments of `init`. Each attempt at a start needs a new one,
+/// because `init` overwrites no keys.
+pub const OUTSIDE: &str = "<outside>";
+
 /// The credentials of the first administrator, from `holdfast init`.
 pub struct First {
     pub login: String,
@@ -114,7 +118,9 @@ impl Bed {
         let folder = TempDir::new().expect("there is room for a folder");
         let path = folder.path().join("cluster");
         let init = ["init", path.to_str().expect("the path is text"), "--base-port", "0", "--json"];
-        let output = holdfast(&[&init[..], arguments].concat());
+        let outside = folder.path().join("outside");
+        let placed = arguments.iter().map(|word| if *word == OUTSIDE { outside.to_str().unwrap() } else { word });
+        let output = holdfast(&Vec::from_iter(init.into_iter().chain(placed)));
         assert!(output.status.success(), "{}", said(&output));
         let made: serde_json::Value = serde_json::from_slice(&output.stdout).expect("init --json prints JSON");
         let text = |name: &str| made[name].as_str().unwrap_or_else(|| panic!("init tells no {name}")).to_owned();
@@ -181,6 +187,11 @@ impl Bed {
     /// Returns a path in the cluster's folder.
     pub fn path(&self, inside: &str) -> String {
         self.folder.path().join("cluster").join(inside).to_str().expect("the path is text").to_owned()
+    }
+
+    /// Returns the folder for which [`OUTSIDE`] stood.
+    pub fn outside(&self) -> PathBuf {
+        self.folder.path().join("outside")
     }
 
     /// Returns the path of a node's configuration.

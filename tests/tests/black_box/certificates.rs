@@ -2,7 +2,7 @@
 
 use crate::apply::first_login;
 use crate::backups::{done, fails, run};
-use crate::bed::{Bed, holdfast, program, said, until};
+use crate::bed::{Bed, OUTSIDE, holdfast, program, said, until};
 use crate::client::Client;
 use crate::people::{self, Codes};
 use crate::released::faketime;
@@ -56,9 +56,7 @@ fn asks_for_signature(bed: &Bed, admin: &Client) -> bool {
 // Invariant (encryption): Clients with the first `ca.pem` of a safe cluster keep working for years.
 #[tokio::test]
 async fn a_safe_cluster_needs_nobody_to_keep_its_first_clients() {
-    let outside = tempfile::tempdir().unwrap();
-    let outside = outside.path().to_str().unwrap();
-    let safe = ["--safe", "--root-keys", outside, "--backup-to", outside];
+    let safe = ["--safe", "--root-keys", OUTSIDE, "--backup-to", OUTSIDE];
     let mut bed = Bed::start_with(&[&ONE_NODE[..], &safe].concat()).await;
     let admin = first_login(&bed, &bed.first.login, &bed.first.password, Codes::new(&bed.first.totp)).await;
     assert!(!asks_for_signature(&bed, &admin));
