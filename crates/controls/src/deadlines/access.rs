@@ -204,13 +204,14 @@ fn proposals(survey: &mut Survey<'_>) {
     for proposal in control.proposals.values().filter(|one| one.tenant == tenant && one.is_open(now_ms)) {
         let (id, author) = (proposal.id, control.account(proposal.by).map_or("", |account| account.login.as_str()));
         let one = if proposal.stage == ProposalStage::Waiting {
-            let task = format!("approve or refuse proposal {id} of {author}");
+            let task = format!("have a second person approve or refuse proposal {id} of {author}");
             let actors = Vec::from_iter(control.deciders(proposal, now_ms));
             survey
                 .deadline("proposal", task, proposal.expires_ms())
                 .by(&actors, format!("holdfast proposals approve {id}"))
         } else {
-            let task = format!("repeat, as {author}, the command of the approved proposal {id}");
+            // Only its effects are stored, so there is no command to name.
+            let task = format!("repeat, as {author}, the approved command of `holdfast proposals show {id}`");
             survey.deadline("proposal", task, proposal.expires_ms())
         };
         survey.duty(Deadline { concerned: vec![proposal.by], ..one });

@@ -34,8 +34,9 @@ const LISTED_MAX: usize = 100;
 /// Writes the entries of the audit log until the node stops. Only the leader of the control group does.
 pub async fn run(node: Arc<Node>) {
     let mut reminded: BTreeMap<_, u64> = BTreeMap::new();
-    loop {
-        tokio::time::sleep(AUDIT_INTERVAL).await;
+    // A node that restarts often must remind too.
+    for pause in std::iter::once(NOTIFY_INTERVAL).chain(std::iter::repeat(AUDIT_INTERVAL)) {
+        tokio::time::sleep(pause).await;
         let (control, now_ms) = (node.control(), node.world.clock.wall_ms());
         if !node.control.group.is_leader() || control.edition < since::MANAGEMENT {
             continue;

@@ -97,18 +97,14 @@ impl Examiner {
         if files.is_some_and(|files| files.missing > 0) {
             add(Warning, "they lack the files of some recordings", next);
         }
-        if backups.last.is_none() {
-            add(Warning, "none was made yet", "holdfast backups create");
-        } else if backups
-            .test_restores
-            .and_then(|tests| tests.succeeded_ms)
-            .is_none_or(|ms| ms + TEST_RESTORE_DAYS_MAX * DAY_MS < now_ms)
-        {
-            add(
-                Warning,
-                &format!("no test restore has succeeded in {TEST_RESTORE_DAYS_MAX} days"),
-                "start the backup zone, or read its output",
-            );
+        let start_zone = "start the backup zone, or read its output";
+        match backups.test_restores.and_then(|tests| tests.succeeded_ms) {
+            _ if backups.last.is_none() => add(Warning, "none was made yet", "holdfast backups create"),
+            None => add(Warning, "no test restore has succeeded yet", start_zone),
+            Some(ms) if ms + TEST_RESTORE_DAYS_MAX * DAY_MS < now_ms => {
+                add(Warning, &format!("no test restore has succeeded in {TEST_RESTORE_DAYS_MAX} days"), start_zone);
+            }
+            Some(_) => {}
         }
         Ok("the last backup and a recent test restore have succeeded")
     }
