@@ -69,6 +69,8 @@ def supplied(word):
 def carry_out(person, line):
     program, *words = map(supplied, shlex.split(line))
     assert program == "holdfast", f"{person.login} is told: {line}"
+    if words[:2] == ["bia", "apply"]:
+        words[2] = person.cluster.folder / "bia.toml"
     if words == ["account", "change-password"]:
         new = f"{secrets.token_urlsafe(18)}-Aa1"
         person(*words, "--second-totp", code(person), HOLDFAST_PASSWORD=person.password, HOLDFAST_NEW_PASSWORD=new)

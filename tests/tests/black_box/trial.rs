@@ -1,7 +1,9 @@
 //! `holdfast dev`: a cluster with sample data, for trying out and for tests of other programs.
 
+use crate::backups::done;
 use crate::bed::{program, until};
 use crate::client::Client;
+use crate::released::faketime;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -103,6 +105,7 @@ async fn a_trial_that_is_kept_goes_on() {
     let keep = folder.path().join("kept");
     let arguments = ["--keep", keep.to_str().unwrap()];
     let (child, told) = start(&arguments);
+    client(&told).with(told["soc"]["token"].as_str().unwrap()).get("/v1/audit/entries").await.is(200);
     let change = json!({"set": {"city": "Basel"}});
     client(&told).ask(Method::PATCH, &record(&told)).header("if-match", "*").json(&change).send().await.is(200);
     stop(child).await;
@@ -110,6 +113,24 @@ async fn a_trial_that_is_kept_goes_on() {
     assert!(s3["endpoint"].is_string() && told["s3"] == s3, "the credentials for S3 stay");
     assert_eq!(client(&told).get(&record(&told)).await.is(200).json()["fields"]["city"], "Basel");
     stop(child).await;
+}
+
+#[tokio::test]
+async fn a_kept_trial_replaces_its_expired_passwords() {
+    let folder = tempfile::tempdir().unwrap();
+    let keep = folder.path().join("kept");
+    let arguments = ["--keep", keep.to_str().unwrap()];
+    let (child, first) = start(&arguments);
+    stop(child).await;
+    // The wrapper of libfaketime would outlive a signal.
+    let library = faketime().args(["-f", "+0", "printenv", "LD_PRELOAD"]).output().expect("faketime is installed");
+    let mut later = Command::new(program());
+    later.env("LD_PRELOAD", done(&library).trim()).env("FAKETIME", "+200d");
+    later.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("FAKETIME_FORCE_MONOTONIC_FIX", "0");
+    let (child, told) = start_by(later, &arguments);
+    stop(child).await;
+    assert!(told["s3"]["endpoint"].is_string(), "{told:#}");
+    assert!(told["password"] != first["password"] && told["soc"]["password"] != first["soc"]["password"]);
 }
 
 /// Mounts a disk of 8 GiB in the folder `$0`, fills it but for 600 MiB, and runs the arguments. The disk is a sparse

@@ -1,5 +1,6 @@
 //! `holdfast dev`: starts a one-node cluster with sample data, and removes it at the end unless it is kept.
 
+mod access;
 mod papers;
 mod people;
 mod recorder;
@@ -10,10 +11,10 @@ use super::init::{self, Init};
 use crate::accounts::s3_credentials;
 use crate::connection::Client;
 use crate::terminal::show::now_ms;
+use access::{Access, Administrator, Analyst, Person};
 use anyhow::{Context, bail};
 use clap::Args;
 use company::{CUSTOMERS, PROVIDER};
-use encryption::key_file::replace_secret;
 use iam::types::{NewUser, S3Credentials};
 use identity::totp::{STEP_SECONDS, TotpSecret};
 use node::bootstrap::Bootstrap;
@@ -25,7 +26,6 @@ use node::types::{SettingsChange, SettingsFiles};
 use papers::Shell;
 use people::{AGENT, ANALYST, AUDITOR, NEIGHBOUR, USER, codes, new_user, own_password};
 use pipeline::gate::{Gate, Passage};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -37,8 +37,8 @@ const RESERVE_MIB: u32 = 256;
 const NODE: &str = "eu-1";
 const TENANT: &str = CUSTOMERS[0];
 const TABLE: &str = "contacts";
-/// The file with the logins, in the cluster's folder.
-const ACCESS: &str = "access.json";
+/// A file in the cluster's folder that is there until the samples are complete.
+const UNFINISHED: &str = "sample.unfinished";
 const READY_LIMIT: Duration = Duration::from_secs(30);
 const TEST_RESTORE_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -74,47 +74,6 @@ impl Dev {
     }
 }
 
-/// The logins of the cluster's users. The developer's are on the top level.
-#[derive(Clone, Serialize, Deserialize)]
-struct Access {
-    login: String,
-    password: String,
-    totp: String,
-    /// The token of the latest session, which may still be valid after a restart.
-    token: String,
-    admin: Administrator,
-    soc: Analyst,
-    /// The secret of the service account for S3. The folders of earlier releases have none.
-    recorder: Option<String>,
-    /// These two are for the console. The folders of earlier releases and the clusters for tests have neither.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    agent: Option<Person>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    auditor: Option<Person>,
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-struct Person {
-    login: String,
-    password: String,
-}
-
-/// The administrator of the platform, who can create more tenants.
-#[derive(Clone, Serialize, Deserialize)]
-struct Administrator {
-    login: String,
-    password: String,
-    totp: String,
-}
-
-/// The analyst, who monitors the platform.
-#[derive(Clone, Serialize, Deserialize)]
-struct Analyst {
-    login: String,
-    password: String,
-    token: String,
-}
-
 /// Runs the cluster until SIGINT or SIGTERM.
 pub fn run(dev: &Dev) -> anyhow::Result<()> {
     // The temporary folder is removed when it is dropped, so on every way out of this function.
@@ -132,7 +91,10 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
         stories::except_setup(&folder, now_ms())?;
         if dev.has_samples() {
             papers::configure_backups(&folder, &config)?;
+            std::fs::write(folder.join(UNFINISHED), "")?;
         }
+    } else if folder.join(UNFINISHED).exists() {
+        eprintln!("holdfast: the first run ended before its sample week was complete; a new folder gets all of it");
     }
     super::certificates::keep_valid(&folder, NODE)?;
     let (mut config, cluster) = Config::load(&config)?;
@@ -190,10 +152,10 @@ async fn set_up(dev: &Dev, client: &Client, folder: &Path, is_new: bool) -> anyh
     let (mut access, session, operator) = if is_new {
         populate(dev, client, folder).await.map(|(access, session, operator)| (access, session, Some(operator)))?
     } else {
-        resume(client, folder).await.map(|(access, session)| (access, session, None))?
+        Access::resume(client, folder).await.map(|(access, session)| (access, session, None))?
     };
     let s3 = recorder::set_up(&session, TENANT, &mut access.recorder).await;
-    save(folder, &access)?;
+    access.save(folder)?;
     let s3 = match s3 {
         // The user may have changed a kept cluster in any way, and its records are still of use.
         Err(error) if !is_new => {
@@ -226,7 +188,9 @@ async fn carry_on(dev: &Dev, folder: &Path, session: &Client, samples: Option<Sa
         papers::file(&Shell { folder, session: &samples.operator }).await?;
     }
     papers::test_restore(&Shell { folder, session }).await?;
-    if samples.is_some() {
+    if let Some(samples) = samples {
+        stories::wait_for_incidents(&samples.operator).await?;
+        std::fs::remove_file(folder.join(UNFINISHED))?;
         eprintln!("holdfast: the sample week is complete");
     }
     loop {
@@ -285,11 +249,15 @@ async fn populate(dev: &Dev, client: &Client, folder: &Path) -> anyhow::Result<(
     for (key, name, city) in [("c-1", "Grace", "Bern"), ("c-2", "Alan", "Lyon"), ("c-3", "Edsger", "Delft")] {
         session.put(&record(key), &json!({"fields": {"name": name, "city": city}})).await?;
     }
-    admin.post("/v1/users", &new_user(ANALYST, "Analyst", None, "soc")).await?;
+    // Tests of other programs have no auditor, and read the audit log with the analyst's token.
+    let has_auditor = dev.samples || !dev.json;
+    admin
+        .post("/v1/users", &new_user(ANALYST, "Analyst", None, if has_auditor { "soc" } else { "soc auditor" }))
+        .await?;
     let (own, analyst) = own_password(client, ANALYST, None).await?;
     let soc = Analyst { login: ANALYST.into(), password: own, token: analyst.token().to_owned() };
     let (mut agent, mut auditor) = (None, None);
-    if dev.samples || !dev.json {
+    if has_auditor {
         agent = Some(add_person(&admin, new_user(AGENT, "Agent", Some(TENANT), "agent")).await?);
         auditor = Some(add_person(&admin, new_user(AUDITOR, "Auditor", None, "auditor")).await?);
     }
@@ -302,7 +270,7 @@ async fn populate(dev: &Dev, client: &Client, folder: &Path) -> anyhow::Result<(
     let token = session.token().to_owned();
     let access =
         Access { login: USER.into(), password, totp, token, admin: operator, soc, recorder: None, agent, auditor };
-    save(folder, &access)?;
+    access.save(folder)?;
     Ok((access, session, admin))
 }
 
@@ -310,35 +278,6 @@ async fn add_person(admin: &Client, user: NewUser) -> anyhow::Result<Person> {
     admin.post("/v1/users", &user).await?;
     let (password, _) = own_password(admin, &user.login, None).await?;
     Ok(Person { login: user.login, password })
-}
-
-fn save(folder: &Path, access: &Access) -> anyhow::Result<()> {
-    let path = folder.join(ACCESS);
-    replace_secret(&path, serde_json::to_string_pretty(access)?).with_context(|| path.display().to_string())
-}
-
-/// Logs in to an existing cluster, with the saved sessions if they are still valid.
-async fn resume(client: &Client, folder: &Path) -> anyhow::Result<(Access, Client)> {
-    let path = folder.join(ACCESS);
-    let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-    let mut access: Access = serde_json::from_str(&text).with_context(|| path.display().to_string())?;
-    if client.with(&access.soc.token).get("/v1/me").await.is_err() {
-        access.soc.token = client.login(&access.soc.login, &access.soc.password, None).await?.token().to_owned();
-    }
-    let session = client.with(&access.token);
-    if session.get("/v1/me").await.is_ok() {
-        return Ok((access, session));
-    }
-    // The next step's code is refused if the previous run has just used it. Then wait for a later step.
-    for _ in 0..3 {
-        let [_, _, latest] = codes(&access.totp).await?;
-        match client.login(&access.login, &access.password, Some(&latest)).await {
-            Ok(session) => return Ok((access, session)),
-            Err(error) if !format!("{error:#}").contains("used before") => return Err(error),
-            Err(_) => tokio::time::sleep(Duration::from_secs(STEP_SECONDS / 2)).await,
-        }
-    }
-    bail!("no one-time code opens {}'s account", access.login)
 }
 
 fn record(key: &str) -> String {

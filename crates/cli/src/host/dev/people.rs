@@ -32,13 +32,22 @@ pub(super) async fn own_password(
 ) -> anyhow::Result<(String, Client)> {
     let (first, totp) = codes.map(|[first, second]| (first, second)).unzip();
     let session = client.login(login, FIRST_PASSWORD, first.as_deref()).await?;
+    change_password(&session, login, FIRST_PASSWORD, totp).await
+}
+
+/// Replaces a password by a generated one, and returns that and a new session.
+pub(super) async fn change_password(
+    session: &Client,
+    login: &str,
+    current: &str,
+    totp: Option<String>,
+) -> anyhow::Result<(String, Client)> {
     let password = init::generate_password(login, &SystemEntropy);
-    let change = ChangePassword { current: FIRST_PASSWORD.into(), new: password.clone(), totp };
+    let change = ChangePassword { current: current.into(), new: password.clone(), totp };
     let prepare = |request: Request| request.json(&change).header("prefer", "return=representation");
     let changed: PasswordChanged = session.send(Method::PUT, "/v1/me/password", prepare).await?.read()?;
-    let session =
-        changed.session.with_context(|| format!("{login} has no session after the change of the password"))?;
-    Ok((password, client.with(&session.token)))
+    let new = changed.session.with_context(|| format!("{login} has no session after the change of the password"))?;
+    Ok((password, session.with(&new.token)))
 }
 
 pub(super) fn new_user(login: &str, person: &str, tenant: Option<&str>, roles: &str) -> NewUser {

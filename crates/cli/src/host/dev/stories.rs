@@ -1,4 +1,4 @@
-//! The sample access request of `holdfast dev`, and the exception that keeps its own setup from alerting.
+//! The sample access request and incidents of `holdfast dev`, and the exception for its own setup.
 
 use super::people::{AGENT, ANALYST, AUDITOR, FIRST_PASSWORD, NEIGHBOUR, OPERATOR, USER, own_password};
 use super::recorder;
@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result};
 use model::duration::DAY_MS;
 use serde_json::json;
 use std::path::Path;
+use std::time::Duration;
 
 /// The folder with rules beside the built-in ones, in the cluster's folder.
 pub(super) const RULES: &str = "rules";
@@ -14,6 +15,10 @@ pub(super) const RULES: &str = "rules";
 const JOINER: &str = "acme-noah";
 /// The time after the creation of the cluster for which acts on the accounts of the setup raise no alert.
 const SETUP_MS: u64 = 120_000;
+/// The beginnings of the titles of the planted attacks' incidents.
+const ATTACKS: [&str; 2] = ["Toll fraud", "SSH brute force succeeded"];
+const DETECTION_LIMIT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Writes the exception. One person creates all accounts, which is an incident in any other cluster.
 pub(super) fn except_setup(folder: &Path, now_ms: u64) -> Result<()> {
@@ -46,6 +51,20 @@ pub(super) async fn request_access(developer: &Client, tenant: &str, table: &str
     let request = json!({"group": "support", "purpose": "support", "why": "I join the help desk on Monday (sample)",
         "until_ms": now_ms + 90 * DAY_MS});
     session.post("/v1/access/requests", &request).await.map(drop)
+}
+
+/// Waits until each planted attack has its incident.
+pub(super) async fn wait_for_incidents(operator: &Client) -> Result<()> {
+    let found = async {
+        loop {
+            let listed = operator.get("/v1/incidents").await?.0.to_string();
+            if ATTACKS.iter().all(|title| listed.contains(title)) {
+                return Ok(());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(DETECTION_LIMIT, found).await.context("the planted attacks were not detected")?
 }
 
 #[cfg(test)]
