@@ -63,7 +63,8 @@ async fn the_installed_packages_work_as_applications_run_them() {
     let admin = people::person(&first, "tina", "acme", json!([{"role": "tenant-admin"}])).await;
     let user = people::person(&admin, "dev", "acme", json!([{"role": "agent"}, {"role": "tenant-admin"}])).await;
     let (ca, token) = (bed.path("ca.pem"), user.token.as_deref().expect("the user has a session"));
-    for (program, tests) in [("python3", "applications.py"), ("node", "applications.js")] {
+    let python = std::env::var_os("HOLDFAST_NUMPY").unwrap_or_else(|| "python3".into());
+    for (program, tests) in [(python, "applications.py"), ("node".into(), "applications.js")] {
         let mut command = Command::new(program);
         command.arg(tests).current_dir(folder.path()).env("PYTHONPATH", "site").env("NODE_EXTRA_CA_CERTS", &ca);
         command.env("HOLDFAST_API", user.base()).env("HOLDFAST_CA", &ca).env("HOLDFAST_TOKEN", token);

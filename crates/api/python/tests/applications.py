@@ -4,21 +4,27 @@
 from __future__ import annotations
 
 import asyncio
+import enum
 import math
 import multiprocessing
 import socket
+import time
 import unittest
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any
 from unittest import mock
 
 import holdfast
+import numpy as np
 
 KEYS = [f"k{number}" for number in range(32)]
 WITHIN_SECONDS = 60
+KINDS = ("bool", "text", "int", "float", "decimal", "time", "date", "bytes", "list")
+FIELDS: Any = [{"name": f"a_{kind}", "kind": kind} for kind in KINDS]
+State = enum.Enum("State", {"RINGING": "ringing"})
 cluster = holdfast.connect()
 cluster.seconds = WITHIN_SECONDS
 table = cluster.table("acme", f"t{uuid.uuid4().hex}")
@@ -26,8 +32,7 @@ table = cluster.table("acme", f"t{uuid.uuid4().hex}")
 
 def setUpModule() -> None:
     """Create the table."""
-    fields: Any = [{"name": f"a_{kind}", "kind": kind} for kind in ("text", "int", "float", "decimal", "time", "list")]
-    cluster.create_table("acme", name=table.name, fields=fields, history_days=1)
+    cluster.create_table("acme", name=table.name, fields=FIELDS, history_days=1)
     unittest.addModuleCleanup(cluster.close)
 
 
@@ -114,6 +119,73 @@ class Blocking(unittest.TestCase):
         self.assertEqual(cluster.sql("acme", "SELECT 90 / $1 AS x", [Decimal(60)]), [{"x": "1.5"}])
 
 
+class Typed(unittest.TestCase):
+    """A client that converts by the kinds of fields."""
+
+    def setUp(self) -> None:
+        self.cluster = self.enterContext(holdfast.connect(typed=True))
+        self.cluster.seconds = WITHIN_SECONDS
+        self.table = self.cluster.table("acme", f"t{uuid.uuid4().hex}")
+        self.cluster.create_table("acme", name=self.table.name, fields=FIELDS, history_days=1)
+
+    def test_a_usual_value_is_found_again_by_filter_and_by_sql(self) -> None:
+        key, at = uuid.uuid4(), datetime(2027, 1, 4, 10, 0, 0, 123_456, UTC)
+        cases: list[tuple[str, Any, object]] = [
+            ("a_time", at, at.replace(microsecond=123_000)),
+            ("a_date", np.datetime64("2027-01-04"), date(2027, 1, 4)),
+            ("a_decimal", Decimal("12.5"), Decimal("12.5")),
+            ("a_bytes", bytearray(b"\0\xff"), b"\0\xff"),
+            ("a_text", key, str(key)),
+            ("a_text", State.RINGING, "ringing"),
+            ("a_int", np.int64(2**60 + 1), 2**60 + 1),
+            ("a_float", np.float32(0.1), 0.1),
+            ("a_bool", np.True_, True),
+        ]
+        for name, written, read in cases:
+            with self.subTest(written):
+                self.table.upsert(key, {name: written})
+                self.assertEqual([record.fields[name] for record in self.table.export({name: written})], [read])
+                query = f"SELECT {name} FROM {self.table.name} WHERE {name} = $1"  # noqa: S608
+                self.assertEqual(self.cluster.sql("acme", query, [written]), [{name: read}])
+
+    def test_every_read_is_typed_and_only_if_that_was_chosen(self) -> None:
+        changes, at = self.table.follow(images=True), datetime(1970, 2, 1, tzinfo=UTC)
+        self.table.create("a", {"a_time": at, "a_list": np.arange(2)})
+        change = next(changes)
+        found = [self.table.get("a"), self.table.lookup(["a"])["a"], *self.table.find(), change.record, change.new]
+        self.assertEqual([one and one.fields for one in found], [{"a_time": at, "a_list": [0, 1]}] * 5)
+        plain = cluster.table("acme", self.table.name)
+        self.assertEqual(next(plain.find()).fields["a_time"], 2_678_400_000)
+        plain.update("a", next(plain.find()).fields)
+        plain.change(rename_fields={"a_time": "since"})
+        self.assertEqual(next(self.table.find()).fields["since"], at)
+
+    def test_a_value_that_would_become_another_is_refused(self) -> None:
+        for client in (cluster, self.cluster):
+            calls = client.table("acme", self.table.name)
+            for now in (int(time.time()) | 1, np.int64(1_799_000_001), "1799000001", time.time_ns()):
+                self.assertRaisesRegex(ValueError, "counts milliseconds", calls.insert, {"a_time": now})
+                patch: Any = {"op": "patch", "table": calls.name, "key": "a", "set": {"a_time": now}}
+                self.assertRaisesRegex(ValueError, "counts milliseconds", client.transact, "acme", [patch])
+            calls.insert({"a_int": 1_799_000_001, "a_time": 1_799_000_001_000})
+        self.assertRaisesRegex(ValueError, "decode", self.table.insert, {"a_text": b"Anna"})
+        self.assertRaisesRegex(ValueError, "encode", self.table.insert, {"a_bytes": "Anna"})
+        for wrong in (np.float32("nan"), np.datetime64("NaT", "D"), np.datetime64(1, "ns"), np.timedelta64(1, "ns")):
+            self.assertRaises((TypeError, ValueError), self.table.insert, {"a_list": [wrong]})
+
+    def test_a_list_has_pages_and_a_loop_that_is_left_releases_its_export(self) -> None:
+        for batch in range(4):
+            put = {"op": "put", "table": self.table.name, "fields": {"a_int": 1}}
+            puts: Any = [{**put, "key": f"{batch}-{at}"} for at in range(128)]
+            self.cluster.transact("acme", puts)
+        self.assertEqual(self.table.page(limit=1, after=self.table.page(limit=1).next).records[0].key, "0-1")
+        # A tenant has room for four unfinished exports.
+        with mock.patch("holdfast.table.SCAN_SECONDS", WITHIN_SECONDS / 3):
+            for _ in range(5):
+                next(self.table.export())
+        self.assertEqual(len(list(self.table.export())), 512)
+
+
 class Tasks(unittest.IsolatedAsyncioTestCase):
     """Many tasks on one client."""
 
@@ -126,6 +198,11 @@ class Tasks(unittest.IsolatedAsyncioTestCase):
 
     async def test_the_position_has_the_writes_of_all_tasks(self) -> None:
         self.assertEqual(changes_after(self.cluster.seen), [])
+
+    async def test_a_feed_has_the_changes_from_its_call_on(self) -> None:
+        changes = self.table.follow()
+        await self.table.upsert("before-the-loop", {"a_int": 1})
+        self.assertEqual((await asyncio.wait_for(anext(changes), WITHIN_SECONDS)).key, "before-the-loop")
 
     async def test_the_response_to_a_cancelled_request_reaches_no_other(self) -> None:
         for turns, key in enumerate(KEYS):

@@ -12,6 +12,7 @@ from typing import Any
 from unittest import mock
 
 import holdfast
+from holdfast.connections import LostError, NotSentError
 from holdfast.errors import Answer
 from holdfast.values import filter_text
 
@@ -44,6 +45,45 @@ class Values(unittest.TestCase):
         self.send.return_value = Answer(200, {"holdfast-session": "Ag"}, {"changes": [change], "stale": True})
         with self.assertLogs("holdfast", "WARNING"):
             self.assertEqual(next(self.calls.follow("Ag", "a = 1")).key, "c")
+
+    def test_a_quiet_feed_gives_its_position_once_the_changes_are_handled(self) -> None:
+        change = {"key": "c", "region": "eu", "changed_ms": 1, "changed": ["a"], "record": None}
+        pages: Any = {"quiet": [], "first": [{**change, "id": "1"}], "second": [{**change, "id": "2"}]}
+        self.send.side_effect = [Answer(200, {"holdfast-session": at}, {"changes": pages[at]}) for at in pages]
+        kept: list[str] = []
+        changes = self.calls.follow("start", on_position=kept.append)
+        self.assertEqual((next(changes).id, kept), ("1", ["start", "quiet"]))
+        self.assertEqual((next(changes).id, kept[-1]), ("2", "first"))
+
+    def test_a_slow_export_reads_ahead_and_ends_at_the_node_of_its_first_page(self) -> None:
+        records = [{"key": key, "fields": {}, "etag": "1", "updated_ms": 1} for key in "abc"]
+        page = {"records": records, "next_page_token": "t"}
+        self.send.return_value = Answer(200, {"holdfast-leader": "https://e2"}, page)
+        clock = self.enterContext(mock.patch("time.monotonic", return_value=0.0))
+        export = holdfast.Cluster([["https://e1", "https://e2"]]).table("acme", "calls").export()
+        self.assertEqual((next(export).key, next(export).key, self.send.call_count), ("a", "b", 1))
+        clock.return_value = 20.0
+        self.assertEqual((next(export).key, self.send.call_count), ("c", 2))
+        export.close()
+        self.assertEqual([call.args[0] for call in self.send.call_args_list], ["https://e1"] * 3)
+        self.assertIn("page_token=t&end=true", self.send.call_args.args[1].path)
+
+    def test_a_change_that_other_regions_have_not_confirmed_warns(self) -> None:
+        table = {"name": "calls", "fields": [], "pending_regions": ["us"]}
+        self.send.side_effect = [Answer(202, {}, {"etag": "1", "durable": "locally"}), Answer(202, {}, table)]
+        with self.assertLogs("holdfast", "WARNING") as logged:
+            self.calls.upsert("c", {"a": 1})
+            self.calls.change(strong=True)
+        self.assertRegex(str(logged.output), "lost with its region.*calls does not hold yet in us")
+
+    def test_a_handler_can_tell_that_nothing_was_changed(self) -> None:
+        pause = self.enterContext(mock.patch("time.sleep"))
+        self.enterContext(mock.patch("time.monotonic", side_effect=lambda: 6.0 * pause.call_count))
+        for failure, is_unchanged in ((NotSentError, True), (LostError, False)):
+            self.send.side_effect = failure
+            with self.assertRaises(holdfast.UnavailableError) as raised:
+                self.calls.upsert("c", {"a": 1})
+            self.assertEqual(isinstance(raised.exception, holdfast.UnreachableError), is_unchanged)
 
     def test_a_condition_is_sent(self) -> None:
         self.calls.update("c", only_if={"state": "ringing"})

@@ -4,8 +4,8 @@ It turns to another node or region when one does not answer, and sees its own wr
 """
 
 from holdfast.cluster import AsyncCluster, Cluster, connect, connect_async
-from holdfast.errors import HoldfastError, OutcomeUnknownError, UnavailableError
-from holdfast.table import AsyncTable, Change, Record, Table
+from holdfast.errors import HoldfastError, OutcomeUnknownError, UnavailableError, UnreachableError
+from holdfast.table import AsyncTable, Change, Page, Record, Table
 from holdfast.values import literal
 
 __all__ = [
@@ -15,9 +15,11 @@ __all__ = [
     "Cluster",
     "HoldfastError",
     "OutcomeUnknownError",
+    "Page",
     "Record",
     "Table",
     "UnavailableError",
+    "UnreachableError",
     "connect",
     "connect_async",
     "literal",

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import functools
+from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -31,6 +32,20 @@ def run(work: Awaitable[R]) -> R:
     raise RuntimeError(message)
 
 
+def at_once(work: Awaitable[R]) -> Callable[[], Awaitable[R]]:
+    """Run a coroutine that never suspends, and keep its result or error for later."""
+    outcome: Future[R] = Future()
+    try:
+        outcome.set_result(run(work))
+    except Exception as error:  # noqa: BLE001
+        outcome.set_exception(error)
+
+    async def result() -> R:
+        return outcome.result()
+
+    return result
+
+
 def call(method: Callable[Concatenate[Inner_co, P], Awaitable[R]]) -> Callable[Concatenate[Outer[Inner_co], P], R]:
     """Return a method that blocks until this one has ended."""
 
@@ -42,23 +57,29 @@ def call(method: Callable[Concatenate[Inner_co, P], Awaitable[R]]) -> Callable[C
 
 
 def iterate(
-    method: Callable[Concatenate[Inner_co, P], AsyncIterator[R]],
-) -> Callable[Concatenate[Outer[Inner_co], P], Iterator[R]]:
-    """Return a method that blocks until this one has its next item."""
+    method: Callable[Concatenate[Inner_co, P], AsyncGenerator[R, None]], *, is_lazy: bool = True
+) -> Callable[Concatenate[Outer[Inner_co], P], Generator[R, None, None]]:
+    """Return a method that blocks until this one has its next item. A lazy one calls it at the first item."""
 
-    @functools.wraps(method)
-    def blocking(self: Outer[Inner_co], /, *arguments: P.args, **named: P.kwargs) -> Iterator[R]:
-        items = method(self.inner, *arguments, **named)
-        while True:
-            try:
-                item = run(anext(items))
-            except StopAsyncIteration:
-                return
-            yield item
+    def eager(self: Outer[Inner_co], /, *arguments: P.args, **named: P.kwargs) -> Generator[R, None, None]:
+        return _items(method(self.inner, *arguments, **named))
 
-    return blocking
+    def lazy(self: Outer[Inner_co], /, *arguments: P.args, **named: P.kwargs) -> Generator[R, None, None]:
+        yield from eager(self, *arguments, **named)
+
+    return functools.wraps(method)(lazy if is_lazy else eager)
 
 
 def shared(name: str) -> Any:  # noqa: ANN401
     """Return an attribute that is that of the inner object."""
     return property(lambda self: getattr(self.inner, name), lambda self, value: setattr(self.inner, name, value))
+
+
+def _items(items: AsyncGenerator[R, None]) -> Generator[R, None, None]:
+    try:
+        while True:
+            yield run(anext(items))
+    except StopAsyncIteration:
+        return
+    finally:
+        run(items.aclose())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import time
@@ -11,18 +12,18 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 from urllib.parse import urlencode
 
-from holdfast import blocking
+from holdfast import blocking, kinds
 from holdfast.connections import Blocking, Connection, Message, Pool, Streams
-from holdfast.delivery import IDEMPOTENCY_KEY, Delivery, takes_key
+from holdfast.delivery import IDEMPOTENCY_KEY, Delivery, is_read, takes_key
 from holdfast.errors import Answer, HoldfastError, OutcomeUnknownError, UnavailableError
 from holdfast.lock import LOCK
 from holdfast.nodes import Nodes
 from holdfast.position import advance
-from holdfast.table import SCAN_SECONDS, AsyncTable, Table
+from holdfast.table import LOG, SCAN_SECONDS, AsyncTable, Table
 from holdfast.values import Values, plain, segment, sql_parameters
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 
     from holdfast.schema import NewTable, OperationBody, OperationResult, TableList, TableView
 
@@ -44,7 +45,8 @@ class AsyncCluster:
 
     `regions` has the addresses of each region's nodes, the nearest region first. `ca` is the file with the cluster's
     authority. With `discover`, the client also uses the nodes that the cluster names; turn it off behind a load
-    balancer.
+    balancer. With `typed`, records and rows have a `datetime`, `date`, `Decimal` or `bytes` where JSON has a number or
+    a text.
     """
 
     regions: Sequence[Sequence[str]]
@@ -55,6 +57,9 @@ class AsyncCluster:
     """The position of this client. Every answer is at least as new, in every region."""
     discover: bool = True
     _kind: type[Connection] = field(repr=False, default=Streams)
+    typed: bool = field(default=False, kw_only=True)
+    _kinds: dict[str, tuple[float, dict[str, str]]] = field(init=False, repr=False, compare=False, default_factory=dict)
+    _begun: set[asyncio.Task[str]] = field(init=False, repr=False, compare=False, default_factory=set)
     _nodes: Nodes = field(init=False, repr=False, compare=False)
     _pool: Pool = field(init=False, repr=False, compare=False)
 
@@ -78,8 +83,27 @@ class AsyncCluster:
     def copy(self) -> AsyncCluster:
         """Return a client with connections and a position of its own. Both share what they learn of the nodes."""
         other = AsyncCluster(self.regions, self.ca, self.token, self.seconds, self.seen, self.discover, self._kind)
-        other._nodes = self._nodes
+        other.typed, other._nodes, other._kinds = self.typed, self._nodes, self._kinds
         return other
+
+    @property
+    def kinds(self) -> kinds.Kinds:
+        """Return what the client knows of the fields of tables."""
+        return kinds.Kinds(self.request, self._kinds)
+
+    def begin(self, work: Callable[[], Coroutine[Any, Any, str]]) -> Callable[[], Awaitable[str]]:
+        """Begin a read now, ahead of this client's later writes. The returned function gives its result or error."""
+        if self._kind is Blocking:
+            return blocking.at_once(work())
+        try:
+            task = asyncio.get_running_loop().create_task(work())
+        except RuntimeError:
+            return work
+        self._begun.add(task)
+        task.add_done_callback(self._begun.discard)
+        # Nobody may ever ask for the error.
+        task.add_done_callback(lambda task: task.cancelled() or task.exception())
+        return lambda: task
 
     async def login(self, login: str, password: str, code: str | None = None) -> None:
         """Begin a session. `code` is the one-time code, if the user has a second factor."""
@@ -97,11 +121,18 @@ class AsyncCluster:
 
     async def create_table(self, tenant: str, **table: Unpack[NewTable]) -> TableView:
         """Create a table; `NewTable` lists its settings. Refused with the kind `conflict` if it exists."""
-        return cast("TableView", (await self.request("POST", f"{_path(tenant)}/tables", body=table)).body)
+        answer = await self.request("POST", f"{_path(tenant)}/tables", body=table)
+        self._kinds.clear()
+        return cast("TableView", answer.body)
 
     async def transact(self, tenant: str, operations: Sequence[OperationBody]) -> list[OperationResult]:
         """Carry out all operations or none, and return the result of each."""
-        answer = await self.request("POST", f"{_path(tenant)}/transactions", body={"operations": list(operations)})
+        listed: list[Any] = list(operations)
+        for one in listed:
+            if isinstance(one, dict) and isinstance(one.get("table"), str):
+                path = self.table(tenant, one["table"]).path
+                await self.kinds.check(path, one.get("fields") or one.get("set"), typed=self.typed)
+        answer = await self.request("POST", f"{_path(tenant)}/transactions", body={"operations": listed})
         return cast("list[OperationResult]", answer.body["results"])
 
     async def sql(
@@ -131,9 +162,10 @@ class AsyncCluster:
         if repeated := [name for name in names if names.count(name) > 1]:
             message = f'several columns are named "{repeated[0]}": give each its own name with AS'
             raise ValueError(message)
-        return [dict(zip(names, row, strict=True)) for row in result["rows"]]
+        of_columns = [column["kind"] if self.typed else None for column in result["columns"]]
+        return [dict(zip(names, map(kinds.read, of_columns, row), strict=True)) for row in result["rows"]]
 
-    async def request(
+    async def request(  # noqa: PLR0913
         self,
         method: str,
         path: str,
@@ -144,23 +176,30 @@ class AsyncCluster:
         seconds: float | None = None,
         attempt_seconds: float | None = None,
         missing_is_fine: bool = False,
+        node: str | None = None,
     ) -> Answer:
         """Send a request to any path of the API. Raise `HoldfastError` if it is refused.
 
-        `seconds` is the time limit, and `attempt_seconds` that of each node.
+        `seconds` is the time limit, and `attempt_seconds` that of each node. `node` is asked first.
         """
+        if self._begun and not is_read(method, path):
+            loop = asyncio.get_running_loop()
+            if begun := [task for task in self._begun if task.get_loop() is loop]:
+                await asyncio.wait(begun)
         given = {name: value for name, value in (query or {}).items() if value is not None}
         given |= {name: json.dumps(value) for name, value in given.items() if isinstance(value, bool)}
         message = self._message(method, f"{path}?{urlencode(given)}" if given else path, body, headers or {})
         until = time.monotonic() + (seconds or self.seconds)
-        delivery = Delivery(self._pool, self._nodes, message, self.discover, until, attempt_seconds, self.seconds)
-        answer = await delivery.run()
+        limits = until, attempt_seconds, self.seconds
+        answer = await Delivery(self._pool, self._nodes, message, self.discover, *limits, node).run()
         if token := answer.headers.get("holdfast-session"):
             with LOCK:
                 self.seen = advance(self.seen, token)
         is_fine = missing_is_fine and answer.status == HTTPStatus.NOT_FOUND
         if answer.status >= HTTPStatus.BAD_REQUEST and not is_fine:
             raise HoldfastError.of(answer)
+        if answer.status == HTTPStatus.ACCEPTED and isinstance(answer.body, dict):
+            _warn_if_unconfirmed(answer.body)
         return answer
 
     def _message(self, method: str, path: str, body: object, headers: Mapping[str, str]) -> Message:
@@ -185,6 +224,7 @@ class Cluster:
     seconds: float = blocking.shared("seconds")
     seen: str | None = blocking.shared("seen")
     discover: bool = blocking.shared("discover")
+    typed: bool = blocking.shared("typed")
 
     def __init__(
         self,
@@ -194,9 +234,11 @@ class Cluster:
         seconds: float = 10.0,
         seen: str | None = None,
         discover: bool = True,  # noqa: FBT001, FBT002
+        *,
+        typed: bool = False,
     ) -> None:
         """Prepare the connections, which are made when they are needed."""
-        self.inner = AsyncCluster(regions, ca, token, seconds, seen, discover, Blocking)
+        self.inner = AsyncCluster(regions, ca, token, seconds, seen, discover, Blocking, typed=typed)
 
     def __enter__(self) -> Self:
         """Return the client, which is closed at the end of the block."""
@@ -232,18 +274,27 @@ def _path(tenant: str) -> str:
     return f"/v1/tenants/{segment(tenant)}"
 
 
-def connect() -> Cluster:
+def _warn_if_unconfirmed(body: Mapping[str, Any]) -> None:
+    # The change has happened: after an error, a program would repeat it.
+    if body.get("durable") == "locally":
+        LOG.warning("no other region has confirmed a write: it would be lost with its region")
+    if "fields" in body and (regions := body.get("pending_regions")):
+        LOG.warning("the change of the table %s does not hold yet in %s", body["name"], ", ".join(regions))
+
+
+def connect(*, typed: bool = False) -> Cluster:
     """Connect as the environment says.
 
     `HOLDFAST_API` has the addresses of nodes, with commas inside a region and spaces between regions; `HOLDFAST_CA` and
     `HOLDFAST_TOKEN` are as for the command line. `HOLDFAST_DISCOVER=no` keeps the client to these addresses.
+    With `typed`, results have the types of their fields, such as `datetime` and `Decimal`.
     """
-    return Cluster(**_settings())
+    return Cluster(**_settings(), typed=typed)
 
 
-def connect_async() -> AsyncCluster:
+def connect_async(*, typed: bool = False) -> AsyncCluster:
     """Connect as `connect` does, for asyncio."""
-    return AsyncCluster(**_settings())
+    return AsyncCluster(**_settings(), typed=typed)
 
 
 def _settings() -> dict[str, Any]:

@@ -7,12 +7,12 @@ import json
 import math
 import re
 import time
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from holdfast.connections import LostError, Message, NotSentError
-from holdfast.errors import Answer, HoldfastError, OutcomeUnknownError, UnavailableError
+from holdfast.errors import Answer, HoldfastError, OutcomeUnknownError, UnreachableError
 
 if TYPE_CHECKING:
     from holdfast.connections import Pool
@@ -58,6 +58,8 @@ class Delivery:
     until: float
     attempt_seconds: float | None
     behind_seconds: float
+    first: str | None = None
+    """The node that is asked first."""
     _tied_to: int | None = field(init=False, default=None)
     """The region that may have carried the write out. Another one may not know of it yet."""
     _refusal: Answer | None = field(init=False, default=None)
@@ -84,11 +86,11 @@ class Delivery:
             raise OutcomeUnknownError(self._why)
         if refusal := self._refusal or self._elsewhere:
             return refusal
-        raise UnavailableError(self._why)
+        raise UnreachableError(self._why)
 
     async def _round(self) -> Answer | None:
         asked = []
-        for region, url in self.nodes.walk():
+        for region, url in self.nodes.walk(self.first):
             asked.append(url)
             # A copy may have learnt them. With an unreadable one, the earlier ones stay.
             with contextlib.suppress(OSError, ValueError, TypeError):
@@ -105,7 +107,7 @@ class Delivery:
                 self._tied_to = region
             if answer := await self._attempt(region, url, left):
                 self.nodes.prefer(region, url, answer.headers.get("holdfast-leader") if self.discover else None, asked)
-                return answer
+                return replace(answer, node=url)
         return None
 
     async def _attempt(self, region: int, url: str, left: float) -> Answer | None:

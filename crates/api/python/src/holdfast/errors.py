@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -16,6 +16,8 @@ class Answer:
     status: int
     headers: Mapping[str, str]
     body: Any
+    node: str | None = field(default=None, compare=False)
+    """The address of the node that has answered."""
 
 
 class HoldfastError(Exception):
@@ -45,7 +47,7 @@ class HoldfastError(Exception):
 
 
 class UnavailableError(Exception):
-    """No node answered in time. Nothing was changed."""
+    """No node answered in time. Its two subclasses say whether a write may have taken effect."""
 
     meaning = "no node answered in time, and nothing was changed"
 
@@ -57,6 +59,10 @@ class UnavailableError(Exception):
     def __reduce__(self) -> tuple[object, ...]:
         """Let the error pass from a worker process to its parent."""
         return type(self), (self._why,), self.__dict__
+
+
+class UnreachableError(UnavailableError):
+    """No node answered in time, and nothing was changed: the request can be repeated."""
 
 
 class OutcomeUnknownError(UnavailableError):

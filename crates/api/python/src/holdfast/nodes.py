@@ -52,10 +52,11 @@ class Nodes:
         """Begin with the addresses that the client was given."""
         return cls([_Region(tuple(url.rstrip("/") for url in urls)) for urls in regions])
 
-    def walk(self) -> Iterator[tuple[int, str]]:
+    def walk(self, first: str | None = None) -> Iterator[tuple[int, str]]:
         """Yield each node once, with the place of its region; also those that are learnt meanwhile."""
         asked: set[tuple[int, str]] = set()
-        while node := next((node for node in self._order() if node not in asked), None):
+        while left := [node for node in self._order() if node not in asked]:
+            node = min(left, key=lambda node: node[1] != first)
             asked.add(node)
             yield node
 

@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
+import contextlib
+import inspect
 import logging
 import math
+import os
+import time
+from collections import deque
 from dataclasses import dataclass
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Unpack, cast
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 
 from holdfast import blocking
 from holdfast.errors import HoldfastError
-from holdfast.values import Filter, Value, filter_text, segment, where
+from holdfast.values import Filter, Key, Value, filter_text, segment, where
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Mapping, Sequence
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 
     from holdfast.cluster import AsyncCluster, Cluster
     from holdfast.schema import TableChanges, TableView
 
-__all__ = ["SCAN_SECONDS", "AsyncTable", "Change", "Record", "Table", "Value", "where"]
+__all__ = ["SCAN_SECONDS", "AsyncTable", "Change", "Page", "Record", "Table", "Value", "where"]
 
 WAIT_SECONDS = 10
 """The time that a node waits for changes."""
@@ -31,7 +36,12 @@ SCAN_SECONDS = 60
 KNOWN_MAX = 10_000
 """The number of changes that are recognised if they come again."""
 PAGE_RECORDS = 500
+READ_AHEAD_SECONDS = 15
+"""The time after which an export reads its next page early. A node keeps the snapshot for a minute after each page."""
+RELEASE_SECONDS = 2
+"""The time limit for ending an export early. After a failure, the node ends it by itself."""
 LOG = logging.getLogger("holdfast")
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -47,6 +57,15 @@ class Record:
     def read(cls, item: Mapping[str, Any]) -> Record:
         """Read a record of an answer."""
         return cls(item["key"], item["fields"], item["etag"], item["updated_ms"])
+
+
+@dataclass(frozen=True)
+class Page:
+    """A page of records. It can be short or empty before the last one."""
+
+    records: list[Record]
+    next: str | None
+    """The `after` of the next page; `None` if this is the last one."""
 
 
 @dataclass(frozen=True)
@@ -98,42 +117,43 @@ class AsyncTable:
         """Return the table's path."""
         return f"/v1/tenants/{segment(self.tenant)}/tables/{segment(self.name)}"
 
-    async def get(self, key: str) -> Record | None:
+    async def get(self, key: Key) -> Record | None:
         """Return a record, or `None` if the table has none with this key."""
         answer = await self.cluster.request("GET", self._record(key), missing_is_fine=True)
         if answer.status != HTTPStatus.NOT_FOUND:
-            return Record.read(answer.body)
+            return (await self._read([answer.body]))[0]
         error = HoldfastError.of(answer)
         # The first release names the object in `detail` only.
         if error.problem.get("object", error.detail.rpartition(" ")[2]) != "record":
             raise error
         return None
 
-    async def lookup(self, keys: Sequence[str]) -> dict[str, Record]:
+    async def lookup(self, keys: Sequence[Key]) -> dict[str, Record]:
         """Return the records that exist with these keys, 500 at most, all of one moment."""
         listed = _texts("keys", keys)
         if not listed:
             return {}
         answer = await self.cluster.request("POST", f"{self.path}/lookup", body={"keys": listed})
-        return {item["key"]: Record.read(item) for item in answer.body["records"]}
+        return {record.key: record for record in await self._read(answer.body["records"])}
 
-    async def create(self, key: str, fields: Mapping[str, object]) -> str:
+    async def create(self, key: Key, fields: Mapping[str, object]) -> str:
         """Create a record. Refused with the kind `precondition-failed` if it exists."""
         return await self._write("PUT", key, {"fields": fields}, {"if-none-match": "*"})
 
     async def insert(self, fields: Mapping[str, object]) -> str:
         """Create a record, and return the key that it was given."""
+        await self._check(fields)
         return str((await self.cluster.request("POST", f"{self.path}/records", body={"fields": fields})).body["key"])
 
     async def replace(
-        self, key: str, fields: Mapping[str, object], etag: str | None = None, *, only_if: Filter = None
+        self, key: Key, fields: Mapping[str, object], etag: str | None = None, *, only_if: Filter = None
     ) -> str:
         """Give an existing record exactly these fields."""
         return await self._write("PUT", key, {"fields": fields}, _unchanged(etag), _condition(only_if))
 
     async def update(
         self,
-        key: str,
+        key: Key,
         fields: Mapping[str, object] | None = None,
         *,
         add: Mapping[str, int] | None = None,
@@ -146,7 +166,7 @@ class AsyncTable:
 
     async def upsert(
         self,
-        key: str,
+        key: Key,
         fields: Mapping[str, object] | None = None,
         *,
         add: Mapping[str, int] | None = None,
@@ -156,7 +176,7 @@ class AsyncTable:
         body = {"set": fields or {}, "increment": add or {}, "create": True, **_condition(only_if)}
         return await self._write("PATCH", key, body, {})
 
-    async def delete(self, key: str, etag: str | None = None, *, only_if: Filter = None) -> None:
+    async def delete(self, key: Key, etag: str | None = None, *, only_if: Filter = None) -> None:
         """Delete a record."""
         await self.cluster.request("DELETE", self._record(key), query=_condition(only_if), headers=_unchanged(etag))
 
@@ -167,7 +187,7 @@ class AsyncTable:
         order: str | None = None,
         prefix: str | None = None,
         limit: int | None = None,
-    ) -> AsyncIterator[Record]:
+    ) -> AsyncGenerator[Record, None]:
         """Return records, up to `limit`: all, those with these values of fields, or those that a filter names.
 
         A filter is text such as `city = "Basel" AND name = "An*"`. Conditions and `order` need an index.
@@ -176,14 +196,29 @@ class AsyncTable:
         if limit is not None and math.isnan(limit):
             message = "`limit` is NaN: give a whole number"
             raise ValueError(message)
-        left = math.inf if limit is None else limit
-        query = {"filter": filter_text(conditions), "order": order, "prefix": prefix, "limit": min(left, PAGE_RECORDS)}
-        return self._pages("records", query, left, None)
+        return self._found(filter_text(conditions), order, prefix, math.inf if limit is None else limit)
 
-    def export(self, conditions: Filter = None, *, fields: Sequence[str] | None = None) -> AsyncIterator[Record]:
-        """Return the records that match, all of one moment. It needs no index."""
+    async def page(
+        self,
+        conditions: Filter = None,
+        *,
+        order: str | None = None,
+        prefix: str | None = None,
+        limit: int = PAGE_RECORDS,
+        after: str | None = None,
+    ) -> Page:
+        """Return a page of `find`, of up to 500 records. `after` is the `next` of the previous page."""
+        query = {"filter": filter_text(conditions), "order": order, "prefix": prefix, "limit": limit}
+        answer = await self.cluster.request("GET", f"{self.path}/records", query={**query, "page_token": after})
+        return Page(await self._read(answer.body["records"]), answer.body["next_page_token"])
+
+    def export(self, conditions: Filter = None, *, fields: Sequence[str] | None = None) -> AsyncGenerator[Record, None]:
+        """Return the records that match, all of one moment. It needs no index.
+
+        The node keeps a snapshot until the iterator ends, is closed, or is no longer referred to.
+        """
         query = {"filter": filter_text(conditions), "fields": ",".join(_texts("fields", fields)) if fields else None}
-        return self._pages("export", query, math.inf, SCAN_SECONDS)
+        return self._exported(query)
 
     async def count(self, conditions: Filter = None) -> int:
         """Return the number of records: all, those with these values of fields, or those that a filter names."""
@@ -195,7 +230,7 @@ class AsyncTable:
         answer = await self.cluster.request("GET", f"{self.path}/records", query={"limit": 1})
         return answer.headers["holdfast-session"]
 
-    async def follow(
+    def follow(
         self,
         position: str | None = None,
         conditions: Filter = None,
@@ -203,37 +238,19 @@ class AsyncTable:
         images: bool = False,
         restrictions: bool = False,
         live: bool | None = None,
-    ) -> AsyncIterator[Change]:
-        """Return the changes after a position, or from now on, as they happen; it never ends.
+        on_position: Callable[[str], object] | None = None,
+    ) -> AsyncGenerator[Change, None]:
+        """Return the changes after a position, or from this call on, as they happen; it never ends.
 
         It goes on in another region if this one is lost. With `conditions`, it has the changes of records that match
         before or after them. With `live`, it is refused with the kind `changes-gone` or `behind` where a copy of the
         records would become wrong. If that is left out, a feed with conditions logs a warning, and goes on.
         With `restrictions`, the beginning and the end of a restriction come as changes with `restricted`.
+        `on_position` gets the position to resume from whenever the loop has handled all changes that have arrived,
+        also while the table is quiet. With asyncio it may be a coroutine function.
         """
-        known: dict[str, None] = {}
         options = {"images": images or None, "restrictions": restrictions or None, "live": live}
-        at, was_stale = position or await self.position(), False
-        while True:
-            answer = await self.cluster.request(
-                "GET",
-                f"{self.path}/changes",
-                query={"wait": WAIT_SECONDS, "filter": filter_text(conditions), **options},
-                headers={"holdfast-session": at},
-                seconds=GIVE_UP_SECONDS,
-                attempt_seconds=ANSWER_SECONDS,
-            )
-            changes, after = answer.body["changes"], answer.headers["holdfast-session"]
-            if answer.body.get("stale") and not was_stale:
-                LOG.warning("a copy of %s may be wrong from here on: list its records again", self.path)
-            was_stale = answer.body.get("stale", False)
-            for item in changes:
-                if item["id"] not in known:
-                    known[item["id"]] = None
-                    if len(known) > KNOWN_MAX:
-                        del known[next(iter(known))]
-                    yield Change.read(item, after if item is changes[-1] else at)
-            at = after
+        return self._changes(position or self.cluster.begin(self.position), conditions, options, on_position)
 
     async def describe(self) -> TableView:
         """Return the table's fields and indexes."""
@@ -248,32 +265,104 @@ class AsyncTable:
         """
         query = {"dry_run": dry_run or None, "check": check}
         answer = await self.cluster.request("PATCH", self.path, query=query, body=changes, seconds=SCAN_SECONDS)
+        self.cluster.kinds.known.clear()
         return cast("TableView", answer.body)
 
     async def drop(self) -> None:
         """Drop the table."""
         await self.cluster.request("DELETE", self.path)
 
-    def _record(self, key: str) -> str:
+    def _record(self, key: Key) -> str:
         return f"{self.path}/records/{segment(key)}"
 
     async def _write(
-        self, method: str, key: str, body: object, headers: Mapping[str, str], query: Mapping[str, str] | None = None
+        self,
+        method: str,
+        key: Key,
+        body: Mapping[str, object],
+        headers: Mapping[str, str],
+        query: Mapping[str, str] | None = None,
     ) -> str:
-        answer = await self.cluster.request(method, self._record(key), query=query, body=body, headers=headers)
+        path = self._record(key)
+        await self._check(body.get("fields") or body.get("set"))
+        answer = await self.cluster.request(method, path, query=query, body=body, headers=headers)
         return str(answer.body["etag"])
 
-    async def _pages(
-        self, route: str, query: Mapping[str, object], left: float, seconds: float | None
-    ) -> AsyncIterator[Record]:
+    async def _check(self, fields: object) -> None:
+        await self.cluster.kinds.check(self.path, fields, typed=self.cluster.typed)
+
+    async def _convert(self, items: Sequence[dict[str, Any]]) -> None:
+        if self.cluster.typed:
+            await self.cluster.kinds.read(self.path, items)
+
+    async def _read(self, items: Sequence[dict[str, Any]]) -> list[Record]:
+        await self._convert(items)
+        return [Record.read(item) for item in items]
+
+    async def _found(
+        self, text: str | None, order: str | None, prefix: str | None, left: float
+    ) -> AsyncGenerator[Record, None]:
+        size, after = int(min(max(left, 0), PAGE_RECORDS)), None
         while left > 0:
-            page = (await self.cluster.request("GET", f"{self.path}/{route}", query=query, seconds=seconds)).body
-            for item in page["records"][: int(min(left, len(page["records"])))]:
+            page = await self.page(text, order=order, prefix=prefix, limit=size, after=after)
+            for record in page.records[: int(min(left, size))]:
                 left -= 1
-                yield Record.read(item)
-            if page["next_page_token"] is None:
+                yield record
+            if (after := page.next) is None:
                 return
-            query = {**query, "page_token": page["next_page_token"]}
+
+    async def _exported(self, query: dict[str, Any]) -> AsyncGenerator[Record, None]:
+        path, process, node, has_more, due = f"{self.path}/export", os.getpid(), None, True, 0.0
+        records: deque[Record] = deque()
+        try:
+            while records or has_more:
+                if has_more and (not records or time.monotonic() >= due):
+                    # Only the node of the first page has the snapshot.
+                    answer = await self.cluster.request("GET", path, query=query, seconds=SCAN_SECONDS, node=node)
+                    node, query["page_token"] = answer.node, answer.body["next_page_token"]
+                    has_more, due = query["page_token"] is not None, time.monotonic() + READ_AHEAD_SECONDS
+                    records += await self._read(answer.body["records"])
+                if records:
+                    yield records.popleft()
+        finally:
+            # A forked worker must leave the export of its parent alone.
+            if query.get("page_token") and process == os.getpid():
+                with contextlib.suppress(Exception):
+                    ended = {**query, "end": True}
+                    await self.cluster.request("GET", path, query=ended, seconds=RELEASE_SECONDS, node=node)
+
+    async def _changes(
+        self,
+        start: str | Callable[[], Awaitable[str]],
+        conditions: Filter,
+        options: Mapping[str, object],
+        on_position: Callable[[str], object] | None,
+    ) -> AsyncGenerator[Change, None]:
+        known: dict[str, None] = {}
+        at, was_stale = await start() if callable(start) else start, False
+        while True:
+            if on_position and inspect.isawaitable(kept := on_position(at)):
+                await kept
+            answer = await self.cluster.request(
+                "GET",
+                f"{self.path}/changes",
+                query={"wait": WAIT_SECONDS, "filter": filter_text(conditions), **options},
+                headers={"holdfast-session": at},
+                seconds=GIVE_UP_SECONDS,
+                attempt_seconds=ANSWER_SECONDS,
+            )
+            changes, after = answer.body["changes"], answer.headers["holdfast-session"]
+            await self._convert([item[name] for item in changes for name in ("record", "old", "new") if item.get(name)])
+            if answer.body.get("stale") and not was_stale:
+                LOG.warning("a copy of %s may be wrong from here on: list its records again", self.path)
+            was_stale = answer.body.get("stale", False)
+            for item in changes:
+                if item["id"] not in known:
+                    known[item["id"]] = None
+                    if len(known) > KNOWN_MAX:
+                        del known[next(iter(known))]
+                    yield Change.read(item, after if item is changes[-1] else at)
+            at = after
 
 
 @dataclass(frozen=True)
@@ -302,17 +391,18 @@ class Table:
     update = blocking.call(AsyncTable.update)
     upsert = blocking.call(AsyncTable.upsert)
     delete = blocking.call(AsyncTable.delete)
+    page = blocking.call(AsyncTable.page)
     find = blocking.iterate(AsyncTable.find)
     export = blocking.iterate(AsyncTable.export)
     count = blocking.call(AsyncTable.count)
     position = blocking.call(AsyncTable.position)
-    follow = blocking.iterate(AsyncTable.follow)
+    follow = blocking.iterate(AsyncTable.follow, is_lazy=False)
     describe = blocking.call(AsyncTable.describe)
     change = blocking.call(AsyncTable.change)
     drop = blocking.call(AsyncTable.drop)
 
 
-def _texts(name: str, texts: Sequence[str]) -> list[str]:
+def _texts(name: str, texts: Sequence[T]) -> list[T]:
     if isinstance(texts, str | bytes):
         message = f"`{name}` must be a list: put a single one in brackets"
         raise TypeError(message)

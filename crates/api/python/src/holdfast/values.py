@@ -4,15 +4,21 @@ from __future__ import annotations
 
 import json
 import math
+import sys
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from datetime import date
 from decimal import Decimal
+from enum import Enum
+from typing import Any, SupportsFloat
 from urllib.parse import quote
+from uuid import UUID
 
-Value = str | int | float | bool | date | Decimal | bytes | None
+Value = str | int | float | bool | date | Decimal | bytes | UUID | Enum | SupportsFloat | None
+"""A value of a field. `SupportsFloat` stands for the numbers of numpy."""
 Values = Value | Sequence[Value] | AbstractSet[Value]
+Key = str | UUID
 Filter = Mapping[str, Values] | str | None
 """A text such as `city = "Basel" AND name = "An*"`, or exact values of fields; a list means any of them."""
 
@@ -25,8 +31,25 @@ def sql_parameters(values: Sequence[Values]) -> list[object]:
     return [_parameter(value) for value in values]
 
 
-def plain(value: object) -> str:
-    """Return a date, a time, an exact number or bytes as text, for JSON."""
+def usual(value: object) -> Any:  # noqa: ANN401
+    """Return the value of the standard library for which a member of an enum, a UUID or a value of numpy stands."""
+    if isinstance(value, Enum):
+        return usual(value.value)
+    if isinstance(value, UUID):
+        return str(value)
+    if isinstance(value, bytearray | memoryview):
+        return bytes(value)
+    # The NaT of pandas is a `datetime`, which writes itself as "NaT".
+    if isinstance(value, date) and value != value:  # noqa: PLR0124
+        message = f"{value} cannot be sent: give None for no value"
+        raise ValueError(message)
+    numpy = sys.modules.get("numpy")
+    return _from_numpy(value) if numpy and isinstance(value, numpy.generic | numpy.ndarray) else value
+
+
+def plain(value: object) -> object:
+    """Return a value that `json` does not know as one that it does."""
+    given, value = value, usual(value)
     if isinstance(value, date):
         return value.isoformat()
     if isinstance(value, Decimal):
@@ -36,7 +59,11 @@ def plain(value: object) -> str:
         return format(value, "f")
     if isinstance(value, bytes):
         return b64encode(value).decode()
-    message = f"a {type(value).__name__} cannot be sent: give it as a text"
+    if isinstance(value, Mapping):
+        return dict(value)
+    if value is not given:
+        return value
+    message = f"a {type(value).__name__} cannot be sent: give a text, number, list or dict, or None for no value"
     raise TypeError(message)
 
 
@@ -45,7 +72,8 @@ def literal(value: Value, *, prefix: bool = False) -> str:
 
     It is not for SQL, which takes parameters.
     """
-    if not isinstance(value, Value):
+    value = usual(value)
+    if not isinstance(value, str | int | float | date | Decimal | bytes | None):
         message = f"a filter cannot hold a {type(value).__name__}: give a text, number, boolean, date or None"
         raise TypeError(message)
     if isinstance(value, float | Decimal) and not math.isfinite(value):
@@ -74,15 +102,30 @@ def filter_text(conditions: Filter) -> str | None:
     return conditions or None
 
 
-def segment(text: str) -> str:
+def segment(text: Key) -> str:
     """Return a name or key as it stands in a path."""
+    text = usual(text)
     if not isinstance(text, str | bytes):
         message = f"a name or key cannot be a {type(text).__name__}: give a text"
         raise TypeError(message)
     return quote(text, safe="")
 
 
+def _from_numpy(value: Any) -> object:  # noqa: ANN401
+    if value.ndim:
+        return [usual(item) for item in value]
+    if value.dtype.kind == "f":
+        # `item` would make 0.10000000149 of the 0.1 of a `float32`, and 0 of a masked number.
+        return float(str(value))
+    # `item` would make a number of a time in nanoseconds, and None of NaT.
+    if value.dtype.kind in "biuSU" or (value.dtype == "datetime64[D]" and isinstance(value.item(), date)):
+        return value.item()
+    message = f"{value!r} cannot be sent: give a number, a text, a date, or a datetime with its zone"
+    raise TypeError(message)
+
+
 def _parameter(value: Values) -> object:
+    value = usual(value)
     if isinstance(value, bytes):
         return f"\\x{value.hex()}"
     if isinstance(value, Sequence | AbstractSet) and not isinstance(value, str):
@@ -93,6 +136,7 @@ def _parameter(value: Values) -> object:
 
 
 def _comparison(name: str, values: Values) -> str:
+    values = usual(values)
     if isinstance(values, str | bytes) or not isinstance(values, Sequence | AbstractSet):
         return f"{name} = {literal(values)}"
     if not values:
