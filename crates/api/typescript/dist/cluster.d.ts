@@ -1,3 +1,4 @@
+import { Kinds } from "./kinds.js";
 import { type Answer, type Options } from "./request.js";
 import type { Input, Method, Output, Path, Schema } from "./routes.js";
 import { type Abortable, type Fields, type Sent, Table } from "./table.js";
@@ -15,6 +16,8 @@ export interface Settings {
     patient?: boolean;
     /** Replaces the global `fetch`. */
     fetch?: typeof fetch;
+    /** Whether times are read as a `Date` and bytes as a `Uint8Array`, and every `bigint` is written as a number. */
+    typed?: boolean;
 }
 interface SqlOptions extends Abortable {
     /** The values of `$1`, `$2` and so on; an array among them is for `= ANY($1)`. */
@@ -32,6 +35,8 @@ export declare class Cluster {
     constructor(settings: Settings);
     /** Returns a client with a position of its own. Both share what they learn of the nodes. */
     copy(): Cluster;
+    /** The kinds of the fields of the tables that this client has used. */
+    get kinds(): Kinds;
     /** Begins a session. `code` is the one-time code, if the user has a second factor. */
     login(login: string, password: string, code?: string): Promise<void>;
     /** Returns a tenant's table. `F` is the type of its fields. */

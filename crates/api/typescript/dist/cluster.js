@@ -1,17 +1,21 @@
 // Access to a cluster: sessions, tables, transactions, SQL, and requests to any route.
 import { Delivery } from "./delivery.js";
 import { HoldfastError } from "./errors.js";
+import { Kinds, read } from "./kinds.js";
 import { Nodes } from "./nodes.js";
 import { advance } from "./position.js";
-import { IDEMPOTENCY_KEY, newKey, takesKey } from "./request.js";
+import { IDEMPOTENCY_KEY, isRead, newKey, takesKey } from "./request.js";
 import { SCAN, Table } from "./table.js";
 import { json, only, parameter, segment } from "./values.js";
-const SETTINGS = ["regions", "token", "timeoutMs", "discover", "patient", "fetch"];
+const SETTINGS = ["regions", "token", "timeoutMs", "discover", "patient", "fetch", "typed"];
 export class Cluster {
     token;
     /** The position of this client. Every response is at least as new, in every region. */
     seen;
     #route;
+    #kinds;
+    /** The requests for which writes wait. */
+    #ahead = new Set();
     constructor(settings) {
         only(settings, ...SETTINGS);
         const { regions, token, timeoutMs = 10_000, discover = true, patient = true, fetch: send } = settings;
@@ -20,6 +24,7 @@ export class Cluster {
             throw new TypeError(`${wrong}: HTTPS is required: use an address such as https://eu-1.example.com:8443`);
         }
         this.token = token;
+        this.#kinds = new Kinds(settings.typed ?? false);
         this.#route = {
             nodes: new Nodes(regions),
             fetch: send ?? ((...all) => fetch(...all)),
@@ -33,7 +38,12 @@ export class Cluster {
         const other = new Cluster({ regions: [], token: this.token });
         other.seen = this.seen;
         other.#route = this.#route;
+        other.#kinds = this.#kinds;
         return other;
+    }
+    /** The kinds of the fields of the tables that this client has used. */
+    get kinds() {
+        return this.#kinds;
     }
     /** Begins a session. `code` is the one-time code, if the user has a second factor. */
     async login(login, password, code) {
@@ -55,11 +65,20 @@ export class Cluster {
             path: { tenant },
             body: table,
         });
+        this.#kinds.forget();
         return this.table(tenant, table.name);
     }
     /** Carries out all operations or none, and returns the result of each. */
     async transact(tenant, operations, options = {}) {
-        const given = { ...only(options, "signal"), path: { tenant }, body: { operations } };
+        const { signal } = only(options, "signal");
+        const checkOne = ({ table, fields, set }) => table &&
+            this.#kinds.check((path) => this.send("GET", path, { signal }), this.table(tenant, table).path, fields ?? set);
+        const given = {
+            signal,
+            path: { tenant },
+            body: { operations },
+            check: () => Promise.all(operations.map(checkOne)),
+        };
         return (await this.request("POST", "/v1/tenants/{tenant}/transactions", given)).results;
     }
     /**
@@ -81,7 +100,8 @@ export class Cluster {
         const repeated = columns.find(({ name }, at) => columns.findIndex((other) => other.name === name) < at);
         if (repeated)
             throw new RangeError(`several columns are named "${repeated.name}": give each its own name with AS`);
-        return rows.map((row) => Object.fromEntries(columns.map(({ name }, at) => [name, row[at]])));
+        const cell = (kind, value) => (this.#kinds.typed ? read(kind, value) : value);
+        return rows.map((row) => Object.fromEntries(columns.map(({ name, kind }, at) => [name, cell(kind, row[at])])));
     }
     /** Sends a request to a route of the API, with the types of its document, and returns the body of the response. */
     async request(method, route, ...[given]) {
@@ -91,21 +111,31 @@ export class Cluster {
     }
     /** Sends a request to any path. A body becomes JSON, unless it is an `ArrayBuffer`. */
     async send(method, path, sent = {}) {
-        only(sent, "query", "body", "headers", "timeoutMs", "attemptMs", "signal");
+        only(sent, "query", "body", "headers", "timeoutMs", "attemptMs", "signal", "node", "check", "ahead");
+        // Before anything waits, because the caller may change its values afterwards.
         const request = this.#prepare(method, path, sent);
-        const answer = await new Delivery(this.#route, request).run();
+        if (sent.check)
+            await sent.check();
+        if (this.#ahead.size > 0 && !isRead(request))
+            await Promise.allSettled(this.#ahead);
+        const delivery = new Delivery(this.#route, request).run();
+        if (sent.ahead)
+            this.#ahead.add(delivery);
+        const answer = await delivery.finally(() => this.#ahead.delete(delivery));
         const token = answer.headers.get("holdfast-session");
         if (token)
             this.seen = advance(this.seen, token);
         if (answer.status >= 400)
             throw new HoldfastError(answer.status, answer.body);
+        if (answer.status === 202)
+            warnIfUnconfirmed(answer.body ?? {});
         return answer;
     }
     #prepare(method, path, { query = {}, body, ...options }) {
         const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== null);
-        const search = new URLSearchParams(given.map(([name, value]) => [name, String(value)])).toString();
+        const search = new URLSearchParams(given.map(([name, value]) => [name, value instanceof Date ? value.toISOString() : String(value)])).toString();
         const headers = new Headers(options.headers);
-        const content = body === undefined || body instanceof ArrayBuffer ? body : json(body);
+        const content = body === undefined || body instanceof ArrayBuffer ? body : json(body, this.#kinds.typed);
         const request = { ...options, method, path: search ? `${path}?${search}` : path, headers, body: content };
         const defaults = {
             authorization: this.token && `Bearer ${this.token.trim()}`,
@@ -118,6 +148,13 @@ export class Cluster {
                 headers.set(name, value);
         return request;
     }
+}
+/** The change has happened: after an error, a program would repeat it. */
+function warnIfUnconfirmed({ durable, fields, name, pending_regions, }) {
+    if (durable === "locally")
+        console.warn("no other region has confirmed a write: it would be lost with its region");
+    if (fields && pending_regions?.length)
+        console.warn(`the change of the table ${name} does not hold yet in ${pending_regions.join(", ")}`);
 }
 /**
  * Connects as Node's environment says. `HOLDFAST_API` has the addresses of nodes, with commas inside a region and spaces

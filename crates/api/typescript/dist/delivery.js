@@ -63,7 +63,7 @@ export class Delivery {
         const { nodes } = this.#route;
         const isWrite = !isRead(this.#request);
         const asked = [];
-        for (const [region, url] of nodes.walk()) {
+        for (const [region, url] of nodes.walk(this.#request.node)) {
             asked.push(url);
             if (this.#leftMs <= 0)
                 break;

@@ -13,7 +13,7 @@ export declare class Nodes {
     constructor(regions: readonly (readonly string[])[]);
     get count(): number;
     /** Yields each node once, also those that are learnt meanwhile. */
-    walk(): Generator<[Region, string]>;
+    walk(first?: string): Generator<[Region, string]>;
     /** Begins the next request with the node that has responded, or with the leader that it has named. */
     prefer(region: Region, url: string, leader?: string, asked?: readonly string[]): void;
     note(url: string, hasResponded: boolean): void;

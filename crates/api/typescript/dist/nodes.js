@@ -22,14 +22,15 @@ export class Nodes {
         return this.#regions.reduce((sum, { urls }) => sum + urls.length, 0);
     }
     /** Yields each node once, also those that are learnt meanwhile. */
-    *walk() {
+    *walk(first) {
         if (this.#first && performance.now() - this.#first.sinceMs > HOME_MS)
             this.#first = undefined;
         const rank = (region) => (region.hasLeft ? 2 : Number(region !== this.#first?.region));
         for (const asked = new Set();;) {
             const regions = [...this.#regions].sort((one, other) => rank(one) - rank(other));
             const all = regions.flatMap((region) => region.urls.map((url) => [region, url]));
-            const next = all.find(([, url]) => !asked.has(url));
+            const left = all.filter(([, url]) => !asked.has(url));
+            const next = left.find(([, url]) => url === first) ?? left[0];
             if (!next)
                 return;
             asked.add(next[1]);

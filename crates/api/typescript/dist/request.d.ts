@@ -7,6 +7,8 @@ export interface Options {
     attemptMs?: number;
     /** Ends the request with the signal's reason. A write may take effect all the same. */
     signal?: AbortSignal;
+    /** The node that is asked first. */
+    node?: string;
 }
 export interface Outgoing extends Options {
     method: string;
@@ -22,6 +24,8 @@ export interface Answer<Body = unknown> {
     bytes: ArrayBuffer;
     /** The parsed body, if it is JSON. */
     body: Body;
+    /** The address of the node that has responded. */
+    node?: string;
 }
 /** The reason why an attempt got no response. */
 export interface Failure {

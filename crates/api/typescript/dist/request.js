@@ -40,7 +40,7 @@ export async function attempt(send, node, { method, path, headers, body, signal 
         const bytes = await response.arrayBuffer();
         const isJson = bytes.byteLength > 0 && /^application\/(\w+\+)?json/.test(response.headers.get("content-type") ?? "");
         const parsed = isJson ? parse(new TextDecoder().decode(bytes)) : undefined;
-        return { status: response.status, headers: response.headers, bytes, body: parsed };
+        return { status: response.status, headers: response.headers, bytes, body: parsed, node };
     }
     catch (error) {
         signal?.throwIfAborted();

@@ -1,3 +1,4 @@
+import type { Kinds } from "./kinds.js";
 import type { Answer, Options } from "./request.js";
 import type { Schema } from "./routes.js";
 import { type Filter } from "./values.js";
@@ -12,6 +13,12 @@ export interface TableRecord<F = Fields> {
     fields: F;
     etag: string;
     updated_ms: number;
+}
+/** A page of records. It can be short or empty before the last one. */
+export interface Page<F = Fields> {
+    records: TableRecord<F>[];
+    /** The `after` of the next page; `null` if this is the last one. */
+    next: string | null;
 }
 export interface Change<F = Fields> {
     /** The id, the same in every region. */
@@ -39,8 +46,13 @@ export interface Change<F = Fields> {
 export interface Sent extends Options {
     query?: Record<string, unknown>;
     body?: unknown;
+    /** Runs before the request is sent, and stops it with an error. */
+    check?: () => Promise<unknown>;
+    /** Whether later writes of this client wait for the response. */
+    ahead?: boolean;
 }
 interface Sender {
+    readonly kinds?: Kinds;
     send<Body>(method: string, path: string, sent?: Sent): Promise<Answer<Body>>;
 }
 /** Values to write. A time may be a `Date`, a whole number a `bigint`, and bytes a `Uint8Array`. */
@@ -61,6 +73,19 @@ interface Listing extends Abortable {
     fields?: string[];
     /** With `text`, whole numbers and times are texts. Otherwise a whole number beyond 2^53 is a `bigint`. */
     values?: "number" | "text";
+}
+interface Finding extends Listing {
+    order?: string;
+    prefix?: string;
+    limit?: number;
+}
+interface Following extends Listing {
+    filter?: Filter;
+    images?: boolean;
+    restrictions?: boolean;
+    live?: boolean;
+    /** Gets the position to resume from whenever the loop has handled all changes that have arrived, also while the table is quiet. */
+    onPosition?: (position: string) => unknown;
 }
 /** A table. Methods throw `HoldfastError` if a request is refused; writes return the new etag. */
 export declare class Table<F extends object = Fields> {
@@ -88,27 +113,22 @@ export declare class Table<F extends object = Fields> {
     }, ...surplus: never[]): Promise<string>;
     delete(key: string, when?: Conditions, ...surplus: never[]): Promise<void>;
     /** Yields the records that match, up to `limit`. A filter and an order need an index; `prefix` is that of the keys. */
-    find(filter?: Filter, options?: Listing & {
-        order?: string;
-        prefix?: string;
-        limit?: number;
-    }): AsyncGenerator<TableRecord<F>>;
-    /** Yields the records that match, all of one moment. It needs no index. */
+    find(filter?: Filter, options?: Finding): AsyncGenerator<TableRecord<F>>;
+    /** Returns a page of `find`, of up to 500 records. `after` is the `next` of the previous page. */
+    page(filter?: Filter, options?: Finding & {
+        after?: string | null;
+    }): Promise<Page<F>>;
+    /** Yields the records that match, all of one moment. It needs no index. The node keeps a snapshot until the loop ends. */
     export(filter?: Filter, options?: Listing): AsyncGenerator<TableRecord<F>>;
     count(filter?: Filter, options?: Abortable): Promise<number>;
     /** Returns the present position for `follow`. Take it before you list records, so that nothing is missed. */
     position(options?: Abortable): Promise<string>;
     /**
-     * Yields the changes after a position, or from now on, as they happen. It goes on in another region.
+     * Yields the changes after a position, or from this call on, as they happen. It goes on in another region.
      * With `live`, it is refused with the kind `changes-gone` or `behind` where a copy of the records would become wrong.
-     * If that is left out, a feed with a filter warns on the console, and goes on.
+     * If that is left out, the feed warns on the console, and goes on.
      */
-    follow(position?: string, options?: Listing & {
-        filter?: Filter;
-        images?: boolean;
-        restrictions?: boolean;
-        live?: boolean;
-    }): AsyncGenerator<Change<F>, never>;
+    follow(position?: string, options?: Following): AsyncGenerator<Change<F>, never>;
     describe(): Promise<Schema<"TableView">>;
     /** Changes fields, indexes and settings. `dryRun` only lists the records in the way; with `check` they refuse it. */
     change(changes: Schema<"TableChanges">, options?: Abortable & {

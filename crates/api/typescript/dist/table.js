@@ -10,7 +10,12 @@ const FOLLOW = { timeoutMs: 60_000, attemptMs: 15_000 };
 /** The number of changes that are recognised if they come again. */
 const KNOWN_MAX = 10_000;
 const PAGE_RECORDS = 500;
+/** The time after which an export reads its next page early. A node keeps the snapshot for a minute after each page. */
+const READ_AHEAD_MS = 15_000;
+/** The time limit for ending an export early. After a failure, the node ends it by itself. */
+const RELEASE = { timeoutMs: 2_000 };
 const LISTING = ["fields", "values", "signal"];
+const FINDING = [...LISTING, "order", "prefix", "limit", "level", "from", "to"];
 /** Returns the options of a write that takes an etag. A record may stand for its own. */
 function conditions(given, surplus, ...others) {
     const ofRecord = given?.etag && "updated_ms" in given ? ["key", "fields", "updated_ms"] : [];
@@ -42,7 +47,9 @@ export class Table {
     async get(key, options = {}) {
         const { signal, ...query } = only(options, ...LISTING, "level", "at");
         try {
-            return await this.#ask("GET", `/records/${segment(key)}`, { query, signal });
+            const record = await this.#ask("GET", `/records/${segment(key)}`, { query, signal });
+            await this.#convert([record], { query, signal });
+            return record;
         }
         catch (error) {
             if (!(error instanceof HoldfastError) || error.status !== 404)
@@ -62,35 +69,37 @@ export class Table {
             return new Map();
         const sent = { body: { keys: Array.from(keys, keyText) }, query, signal };
         const { records } = await this.#ask("POST", "/lookup", sent);
+        await this.#convert(records, sent);
         return new Map(records.map((record) => [record.key, record]));
     }
     /** Creates a record. Refused with the kind `precondition-failed` if it exists. */
     async create(key, fields, options = {}, ...surplus) {
         const { signal } = writing(options, surplus);
-        return this.#write("PUT", key, { body: { fields }, headers: { "if-none-match": "*" }, signal });
+        return this.#write("PUT", key, fields, { body: { fields }, headers: { "if-none-match": "*" }, signal });
     }
     /** Creates a record, and returns the key that it was given. */
     async insert(fields, options = {}) {
         const { signal } = only(options, "signal");
-        return (await this.#ask("POST", "/records", { body: { fields }, signal })).key;
+        return (await this.#ask("POST", "/records", this.#checked(fields, { body: { fields }, signal })))
+            .key;
     }
     /** Gives an existing record exactly these fields. */
     async replace(key, fields, when = {}, ...surplus) {
         const { etag, signal } = conditions(when, surplus);
         const query = { if: conditionText(when.if) };
-        return this.#write("PUT", key, { body: { fields }, query, headers: unchanged(etag), signal });
+        return this.#write("PUT", key, fields, { body: { fields }, query, headers: unchanged(etag), signal });
     }
     /** Sets some fields of an existing record, and adds to its counters. */
     async update(key, set, options = {}, ...surplus) {
         const { etag, signal } = conditions(options, surplus, "add");
         const body = { set, increment: options.add, if: conditionText(options.if) };
-        return this.#write("PATCH", key, { body, headers: unchanged(etag), signal });
+        return this.#write("PATCH", key, set, { body, headers: unchanged(etag), signal });
     }
     /** Like `update`, but creates the record if there is none. */
     async upsert(key, set, options = {}, ...surplus) {
         const { add, signal } = writing(options, surplus, "add", "if");
         const body = { set, increment: add, if: conditionText(options.if), create: true };
-        return this.#write("PATCH", key, { body, signal });
+        return this.#write("PATCH", key, set, { body, signal });
     }
     async delete(key, when = {}, ...surplus) {
         const { etag, signal } = conditions(when, surplus);
@@ -99,17 +108,23 @@ export class Table {
     }
     /** Yields the records that match, up to `limit`. A filter and an order need an index; `prefix` is that of the keys. */
     find(filter, options = {}) {
-        only(options, ...LISTING, "order", "prefix", "limit", "level", "from", "to");
+        only(options, ...FINDING);
         const { limit = Infinity, signal, ...query } = options;
         if (limit === null || Number.isNaN(Number(limit)))
             throw new TypeError("`limit` must be a number");
         const size = Math.min(limit, PAGE_RECORDS);
-        return this.#pages("/records", { query: { ...query, filter: filterText(filter), limit: size }, signal }, limit);
+        return this.#found({ query: { ...query, filter: filterText(filter), limit: size }, signal }, limit);
     }
-    /** Yields the records that match, all of one moment. It needs no index. */
+    /** Returns a page of `find`, of up to 500 records. `after` is the `next` of the previous page. */
+    async page(filter, options = {}) {
+        const { after, signal, limit = PAGE_RECORDS, ...query } = only(options, ...FINDING, "after");
+        const { records, next } = await this.#page("/records", { query: { ...query, filter: filterText(filter), limit }, signal }, after);
+        return { records, next };
+    }
+    /** Yields the records that match, all of one moment. It needs no index. The node keeps a snapshot until the loop ends. */
     export(filter, options = {}) {
         const { signal, ...query } = only(options, ...LISTING, "limit");
-        return this.#pages("/export", { ...SCAN, query: { ...query, filter: filterText(filter) }, signal }, Infinity);
+        return this.#exported({ ...SCAN, query: { ...query, filter: filterText(filter) }, signal });
     }
     async count(filter, options = {}) {
         const sent = { ...only(options, "signal"), query: { filter: filterText(filter) } };
@@ -117,25 +132,108 @@ export class Table {
     }
     /** Returns the present position for `follow`. Take it before you list records, so that nothing is missed. */
     async position(options = {}) {
-        const sent = { ...only(options, "signal"), query: { limit: 1 } };
-        return positionOf(await this.#cluster.send("GET", `${this.path}/records`, sent));
+        return this.#position(only(options, "signal"));
     }
     /**
-     * Yields the changes after a position, or from now on, as they happen. It goes on in another region.
+     * Yields the changes after a position, or from this call on, as they happen. It goes on in another region.
      * With `live`, it is refused with the kind `changes-gone` or `behind` where a copy of the records would become wrong.
-     * If that is left out, a feed with a filter warns on the console, and goes on.
+     * If that is left out, the feed warns on the console, and goes on.
      */
-    async *follow(position, options = {}) {
+    follow(position, options = {}) {
         if (typeof (position ?? "") !== "string")
             throw new TypeError("`position` must be a text: give options after it");
-        const { filter, signal, ...rest } = only(options, ...LISTING, "filter", "images", "restrictions", "live", "limit");
+        only(options, ...LISTING, "filter", "images", "restrictions", "live", "limit", "onPosition");
+        const { filter, signal, onPosition, ...rest } = options;
         const query = { ...rest, filter: filterText(filter), wait: WAIT_SECONDS };
+        const start = Promise.resolve(position ?? this.#position({ signal, ahead: true }));
+        // The loop gets the error, if it ever begins.
+        start.catch(() => { });
+        return this.#changes(start, { ...FOLLOW, query, signal }, onPosition);
+    }
+    describe() {
+        return this.#ask("GET", "");
+    }
+    /** Changes fields, indexes and settings. `dryRun` only lists the records in the way; with `check` they refuse it. */
+    async change(changes, options = {}) {
+        const { dryRun, check, signal } = only(options, "dryRun", "check", "signal");
+        const query = { dry_run: dryRun || undefined, check };
+        const changed = await this.#ask("PATCH", "", { ...SCAN, body: changes, query, signal });
+        this.#cluster.kinds?.forget();
+        return changed;
+    }
+    async drop(options = {}) {
+        await this.#ask("DELETE", "", only(options, "signal"));
+    }
+    async #ask(method, below, sent) {
+        return (await this.#cluster.send(method, this.path + below, sent)).body;
+    }
+    async #write(method, key, fields, sent) {
+        return (await this.#ask(method, `/records/${segment(key)}`, this.#checked(fields, sent))).etag;
+    }
+    #describer({ signal }) {
+        return (path) => this.#cluster.send("GET", path, { signal });
+    }
+    #checked(fields, sent) {
+        return { ...sent, check: async () => this.#cluster.kinds?.check(this.#describer(sent), this.path, fields) };
+    }
+    async #convert(records, sent) {
+        if (sent.query?.values !== "text")
+            await this.#cluster.kinds?.read(this.#describer(sent), this.path, records);
+    }
+    async #position(sent) {
+        return positionOf(await this.#cluster.send("GET", `${this.path}/records`, { ...sent, query: { limit: 1 } }));
+    }
+    async #page(below, sent, after) {
+        const { body, node } = await this.#cluster.send("GET", this.path + below, {
+            ...sent,
+            query: { ...sent.query, page_token: after },
+        });
+        await this.#convert(body.records, sent);
+        return { records: body.records, next: body.next_page_token, node };
+    }
+    async *#found(sent, limit) {
+        for (let left = limit, after = null; left > 0;) {
+            const page = await this.#page("/records", sent, after);
+            yield* page.records.slice(0, left);
+            left -= page.records.length;
+            after = page.next;
+            if (!after)
+                return;
+        }
+    }
+    async *#exported(sent) {
+        // Only the node of the first page has the snapshot.
+        let page = await this.#page("/export", sent);
+        const records = page.records;
+        try {
+            for (let readMs = performance.now(); records.length > 0 || page.next;) {
+                if (page.next && (records.length === 0 || performance.now() - readMs >= READ_AHEAD_MS)) {
+                    page = await this.#page("/export", { ...sent, node: page.node }, page.next);
+                    readMs = performance.now();
+                    records.push(...page.records);
+                }
+                const record = records.shift();
+                if (record)
+                    yield record;
+            }
+        }
+        finally {
+            const ended = { ...RELEASE, node: page.node, query: { ...sent.query, end: true } };
+            if (page.next)
+                await this.#page("/export", ended, page.next).catch(() => { });
+        }
+    }
+    async *#changes(start, sent, onPosition) {
         const known = new Set();
         let wasStale = false;
-        for (let at = position ?? (await this.position({ signal }));;) {
-            const sent = { ...FOLLOW, query, signal, headers: { "holdfast-session": at } };
-            const answer = await this.#cluster.send("GET", `${this.path}/changes`, sent);
+        for (let at = await start;;) {
+            await onPosition?.(at);
+            const answer = await this.#cluster.send("GET", `${this.path}/changes`, {
+                ...sent,
+                headers: { "holdfast-session": at },
+            });
             const { changes, stale = false } = answer.body;
+            await this.#convert(changes.flatMap((change) => [change.record ?? [], change.old ?? [], change.new ?? []].flat()), sent);
             if (stale && !wasStale)
                 console.warn(`a copy of ${this.path} may be wrong from here on: list its records again`);
             wasStale = stale;
@@ -148,34 +246,6 @@ export class Table {
                 yield { ...change, position: change === changes.at(-1) ? positionOf(answer) : at };
             }
             at = positionOf(answer);
-        }
-    }
-    describe() {
-        return this.#ask("GET", "");
-    }
-    /** Changes fields, indexes and settings. `dryRun` only lists the records in the way; with `check` they refuse it. */
-    async change(changes, options = {}) {
-        const { dryRun, check, signal } = only(options, "dryRun", "check", "signal");
-        const query = { dry_run: dryRun || undefined, check };
-        return this.#ask("PATCH", "", { ...SCAN, body: changes, query, signal });
-    }
-    async drop(options = {}) {
-        await this.#ask("DELETE", "", only(options, "signal"));
-    }
-    async #ask(method, below, sent) {
-        return (await this.#cluster.send(method, this.path + below, sent)).body;
-    }
-    async #write(method, key, sent) {
-        return (await this.#ask(method, `/records/${segment(key)}`, sent)).etag;
-    }
-    async *#pages(below, sent, limit) {
-        for (let left = limit, token = null; left > 0;) {
-            const page = await this.#ask("GET", below, { ...sent, query: { ...sent.query, page_token: token } });
-            yield* page.records.slice(0, left);
-            left -= page.records.length;
-            token = page.next_page_token;
-            if (!token)
-                return;
         }
     }
 }

@@ -1,12 +1,15 @@
-export type Value = string | number | bigint | boolean | Date | null;
+export type Value = string | number | bigint | boolean | Date | Uint8Array | null;
 /** A text such as `city = "Basel" AND name = "An*"`, or exact values of fields; a list means any of them. */
 export type Filter = string | Record<string, Value | readonly Value[]>;
 /** Returns the options of a call. Throws `TypeError` for any that would be ignored. */
 export declare function only<Given extends object>(options: Given, ...names: string[]): Given;
 /** Reads JSON. A whole number that `number` would round becomes a `bigint`. */
 export declare function parse(text: string): unknown;
-/** Returns a value as JSON. Throws `TypeError` instead of writing something else in its place. */
-export declare function json(value: unknown): string;
+/**
+ * Returns a value as JSON. Throws `TypeError` instead of writing something else in its place.
+ * A `bigint` becomes a text, unless it was read as a number, or `typed` is set.
+ */
+export declare function json(value: unknown, typed?: boolean): string;
 /** Returns a parameter of SQL as the API takes it. */
 export declare function parameter(value: unknown): unknown;
 /**

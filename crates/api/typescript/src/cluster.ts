@@ -2,14 +2,15 @@
 
 import { Delivery, type Route } from "./delivery.js";
 import { HoldfastError } from "./errors.js";
+import { Kinds, read } from "./kinds.js";
 import { Nodes } from "./nodes.js";
 import { advance } from "./position.js";
-import { type Answer, IDEMPOTENCY_KEY, newKey, type Options, type Outgoing, takesKey } from "./request.js";
+import { type Answer, IDEMPOTENCY_KEY, isRead, newKey, type Options, type Outgoing, takesKey } from "./request.js";
 import type { Input, Method, Output, Path, Schema } from "./routes.js";
 import { type Abortable, type Fields, SCAN, type Sent, Table } from "./table.js";
 import { json, only, parameter, segment, type Value } from "./values.js";
 
-const SETTINGS = ["regions", "token", "timeoutMs", "discover", "patient", "fetch"];
+const SETTINGS = ["regions", "token", "timeoutMs", "discover", "patient", "fetch", "typed"];
 
 export interface Settings {
   /** The addresses of each region's nodes, the nearest region first. */
@@ -24,6 +25,8 @@ export interface Settings {
   patient?: boolean;
   /** Replaces the global `fetch`. */
   fetch?: typeof fetch;
+  /** Whether times are read as a `Date` and bytes as a `Uint8Array`, and every `bigint` is written as a number. */
+  typed?: boolean;
 }
 
 interface SqlOptions extends Abortable {
@@ -41,6 +44,9 @@ export class Cluster {
   /** The position of this client. Every response is at least as new, in every region. */
   seen: string | undefined;
   #route: Route;
+  #kinds: Kinds;
+  /** The requests for which writes wait. */
+  readonly #ahead = new Set<Promise<unknown>>();
 
   constructor(settings: Settings) {
     only(settings, ...SETTINGS);
@@ -50,6 +56,7 @@ export class Cluster {
       throw new TypeError(`${wrong}: HTTPS is required: use an address such as https://eu-1.example.com:8443`);
     }
     this.token = token;
+    this.#kinds = new Kinds(settings.typed ?? false);
     this.#route = {
       nodes: new Nodes(regions),
       fetch: send ?? ((...all) => fetch(...all)),
@@ -64,7 +71,13 @@ export class Cluster {
     const other = new Cluster({ regions: [], token: this.token });
     other.seen = this.seen;
     other.#route = this.#route;
+    other.#kinds = this.#kinds;
     return other;
+  }
+
+  /** The kinds of the fields of the tables that this client has used. */
+  get kinds(): Kinds {
+    return this.#kinds;
   }
 
   /** Begins a session. `code` is the one-time code, if the user has a second factor. */
@@ -94,6 +107,7 @@ export class Cluster {
       path: { tenant },
       body: table,
     });
+    this.#kinds.forget();
     return this.table(tenant, table.name);
   }
 
@@ -103,7 +117,16 @@ export class Cluster {
     operations: Schema<"OperationBody">[],
     options: Abortable = {},
   ): Promise<Schema<"OperationResult">[]> {
-    const given = { ...only(options, "signal"), path: { tenant }, body: { operations } };
+    const { signal } = only(options, "signal");
+    const checkOne = ({ table, fields, set }: { table: string; fields?: unknown; set?: unknown }) =>
+      table &&
+      this.#kinds.check((path) => this.send("GET", path, { signal }), this.table(tenant, table).path, fields ?? set);
+    const given = {
+      signal,
+      path: { tenant },
+      body: { operations },
+      check: () => Promise.all(operations.map(checkOne)),
+    };
     return (await this.request("POST", "/v1/tenants/{tenant}/transactions", given)).results;
   }
 
@@ -112,7 +135,7 @@ export class Cluster {
    * Throws `RangeError` if they are too many, or if two columns have the same name.
    */
   async sql<Row extends object = Fields>(tenant: string, sql: string, options?: SqlOptions): Promise<Row[]> {
-    type Result = { columns: { name: string }[]; rows: unknown[][]; truncated: boolean };
+    type Result = { columns: { name: string; kind: string }[]; rows: unknown[][]; truncated: boolean };
     const given = only(options ?? {}, "parameters", "timeZone", "recipient", "signal");
     const { parameters = [], timeZone, recipient, signal } = given;
     if (!Array.isArray(parameters)) throw new TypeError("`parameters` must be an array, with the value of $1 first");
@@ -124,7 +147,10 @@ export class Cluster {
     if (truncated) throw new RangeError(`the result is cut after ${rows.length} rows: narrow the query, or add LIMIT`);
     const repeated = columns.find(({ name }, at) => columns.findIndex((other) => other.name === name) < at);
     if (repeated) throw new RangeError(`several columns are named "${repeated.name}": give each its own name with AS`);
-    return rows.map((row) => Object.fromEntries(columns.map(({ name }, at) => [name, row[at]])) as Row);
+    const cell = (kind: string, value: unknown) => (this.#kinds.typed ? read(kind, value) : value);
+    return rows.map(
+      (row) => Object.fromEntries(columns.map(({ name, kind }, at) => [name, cell(kind, row[at])])) as Row,
+    );
   }
 
   /** Sends a request to a route of the API, with the types of its document, and returns the body of the response. */
@@ -140,20 +166,28 @@ export class Cluster {
 
   /** Sends a request to any path. A body becomes JSON, unless it is an `ArrayBuffer`. */
   async send<Body = unknown>(method: string, path: string, sent: Sent = {}): Promise<Answer<Body>> {
-    only(sent, "query", "body", "headers", "timeoutMs", "attemptMs", "signal");
+    only(sent, "query", "body", "headers", "timeoutMs", "attemptMs", "signal", "node", "check", "ahead");
+    // Before anything waits, because the caller may change its values afterwards.
     const request = this.#prepare(method, path, sent);
-    const answer = await new Delivery(this.#route, request).run();
+    if (sent.check) await sent.check();
+    if (this.#ahead.size > 0 && !isRead(request)) await Promise.allSettled(this.#ahead);
+    const delivery = new Delivery(this.#route, request).run();
+    if (sent.ahead) this.#ahead.add(delivery);
+    const answer = await delivery.finally(() => this.#ahead.delete(delivery));
     const token = answer.headers.get("holdfast-session");
     if (token) this.seen = advance(this.seen, token);
     if (answer.status >= 400) throw new HoldfastError(answer.status, answer.body);
+    if (answer.status === 202) warnIfUnconfirmed(answer.body ?? {});
     return answer as Answer<Body>;
   }
 
   #prepare(method: string, path: string, { query = {}, body, ...options }: Sent): Outgoing {
     const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== null);
-    const search = new URLSearchParams(given.map(([name, value]) => [name, String(value)])).toString();
+    const search = new URLSearchParams(
+      given.map(([name, value]) => [name, value instanceof Date ? value.toISOString() : String(value)]),
+    ).toString();
     const headers = new Headers(options.headers);
-    const content = body === undefined || body instanceof ArrayBuffer ? body : json(body);
+    const content = body === undefined || body instanceof ArrayBuffer ? body : json(body, this.#kinds.typed);
     const request = { ...options, method, path: search ? `${path}?${search}` : path, headers, body: content };
     const defaults = {
       authorization: this.token && `Bearer ${this.token.trim()}`,
@@ -164,6 +198,18 @@ export class Cluster {
     for (const [name, value] of Object.entries(defaults)) if (value && !headers.has(name)) headers.set(name, value);
     return request;
   }
+}
+
+/** The change has happened: after an error, a program would repeat it. */
+function warnIfUnconfirmed({
+  durable,
+  fields,
+  name,
+  pending_regions,
+}: Partial<Schema<"TableView"> & { durable: string }>) {
+  if (durable === "locally") console.warn("no other region has confirmed a write: it would be lost with its region");
+  if (fields && pending_regions?.length)
+    console.warn(`the change of the table ${name} does not hold yet in ${pending_regions.join(", ")}`);
 }
 
 /**

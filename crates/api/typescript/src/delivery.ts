@@ -77,7 +77,7 @@ export class Delivery {
     const { nodes } = this.#route;
     const isWrite = !isRead(this.#request);
     const asked: string[] = [];
-    for (const [region, url] of nodes.walk()) {
+    for (const [region, url] of nodes.walk(this.#request.node)) {
       asked.push(url);
       if (this.#leftMs <= 0) break;
       // Nothing was changed. After an attempt that ends too early, nobody could say so.

@@ -37,13 +37,14 @@ export class Nodes {
   }
 
   /** Yields each node once, also those that are learnt meanwhile. */
-  *walk(): Generator<[Region, string]> {
+  *walk(first?: string): Generator<[Region, string]> {
     if (this.#first && performance.now() - this.#first.sinceMs > HOME_MS) this.#first = undefined;
     const rank = (region: Region) => (region.hasLeft ? 2 : Number(region !== this.#first?.region));
     for (const asked = new Set<string>(); ; ) {
       const regions = [...this.#regions].sort((one, other) => rank(one) - rank(other));
       const all = regions.flatMap((region) => region.urls.map((url): [Region, string] => [region, url]));
-      const next = all.find(([, url]) => !asked.has(url));
+      const left = all.filter(([, url]) => !asked.has(url));
+      const next = left.find(([, url]) => url === first) ?? left[0];
       if (!next) return;
       asked.add(next[1]);
       yield next;

@@ -11,6 +11,8 @@ export interface Options {
   attemptMs?: number;
   /** Ends the request with the signal's reason. A write may take effect all the same. */
   signal?: AbortSignal;
+  /** The node that is asked first. */
+  node?: string;
 }
 
 export interface Outgoing extends Options {
@@ -28,6 +30,8 @@ export interface Answer<Body = unknown> {
   bytes: ArrayBuffer;
   /** The parsed body, if it is JSON. */
   body: Body;
+  /** The address of the node that has responded. */
+  node?: string;
 }
 
 /** The reason why an attempt got no response. */
@@ -87,7 +91,7 @@ export async function attempt(
     const isJson =
       bytes.byteLength > 0 && /^application\/(\w+\+)?json/.test(response.headers.get("content-type") ?? "");
     const parsed = isJson ? parse(new TextDecoder().decode(bytes)) : undefined;
-    return { status: response.status, headers: response.headers, bytes, body: parsed };
+    return { status: response.status, headers: response.headers, bytes, body: parsed, node };
   } catch (error) {
     signal?.throwIfAborted();
     return control.signal.aborted ? { why: `${node}: no response in time`, isSent: true } : failure(node, error);

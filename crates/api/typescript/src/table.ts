@@ -1,6 +1,7 @@
 // A tenant's table: its records, changes and fields.
 
 import { HoldfastError } from "./errors.js";
+import type { Kinds } from "./kinds.js";
 import type { Answer, Options } from "./request.js";
 import type { Schema } from "./routes.js";
 import { conditionText, type Filter, filterText, keyText, only, segment } from "./values.js";
@@ -14,7 +15,12 @@ const FOLLOW = { timeoutMs: 60_000, attemptMs: 15_000 };
 /** The number of changes that are recognised if they come again. */
 const KNOWN_MAX = 10_000;
 const PAGE_RECORDS = 500;
+/** The time after which an export reads its next page early. A node keeps the snapshot for a minute after each page. */
+const READ_AHEAD_MS = 15_000;
+/** The time limit for ending an export early. After a failure, the node ends it by itself. */
+const RELEASE = { timeoutMs: 2_000 };
 const LISTING = ["fields", "values", "signal"];
+const FINDING = [...LISTING, "order", "prefix", "limit", "level", "from", "to"];
 
 export type Fields = Record<string, unknown>;
 
@@ -24,6 +30,13 @@ export interface TableRecord<F = Fields> {
   fields: F;
   etag: string;
   updated_ms: number;
+}
+
+/** A page of records. It can be short or empty before the last one. */
+export interface Page<F = Fields> {
+  records: TableRecord<F>[];
+  /** The `after` of the next page; `null` if this is the last one. */
+  next: string | null;
 }
 
 export interface Change<F = Fields> {
@@ -53,9 +66,14 @@ export interface Change<F = Fields> {
 export interface Sent extends Options {
   query?: Record<string, unknown>;
   body?: unknown;
+  /** Runs before the request is sent, and stops it with an error. */
+  check?: () => Promise<unknown>;
+  /** Whether later writes of this client wait for the response. */
+  ahead?: boolean;
 }
 
 interface Sender {
+  readonly kinds?: Kinds;
   send<Body>(method: string, path: string, sent?: Sent): Promise<Answer<Body>>;
 }
 
@@ -76,6 +94,21 @@ interface Listing extends Abortable {
   fields?: string[];
   /** With `text`, whole numbers and times are texts. Otherwise a whole number beyond 2^53 is a `bigint`. */
   values?: "number" | "text";
+}
+
+interface Finding extends Listing {
+  order?: string;
+  prefix?: string;
+  limit?: number;
+}
+
+interface Following extends Listing {
+  filter?: Filter;
+  images?: boolean;
+  restrictions?: boolean;
+  live?: boolean;
+  /** Gets the position to resume from whenever the loop has handled all changes that have arrived, also while the table is quiet. */
+  onPosition?: (position: string) => unknown;
 }
 
 /** Returns the options of a write that takes an etag. A record may stand for its own. */
@@ -112,7 +145,9 @@ export class Table<F extends object = Fields> {
   async get(key: string, options: Listing = {}): Promise<TableRecord<F> | null> {
     const { signal, ...query } = only(options, ...LISTING, "level", "at");
     try {
-      return await this.#ask("GET", `/records/${segment(key)}`, { query, signal });
+      const record = await this.#ask<TableRecord<F>>("GET", `/records/${segment(key)}`, { query, signal });
+      await this.#convert([record], { query, signal });
+      return record;
     } catch (error) {
       if (!(error instanceof HoldfastError) || error.status !== 404) throw error;
       // The first release names the object in `detail` only.
@@ -128,26 +163,28 @@ export class Table<F extends object = Fields> {
     if (keys.length === 0) return new Map();
     const sent = { body: { keys: Array.from(keys, keyText) }, query, signal };
     const { records } = await this.#ask<{ records: TableRecord<F>[] }>("POST", "/lookup", sent);
+    await this.#convert(records, sent);
     return new Map(records.map((record) => [record.key, record]));
   }
 
   /** Creates a record. Refused with the kind `precondition-failed` if it exists. */
   async create(key: string, fields: Written<F>, options: Abortable = {}, ...surplus: never[]): Promise<string> {
     const { signal } = writing(options, surplus);
-    return this.#write("PUT", key, { body: { fields }, headers: { "if-none-match": "*" }, signal });
+    return this.#write("PUT", key, fields, { body: { fields }, headers: { "if-none-match": "*" }, signal });
   }
 
   /** Creates a record, and returns the key that it was given. */
   async insert(fields: Written<F>, options: Abortable = {}): Promise<string> {
     const { signal } = only(options, "signal");
-    return (await this.#ask<{ key: string }>("POST", "/records", { body: { fields }, signal })).key;
+    return (await this.#ask<{ key: string }>("POST", "/records", this.#checked(fields, { body: { fields }, signal })))
+      .key;
   }
 
   /** Gives an existing record exactly these fields. */
   async replace(key: string, fields: Written<F>, when: Conditions = {}, ...surplus: never[]): Promise<string> {
     const { etag, signal } = conditions(when, surplus);
     const query = { if: conditionText(when.if) };
-    return this.#write("PUT", key, { body: { fields }, query, headers: unchanged(etag), signal });
+    return this.#write("PUT", key, fields, { body: { fields }, query, headers: unchanged(etag), signal });
   }
 
   /** Sets some fields of an existing record, and adds to its counters. */
@@ -159,7 +196,7 @@ export class Table<F extends object = Fields> {
   ): Promise<string> {
     const { etag, signal } = conditions(options, surplus, "add");
     const body = { set, increment: options.add, if: conditionText(options.if) };
-    return this.#write("PATCH", key, { body, headers: unchanged(etag), signal });
+    return this.#write("PATCH", key, set, { body, headers: unchanged(etag), signal });
   }
 
   /** Like `update`, but creates the record if there is none. */
@@ -171,7 +208,7 @@ export class Table<F extends object = Fields> {
   ): Promise<string> {
     const { add, signal } = writing(options, surplus, "add", "if");
     const body = { set, increment: add, if: conditionText(options.if), create: true };
-    return this.#write("PATCH", key, { body, signal });
+    return this.#write("PATCH", key, set, { body, signal });
   }
 
   async delete(key: string, when: Conditions = {}, ...surplus: never[]): Promise<void> {
@@ -181,21 +218,29 @@ export class Table<F extends object = Fields> {
   }
 
   /** Yields the records that match, up to `limit`. A filter and an order need an index; `prefix` is that of the keys. */
-  find(
-    filter?: Filter,
-    options: Listing & { order?: string; prefix?: string; limit?: number } = {},
-  ): AsyncGenerator<TableRecord<F>> {
-    only(options, ...LISTING, "order", "prefix", "limit", "level", "from", "to");
+  find(filter?: Filter, options: Finding = {}): AsyncGenerator<TableRecord<F>> {
+    only(options, ...FINDING);
     const { limit = Infinity, signal, ...query } = options;
     if (limit === null || Number.isNaN(Number(limit))) throw new TypeError("`limit` must be a number");
     const size = Math.min(limit, PAGE_RECORDS);
-    return this.#pages("/records", { query: { ...query, filter: filterText(filter), limit: size }, signal }, limit);
+    return this.#found({ query: { ...query, filter: filterText(filter), limit: size }, signal }, limit);
   }
 
-  /** Yields the records that match, all of one moment. It needs no index. */
+  /** Returns a page of `find`, of up to 500 records. `after` is the `next` of the previous page. */
+  async page(filter?: Filter, options: Finding & { after?: string | null } = {}): Promise<Page<F>> {
+    const { after, signal, limit = PAGE_RECORDS, ...query } = only(options, ...FINDING, "after");
+    const { records, next } = await this.#page(
+      "/records",
+      { query: { ...query, filter: filterText(filter), limit }, signal },
+      after,
+    );
+    return { records, next };
+  }
+
+  /** Yields the records that match, all of one moment. It needs no index. The node keeps a snapshot until the loop ends. */
   export(filter?: Filter, options: Listing = {}): AsyncGenerator<TableRecord<F>> {
     const { signal, ...query } = only(options, ...LISTING, "limit");
-    return this.#pages("/export", { ...SCAN, query: { ...query, filter: filterText(filter) }, signal }, Infinity);
+    return this.#exported({ ...SCAN, query: { ...query, filter: filterText(filter) }, signal });
   }
 
   async count(filter?: Filter, options: Abortable = {}): Promise<number> {
@@ -205,39 +250,23 @@ export class Table<F extends object = Fields> {
 
   /** Returns the present position for `follow`. Take it before you list records, so that nothing is missed. */
   async position(options: Abortable = {}): Promise<string> {
-    const sent = { ...only(options, "signal"), query: { limit: 1 } };
-    return positionOf(await this.#cluster.send("GET", `${this.path}/records`, sent));
+    return this.#position(only(options, "signal"));
   }
 
   /**
-   * Yields the changes after a position, or from now on, as they happen. It goes on in another region.
+   * Yields the changes after a position, or from this call on, as they happen. It goes on in another region.
    * With `live`, it is refused with the kind `changes-gone` or `behind` where a copy of the records would become wrong.
-   * If that is left out, a feed with a filter warns on the console, and goes on.
+   * If that is left out, the feed warns on the console, and goes on.
    */
-  async *follow(
-    position?: string,
-    options: Listing & { filter?: Filter; images?: boolean; restrictions?: boolean; live?: boolean } = {},
-  ): AsyncGenerator<Change<F>, never> {
+  follow(position?: string, options: Following = {}): AsyncGenerator<Change<F>, never> {
     if (typeof (position ?? "") !== "string") throw new TypeError("`position` must be a text: give options after it");
-    const { filter, signal, ...rest } = only(options, ...LISTING, "filter", "images", "restrictions", "live", "limit");
+    only(options, ...LISTING, "filter", "images", "restrictions", "live", "limit", "onPosition");
+    const { filter, signal, onPosition, ...rest } = options;
     const query = { ...rest, filter: filterText(filter), wait: WAIT_SECONDS };
-    type Page = { changes: Change<F>[]; stale?: boolean };
-    const known = new Set<string>();
-    let wasStale = false;
-    for (let at = position ?? (await this.position({ signal })); ; ) {
-      const sent = { ...FOLLOW, query, signal, headers: { "holdfast-session": at } };
-      const answer = await this.#cluster.send<Page>("GET", `${this.path}/changes`, sent);
-      const { changes, stale = false } = answer.body;
-      if (stale && !wasStale) console.warn(`a copy of ${this.path} may be wrong from here on: list its records again`);
-      wasStale = stale;
-      for (const change of changes) {
-        if (known.has(change.id)) continue;
-        known.add(change.id);
-        if (known.size > KNOWN_MAX) known.delete(known.values().next().value ?? "");
-        yield { ...change, position: change === changes.at(-1) ? positionOf(answer) : at };
-      }
-      at = positionOf(answer);
-    }
+    const start = Promise.resolve(position ?? this.#position({ signal, ahead: true }));
+    // The loop gets the error, if it ever begins.
+    start.catch(() => {});
+    return this.#changes(start, { ...FOLLOW, query, signal }, onPosition);
   }
 
   describe(): Promise<Schema<"TableView">> {
@@ -251,7 +280,9 @@ export class Table<F extends object = Fields> {
   ): Promise<Schema<"TableView">> {
     const { dryRun, check, signal } = only(options, "dryRun", "check", "signal");
     const query = { dry_run: dryRun || undefined, check };
-    return this.#ask("PATCH", "", { ...SCAN, body: changes, query, signal });
+    const changed = await this.#ask<Schema<"TableView">>("PATCH", "", { ...SCAN, body: changes, query, signal });
+    this.#cluster.kinds?.forget();
+    return changed;
   }
 
   async drop(options: Abortable = {}): Promise<void> {
@@ -262,18 +293,94 @@ export class Table<F extends object = Fields> {
     return (await this.#cluster.send<Body>(method, this.path + below, sent)).body;
   }
 
-  async #write(method: string, key: string, sent: Sent): Promise<string> {
-    return (await this.#ask<{ etag: string }>(method, `/records/${segment(key)}`, sent)).etag;
+  async #write(method: string, key: string, fields: object, sent: Sent): Promise<string> {
+    return (await this.#ask<{ etag: string }>(method, `/records/${segment(key)}`, this.#checked(fields, sent))).etag;
   }
 
-  async *#pages(below: string, sent: Sent, limit: number): AsyncGenerator<TableRecord<F>> {
-    type Page = { records: TableRecord<F>[]; next_page_token: string | null };
-    for (let left = limit, token: string | null = null; left > 0; ) {
-      const page: Page = await this.#ask("GET", below, { ...sent, query: { ...sent.query, page_token: token } });
+  #describer({ signal }: Sent) {
+    return (path: string) => this.#cluster.send<Schema<"TableView">>("GET", path, { signal });
+  }
+
+  #checked(fields: object, sent: Sent): Sent {
+    return { ...sent, check: async () => this.#cluster.kinds?.check(this.#describer(sent), this.path, fields) };
+  }
+
+  async #convert(records: TableRecord<F>[], sent: Sent): Promise<void> {
+    if (sent.query?.values !== "text") await this.#cluster.kinds?.read(this.#describer(sent), this.path, records);
+  }
+
+  async #position(sent: Sent): Promise<string> {
+    return positionOf(await this.#cluster.send("GET", `${this.path}/records`, { ...sent, query: { limit: 1 } }));
+  }
+
+  async #page(below: string, sent: Sent, after?: string | null): Promise<Page<F> & { node?: string }> {
+    type Body = { records: TableRecord<F>[]; next_page_token: string | null };
+    const { body, node } = await this.#cluster.send<Body>("GET", this.path + below, {
+      ...sent,
+      query: { ...sent.query, page_token: after },
+    });
+    await this.#convert(body.records, sent);
+    return { records: body.records, next: body.next_page_token, node };
+  }
+
+  async *#found(sent: Sent, limit: number): AsyncGenerator<TableRecord<F>> {
+    for (let left = limit, after: string | null = null; left > 0; ) {
+      const page: Page<F> = await this.#page("/records", sent, after);
       yield* page.records.slice(0, left);
       left -= page.records.length;
-      token = page.next_page_token;
-      if (!token) return;
+      after = page.next;
+      if (!after) return;
+    }
+  }
+
+  async *#exported(sent: Sent): AsyncGenerator<TableRecord<F>> {
+    // Only the node of the first page has the snapshot.
+    let page = await this.#page("/export", sent);
+    const records = page.records;
+    try {
+      for (let readMs = performance.now(); records.length > 0 || page.next; ) {
+        if (page.next && (records.length === 0 || performance.now() - readMs >= READ_AHEAD_MS)) {
+          page = await this.#page("/export", { ...sent, node: page.node }, page.next);
+          readMs = performance.now();
+          records.push(...page.records);
+        }
+        const record = records.shift();
+        if (record) yield record;
+      }
+    } finally {
+      const ended = { ...RELEASE, node: page.node, query: { ...sent.query, end: true } };
+      if (page.next) await this.#page("/export", ended, page.next).catch(() => {});
+    }
+  }
+
+  async *#changes(
+    start: Promise<string>,
+    sent: Sent,
+    onPosition: Following["onPosition"],
+  ): AsyncGenerator<Change<F>, never> {
+    type Body = { changes: Change<F>[]; stale?: boolean };
+    const known = new Set<string>();
+    let wasStale = false;
+    for (let at = await start; ; ) {
+      await onPosition?.(at);
+      const answer = await this.#cluster.send<Body>("GET", `${this.path}/changes`, {
+        ...sent,
+        headers: { "holdfast-session": at },
+      });
+      const { changes, stale = false } = answer.body;
+      await this.#convert(
+        changes.flatMap((change) => [change.record ?? [], change.old ?? [], change.new ?? []].flat()),
+        sent,
+      );
+      if (stale && !wasStale) console.warn(`a copy of ${this.path} may be wrong from here on: list its records again`);
+      wasStale = stale;
+      for (const change of changes) {
+        if (known.has(change.id)) continue;
+        known.add(change.id);
+        if (known.size > KNOWN_MAX) known.delete(known.values().next().value ?? "");
+        yield { ...change, position: change === changes.at(-1) ? positionOf(answer) : at };
+      }
+      at = positionOf(answer);
     }
   }
 }

@@ -1,12 +1,12 @@
 // Values of JavaScript as the API takes them, in bodies, filters and paths.
 
-export type Value = string | number | bigint | boolean | Date | null;
+export type Value = string | number | bigint | boolean | Date | Uint8Array | null;
 
 /** A text such as `city = "Basel" AND name = "An*"`, or exact values of fields; a list means any of them. */
 export type Filter = string | Record<string, Value | readonly Value[]>;
 
-/** The types that JSON would turn into `null` or `{}`, or leave out. */
-const LOST = ["Function", "AsyncFunction", "Symbol", "Map", "Set", "Promise", "ArrayBuffer"];
+/** The types that JSON keeps. It turns most others into `null` or `{}`, or leaves them out. */
+const KEPT = ["String", "Number", "BigInt", "Boolean", "Null", "Undefined", "Array", "Object"];
 const COMPARABLE = ["String", "Number", "BigInt", "Boolean", "Date", "Null", "Uint8Array"];
 /** The texts and the numbers in JSON. */
 const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
@@ -42,21 +42,35 @@ export function parse(text: string): unknown {
   });
 }
 
-/** Returns a value as JSON. Throws `TypeError` instead of writing something else in its place. */
-export function json(value: unknown): string {
+/** Returns whether JSON would drop the content of a value. A class may give its plain objects a type of their own. */
+function isLost(value: unknown): boolean {
+  if (KEPT.includes(typeOf(value))) return false;
+  const hasMembers = typeof value === "object" && Object.keys(value as object).length > 0;
+  return !hasMembers || [Error, Map, Set, Promise].some((type) => value instanceof type);
+}
+
+/**
+ * Returns a value as JSON. Throws `TypeError` instead of writing something else in its place.
+ * A `bigint` becomes a text, unless it was read as a number, or `typed` is set.
+ */
+export function json(value: unknown, typed = false): string {
   const text = JSON.stringify(value, function (this: Record<string, unknown>, name, converted) {
     // `toJSON` has already made `null` of an invalid date, and an object of Node's `Buffer`.
     const given = this[name];
     const type = typeOf(given);
     const refuse = (what: unknown) => new TypeError(`${name ? `${name}: ` : ""}${what} cannot be sent as a value`);
     if ((type === "Number" || type === "Date") && !Number.isFinite(Number(given))) throw refuse(given);
-    if (LOST.includes(typeOf(converted))) throw refuse(`the type ${type}`);
+    // Libraries for dates do the same.
+    if (converted === null && Number.isNaN(given?.valueOf())) throw refuse("an invalid date");
+    if (typeof converted === "number" && !Number.isFinite(converted)) throw refuse(converted);
     if (given === undefined && Array.isArray(this)) throw refuse("undefined in a list");
     if (given instanceof Uint8Array) return btoa(Array.from(given, (byte) => String.fromCharCode(byte)).join(""));
+    if (ArrayBuffer.isView(converted) && "length" in converted) return Array.from(converted as Int8Array);
+    if (isLost(converted)) throw refuse(`the type ${type}`);
     // It may be rounded already. With an exponent, a node takes it as a floating-point number only.
     if (isUnsafe(converted)) return MARK + converted.toExponential();
     if (typeof converted !== "bigint") return converted;
-    return (numbersRead.get(this)?.has(converted) ? MARK : "") + converted;
+    return (typed || numbersRead.get(this)?.has(converted) ? MARK : "") + converted;
   });
   return text.replace(MARKED, "$1");
 }
@@ -64,10 +78,11 @@ export function json(value: unknown): string {
 /** Returns a parameter of SQL as the API takes it. */
 export function parameter(value: unknown): unknown {
   if (isUnsafe(value)) throw new RangeError(`${value} may have been rounded: give a bigint or a text`);
-  if (typeof value === "bigint") return BigInt.asIntN(64, value) === value ? MARK + value : { $decimal: value };
+  if (typeof value === "bigint") return BigInt.asIntN(64, value) === value ? MARK + value : { $decimal: String(value) };
   if (value instanceof Uint8Array)
     return `\\x${Array.from(value, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
-  return Array.isArray(value) ? value.map(parameter) : value;
+  const isList = Array.isArray(value) || (ArrayBuffer.isView(value) && "length" in value);
+  return isList ? Array.from(value as unknown[], parameter) : value;
 }
 
 /**

@@ -8,7 +8,7 @@ const KEYS = Array.from({ length: 32 }, (_, number) => `k${number}`);
 const LARGE = 1767089700123456789n;
 const name = `t${process.pid}`;
 const cluster = connect({ timeoutMs: 60_000 });
-const fields = ["text", "int", "float", "time", "list", "map"].map((kind) => ({ name: `a_${kind}`, kind }));
+const fields = ["text", "int", "float", "time", "bytes", "list", "map"].map((kind) => ({ name: `a_${kind}`, kind }));
 const table = await cluster.createTable("acme", { name, fields, history_days: 1 });
 
 test("a misplaced condition, option or key throws, and nothing is written", async () => {
@@ -95,4 +95,49 @@ test("SQL takes parameters as values", async () => {
   for (const wrong of [NaN, undefined, 2 ** 53]) await assert.rejects(run(wrong), /cannot be sent|rounded/);
   assert.deepEqual(await run(...Object.values(values), [key, "other"]), [{ key }]);
   assert.deepEqual(await cluster.sql("acme", "SELECT $1 < $2 AS x", { parameters: [9n, 10n] }), [{ x: true }]);
+});
+
+test("a typed client reads what it wrote, from the call of follow on", async () => {
+  const typed = connect({ timeoutMs: 60_000, typed: true });
+  const calls = await typed.createTable("acme", { name: `${name}_typed`, fields, history_days: 1 });
+  const changes = calls.follow(undefined, { images: true });
+  const values = {
+    a_time: new Date(1_799_000_001_123),
+    a_bytes: Uint8Array.of(0, 255),
+    a_list: [LARGE],
+    a_map: { id: LARGE },
+  };
+  const written = { ...values };
+  const creating = calls.create("a", written);
+  written.a_list = [];
+  await creating;
+  const { value: change } = await changes.next();
+  const { a_time, a_bytes } = values;
+  const [{ value: exported }, { records }] = [await calls.export({ a_time, a_bytes }).next(), await calls.page()];
+  const found = [
+    await calls.get("a"),
+    (await calls.lookup(["a"])).get("a"),
+    exported,
+    ...records,
+    change.record,
+    change.new,
+  ];
+  assert.deepEqual(
+    found.map((record) => record.fields),
+    Array(6).fill(values),
+  );
+  const query = `SELECT a_time, a_bytes FROM ${name}_typed WHERE a_time = $1 AND a_bytes = $2`;
+  assert.deepEqual(await typed.sql("acme", query, { parameters: [a_time, a_bytes] }), [{ a_time, a_bytes }]);
+  assert.equal((await cluster.table("acme", `${name}_typed`).get("a")).fields.a_time, a_time.getTime());
+  await calls.update("a", { a_list: Float64Array.of(0.5) });
+  assert.deepEqual((await calls.get("a")).fields.a_list, [0.5]);
+  await assert.rejects(calls.insert({ a_text: Buffer.from("Anna") }), /decode/);
+  await assert.rejects(calls.insert({ a_bytes: "Anna" }), /encode/);
+});
+
+test("a time in seconds is refused", async () => {
+  const set = { a_time: 1_799_000_001 };
+  await assert.rejects(table.insert(set), /looks like seconds/);
+  await assert.rejects(cluster.transact("acme", [{ op: "patch", table: name, key: "x", set }]), /looks like seconds/);
+  await table.insert({ a_int: set.a_time, a_time: set.a_time * 1000 });
 });

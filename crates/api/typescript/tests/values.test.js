@@ -31,7 +31,9 @@ test("an empty condition stops the write", async () => {
 
 test("a value that JSON would lose throws at any depth", async () => {
   const { calls, sent } = client();
-  for (const value of [new Date("x"), NaN, Infinity, -Infinity, new Set([1]), new Map(), () => 1, [undefined]]) {
+  const invalidDay = { toJSON: () => null, valueOf: () => NaN };
+  const opaque = [new Set([1]), new Map(), () => 1, new Error("x"), /x/, new Blob(["x"]), [1].values()];
+  for (const value of [new Date("x"), invalidDay, NaN, Infinity, -Infinity, [undefined], ...opaque]) {
     for (const at of [value, [value], { deep: { value } }]) await assert.rejects(calls.insert({ at }), TypeError);
   }
   await assert.rejects(calls.update("c", {}, { add: { seconds: NaN } }), /seconds: NaN/);
@@ -92,10 +94,51 @@ test("columns of the same name throw", async () => {
   await assert.rejects(cluster.sql("acme", "SELECT a.key, b.key FROM a, b"), /"key".* AS/);
 });
 
-test("a bigint in a list or map is sent as a text", async () => {
+test("a bigint in a list or map is sent as a text, unless the client is typed", async () => {
   const { calls, sent } = client();
   await calls.insert({ list: [1n, 2n ** 53n + 1n], map: { id: 2n } });
   assert.deepEqual(sent[0].body.fields, { list: ["1", "9007199254740993"], map: { id: "2" } });
+});
+
+test("a slow export reads ahead, and ends at the node of its first page", async ({ mock }) => {
+  const asked = [];
+  let nowMs = 0;
+  mock.method(performance, "now", () => nowMs);
+  const fetch = async (url) => {
+    asked.push(new URL(url));
+    const page = { records: ["a", "b", "c"].map((key) => ({ key })), next_page_token: "t" };
+    return Response.json(page, { headers: { "holdfast-leader": "https://e2" } });
+  };
+  const records = new Cluster({ regions: [["https://e1", "https://e2"]], fetch }).table("acme", "calls").export();
+  const next = async () => (await records.next()).value.key;
+  assert.deepEqual([await next(), await next(), asked.length], ["a", "b", 1]);
+  nowMs = 20_000;
+  assert.deepEqual([await next(), asked.length], ["c", 2]);
+  await records.return();
+  assert.deepEqual(
+    asked.map(({ host, search }) => host + search),
+    ["e1", "e1?page_token=t", "e1?end=true&page_token=t"],
+  );
+});
+
+test("a quiet feed gives its position once the changes are handled", async () => {
+  const pages = Object.entries({ quiet: [], first: [{ id: "1" }], second: [{ id: "2" }] });
+  const respond = ([at, changes]) => Response.json({ changes }, { headers: { "holdfast-session": at } });
+  const calls = new Cluster({ regions: [["https://e1"]], fetch: async () => respond(pages.shift()) }).table("a", "b");
+  const kept = [];
+  const changes = calls.follow("start", { onPosition: (position) => kept.push(position) });
+  assert.deepEqual([(await changes.next()).value.id, kept], ["1", ["start", "quiet"]]);
+  assert.deepEqual([(await changes.next()).value.id, kept.at(-1)], ["2", "first"]);
+});
+
+test("a change that other regions have not confirmed warns", async ({ mock }) => {
+  const warn = mock.method(console, "warn", () => {});
+  const bodies = [{ durable: "locally" }, { name: "calls", fields: [], pending_regions: ["us"] }];
+  const fetch = async () => Response.json(bodies.shift(), { status: 202 });
+  const calls = new Cluster({ regions: [["https://e1"]], fetch }).table("acme", "calls");
+  await calls.upsert("c", { a: 1 });
+  await calls.change({ strong: true });
+  assert.match(warn.mock.calls.map((call) => call.arguments[0]).join(), /lost with its region.*not hold yet in us/);
 });
 
 test("a query names its recipient", async () => {
