@@ -13,12 +13,12 @@ pub(crate) mod snapshot;
 pub(crate) mod write;
 
 pub use guarded::{Guard, Guarded};
-pub use outcome::{Found, IDEMPOTENCY_KEPT_MS, IdempotencyRow, Outcome, Refusal, Refused, Written};
+pub use outcome::{Difference, Found, IDEMPOTENCY_KEPT_MS, IdempotencyRow, Outcome, Refusal, Refused, Written};
 pub use report::{Report, Row};
-pub use search::{Plan, Search, Span};
+pub use search::{Plan, Search, Span, TextOrder};
 pub use write::{
-    Condition, Deferral, EvolvedTables, Exact, Idempotency, KnownTable, KnownTables, OnValues, OperationChange,
-    RecordOperation, Transact, Write, record,
+    Compare, Condition, Deferral, EvolvedTables, Exact, Idempotency, KnownTable, KnownTables, OnValues,
+    OperationChange, RecordOperation, Transact, Write, record,
 };
 
 use crate::draft::AuditDraft;
@@ -95,6 +95,8 @@ pub enum Command {
     Guarded(Guarded),
     /// Adds earlier entries of the audit log to the index of listens. Since edition 4.
     IndexListens,
+    /// A transaction that reports its differences, or its dry run. Since edition 5.
+    Compare(Compare),
 }
 
 impl Command {
@@ -104,6 +106,7 @@ impl Command {
             Self::Transact(transact) => transact.tenant,
             Self::Read(read) => read.tenant,
             Self::Exact(Exact { transact, .. }) | Self::Write(Write { transact, .. }) => transact.tenant,
+            Self::Compare(compare) => compare.write.transact.tenant,
             Self::Fence(tenant, _) | Self::Handover(Handover { tenant, .. }) => *tenant,
             Self::Residence(command) => command.tenant,
             Self::Guarded(command) => command.tenant,
@@ -246,6 +249,8 @@ pub enum Select {
     Search(Box<Search>),
     /// Several records, in this order. Since edition 3.
     Keys(Vec<String>),
+    /// An `Index` or a `Search` whose order has texts, which entries of indexes cut off. Since edition 5.
+    Ordered(Box<Select>, TextOrder),
 }
 
 /// A range of an index, and conditions that its records have to fulfil. Keys are those of index entries, without the

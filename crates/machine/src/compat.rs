@@ -129,6 +129,20 @@ pub mod since {
     pub const HIDDEN_ADDRESSES: Edition = Fifth;
     /// Ended accesses and the platform's spent records are purged, and lapsed requests count against no limit.
     pub const PURGED_ACCESSES: Edition = Fifth;
+    /// The request id of a change has the digest of its request. The nodes of all regions must support it.
+    pub const REPLICATED_DIGESTS: Edition = Fifth;
+    /// A write that loses against one under another merge rule is a conflict.
+    pub const SLOT_CONFLICTS: Edition = Fifth;
+    /// Lists are ordered by whole texts, and not only by the beginnings that indexes have.
+    pub const WHOLE_TEXTS: Edition = Fifth;
+    /// An erasure leaves the stock of a counter that got its minimum later.
+    pub const LATER_STOCK: Edition = Fifth;
+    /// The copy of a table has its `expires_at`.
+    pub const COPIED_EXPIRY: Edition = Fifth;
+    /// A version of a recording can get further subjects.
+    pub const ADDED_SUBJECTS: Edition = Fifth;
+    /// A transaction can tell which fields it changes, and have a dry run.
+    pub const COMPARISONS: Edition = Fifth;
 }
 
 impl Edition {

@@ -20,9 +20,10 @@ use crate::state::values::{Applied, ProgressOfRegions, Values, Vectors};
 use crate::view::{View, stored};
 use arc_swap::ArcSwap;
 use model::codec::encode;
-use model::{Defect, GroupId, Hlc, Origin, PartitionId, Planted, Record, TableId, TenantId, VersionVector};
+use model::{Defect, GroupId, Hlc, Origin, PartitionId, Planted, Record, Stamp, TableId, TenantId, VersionVector};
 use parking_lot::Mutex;
-use replication::{Change, Conflict, Op, Position, Writer, convergence, merge, stamp};
+use replication::join::Place;
+use replication::{Change, Conflict, Op, Position, Writer, convergence, evolve, merge, stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -322,7 +323,7 @@ impl Step<'_> {
     pub(super) fn execute(&mut self, command: Command) -> io::Result<Outcome> {
         let kind = match &command {
             Command::Write(write) if write.is_exact() => "exact",
-            Command::Transact(_) | Command::Write(_) => "transact",
+            Command::Transact(_) | Command::Write(_) | Command::Compare(_) => "transact",
             Command::Read(_) => "read",
             Command::Audit(_) => "note",
             Command::Foreign { .. } => "foreign",
@@ -377,6 +378,7 @@ impl Step<'_> {
             Command::Residence(command) => self.residence(command),
             Command::Guarded(command) => self.guarded(command),
             Command::IndexListens => self.index_earlier_listens(),
+            Command::Compare(compare) => self.compare(compare),
         }
     }
 
@@ -438,6 +440,10 @@ impl Step<'_> {
             self.note_images(writer, op, old, &merged.record, began);
         }
         self.put_conflicts(writer.tenant, &merged.conflicts);
+        let place = Place { tenant: writer.tenant, table: op.table, key: &op.key };
+        self.put_slot_conflicts(place, (old, &merged.record), |one, other| {
+            [one, other].contains(&writer.stamp) && !(writer.had_seen(one) && writer.had_seen(other))
+        })?;
         self.note_deletion(writer, op, &merged.touched);
         Ok(merged)
     }
@@ -477,6 +483,20 @@ impl Step<'_> {
             self.view.put(keys::CONFLICT, keys::conflict(tenant, &id), encode(conflict));
             self.machine.observer.conflict(self.machine.group);
         }
+    }
+
+    /// Stores the conflicts between writes under different merge rules, as far as this region knows the rules.
+    pub(super) fn put_slot_conflicts(
+        &mut self,
+        place: Place<'_>,
+        records: (Option<&Record>, &Record),
+        are_concurrent: impl Fn(Stamp, Stamp) -> bool,
+    ) -> io::Result<()> {
+        let derived = self.derived(place.tenant, place.table)?;
+        if self.edition >= since::SLOT_CONFLICTS && !derived.evolved.is_empty() {
+            self.put_conflicts(place.tenant, &evolve::conflicts(place, records, &derived.evolved, are_concurrent));
+        }
+        Ok(())
     }
 
     pub(super) fn add_to_bucket(

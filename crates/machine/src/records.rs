@@ -1,5 +1,6 @@
 //! Writes of records: transactions, their conditions and counters, and the indexes and copies that follow them.
 
+mod compare;
 pub(crate) mod conditions;
 pub mod copy;
 mod counter;

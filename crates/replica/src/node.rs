@@ -139,6 +139,11 @@ impl Node {
             .ok_or_else(|| failed_in_control(ProposeFailed::NoLeader))
     }
 
+    /// Like [`Self::confirm_control`], if a request has conditions: their tag may come from a node that is ahead.
+    pub async fn catch_up_for(&self, conditions: &api::headers::Conditions) -> ApiResult<()> {
+        if conditions.are_stated() { self.confirm_control().await } else { Ok(()) }
+    }
+
     /// Returns the group that holds a tenant.
     pub fn data_of(&self, tenant: TenantId) -> &DataGroup {
         self.data.get(&self.group_of(tenant)).expect("a node has every data group of its region")
@@ -171,7 +176,7 @@ impl Node {
         let group = self.data.get(&group).ok_or(ProposeFailed::NoLeader)?;
         let encoded = encode_sized(command, COMMAND_BYTES);
         if let Some(delay_ms) = self.known.with(|topology| topology.write_delay_ms(tenant))
-            && matches!(command, Command::Write(_) | Command::Guarded(_) | Command::Exact(_))
+            && matches!(command, Command::Write(_) | Command::Compare(_) | Command::Guarded(_) | Command::Exact(_))
         {
             Box::pin(self.write_delay.wait(Duration::from_millis(delay_ms), encoded.len())).await?;
         }

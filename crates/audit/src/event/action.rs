@@ -77,6 +77,8 @@ actions! {
     RecordPatch = "record.patch",
     /// A record was deleted.
     RecordDelete = "record.delete",
+    /// A dry run checked an operation on a record, and changed nothing.
+    RecordCheck = "record.check",
     /// Records of a table were deleted because their retention period was over.
     RecordExpire = "record.expire",
     /// The erasure of records was begun, or some of them were deleted for it.

@@ -43,6 +43,15 @@ pub enum Outcome {
     Moved,
     Move(super::partition::MoveOutcome),
     Residence(super::residence::ResidenceOutcome),
+    /// Like `Written`, with the differences that each operation makes. A dry run has no stamp and no versions.
+    Compared(Written, Vec<Vec<Difference>>),
+}
+
+/// A field that reads differently after an operation. Null and no value are the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Difference {
+    pub field: FieldId,
+    pub had_value: bool,
 }
 
 /// Transactions of a report that were refused.
@@ -111,7 +120,7 @@ pub const IDEMPOTENCY_KEPT_MS: u64 = 24 * 3600 * 1000;
 /// The stored result of a request with an idempotency key.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct IdempotencyRow {
-    /// The digest of the request; `None` if another region executed it.
+    /// The digest of the request; `None` if it came by a snapshot, or from a region of an earlier release.
     pub digest: Option<[u8; 32]>,
     pub written: Written,
     /// The time of the transaction.

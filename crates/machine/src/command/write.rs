@@ -22,6 +22,14 @@ pub struct Write {
     pub residence: Option<KnownResidence>,
 }
 
+/// A transaction whose outcome names the fields that it changes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Compare {
+    pub write: Write,
+    /// Set if no record may change: the audit drafts of the reads that the outcome amounts to.
+    pub dry_run: Option<Vec<AuditDraft>>,
+}
+
 /// A tenant's regions as the node that took the request knows them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownResidence {
@@ -235,8 +243,33 @@ pub struct OnValues {
 /// An idempotency key with the digest of its request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Idempotency {
+    /// The key. In a transaction it is the request id of the change, which [`Self::split`] reads.
     pub key: String,
     pub digest: [u8; 32],
+}
+
+impl Idempotency {
+    /// Appends the digest to the key, so that the change takes it to other regions.
+    #[must_use]
+    pub fn replicated(self) -> Self {
+        Self { key: self.key + &hex::encode(self.digest), ..self }
+    }
+
+    /// Returns the key in a request id, and the digest if [`Self::replicated`] has appended it.
+    pub fn split(id: &str) -> (&str, Option<[u8; 32]>) {
+        let mut digest = [0; 32];
+        match id.split_at_checked(id.len().saturating_sub(2 * digest.len())) {
+            Some((key, rest)) if !key.is_empty() && hex::decode_to_slice(rest, &mut digest).is_ok() => {
+                (key, Some(digest))
+            }
+            _ => (id, None),
+        }
+    }
+
+    /// Returns the key under which the result is stored.
+    pub(crate) fn stored_key(&self) -> &str {
+        Self::split(&self.key).0
+    }
 }
 
 /// The default for tables that a command does not describe: no constraints.

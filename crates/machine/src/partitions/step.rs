@@ -39,6 +39,7 @@ impl Step<'_> {
             | Command::Read(_)
             | Command::Exact(_)
             | Command::Write(_)
+            | Command::Compare(_)
             | Command::Fence(..)
             | Command::Handover(_)
             | Command::Guarded(_)

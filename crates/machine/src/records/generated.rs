@@ -38,7 +38,7 @@ impl Step<'_> {
     /// Returns the stamp that a transaction has had, or gets if it is written next. Changes nothing.
     fn stamp_of(&mut self, transact: &Transact) -> io::Result<Stamp> {
         if let Some(idempotency) = &transact.idempotency
-            && let Some(Outcome::Written(written)) = self.replay(transact.tenant, idempotency)?
+            && let Some(Outcome::Written(written)) = self.replay(transact.tenant, idempotency, &transact.operations)?
         {
             return Ok(written.stamp);
         }
@@ -49,9 +49,6 @@ impl Step<'_> {
                 latest = latest.max(old.map(|old| old.version().hlc).unwrap_or_default());
             }
         }
-        let clock = self.state.values.scalars.hlc;
-        let (header, _) = self.header(transact.tenant, transact.schema_version, latest);
-        self.state.values.scalars.hlc = clock;
-        Ok(header.stamp())
+        Ok(self.next_header(transact, latest).stamp())
     }
 }

@@ -8,8 +8,8 @@
 use crate::command::write::Want;
 use crate::command::write::{PLAIN, Rules};
 use crate::command::{
-    Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, OperationChange, Outcome, RecordOperation,
-    Refusal, Transact, Written,
+    Condition, Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, OperationChange, Outcome,
+    RecordOperation, Refusal, Transact, Written,
 };
 use crate::compat::since;
 use crate::data::Step;
@@ -37,17 +37,17 @@ enum Stop {
 
 /// A checked transaction, based on the records before it.
 #[derive(Default)]
-struct Plan {
+pub(super) struct Plan {
     /// The operations that change a record, in order.
-    ops: Vec<Op>,
+    pub(super) ops: Vec<Op>,
     /// The previous state for each operation of the transaction, including mere checks.
-    olds: Vec<Old>,
+    pub(super) olds: Vec<Old>,
     /// The latest change of the records to be changed.
-    latest: Hlc,
+    pub(super) latest: Hlc,
 }
 
 /// The record of an operation before the transaction.
-enum Old {
+pub(super) enum Old {
     /// The operation changes nothing. Contains the version as the caller sees it, if the record exists.
     Checked(Option<Stamp>),
     /// The record to be changed.
@@ -59,46 +59,58 @@ enum Old {
 impl Step<'_> {
     /// Applies a transaction, or refuses all of it.
     pub(crate) fn transact(&mut self, transact: Transact, rules: &Rules) -> io::Result<Outcome> {
+        match self.admit(&transact, rules)? {
+            Ok(plan) => self.write(&transact, plan, rules).map(Outcome::Written),
+            Err(outcome) => Ok(outcome),
+        }
+    }
+
+    /// Returns the plan of a transaction, or the outcome of one that is repeated, refused or deferred.
+    pub(super) fn admit(&mut self, transact: &Transact, rules: &Rules) -> io::Result<Result<Plan, Outcome>> {
         if let Some(idempotency) = &transact.idempotency
-            && let Some(outcome) = self.replay(transact.tenant, idempotency)?
+            && let Some(outcome) = self.replay(transact.tenant, idempotency, &transact.operations)?
         {
             let refused = matches!(outcome, Outcome::Refused(_)).then(|| Refusal::IdempotencyReuse.reason().into());
             let resource = transact.operations.first().map(|operation| operation.resource.clone());
-            self.audit(&AuditDraft { action: audit::Action::RequestReplay, refused, resource, ..transact.draft });
-            return Ok(outcome);
+            let action = audit::Action::RequestReplay;
+            self.audit(&AuditDraft { action, refused, resource, ..transact.draft.clone() });
+            return Ok(Err(outcome));
         }
         // An empty `Write` (only that form names a home region) just looks up an earlier result, and there is none.
         if transact.operations.is_empty() && rules.home.is_some() {
-            return Ok(Outcome::Noted);
+            return Ok(Err(Outcome::Noted));
         }
-        let plan = match self.plan(&transact, rules)? {
-            Ok(plan) => plan,
-            Err(Stop::Deferred(deferral)) => return Ok(Outcome::Deferred(deferral)),
-            Err(Stop::Refused(refusal, draft)) => {
-                self.audit_filters(&transact);
-                self.audit(&AuditDraft { refused: Some(refusal.reason().into()), ..draft });
-                return Ok(Outcome::Refused(refusal));
+        Ok(match self.plan(transact, rules)? {
+            Ok(plan) => {
+                self.audit_filters(transact);
+                Ok(plan)
             }
-        };
-        self.audit_filters(&transact);
-        let written = self.write(&transact, plan, rules)?;
-        if let Some(Idempotency { key, digest }) = &transact.idempotency {
-            let row = IdempotencyRow { digest: Some(*digest), written: written.clone(), hlc: written.stamp.hlc };
-            self.view.put(keys::IDEMPOTENCY, keys::idempotency(transact.tenant, key), encode(&row));
-        }
-        Ok(Outcome::Written(written))
+            Err(Stop::Deferred(deferral)) => Err(Outcome::Deferred(deferral)),
+            Err(Stop::Refused(refusal, draft)) => {
+                self.audit_filters(transact);
+                self.audit(&AuditDraft { refused: Some(refusal.reason().into()), ..draft });
+                Err(Outcome::Refused(refusal))
+            }
+        })
     }
 
-    /// Returns the outcome of a retry; `None` if the key is new or has expired. Rows of other regions have no digest.
-    pub(crate) fn replay(&self, tenant: TenantId, request: &Idempotency) -> io::Result<Option<Outcome>> {
-        let Some(bytes) = self.view.get(keys::IDEMPOTENCY, &keys::idempotency(tenant, &request.key))? else {
+    /// Returns the outcome of a retry; `None` if the key is new or has expired.
+    pub(crate) fn replay(
+        &self,
+        tenant: TenantId,
+        request: &Idempotency,
+        operations: &[RecordOperation],
+    ) -> io::Result<Option<Outcome>> {
+        let Some(bytes) = self.view.get(keys::IDEMPOTENCY, &keys::idempotency(tenant, request.stored_key()))? else {
             return Ok(None);
         };
         let row: IdempotencyRow = stored(&bytes)?;
         if self.wall_ms > row.hlc.wall_ms().saturating_add(IDEMPOTENCY_KEPT_MS) {
             return Ok(None);
         }
-        if row.digest.is_some_and(|digest| digest != request.digest) {
+        // Only the result of another region's write is stored as replayed.
+        let is_asked_for = row.written.replayed && is_inquiry(operations);
+        if row.digest.is_some_and(|digest| digest != request.digest) && !is_asked_for {
             return Ok(Some(Outcome::Refused(Refusal::IdempotencyReuse)));
         }
         Ok(Some(Outcome::Written(Written { replayed: true, ..row.written })))
@@ -215,7 +227,7 @@ impl Step<'_> {
     }
 
     /// Merges and audits each operation, then appends them as one change. `observe` adds the counter totals they saw.
-    fn write(&mut self, transact: &Transact, plan: Plan, rules: &Rules) -> io::Result<Written> {
+    pub(super) fn write(&mut self, transact: &Transact, plan: Plan, rules: &Rules) -> io::Result<Written> {
         let (header, previous) = self.header(transact.tenant, transact.schema_version, plan.latest);
         let (stamp, partition) = (header.stamp(), header.partition);
         let mut planned = plan.ops.into_iter();
@@ -242,7 +254,13 @@ impl Step<'_> {
             let request_id = transact.idempotency.as_ref().map(|idempotency| idempotency.key.clone());
             self.append_change(&Change::new(header, Body { request_id, trace: transact.trace, ops }, previous));
         }
-        Ok(Written { stamp, vector: self.state.values.vector(partition), operations: results, replayed: false })
+        let vector = self.state.values.vector(partition);
+        let written = Written { stamp, vector, operations: results, replayed: false };
+        if let Some(request) = &transact.idempotency {
+            let row = IdempotencyRow { digest: Some(request.digest), written: written.clone(), hlc: stamp.hlc };
+            self.view.put(keys::IDEMPOTENCY, keys::idempotency(transact.tenant, request.stored_key()), encode(&row));
+        }
+        Ok(written)
     }
 
     /// Advances the clock beyond `latest`. Returns the header of the next local change, and the previous chain value.
@@ -255,11 +273,19 @@ impl Step<'_> {
         (Header { origin, sequence: sequence + 1, hlc, deps, tenant, partition, schema_version }, chain)
     }
 
+    /// Returns the header that a transaction gets if it is written next. Changes nothing.
+    pub(super) fn next_header(&mut self, transact: &Transact, latest: Hlc) -> Header {
+        let clock = self.state.values.scalars.hlc;
+        let (header, _) = self.header(transact.tenant, transact.schema_version, latest);
+        self.state.values.scalars.hlc = clock;
+        header
+    }
+
     /// Stores the result of a request that another region executed, so that a retry here does not repeat it. `existed`
     /// says for each operation whether its record was here before.
     pub(crate) fn put_foreign_idempotency(&mut self, change: &Change, existed: Vec<bool>) {
         let Some(body) = change.body() else { return };
-        let Some(key) = &body.request_id else { return };
+        let Some((key, digest)) = body.request_id.as_deref().map(Idempotency::split) else { return };
         let stamp = change.header.stamp();
         let versions = body.ops.iter().map(|op| matches!(op.kind, OpKind::Upsert { .. }).then_some(stamp));
         let operations = existed.into_iter().map(|existed| existed && self.edition >= since::REPLAYS).zip(versions);
@@ -269,7 +295,7 @@ impl Step<'_> {
             operations: operations.collect(),
             replayed: true,
         };
-        let row = IdempotencyRow { digest: None, written, hlc: stamp.hlc };
+        let row = IdempotencyRow { digest, written, hlc: stamp.hlc };
         self.view.put(keys::IDEMPOTENCY, keys::idempotency(change.header.tenant, key), encode(&row));
     }
 }
@@ -291,6 +317,11 @@ impl Refusal {
             Self::Required(..) => "a field needs a value",
         }
     }
+}
+
+/// Returns whether a transaction is a check that cannot hold, with which a client asks if its write has replicated.
+fn is_inquiry(operations: &[RecordOperation]) -> bool {
+    matches!(operations, [one] if one.change == OperationChange::Check && one.condition == Condition::BeAt(Vec::new()))
 }
 
 /// Returns the version of a record as the caller sees it: hidden fields do not count.
@@ -354,7 +385,7 @@ fn clear(id: FieldId, state: &FieldState, nothing: &Value, counters: &Counters<'
 }
 
 /// Returns the audit draft of an operation, with the changed fields and their old and new values.
-fn draft_of(base: &AuditDraft, operation: &RecordOperation, touched: &[FieldChange]) -> AuditDraft {
+pub(super) fn draft_of(base: &AuditDraft, operation: &RecordOperation, touched: &[FieldChange]) -> AuditDraft {
     // The entry of a login is about the login, not about the record that lists its session.
     if operation.table == crate::control::platform::SESSIONS && base.action == audit::Action::Login {
         return base.clone();

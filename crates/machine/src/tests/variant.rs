@@ -83,6 +83,8 @@ fn commands_keep_their_numbers() {
         handover(RegionId::new(1), Vec::new()),
     ];
     assert_eq!(commands.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17]);
+    let compare = crate::command::Compare { write: write("a", OperationChange::Check), dry_run: None };
+    assert_eq!(number(Command::Compare(compare)), 22);
     let fences = [Fence::Constraints(TABLE, 1), Fence::Expiry(TABLE, Hlc::ZERO), Fence::Tenant, erasure(1, 0)];
     assert_eq!(fences.map(number), [0, 1, 2, 3]);
     let deferrals = [Deferral::Outdated, Deferral::Index, Deferral::Expiring, Deferral::Stock(Vec::new())];
@@ -139,6 +141,8 @@ fn parts_of_commands_keep_their_numbers() {
     assert_eq!(selects.map(number), [0, 1]);
     assert_eq!(number(Select::Masked(Box::new(Select::Key(String::new())), [].into())), 3);
     assert_eq!(number(Select::Keys(Vec::new())), 5);
+    let order = crate::command::TextOrder { columns: Vec::new(), evolved: [].into(), next: None };
+    assert_eq!(number(Select::Ordered(Box::new(Select::Keys(Vec::new())), order)), 6);
     let phases = [Phase::Building(String::new()), Phase::Ready, Phase::Dropped];
     assert_eq!(phases.map(number), [0, 1, 2]);
     let changes = [
@@ -172,12 +176,13 @@ fn outcomes_keep_their_numbers() {
         Outcome::Fenced,
         Outcome::Partly(Refused::default()),
         Outcome::Crowded,
-        Outcome::WrittenAs(written, Vec::new()),
+        Outcome::WrittenAs(written.clone(), Vec::new()),
         Outcome::Deferred(Deferral::Index),
         Outcome::Reached(VersionVector::new()),
         Outcome::Handed(VersionVector::new(), true),
     ];
     assert_eq!(outcomes.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
+    assert_eq!(number(Outcome::Compared(written, Vec::new())), 16);
     let refusals = [
         Refusal::NotFound(0),
         Refusal::PreconditionRequired(0),

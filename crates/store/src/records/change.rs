@@ -186,7 +186,14 @@ impl Records {
         let found = target.tenant.tables.iter().find(|known| known.id == table && !mask.is_whole())?;
         let (tenant, details) = (Arc::clone(&target.tenant), self.node.control().details(target.tenant.id, table));
         let table = mask.table(found).into_owned();
-        visible_ids(&Target { tenant, table, mask, details, restricted: Default::default() })
+        visible_ids(&Target {
+            tenant,
+            table,
+            mask,
+            details,
+            restricted: Default::default(),
+            control: self.node.control(),
+        })
     }
 
     /// Returns the constraints of a table, also those on fields that the session may not see. `floors` are the counters
@@ -313,7 +320,8 @@ impl Parser<'_> {
                 self.reject("set", name, "set and incremented at once");
             }
         }
-        if patch.set.is_empty() && patch.increment.is_empty() {
+        let is_bare = patch.set.is_empty() && patch.increment.is_empty();
+        if is_bare && !patch.create {
             let message = "nothing to change: give 'set' or 'increment'".into();
             self.violations.push(Violation { at: self.at.trim_end_matches('.').to_owned(), message });
         }
@@ -327,6 +335,11 @@ impl Parser<'_> {
                 Some(FieldRule { required: true, .. }) => missing = missing.or(Some(field.id)),
                 _ => {}
             }
+        }
+        if is_bare && defaults.is_empty() {
+            // A record exists only if it has a field.
+            let field = self.target.table.fields.iter().min_by_key(|field| field.merge != Merge::Lww);
+            defaults.extend(field.map(|field| (field.id, field.merge, Value::Null)));
         }
         OperationChange::CreateOrPatch { set, increment, defaults, missing }
     }

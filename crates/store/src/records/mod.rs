@@ -1,6 +1,7 @@
 //! Records: reads, writes, transactions, queries, versions and change feeds. Start at `read.rs` and `write.rs`.
 
 mod change;
+mod comparison;
 mod conflicts;
 mod consistency;
 mod cursor;

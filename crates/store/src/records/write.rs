@@ -5,24 +5,27 @@
 //! the table, so `replayed_or` looks for its stored result. *Strong* tables are written in the tenant's home region.
 
 use super::change::{Converted, Reference};
+use super::comparison::{self, Mode};
 use super::read::view as view_of;
 use super::replay::idempotency;
 use super::{Records, etag};
 use crate::defects;
 use crate::replication::home::{self, HomeFailed, remote_problem};
-use crate::types::{Change, Durable, Operation, OperationResult, Transacted, ValueForm, Written};
+use crate::types::{Change, Durable, INCOMPLETE, Operation, OperationResult, Transacted, ValueForm, Written};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{Precondition, RecordAt, Who, WriteOptions};
 use identity::Action;
 use machine::command::{
-    Command, Condition, Deferral, Exact, KnownTables, OperationChange, Outcome, RecordOperation, Refusal, Transact,
-    Write, Written as Done,
+    Command, Compare, Condition, Deferral, Difference, Exact, KnownTables, OperationChange, Outcome, RecordOperation,
+    Refusal, Transact, Write, Written as Done,
 };
+use machine::compat::since;
 use machine::control::table::names;
 use machine::draft::AuditDraft;
 use machine::records::generated;
 use model::{FieldId, Record, RegionId, Tenant, limit};
+use replica::control::OLD_NODES;
 use replica::problems::{RETRY_AFTER, failed, internal};
 use replica::release::Gate;
 use replica::telemetry::trace;
@@ -35,8 +38,17 @@ const SCHEMA_WAIT: Duration = Duration::from_secs(2);
 /// The time to wait until a write in the home region has replicated to this one, so that local reads see it.
 const REPLICATION_WAIT: Duration = Duration::from_secs(1);
 
-/// A durable transaction, and the resulting records if the caller requested them.
-type Committed = (Done, Vec<Option<Record>>);
+/// The report that a caller wants with the result of a transaction.
+enum Report {
+    Nothing,
+    /// The resulting records. The audit draft is that of their read.
+    Records(Box<AuditDraft>),
+    /// The differences. See [`Compare::dry_run`] for the drafts.
+    Differences(Option<Vec<AuditDraft>>),
+}
+
+/// A durable transaction, with the records or the differences of its [`Report`].
+type Committed = (Done, Vec<Option<Record>>, Vec<Vec<Difference>>);
 
 impl Records {
     /// Changes one record. See [`Precondition`] for how each precondition applies to each [`Change`].
@@ -51,7 +63,7 @@ impl Records {
         let span = trace::continued(tracing::debug_span!("write", node = %self.node.local.name), who.caller.trace);
         let work = async {
             let gate = write.returns.then(|| Gate::open(&self.node, who));
-            let (target, readable, (done, records)) = loop {
+            let (target, readable, (done, records, _)) = loop {
                 let known = self.node.control().version;
                 let target = self.node.target(who, action_of(&change), &at.tenant, &at.table).await?;
                 let mut operations = Vec::with_capacity(1);
@@ -67,18 +79,18 @@ impl Records {
                     Err(problem) => {
                         let (by, count) = (who, operations.len() + 1);
                         let done = Box::pin(self.replayed_or(problem, by, target.tenant.id, write, count)).await?;
-                        break (target, None, (done, Vec::new()));
+                        break (target, None, (done, Vec::new(), Vec::new()));
                     }
                 }
                 let readable = match write.returns {
                     true => Some(self.node.target(who, Action::RecordRead, &at.tenant, &at.table).await?),
                     false => None,
                 };
-                let view = readable.as_ref().map(|readable| {
+                let report = readable.as_ref().map_or(Report::Nothing, |readable| {
                     let (resource, fields) = (readable.resource(&at.key), &readable.table.fields);
-                    self.read_draft(who, audit::Action::RecordView, resource, fields)
+                    Report::Records(Box::new(self.read_draft(who, audit::Action::RecordView, resource, fields)))
                 });
-                match self.commit(who, &target.tenant, operations, write, view).await? {
+                match self.commit(who, &target.tenant, operations, write, report).await? {
                     Some(committed) => break (target, readable, committed),
                     None => self.wait_for_control(known).await?,
                 }
@@ -123,11 +135,28 @@ impl Records {
         requested: Vec<Operation>,
         write: &WriteOptions,
     ) -> ApiResult<Transacted> {
+        self.transact_in(Mode::Plain, who, tenant, requested, write).await
+    }
+
+    pub(super) async fn transact_in(
+        &self,
+        mode: Mode,
+        who: &Who,
+        tenant: &str,
+        requested: Vec<Operation>,
+        write: &WriteOptions,
+    ) -> ApiResult<Transacted> {
         let span = trace::continued(tracing::debug_span!("transact", node = %self.node.local.name), who.caller.trace);
         let work = async {
-            let (owner, (done, _)) = 'attempts: loop {
+            let gate = (mode != Mode::Plain).then(|| Gate::open(&self.node, who));
+            let mut comparable = Vec::new();
+            let (owner, (done, _, differences)) = 'attempts: loop {
                 let known = self.node.control().version;
                 let owner = self.node.own_tenant(who, tenant).await?;
+                if mode != Mode::Plain && self.node.control().edition < since::COMPARISONS {
+                    return Err(Problem::conflict(OLD_NODES));
+                }
+                comparable.clear();
                 let mut operations = Vec::with_capacity(requested.len());
                 let mut touched = BTreeSet::new();
                 for (index, request) in requested.iter().enumerate() {
@@ -137,42 +166,61 @@ impl Records {
                     if !is_insert(request) && !touched.insert((target.table.id, &request.key)) {
                         return Err(Problem::invalid(at, "this record already has an operation in the transaction"));
                     }
+                    comparable.extend((mode != Mode::Plain).then(|| self.comparable(who, &target, request)));
                     let (change, precondition) = (request.change.as_ref(), &request.precondition);
                     match self.convert(who, &target, &request.key, change, precondition, &at).await {
                         Ok(operation) => operations.push(operation),
                         Err(problem) => {
+                            let is_restricted =
+                                matches!(problem, Problem::NotInstructed { .. }) && target.restricted.has(&request.key);
+                            let problem = problem.of_operation(is_restricted.then_some(index));
                             let (by, count) = (who, requested.len());
                             let done = Box::pin(self.replayed_or(problem, by, owner.id, write, count)).await?;
-                            break 'attempts (owner, (done, Vec::new()));
+                            break 'attempts (owner, (done, Vec::new(), Vec::new()));
                         }
                     }
                 }
-                match self.commit(who, &owner, operations, write, None).await? {
+                let report = match mode {
+                    Mode::Plain => Report::Nothing,
+                    Mode::Compared => Report::Differences(None),
+                    Mode::DryRun => Report::Differences(Some(self.dry_run_drafts(who, tenant, &requested))),
+                };
+                match self.commit(who, &owner, operations, write, report).await? {
                     Some(committed) => break (owner, committed),
                     None => self.wait_for_control(known).await?,
                 }
             };
-            let is_check = requested.iter().all(|request| request.change.is_none());
-            let results = results(&requested, &done);
+            let is_check = mode == Mode::DryRun || requested.iter().all(|request| request.change.is_none());
+            let results = match mode {
+                Mode::DryRun => vec![OperationResult { etag: None, key: None }; requested.len()],
+                Mode::Plain | Mode::Compared => results(&requested, &done),
+            };
             // A transaction of checks writes nothing, so that there is no durability to wait for.
             let durable = match is_check {
                 true => Durable::AsAsked,
                 false => self.wait_durable(&owner, done.stamp, write.durability).await,
             };
-            Ok(Transacted { durable, results, token: self.sign(owner.id, done.vector)?, replayed: done.replayed })
+            // The write has succeeded, so a session that has lost its rights meanwhile only gets no comparison.
+            if let Some(gate) = &gate
+                && gate.confirm().await.is_err()
+            {
+                comparable.clear();
+            }
+            let comparison = gate.map(|_| comparison::of(&requested, &done, &comparable, &differences));
+            let token = self.sign(owner.id, done.vector)?;
+            Ok(Transacted { durable, results, comparison, token, replayed: done.replayed })
         };
         work.instrument(span).await
     }
 
-    /// Commits a transaction. With `view`, the audit draft of a read, it also returns the resulting records. Returns
-    /// `None` if the transaction was built from an outdated schema or list of regions.
+    /// Commits a transaction. Returns `None` if it was built from an outdated schema or list of regions.
     async fn commit(
         &self,
         who: &Who,
         tenant: &Tenant,
         mut changes: Vec<Converted>,
         write: &WriteOptions,
-        view: Option<AuditDraft>,
+        report: Report,
     ) -> ApiResult<Option<Committed>> {
         self.check_durability(tenant, write.durability)?;
         let (home, machine) = (home::of(&self.node, tenant), &self.node.data_of(tenant.id).machine);
@@ -182,20 +230,27 @@ impl Records {
             changes.iter_mut().map(|one| (one.operation.table, std::mem::take(&mut one.table))).collect();
         let (operations, references) = with_references(tenant, changes);
         let count = operations.len() - references.len();
-        let is_write = operations.iter().any(|one| !matches!(one.change, OperationChange::Check));
+        let is_dry = matches!(report, Report::Differences(Some(_)));
+        let is_write = !is_dry && operations.iter().any(|one| !matches!(one.change, OperationChange::Check));
         let transact = Transact {
             tenant: tenant.id,
             schema_version: tenant.tables.iter().map(|table| table.version).max().unwrap_or(0),
             operations,
-            idempotency: idempotency(&who.session, write),
-            draft: self.node.draft(who, audit::Action::OF_EACH_RECORD),
+            idempotency: idempotency(&self.node, &who.session, write),
+            draft: self
+                .node
+                .draft(who, if is_dry { audit::Action::RecordCheck } else { audit::Action::OF_EACH_RECORD }),
             trace: trace::current(),
         };
         // With one region there is nobody to ask for stock, so a lack of it is final.
         let has_asked = tenant.allowed_regions.len() == 1;
         // 1. Proposes the command here or in the home region. Earlier editions use `Transact` or `Exact` for `Write`.
-        let built = Write { transact, tables, home, has_asked, view, residence };
-        let mut command = self.node.control().edition.write(built);
+        let built = Write { transact, tables, home, has_asked, view: None, residence };
+        let mut command = match report {
+            Report::Nothing => self.node.control().edition.write(built),
+            Report::Records(view) => self.node.control().edition.write(Write { view: Some(*view), ..built }),
+            Report::Differences(dry_run) => Command::Compare(Compare { write: built, dry_run }),
+        };
         let mut outcome = if is_strong && home != self.node.region.id {
             Box::pin(self.commit_remote(tenant, home, &command, write)).await?
         } else {
@@ -226,13 +281,15 @@ impl Records {
         }
         let (Command::Transact(transact)
         | Command::Exact(Exact { transact, .. })
-        | Command::Write(Write { transact, .. })) = command
+        | Command::Write(Write { transact, .. })
+        | Command::Compare(Compare { write: Write { transact, .. }, .. })) = command
         else {
             unreachable!("it was made above")
         };
-        let (mut done, mut records) = match outcome {
-            Outcome::Written(done) => (done, Vec::new()),
-            Outcome::WrittenAs(done, records) => (done, records),
+        let (mut done, mut records, differences) = match outcome {
+            Outcome::Written(done) => (done, Vec::new(), Vec::new()),
+            Outcome::WrittenAs(done, records) => (done, records, Vec::new()),
+            Outcome::Compared(done, differences) => (done, Vec::new(), differences),
             Outcome::Refused(refusal) => return Err(self.refused(tenant, refusal, &transact.operations, &references)),
             Outcome::Deferred(Deferral::Outdated) => return Ok(None),
             Outcome::Deferred(deferral) => return Err(deferred(&deferral)),
@@ -241,7 +298,7 @@ impl Records {
         // Drops the results of the existence checks that `with_references` appended.
         done.operations.truncate(count);
         records.truncate(count);
-        Ok(Some((done, records)))
+        Ok(Some((done, records, differences)))
     }
 
     /// Waits until this node's copy of the control plane is newer than the version `known`.
@@ -261,7 +318,7 @@ impl Records {
         let seen = write.token.as_deref().map(|token| self.seen_by(tenant.id, token)).transpose()?.unwrap_or_default();
         let response = home::forward(&self.node, region, command.clone(), seen).await;
         let (_, outcome) = response.map_err(|error| remote_problem(error, &self.node.region_name(region)))?;
-        if let Outcome::Written(done) | Outcome::WrittenAs(done, _) = &outcome {
+        if let Outcome::Written(done) | Outcome::WrittenAs(done, _) | Outcome::Compared(done, _) = &outcome {
             self.node.has_seen(tenant.id, &done.vector, REPLICATION_WAIT).await;
         }
         Ok(outcome)
@@ -419,9 +476,7 @@ fn refused(refusal: Refusal, operations: &[RecordOperation]) -> Problem {
             Problem::conflict(message).of_operation(of(index))
         }
         Refusal::NotUnique(..) => Problem::conflict("another record has the same values"),
-        Refusal::Incomplete(_) => Problem::forbidden(
-            "a new record needs a value in a field that the session may not write: have it created with more rights",
-        ),
+        Refusal::Incomplete(index) => Problem::forbidden(INCOMPLETE).of_operation(of(index)),
         Refusal::RecordsTooLarge => {
             let most = limit::TRANSACTION_RECORDS_BYTES_MAX / (1024 * 1024);
             let message = format!("the changed records exceed {most} MiB in total: change fewer at once");

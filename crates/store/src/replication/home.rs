@@ -7,7 +7,7 @@ use crate::defects;
 use api::problem::{Problem, Unavailable};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use machine::command::{Command, Deferral, Outcome, Write};
+use machine::command::{Command, Compare, Deferral, Outcome, Write};
 use machine::control::Control;
 use machine::draft::AuditDraft;
 use machine::records::stock::{Handover, Want};
@@ -55,7 +55,10 @@ pub async fn retry_deferred(
     let is_moved = node.data[&group].machine.has(defects::TRANSACTION_MOVED);
     while Instant::now() < deadline {
         match (&outcome, &mut *command) {
-            (Outcome::Deferred(Deferral::Stock(wants)), Command::Write(write)) if !is_moved => {
+            (
+                Outcome::Deferred(Deferral::Stock(wants)),
+                Command::Write(write) | Command::Compare(Compare { write, dry_run: None }),
+            ) if !is_moved => {
                 let fetched = fetch_stock(node, write, wants, deadline).await;
                 // Once every region has given what it can, a lack of stock is final: the write is refused.
                 write.has_asked = fetched == Fetched::Everything;
@@ -154,7 +157,7 @@ pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>>
     let owner = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM && node.serves(tenant))?;
     let is_shared = owner.allows(node.region.id) && owner.allows(peer.region);
     let is_allowed = match &command {
-        Command::Transact(_) | Command::Exact(_) | Command::Write(_) => is_shared,
+        Command::Transact(_) | Command::Exact(_) | Command::Write(_) | Command::Compare(_) => is_shared,
         Command::Read(_) => is_shared && of(node, owner) == node.region.id,
         Command::Handover(handover) => handover.to == peer.region && is_shared,
         Command::Fence(_, Fence::Expiry(..)) => control.topology.receives(owner, node.region.id),

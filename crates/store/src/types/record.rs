@@ -6,6 +6,10 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
+/// The detail of the problem of a write that cannot create its record.
+pub const INCOMPLETE: &str =
+    "a new record needs a value in a field that the session may not write: have it created with more rights";
+
 /// A change of a record.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
@@ -217,10 +221,28 @@ pub struct Transacted {
     pub durable: Durable,
     /// The result of each operation, in order.
     pub results: Vec<OperationResult>,
+    /// The comparison, if it was asked for.
+    pub comparison: Option<Comparison>,
     /// The consistency token for `Holdfast-Session`.
     pub token: String,
     /// Whether this is the stored response to an earlier request with the same idempotency key.
     pub replayed: bool,
+}
+
+/// The records that a transaction writes, compared with their state before it. Null and no value are the same.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Comparison {
+    /// The indexes of the operations that create their record.
+    pub created: Vec<usize>,
+    /// The number of records that are deleted, or get another value.
+    pub changed: u64,
+    /// The number of records that keep all their values.
+    pub same: u64,
+    /// The number of existing records that were not compared, because the session may not read all fields that their
+    /// operation writes, or because the response is that of a repeated request.
+    pub uncompared: u64,
+    /// The number of values that are removed or reset because their operation has no value for them, by table and field.
+    pub lost: BTreeMap<String, BTreeMap<String, u64>>,
 }
 
 /// The result of an operation of a transaction.

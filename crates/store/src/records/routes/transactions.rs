@@ -2,7 +2,10 @@
 
 use super::records::{add_write_headers, check_integers, check_patch};
 use crate::records::Records;
-use crate::types::{Change, ConflictList, DurabilityView, Durable, Operation, OperationResult, Patch, ValueForm};
+use crate::records::comparison::Mode;
+use crate::types::{
+    Change, Comparison, ConflictList, DurabilityView, Durable, Operation, OperationResult, Patch, ValueForm,
+};
 use api::ApiResult;
 use api::extract::{InTenant, Json, NoQuery, Query, State, check_key, check_new_key};
 use api::headers::{ReadHead, SESSION, TokenHeaderDoc, WriteHeaderDoc, WriteHeaders};
@@ -82,7 +85,7 @@ pub(crate) enum OperationBody {
         increment: BTreeMap<String, i64>,
         #[schema(pattern = r#"^(\*|[!#-~]{1,128})$"#)]
         if_match: Option<String>,
-        /// Whether to create the record if it does not exist.
+        /// Whether to create the record if it does not exist. Then `set` may be empty, which leaves an existing one.
         #[serde(default)]
         create: bool,
         /// A filter, as for lists, that the record must match if it exists.
@@ -130,6 +133,20 @@ pub(crate) struct TransactionView {
     /// The durability reached: `as_asked`, or `locally` if other regions did not confirm in time. In that case do not
     /// repeat the transaction, but poll its durability.
     durable: Durable,
+    /// The differences that the transaction makes, with `compare` or `dry_run`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    comparison: Option<Comparison>,
+}
+
+/// The parameters of a transaction.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TransactionQuery {
+    /// Whether to count the records that are created, changed and the same, under `comparison`.
+    compare: Option<bool>,
+    /// Whether to check and compare the operations, and change nothing. The results then have no tags and no keys.
+    dry_run: Option<bool>,
 }
 
 fn precondition(at: &str, if_match: Option<String>, if_none_match: Option<String>) -> Result<Precondition, Problem> {
@@ -177,7 +194,9 @@ impl OperationBody {
             }
             Self::Patch { table, key, set, increment, if_match, create, condition } => {
                 let patch = Patch { set, increment, create, condition };
-                check_patch(&at, &patch)?;
+                if !(create && patch.set.is_empty()) {
+                    check_patch(&at, &patch)?;
+                }
                 let precondition = precondition(&at, if_match, None)?;
                 if create {
                     check_new_key(&format!("{at}.key"), &key, &precondition)?;
@@ -207,14 +226,14 @@ impl OperationBody {
 ///
 /// The changes are made all or not at all, in this region and in every other.
 #[utoipa::path(post, path = "/v1/tenants/{tenant}/transactions", tag = "records", request_body = Transaction,
-    params(TenantDoc, WriteHeaderDoc),
+    params(TenantDoc, TransactionQuery, WriteHeaderDoc),
     responses((status = 200, body = TransactionView),
         (status = 202, description = "Durable in this region only, so far", body = TransactionView)))]
 async fn transact(
     topic: State<Records>,
     who: Who,
     InTenant(tenant): InTenant,
-    _: NoQuery,
+    Query(query): Query<TransactionQuery>,
     headers: WriteHeaders,
     body: Json<Transaction>,
 ) -> ApiResult<Response> {
@@ -226,13 +245,21 @@ async fn transact(
     let operations = body.value.operations.into_iter().enumerate().map(|(index, operation)| operation.read(index));
     let operations = operations.collect::<Result<Vec<_>, _>>()?;
     check_integers(&body.bytes)?;
-    let options = headers.options("POST", &[&tenant, "transactions"], &Precondition::Unstated, &body.bytes);
-    let done = topic.transact(&who, &tenant, operations, &options).await?;
+    let mut options = headers.options("POST", &[&tenant, "transactions"], &Precondition::Unstated, &body.bytes);
+    let mode = match (query.dry_run, query.compare) {
+        (Some(true), _) => Mode::DryRun,
+        (_, Some(true)) => Mode::Compared,
+        _ => Mode::Plain,
+    };
+    // A dry run neither uses up its key, nor gets the result of a write with that key.
+    options.idempotency_key.take_if(|_| mode == Mode::DryRun);
+    let done = topic.transact_in(mode, &who, &tenant, operations, &options).await?;
     let status = match done.durable {
         Durable::AsAsked => StatusCode::OK,
         Durable::Locally => StatusCode::ACCEPTED,
     };
-    let mut response = json(status, &TransactionView { results: done.results, durable: done.durable })?;
+    let view = TransactionView { results: done.results, durable: done.durable, comparison: done.comparison };
+    let mut response = json(status, &view)?;
     add_write_headers(&mut response, &tenant, done.durable, &done.token, done.replayed)?;
     Ok(response)
 }

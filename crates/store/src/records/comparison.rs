@@ -1,0 +1,95 @@
+//! Counts the records that a transaction creates, changes and leaves as they are.
+//!
+//! Whether a value is the same tells something about it. So only fields that the session may read are compared, the
+//! response has sums and no single results, and a dry run is audited as a read.
+
+use super::Records;
+use crate::types::{Change, Comparison, Operation};
+use api::types::Who;
+use identity::Action;
+use machine::command::{Difference, Written};
+use machine::draft::AuditDraft;
+use model::Field;
+use replica::auth::authorize::Target;
+use std::collections::BTreeSet;
+
+/// The way in which a transaction is executed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Plain,
+    /// The response has a [`Comparison`].
+    Compared,
+    /// The same, and no record changes.
+    DryRun,
+}
+
+impl Records {
+    /// Returns the fields that an operation can change, if the session may read them all.
+    pub(super) fn comparable(&self, who: &Who, target: &Target, operation: &Operation) -> Option<Vec<Field>> {
+        let is_written = |field: &&Field| match &operation.change {
+            Some(Change::Patch(patch)) => {
+                patch.set.contains_key(&field.name) || patch.increment.contains_key(&field.name)
+            }
+            Some(Change::Put(_) | Change::Insert(_) | Change::Delete) => true,
+            None => false,
+        };
+        let readable = self.node.capability(&who.session).allows(Action::RecordRead, target.table.id).ok();
+        let compared = |field: &Field| readable.as_ref()?.allows(field.id).then(|| field.clone());
+        target.table.fields.iter().filter(is_written).map(compared).collect()
+    }
+
+    /// Returns the entries of a dry run that the rules about bulk reads count. Like a sum in SQL, it returns one row.
+    pub(super) fn dry_run_drafts(&self, who: &Who, tenant: &str, operations: &[Operation]) -> Vec<AuditDraft> {
+        let draft = |table| AuditDraft {
+            resource: Some(format!("tenants/{tenant}/tables/{table}/dry-run")),
+            values: Some((None, Some("1".to_owned()))),
+            ..self.node.draft(who, audit::Action::RecordQuery)
+        };
+        operations.iter().map(|operation| &operation.table).collect::<BTreeSet<_>>().into_iter().map(draft).collect()
+    }
+}
+
+/// Sums up a transaction. `comparable` and `differences` have an item for each operation, or are empty if unknown.
+pub(super) fn of(
+    operations: &[Operation],
+    done: &Written,
+    comparable: &[Option<Vec<Field>>],
+    differences: &[Vec<Difference>],
+) -> Comparison {
+    let mut comparison = Comparison::default();
+    // A result that came from another region lacks the checks.
+    let (lacks_checks, mut results) = (done.operations.len() < operations.len(), done.operations.iter());
+    for (index, operation) in operations.iter().enumerate() {
+        let result = if lacks_checks && operation.change.is_none() { None } else { results.next() };
+        let (Some(change), Some((existed, _))) = (&operation.change, result) else { continue };
+        if !existed {
+            comparison.created.push(index);
+            continue;
+        }
+        let (Some(Some(fields)), Some(differences)) = (comparable.get(index), differences.get(index)) else {
+            comparison.uncompared += 1;
+            continue;
+        };
+        let mut is_changed = *change == Change::Delete;
+        for difference in differences {
+            let Some(field) = fields.iter().find(|field| field.id == difference.field) else { continue };
+            is_changed = true;
+            if difference.had_value && !has_value(change, &field.name) {
+                let lost = comparison.lost.entry(operation.table.clone()).or_default();
+                *lost.entry(field.name.clone()).or_default() += 1;
+            }
+        }
+        *if is_changed { &mut comparison.changed } else { &mut comparison.same } += 1;
+    }
+    comparison
+}
+
+fn has_value(change: &Change, field: &str) -> bool {
+    let given = match change {
+        Change::Patch(patch) if patch.increment.contains_key(field) => return true,
+        Change::Patch(patch) => patch.set.get(field),
+        Change::Put(fields) | Change::Insert(fields) => fields.get(field),
+        Change::Delete => None,
+    };
+    given.is_some_and(|value| !value.is_null())
+}
