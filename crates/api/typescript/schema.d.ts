@@ -2716,6 +2716,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/tenants/{tenant}/buckets/{bucket}/recording/subjects": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Add subjects to a version
+         * @description The version keeps its id, its age and its lock. The tenant's home region decides it.
+         */
+        post: operations["add_recording_subjects"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/tenants/{tenant}/buckets/{bucket}/recording/tags": {
         parameters: {
             query?: never;
@@ -3878,6 +3898,8 @@ export interface components {
             counts?: components["schemas"]["AlertsOfRule"][];
             /** @description The token of the next page, for `page_token`; `null` at the end. */
             next_page_token?: string | null;
+            /** @description The reason why the filter may match nothing, such as a name that does not exist. */
+            note?: string | null;
         };
         /** @description An alert: a match of a detection rule. */
         AlertView: {
@@ -4090,6 +4112,8 @@ export interface components {
             entries: components["schemas"]["AuditEntry"][];
             /** @description The token of the next page, for `page_token`; `null` at the end. */
             next_page_token?: string | null;
+            /** @description The reason why the filter may match nothing, such as a name that does not exist. */
+            note?: string | null;
         };
         /** @description An audit log. */
         AuditLogView: {
@@ -4530,7 +4554,7 @@ export interface components {
             changes: components["schemas"]["ChangeView"][];
             /** @description Whether the node has later changes already, which may be of this table: retry at once. */
             more: boolean;
-            /** @description With `filter` and without `live`: true if a copy of the records may be wrong from here on, so list them again. */
+            /** @description Without `live`: true if a copy of the records may be wrong from here on, so list them again. */
             stale?: boolean;
         };
         /** @description A change of one's own password. */
@@ -4794,6 +4818,33 @@ export interface components {
             /** @description The text. */
             text: string;
         };
+        /** @description The records that a transaction writes, compared with their state before it. Null and no value are the same. */
+        Comparison: {
+            /**
+             * Format: int64
+             * @description The number of records that are deleted, or get another value.
+             */
+            changed: number;
+            /** @description The indexes of the operations that create their record. */
+            created: number[];
+            /** @description The number of values that are removed or reset because their operation has no value for them, by table and field. */
+            lost: {
+                [key: string]: {
+                    [key: string]: number;
+                };
+            };
+            /**
+             * Format: int64
+             * @description The number of records that keep all their values.
+             */
+            same: number;
+            /**
+             * Format: int64
+             * @description The number of existing records that were not compared, because the session may not read all fields that their
+             *     operation writes, or because the response is that of a repeated request.
+             */
+            uncompared: number;
+        };
         /** @description A component of the pipeline. */
         ComponentStatus: {
             /**
@@ -4995,6 +5046,8 @@ export interface components {
             next_page_token?: string | null;
             /** @description The node. */
             node: string;
+            /** @description The reason why the filter may match nothing, such as a name that does not exist. */
+            note?: string | null;
             /**
              * Format: int64
              * @description The number of dead letters on all pages.
@@ -5055,6 +5108,8 @@ export interface components {
             deliveries: components["schemas"]["DeliveryView"][];
             /** @description The token of the next page, if there may be one. */
             next_page_token?: string | null;
+            /** @description The reason why the filter may match nothing, such as a name that does not exist. */
+            note?: string | null;
         };
         /** @description The data of one tenant that went to one recipient on one day, in one way. */
         DeliveryView: {
@@ -5748,6 +5803,8 @@ export interface components {
             incidents: components["schemas"]["IncidentSummary"][];
             /** @description The token of the next page, for `page_token`; `null` at the end. */
             next_page_token?: string | null;
+            /** @description The reason why the filter may match nothing, such as a name that does not exist. */
+            note?: string | null;
             /**
              * Format: int64
              * @description The number of rows on all pages.
@@ -7347,7 +7404,7 @@ export interface components {
          * @description Sets fields or increments counters.
          */
         PatchOperation: {
-            /** @description Whether to create the record if it does not exist. */
+            /** @description Whether to create the record if it does not exist. Then `set` may be empty, which leaves an existing one. */
             create?: boolean;
             /** @description A filter, as for lists, that the record must match if it exists. */
             if?: string | null;
@@ -7553,6 +7610,8 @@ export interface components {
         ProgramView: {
             /** @description Whether the service account is disabled. */
             disabled: boolean;
+            /** @description The tag of this version, for `If-Match` of a change. */
+            etag?: string;
             /**
              * Format: int64
              * @description The time at which the service account expires, in Unix milliseconds.
@@ -7725,6 +7784,8 @@ export interface components {
             };
             /** @description The key. */
             key: string;
+            /** @description The fields that are `null` only because their text does not fit the type that they have now. */
+            unconverted?: string[];
             /**
              * Format: int64
              * @description The time of the last change according to the hybrid logical clock, in Unix milliseconds.
@@ -7861,6 +7922,18 @@ export interface components {
             until_ms: number;
         };
         /**
+         * @description The people to add to the metadata `subject` of a version.
+         * @example {
+         *       "subjects": [
+         *         "c-9"
+         *       ]
+         *     }
+         */
+        RecordingSubjects: {
+            /** @description A version has at most 16, each of at most 256 bytes and without a comma. */
+            subjects: string[];
+        };
+        /**
          * @description The tags of a version.
          * @example {
          *       "tags": {
@@ -7924,6 +7997,8 @@ export interface components {
         RefusedList: {
             /** @description The token of the next page, for `page_token`; `null` at the end. */
             next_page_token?: string | null;
+            /** @description The reason why the filter may match nothing, such as a name that does not exist. */
+            note?: string | null;
             /** @description The notifications, newest first. */
             notices: components["schemas"]["RefusedNotice"][];
             /**
@@ -8170,6 +8245,8 @@ export interface components {
              * @description The time of the first version, in Unix milliseconds.
              */
             created_ms: number;
+            /** @description The tag of this version, for `If-Match` of a change. */
+            etag?: string;
             /** @description The evidence, oldest first. A list has only the latest on each topic. */
             evidence: components["schemas"]["RegisterEvidenceView"][];
             /**
@@ -8288,6 +8365,12 @@ export interface components {
              * @description The number of pieces of evidence in the file.
              */
             evidence: number;
+            /** @description The number of values that empty cells have removed, by field. */
+            removed?: {
+                [key: string]: number;
+            };
+            /** @description The ids of the closed entries that are open again. */
+            reopened?: string[];
             /**
              * Format: int32
              * @description The number of entries that were there already.
@@ -9761,7 +9844,7 @@ export interface components {
              */
             strong?: boolean | null;
             /**
-             * @description The table to exchange names with, and with them grants, references and the time of expiry. Allows no other
+             * @description The table to exchange names with, and with them grants, references and the retention period. Allows no other
              *     change.
              * @default null
              */
@@ -9852,6 +9935,8 @@ export interface components {
             /** @description Whether a session's reads by key share entries of the audit log, as the records of a query do. */
             combine_reads: boolean;
             copied_from?: components["schemas"]["TableSource"] | null;
+            /** @description The tag of this version, for `If-Match` of a change. */
+            etag?: string;
             /** @description The `time` field at whose value a record is deleted. */
             expires_at?: string | null;
             /** @description The fields of the table. */
@@ -10352,6 +10437,7 @@ export interface components {
         };
         /** @description The result of a transaction. */
         TransactionView: {
+            comparison?: components["schemas"]["Comparison"] | null;
             /**
              * @description The durability reached: `as_asked`, or `locally` if other regions did not confirm in time. In that case do not
              *     repeat the transaction, but poll its durability.
@@ -10477,6 +10563,8 @@ export interface components {
             disabled: boolean;
             /** @description The address for notifications about access. */
             email?: string | null;
+            /** @description The tag of this version, for `If-Match` of a change. */
+            etag?: string;
             /** @description The roles of the user. */
             grants: components["schemas"]["Grant"][];
             /** @description The roles that the account has as a member of groups. */
@@ -11651,11 +11739,11 @@ export interface operations {
                 outcome?: string;
                 /** @description Whether to include the action `view`, which records looks at lists and states, not at records; default `true`. */
                 views?: boolean;
-                /** @description Return only entries about this table. */
+                /** @description Return only entries about this table or bucket, given as `NAME` or `TENANT/NAME`. */
                 table?: string;
                 /**
-                 * @description Return only entries about the record with this key. With `action=record.query`, also those whose values list it,
-                 *     if the session may see values.
+                 * @description Return only entries about the record with this key, or the version of a recording with this id. If the session
+                 *     may see values, also those about recordings of this name, and with `action=record.query` those that list the key.
                  */
                 key?: string;
                 /** @description Return only entries of the log with this name, `{region}-{group}`. */
@@ -16005,7 +16093,13 @@ export interface operations {
     change_program: {
         parameters: {
             query?: never;
-            header?: never;
+            header?: {
+                /**
+                 * @description The last known `ETag` of the object. If the object has changed since, the response is 412.
+                 * @example *
+                 */
+                "If-Match"?: string;
+            };
             path: {
                 /**
                  * @description The service account's name.
@@ -16035,9 +16129,11 @@ export interface operations {
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Invalid"];
+            428: components["responses"]["PreconditionRequired"];
             429: components["responses"]["TooMany"];
             500: components["responses"]["Internal"];
             503: components["responses"]["Unavailable"];
@@ -16240,6 +16336,8 @@ export interface operations {
                 dates?: string;
                 /** @description Whether the entries are made up, for a sample company. */
                 sample?: boolean;
+                /** @description Whether to check the rows and count the changes, and make none. */
+                dry_run?: boolean;
             };
             header?: never;
             path: {
@@ -16343,7 +16441,13 @@ export interface operations {
     put_register_entry: {
         parameters: {
             query?: never;
-            header?: never;
+            header?: {
+                /**
+                 * @description The last known `ETag` of the object. If the object has changed since, the response is 412.
+                 * @example *
+                 */
+                "If-Match"?: string;
+            };
             path: {
                 /**
                  * @description The kind of register.
@@ -16378,9 +16482,11 @@ export interface operations {
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Invalid"];
+            428: components["responses"]["PreconditionRequired"];
             429: components["responses"]["TooMany"];
             500: components["responses"]["Internal"];
             503: components["responses"]["Unavailable"];
@@ -18429,6 +18535,64 @@ export interface operations {
             };
         };
     };
+    add_recording_subjects: {
+        parameters: {
+            query: {
+                /** @description The recording's name, which is its key in S3. */
+                name: string;
+                /** @description The id of a version. Default: the current one. */
+                version?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RecordingSubjects"];
+            };
+        };
+        responses: {
+            /** @description No Content */
+            204: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     tag_recording: {
         parameters: {
             query: {
@@ -19295,7 +19459,13 @@ export interface operations {
                  */
                 check?: boolean;
             };
-            header?: never;
+            header?: {
+                /**
+                 * @description The last known `ETag` of the object. If the object has changed since, the response is 412.
+                 * @example *
+                 */
+                "If-Match"?: string;
+            };
             path: {
                 /**
                  * @description The tenant's name.
@@ -19339,9 +19509,11 @@ export interface operations {
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Invalid"];
+            428: components["responses"]["PreconditionRequired"];
             429: components["responses"]["TooMany"];
             500: components["responses"]["Internal"];
             503: components["responses"]["Unavailable"];
@@ -19388,8 +19560,8 @@ export interface operations {
                 restrictions?: boolean;
                 /**
                  * @description Whether the consumer keeps a copy of the records. It then gets `410` once records look different without a
-                 *     change, as after a restriction, and `425` from a region that is behind its position. If this is absent, a feed
-                 *     with `filter` goes on, and says `stale` instead.
+                 *     change, as after a restriction, and `425` from a region that is behind its position. If this is absent, the feed
+                 *     goes on, and says `stale` instead.
                  */
                 live?: boolean;
             };
@@ -19652,6 +19824,11 @@ export interface operations {
                  *     minute. If it is refused, begin the export again.
                  */
                 page_token?: string;
+                /**
+                 * @description Whether to end the export of `page_token` before its last page, which frees its place among the unfinished ones.
+                 *     The response has no records.
+                 */
+                end?: boolean;
             };
             header?: {
                 /** @description The consistency token of an earlier response, for `level=session`. */
@@ -20513,7 +20690,12 @@ export interface operations {
     };
     transact: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Whether to count the records that are created, changed and the same, under `comparison`. */
+                compare?: boolean;
+                /** @description Whether to check and compare the operations, and change nothing. The results then have no tags and no keys. */
+                dry_run?: boolean;
+            };
             header?: {
                 /**
                  * @description The durability to wait for: `region` (default), or `remote:K` for K other regions in addition.
@@ -21499,7 +21681,13 @@ export interface operations {
     change_user: {
         parameters: {
             query?: never;
-            header?: never;
+            header?: {
+                /**
+                 * @description The last known `ETag` of the object. If the object has changed since, the response is 412.
+                 * @example *
+                 */
+                "If-Match"?: string;
+            };
             path: {
                 /**
                  * @description The user's login.
@@ -21529,9 +21717,11 @@ export interface operations {
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Invalid"];
+            428: components["responses"]["PreconditionRequired"];
             429: components["responses"]["TooMany"];
             500: components["responses"]["Internal"];
             503: components["responses"]["Unavailable"];

@@ -177,4 +177,10 @@ async fn an_export_is_of_one_moment(agent: &Client) {
     assert_eq!((records.len(), &second["next_page_token"]), (101, &Value::Null));
     assert!(records.contains(&before), "{before}");
     assert!(refusal(agent.get(&next).await).ends_with("begin the export again"));
+
+    let first = agent.get(&export).await.is(200).json();
+    let next = format!("{export}&page_token={}", first["next_page_token"].as_str().unwrap());
+    assert_eq!(agent.get(&format!("{next}&end=true")).await.is(200).json()["records"], json!([]));
+    assert!(refusal(agent.get(&next).await).ends_with("begin the export again"));
+    agent.get(&format!("{export}&end=true")).await.is(422);
 }

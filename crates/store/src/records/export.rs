@@ -89,6 +89,13 @@ impl Records {
         Ok(Read { value: RecordPage { records, more }, token })
     }
 
+    /// Releases the snapshot of an export, if this node has it. It needs no rights: the position was sealed for its user.
+    pub fn end_export(&self, after: Option<&str>) -> ApiResult<()> {
+        let after = after.ok_or_else(|| Problem::invalid("end", "needs the page_token of the export"))?;
+        self.exports.remove(parse_position(after)?.0);
+        Ok(())
+    }
+
     async fn begin_export(
         &self,
         reading: &Reading<'_>,

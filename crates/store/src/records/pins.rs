@@ -58,7 +58,7 @@ impl<T: Send + Sync + 'static> Pins<T> {
         {
             let detail = format!(
                 "other exports are unfinished: a node keeps {TENANT_EXPORTS_MAX} of a tenant and {NODE_EXPORTS_MAX} of \
-                 all, each until its last page or for {} s without a request",
+                 all, each until its last page, `end=true`, or {} s without a request",
                 IDLE_TIME.as_secs()
             );
             return Err(Problem::OverQuota { detail, retry_after: RETRY_AFTER });

@@ -309,6 +309,8 @@ class AlertList(TypedDict):
     """With `counts=true`: the alerts of all pages by rule, most first."""
     next_page_token: NotRequired[str | None]
     """The token of the next page, for `page_token`; `null` at the end."""
+    note: NotRequired[str | None]
+    """The reason why the filter may match nothing, such as a name that does not exist."""
 
 
 class AlertsOfRule(TypedDict):
@@ -446,6 +448,8 @@ class AuditList(TypedDict):
     """The entries, newest first."""
     next_page_token: NotRequired[str | None]
     """The token of the next page, for `page_token`; `null` at the end."""
+    note: NotRequired[str | None]
+    """The reason why the filter may match nothing, such as a name that does not exist."""
 
 
 class AuditLogView(TypedDict):
@@ -790,7 +794,7 @@ class ChangeList(TypedDict):
     more: bool
     """Whether the node has later changes already, which may be of this table: retry at once."""
     stale: NotRequired[bool]
-    """With `filter` and without `live`: true if a copy of the records may be wrong from here on, so list them again."""
+    """Without `live`: true if a copy of the records may be wrong from here on, so list them again."""
 
 
 class ChangePassword(TypedDict):
@@ -1021,6 +1025,25 @@ class Comment(TypedDict):
     """The text."""
 
 
+class Comparison(TypedDict):
+    """The records that a transaction writes, compared with their state before it. Null and no value are the same."""
+
+    changed: int
+    """The number of records that are deleted, or get another value."""
+    created: list[int]
+    """The indexes of the operations that create their record."""
+    lost: dict[str, dict[str, int]]
+    """The number of values that are removed or reset because their operation has no value for them, by table and
+    field.
+    """
+    same: int
+    """The number of records that keep all their values."""
+    uncompared: int
+    """The number of existing records that were not compared, because the session may not read all fields that their
+    operation writes, or because the response is that of a repeated request.
+    """
+
+
 class ComponentStatus(TypedDict):
     """A component of the pipeline."""
 
@@ -1116,6 +1139,8 @@ class UserView(TypedDict):
     """Whether the user is disabled, and can not log in."""
     email: NotRequired[str | None]
     """The address for notifications about access."""
+    etag: NotRequired[str]
+    """The tag of this version, for `If-Match` of a change."""
     grants: list[Grant]
     """The roles of the user."""
     group_roles: NotRequired[list[str]]
@@ -1187,6 +1212,8 @@ class DeadLetterList(TypedDict):
     """The token of the next page, for `page_token`; `null` at the end."""
     node: str
     """The node."""
+    note: NotRequired[str | None]
+    """The reason why the filter may match nothing, such as a name that does not exist."""
     total: int
     """The number of dead letters on all pages."""
     unreadable: int
@@ -1235,6 +1262,8 @@ class DeliveryList(TypedDict):
     """The deliveries."""
     next_page_token: NotRequired[str | None]
     """The token of the next page, if there may be one."""
+    note: NotRequired[str | None]
+    """The reason why the filter may match nothing, such as a name that does not exist."""
 
 
 class DeliveryView(TypedDict):
@@ -1800,6 +1829,8 @@ class IncidentList(TypedDict):
     """The incidents in the requested order, without their events."""
     next_page_token: NotRequired[str | None]
     """The token of the next page, for `page_token`; `null` at the end."""
+    note: NotRequired[str | None]
+    """The reason why the filter may match nothing, such as a name that does not exist."""
     total: int
     """The number of rows on all pages."""
 
@@ -2732,6 +2763,8 @@ class ProgramView(TypedDict):
 
     disabled: bool
     """Whether the service account is disabled."""
+    etag: NotRequired[str]
+    """The tag of this version, for `If-Match` of a change."""
     expires_ms: int
     """The time at which the service account expires, in Unix milliseconds."""
     grants: list[Grant]
@@ -3131,7 +3164,7 @@ class PatchOperation(_PatchOperation):
     """Sets fields or increments counters."""
 
     create: NotRequired[bool]
-    """Whether to create the record if it does not exist."""
+    """Whether to create the record if it does not exist. Then `set` may be empty, which leaves an existing one."""
     if_match: NotRequired[str | None]
     increment: NotRequired[dict[str, int]]
     key: str
@@ -3393,6 +3426,8 @@ class RecordView(TypedDict):
     """The values by field name."""
     key: str
     """The key."""
+    unconverted: NotRequired[list[str]]
+    """The fields that are `null` only because their text does not fit the type that they have now."""
     updated_ms: int
     """The time of the last change according to the hybrid logical clock, in Unix milliseconds."""
 
@@ -3501,6 +3536,13 @@ class RecordingRetention(TypedDict):
     """The end, in Unix milliseconds."""
 
 
+class RecordingSubjects(TypedDict):
+    """The people to add to the metadata `subject` of a version."""
+
+    subjects: list[str]
+    """A version has at most 16, each of at most 256 bytes and without a comma."""
+
+
 class RecordingTags(TypedDict):
     """The tags of a version."""
 
@@ -3553,6 +3595,8 @@ class RefusedList(TypedDict):
 
     next_page_token: NotRequired[str | None]
     """The token of the next page, for `page_token`; `null` at the end."""
+    note: NotRequired[str | None]
+    """The reason why the filter may match nothing, such as a name that does not exist."""
     notices: list[RefusedNotice]
     """The notifications, newest first."""
     total: int
@@ -3745,6 +3789,8 @@ class RegisterEntryView(TypedDict):
     """The time at which it was closed, in Unix milliseconds."""
     created_ms: int
     """The time of the first version, in Unix milliseconds."""
+    etag: NotRequired[str]
+    """The tag of this version, for `If-Match` of a change."""
     evidence: list[RegisterEvidenceView]
     """The evidence, oldest first. A list has only the latest on each topic."""
     expires_ms: NotRequired[int | None]
@@ -3833,6 +3879,10 @@ class RegisterImported(TypedDict):
     """True if the file is not Unicode, and was taken for Windows-1252: check the accents of its entries."""
     evidence: int
     """The number of pieces of evidence in the file."""
+    removed: NotRequired[dict[str, int]]
+    """The number of values that empty cells have removed, by field."""
+    reopened: NotRequired[list[str]]
+    """The ids of the closed entries that are open again."""
     unchanged: int
     """The number of entries that were there already."""
 
@@ -5001,7 +5051,7 @@ class TableChanges(TypedDict):
     strong: NotRequired[bool | None]
     """Whether all writes take effect in the tenant's home region."""
     swap_with: NotRequired[str | None]
-    """The table to exchange names with, and with them grants, references and the time of expiry. Allows no other
+    """The table to exchange names with, and with them grants, references and the retention period. Allows no other
     change.
     """
 
@@ -5081,6 +5131,8 @@ class TableView(TypedDict):
     combine_reads: bool
     """Whether a session's reads by key share entries of the audit log, as the records of a query do."""
     copied_from: NotRequired[TableSource | None]
+    etag: NotRequired[str]
+    """The tag of this version, for `If-Match` of a change."""
     expires_at: NotRequired[str | None]
     """The `time` field at whose value a record is deleted."""
     fields: list[FieldSpec]
@@ -5391,6 +5443,7 @@ class Transaction(TypedDict):
 class TransactionView(TypedDict):
     """The result of a transaction."""
 
+    comparison: NotRequired[Comparison | None]
     durable: Durable
     """The durability reached: `as_asked`, or `locally` if other regions did not confirm in time. In that case do not
     repeat the transaction, but poll its durability.

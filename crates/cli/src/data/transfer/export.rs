@@ -18,6 +18,7 @@ use pipeline::sheet::{is_normal, repeats_header};
 use serde_json::{Map, Value as Json};
 use std::io::{BufWriter, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use store::types::{EXPORT_ENDED, FieldSpec as Field, TableView};
 
 /// The routes below a table: for the records of one snapshot, and for a new snapshot with each page.
@@ -25,6 +26,7 @@ const SNAPSHOT: &str = "export";
 const LIST: &str = "records";
 /// The number of times that an export to a file begins if its snapshot is lost.
 const ATTEMPTS_MAX: usize = 3;
+const END_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 #[command(
@@ -112,12 +114,22 @@ impl Export {
     }
 
     async fn page(&self, client: &Client, route: &str, token: Option<String>) -> Result<RecordList> {
+        self.ask(client, route, token, None).await
+    }
+
+    /// Releases the snapshot of an unfinished export. After a failure, the node does so by itself.
+    async fn end(&self, client: &Client, token: String) {
+        drop(self.ask(&client.within(END_WITHIN), SNAPSHOT, Some(token), Some(true)).await);
+    }
+
+    async fn ask(&self, client: &Client, route: &str, token: Option<String>, end: Option<bool>) -> Result<RecordList> {
         let parameters = [
             ("values", Some("text".to_owned())),
             ("limit", Some(PAGE_RECORDS_MAX.to_string())),
             ("filter", self.filter.clone()),
             ("fields", (!self.fields.is_empty()).then(|| self.fields.join(","))),
             ("page_token", token),
+            ("end", end.map(|end| end.to_string())),
         ];
         let path = query(&format!("{}/{route}", self.table.path()), parameters);
         let recipient = self.recipient.as_deref().unwrap_or(NO_RECIPIENT);
@@ -156,10 +168,14 @@ async fn write(client: &Client, export: &Export, format: Format, out: impl Write
     let mut page = first?;
     let mut writer = Writer::new(format, out, &fields, !export.no_formula_guard)?;
     loop {
-        for record in page.records {
-            writer.push(&fields, record.key, record.fields.into_iter().collect())?;
+        let mut records = page.records.into_iter();
+        let written = records.try_for_each(|one| writer.push(&fields, one.key, one.fields.into_iter().collect()));
+        let Some(token) = page.next_page_token else { return written.and_then(|()| writer.finish()) };
+        // The output of `| head` is closed early.
+        if written.is_err() && route == SNAPSHOT {
+            export.end(&client, token.clone()).await;
         }
-        let Some(token) = page.next_page_token else { return writer.finish() };
+        written?;
         page = export.page(&client, route, Some(token)).await?;
     }
 }

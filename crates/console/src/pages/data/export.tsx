@@ -111,6 +111,11 @@ export const showExportDialog = (tenant: string, table: TableView, initial?: str
       const [path, header] = [{ tenant, table: table.name }, exportHeader(values)];
       let total = 0;
       let page_token: string | undefined;
+      const release = () => {
+        const query = { filter: values.filter, page_token, end: true };
+        if (page_token) api.GET(`${TABLE}/export`, { params: { path, query } }).catch(() => {});
+      };
+      signal.addEventListener("abort", release);
       do {
         const query = { filter: values.filter, values: "text", page_token } as const;
         const page = await body(api.GET(`${TABLE}/export`, { params: { path, query, header }, signal }));

@@ -46,6 +46,9 @@ pub(crate) struct ExportParameters {
     /// minute. If it is refused, begin the export again.
     #[param(max_length = 16384)]
     page_token: Option<String>,
+    /// Whether to end the export of `page_token` before its last page, which frees its place among the unfinished ones.
+    /// The response has no records.
+    end: Option<bool>,
 }
 
 /// Export the records of one moment
@@ -66,6 +69,10 @@ async fn export_records(
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), query.filter.as_deref(), query.fields.as_deref()];
     let seal = Seal::new(topic.node.page_secret(), &who.session, "export", &parameters);
     let (after, limit) = (seal.open(query.page_token.as_deref())?, page_limit(query.limit.or(Some(PAGE_RECORDS_MAX)))?);
+    if query.end == Some(true) {
+        topic.end_export(after.as_deref())?;
+        return page(&RecordList { records: Vec::new(), next_page_token: None });
+    }
     let wanted = Wanted { filter: query.filter.as_deref(), after: after.as_deref(), limit };
     let read = topic.export_page(&who, (&at.tenant, &at.table), &wanted, &options).await?;
     let next_page_token = read.value.more.map(|after| seal.seal(&after));
