@@ -39,5 +39,5 @@ pub async fn keep(cluster: &Cluster) -> Result<(), Error> {
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
-    keep(&holdfast_client::connect()?).await
+    keep(&holdfast_client::connect()?.typed()).await
 }

@@ -4,12 +4,13 @@ use crate::answer::{Answer, Failure};
 use crate::connect::{addresses, connections};
 use crate::discover::Connections;
 use crate::error::{Error, Kind, Problem};
+use crate::kinds::Known;
 use crate::nodes::Nodes;
 use crate::position::advance;
 use crate::request::{Request, WITHIN};
 use http::{Method, StatusCode};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -37,6 +38,8 @@ pub struct Cluster {
     within: Duration,
     is_patient: bool,
     seen: Arc<Mutex<Option<String>>>,
+    pub(crate) is_typed: bool,
+    pub(crate) kinds: Arc<Known>,
 }
 
 /// The course of a request so far.
@@ -84,6 +87,8 @@ impl Cluster {
             within: WITHIN,
             is_patient: true,
             seen: Arc::default(),
+            is_typed: false,
+            kinds: Arc::default(),
         })
     }
 
@@ -104,7 +109,7 @@ impl Cluster {
     /// Returns access with the session of this token.
     #[must_use]
     pub fn with_token(&self, token: &str) -> Self {
-        Self { token: Some(token.into()), seen: Arc::default(), ..self.clone() }
+        Self { token: Some(token.into()), seen: Arc::default(), kinds: Arc::default(), ..self.clone() }
     }
 
     /// Returns access with another time limit of requests; it is 10 seconds at first.
@@ -124,6 +129,13 @@ impl Cluster {
     #[must_use]
     pub fn discovering(&self, discovers: bool) -> Self {
         Self { discovers, ..self.clone() }
+    }
+
+    /// Returns access whose records and rows suit the usual types: a time is a text in RFC 3339, as `jiff` and `chrono`
+    /// read it, and bytes are a list, as a `Vec<u8>` is. Otherwise they are milliseconds and base64.
+    #[must_use]
+    pub fn typed(&self) -> Self {
+        Self { is_typed: true, ..self.clone() }
     }
 
     /// Begins a session, and returns the access that it gives. `code` is the one-time code, if the user has a second
@@ -163,6 +175,11 @@ impl Cluster {
     /// # Errors
     /// [`Error::Refused`] if it is refused, and the reason if nobody answers.
     pub async fn send(&self, request: Request) -> Result<Answer, Error> {
+        self.send_to(&mut None, request).await
+    }
+
+    /// Like [`Cluster::send`], but asks this node first, and replaces it by the one that has answered.
+    pub(crate) async fn send_to(&self, node: &mut Option<String>, request: Request) -> Result<Answer, Error> {
         let mut request = request.keyed();
         if let Some(token) = &self.token {
             request = request.bearer(token);
@@ -174,23 +191,27 @@ impl Cluster {
         if let Some(fault) = request.fault {
             return Err(Error::Settings(fault));
         }
-        let answer = self.deliver(&request).await?;
+        let answer = self.deliver(node, &request).await?;
         if let Some(token) = answer.header("holdfast-session") {
             let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
             *seen = Some(advance(seen.as_deref().unwrap_or_default(), token));
+        }
+        if answer.status == StatusCode::ACCEPTED {
+            warn_if_unconfirmed(&answer.json().unwrap_or_default());
         }
         answer.accepted()
     }
 
     /// Tries one node after the other, until one answers or the time is over.
-    async fn deliver(&self, request: &Request) -> Result<Answer, Error> {
+    async fn deliver(&self, first: &mut Option<String>, request: &Request) -> Result<Answer, Error> {
         let until = Instant::now() + request.within.unwrap_or(self.within);
         let (mut course, mut pause) = (Course::default(), PAUSE);
         let mut behind_since: Option<Instant> = None;
         loop {
             let (mut is_distrusted, mut asked) = (true, Vec::new());
+            let mut chosen = first.clone().and_then(|node| Some((self.nodes.region_of(&node)?, node)));
             // The order is read anew each time, because an answer may lead to other nodes.
-            while let Some((region, node)) = self.nodes.next(&asked) {
+            while let Some((region, node)) = chosen.take().or_else(|| self.nodes.next(&asked)) {
                 asked.push((region, node.clone()));
                 if Instant::now() >= until {
                     continue;
@@ -217,6 +238,7 @@ impl Cluster {
                 if let Next::Done(answer) = course.judge(request, region, &node, result)? {
                     let leader = answer.header("holdfast-leader").filter(|_| self.discovers);
                     self.nodes.answered(region, &node, leader, &asked);
+                    *first = Some(node);
                     return Ok(answer);
                 }
             }
@@ -309,6 +331,16 @@ impl Course {
             (None, Some(refusal)) => Ok(refusal),
             (None, None) => Err(Error::Unavailable(self.why)),
         }
+    }
+}
+
+/// Warns of a change that other regions have not confirmed. It has happened: after an error, a program would repeat it.
+fn warn_if_unconfirmed(body: &Value) {
+    if body["durable"] == "locally" {
+        tracing::warn!("no other region has confirmed a write: it would be lost with its region");
+    }
+    if let (Some(regions), true) = (body.get("pending_regions"), body["fields"].is_array()) {
+        tracing::warn!("the change of the table {} does not hold yet in {regions}", body["name"]);
     }
 }
 

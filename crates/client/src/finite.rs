@@ -3,7 +3,7 @@
 use castaway::cast;
 use serde::Serialize;
 use serde::ser::{self, Error as _};
-use serde_json::{Error, Value};
+use serde_json::{Error, Map, Value};
 
 const NOT_FINITE: &str = "NaN or an infinite number cannot be sent: give a finite number, or None for no value";
 
@@ -16,25 +16,68 @@ pub(crate) fn to_value(value: &impl Serialize) -> Result<Value, String> {
     check(value).and_then(|()| serde_json::to_value(value)).map_err(|error| error.to_string())
 }
 
-/// Converts the value of a field. `Into` hides the number, so the type has to tell whether a `null` can be meant.
-pub(crate) fn convert<T: Into<Value>>(field: &str, value: T) -> Result<Value, String> {
-    macro_rules! is_refused_as {
-        (lists of $item:ty) => { is_refused_as!($item, Vec<$item>, Option<Vec<$item>>, Vec<Vec<$item>>) };
-        ($($known:ty),*) => { $(cast!(&value, &$known).is_ok_and(|known| check(known).is_err()))||* };
-    }
-    let is_refused = is_refused_as!(lists of Option<f32>) || is_refused_as!(lists of Option<f64>);
-    let value = value.into();
-    if is_refused || has_null_for_number(std::any::type_name::<T>(), &value) {
-        return Err(format!("{field}: {NOT_FINITE}"));
-    }
-    Ok(value)
+/// Builds a JSON object from names and values of any type: `object! {"city": city, "score": 0.5}?`.
+///
+/// It fails with [`Error::Settings`](crate::Error::Settings) for NaN or an infinity at any depth, of which `json!` would
+/// make `null`.
+#[macro_export]
+macro_rules! object {
+    ($($name:tt: $value:expr),* $(,)?) => {
+        $crate::Object::default()$(.with(::core::convert::AsRef::<str>::as_ref(&$name), &$value))*.finish()
+    };
 }
 
-/// Returns whether a value has `null` where the type of this name has a floating-point number.
+/// The state of [`object!`].
+#[derive(Debug, Default)]
+#[must_use]
+pub struct Object {
+    members: Map<String, Value>,
+    fault: Option<String>,
+}
+
+impl Object {
+    /// Adds a member.
+    pub fn with(mut self, name: &str, value: &impl Serialize) -> Self {
+        match to_value(value) {
+            Ok(value) => drop(self.members.insert(name.to_owned(), value)),
+            Err(fault) => self.fault = Some(format!("{name}: {fault}")),
+        }
+        self
+    }
+
+    /// Returns the object.
+    ///
+    /// # Errors
+    /// The fault of a member.
+    pub fn finish(self) -> Result<Value, crate::Error> {
+        self.fault.map_or(Ok(self.members.into()), |fault| Err(crate::Error::Settings(fault)))
+    }
+}
+
+/// Converts the value of a field. `Into` hides the number, so the type has to tell whether a `null` is meant.
+pub(crate) fn convert<T: Into<Value>>(field: &str, value: T) -> Result<Value, String> {
+    macro_rules! checked_as {
+        ($($item:ty),*) => {
+            checked_as!(@ $($item, Option<$item>, Vec<$item>, Option<Vec<$item>>, Vec<Vec<$item>>),*)
+        };
+        (@ $($known:ty),*) => { None$(.or_else(|| cast!(&value, &$known).ok().map(check)))* };
+    }
+    let checked = checked_as!(Option<f32>, Option<f64>);
+    let value = value.into();
+    match checked {
+        Some(Err(error)) => Err(format!("{field}: {error}")),
+        None if has_null_for_number(std::any::type_name::<T>(), &value) => {
+            Err(format!("{field}: {NOT_FINITE}; a list with None must be a Vec"))
+        }
+        _ => Ok(value),
+    }
+}
+
+/// Returns whether a value has `null` where the type of this name has a floating-point number, or an option of one.
 fn has_null_for_number(name: &str, value: &Value) -> bool {
     match (name.split_once(['<', '[']), value) {
         (None, _) => value.is_null() && matches!(name.split(['>', ']', ';']).next(), Some("f32" | "f64")),
-        (Some((outer, inner)), Value::Array(_)) if outer.ends_with("Option") => has_null_for_number(inner, value),
+        (Some((outer, inner)), _) if outer.ends_with("Option") => has_null_for_number(inner, value),
         (Some((_, inner)), Value::Array(items)) => items.iter().any(|item| has_null_for_number(inner, item)),
         _ => false,
     }
@@ -126,8 +169,12 @@ mod tests {
                 convert("a", vec![vec![Some(number)]]),
                 convert("a", Some(vec![[number]])),
                 convert("a", &[f64::from(number)][..]),
+                convert("a", [Some(number)]),
+                convert("a", &[Some(number)][..]),
+                convert("a", Some(Some(number))),
+                object! {"a": [(1, Some(number))], "b": "text"}.map_err(|error| error.to_string()),
             ];
-            assert_eq!(converted.map(|value| value.is_ok()), [number.is_finite(); 7]);
+            assert_eq!(converted.map(|value| value.is_ok()), [number.is_finite(); 11]);
         }
         for none in [convert("a", None::<f64>), convert("a", None::<Vec<f64>>), convert("a", Value::Null)] {
             assert_eq!(none, Ok(Value::Null));

@@ -102,6 +102,11 @@ impl Nodes {
         })
     }
 
+    /// Returns the place of a node's region.
+    pub(crate) fn region_of(&self, node: &str) -> Option<usize> {
+        self.state().regions.iter().position(|region| region.nodes.iter().any(|known| known == node))
+    }
+
     /// Makes the node that answered the first choice, or the leader that it has named.
     pub(crate) fn answered(&self, region: usize, node: &str, leader: Option<&str>, asked: &[(usize, String)]) {
         let mut state = self.state();

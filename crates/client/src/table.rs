@@ -3,6 +3,7 @@
 pub(crate) mod find;
 pub(crate) mod follow;
 mod record;
+mod typing;
 
 pub use record::Record;
 
@@ -11,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::finite;
 use crate::request::{Request, SCAN_WITHIN, encode};
-use find::{Find, Records};
+use find::{Find, Page, Records};
 use follow::Changes;
 use http::Method;
 use serde::{Deserialize, Serialize};
@@ -36,13 +37,13 @@ impl Update {
         Self::default()
     }
 
-    /// Sets a field. The change fails if the value is NaN or infinite, unless its conversion hides that: `json!`
-    /// makes `null` of it, and so may a list of options or a type of yours. [`Update::set_checked`] is safe.
+    /// Sets a field. The change fails if the value has NaN or an infinity. Build a map with [`crate::object!`], because
+    /// `json!` makes `null` of these.
     pub fn set(self, field: &str, value: impl Into<Value>) -> Self {
         self.with(field, finite::convert(field, value))
     }
 
-    /// Sets a field to a list, map or any other type. The change fails if it has NaN or an infinity at any depth.
+    /// Like [`Update::set`], for any type that serde writes, such as a time, a UUID or an enum.
     pub fn set_checked(self, field: &str, value: impl Serialize) -> Self {
         self.with(field, finite::to_value(&value).map_err(|fault| format!("{field}: {fault}")))
     }
@@ -100,7 +101,11 @@ impl Table {
     /// As [`Cluster::send`], like all methods.
     pub async fn get(&self, key: &str) -> Result<Option<Record>, Error> {
         match self.cluster.send(Request::get(self.record(key))).await {
-            Ok(answer) => answer.json().map(Some),
+            Ok(answer) => {
+                let mut record = answer.json()?;
+                self.cluster.convert_read(&self.path, vec![&mut record]).await?;
+                Ok(Some(record))
+            }
             Err(Error::Refused(problem)) if problem.is_missing_record() => Ok(None),
             Err(error) => Err(error),
         }
@@ -119,7 +124,9 @@ impl Table {
             return Ok(Vec::new());
         }
         let request = Request::new(Method::POST, format!("{}/lookup", self.path)).json(&json!({"keys": keys}));
-        Ok(self.cluster.send(request).await?.json::<Found>()?.records)
+        let Found { mut records } = self.cluster.send(request).await?.json()?;
+        self.cluster.convert_read(&self.path, records.iter_mut().collect()).await?;
+        Ok(records)
     }
 
     /// Creates a record, and returns the key that it was given.
@@ -131,7 +138,8 @@ impl Table {
         struct Inserted {
             key: String,
         }
-        let request = Request::new(Method::POST, format!("{}/records", self.path)).json(&body(fields)?);
+        let request =
+            Request::new(Method::POST, format!("{}/records", self.path)).json(&self.body(to_value(fields)?).await?);
         Ok(self.cluster.send(request).await?.json::<Inserted>()?.key)
     }
 
@@ -140,7 +148,7 @@ impl Table {
     /// # Errors
     /// See [`Table::get`].
     pub async fn create(&self, key: &str, fields: impl Serialize) -> Result<String, Error> {
-        let request = Request::new(Method::PUT, self.record(key)).json(&body(fields)?);
+        let request = Request::new(Method::PUT, self.record(key)).json(&self.body(to_value(fields)?).await?);
         self.write(request.header("if-none-match", "*")).await
     }
 
@@ -149,7 +157,7 @@ impl Table {
     /// # Errors
     /// See [`Table::get`].
     pub async fn replace(&self, key: &str, fields: impl Serialize, etag: Option<&str>) -> Result<String, Error> {
-        let request = Request::new(Method::PUT, self.record(key)).json(&body(fields)?);
+        let request = Request::new(Method::PUT, self.record(key)).json(&self.body(to_value(fields)?).await?);
         self.write(request.header("if-match", tag(etag))).await
     }
 
@@ -159,6 +167,7 @@ impl Table {
     /// See [`Table::get`].
     pub async fn update(&self, key: &str, update: Update) -> Result<String, Error> {
         let mut body = json!({"set": update.set, "increment": update.add});
+        self.cluster.convert_written(&self.path, &mut body["set"]).await?;
         // Earlier releases refuse these members.
         if let Some(condition) = update.condition {
             body["if"] = condition.into();
@@ -185,13 +194,23 @@ impl Table {
     /// Returns the records that fulfil conditions, page by page. A text is taken as a filter, such as
     /// `city = "Basel" AND name = "An*"`.
     pub fn find(&self, find: impl Into<Find>) -> Records {
-        Records::new(self.cluster.clone(), Request::get(format!("{}/records", self.path)), find.into())
+        Records::list(self.cluster.clone(), &self.path, find.into())
+    }
+
+    /// Returns a page of [`Table::find`], of up to 500 records. `after` is the `next` of the previous page.
+    ///
+    /// # Errors
+    /// See [`Table::get`].
+    pub async fn page(&self, find: impl Into<Find>, limit: usize, after: Option<&str>) -> Result<Page, Error> {
+        let request = find.into().ask(Request::get(format!("{}/records", self.path)).query("limit", limit));
+        Page::read(&self.cluster, &self.path, &mut None, request, after).await
     }
 
     /// Returns the records that fulfil conditions, all of one moment. It needs no index.
+    ///
+    /// The node keeps a snapshot until the last page is read, or the records are closed or dropped.
     pub fn export(&self, find: impl Into<Find>) -> Records {
-        let request = Request::get(format!("{}/export", self.path)).within(SCAN_WITHIN);
-        Records::new(self.cluster.clone(), request, find.into())
+        Records::export(self.cluster.clone(), &self.path, find.into())
     }
 
     /// Returns the number of records that fulfil conditions.
@@ -234,7 +253,10 @@ impl Table {
     /// # Errors
     /// See [`Table::get`].
     pub async fn change(&self, changes: &Value) -> Result<Value, Error> {
-        self.cluster.send(Request::new(Method::PATCH, &self.path).json(changes).within(SCAN_WITHIN)).await?.json()
+        let answer =
+            self.cluster.send(Request::new(Method::PATCH, &self.path).json(changes).within(SCAN_WITHIN)).await?;
+        self.cluster.kinds.clear();
+        answer.json()
     }
 
     /// Changes nothing, and returns the table's description, whose `check` lists the records in the way of a change.
@@ -258,6 +280,12 @@ impl Table {
         format!("{}/records/{}", self.path, encode(key))
     }
 
+    /// Returns the body of a write of a whole record.
+    async fn body(&self, mut fields: Value) -> Result<Value, Error> {
+        self.cluster.convert_written(&self.path, &mut fields).await?;
+        Ok(json!({"fields": fields}))
+    }
+
     async fn write(&self, request: Request) -> Result<String, Error> {
         #[derive(Deserialize)]
         struct Written {
@@ -268,9 +296,8 @@ impl Table {
     }
 }
 
-/// Returns the body of a write of a whole record.
-fn body(fields: impl Serialize) -> Result<Value, Error> {
-    Ok(json!({"fields": finite::to_value(&fields).map_err(Error::Settings)?}))
+fn to_value(fields: impl Serialize) -> Result<Value, Error> {
+    finite::to_value(&fields).map_err(Error::Settings)
 }
 
 /// Returns the precondition that a record has this etag, or that it exists.

@@ -2,8 +2,8 @@
 
 use crate::cluster::Cluster;
 use crate::error::Error;
-use crate::finite;
 use crate::request::{Request, SCAN_WITHIN, encode};
+use crate::{finite, kinds};
 use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -54,7 +54,9 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::send`].
     pub async fn create_table(&self, tenant: &str, table: &Value) -> Result<Value, Error> {
-        self.send(Request::new(Method::POST, path(tenant, "tables")).json(table)).await?.json()
+        let answer = self.send(Request::new(Method::POST, path(tenant, "tables")).json(table)).await?;
+        self.kinds.clear();
+        answer.json()
     }
 
     /// Carries out all operations or none. The API's document lists the members of `OperationBody`.
@@ -65,6 +67,14 @@ impl Cluster {
         #[derive(Deserialize)]
         struct Transacted {
             results: Vec<Outcome>,
+        }
+        let mut operations = operations.to_vec();
+        for operation in &mut operations {
+            let table = self.table(tenant, operation["table"].as_str().unwrap_or_default());
+            let member = if operation["op"] == "put" { "fields" } else { "set" };
+            if let Some(fields) = operation.get_mut(member) {
+                self.convert_written(table.path(), fields).await?;
+            }
         }
         let request = Request::new(Method::POST, path(tenant, "transactions")).json(&json!({"operations": operations}));
         Ok(self.send(request).await?.json::<Transacted>()?.results)
@@ -114,7 +124,13 @@ impl Cluster {
         }
         let request = Request::new(Method::POST, path(tenant, "sql")).json(&body);
         let request = recipient.into_iter().fold(request, |request, id| request.header("holdfast-recipient", id));
-        self.send(request.within(SCAN_WITHIN)).await?.json()
+        let mut result: Rows = self.send(request.within(SCAN_WITHIN)).await?.json()?;
+        if self.is_typed {
+            for (value, column) in result.rows.iter_mut().flat_map(|row| row.iter_mut().zip(&result.columns)) {
+                kinds::read(&column.kind, value);
+            }
+        }
+        Ok(result)
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::bed::{Bed, until};
 use crate::people::{self, Tenant};
 use futures::FutureExt as _;
-use holdfast_client::{Cluster, Error, Find, Kind, Request, Update};
+use holdfast_client::{Cluster, Error, Find, Kind, Request, Update, object};
 use reqwest::Method;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -108,6 +108,50 @@ async fn tasks_share_a_client_and_lose_no_value() {
     assert_eq!(cluster.sql_with("acme", query, (["k'1", "name"], 1), None).await.unwrap().rows, [["k'1"]]);
     let refused = cluster.sql_for("acme", "SELECT key FROM contacts", json!([]), None, Some("nobody")).await;
     assert!(matches!(&refused, Err(error) if error.to_string().contains("recipient")), "{refused:?}");
+}
+
+#[tokio::test]
+async fn a_typed_client_reads_what_it_wrote_and_releases_its_exports() {
+    #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+    struct Call {
+        at: String,
+        sound: Vec<u8>,
+    }
+    let bed = Bed::start("eu", "1").await;
+    let acme = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
+    let fields = json!([{"name": "at", "kind": "time"}, {"name": "sound", "kind": "bytes"}]);
+    acme.admin.post("/v1/tenants/acme/tables", json!({"name": "calls", "fields": fields})).await.is(201);
+    let cluster = Cluster::new(&address(&bed, "eu-1"), Some(Path::new(&bed.path("ca.pem")))).unwrap();
+    let plain = cluster.with_token(acme.agent.token.as_deref().unwrap());
+    let (cluster, plain) = (plain.typed(), plain.table("acme", "calls"));
+    let calls = cluster.table("acme", "calls");
+    let mut changes = calls.follow(calls.position().await.unwrap());
+
+    let call = Call { at: "2027-01-04T10:00:00.123Z".into(), sound: vec![0, 255] };
+    calls.create("a", &call).await.unwrap();
+    assert_eq!(calls.get("a").await.unwrap().unwrap().read::<Call>().unwrap(), call);
+    assert_eq!(changes.next_or_idle().await.unwrap().unwrap().record.unwrap().read::<Call>().unwrap(), call);
+    let rows = cluster.sql_with("acme", "SELECT at FROM calls WHERE at = $1", [&call.at], None).await.unwrap().rows;
+    assert_eq!(rows, [["2027-01-04T10:00:00.123Z"]]);
+    assert_eq!(plain.get("a").await.unwrap().unwrap().fields["at"], 1_799_056_800_123_i64);
+    let seconds = plain.update("a", Update::new().set("at", 1_799_000_001)).await;
+    assert!(matches!(&seconds, Err(Error::Settings(why)) if why.contains("looks like seconds")), "{seconds:?}");
+
+    for batch in 0..4 {
+        let put = |number| object! {"op": "put", "table": "calls", "key": format!("k{batch}-{number}"), "fields": call};
+        cluster.transact("acme", &(0..128).map(put).collect::<Result<Vec<_>, _>>().unwrap()).await.unwrap();
+    }
+    let first = calls.page("", 1, None).await.unwrap();
+    assert_eq!(calls.page("", 1, first.next.as_deref()).await.unwrap().records[0].key, "k0-0");
+    // A tenant has room for four unfinished exports.
+    for number in 0..10 {
+        let mut records = calls.export("");
+        assert_eq!(records.next().await.unwrap().unwrap().read::<Call>().unwrap(), call);
+        if number % 2 == 0 {
+            records.close().await;
+        }
+    }
+    assert_eq!(calls.export("").collect().await.unwrap().len(), 513);
 }
 
 #[tokio::test]

@@ -4,13 +4,19 @@ use super::record::Record;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::finite;
-use crate::request::Request;
+use crate::request::{Request, SCAN_WITHIN};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::VecDeque;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The number of records that are read at once.
 const PAGE_RECORDS: usize = 500;
+/// The time after which an export reads its next page early. A node keeps the snapshot for a minute after each page.
+const READ_AHEAD_AFTER: Duration = Duration::from_secs(15);
+/// The time limit for ending an export early. After a failure, the node ends it by itself.
+const RELEASE_WITHIN: Duration = Duration::from_secs(2);
 
 /// The records to find; all if nothing is said. Conditions and an order need an index.
 #[derive(Clone, Debug, Default)]
@@ -106,26 +112,66 @@ fn literal(value: &Value) -> String {
     exact.as_ref().unwrap_or(value).to_string()
 }
 
+/// A page of records. It can be short or empty before the last one.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[non_exhaustive]
+pub struct Page {
+    /// The records.
+    pub records: Vec<Record>,
+    /// The `after` of the next page; `None` if this is the last one.
+    #[serde(rename = "next_page_token")]
+    pub next: Option<String>,
+}
+
+impl Page {
+    pub(super) async fn read(
+        cluster: &Cluster,
+        table: &str,
+        node: &mut Option<String>,
+        request: Request,
+        after: Option<&str>,
+    ) -> Result<Self, Error> {
+        let request = after.into_iter().fold(request, |request, token| request.query("page_token", token));
+        let mut page: Self = cluster.send_to(node, request).await?.json()?;
+        cluster.convert_read(table, page.records.iter_mut().collect()).await?;
+        Ok(page)
+    }
+}
+
 /// Records, read as they are needed.
 #[derive(Debug)]
 pub struct Records {
     cluster: Cluster,
+    table: String,
     request: Request,
     page: VecDeque<Record>,
     /// The place of the next page: `Some(None)` is the first one.
     next: Option<Option<String>>,
+    snapshot: Option<Snapshot>,
 }
 
-#[derive(Deserialize)]
-struct Page {
-    records: VecDeque<Record>,
-    next_page_token: Option<String>,
+/// The snapshot of an export.
+#[derive(Debug)]
+struct Snapshot {
+    /// The only node that has it.
+    node: Option<String>,
+    /// The time of the latest page.
+    read: Instant,
 }
 
 impl Records {
-    pub(super) fn new(cluster: Cluster, request: Request, find: Find) -> Self {
-        let request = find.ask(request.query("limit", PAGE_RECORDS));
-        Self { cluster, request, page: VecDeque::new(), next: Some(None) }
+    pub(super) fn list(cluster: Cluster, table: &str, find: Find) -> Self {
+        Self::new(cluster, table, find.ask(Request::get(format!("{table}/records"))), None)
+    }
+
+    pub(super) fn export(cluster: Cluster, table: &str, find: Find) -> Self {
+        let request = find.ask(Request::get(format!("{table}/export")).within(SCAN_WITHIN));
+        Self::new(cluster, table, request, Some(Snapshot { node: None, read: Instant::now() }))
+    }
+
+    fn new(cluster: Cluster, table: &str, request: Request, snapshot: Option<Snapshot>) -> Self {
+        let (table, request) = (table.to_owned(), request.query("limit", PAGE_RECORDS));
+        Self { cluster, table, request, page: VecDeque::new(), next: Some(None), snapshot }
     }
 
     /// Returns the next record; `None` after the last one. After an error it can be called again, and goes on.
@@ -133,19 +179,36 @@ impl Records {
     /// # Errors
     /// As [`Cluster::send`].
     pub async fn next(&mut self) -> Result<Option<Record>, Error> {
-        loop {
-            if let Some(record) = self.page.pop_front() {
-                return Ok(Some(record));
+        while let Some(after) = &self.next {
+            let is_due = self.snapshot.as_ref().is_some_and(|snapshot| snapshot.read.elapsed() >= READ_AHEAD_AFTER);
+            if !self.page.is_empty() && !is_due {
+                break;
             }
-            let Some(token) = &self.next else { return Ok(None) };
-            let request = self.request.clone();
-            let request = match token {
-                Some(token) => request.query("page_token", token),
-                None => request,
-            };
-            let page: Page = self.cluster.send(request).await?.json()?;
-            (self.page, self.next) = (page.records, page.next_page_token.map(Some));
+            let mut node = self.snapshot.as_ref().and_then(|snapshot| snapshot.node.clone());
+            let page =
+                Page::read(&self.cluster, &self.table, &mut node, self.request.clone(), after.as_deref()).await?;
+            if let Some(snapshot) = &mut self.snapshot {
+                *snapshot = Snapshot { node, read: Instant::now() };
+            }
+            self.page.extend(page.records);
+            self.next = page.next.map(Some);
         }
+        Ok(self.page.pop_front())
+    }
+
+    /// Ends an export early, and waits until the node has released its snapshot. Dropping does not wait for that.
+    pub async fn close(mut self) {
+        if let Some(release) = self.release() {
+            release.await;
+        }
+    }
+
+    /// Returns the work that ends an unfinished export.
+    fn release(&mut self) -> Option<impl Future<Output = ()> + use<>> {
+        let (Snapshot { mut node, .. }, token) = (self.snapshot.take()?, self.next.take()??);
+        let request = self.request.clone().query("page_token", token).query("end", true).within(RELEASE_WITHIN);
+        let cluster = self.cluster.clone();
+        Some(async move { drop(cluster.send_to(&mut node, request).await) })
     }
 
     /// Returns all that are left.
@@ -158,6 +221,15 @@ impl Records {
             records.push(record);
         }
         Ok(records)
+    }
+}
+
+impl Drop for Records {
+    fn drop(&mut self) {
+        // The task has no owner, because `drop` cannot wait. It ends with its time limit.
+        if let (Some(release), Ok(runtime)) = (self.release(), tokio::runtime::Handle::try_current()) {
+            runtime.spawn(release);
+        }
     }
 }
 

@@ -57,6 +57,7 @@ struct Page {
 #[derive(Debug)]
 pub struct Changes {
     cluster: Cluster,
+    table: String,
     request: Request,
     page: VecDeque<Change>,
     /// The position before the page, and after it.
@@ -73,7 +74,17 @@ impl Changes {
         let mut request = Request::get(format!("{table}/changes")).query("wait", WAIT.as_secs()).within(GIVE_UP_AFTER);
         request.attempt = Some(ANSWER_WITHIN);
         let (page, known, ids) = (VecDeque::new(), HashSet::new(), VecDeque::new());
-        Self { cluster, request, page, at: position.clone(), next: position, known, ids, is_stale: false }
+        Self {
+            cluster,
+            table: table.to_owned(),
+            request,
+            page,
+            at: position.clone(),
+            next: position,
+            known,
+            ids,
+            is_stale: false,
+        }
     }
 
     /// Keeps to the changes of records that match a filter before or after them. The table needs `history_days`.
@@ -108,22 +119,44 @@ impl Changes {
     /// any more, another table has the name, or a [live](Changes::live) copy has become wrong.
     pub async fn next(&mut self) -> Result<Change, Error> {
         loop {
-            while let Some(change) = self.page.pop_front() {
-                if self.is_new(&change.id) {
-                    return Ok(change);
-                }
-            }
-            self.at.clone_from(&self.next);
-            let answer = self.cluster.send(self.request.clone().header("holdfast-session", &self.at)).await?;
-            let Page { changes, stale } = answer.json()?;
-            (self.next, self.page) = (position(&answer)?, changes);
-            if stale && !std::mem::replace(&mut self.is_stale, true) {
-                tracing::warn!("a copy of the followed records may be wrong from here on: list them again");
+            if let Some(change) = self.next_or_idle().await? {
+                return Ok(change);
             }
         }
     }
 
-    /// Returns whether a feed with a filter and no [`Changes::live`], has gone on where a live one would have failed.
+    /// Like [`Changes::next`], but returns `None` after a response without a new change, which a quiet table gives every
+    /// ten seconds. Store [`Changes::position`] then too: it moves on with the tenant's other tables.
+    ///
+    /// # Errors
+    /// As [`Changes::next`].
+    pub async fn next_or_idle(&mut self) -> Result<Option<Change>, Error> {
+        if self.page.is_empty() {
+            self.read_page().await?;
+        }
+        while let Some(change) = self.page.pop_front() {
+            if self.is_new(&change.id) {
+                return Ok(Some(change));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn read_page(&mut self) -> Result<(), Error> {
+        self.at.clone_from(&self.next);
+        let answer = self.cluster.send(self.request.clone().header("holdfast-session", &self.at)).await?;
+        let Page { mut changes, stale } = answer.json()?;
+        let records = changes.iter_mut().flat_map(|change| [&mut change.record, &mut change.old, &mut change.new]);
+        let records = records.flatten().collect();
+        self.cluster.convert_read(&self.table, records).await?;
+        (self.next, self.page) = (position(&answer)?, changes);
+        if stale && !std::mem::replace(&mut self.is_stale, true) {
+            tracing::warn!("a copy of the followed records may be wrong from here on: list them again");
+        }
+        Ok(())
+    }
+
+    /// Returns whether a feed without [`Changes::live`] has gone on where a live one would have failed.
     pub const fn is_stale(&self) -> bool {
         self.is_stale
     }

@@ -1,0 +1,141 @@
+//! The kinds of fields. They give the values of a response the forms that the usual types of Rust read, and show the
+//! slips of a write.
+
+use crate::error::Error;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Map, Value};
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time after which a table is described again.
+const KNOWN_FOR: Duration = Duration::from_secs(60);
+/// The years 2001 to 2065, in seconds. As milliseconds, these are three weeks of 1970.
+const PRESENT: Range<u64> = 1_000_000_000..3_000_000_000;
+const UNITS: [(&str, u64); 3] = [("seconds", 1), ("microseconds", 1_000_000), ("nanoseconds", 1_000_000_000)];
+const QUARTER_HOUR_MS: u64 = 900_000;
+
+/// The kinds of a table's fields, by their names.
+#[derive(Debug, Default)]
+pub(crate) struct Kinds(HashMap<String, String>);
+
+impl Kinds {
+    /// Reads the description of a table.
+    pub(crate) fn of(table: &Value) -> Self {
+        let kind = |field: &Value| Some((field["name"].as_str()?.to_owned(), field["kind"].as_str()?.to_owned()));
+        Self(table["fields"].as_array().into_iter().flatten().filter_map(kind).collect())
+    }
+
+    fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    /// Returns whether the table has all of these fields.
+    pub(crate) fn has(&self, fields: &Map<String, Value>) -> bool {
+        fields.keys().all(|name| self.0.contains_key(name))
+    }
+
+    /// Returns whether the fields of a response can have these kinds.
+    pub(crate) fn fit(&self, fields: &Map<String, Value>) -> bool {
+        fields.iter().all(|(name, value)| match self.get(name) {
+            "" => false,
+            _ if value.is_null() => true,
+            "bool" => value.is_boolean(),
+            "int" | "float" | "time" => value.is_number(),
+            "list" => value.is_array(),
+            "map" => value.is_object(),
+            _ => value.is_string(),
+        })
+    }
+
+    pub(crate) fn read(&self, fields: &mut Map<String, Value>) {
+        for (name, value) in fields {
+            read(self.get(name), value);
+        }
+    }
+
+    /// Refuses a time in another unit than milliseconds.
+    pub(crate) fn check(&self, fields: &Map<String, Value>) -> Result<(), Error> {
+        let mut times = fields.iter().filter(|(name, _)| self.get(name) == "time");
+        let Some((name, value, unit)) = times.find_map(|(name, value)| Some((name, value, unit(value)?))) else {
+            return Ok(());
+        };
+        Err(Error::Settings(format!(
+            "{name} is a field of the kind time: it counts milliseconds, and {value} looks like {unit}; give a text in \
+             RFC 3339"
+        )))
+    }
+
+    /// Turns the lists that serde makes of bytes into base64, where a field has that kind.
+    pub(crate) fn write(&self, fields: &mut Map<String, Value>) {
+        for (_, value) in fields.iter_mut().filter(|(name, _)| self.get(name) == "bytes") {
+            if let Some(bytes) = bytes(value) {
+                *value = STANDARD.encode(bytes).into();
+            }
+        }
+    }
+}
+
+/// The kinds of the tables that a client has used, by their paths, each with the time of its description.
+#[derive(Debug, Default)]
+pub(crate) struct Known(Mutex<HashMap<String, (Instant, Arc<Kinds>)>>);
+
+impl Known {
+    pub(crate) fn get(&self, path: &str) -> Option<Arc<Kinds>> {
+        self.tables().get(path).filter(|(since, _)| since.elapsed() < KNOWN_FOR).map(|(_, kinds)| Arc::clone(kinds))
+    }
+
+    pub(crate) fn insert(&self, path: &str, kinds: Arc<Kinds>) {
+        self.tables().insert(path.to_owned(), (Instant::now(), kinds));
+    }
+
+    pub(crate) fn clear(&self) {
+        self.tables().clear();
+    }
+
+    fn tables(&self) -> MutexGuard<'_, HashMap<String, (Instant, Arc<Kinds>)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Turns a time into a text in RFC 3339, and bytes into a list. A time beyond the years 0 to 9999 stays a number.
+pub(crate) fn read(kind: &str, value: &mut Value) {
+    let converted = match kind {
+        "time" => value.as_i64().and_then(time).map(Value::from),
+        "bytes" => value.as_str().and_then(|text| STANDARD.decode(text).ok()).map(Value::from),
+        _ => None,
+    };
+    if let Some(converted) = converted {
+        *value = converted;
+    }
+}
+
+/// Returns whether the kind of its field decides how a value is written.
+pub(crate) fn is_ambiguous(value: &Value, is_typed: bool) -> bool {
+    unit(value).is_some() || is_typed && bytes(value).is_some()
+}
+
+fn time(unix_ms: i64) -> Option<String> {
+    // `jiff::Timestamp` lacks the last day of 9999, which many programs use for "never".
+    let epoch = jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0);
+    let time = epoch.checked_add(jiff::SignedDuration::from_millis(unix_ms)).ok()?;
+    (time.year() >= 0).then(|| format!("{time:.3}Z"))
+}
+
+fn bytes(value: &Value) -> Option<Vec<u8>> {
+    value.as_array()?.iter().map(|byte| u8::try_from(byte.as_u64()?).ok()).collect()
+}
+
+/// Returns the unit in which a value is a time of these years, unless that is the millisecond.
+fn unit(value: &Value) -> Option<&'static str> {
+    let float = || value.as_f64().map(|number| number as u64);
+    let number = value.as_u64().or_else(float).or_else(|| value.as_str()?.parse().ok())?;
+    // A birthday in 1970 begins at a full quarter of an hour, in every zone.
+    if PRESENT.contains(&number) && number.is_multiple_of(QUARTER_HOUR_MS) {
+        return None;
+    }
+    UNITS.into_iter().find(|(_, scale)| PRESENT.contains(&(number / scale))).map(|(unit, _)| unit)
+}
