@@ -36,7 +36,24 @@ pub(super) fn begin(
         return ControlOutcome::Invalid(error.to_string());
     }
     let known = control.details(tenant, from).map(|details| TableDetails::clone(&details)).unwrap_or_default();
-    let TableDetails { indexes, next_index, rules, is_strong, history_days, combines_reads, .. } = known;
+    // Without `..`, so that a new setting cannot be forgotten. The records arrive with only the present fields, in their
+    // present types, and a bucket was refused above.
+    let TableDetails {
+        indexes,
+        next_index,
+        rules,
+        is_strong,
+        history_days,
+        combines_reads,
+        expires_at,
+        retired: _,
+        evolved: _,
+        dropped: _,
+        copying: _,
+        bucket: _,
+        limits: _,
+        later_stock: _,
+    } = known;
     let copying = Some((table.clone(), from));
     let details = TableDetails {
         indexes,
@@ -45,6 +62,7 @@ pub(super) fn begin(
         is_strong,
         history_days,
         combines_reads,
+        expires_at: expires_at.filter(|_| control.edition >= since::COPIED_EXPIRY),
         copying,
         ..TableDetails::default()
     };
