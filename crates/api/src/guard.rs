@@ -4,7 +4,7 @@
 use crate::coding::{accepts_gzip, compress};
 use crate::cors::Origins;
 use crate::gateway::{Arrival, Gateway, Slow};
-use crate::headers::{RECIPIENT, RECIPIENT_BYTES_MAX};
+use crate::headers::{RECIPIENT, RECIPIENT_BYTES_MAX, refuse_ignored};
 use crate::limit::REQUEST_TIME_MAX;
 use crate::peer::{NoPeer, Peer};
 use crate::problem::{Problem, Unavailable};
@@ -82,7 +82,7 @@ impl Service<Request> for Guarded {
             accepts_gzip: accepts_gzip(request.headers()),
             traffic,
         };
-        // A CORS preflight, or a request with a malformed `Authorization` or a refused client, skips the route.
+        // A CORS preflight, or a request with a malformed header or a refused client, skips the route.
         let early = guard.origins.preflight(request.method(), request.headers());
         let early = early.or_else(|| attach_caller(&guard, &mut request, &info).err().map(Problem::into_response));
         let early = early.or_else(|| (epoch > 0).then(|| refusal_while_closing(&guard, &request)).flatten());
@@ -241,6 +241,7 @@ fn attach_caller(guard: &Guard, request: &mut Request, info: &RequestInfo) -> Re
             }
         };
     };
+    refuse_ignored(request.method(), route_name(info.route.as_ref()), request.headers())?;
     let caller = caller(address, request.headers(), info)?;
     request.extensions_mut().insert(Arrival { caller, gateway: Arc::clone(&guard.gateway) });
     request.extensions_mut().insert(info.traffic.clone());

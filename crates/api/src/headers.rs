@@ -6,7 +6,8 @@ use crate::limit::{ETAGS_MAX, REMOTES_MAX, TOKEN_BYTES_MAX};
 use crate::problem::Problem;
 use crate::types::{Durability, Etag, Precondition, WriteOptions};
 use axum::extract::FromRequestParts;
-use http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
+use http::Method;
+use http::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use http::request::Parts;
 use model::limit::IDEMPOTENCY_KEY_BYTES_MAX;
 use utoipa::{IntoParams, ToSchema};
@@ -108,7 +109,7 @@ pub struct PreconditionDoc {
     if_none_match: TagsDoc,
 }
 
-/// The precondition of a change of an incident or ticket, for the OpenAPI document.
+/// The precondition of a change of an object other than a record, for the OpenAPI document.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
@@ -232,6 +233,23 @@ impl Conditions {
         })
     }
 
+    /// Returns whether the request has a condition.
+    pub const fn are_stated(&self) -> bool {
+        self.if_match.is_some() || self.if_none_match.is_some()
+    }
+
+    /// For changes of an object with this tag, or of none: fails unless the conditions hold.
+    pub fn require(&self, etag: Option<&str>) -> Result<(), Problem> {
+        let covers = |tags: &Tags| match tags {
+            Tags::Any => etag.is_some(),
+            Tags::These(tags) => tags.iter().any(|tag| Some(tag.as_str()) == etag),
+        };
+        if self.if_match.as_ref().is_none_or(covers) && !self.if_none_match.as_ref().is_some_and(covers) {
+            return Ok(());
+        }
+        Err(Problem::PreconditionFailed { operation: None })
+    }
+
     /// For writes: combines both conditions into one precondition.
     pub fn precondition(self) -> Precondition {
         match (self.if_match, self.if_none_match) {
@@ -248,6 +266,42 @@ impl Conditions {
                 Precondition::Matches(tags)
             }
         }
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Conditions {
+    type Rejection = Problem;
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        Self::read(&parts.headers)
+    }
+}
+
+/// Refuses a change with a condition that its route would ignore. Conditions that hold anyway pass: a route finds no
+/// missing object, and a `POST` replaces none.
+pub(crate) fn refuse_ignored(method: &Method, route: &str, headers: &HeaderMap) -> Result<(), Problem> {
+    let is_any = |value: &HeaderValue| value == "*";
+    let has_condition = || {
+        !headers.get_all(IF_MATCH).iter().all(is_any)
+            || !headers.get_all(IF_NONE_MATCH).iter().all(|value| is_any(value) && method == Method::POST)
+    };
+    if method.is_safe() || !has_condition() || !route.starts_with("/v1/") || reads_conditions(method, route) {
+        return Ok(());
+    }
+    Err(Problem::malformed("this route cannot check If-Match or If-None-Match, so nothing was changed: leave it out"))
+}
+
+/// Returns whether the handler of a change evaluates conditions, or refuses them with advice of its own.
+fn reads_conditions(method: &Method, route: &str) -> bool {
+    match route {
+        "/v1/tenants/{tenant}/tables/{table}/records/{key}"
+        | "/v1/tenants/{tenant}/transactions"
+        | "/v1/tenants/{tenant}/buckets/{bucket}/recording"
+        | "/v1/escalation/policy" => true,
+        "/v1/tenants/{tenant}/tables/{table}" | "/v1/users/{login}" | "/v1/programs/{program}" | "/v1/tickets/{id}" => {
+            method == Method::PATCH
+        }
+        "/v1/registers/{kind}/{id}" => method == Method::PUT,
+        _ => route.starts_with("/v1/incidents/{id}/"),
     }
 }
 
@@ -499,6 +553,22 @@ mod tests {
                 headers.insert(name, value.clone());
                 let _ = Conditions::read(&headers).map(Conditions::precondition);
                 let _ = WriteHeaders::read(&headers);
+            }
+        }
+    }
+
+    #[test]
+    fn a_change_takes_a_tag_exactly_if_the_document_says_so() {
+        let document: serde_json::Value = serde_json::from_str(include_str!("../openapi.json")).unwrap();
+        let headers = HeaderMap::from_iter([(IF_MATCH, HeaderValue::from_static("\"7\""))]);
+        for (route, operations) in document["paths"].as_object().unwrap() {
+            for (method, operation) in operations.as_object().unwrap() {
+                let method: Method = method.to_uppercase().parse().unwrap();
+                let mut parameters = operation["parameters"].as_array().into_iter().flatten();
+                let is_described = parameters.any(|one| one["name"] == "If-Match");
+                let has_own_refusal = route.ends_with("/transactions") || route.ends_with("/recording");
+                let passes = refuse_ignored(&method, route, &headers).is_ok();
+                assert_eq!(passes, method.is_safe() || is_described || has_own_refusal, "{method} {route}");
             }
         }
     }

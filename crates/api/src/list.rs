@@ -5,10 +5,14 @@ use crate::page::Seal;
 use crate::problem::Problem;
 use crate::types::Page;
 use serde::Deserialize;
+use std::ops::Range;
 use utoipa::IntoParams;
 
 /// The size limit of search texts and names, in bytes.
 const SEARCH_BYTES_MAX: usize = 512;
+/// The Unix times from 2001 to 2286 in other units than milliseconds.
+const SECONDS: Range<u64> = 1_000_000_000..10_000_000_000;
+const MICROSECONDS: Range<u64> = SECONDS.start * 1_000_000..SECONDS.end * 1_000_000;
 
 /// The parameters of a page.
 #[derive(Deserialize, IntoParams)]
@@ -44,6 +48,43 @@ pub fn named(at: &'static str, name: Option<&str>) -> Result<(), Problem> {
             Err(Problem::invalid(at, format!("1 to {SEARCH_BYTES_MAX} bytes")))
         }
         _ => Ok(()),
+    }
+}
+
+/// Refuses a period that can have nothing because its ends are swapped, or are not in milliseconds.
+pub fn period(from_ms: Option<u64>, to_ms: Option<u64>) -> Result<(), Problem> {
+    let unit =
+        |at, seems| Err(Problem::invalid(at, format!("this seems to be in {seems}: give milliseconds, or RFC 3339")));
+    match (from_ms, to_ms) {
+        (_, Some(to_ms)) if SECONDS.contains(&to_ms) => unit("to_ms", "seconds"),
+        (Some(from_ms), _) if MICROSECONDS.contains(&from_ms) => unit("from_ms", "microseconds"),
+        (Some(from_ms), Some(to_ms)) if from_ms > to_ms => Err(Problem::invalid("from_ms", "must be before to_ms")),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a text that cannot be the name of a tenant or table, or a login.
+pub fn check_name(at: &'static str, name: Option<&str>) -> Result<(), Problem> {
+    let advice = "one whole name, in lower-case letters, digits, '_' and '-'; leave the parameter out for all";
+    name.map_or(Ok(()), model::schema::check_name).map_err(|_| Problem::invalid(at, advice))
+}
+
+/// Returns the note of an empty list whose filter names something that does not exist. That is no error, because
+/// entries outlive what they name. `exists` must know only what the session may see.
+pub fn unknown(kind: &str, name: Option<&str>, exists: impl Fn(&str) -> bool) -> Option<String> {
+    let name = name.filter(|name| !exists(name))?;
+    let lower = name.trim().to_lowercase();
+    Some(match exists(&lower) {
+        true => format!("there is no {kind} '{name}': write '{lower}'"),
+        false => format!("there is no {kind} '{name}' now"),
+    })
+}
+
+/// Like [`unknown`], for a tenant. `own` is the only one that the session sees, if it is limited to one.
+pub fn unknown_tenant(name: Option<&str>, own: Option<&str>, exists: impl Fn(&str) -> bool) -> Option<String> {
+    match own {
+        Some(own) => name.filter(|name| *name != own).map(|_| format!("this session sees only the tenant {own}")),
+        None => unknown("tenant", name, exists),
     }
 }
 

@@ -88,7 +88,13 @@ pub(crate) fn user_view(node: &Node, account: &Account) -> UserView {
         sso_name: profile.sso_name.clone(),
         left: profile.has_left,
         withheld,
+        etag: etag(stored, &profile),
     }
+}
+
+/// Returns the tag of an account. Each change raises one of the two numbers.
+pub(crate) fn etag(account: &Account, profile: &identity::Profile) -> String {
+    format!("{}-{}", account.epoch, profile.version)
 }
 
 /// Refuses roles that would violate a separation of duties once `account` is stored.

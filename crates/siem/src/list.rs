@@ -1,12 +1,28 @@
 //! Pages of lists, and names of resources.
 
 use api::ApiResult;
+use api::list::{check_name, unknown_tenant};
 use api::problem::Problem;
 use api::types::Page;
+use replica::Node;
 
 /// Returns the name of an object in the audit log. Limits the length of the id, which is not checked yet.
 pub(crate) fn resource(what: &str, id: &str) -> String {
     format!("{what}/{}", id.chars().take(64).collect::<String>())
+}
+
+/// Explains an empty list by its filters on a tenant and an entity. `own` is the only tenant that the session sees.
+pub(crate) fn note(
+    node: &Node,
+    own: Option<&str>,
+    tenant: Option<&str>,
+    entity: Option<&(String, String)>,
+) -> ApiResult<Option<String>> {
+    check_name("tenant", tenant)?;
+    let is_pattern = entity.is_some_and(|(kind, name)| name.contains('*') || kind == "address" && name.contains('/'));
+    let pattern =
+        is_pattern.then(|| "an entity is one whole name: search the events for a pattern or a network".into());
+    Ok(unknown_tenant(tenant, own, |name| node.control().tenant_ids.contains_key(name)).or(pattern))
 }
 
 /// Returns a page of a list that is sorted by descending `sort_key`, and the page token: the key of its last item.

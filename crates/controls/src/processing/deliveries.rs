@@ -4,9 +4,11 @@ use super::Processing;
 use crate::permission::scope;
 use crate::types::{DeliveryList, DeliveryView};
 use api::ApiResult;
+use api::list::unknown;
 use api::problem::Problem;
 use api::types::{Page, Who};
 use model::duration::DAY_MS;
+use model::register::kind::RECIPIENT;
 use model::{Tenant, TenantId};
 use replica::ledger::{Amount, BACKUP, Delivery};
 use std::ops::Range;
@@ -41,11 +43,17 @@ impl Processing {
             deliveries.extend(all.into_iter().skip(skipped).take(room).map(|(one, amount)| view(tenant, one, amount)));
             if has_more {
                 let next_page_token = Some(format!("{}/{}", tenant.id.get(), skipped + room));
-                return Ok(DeliveryList { deliveries, next_page_token });
+                return Ok(DeliveryList { deliveries, next_page_token, note: None });
             }
             skipped = 0;
         }
-        Ok(DeliveryList { deliveries, next_page_token: None })
+        let owners = control
+            .tenants
+            .keys()
+            .filter(|id| only.as_ref().is_none_or(|only| [only.id, TenantId::PLATFORM].contains(id)));
+        let is_registered = |id: &str| owners.clone().any(|of| control.register(*of).get(RECIPIENT, id).is_some());
+        let note = unknown("recipient with the id", recipient.filter(|_| deliveries.is_empty()), is_registered);
+        Ok(DeliveryList { deliveries, next_page_token: None, note })
     }
 
     /// Returns the backups of all regions, which are deliveries of the platform.

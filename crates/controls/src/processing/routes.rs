@@ -4,7 +4,7 @@ use super::Processing;
 use crate::types::DeliveryList;
 use api::ApiResult;
 use api::extract::{Query, State};
-use api::list::{bounded, page, seal_next};
+use api::list::{bounded, page, period, seal_next};
 use api::page::Seal;
 use api::response::json;
 use api::types::Who;
@@ -61,6 +61,7 @@ async fn list_deliveries(
     Query(query): Query<DeliveryQuery>,
 ) -> ApiResult<Response> {
     bounded([("tenant", &query.tenant), ("recipient", &query.recipient)])?;
+    period(query.from_ms, query.to_ms)?;
     let (from, to) = (query.from_ms.map(|ms| ms.to_string()), query.to_ms.map(|ms| ms.to_string()));
     let parameters = [&query.tenant, &query.recipient, &from, &to].map(Option::as_deref);
     let seal = Seal::new(topic.node.page_secret(), &who.session, "deliveries", &parameters);

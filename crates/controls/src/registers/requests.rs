@@ -10,6 +10,7 @@ use crate::types::{
     RegisterImported,
 };
 use api::ApiResult;
+use api::headers::Conditions;
 use api::problem::{Problem, Violation};
 use api::types::{Page, Who};
 use identity::Action;
@@ -91,9 +92,12 @@ impl Registers {
         kind: &Kind,
         id: &str,
         input: &RegisterEntryInput,
+        conditions: &Conditions,
     ) -> ApiResult<RegisterEntryView> {
         self.permit_writing(who, kind).await?;
+        self.node.catch_up_for(conditions).await?;
         let (control, tenant) = (self.node.control(), who.session.tenant());
+        conditions.require(self.find(tenant, kind, id).map(|entry| view::etag(&entry)).as_deref())?;
         let content = content::entry(&self.context(&control, who, tenant), kind, id, input).map_err(invalid)?;
         self.commit(who, tenant, kind, RegisterChange::Put(content)).await
     }
@@ -151,6 +155,7 @@ impl Registers {
         let ctx = Context { order: options.order, ..self.context(&control, who, who.session.tenant()) };
         let planned = import::plan(&ctx, kind, file, options);
         let (changes, counts) = planned.map_err(|violations| Problem::Invalid { violations })?;
+        let changes = if options.is_dry { Vec::new() } else { changes };
         if changes.is_empty() {
             // The counts tell the caller which entries exist.
             self.node.viewed(who, &format!("registers/{}", kind.name)).await?;

@@ -8,6 +8,7 @@ use crate::types::{
 };
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Path, Query, State, body, is_of};
+use api::headers::{Conditions, SeenHeaderDoc};
 use api::list::{ListQuery, page, seal_next};
 use api::page::Seal;
 use api::problem::Problem;
@@ -96,6 +97,8 @@ struct ImportQuery {
     dates: Option<DateOrder>,
     /// Whether the entries are made up, for a sample company.
     sample: Option<bool>,
+    /// Whether to check the rows and count the changes, and make none.
+    dry_run: Option<bool>,
 }
 
 impl InEntry {
@@ -164,7 +167,8 @@ async fn import_register(
     topic.permit_writing(&who, kind).await?;
     let expected = OTHER_FILE_TYPES.into_iter().find(|one| is_of(request.headers(), one)).unwrap_or("text/csv");
     let file = body(request, expected).await?;
-    let options = import::Options { server: query.server, order: query.dates, is_sample: query.sample == Some(true) };
+    let (is_sample, is_dry) = (query.sample == Some(true), query.dry_run == Some(true));
+    let options = import::Options { server: query.server, order: query.dates, is_sample, is_dry };
     json(StatusCode::OK, &topic.import(&who, kind, &file, &options).await?)
 }
 
@@ -184,17 +188,18 @@ async fn register_entry(
 /// Create, replace or reopen an entry
 ///
 /// Its evidence stays. A new version has to be acknowledged again. Some kinds need a second person.
-#[utoipa::path(put, path = "/v1/registers/{kind}/{id}", tag = "controls", params(InEntry),
+#[utoipa::path(put, path = "/v1/registers/{kind}/{id}", tag = "controls", params(InEntry, SeenHeaderDoc),
     request_body = RegisterEntryInput, responses((status = 200, body = RegisterEntryView)))]
 async fn put_register_entry(
     topic: State<Registers>,
     who: Who,
     Path(at): Path<InEntry>,
     _: NoQuery,
+    conditions: Conditions,
     request: Json<RegisterEntryInput>,
 ) -> ApiResult<Response> {
     let (kind, id) = at.resolve()?;
-    json(StatusCode::OK, &topic.put(&who, kind, &id, &request.value).await?)
+    json(StatusCode::OK, &topic.put(&who, kind, &id, &request.value, &conditions).await?)
 }
 
 /// Close an entry

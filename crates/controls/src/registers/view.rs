@@ -39,6 +39,11 @@ pub fn kind(kind: &Kind) -> RegisterKindView {
     }
 }
 
+/// Returns the tag of an entry's content. Closing it leaves its version as it is.
+pub fn etag(entry: &Entry) -> String {
+    format!("{}{}", entry.version, if entry.is_open() { "" } else { "-closed" })
+}
+
 pub fn entry(
     control: &Control,
     (tenant, kind, entry): (TenantId, &Kind, &Entry),
@@ -56,6 +61,7 @@ pub fn entry(
         sample: content.is_sample,
         state: state(kind, entry, now_ms).to_owned(),
         version: entry.version,
+        etag: etag(entry),
         created_ms: entry.created_ms,
         changed_ms: entry.changed_ms,
         closed_ms: entry.closed_ms,

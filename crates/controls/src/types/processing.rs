@@ -35,6 +35,9 @@ pub struct DeliveryList {
     pub deliveries: Vec<DeliveryView>,
     /// The token of the next page, if there may be one.
     pub next_page_token: Option<String>,
+    /// The reason why the filter may match nothing, such as a name that does not exist.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// The processing that was observed in a period, beside the agreements.

@@ -125,6 +125,9 @@ pub struct RegisterEntryView {
     /// The time at which each person acknowledged this version, in Unix milliseconds. Lists, and callers who do not
     /// read all registers, have only the caller's own.
     pub acknowledged: BTreeMap<String, u64>,
+    /// The tag of this version, for `If-Match` of a change.
+    #[serde(default)]
+    pub etag: String,
 }
 
 /// Stored evidence.
@@ -182,7 +185,7 @@ pub struct RegisterDueList {
 }
 
 /// The result of an import.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RegisterImported {
     /// The number of new entries.
     pub created: u32,
@@ -197,6 +200,12 @@ pub struct RegisterImported {
     /// True if the file is not Unicode, and was taken for Windows-1252: check the accents of its entries.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encoding_guessed: bool,
+    /// The ids of the closed entries that are open again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reopened: Vec<String>,
+    /// The number of values that empty cells have removed, by field.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub removed: BTreeMap<String, u32>,
 }
 
 /// The part that comes first in dates such as 01/02/2027.

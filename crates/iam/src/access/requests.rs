@@ -118,6 +118,9 @@ impl Workflow {
 
     /// Amends an access request. All approvals are void.
     pub async fn edit_access(&self, who: &Who, id: u64, request: AccessWish) -> ApiResult<AccessView> {
+        if request.emergency {
+            return Err(Problem::invalid("emergency", "a request cannot become an emergency: make a new one"));
+        }
         let order = AccessOrder { id: Some(id), ..self.new_order(&who.session, Act::Edit(parse_request(request)?)) };
         self.execute(who, audit::Action::AccessEdit, order).await
     }
@@ -186,6 +189,13 @@ impl Workflow {
         }
         for (name, attestation) in &changes.attested {
             attest(&mut profile, name, attestation)?;
+        }
+        // A name that the policy needs passes, so that the request can be repeated.
+        let policy = control.access.concept(known.tenant);
+        let is_known = |name: &String| profile.attested.contains_key(name) || policy.needs.contains(name);
+        if !changes.withdrawn.iter().all(is_known) {
+            let names = Vec::from_iter(profile.attested.keys().map(String::as_str)).join(", ");
+            return Err(Problem::invalid("withdrawn", format!("the person has only these attestations: [{names}]")));
         }
         profile.attested.retain(|name, _| !changes.withdrawn.contains(name));
         let mut account = Account::clone(known);

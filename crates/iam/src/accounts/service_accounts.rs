@@ -8,6 +8,7 @@ use super::open_sessions::is_logged_out;
 use crate::types::{Grant as GrantView, NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView, UserView};
 use crate::view::{check_separation, parse_grants, user_view};
 use api::ApiResult;
+use api::headers::Conditions;
 use api::problem::Problem;
 use api::types::Who;
 use identity::password::PasswordHash;
@@ -93,13 +94,16 @@ impl Accounts {
         who: &Who,
         name: &str,
         changes: ProgramChanges,
+        conditions: &Conditions,
     ) -> ApiResult<ProgramView> {
+        self.node.catch_up_for(conditions).await?;
         let control = self.node.control();
         let found = control.user(name).filter(|account| owner_of(&control, account).is_some());
         let resource = format!("programs/{name}");
         let tenant = found.map_or(TenantId::PLATFORM, |account| account.tenant);
         self.node.permit(who, Action::UserManage, tenant, &resource).await?;
         let known = found.ok_or(Problem::not_found("program"))?;
+        conditions.require(Some(&crate::view::etag(known, &control.profile(known.id))))?;
         let mut profile = next_profile(&control, known.id);
         let program = profile.program.as_mut().ok_or(Problem::not_found("program"))?;
         let values = serde_json::json!(changes);
@@ -255,7 +259,7 @@ impl Accounts {
     fn service_account_view(&self, control: &Control, account: &Account) -> Option<ProgramView> {
         let profile = control.profile(account.id);
         let program = profile.program.as_ref()?;
-        let UserView { login, tenant, grants, disabled, withheld, .. } = user_view(&self.node, account);
+        let UserView { login, tenant, grants, disabled, withheld, etag, .. } = user_view(&self.node, account);
         let owner = control.users.get(&program.owner);
         Some(ProgramView {
             name: login,
@@ -273,6 +277,7 @@ impl Accounts {
                 .is_some_and(|secret| control.is_exposed(account.id, secret.session())),
             review_due_ms: (!disabled).then(|| profile.review_due_ms()),
             withheld,
+            etag,
         })
     }
 }

@@ -8,8 +8,9 @@ use super::credentials::NewPassword;
 use super::scim::{let_directory_enable, may_directory_enable};
 use crate::defects;
 use crate::types::{CreatedUser, NewUser, UserChanges, UserList};
-use crate::view::{check_separation, parse_grants, user_view};
+use crate::view::{check_separation, etag, parse_grants, user_view};
 use api::ApiResult;
+use api::headers::Conditions;
 use api::problem::Problem;
 use api::types::Who;
 use identity::account::PERSON_BYTES_MAX;
@@ -31,7 +32,14 @@ const CHANGE_BYTES_MAX: usize = 64;
 
 impl Accounts {
     /// Changes an account, and ends all its sessions by raising its epoch. `changes.left` closes it permanently.
-    pub async fn change_user(&self, who: &Who, login: &str, changes: UserChanges) -> ApiResult<CreatedUser> {
+    pub async fn change_user(
+        &self,
+        who: &Who,
+        login: &str,
+        changes: UserChanges,
+        conditions: &Conditions,
+    ) -> ApiResult<CreatedUser> {
+        self.node.catch_up_for(conditions).await?;
         let control = self.node.control();
         let found = control.user(login).filter(|account| owner_of(&control, account).is_none()).cloned();
         let resource = format!("users/{}", login.chars().take(model::limit::NAME_BYTES_MAX).collect::<String>());
@@ -40,6 +48,7 @@ impl Accounts {
         check(login, &changes)?;
         let known = found.ok_or(Problem::not_found("user"))?;
         let before = control.profile(known.id);
+        conditions.require(Some(&etag(&known, &before)))?;
         if before.has_left {
             return Err(Problem::conflict("a leaver's account is permanently closed: create a new one"));
         }

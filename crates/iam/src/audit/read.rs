@@ -4,6 +4,7 @@ use super::reader::{LogReader, log_name};
 use super::{Auditor, blocking};
 use crate::types::{AuditFilter, AuditList, AuditLogView, AuditLogs, AuditProof, LogFile};
 use api::ApiResult;
+use api::list::{unknown, unknown_tenant};
 use api::problem::Problem;
 use api::types::{AuditEntry, Who};
 use audit::{AuditEvent, Hash, tile};
@@ -31,18 +32,26 @@ const BYTES_PER_SCAN: usize = 1024;
 /// The time that a page waits for the entries of reads that this node has just answered.
 const READS_WAIT: Duration = Duration::from_secs(1);
 const CHUNK: u64 = 64;
+const HIDDEN_NAMES: &str = "the names of recordings are among the values, which this session may not see: give the id \
+                            of a version, as `holdfast recordings list --versions` shows it to a reader of the bucket";
 
 impl Auditor {
     /// Lists entries of the audit log, newest first. `filter.page.after` is the `next` of the previous page.
     pub async fn audit_entries(&self, who: &Who, filter: &AuditFilter) -> ApiResult<AuditList> {
         let gate = Gate::open(&self.node, who);
         let own = self.may_audit(who, "audit").await?;
+        let note = self.unknown_name(who, filter, own.as_deref());
         if own.is_some() && filter.tenant.is_some() && filter.tenant != own {
-            return Ok(AuditList { entries: Vec::new(), next: None });
+            return Ok(AuditList { entries: Vec::new(), next: None, note });
         }
         let filter = AuditFilter { tenant: own.or_else(|| filter.tenant.clone()), ..filter.clone() };
         reads::settle(&self.node, READS_WAIT).await;
         let readers = self.audit_readers(filter.log.as_deref()).await?;
+        if readers.is_empty() {
+            let (region, example) = (&self.node.region.name, log_name(&self.node, self.node.home_id()));
+            let advice = format!("region {region} has no such log: name one like {example}, at a node of its region");
+            return Err(Problem::invalid("log", advice));
+        }
         let (rights, named) = (self.entry_rights(who).await?, filter.tenant.clone());
         // A page without matches reads thousands of entries. Therefore limit the number of such reads, and run them on
         // blocking threads.
@@ -56,7 +65,24 @@ impl Auditor {
         };
         let mut page = blocking::run(read).await??;
         release(&gate, &mut page.entries, named).await?;
+        page.note = note.or(page.note).filter(|_| page.entries.is_empty());
         Ok(page)
+    }
+
+    /// Returns a note if a filter names a tenant, a table or an account that the session knows not to exist.
+    fn unknown_name(&self, who: &Who, filter: &AuditFilter, own: Option<&str>) -> Option<String> {
+        let control = self.node.control();
+        let tenants = Vec::from_iter(
+            control.tenants.values().filter(|one| own.or(filter.tenant.as_deref()).is_none_or(|name| name == one.name)),
+        );
+        let has_table =
+            |name: &str| tenants.iter().flat_map(|one| control.all_tables(one.id)).any(|one| one.name == name);
+        let has_login =
+            |login: &str| control.user(login).is_some_and(|one| own.is_none() || one.tenant == who.session.tenant());
+        let table = filter.table.as_deref().filter(|_| reads_all_tables(&self.node, &who.session));
+        unknown_tenant(filter.tenant.as_deref(), own, |name| control.tenant_ids.contains_key(name))
+            .or_else(|| unknown("table or bucket", table, has_table))
+            .or_else(|| unknown("login", filter.actor.as_deref(), has_login))
     }
 
     /// Lists the audit logs of this region with their sizes and root hashes.
@@ -275,15 +301,26 @@ async fn list(
         let end = ends.get(&reader.name).copied().unwrap_or(reader.size);
         logs.push(ReverseCursor::new(reader, end).await?);
     }
-    let (mut entries, mut scanned, mut size_bytes) = (Vec::new(), 0, 0);
+    let (mut entries, mut scanned, mut size_bytes, mut note) = (Vec::new(), 0, 0, None);
     let more = loop {
         let Some(log) = newest(&mut logs) else { break false };
         if entries.len() >= filter.page.limit || size_bytes >= PAGE_BYTES || scanned >= SCANNED_MAX {
             break true;
         }
         let Some((event, leaf)) = log.take().await? else { continue };
-        let (entry, entry_bytes) = entry(log, &event, &leaf, filter, sight).await?;
-        scanned += 1 + entry_bytes / BYTES_PER_SCAN;
+        scanned += 1;
+        let Some((wanted, sight)) = select(&event, filter).and_then(|wanted| Some((wanted, sight(&event)?))) else {
+            continue;
+        };
+        if matches!(wanted, Values::Naming(key) if !is_version_id(key)) && !sight.has_values() {
+            // Without one of these filters, the key may be that of a record.
+            if filter.table.is_some() || filter.action.is_some() {
+                return Err(Problem::invalid("key", HIDDEN_NAMES));
+            }
+            note = Some(HIDDEN_NAMES);
+        }
+        let (entry, entry_bytes) = entry(log, &leaf, wanted, &sight).await?;
+        scanned += entry_bytes / BYTES_PER_SCAN;
         if let Some(entry) = entry {
             entries.push(entry);
             size_bytes += entry_bytes;
@@ -293,7 +330,7 @@ async fn list(
     // A clock that was far ahead may have stamped earlier entries of a log with later times.
     entries.sort_by_key(|entry| std::cmp::Reverse(entry.event["time_ms"].as_u64()));
     let next = more.then(|| serde_json::to_string(&ends).expect("names and numbers have a JSON form"));
-    Ok(AuditList { entries, next })
+    Ok(AuditList { entries, next, note: note.map(str::to_owned) })
 }
 
 /// Returns the log whose next entry is the newest.
@@ -302,8 +339,35 @@ fn newest<'a, 'r>(logs: &'a mut [ReverseCursor<'r>]) -> Option<&'a mut ReverseCu
     timed.max_by_key(|(time_ms, _)| *time_ms).map(|(_, log)| log)
 }
 
-/// Returns `None` if a filter rejects an entry, and else the key that its values must list, if any.
-fn select<'f>(event: &AuditEvent, filter: &'f AuditFilter) -> Option<Option<&'f str>> {
+/// The values that an entry needs to match a filter.
+#[derive(Clone, Copy)]
+enum Values<'a> {
+    Any,
+    /// Those of a query that has shown the record with this key.
+    Listing(&'a str),
+    /// Those of a recording with this name. Its resource has only the id of the version.
+    Naming(&'a str),
+}
+
+impl Values<'_> {
+    fn are(self, detail: Option<&serde_json::Value>) -> bool {
+        let names = |detail: &serde_json::Value, name| {
+            ["old", "new"].iter().any(|side| detail[side]["recording"]["name"] == name)
+        };
+        match self {
+            Self::Any => true,
+            Self::Listing(key) => detail.is_some_and(|detail| lists(detail, key)),
+            Self::Naming(name) => detail.is_some_and(|detail| names(detail, name)),
+        }
+    }
+}
+
+fn is_version_id(key: &str) -> bool {
+    key.len() == 32 && key.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Returns `None` if a filter rejects an entry whatever its values are.
+fn select<'f>(event: &AuditEvent, filter: &'f AuditFilter) -> Option<Values<'f>> {
     let is = |wanted: &Option<String>, value: Option<&str>| wanted.as_ref().is_none_or(|wanted| value == Some(wanted));
     let resource = event.resource.as_deref().unwrap_or_default();
     // A resource is a path of kinds and names, such as `tenants/T/tables/N/records/KEY`. The key may contain slashes.
@@ -314,36 +378,35 @@ fn select<'f>(event: &AuditEvent, filter: &'f AuditFilter) -> Option<Option<&'f 
                 .any(|(name, value)| name == kind && value == wanted)
         })
     };
-    // Queries name their records in their values only. `listed` is the key that must then be found there.
     let is_of_queries = filter.action.as_deref() == Some(audit::Action::RecordQuery.as_str());
-    let listed = filter.key.as_deref().filter(|_| is_of_queries && !inside(&filter.key, "records"));
+    let values = match filter.key.as_deref().filter(|_| !inside(&filter.key, "records")) {
+        None => Values::Any,
+        Some(key) if is_of_queries => Values::Listing(key),
+        Some(key) if event.action.as_str().starts_with("recording.") => Values::Naming(key),
+        Some(_) => return None,
+    };
     let matches = is(&filter.tenant, event.tenant.as_deref())
         && is(&filter.actor, event.user.as_deref())
         && is(&filter.action, Some(event.action.as_str()))
         && filter.outcome.is_none_or(|outcome| outcome == event.outcome)
         && !(filter.omits_views && event.action == audit::Action::View)
         && inside(&filter.table, "tables")
-        && (listed.is_some() || inside(&filter.key, "records"))
         && filter.from_ms.is_none_or(|from| event.time_ms >= from)
         && filter.to_ms.is_none_or(|to| event.time_ms < to);
-    matches.then_some(listed)
+    matches.then_some(values)
 }
 
-/// Returns the entry that was taken last unless it is filtered or hidden, and its stored size in bytes if its values
-/// were read.
+/// Returns the entry that was taken last if it has the wanted values, and its stored size in bytes.
 async fn entry(
     log: &mut ReverseCursor<'_>,
-    event: &AuditEvent,
     leaf: &[u8],
-    filter: &AuditFilter,
-    sight: &(dyn Fn(&AuditEvent) -> Option<Sight> + Sync),
+    wanted: Values<'_>,
+    sight: &Sight,
 ) -> ApiResult<(Option<AuditEntry>, usize)> {
-    let Some(listed) = select(event, filter) else { return Ok((None, 0)) };
-    let Some(sight) = sight(event) else { return Ok((None, 0)) };
     let detail = if sight.has_values() { log.detail().await.map_err(unreadable)? } else { None };
     let size_bytes = leaf.len() + detail.as_ref().map_or(0, Vec::len);
     let detail = detail.and_then(|bytes| sight.mask_detail(serde_json::from_slice(&bytes).ok()?));
-    if listed.is_some_and(|key| !detail.as_ref().is_some_and(|detail| lists(detail, key))) {
+    if !wanted.are(detail.as_ref()) {
         return Ok((None, size_bytes));
     }
     let json = serde_json::from_slice(leaf).map_err(|error| internal("a leaf is not JSON", &error))?;
@@ -386,7 +449,7 @@ mod tests {
         let mut filter = AuditFilter { page: Page { after: None, limit }, ..AuditFilter::default() };
         let mut pages = Vec::new();
         loop {
-            let AuditList { entries, next } =
+            let AuditList { entries, next, .. } =
                 at_once(list(logs, &filter, &|_: &AuditEvent| Some(Sight::WHOLE))).unwrap();
             pages.push(entries);
             filter.page.after = next;

@@ -4,7 +4,7 @@ use super::Auditor;
 use crate::types::{AuditFilter, AuditList, AuditLogs, AuditProof, AuditVerification, LogFile};
 use api::ApiResult;
 use api::extract::{NoQuery, Path, Query, State};
-use api::list::{page, seal_next};
+use api::list::{check_name, named, page, period, seal_next};
 use api::openapi::parameters::{LogDoc, Octets, TileDoc};
 use api::page::Seal;
 use api::problem::Problem;
@@ -49,11 +49,11 @@ pub(crate) struct EntryQuery {
     outcome: Option<audit::Outcome>,
     /// Whether to include the action `view`, which records looks at lists and states, not at records; default `true`.
     views: Option<bool>,
-    /// Return only entries about this table.
+    /// Return only entries about this table or bucket, given as `NAME` or `TENANT/NAME`.
     #[param(max_length = 512)]
     table: Option<String>,
-    /// Return only entries about the record with this key. With `action=record.query`, also those whose values list it,
-    /// if the session may see values.
+    /// Return only entries about the record with this key, or the version of a recording with this id. If the session
+    /// may see values, also those about recordings of this name, and with `action=record.query` those that list the key.
     #[param(max_length = 512)]
     key: Option<String>,
     /// Return only entries of the log with this name, `{region}-{group}`.
@@ -89,13 +89,18 @@ async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery
     }
     let seal = Seal::new(topic.node.page_secret(), &who.session, "audit", &parameters);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let (tenant, table) = tenant_and_table(query.tenant, query.table)?;
+    query.action.as_deref().map_or(Ok(()), check_action)?;
+    named("actor", query.actor.as_deref())?;
+    named("key", query.key.as_deref())?;
+    period(query.from_ms, query.to_ms)?;
     let filter = AuditFilter {
-        tenant: query.tenant,
+        tenant,
         actor: query.actor,
         action: query.action,
         outcome: query.outcome,
         omits_views,
-        table: query.table,
+        table,
         key: query.key,
         log: query.log,
         from_ms: query.from_ms,
@@ -105,6 +110,36 @@ async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery
     let mut list = topic.audit_entries(&who, &filter).await?;
     seal_next(&seal, &mut list.next);
     json(StatusCode::OK, &list)
+}
+
+/// Checks the names of a tenant and a table, which may be written as `TENANT/TABLE`.
+fn tenant_and_table(
+    mut tenant: Option<String>,
+    mut table: Option<String>,
+) -> ApiResult<(Option<String>, Option<String>)> {
+    if let Some((owner, name)) = table.as_deref().and_then(|table| table.split_once('/')) {
+        if tenant.get_or_insert_with(|| owner.to_owned()) != owner {
+            return Err(Problem::invalid("table", "it names another tenant than the parameter tenant"));
+        }
+        table = Some(name.to_owned());
+    }
+    check_name("tenant", tenant.as_deref())?;
+    check_name("table", table.as_deref().filter(|name| model::bucket::check_name(name).is_err()))?;
+    Ok((tenant, table))
+}
+
+/// Refuses an action that does not exist, and names those that share a word with it, or else all.
+fn check_action(name: &str) -> ApiResult<()> {
+    let all = || audit::Action::ALL.iter().map(audit::Action::as_str);
+    if all().any(|known| known == name) {
+        return Ok(());
+    }
+    let lower = name.to_lowercase();
+    let words = Vec::from_iter(lower.split(['.', '_', ' ']).map(|word| word.trim_end_matches(['s', '*'])));
+    let is_related = |known: &&str| known.split(['.', '_']).any(|word| words.contains(&word.trim_end_matches('s')));
+    let related = Vec::from_iter(all().filter(is_related));
+    let listed = if related.is_empty() { Vec::from_iter(all()) } else { related };
+    Err(Problem::invalid("action", format!("there is no such action; give one of {}", listed.join(", "))))
 }
 
 /// List the audit logs of this region

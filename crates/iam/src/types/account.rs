@@ -236,6 +236,9 @@ pub struct UserView {
     /// The roles that do not count now, each with the reason.
     #[serde(default)]
     pub withheld: Vec<String>,
+    /// The tag of this version, for `If-Match` of a change.
+    #[serde(default)]
+    pub etag: String,
 }
 
 /// A newly created user.

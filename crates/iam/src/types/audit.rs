@@ -39,6 +39,9 @@ pub struct AuditList {
     /// The token of the next page, for `page_token`; `null` at the end.
     #[serde(rename = "next_page_token")]
     pub next: Option<String>,
+    /// The reason why the filter may match nothing, such as a name that does not exist.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// The proof that an entry is in its log (RFC 9162, section 2.1.3).

@@ -88,6 +88,9 @@ pub struct ProgramView {
     /// The roles that do not count now, each with the reason.
     #[serde(default)]
     pub withheld: Vec<String>,
+    /// The tag of this version, for `If-Match` of a change.
+    #[serde(default)]
+    pub etag: String,
 }
 
 /// A new secret of a service account.

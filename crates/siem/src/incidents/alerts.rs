@@ -6,10 +6,11 @@ use super::Incidents;
 use super::about::concerned;
 use super::cache::{self, Stored};
 use super::kinds::severity;
-use crate::list::{paged_by, resource};
+use crate::list::{self, paged_by, resource};
 use crate::permission::may_see_alerts;
 use crate::types::{AlertDetail, AlertEvent, AlertFilter, AlertList, AlertView, AlertsOfRule, EventExplanation};
 use api::ApiResult;
+use api::list::unknown;
 use api::problem::Problem;
 use api::types::Who;
 use detection::sigma::Header;
@@ -48,7 +49,14 @@ impl Incidents {
         let tenants: BTreeSet<String> = found.iter().flat_map(Stored::tenants).collect();
         self.node.viewed_tenants(who, "alerts", tenants).await?;
         let alerts = self.views(&found, tenant.as_deref()).await?;
-        Ok(AlertList { alerts, next, counts })
+        let mut note = None;
+        if alerts.is_empty() {
+            note = list::note(&self.node, tenant.as_deref(), filter.tenant.as_deref(), filter.entity.as_ref())?
+                .or_else(|| {
+                    unknown("rule with the id or name", filter.rule.as_deref(), |name| rules.header(name).is_some())
+                });
+        }
+        Ok(AlertList { alerts, next, counts, note })
     }
 
     pub async fn alert(&self, who: &Who, id: &str) -> ApiResult<AlertDetail> {

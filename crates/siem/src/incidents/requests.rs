@@ -35,9 +35,15 @@ impl Incidents {
             let total = rows.len() as u64;
             let (mut incidents, next) = paged(rows, &filter.page)?;
             incidents.iter_mut().for_each(|row| about::summarise(engine.incidents(), row));
-            Ok(IncidentList { incidents, total, next })
+            ApiResult::Ok(IncidentList { incidents, total, next, note: None })
         });
-        found.await?
+        let mut list = found.await??;
+        if list.total == 0 {
+            let assignee = filter.assignee.as_deref().filter(|login| !login.is_empty());
+            list.note = crate::list::note(&self.node, None, filter.tenant.as_deref(), filter.entity.as_ref())?
+                .or_else(|| api::list::unknown("login", assignee, |login| self.node.control().user(login).is_some()));
+        }
+        Ok(list)
     }
 
     /// Returns a value that changes with the incidents. It shows no data, so it is not audited.

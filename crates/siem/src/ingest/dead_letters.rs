@@ -59,10 +59,16 @@ impl Ingestion {
             let total = letters.len() as u64;
             Ok(paged(letters, &page).map(|(letters, next)| {
                 let letters = letters.into_iter().map(letter_view).collect();
-                DeadLetterList { node, letters, total, unreadable, next }
+                DeadLetterList { node, letters, total, unreadable, next, note: None }
             }))
         };
         let mut list = self.with_letters(work).await??;
+        if let Ok(pipeline) = self.running_pipeline()
+            && list.total == 0
+        {
+            let exists = |name: &str| pipeline.monitor.status().components.iter().any(|(known, _)| **known == *name);
+            list.note = api::list::unknown("component", filter.component.as_deref(), exists);
+        }
         let tenants = list.letters.iter().filter_map(|letter| letter.tenant.clone()).collect();
         self.node.viewed_tenants(who, "pipeline/dead-letters", tenants).await?;
         gate.confirm().await?;

@@ -201,6 +201,7 @@ impl Search {
 
     pub(super) fn span(&self, from_ms: Option<u64>, to_ms: Option<u64>) -> ApiResult<Span> {
         let now_ms = self.node.world.clock.wall_ms();
+        api::list::period(from_ms, to_ms)?;
         // Includes events of the current millisecond.
         let to_ms = to_ms.unwrap_or(now_ms + 1);
         let from_ms = from_ms.unwrap_or_else(|| to_ms.saturating_sub(SPAN_MS));

@@ -142,6 +142,9 @@ pub struct AlertList {
     /// With `counts=true`: the alerts of all pages by rule, most first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub counts: Vec<AlertsOfRule>,
+    /// The reason why the filter may match nothing, such as a name that does not exist.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// The alerts of one rule that match a filter.

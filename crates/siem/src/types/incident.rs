@@ -72,6 +72,9 @@ pub struct IncidentList {
     /// The token of the next page, for `page_token`; `null` at the end.
     #[serde(rename = "next_page_token")]
     pub next: Option<String>,
+    /// The reason why the filter may match nothing, such as a name that does not exist.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// The revision of all incidents on the responding node.

@@ -27,6 +27,9 @@ pub struct RefusedList {
     /// The token of the next page, for `page_token`; `null` at the end.
     #[serde(rename = "next_page_token")]
     pub next: Option<String>,
+    /// The reason why the filter may match nothing, such as a name that does not exist.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// A notification that waits for its sink.

@@ -63,6 +63,9 @@ pub struct DeadLetterList {
     /// The token of the next page, for `page_token`; `null` at the end.
     #[serde(rename = "next_page_token")]
     pub next: Option<String>,
+    /// The reason why the filter may match nothing, such as a name that does not exist.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 /// An event that a component could not process. Its content can only be read on the node itself.

@@ -6,6 +6,7 @@ use crate::types::{
 };
 use api::ApiResult;
 use api::extract::{InTable, InTenant, Json, NoQuery, Query, State};
+use api::headers::{Conditions, SeenHeaderDoc};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::problem::Problem;
 use api::response::{empty, json};
@@ -109,7 +110,7 @@ struct ChangeTableQuery {
 /// Clients continue reading and writing meanwhile. A new index is built in the background in each region; until it is
 /// `ready`, lists of records do not use it. After `200`, a new constraint holds in every region.
 #[utoipa::path(patch, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables", request_body = TableChanges,
-    params(TenantDoc, TableDoc, ChangeTableQuery), responses((status = 200, body = TableView),
+    params(TenantDoc, TableDoc, ChangeTableQuery, SeenHeaderDoc), responses((status = 200, body = TableView),
     (status = 202, body = TableView, description = "The table is changed, but `pending_regions` may still accept writes \
         that break its new constraints. Repeat the request to learn when they do not.")))]
 async fn change_table(
@@ -117,6 +118,7 @@ async fn change_table(
     who: Who,
     at: InTable,
     Query(query): Query<ChangeTableQuery>,
+    conditions: Conditions,
     request: Json<TableChanges>,
 ) -> ApiResult<Response> {
     model::value::check_integers(&request.bytes).map_err(|error| Problem::invalid("body", error.to_string()))?;
@@ -129,7 +131,7 @@ async fn change_table(
         (_, Some(false)) => Check::Nothing,
         (_, None) => Check::Conversions,
     };
-    let changed = topic.change_table(&who, &at.tenant, &at.table, request.value, check).await?;
+    let changed = topic.alter_table(&who, (&at.tenant, &at.table), request.value, check, &conditions).await?;
     json(if changed.pending_regions.is_empty() { StatusCode::OK } else { StatusCode::ACCEPTED }, &changed)
 }
 

@@ -53,7 +53,13 @@ pub fn describe_table(
         expires_at: details.expires_at.and_then(|id| table.field_by_id(id)).map(|field| field.name.clone()),
         pending_regions: Vec::new(),
         check: None,
+        etag: etag(table),
     }
+}
+
+/// Returns the tag of a table's description. It has the id, because another table can take the name.
+pub(super) fn etag(table: &Table) -> String {
+    format!("{}-{}", table.id.get(), table.version)
 }
 
 fn index_views(table: &Table, indexes: &[Index], is_ready: impl Fn(&Index) -> bool) -> Vec<IndexView> {

@@ -6,6 +6,7 @@ use super::check::Check;
 use crate::replication::fence;
 use crate::types::{DroppedTable, FieldSpec, NewTable, TableChanges, TableList, TableView};
 use api::ApiResult;
+use api::headers::Conditions;
 use api::problem::{Problem, Violation};
 use api::types::Who;
 use identity::{Action, Capability};
@@ -92,13 +93,15 @@ impl Catalog {
         }
     }
 
-    async fn alter_table(
+    pub(super) async fn alter_table(
         &self,
         who: &Who,
         (tenant, table): (&str, &str),
         changes: TableChanges,
         check: Check,
+        conditions: &Conditions,
     ) -> ApiResult<TableView> {
+        self.node.catch_up_for(conditions).await?;
         let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
         let capability = self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
@@ -112,6 +115,7 @@ impl Catalog {
         ])?;
         self.node.require_upgraded()?;
         let Some(existing) = owner.table(table) else { return Err(Problem::not_found("table")) };
+        conditions.require(Some(&super::table_view::etag(existing)))?;
         let draft = change_draft(self.node.draft(who, audit::Action::TableUpdate), resource, &changes);
         if let Some(other) = &changes.swap_with {
             if check == Check::DryRun {
@@ -303,7 +307,7 @@ impl Catalog {
         changes: TableChanges,
         check: Check,
     ) -> ApiResult<TableView> {
-        self.alter_table(who, (tenant, table), changes, check).await
+        self.alter_table(who, (tenant, table), changes, check, &Conditions::default()).await
     }
 
     /// Lists the tables of a tenant, by name, with only the fields that the session may see. Buckets are listed only

@@ -93,7 +93,7 @@ pub struct TableChanges {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(pattern = "^([a-z][a-z0-9_-]{0,63})?$", example = "until")]
     pub expires_at: Option<String>,
-    /// The table to exchange names with, and with them grants, references and the time of expiry. Allows no other
+    /// The table to exchange names with, and with them grants, references and the retention period. Allows no other
     /// change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub swap_with: Option<String>,
@@ -191,6 +191,9 @@ pub struct TableView {
     /// In the response to a dry run, and to a change that was checked: the result of the check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<TableCheck>,
+    /// The tag of this version, for `If-Match` of a change.
+    #[serde(default)]
+    pub etag: String,
 }
 
 /// The result of comparing the records that a session may read with a change of their table.

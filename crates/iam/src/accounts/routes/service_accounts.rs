@@ -4,6 +4,7 @@ use crate::accounts::Accounts;
 use crate::types::{NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView};
 use api::ApiResult;
 use api::extract::{InUser, Json, NoQuery, Query, State};
+use api::headers::{Conditions, SeenHeaderDoc};
 use api::openapi::parameters::ProgramDoc;
 use api::problem::Problem;
 use api::response::json;
@@ -46,18 +47,19 @@ async fn programs(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Res
 
 /// Change a service account
 #[utoipa::path(patch, path = "/v1/programs/{program}", tag = "programs", request_body = ProgramChanges,
-    params(ProgramDoc), responses((status = 200, body = ProgramView)))]
+    params(ProgramDoc, SeenHeaderDoc), responses((status = 200, body = ProgramView)))]
 async fn change_program(
     topic: State<Accounts>,
     who: Who,
     InUser(name): InUser,
     _: NoQuery,
+    conditions: Conditions,
     request: Json<ProgramChanges>,
 ) -> ApiResult<Response> {
     if request.value == ProgramChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    json(StatusCode::OK, &topic.change_service_account(&who, &name, request.value).await?)
+    json(StatusCode::OK, &topic.change_service_account(&who, &name, request.value, &conditions).await?)
 }
 
 /// The parameters of a rotation.

@@ -4,6 +4,7 @@ use crate::accounts::Accounts;
 use crate::types::{CreatedUser, NewUser, UserChanges, UserList};
 use api::ApiResult;
 use api::extract::{InUser, Json, NoQuery, State};
+use api::headers::{Conditions, SeenHeaderDoc};
 use api::openapi::parameters::UserDoc;
 use api::problem::Problem;
 use api::response::json;
@@ -32,20 +33,21 @@ async fn create_user(topic: State<Accounts>, who: Who, _: NoQuery, request: Json
 ///
 /// Ends all sessions of the user, in other regions once it has replicated. If the user gets a second factor, the
 /// response contains its TOTP enrolment, which is not shown again.
-#[utoipa::path(patch, path = "/v1/users/{login}", tag = "users", request_body = UserChanges, params(UserDoc),
-    responses((status = 200, body = CreatedUser)))]
+#[utoipa::path(patch, path = "/v1/users/{login}", tag = "users", request_body = UserChanges,
+    params(UserDoc, SeenHeaderDoc), responses((status = 200, body = CreatedUser)))]
 async fn change_user(
     topic: State<Accounts>,
     who: Who,
     InUser(login): InUser,
     _: NoQuery,
+    conditions: Conditions,
     request: Json<UserChanges>,
 ) -> ApiResult<Response> {
     // `change` only names a change request (a ticket), so it is no change by itself.
     if request.value == (UserChanges { change: request.value.change.clone(), ..UserChanges::default() }) {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    json(StatusCode::OK, &topic.change_user(&who, &login, request.value).await?)
+    json(StatusCode::OK, &topic.change_user(&who, &login, request.value, &conditions).await?)
 }
 
 /// List the users that the session may see

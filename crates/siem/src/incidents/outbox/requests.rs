@@ -27,7 +27,9 @@ impl Incidents {
         let total = all.len() as u64;
         let (page, next) = paged(all, &filter.page)?;
         let notices = page.into_iter().map(|rejected| self.refused_view(rejected)).collect();
-        Ok(RefusedList { notices, total, waiting: self.waiting_notices(filter.sink.as_deref())?, next })
+        let is_sink = |name: &str| self.sinks.current().iter().any(|sink| sink.name() == name);
+        let note = api::list::unknown("sink", filter.sink.as_deref().filter(|_| total == 0), is_sink);
+        Ok(RefusedList { notices, total, waiting: self.waiting_notices(filter.sink.as_deref())?, next, note })
     }
 
     /// Returns the sinks whose rejected notifications wait for a decision.

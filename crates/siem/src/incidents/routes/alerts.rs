@@ -4,7 +4,7 @@ use crate::incidents::Incidents;
 use crate::types::{AlertDetail, AlertFilter, AlertList, EventExplanation, Severity};
 use api::ApiResult;
 use api::extract::{NoQuery, Path, Query, State};
-use api::list::{bounded, entity, page, seal_next};
+use api::list::{bounded, entity, page, period, seal_next};
 use api::openapi::parameters::IdDoc;
 use api::page::Seal;
 use api::problem::Problem;
@@ -73,6 +73,7 @@ impl AlertQuery {
 
     fn filter(self, seal: &Seal) -> Result<AlertFilter, Problem> {
         bounded([("rule", &self.rule), ("tenant", &self.tenant), ("entity", &self.entity)])?;
+        period(self.from_ms, self.to_ms)?;
         Ok(AlertFilter {
             rule: self.rule,
             severity: self.severity,

@@ -28,8 +28,10 @@ impl Incidents {
     /// Lists tickets, most recently changed first.
     pub async fn tickets(&self, who: &Who, filter: &TicketFilter) -> ApiResult<TicketList> {
         may_see(&self.node, who, "tickets").await?;
+        let incident = filter.incident.as_deref().map(incident_id).transpose();
+        let incident = incident.map_err(|_| Problem::invalid("incident", "the whole id, of 32 hexadecimal digits"))?;
         let wanted = |ticket: &Ticket| {
-            filter.incident.as_ref().is_none_or(|id| *id == ticket.incident.to_string())
+            incident.is_none_or(|id| id == ticket.incident)
                 && filter.queue.as_ref().is_none_or(|queue| *queue == ticket.queue)
                 && filter.state.is_none_or(|wanted| wanted == state(ticket.state))
         };

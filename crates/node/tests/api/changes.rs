@@ -1,0 +1,69 @@
+//! A change touches only what it names, and one that is based on an old version is refused.
+
+use crate::fixture::{Client, until};
+use crate::globex::{accepted, assert_refused};
+use serde_json::{Value, json};
+
+const TABLES: &str = "/v1/tenants/acme/tables";
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_is_described_like_its_source() {
+    let alice = Client::start("alice").await;
+    let fields = json!([{"name": "until", "kind": "time"}, {"name": "call", "kind": "text", "references": "calls"},
+        {"name": "seats", "kind": "int", "merge": "counter", "minimum": 0}]);
+    let table = json!({"name": "offers", "fields": fields, "indexes": [["seats"]], "unique_indexes": [["call"]],
+        "strong": true, "history_days": 3, "combine_reads": true, "expires_at": "until"});
+    accepted(&alice.post(TABLES, table).await);
+    accepted(&alice.post(&format!("{TABLES}/offers/copy"), json!({"name": "later"})).await);
+    let described = async |name: &str| {
+        let path = format!("{TABLES}/{name}");
+        until(async || alice.get(&path).await.status.is_success().then_some(())).await;
+        alice.wait_for_indexes(&path).await;
+        let mut view = alice.get(&path).await.json();
+        view.as_object_mut().unwrap().retain(|member, _| !["id", "name", "etag", "copied_from"].contains(&&**member));
+        view
+    };
+    assert_eq!(described("later").await, described("offers").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn of_two_changes_of_one_version_the_second_is_refused() {
+    let alice = Client::start("alice").await;
+    let program = json!({"name": "dialer", "tenant": "acme", "grants": [{"role": "soc"}]});
+    accepted(&alice.post("/v1/programs", program).await);
+    let policy = |title: &str| json!({"title": title, "fields": {"subject": "workplace"}});
+    let (calls, entry) = (format!("{TABLES}/calls"), "/v1/registers/policy/desk");
+    accepted(&alice.json("PUT", entry, &[("if-none-match", "*")], policy("Desk")).await);
+    assert_eq!(alice.json("PUT", entry, &[("if-none-match", "*")], policy("Other")).await.status, 412);
+
+    let networks = |network: &str| json!({"networks": [network]});
+    let cases: [(_, &str, (&str, _), [Value; 2]); 4] = [
+        ("PATCH", &calls, (&calls, "/etag"), [1, 2].map(|days| json!({"history_days": days}))),
+        ("PATCH", "/v1/users/bob", ("/v1/users", "/users/1/etag"), ["B", "C"].map(|name| json!({"person": name}))),
+        (
+            "PATCH",
+            "/v1/programs/dialer",
+            ("/v1/programs", "/programs/0/etag"),
+            ["10.1.0.0/16", "10.2.0.0/16"].map(networks),
+        ),
+        ("PUT", entry, (entry, "/etag"), ["A", "B"].map(policy)),
+    ];
+    for (method, path, (read, pointer), [first, second]) in cases {
+        let tag = async || alice.get(read).await.json().pointer(pointer).unwrap().to_string();
+        let seen = tag().await;
+        accepted(&alice.json(method, path, &[("if-match", &seen)], first).await);
+        assert_refused(&alice.json(method, path, &[("if-match", &seen)], second.clone()).await, 412, "ETag");
+        accepted(&alice.json(method, path, &[("if-match", &tag().await)], second).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_condition_or_a_name_that_would_be_ignored_is_refused() {
+    let (alice, calls) = (Client::start("alice").await, format!("{TABLES}/calls"));
+    for condition in [("if-match", "\"1-1\""), ("if-none-match", "*")] {
+        assert_refused(&alice.send("DELETE", &calls, &[condition], "").await, 400, "cannot check If-Match");
+    }
+    accepted(&alice.send("DELETE", &calls, &[("if-match", "*")], "").await);
+    let misspelt = alice.json("PATCH", "/v1/access/people/bob", &[], json!({"withdrawn": ["identty"]})).await;
+    assert_refused(&misspelt, 422, "only these attestations");
+}

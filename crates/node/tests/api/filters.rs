@@ -1,0 +1,87 @@
+//! An empty list means that there is nothing: other filters are understood, refused or explained.
+
+use crate::fixture::Client;
+use crate::globex::{accepted, assert_refused};
+use identity::{Grant, Role};
+use serde_json::json;
+
+#[tokio::test(start_paused = true)]
+async fn the_audit_log_finds_a_recording_by_its_name_or_says_why_not() {
+    let alice = Client::start("alice").await;
+    let carol = alice.of("carol");
+    let bucket = "/v1/tenants/acme/buckets/sound";
+    accepted(&alice.post("/v1/tenants/acme/buckets", json!({"name": "sound"})).await);
+    for name in ["calls/1.wav", "calls/2.wav"] {
+        accepted(&alice.post(&format!("{bucket}/recordings"), json!({"name": name, "content": "UklG"})).await);
+        accepted(&alice.get(&format!("{bucket}/recording/content?name={name}")).await);
+    }
+    let query = "/v1/audit/entries?table=acme/sound&key=calls/1.wav";
+    let found = accepted(&alice.add_user("aud", "platform", Grant::whole(Role::Auditor)).await.get(query).await);
+    let actions = Vec::from_iter(found["entries"].as_array().unwrap().iter().map(|one| &one["event"]["action"]));
+    assert_eq!(actions, ["recording.listen", "recording.put"]);
+
+    // An auditor who also runs the platform sees no values of a tenant, and so no names.
+    assert_refused(&carol.get(query).await, 422, "give the id of a version");
+    let anywhere = accepted(&carol.get("/v1/audit/entries?key=calls/1.wav").await);
+    assert!(anywhere["note"].as_str().unwrap().contains("give the id of a version"), "{anywhere}");
+    let id = found["entries"][0]["event"]["resource"].as_str().unwrap().rsplit('/').next().unwrap();
+    let by_id = accepted(&carol.get(&format!("/v1/audit/entries?table=sound&action=recording.listen&key={id}")).await);
+    assert_eq!(by_id["entries"].as_array().unwrap().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_filter_that_can_match_nothing_is_refused_or_explained() {
+    let carol = Client::start("carol").await;
+    for (query, advice) in [
+        ("audit/entries?action=record.read", "record.view"),
+        ("audit/entries?action=listen", "one of recording.listen"),
+        ("audit/entries?tenant=Acme", "lower-case"),
+        ("audit/entries?table=Calls", "lower-case"),
+        ("audit/entries?tenant=bolt&table=acme/calls", "another tenant"),
+        ("audit/entries?key=", "1 to 512 bytes"),
+        ("audit/entries?log=eu", "no such log"),
+        ("audit/entries?to_ms=1797552000", "seconds"),
+        ("alerts?from_ms=1797552000000000", "microseconds"),
+        ("alerts?tenant=*", "leave the parameter out for all"),
+        ("incidents?tenant=acme,bolt", "one whole name"),
+        ("tickets?incident=9c41e07b", "the whole id"),
+        ("deliveries?from_ms=2026-12-18T00:00:00Z&to_ms=2026-12-01T00:00:00Z", "before to_ms"),
+    ] {
+        assert_refused(&carol.get(&format!("/v1/{query}")).await, 422, advice);
+    }
+    for (query, note) in [
+        ("audit/entries?actor=Alice", Some("there is no login 'Alice': write 'alice'")),
+        ("audit/entries?tenant=acne", Some("there is no tenant 'acne' now")),
+        ("audit/entries?table=acme/cals", Some("there is no table or bucket 'cals' now")),
+        ("audit/entries?table=acme/calls&actor=bob", None),
+        ("alerts?rule=brute", Some("there is no rule with the id or name 'brute' now")),
+        (
+            "alerts?entity=address:10.0.0.0/8",
+            Some("an entity is one whole name: search the events for a pattern or a network"),
+        ),
+        ("alerts?tenant=acme", None),
+        ("incidents?assignee=me", Some("there is no login 'me' now")),
+        ("incidents?assignee=", None),
+        ("notices/refused?sink=pagr", Some("there is no sink 'pagr' now")),
+        ("pipeline/dead-letters?component=sislog", Some("there is no component 'sislog' now")),
+        ("deliveries?recipient=Dialer", Some("there is no recipient with the id 'Dialer' now")),
+    ] {
+        assert_eq!(accepted(&carol.get(&format!("/v1/{query}")).await)["note"].as_str(), note, "{query}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_note_reveals_no_name_that_the_session_may_not_see() {
+    let alice = Client::start("alice").await;
+    alice.create_table("payroll").await;
+    let auditor = alice.add_user("lim", "acme", alice.limited(Role::Auditor, &[("calls", "b")])).await;
+    for (filter, hidden, absent) in
+        [("table", "payroll", "other"), ("actor", "carol", "other"), ("tenant", "platform", "other")]
+    {
+        let ask = async |name: &str| {
+            let path = format!("/v1/audit/entries?action=record.put&{filter}={name}");
+            accepted(&auditor.get(&path).await).to_string().replace(name, "NAME")
+        };
+        assert_eq!(ask(hidden).await, ask(absent).await);
+    }
+}
