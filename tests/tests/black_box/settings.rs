@@ -104,6 +104,7 @@ async fn a_node_with_other_files_is_reported_and_leaves_their_work_to_others_unt
     assert!(site.holders("backup").await.iter().all(|node| node == "eu-2"));
     back_up(&site.bed, &site.admin);
     done(&holdfast(&["backups", "list", "--config", &site.bed.config("eu-2")]));
+    assert!(done(&holdfast(&["check-config", "--config", &site.bed.config("eu-1")])).contains("backup is ignored"));
 
     assert!(done(&site.run("cluster nodes")).contains("drained"));
     assert!(done(&site.run("cluster nodes --json")).contains("\"draining\""));
@@ -137,7 +138,8 @@ async fn a_pipeline_is_checked_by_all_nodes_and_one_that_lacks_its_secret_says_s
     std::net::TcpStream::connect(address.to_string()).unwrap_err();
 
     edit(&site.bed.path("git/settings.toml"), "\"debug\"", "\"info\"");
-    done(&site.push(&[]));
+    fails(&site.push(&[]), "would undo later changes");
+    done(&site.run(&format!("settings push {} --force", site.bed.path("git"))));
     site.join_by_token("eu-2");
     site.reports("eu-2/secrets/token").await;
     assert_eq!(site.run("status").status.code(), Some(2));
@@ -207,7 +209,8 @@ async fn a_rule_in_shadow_and_a_rejected_one_stay_off_after_a_crash_and_an_analy
         .send()
         .await
         .is(403);
-    assert!(done(&site.push(&[])).contains("unless you give --delete: rules/pack/exception-"));
+    let forced = site.run(&format!("settings push {} --force", site.bed.path("git")));
+    assert!(done(&forced).contains("unless you give --delete: rules/pack/exception-"));
 }
 
 /// Starts a node with a pack for all tenants, which has the rule `marked`.

@@ -54,6 +54,11 @@ impl Configuration {
         let mut prepared = Prepared::read(config, cluster, StartFlags::default())?;
         prepared.try_out()?;
         prepared.concerns.iter().for_each(|concern| println!("warning: {concern}"));
+        for key in node::settings::ignored_keys(&prepared.config)? {
+            println!(
+                "warning: {key} is ignored here, because the cluster stores its settings: see `holdfast settings`"
+            );
+        }
         let (path, node, cluster) = (self.config.display(), &prepared.config.node, &prepared.cluster);
         println!("{path}: node {node} of cluster {} ({} regions)", cluster.name, cluster.regions.len());
         Ok(())

@@ -65,8 +65,13 @@ impl Exception {
         );
         eprintln!("{path}:\n{text}");
         let (files, reason) = ([(path, text)].into(), self.reason.clone().unwrap_or_default());
-        crate::host::settings::store(remote, client, SettingsChange { files, reason, ..SettingsChange::default() })
-            .await
+        crate::host::settings::store(
+            remote,
+            client,
+            SettingsChange { files, reason, ..SettingsChange::default() },
+            None,
+        )
+        .await
     }
 }
 

@@ -57,7 +57,8 @@ pub(crate) fn unpack(packed: &[u8]) -> Result<Files> {
     Ok(decode(&zstd::bulk::decompress(packed, BYTES_MAX)?)?)
 }
 
-pub(super) fn changed<'a>(old: &'a Files, new: &'a Files) -> BTreeSet<&'a String> {
+/// Returns the files that differ, with those that only one version has.
+pub fn changed<'a>(old: &'a Files, new: &'a Files) -> BTreeSet<&'a String> {
     old.keys().chain(new.keys()).filter(|path| old.get(*path) != new.get(*path)).collect()
 }
 

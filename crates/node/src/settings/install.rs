@@ -241,6 +241,14 @@ pub(crate) fn clean(own: &Config) {
     }
 }
 
+/// Returns the keys of a node's own file that do not count, because it has run stored settings.
+pub fn ignored_keys(config: &Config) -> Result<Vec<String>> {
+    if !config.data.join(FOLDER).join(BACKUP).exists() {
+        return Ok(Vec::new());
+    }
+    Ok(own::keys(config)?.into_keys().filter(|key| key == "rule_pack" || own::is_of_stored_section(key)).collect())
+}
+
 /// Gives a node's configuration the stored `[backup]` that the node has last run, if its disk has one.
 pub fn with_stored_backup(mut config: Config) -> Result<Config> {
     let path = config.data.join(FOLDER).join(BACKUP);

@@ -16,7 +16,7 @@ pub mod routes;
 #[cfg(test)]
 mod tests;
 
-pub use install::with_stored_backup;
+pub use install::{ignored_keys, with_stored_backup};
 pub(crate) use requests::first_version;
 
 use crate::config::Config;

@@ -76,7 +76,11 @@ fn add(files: &mut Files, name: String, text: &str) -> Result<()> {
     }
 }
 
-fn keys(config: &Config) -> Result<Keys> {
+pub(super) fn is_of_stored_section(key: &str) -> bool {
+    key == "backup" || key.starts_with(DETECTION) && key != DEAD_LETTERS
+}
+
+pub(super) fn keys(config: &Config) -> Result<Keys> {
     Ok(flatten(toml::from_str(&config::read(&config.path)?)?))
 }
 
@@ -90,7 +94,7 @@ pub(crate) fn archive_section(config: &Config) -> Result<String> {
 /// Returns the keys that can be stored, and the files of the node that they name.
 fn read(config: &Config, with_rules: bool) -> Result<(Parts, Vec<PathBuf>)> {
     let (mut keys, folder, mut parts) = (keys(config)?, joined(parent(&config.path), ""), Parts::new());
-    keys.retain(|key, _| key == "backup" || key.starts_with(DETECTION) && key != DEAD_LETTERS && key != RULES);
+    keys.retain(|key, _| is_of_stored_section(key) && key != RULES);
     keys.extend([("rule_pack".into(), config.rule_pack.into()), ("log".into(), config.telemetry.log.clone().into())]);
     if let Some(rules) = config.detection.rules.as_ref().filter(|_| with_rules) {
         keys.insert(RULES.into(), std::path::absolute(rules)?.display().to_string().into());

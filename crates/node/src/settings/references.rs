@@ -29,6 +29,9 @@ const SECRET_KEYS: [&str; 18] = [
     "url_file",
 ];
 
+/// The length from which a word of mixed characters in an address counts as a token. Slack's have 24.
+const TOKEN_BYTES_MIN: usize = 20;
+
 /// The meaning of a text.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reference {
@@ -107,6 +110,24 @@ pub(super) fn strings(text: &str) -> Result<Vec<Found>> {
     walk(&[], &Spanned::new(0..0, DeValue::Table(DeTable::parse(text)?.into_inner())), &mut found);
     found.sort_by_key(|(_, span, _)| span.start);
     Ok(found)
+}
+
+/// Returns the keys and values of the webhooks' addresses in a pipeline that seem to contain a token.
+pub(super) fn secret_urls(text: &str) -> Vec<(String, String)> {
+    let is_token = |word: &str| {
+        let classes: [fn(&u8) -> bool; 3] = [u8::is_ascii_lowercase, u8::is_ascii_uppercase, u8::is_ascii_digit];
+        word.len() >= TOKEN_BYTES_MIN && classes.into_iter().filter(|is| word.as_bytes().iter().any(is)).count() > 1
+    };
+    let has_token = |url: &str| {
+        let after_host = url.split_once("://").and_then(|(_, rest)| rest.split_once(['/', '?']));
+        after_host.is_some_and(|(_, rest)| rest.split(['/', '?', '&', '=', '.', ':']).any(is_token))
+    };
+    let file: toml::Table = toml::from_str(text).unwrap_or_default();
+    let sinks = file.get("sinks").and_then(Value::as_table).into_iter().flatten();
+    let webhooks = sinks.filter(|(_, sink)| sink.get("type").and_then(Value::as_str) == Some("webhook"));
+    let urls =
+        webhooks.filter_map(|(name, sink)| Some((format!("sinks.{name}.url"), sink.get("url")?.as_str()?.to_owned())));
+    urls.filter(|(_, url)| has_token(url)).collect()
 }
 
 /// Joins paths, and resolves `.` and `..` by their spelling.

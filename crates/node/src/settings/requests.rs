@@ -3,7 +3,7 @@
 use super::document::{Document, RULES};
 use super::files::{self, EXCEPTIONS, Files};
 use super::nodes::{Check, OwnFiles, Report, ask_all};
-use super::references::{joined, rules_folder};
+use super::references::{joined, rules_folder, secret_urls};
 use super::{StoredSettings, own};
 use crate::types::{NodeSettings, SettingsChange, SettingsChanged, SettingsStatus, SettingsVersionView};
 use api::types::Who;
@@ -110,6 +110,7 @@ impl StoredSettings {
         }
         let invalid = |error: anyhow::Error| Problem::invalid("files", format!("{error:#}"));
         let document = Document::of(&new).map_err(invalid)?;
+        check_urls(&new, &old)?;
         self.check_names(&document, before.as_ref())?;
         self.check_recipients(&document, before.as_ref())?;
         let (packed, (changes, diff)) =
@@ -190,6 +191,18 @@ impl StoredSettings {
             faults.iter().map(|(why, nodes)| format!("{why} (on {})", nodes.join(", "))).collect();
         if faults.is_empty() { Ok(silent) } else { Err(Problem::invalid("files", faults.join("; "))) }
     }
+}
+
+/// Refuses a new address with a token: all regions, backups and the audit log would have it in plain text.
+fn check_urls(new: &Files, old: &Files) -> ApiResult<()> {
+    for (path, text) in new.iter().filter(|(path, text)| old.get(*path) != Some(text)) {
+        let is_stored = |url: &str| old.values().any(|text| text.contains(url));
+        if let Some((key, _)) = secret_urls(text).into_iter().find(|(_, url)| !is_stored(url)) {
+            let advice = "put it into a file in secrets/ on each node, and name that as url_file";
+            return Err(Problem::invalid("files", format!("{path}: {key} seems to contain a token: {advice}")));
+        }
+    }
+    Ok(())
 }
 
 /// A pipeline or a list may lie among the rules too, so the ending counts.

@@ -29,6 +29,19 @@ fn a_folder_gives_only_the_files_that_its_settings_lead_to() {
 }
 
 #[test]
+fn an_address_with_a_token_is_told_from_others() {
+    for (url, is_secret) in [
+        ("https://hooks.example/services/T01/B01/aBcDeFgHiJkLmNoPqRsTuVwX", true),
+        ("https://soc.example?sig=0123456789abcdef0123456789abcdef", true),
+        ("https://events.pagerduty.com/v2/enqueue", false),
+        ("https://a-long-host-name-0123456789.example/hooks/security-notifications-intake", false),
+    ] {
+        let found = references::secret_urls(&format!("[sinks.chat]\ntype = 'webhook'\nurl = '{url}'\n"));
+        assert_eq!(found, Vec::from_iter(is_secret.then(|| ("sinks.chat.url".to_owned(), url.to_owned()))));
+    }
+}
+
+#[test]
 fn mistakes_are_named() {
     for (name, text, expected) in [
         ("settings.toml", "\n[regions.eu.backup]\nto = 'x'", "line 2"),

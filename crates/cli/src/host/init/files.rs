@@ -77,6 +77,7 @@ pub(super) fn write(
             .settings
             .iter()
             .try_for_each(|(name, text)| write_secret(&folder.join("settings").join(name), text))?;
+        write_text(&folder.join("settings").join(crate::host::settings::origin::FILE), "1\n")?;
         write_secret(&folder.join(ZONE).join("backup.key"), &format!("{}\n", safe.private_key))?;
         write_text(&folder.join(ZONE).join("node.toml"), &safe.zone(&signers))?;
     }
