@@ -21,6 +21,8 @@ use serde_json::{Value, json};
 
 const REQUESTS: &str = "/v1/access/requests";
 const USERS: &str = "/v1/access/people";
+/// The default duration of a grant.
+const SPAN_MS: u64 = 90 * model::duration::DAY_MS;
 
 #[derive(Subcommand)]
 #[command(
@@ -137,9 +139,9 @@ pub struct Request {
     /// The reason.
     #[arg(long, alias = "why")]
     reason: String,
-    /// The duration of the grant.
-    #[arg(long = "for", value_name = "DURATION", value_parser = parse_span, default_value = "90d")]
-    span_ms: u64,
+    /// The duration of the grant. Default: 90d; a changed request keeps its end.
+    #[arg(long = "for", value_name = "DURATION", value_parser = parse_span)]
+    span_ms: Option<u64>,
     /// The service account that needs the access. You must be its owner.
     #[arg(long, value_name = "NAME")]
     service_account: Option<String>,
@@ -158,13 +160,22 @@ pub struct Decision {
 }
 
 impl Request {
+    async fn change(self, client: &Client, id: u64) -> Result<Response> {
+        let path = format!("{REQUESTS}/{id}");
+        let AccessView { login, until_ms, .. } = client.read(&path).await?;
+        let is_same = self.service_account.as_ref().is_none_or(|name| *name == login);
+        anyhow::ensure!(is_same, "request {id} is for {login}: make a new one for another account");
+        let (keeps_end, wish) = (self.span_ms.is_none(), self.body(false, false));
+        client.put(&path, &if keeps_end { AccessWish { until_ms, ..wish } } else { wish }).await
+    }
+
     fn body(self, emergency: bool, draft: bool) -> AccessWish {
         let (Self { group, purpose, reason, span_ms, service_account }, now_ms) = (self, now_ms());
         AccessWish {
             group,
             purpose,
             why: reason,
-            until_ms: now_ms.saturating_add(span_ms),
+            until_ms: now_ms.saturating_add(span_ms.unwrap_or(SPAN_MS)),
             emergency,
             draft,
             service_account,
@@ -188,7 +199,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
     let response = match command {
         Command::Request { request, emergency, draft } => client.post(REQUESTS, &request.body(emergency, draft)).await,
-        Command::Change { id, request } => client.put(&format!("{REQUESTS}/{id}"), &request.body(false, false)).await,
+        Command::Change { id, request } => request.change(client, id).await,
         Command::List { waiting, all } => {
             let of = [(waiting, "waiting"), (all, "all")].iter().find(|(is, _)| *is).map_or("mine", |(_, of)| *of);
             return remote.print(&client.get(&format!("{REQUESTS}?of={of}")).await?, requests);

@@ -36,6 +36,7 @@ pub struct Apply {
     #[arg(long, alias = "dry-run")]
     plan: bool,
     /// Also remove what the file's sections lack: drop tables, retire fields, disable people, close entries.
+    /// Also make changes that delete old data, such as a shorter retention period.
     #[arg(long, alias = "prune")]
     delete: bool,
     #[command(flatten)]
@@ -75,6 +76,12 @@ impl Apply {
         }
         eprintln!("{}", show::lines(&lines));
         self.confirmation.confirm("Make these changes?")?;
+        if self.confirmation.is_asked() {
+            // The answer may have taken minutes, and some requests replace a whole list or object.
+            let now = self.compare(client, &file).await?.steps;
+            let is_same = now.iter().flat_map(|step| &step.lines).eq(lines.iter().copied());
+            ensure!(is_same, "nothing was changed: somebody has made changes meanwhile, so run this again");
+        }
         let mut done = Vec::new();
         let result = carry_out(client, &file, (&steps, is_new), &mut done).await;
         // First passwords are shown only once, so also if a later step has failed.

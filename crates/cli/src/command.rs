@@ -182,7 +182,7 @@ enum Command {
 /// Parses a command line, which begins with the name of the program.
 pub fn parse(line: Vec<OsString>) -> Result<clap::ArgMatches, clap::Error> {
     let parser = Command::command();
-    let line = words::translate(released::translate(&parser, line))?;
+    let line = words::translate(&parser, released::translate(&parser, line))?;
     // clap has no headings for subcommands.
     let (mut listing, bold) = (String::new(), *parser.get_styles().get_header());
     listing += &format!("\n{bold}Start with:{bold:#}\n{}", words::FIRST);

@@ -28,13 +28,43 @@ const HINTS: [(&str, &[&str]); 12] = [
     ("serve run", &["start", "dev"]),
 ];
 
-pub fn translate(mut line: Vec<OsString>) -> Result<Vec<OsString>, Error> {
+/// Verbs that mean nearly the same. A command that lacks one of them may have another.
+const VERBS: [&str; 5] = [
+    "list ls find search status",
+    "show get describe info cat",
+    "create add new insert put",
+    "change update edit set modify alter",
+    "delete remove rm drop close",
+];
+/// The verbs of `recordings` for which a client of S3 is needed.
+const TRANSFERS: &str = "get put download upload play cat cp copy delete remove rm";
+
+/// Returns advice if a command lacks a verb, and has one that means the same.
+fn other_verb(parser: &clap::Command, noun: &str, verb: &str) -> Option<String> {
+    let command = parser.find_subcommand(noun).filter(|command| command.find_subcommand(verb).is_none())?;
+    let has = |verbs: &str| verbs.split(' ').any(|one| one == verb);
+    if noun == "recordings" && has(TRANSFERS) {
+        let ways = "holdfast s3-credentials, and then any client of S3, such as `aws s3 cp`";
+        return Some(format!("{ways}\n  holdfast recordings show, for the metadata"));
+    }
+    let known = VERBS.into_iter().find(|verbs| has(verbs))?.split(' ');
+    let known = known.filter(|one| command.get_subcommands().any(|known| known.get_name() == *one));
+    let advice = Vec::from_iter(known.map(|one| format!("holdfast {noun} {one}"))).join("\n  ");
+    (!advice.is_empty()).then_some(advice)
+}
+
+pub fn translate(parser: &clap::Command, mut line: Vec<OsString>) -> Result<Vec<OsString>, Error> {
     let word = line.get(1).and_then(|word| word.to_str()).unwrap_or_default().to_owned();
     if let Some((_, meant)) = SYNONYMS.iter().find(|(known, _)| *known == word) {
         line.splice(1..2, meant.split(' ').map(OsString::from));
     } else if let Some((_, commands)) = HINTS.iter().find(|(known, _)| known.split(' ').any(|one| one == word)) {
         let text =
             format!("there is no command '{word}'; you may want\n  holdfast {}\n", commands.join("\n  holdfast "));
+        return Err(Error::raw(ErrorKind::InvalidSubcommand, text));
+    } else if let Some(verb) = line.get(2).and_then(|verb| verb.to_str())
+        && let Some(advice) = other_verb(parser, &word, verb)
+    {
+        let text = format!("there is no command '{word} {verb}'; you may want\n  {advice}\n");
         return Err(Error::raw(ErrorKind::InvalidSubcommand, text));
     }
     Ok(line)
@@ -58,6 +88,24 @@ mod tests {
                     "{command}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn an_error_names_the_slip() {
+        for (line, advice) in [
+            ("records list acme/calls", "holdfast records find"),
+            ("recordings get acme/recordings a.wav", "holdfast s3-credentials"),
+            ("users add ann", "holdfast users create"),
+            ("tables drop acme/calls", "holdfast tables delete"),
+            ("records find acme/Calls", "no capitals, so write acme/calls"),
+            ("records find calls", "the tenant and its slash are missing"),
+            ("recordings list acme/Recordings", "no capitals, so write acme/recordings"),
+            ("recordings show acme/recordings/a.wav a.wav", "an argument of its own"),
+            ("tenants change acme --stored-bytes 5GB", "without a unit"),
+        ] {
+            let error = parsed(line).unwrap_err().to_string();
+            assert!(error.contains(advice), "{line}: {error}");
         }
     }
 }

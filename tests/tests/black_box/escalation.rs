@@ -280,7 +280,13 @@ async fn a_policy_is_checked_applied_and_asked_from_the_command_line() {
     assert!(run(&["apply", &file]).1.contains("revision 1"));
     assert!(run(&["apply", &file, "--why", "again"]).1.contains("revision 2"));
     assert!(!run(&["apply", &file, "--replaces", "1"]).0, "somebody applied another since");
-    assert!(run(&["show"]).1.contains("# revision 2"));
+    let shown = run(&["show"]).1;
+    assert!(shown.starts_with("# revision 2"), "{shown}");
+    assert!(run(&["apply", &file]).1.contains("revision 3"));
+    std::fs::write(&file, &shown).expect("written");
+    assert!(run(&["apply", &file]).1.contains("would undo revision 3"));
+    assert!(run(&["apply", &file, "--replaces", "3"]).1.contains("revision 4 is active"));
+    assert!(run(&["apply", &file]).1.contains("revision 5 is active"), "one's own file can be applied again");
     assert!(run(&["who", "2026-03-02T09:00:00Z"]).1.contains("ann"));
     assert!(run(&["runs"]).1.contains("Nobody has been paged"));
 }

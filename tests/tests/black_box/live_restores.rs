@@ -64,7 +64,8 @@ async fn a_tenant_goes_back_with_its_references_and_its_dropped_tables() {
     let site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
     let (owner, tables) = (&site.owner, format!("{TENANT}/tables"));
     site.write("eu-1", "anna").await;
-    let orders = json!({"name": "orders", "fields": [{"name": "by", "kind": "text", "references": "contacts"}]});
+    let fields = json!([{"name": "by", "kind": "text", "references": "contacts"}, {"name": "until", "kind": "time"}]);
+    let orders = json!({"name": "orders", "fields": fields, "expires_at": "until"});
     owner.post(&tables, orders.clone()).await.is(201);
     let order = async |key: &str, by: &str| {
         owner.put(&format!("{tables}/orders/records/{key}"), json!({"fields": {"by": by}})).await
@@ -92,6 +93,11 @@ async fn a_tenant_goes_back_with_its_references_and_its_dropped_tables() {
     owner.get(&format!("{tables}/contacts-replaced/records/ben")).await.is(200);
     owner.get(&format!("{tables}/orders/records/1")).await.is(200);
     order("2", "ben").await.is(422);
+    for (suffix, expires_at) in [("-again", json!("until")), ("-kept", json!(null))] {
+        let flag = if expires_at.is_null() { " --keep-expired" } else { "" };
+        done(&from_eu(&site, &format!("tables acme/orders --at {at} --suffix={suffix}{flag}")));
+        assert_eq!(owner.get(&format!("{tables}/orders{suffix}")).await.is(200).json()["expires_at"], expires_at);
+    }
 
     let limited = json!([{"role": "tenant-admin"}, {"role": "agent", "tables": {"contacts": null}}]);
     let site = Site { owner: person(owner, "lena", "acme", limited).await, ..site };

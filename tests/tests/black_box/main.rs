@@ -44,6 +44,7 @@ mod log_reviews;
 mod machines;
 mod only_copies;
 mod operate;
+mod partial_changes;
 mod people;
 mod pipeline;
 mod process;

@@ -8,7 +8,7 @@ use super::tables::{self, differing};
 use crate::access::policy::{self, without_null};
 use crate::host::init::generate_password;
 use crate::terminal::show;
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use controls::registers::kinds::Kind;
 use controls::registers::values::spelled;
 use holdfast_client::encode;
@@ -62,7 +62,7 @@ impl Plan {
         planner.tenant()?;
         planner.people(false)?;
         planner.buckets();
-        planner.tables();
+        planner.tables()?;
         planner.retention()?;
         planner.escalation()?;
         planner.registers(true)?;
@@ -126,6 +126,12 @@ impl Planner<'_> {
         }
     }
 
+    /// Refuses a change that deletes data, unless `--delete` allows that.
+    fn require_delete(&self, keys: &[&str], loss: &str, command: &str) -> Result<()> {
+        ensure!(self.deletes, "{}: {loss}: give --delete, or use `holdfast {command}`", self.file.place(keys));
+        Ok(())
+    }
+
     fn tenant(&mut self) -> Result<()> {
         let (Description { tenant, regions, continuity_class, quota, .. }, is) = (self.wanted, &self.present.is);
         let foreign =
@@ -164,7 +170,20 @@ impl Planner<'_> {
         if let Some((_, old)) = continuity_class.zip(is.continuity_class).filter(|(new, old)| new != old) {
             bail!("{}: it is {old}, and cannot be changed", self.file.place(&["continuity_class"]));
         }
-        match differing(&json!({"quota": is.quota}), &json!({"quota": quota})) {
+        let home = |regions: &Option<Vec<String>>| regions.iter().flatten().next().cloned();
+        if let Some((_, old)) =
+            home(regions).zip(home(&is.regions)).filter(|(new, old)| new != old && tenant != PLATFORM)
+        {
+            self.plan.notes.push(format!("The home region stays {old}, unless you run `holdfast tenants move`."));
+        }
+        // The API replaces the whole quota.
+        let mut limits = json!(quota);
+        for (name, limit) in json!(is.quota).as_object().into_iter().flatten().filter(|_| quota.is_some()) {
+            if limits[name].is_null() && !self.may_remove(&format!("quota.{name}")) {
+                limits[name] = limit.clone();
+            }
+        }
+        match differing(&json!({"quota": is.quota}), &json!({"quota": limits})) {
             changes if self.present.is_operator || changes.is_empty() => {
                 self.patch(&["quota"], &self.path.clone(), changes)
             }
@@ -273,11 +292,11 @@ impl Planner<'_> {
         }
     }
 
-    fn tables(&mut self) {
+    fn tables(&mut self) -> Result<()> {
         let (Some(wanted), Some(known), path) =
             (&self.wanted.tables, &self.present.is.tables, format!("{}/tables", self.path))
         else {
-            return;
+            return Ok(());
         };
         for (name, table) in tables::in_order(wanted) {
             let Some([mut changes, mut removals]) =
@@ -287,6 +306,17 @@ impl Planner<'_> {
                 continue;
             };
             let (keys, path) = (["tables", name], format!("{path}/{name}"));
+            if let Some(loss) = tables::loss(&known[name], table) {
+                self.require_delete(&keys, &loss, "tables change")?;
+            }
+            if let Some((old, new)) = tables::renamed(&known[name], table).filter(|_| self.deletes) {
+                bail!(
+                    "{}: {old} would lose its values, and {new} begin empty: run `holdfast tables change {}/{name} \
+                     --rename-field {old}={new}`, or if that is meant, first apply the file without --delete",
+                    self.file.place(&keys),
+                    self.wanted.tenant
+                );
+            }
             removals.retain(|what, list| {
                 self.may_remove(&format!("the {} {list} of {name}", what.rsplit('_').next().unwrap_or(what)))
             });
@@ -298,6 +328,7 @@ impl Planner<'_> {
         for (name, _) in tables::in_order(known).into_iter().filter(|(name, _)| !wanted.contains_key(*name)) {
             self.remove(&["tables", name], ("DELETE", &format!("{path}/{name}")), &Null);
         }
+        Ok(())
     }
 
     fn retention(&mut self) -> Result<()> {
@@ -309,12 +340,23 @@ impl Planner<'_> {
                 self.plan.notes.push(format!("The retention of {name} waits for its table: repeat this after {OWN}."));
                 continue;
             }
+            if let Some(old) = old
+                && ms < model::duration::parse(old)?
+            {
+                let loss = format!("it is {old}, and a shorter period deletes older data for good");
+                self.require_delete(&["retention", name], &loss, "retention change")?;
+            }
             let body = match tenant.as_str() {
                 PLATFORM => json!({"logs": {name: ms / 1_000}}),
                 _ => json!({"tables": [{"tenant": tenant, "table": name, "seconds": ms / 1_000}]}),
             };
             let forms = [json!({"deleted after": old}), json!({"deleted after": model::duration::format(ms)})];
-            self.replace(&["retention", name], request, &body, forms.each_ref());
+            // The platform cannot see whether a table has records, and a first period is part of each set-up.
+            if let Some(step) =
+                self.replace(&["retention", name], request, &body, forms.each_ref()).filter(|_| old.is_none())
+            {
+                step.lines.push("    this also deletes what is older already".into());
+            }
         }
         for name in known.iter().filter(|_| tenant != PLATFORM).flat_map(|known| beyond(known, &self.wanted.retention))
         {

@@ -210,10 +210,25 @@ async fn entries(client: &Client, kind: &str) -> Result<Vec<RegisterEntryView>> 
 }
 
 fn table(view: TableView) -> (String, Table) {
-    let indexes =
-        |unique| Some(view.indexes.iter().filter(|one| one.unique == unique).map(|one| one.fields.clone()).collect());
-    let (indexes, unique_indexes) = (indexes(false), indexes(true));
-    let TableView { name, fields, strong, history_days, expires_at, combine_reads, .. } = view;
+    // Without `..`, so that a new setting cannot be forgotten.
+    let TableView {
+        name,
+        fields,
+        indexes,
+        strong,
+        history_days,
+        expires_at,
+        combine_reads,
+        id: _,
+        version: _,
+        etag: _,
+        copied_from: _,
+        restored_from: _,
+        pending_regions: _,
+        check: _,
+    } = view;
+    let [indexes, unique_indexes] = [false, true]
+        .map(|unique| Some(indexes.iter().filter(|one| one.unique == unique).map(|one| one.fields.clone()).collect()));
     (
         name,
         Table {

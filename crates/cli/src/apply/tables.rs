@@ -39,6 +39,25 @@ pub(super) fn changes(present: &Table, wanted: &Table, deletes: bool) -> [Map<St
     [growing, lists(json!({"retire_fields": Vec::from_iter(retired), "drop_indexes": dropped.concat()})).collect()]
 }
 
+/// Returns the data that a table's new settings would delete, in words.
+pub(super) fn loss(present: &Table, wanted: &Table) -> Option<String> {
+    if let Some((days, _)) = present.history_days.zip(wanted.history_days).filter(|(old, new)| new < old) {
+        return Some(format!("history_days is {days}, and fewer delete earlier versions for good"));
+    }
+    let field = wanted.expires_at.as_ref().filter(|_| wanted.expires_at != present.expires_at)?;
+    let may_have_values = present.fields.iter().any(|one| one.name == *field);
+    may_have_values.then(|| format!("expires_at deletes the records whose {field} has passed"))
+}
+
+/// Returns a field that goes and a new one of its type, which may be meant as the same.
+pub(super) fn renamed<'a>(present: &'a Table, wanted: &'a Table) -> Option<(&'a String, &'a String)> {
+    let only_in = |one: &'a Table, other: &'a Table| {
+        one.fields.iter().filter(move |field| other.fields.iter().all(|known| known.name != field.name))
+    };
+    only_in(present, wanted)
+        .find_map(|old| Some((&old.name, &only_in(wanted, present).find(|new| new.kind == old.kind)?.name)))
+}
+
 fn with_defaults(field: &FieldSpec) -> Value {
     let mut all = json!({"merge": "lww", "required": false});
     differing(&all, &json!(field)).into_iter().for_each(|(name, value)| all[name] = value);

@@ -60,11 +60,12 @@ pub(super) async fn restore(
     names: &[String],
     suffix: &str,
     dry_run: bool,
+    keeps_expired: bool,
 ) -> Result<()> {
     let (tenant, mut jobs) = (&scratch.tenant.name, Vec::new());
     // All tables are checked before any is written.
     for table in select_tables(scratch, names)? {
-        jobs.push(Job::new(client, scratch, table, suffix).await?);
+        jobs.push(Job { keeps_expired, ..Job::new(client, scratch, table, suffix).await? });
     }
     for job in jobs {
         let (count, name, of) = (job.fill(client.filter(|_| !dry_run)).await?, &job.name, &job.table.name);
@@ -73,6 +74,11 @@ pub(super) async fn restore(
                 job.finish(client, true).await.map(|()| println!("{tenant}/{name}: {count} records of {of}"))?
             }
             None => println!("{tenant}/{of}: {count} records would be in {tenant}/{name}"),
+        }
+        if let Some(field) = scratch.describe(job.table).expires_at.filter(|_| !keeps_expired) {
+            eprintln!(
+                "holdfast: {name} deletes records at their {field}, as {of} did; --keep-expired restores without that"
+            );
         }
     }
     Ok(())
@@ -122,6 +128,8 @@ pub(super) struct Job<'a> {
     erased: Erased,
     /// Whether an earlier attempt has created it.
     exists: bool,
+    /// Whether it gets no `expires_at`.
+    keeps_expired: bool,
 }
 
 impl<'a> Job<'a> {
@@ -140,7 +148,7 @@ impl<'a> Job<'a> {
     }
 
     pub(super) const fn named(scratch: &'a Scratch, table: &'a Table, name: String) -> Self {
-        Self { scratch, table, name, erased: Erased::new(), exists: false }
+        Self { scratch, table, name, erased: Erased::new(), exists: false, keeps_expired: false }
     }
 
     pub(super) fn path(&self, rest: &str) -> String {
@@ -280,18 +288,25 @@ impl<'a> Job<'a> {
 
     /// Gives the table the constraints, indexes and settings that it had.
     pub(super) async fn finish(&self, client: &Client, with_references: bool) -> Result<()> {
-        let mut view = self.scratch.describe(self.table);
-        // A table beside the live one is for looking at what has expired too.
-        let expires_at = view.expires_at.take_if(|_| self.name == self.table.name);
-        if let Some(field) = view.expires_at.as_ref().filter(|_| with_references) {
-            let name = format!("{}/{}", self.scratch.tenant.name, self.name);
-            println!(
-                "the records of {} do not expire until `holdfast tables change {name} --expires-at {field}`",
-                self.name
-            );
-        }
+        // Without `..`, so that a new setting cannot be forgotten.
+        let TableView {
+            mut fields,
+            indexes,
+            strong,
+            history_days,
+            combine_reads,
+            expires_at,
+            id: _,
+            name: _,
+            version: _,
+            etag: _,
+            copied_from: _,
+            restored_from: _,
+            pending_regions: _,
+            check: _,
+        } = self.scratch.describe(self.table);
         // A reference to the table itself moves to the new table. One to a table that is gone is dropped.
-        for field in &mut view.fields {
+        for field in &mut fields {
             let Some(to) = field.references.take().filter(|_| with_references) else { continue };
             let to = if to == self.table.name { self.name.clone() } else { to };
             let kind = if self.scratch.tenant.bucket(&to).is_some() { "buckets" } else { "tables" };
@@ -301,20 +316,16 @@ impl<'a> Job<'a> {
             }
         }
         let indexes = |unique| {
-            view.indexes
-                .iter()
-                .filter(|index| index.unique == unique)
-                .map(|index| index.fields.clone())
-                .collect::<Vec<_>>()
+            indexes.iter().filter(|index| index.unique == unique).map(|index| index.fields.clone()).collect::<Vec<_>>()
         };
         let changes = TableChanges {
             add_indexes: indexes(false),
             add_unique_indexes: indexes(true),
-            change_fields: view.fields,
-            strong: Some(view.strong),
-            expires_at,
-            history_days: Some(view.history_days),
-            combine_reads: Some(view.combine_reads),
+            change_fields: fields,
+            strong: Some(strong),
+            expires_at: expires_at.filter(|_| !self.keeps_expired),
+            history_days: Some(history_days),
+            combine_reads: Some(combine_reads),
             ..Default::default()
         };
         let changed = client.patch(&self.path(&format!("tables/{}", self.name)), &changes).await;

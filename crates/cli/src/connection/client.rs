@@ -105,11 +105,30 @@ impl Client {
     /// Logs in, and returns the client with the new session.
     pub async fn login(&self, login: &str, password: &str, totp: Option<&str>) -> Result<Self> {
         let cluster = self.cluster.login(login, password, totp).await.map_err(|error| {
-            let error = anyhow::Error::new(error);
+            let (slip, error) = (self.wrong_address(&error), anyhow::Error::new(error));
             let is_untrusted = format!("{error:#}").contains("UnknownIssuer");
-            error.context(if is_untrusted { "name the cluster's ca.pem with --ca" } else { "the login failed" })
+            let advice = if is_untrusted { "name the cluster's ca.pem with --ca" } else { "the login failed" };
+            error.context(slip.unwrap_or_else(|| advice.to_owned()))
         })?;
         Ok(Self { cluster, ..self.clone() })
+    }
+
+    /// Returns advice if an error shows that the address is not that of the API.
+    fn wrong_address(&self, error: &holdfast_client::Error) -> Option<String> {
+        let (api, text) = (&self.api, error.to_string());
+        let has_path = api.split([' ', ',']).any(|url| url.trim_end_matches('/').matches('/').count() > 2);
+        match error.kind()? {
+            Kind::NotFound | Kind::MethodNotAllowed
+                if has_path && (text.contains("no such resource") || text.starts_with("405")) =>
+            {
+                Some(format!("{api} has a path, as the console's address does: give only https://HOST:PORT"))
+            }
+            // The API explains each refusal.
+            Kind::Other if text.starts_with('4') && text.ends_with(':') => {
+                Some(format!("{api} does not respond like the API: it may be the port of S3, or of another service"))
+            }
+            _ => None,
+        }
     }
 
     /// Returns the client with the session of this token.
@@ -190,12 +209,22 @@ impl Client {
                     "only accounts of a tenant can use its tables: check the name, and `holdfast account show`"
                         .to_owned()
                 }
+                (Some(Kind::NotFound), _) if path.contains("/recording/listens") && says("no such tenant") => {
+                    "only accounts of a tenant can use its buckets; the platform's auditors run `holdfast audit list \
+                     --table TENANT/BUCKET --key NAME --action recording.listen` in each region"
+                        .to_owned()
+                }
+                (Some(Kind::NotFound), _) if path.contains("/buckets") && says("no such tenant") => {
+                    "only accounts of a tenant can use its buckets: check the name, and `holdfast account show`"
+                        .to_owned()
+                }
                 (Some(_), _) if says("no index serves") => {
                     "add an index: `holdfast tables change --add-index`".to_owned()
                 }
                 (None, Some(_)) => "the address is that of the stored login; --api names another".to_owned(),
                 _ => path.split('?').next().unwrap_or(path).to_owned(),
             };
+            let context = self.wrong_address(&error).unwrap_or(context);
             anyhow::Error::new(error).context(context)
         })
     }
@@ -231,7 +260,8 @@ impl Client {
         self.send(Method::PATCH, path, |request| request.json(body)).await
     }
 
-    /// Sends a request with the precondition that the resource has this ETag, if there is one.
+    /// Sends a request with the precondition that the resource has this ETag, if there is one. Nodes of earlier
+    /// releases give some resources none, which is read as an empty one.
     pub async fn if_match(
         &self,
         method: Method,
@@ -240,7 +270,9 @@ impl Client {
         etag: Option<&str>,
     ) -> Result<Response> {
         let matching = |request: Request| {
-            etag.iter().fold(request, |request, etag| request.header("if-match", format!("\"{etag}\"")))
+            etag.iter()
+                .filter(|etag| !etag.is_empty())
+                .fold(request, |request, etag| request.header("if-match", format!("\"{etag}\"")))
         };
         self.send(method, path, |request| matching(request.json(body))).await
     }

@@ -105,8 +105,12 @@ impl Remote {
         }
     }
 
-    /// Prints a response: unchanged with `--json`, and otherwise parsed as `T` and formatted by `format`.
+    /// Prints a response: unchanged with `--json`, and otherwise parsed as `T` and formatted by `format`. The note
+    /// of a list goes to standard error.
     pub fn print<T: DeserializeOwned>(&self, response: &Response, format: impl FnOnce(T) -> String) -> Result<()> {
+        if let Some(note) = response.0["note"].as_str().filter(|_| response.0.get("next_page_token").is_some()) {
+            eprintln!("holdfast: {}", crate::terminal::show::plain(note));
+        }
         let text = if self.json { format!("{:#}", response.0) } else { format(response.read()?) };
         writeln!(std::io::stdout(), "{text}").context("standard output")
     }

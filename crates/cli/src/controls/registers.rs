@@ -124,6 +124,9 @@ pub struct Import {
     /// Mark the entries as made up, for a sample company.
     #[arg(long)]
     sample: bool,
+    /// Check the rows and count the changes, and make none.
+    #[arg(long)]
+    dry_run: bool,
 }
 
 impl At {
@@ -150,7 +153,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::Put(put) => {
             let path = put.at.path();
             let stored = client.find::<RegisterEntryView>(&path).await?;
-            client.put(&path, &input(put, stored)?).await?
+            let etag = stored.as_ref().map(|entry| entry.etag.clone());
+            client.if_match(Method::PUT, &path, &input(put, stored)?, etag.as_deref()).await?
         }
         Command::Close(at) => client.delete(&at.path()).await?,
         Command::Attest(attest) => {
@@ -206,14 +210,27 @@ async fn import(remote: &Remote, client: &Client, import: Import) -> Result<()> 
     let (bytes, name) = (read(&import.file)?, import.file.display().to_string());
     ensure!(bytes.len() <= BODY_BYTES_MAX, "{name} is larger than {} MiB: split it", BODY_BYTES_MAX >> 20);
     let (dates, sample) = (import.dates.map(|order| show::text(&order)), import.sample.then(|| "true".to_owned()));
-    let path = query(&register(&import.kind), [("server", import.server), ("dates", dates), ("sample", sample)]);
+    let dry_run = import.dry_run.then(|| "true".to_owned());
+    let parameters = [("server", import.server), ("dates", dates), ("sample", sample), ("dry_run", dry_run)];
+    let path = query(&register(&import.kind), parameters);
     let sent = client.send(Method::POST, &path, |request| request.body("application/octet-stream", bytes)).await;
     remote.print(&sent.with_context(|| format!("importing {name}"))?, |done: RegisterImported| {
-        let RegisterImported { created, changed, unchanged, closed, evidence, encoding_guessed } = done;
+        let RegisterImported { created, changed, unchanged, closed, evidence, encoding_guessed, reopened, removed } =
+            done;
         if encoding_guessed {
             eprintln!("warning: the file is taken for Windows-1252; if accents are wrong, import it again as UTF-8");
         }
-        format!("{created} created, {changed} changed, {unchanged} unchanged, {closed} closed; evidence: {evidence}")
+        if !reopened.is_empty() {
+            eprintln!("warning: the file reopens closed entries: {}", show::plain(&reopened.join(", ")));
+        }
+        if !removed.is_empty() {
+            let values: Vec<String> = removed.iter().map(|(field, count)| format!("{count} of {field}")).collect();
+            eprintln!("warning: empty cells remove these values: {}", show::plain(&values.join(", ")));
+        }
+        let dry = when(import.dry_run, "; this dry run changed nothing");
+        format!(
+            "{created} created, {changed} changed, {unchanged} unchanged, {closed} closed; evidence: {evidence}{dry}"
+        )
     })
 }
 

@@ -81,8 +81,12 @@ impl FromStr for BucketName {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let parts = text.split_once('/').filter(|(tenant, _)| model::schema::check_name(tenant).is_ok());
-        let Some((tenant, bucket)) = parts else { bail!("'{text}' is not TENANT/BUCKET, such as acme/recordings") };
+        let parts = text.split_once('/').filter(|(tenant, bucket)| {
+            model::schema::check_name(tenant).is_ok() && !bucket.contains(|one: char| one == '/' || one.is_uppercase())
+        });
+        let Some((tenant, bucket)) = parts else {
+            bail!("'{text}' is not TENANT/BUCKET, such as acme/recordings: {}", super::name::slip(text))
+        };
         model::bucket::check_name(bucket).map_err(anyhow::Error::msg)?;
         Ok(Self { tenant: tenant.into(), bucket: bucket.into() })
     }

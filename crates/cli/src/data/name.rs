@@ -1,4 +1,4 @@
-//! The name of a table, as every command spells it.
+//! The name of a table, as every command spells it, and usual slips in names.
 
 use std::fmt;
 use std::str::FromStr;
@@ -28,8 +28,28 @@ impl FromStr for TableName {
             {
                 Ok(Self { tenant: tenant.into(), table: table.into() })
             }
-            _ => anyhow::bail!("'{text}' is not TENANT/TABLE, such as acme/contacts"),
+            _ => anyhow::bail!("'{text}' is not TENANT/TABLE, such as acme/contacts: {}", slip(text)),
         }
+    }
+}
+
+/// Says what is wrong with a text that is no `TENANT/TABLE` or `TENANT/BUCKET`.
+pub(super) fn slip(text: &str) -> String {
+    match text.matches('/').count() {
+        _ if text.contains("://") => "write the tenant in place of the scheme".into(),
+        0 => "the tenant and its slash are missing".into(),
+        1 if text.contains(char::is_uppercase) => format!("names have no capitals, so write {}", text.to_lowercase()),
+        1 => "a name begins with a letter, and has only a to z, digits, '_' and '-'".into(),
+        _ => "it has only one slash, and a key or a recording's name is an argument of its own".into(),
+    }
+}
+
+/// Warns of a prefix that is written like a pattern or a path. Keys and names may have such characters too.
+pub(super) fn warn_of_pattern(prefix: Option<&str>) {
+    if prefix.is_some_and(|prefix| prefix.contains('*') || prefix.starts_with('/') || prefix.starts_with("s3://")) {
+        eprintln!(
+            "holdfast: warning: --prefix is compared as it is: leave out wildcards, s3://BUCKET and a first slash"
+        );
     }
 }
 

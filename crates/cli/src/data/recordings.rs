@@ -56,6 +56,14 @@ pub enum Command {
         #[arg(long, value_name = "ID")]
         version_id: Option<String>,
     },
+    /// Add people to the metadata `subject` of a recording, by which erasures find it. Its age stays.
+    AddSubject {
+        #[command(flatten)]
+        one: One,
+        /// The people, such as the key of a customer.
+        #[arg(value_name = "PERSON", required = true)]
+        subjects: Vec<String>,
+    },
     /// Place a recording under a legal hold: it cannot be purged.
     Hold(One),
     /// Release the legal hold of a recording. It needs the role custodian.
@@ -117,6 +125,11 @@ impl One {
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = remote.connect().await?;
     let hold = |is_held: bool| RecordingLockChange { hold: Some(is_held), ..RecordingLockChange::default() };
+    if let Command::List { prefix, id, .. } = &command {
+        super::name::warn_of_pattern(prefix.as_deref());
+        let is_id = id.as_deref().is_none_or(|id| recordings::Id::parse(id).is_some());
+        anyhow::ensure!(is_id, "--id is the whole id of a version, of 32 hexadecimal digits; --prefix finds a name");
+    }
     match command {
         Command::List { bucket, prefix, versions, subject: None, id: None, limit } => {
             let parameters = [("prefix", prefix), ("versions", Some(versions.to_string()))];
@@ -145,6 +158,10 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::Show(one) => remote.print(&client.get(&one.path("")).await?, describe),
         Command::Listens { bucket, name, version_id } => {
             listens::run(remote, &client, &bucket, &name, version_id).await
+        }
+        Command::AddSubject { one, subjects } => {
+            let added = client.post(&one.path("/subjects"), &json!({"subjects": subjects})).await?;
+            remote.print(&added, |()| show::plain(&format!("{} is of {}.", one.name, subjects.join(", "))))
         }
         Command::Hold(one) => one.lock(remote, &client, hold(true), "is under a legal hold").await,
         Command::Release(one) => one.lock(remote, &client, hold(false), "has no legal hold of its own").await,

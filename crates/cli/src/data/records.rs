@@ -1,7 +1,7 @@
 //! `holdfast records`: reads, writes, finds, imports and exports records.
 
 use super::follow::Follow;
-use super::name::TableName;
+use super::name::{TableName, warn_of_pattern};
 use super::transfer::convert::literal;
 use super::transfer::export::Export;
 use super::transfer::import::Import;
@@ -41,6 +41,9 @@ pub enum Command {
         /// Replace the record only if it matches this filter, such as 'state = "open"'.
         #[arg(long = "if", value_name = "FILTER", conflicts_with = "overwrite")]
         condition: Option<String>,
+        /// Accept a key that looks like FIELD=VALUE.
+        #[arg(long)]
+        literal_key: bool,
     },
     /// Create a record, and print the key that it was given.
     Insert {
@@ -119,6 +122,9 @@ pub struct Change {
     /// Change the record only if it matches this filter, such as 'state = "open"'.
     #[arg(long = "if", value_name = "FILTER")]
     condition: Option<String>,
+    /// Accept a key that looks like FIELD=VALUE.
+    #[arg(long)]
+    literal_key: bool,
 }
 
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
@@ -128,8 +134,10 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let fields = show::table(["field", "value"], found.fields.iter().map(|(name, value)| cells![name, value]));
             format!("{}, ETag {}, updated {}\n{fields}", plain(&found.key), text(&found.etag), time(found.updated_ms))
         }),
-        Command::Put { record, fields, overwrite, etag, condition } => {
-            let body = json!(PutBody { fields: values(&client.read(&record.table.path()).await?, fields)? });
+        Command::Put { record, fields, overwrite, etag, condition, literal_key } => {
+            let table = client.read(&record.table.path()).await?;
+            record.check_key(&table, literal_key)?;
+            let body = json!(PutBody { fields: values(&table, fields)? });
             let put = async |etag| record.write(&client, Method::PUT, Some(&body), etag, condition.clone()).await;
             let mut written = put(etag.as_ref().map(|etag| quoted(etag))).await;
             // `If-Match: *` fails if the record does not exist, so it is sent only after the attempt to create it.
@@ -153,6 +161,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             remote.print(&deleted.map_err(explain)?, |_: Value| format!("{} is deleted.", plain(&record.key)))
         }
         Command::Find { table, filter, order, prefix, limit } => {
+            warn_of_pattern(prefix.as_deref());
             let parameters = [("filter", filter), ("order", order), ("prefix", prefix)];
             let path = query(&format!("{}/records", table.path()), parameters);
             remote.print(&client.pages(&path, limit, |page: RecordList| page.next_page_token).await?, records)
@@ -165,8 +174,9 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 
 impl Change {
     async fn run(self, remote: &Remote, client: &Client) -> Result<()> {
-        let Self { record, set, increment, create, etag, condition } = self;
+        let Self { record, set, increment, create, etag, condition, literal_key } = self;
         let table: TableView = client.read(&record.table.path()).await?;
+        record.check_key(&table, literal_key)?;
         let mut body = json!({"set": values(&table, set)?, "increment": values(&table, increment)?});
         // Nodes of earlier releases refuse these members.
         if create || condition.is_some() {
@@ -180,6 +190,19 @@ impl Change {
 }
 
 impl Record {
+    /// Refuses a field in the place of the key before it is sent: keys stay in the audit log, also after an erasure.
+    fn check_key(&self, table: &TableView, is_literal: bool) -> Result<()> {
+        let is_field =
+            self.key.split_once('=').is_some_and(|(name, _)| table.fields.iter().any(|one| one.name == name));
+        anyhow::ensure!(
+            is_literal || !is_field,
+            "the key is missing before '{}': give one, or let `holdfast records insert` generate it; if this is the \
+             key, add --literal-key",
+            plain(&self.key)
+        );
+        Ok(())
+    }
+
     fn path(&self) -> Result<String> {
         // A URL with such a key would name the table, or the list of its records.
         anyhow::ensure!(!["", ".", ".."].contains(&self.key.as_str()), "'{}' is not a valid key", self.key);

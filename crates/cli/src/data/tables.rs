@@ -7,7 +7,7 @@ use crate::terminal::show::{self, cells, list, pair, text, time, when, word};
 use anyhow::{Context as _, Result, bail, ensure};
 use api::types::Duplicate;
 use clap::{Args, Subcommand};
-use holdfast_client::encode;
+use holdfast_client::{Method, encode};
 use model::column::ColumnName;
 use serde_json::json;
 use std::time::Duration;
@@ -240,7 +240,14 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::Swap { one: One { table }, other } => {
             let other = sibling(&table, &other)?;
             let changes = TableChanges { swap_with: Some(other.table.clone()), ..TableChanges::default() };
-            return remote.print(&client.patch(&table.path(), &changes).await?, |swapped: TableView| {
+            let response = client.patch(&table.path(), &changes).await?;
+            if let Ok(TableView { expires_at: Some(field), .. }) = client.read(&other.path()).await
+                && response.read::<TableView>()?.expires_at.is_none()
+            {
+                let advice = format!("`holdfast tables change {table} --expires-at {field}`");
+                eprintln!("holdfast: warning: the records of {table} no longer expire: {advice} sets that again");
+            }
+            return remote.print(&response, |swapped: TableView| {
                 let pending = swapped.pending_regions.iter();
                 let pending = pending
                     .map(|region| format!("\n{region} has not confirmed it, and may still write to the former table."));
@@ -262,6 +269,18 @@ impl Change {
         if !self.delete_field.is_empty() && !self.dry_run {
             self.confirmation.ask(&format!("Delete {} of {table} with all values", list(&self.delete_field)))?;
         }
+        let mut etag = None;
+        if !self.change_field.is_empty() {
+            let present: TableView = client.read(&table.path()).await?;
+            let lost = list(self.change_field.iter().flat_map(|field| lost_rules(&present, &self.rename_field, field)));
+            if !lost.is_empty() {
+                eprintln!("holdfast: warning: --change-field replaces a whole field, and so removes {lost}");
+                if !self.dry_run {
+                    self.confirmation.confirm("Remove that?")?;
+                }
+            }
+            etag = Some(present.etag);
+        }
         let changes = TableChanges {
             add_fields: self.add_field,
             change_fields: self.change_field,
@@ -278,7 +297,8 @@ impl Change {
         };
         ensure!(changes != TableChanges::default(), "no change is given: see `holdfast tables change --help`");
         let mode = if self.dry_run { "dry_run=true".to_owned() } else { format!("check={}", !self.no_check) };
-        let result = client.patch(&format!("{}?{mode}", table.path()), &changes).await;
+        let result =
+            client.if_match(Method::PATCH, &format!("{}?{mode}", table.path()), &changes, etag.as_deref()).await;
         match result.as_ref().err().map(|error| format!("{error:#}")) {
             // A node of an earlier release cannot check, and has done nothing.
             Some(error) if error.contains("takes no query parameters") => {
@@ -291,6 +311,22 @@ impl Change {
             _ => result,
         }
     }
+}
+
+/// Returns the rules that a field has and its new definition lacks, such as `amount.minimum`.
+fn lost_rules(table: &TableView, renamed: &[(String, String)], new: &FieldSpec) -> Vec<String> {
+    let name = renamed.iter().find(|(_, to)| *to == new.name).map_or(&new.name, |(from, _)| from);
+    let (old, rules) = (json!(table.fields.iter().find(|field| field.name == *name)), json!(new));
+    let is_lost = |(rule, value): &(&String, &serde_json::Value)| match rule.as_str() {
+        "merge" => **value != "lww" && rules["merge"] == "lww",
+        _ => rules[rule].is_null(),
+    };
+    old.as_object()
+        .into_iter()
+        .flatten()
+        .filter(is_lost)
+        .map(|(rule, value)| format!("{name}.{rule}={}", text(value)))
+        .collect()
 }
 
 fn dry_run(check: &TableCheck) -> String {

@@ -8,6 +8,7 @@ use ::topology::types::TopologyChange;
 use clap::{ArgGroup, Subcommand};
 use holdfast_client::encode;
 use node::types::{MissingData, NewRecovery};
+use std::str::FromStr;
 use store::types::{ErasureView, NewTenant, Quota, TenantChanges, TenantList, TenantView};
 
 #[derive(Subcommand)]
@@ -29,7 +30,7 @@ pub enum Command {
         #[arg(long, value_name = "CLASS", default_value_t = 0)]
         continuity_class: u8,
     },
-    /// Replace a tenant's quota: a limit that is not given is removed.
+    /// Change limits of a tenant's quota; the others stay. `none` removes one.
     ///
     /// Rates apply on each node, to all users together; requests beyond them get 429.
     #[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
@@ -38,14 +39,14 @@ pub enum Command {
         tenant: String,
         /// The number of requests per second.
         #[arg(long, group = "limit")]
-        requests: Option<u32>,
+        requests: Option<Limit<u32>>,
         /// The bytes of requests and responses per second.
         #[arg(long, group = "limit")]
-        bytes: Option<u64>,
+        bytes: Option<Limit<u64>>,
         /// The bytes of all its recordings, for all nodes together. Further uploads are refused.
         #[arg(long, group = "limit", value_name = "BYTES")]
-        stored_bytes: Option<u64>,
-        /// Remove the quota.
+        stored_bytes: Option<Limit<u64>>,
+        /// Remove all limits.
         #[arg(long, alias = "none", group = "limit", conflicts_with_all = ["requests", "bytes", "stored_bytes"])]
         no_quota: bool,
     },
@@ -79,6 +80,19 @@ pub enum Command {
     },
 }
 
+/// A number, or `none`.
+#[derive(Clone, Copy)]
+pub struct Limit<T>(Option<T>);
+
+impl<T: FromStr> FromStr for Limit<T> {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let number = (text != "none").then(|| text.parse()).transpose();
+        number.map(Self).map_err(|_| "expected a whole number without a unit, or none")
+    }
+}
+
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let client = remote.connect().await?;
     let path = |tenant: &str| format!("/v1/tenants/{}", encode(tenant));
@@ -89,8 +103,14 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         Command::Create { tenant, region, continuity_class } => {
             client.post("/v1/tenants", &NewTenant { name: tenant, allowed_regions: region, continuity_class }).await?
         }
-        Command::Change { tenant, requests, bytes, stored_bytes, no_quota: _ } => {
-            let quota = Some(Quota { requests_per_second: requests, bytes_per_second: bytes, stored_bytes });
+        Command::Change { tenant, requests, bytes, stored_bytes, no_quota } => {
+            // The API replaces the whole quota.
+            let old = if no_quota { Quota::default() } else { client.read::<TenantView>(&path(&tenant)).await?.quota };
+            let quota = Some(Quota {
+                requests_per_second: requests.map_or(old.requests_per_second, |limit| limit.0),
+                bytes_per_second: bytes.map_or(old.bytes_per_second, |limit| limit.0),
+                stored_bytes: stored_bytes.map_or(old.stored_bytes, |limit| limit.0),
+            });
             client.patch(&path(&tenant), &TenantChanges { quota }).await?
         }
         Command::Move { tenant, regions, options } => {

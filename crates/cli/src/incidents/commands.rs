@@ -211,7 +211,10 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     match command {
         Command::List(list) => {
             let found = client.get(&list.path(remote.json)).await?;
-            remote.print(&found, |found: IncidentList| view::table(&found.incidents, found.total))
+            remote.print(&found, |found: IncidentList| match found.incidents.is_empty() && list.omits_closed() {
+                true => "No incidents. Closed ones need --status open,closed.".into(),
+                false => view::table(&found.incidents, found.total),
+            })
         }
         Command::Show(one) => remote.print(&client.get(&one.path(client).await?).await?, view::describe),
         Command::Timeline(one) => {

@@ -1,6 +1,6 @@
 //! `holdfast escalation`: the escalation policy, who is on call, and running escalations.
 
-use crate::connection::{Remote, query};
+use crate::connection::{Client, Remote, query};
 use crate::terminal::show::{self, cells, now_ms, parse_time, plain, short, text, time};
 use anyhow::{Context, bail};
 use clap::Subcommand;
@@ -9,6 +9,8 @@ use siem::types::{ApplyPolicy, EscalationList, EscalationView, OnCallList, OnCal
 use std::path::{Path, PathBuf};
 
 const POLICY: &str = "/v1/escalation/policy";
+/// The beginning of the output of `policy show`.
+const REVISION: &str = "# revision ";
 
 #[derive(Subcommand)]
 pub enum Command {
@@ -55,7 +57,8 @@ pub enum Policy {
         /// The reason for the change.
         #[arg(long = "reason", alias = "why", value_name = "REASON")]
         why: Option<String>,
-        /// The revision that the file must replace. Fails if another one is active. Default: the current revision.
+        /// The revision that the file must replace. Fails if another one is active. Default: the one that
+        /// `show` has written into the file's first line, or else the current one.
         #[arg(long)]
         replaces: Option<u64>,
     },
@@ -75,7 +78,13 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
             let (body, client) = (ApplyPolicy { text: checked(&file)?, why }, remote.connect().await?);
             let etag = match replaces {
                 Some(revision) => Some(revision.to_string()),
-                None => client.find::<PolicyView>(POLICY).await?.map(|policy| text(&policy.etag)),
+                None => {
+                    let active = client.find::<PolicyView>(POLICY).await?;
+                    if let Some(active) = &active {
+                        refuse_outdated(&client, &body.text, active).await?;
+                    }
+                    active.map(|policy| text(&policy.etag))
+                }
             };
             remote.print(&client.if_match(Method::PUT, POLICY, &body, etag.as_deref()).await?, |applied: PolicyView| {
                 let warnings = applied.warnings.iter().map(|warning| format!("warning: {warning}"));
@@ -86,10 +95,23 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
             remote.print(&remote.connect().await?.get(POLICY).await?, |policy: PolicyView| {
                 let why = policy.why.map(|why| format!(": {}", plain(&why))).unwrap_or_default();
                 let (revision, by, at) = (policy.revision, policy.by, time(policy.applied_ms));
-                format!("# revision {revision}, applied by {by} at {at}{why}\n{}", policy.text.trim_end())
+                format!("{REVISION}{revision}, applied by {by} at {at}{why}\n{}", policy.text.trim_end())
             })
         }
     }
+}
+
+/// Fails if a file was shown at an earlier revision, unless the caller has applied this file since.
+async fn refuse_outdated(client: &Client, file: &str, active: &PolicyView) -> anyhow::Result<()> {
+    let shown = file.strip_prefix(REVISION).and_then(|rest| rest.split_once(", applied by ")?.0.parse::<u64>().ok());
+    let Some(shown) = shown.filter(|shown| *shown < active.revision) else { return Ok(()) };
+    let (revision, by) = (active.revision, &active.by);
+    anyhow::ensure!(
+        active.text.lines().next() == file.lines().next() && client.me().await?.user.login == *by,
+        "nothing was changed: the file is of revision {shown}, and would undo revision {revision} by {by}: edit the \
+         output of `holdfast escalation policy show`, or give --replaces {revision}"
+    );
+    Ok(())
 }
 
 /// Reads a policy file. Prints its errors and fails if there are any.

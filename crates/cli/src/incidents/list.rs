@@ -40,6 +40,10 @@ pub struct List {
 }
 
 impl List {
+    pub fn omits_closed(&self) -> bool {
+        self.status == "open"
+    }
+
     pub fn path(&self, is_json: bool) -> String {
         let assignee = self.assignee.as_deref().map(|login| if login == "nobody" { "" } else { login });
         let named = [

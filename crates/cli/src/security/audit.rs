@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use api::types::AuditEntry;
 use audit::checkpoint::NoteKey;
 use audit::verify::{Source, verify_log};
-use audit::{Action, AuditEvent, Tile};
+use audit::{AuditEvent, Tile};
 use clap::{Args, Subcommand};
 use iam::types::{AuditList, AuditLogView, AuditLogs, AuditVerification};
 use model::time::Clock as _;
@@ -40,10 +40,10 @@ pub struct Filter {
     /// Only entries of this tenant.
     #[arg(long, conflicts_with = "table")]
     tenant: Option<String>,
-    /// Only entries about this table.
+    /// Only entries about this table or bucket.
     #[arg(long, value_name = "TENANT/TABLE")]
     table: Option<crate::data::name::TableName>,
-    /// Only entries about the record with this key.
+    /// Only entries about the record with this key, or the recording with this name or version id.
     #[arg(long)]
     key: Option<String>,
     /// Only entries of this user or service account.
@@ -74,23 +74,16 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         Command::List(filter) => filter,
         Command::Verify { resource } => return verify(remote, resource.as_deref()).await,
     };
-    // A warning and no error, because a later node may know more actions.
-    match action.clone().map(Action::from) {
-        Some(Action::Other(_)) => eprintln!("holdfast: warning: there is no such action; a read is `record.view`"),
-        None if key.is_some() => eprintln!("holdfast: for lists that showed this record, add --action record.query"),
-        _ => {}
+    if action.is_none() && key.is_some() {
+        eprintln!("holdfast: for lists that showed this record, add --action record.query");
     }
     let (owner, table) = table.map(|name| (name.tenant, name.table)).unzip();
     let from = since.map(|ms| now_ms().saturating_sub(ms)).or(from);
     let [from, to] = [from, to].map(|ms| ms.map(|ms| ms.to_string()));
-    let has_names = tenant.is_some() || table.is_some() || user.is_some();
     let about = [("tenant", tenant.or(owner)), ("table", table), ("key", key), ("actor", user), ("action", action)];
     let path = query(&query("/v1/audit/entries", about), [("from_ms", from), ("to_ms", to), ("outcome", outcome)]);
     let client = remote.connect().await?;
     let found = client.pages(&path, limit, |page: AuditList| page.next).await?;
-    if has_names && found.read::<AuditList>()?.entries.is_empty() {
-        eprintln!("holdfast: check the spelling of names: the log outlives them, so an unknown one is no error");
-    }
     if let Ok(Endpoints { region, regions, .. }) = client.read::<Endpoints>("/v1/endpoints").await
         && regions.len() > 1
     {
