@@ -38,6 +38,14 @@ test("a person joins with some fields of a table, is disabled and reset, and lea
   await expect(row(page, "acme-pia")).toContainText("disabled");
   await confirm(page, "Enable");
   await expect(row(page, "acme-pia")).toContainText("active");
+  await click(page, "Set roles");
+  await world.tina.request("PATCH", "/v1/users/acme-pia", { grants: [] });
+  await page.getByRole("dialog").getByRole("button", { name: "Set roles" }).click();
+  await expect(page.getByRole("dialog")).toContainText("Somebody has changed this meanwhile");
+  await click(page, "Cancel");
+  await expect(row(page, "acme-pia")).not.toContainText("reader");
+  await confirm(page, "Set roles");
+  await expect(page.getByRole("dialog")).toBeHidden();
   await confirm(page, "Reset password");
   await world.tina.logIn("acme-pia", await takeShown(page, "First password"));
   await click(page, "End account");

@@ -35,6 +35,9 @@ test("an auditor filters the log by period and outcome", async ({ open, safe: { 
   await page.getByLabel("With looks at pages").check();
   await click(page, "Find");
   await expect(entries("ines")).toHaveText([/viewblocks/]);
+  await page.getByLabel("User").fill("Ines");
+  await click(page, "Find");
+  await expect(page.getByText("write 'ines'")).toBeVisible();
 });
 
 test("an auditor reads the registers, and downloads the report", async ({ open, safe: { auditor } }) => {

@@ -7,6 +7,7 @@ const ADVICE: [RegExp, string][] = [
     /^this needs a second person: .*approve (\d+)`.*/,
     "Nothing has changed yet: this is now proposal $1. Once a second person has approved it, select Carry out.",
   ],
+  [/^ETag does not match.*/, "Somebody has changed this meanwhile, so nothing was saved. Cancel, and open it again."],
   [/: `holdfast registers acknowledge .*?`/, ", with Acknowledge on the page Access"],
   [/runs `holdfast registers put categories (\S+) .*?`/, "selects Set categories under Tables, $1"],
   [/`holdfast access users change --superior`/, "Set superior on the page People"],

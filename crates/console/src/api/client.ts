@@ -83,6 +83,9 @@ export async function body<T>(response: Promise<{ data?: T }>): Promise<T> {
   return data;
 }
 
+/** Returns the header of a change that replaces a list or an object as it was shown, and else none. */
+export const ifMatch = (etag?: string | null) => (etag ? { "If-Match": `"${etag}"` } : {});
+
 /** Turns "not found" into `null`, for `catch`. */
 export function orNull(error: unknown): null {
   if (isProblem(error, "not-found")) return null;

@@ -2,6 +2,7 @@
 
 import { type ComponentChildren, Fragment } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { advice } from "../api/advice";
 import { words } from "../lib/format";
 import type { Load } from "../lib/load";
 
@@ -54,6 +55,9 @@ export const Bar = ({ share, tone = "info" }: { share: number; tone?: string }) 
 );
 
 export const Empty = ({ children }: Parent) => <p class="empty">{children}</p>;
+
+/** Says why a filter may match nothing. */
+export const Note = ({ text }: { text?: string | null }) => (text ? <p class="notice">{advice(text)}</p> : null);
 
 export const Failure = ({ error }: { error?: Error }) =>
   error ? (

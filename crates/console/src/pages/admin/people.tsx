@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { advice } from "../../api/advice";
-import { api, body, type Schema } from "../../api/client";
+import { api, body, ifMatch, type Schema } from "../../api/client";
 import { useSession } from "../../api/session";
 import { link, type Params } from "../../lib/route";
 import { Button, Filter, Input } from "../../ui/form";
@@ -157,14 +157,15 @@ function changesOf(user: User): Change[] {
     ),
     async send(values: Params) {
       const changes = of(values);
-      const { totp_uri } = await body(api.PATCH("/v1/users/{login}", { params: { path: { login } }, body: changes }));
+      const params = { path: { login }, header: ifMatch(changes.grants && user.etag) };
+      const { totp_uri } = await body(api.PATCH("/v1/users/{login}", { params, body: changes }));
       return { [`First password of ${login}`]: changes.password, [SECOND_FACTOR]: totp_uri };
     },
   });
-  // Unchanged details are not sent: a single sign-on name may need a second person.
+  // Unchanged details are not sent: others may have changed them, and a single sign-on name may need a second person.
   const differing = (now = "", before?: string | null) => (now === (before ?? "") ? undefined : now);
   const details = ({ person, email, sso_name }: Params) => ({
-    person,
+    person: differing(person, user.person),
     email: differing(email, user.email),
     sso_name: differing(sso_name, user.sso_name),
   });

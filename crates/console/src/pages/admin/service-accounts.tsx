@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { advice } from "../../api/advice";
-import { api, body, type Schema } from "../../api/client";
+import { api, body, ifMatch, type Schema } from "../../api/client";
 import { useSession } from "../../api/session";
 import { DAY_MS, time } from "../../lib/format";
 import type { Params } from "../../lib/route";
@@ -165,12 +165,18 @@ const rotation = ({ name }: Account): Change => ({
 });
 
 function changesOf(account: Account): Change[] {
-  const params = { path: { program: account.name } };
   const change = (submit: string, content: Change["content"], of: (values: Params) => Schema<"ProgramChanges">) => ({
     title: `${submit}: ${account.name}`,
     submit,
     content,
-    send: (values: Params) => api.PATCH("/v1/programs/{program}", { params, body: of(values) }).then(() => undefined),
+    async send(values: Params): Promise<undefined> {
+      const changes = of(values);
+      const params = {
+        path: { program: account.name },
+        header: ifMatch((changes.grants ?? changes.networks) && account.etag),
+      };
+      await api.PATCH("/v1/programs/{program}", { params, body: changes });
+    },
   });
   // An owner who has left would be refused, and the day would cut the time of the expiry off.
   const details = ({ networks, owner, expires }: Params) => ({

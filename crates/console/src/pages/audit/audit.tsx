@@ -7,7 +7,7 @@ import { useLoad } from "../../lib/load";
 import { go, here, link, type Params } from "../../lib/route";
 import { showDialog } from "../../ui/dialog";
 import { Button, Filter, Form, Input, oneOf, Submit, Tick } from "../../ui/form";
-import { Badge, Card, Empty, Heading, Loaded, Table } from "../../ui/parts";
+import { Badge, Card, Empty, Heading, Loaded, Note, Table } from "../../ui/parts";
 import { showExportDialog } from "../measures/export-dialog";
 import { Entry } from "./entry";
 
@@ -23,13 +23,11 @@ async function read(
   { tenant, actor, action, table, key, from, to, outcome, views, after }: Params,
   signal: AbortSignal,
 ) {
-  // The command line writes a table as `acme/contacts`.
-  const [name, owner] = table?.split("/").reverse() ?? [];
   const query = {
-    tenant: owner ?? tenant,
+    tenant,
     actor,
     action,
-    table: name,
+    table,
     key,
     from_ms: parseTime(from),
     to_ms: parseTime(to),
@@ -65,8 +63,8 @@ export function Audit({ params }: { params: Params }) {
         <Input label="User" name="actor" initial={params.actor} data-search />
         <Input label="Action" name="action" initial={params.action} placeholder="record.view" size={14} />
         {isPlatform && <Input label="Tenant" name="tenant" initial={params.tenant} size={10} />}
-        <Input label="Table" name="table" initial={params.table} size={12} />
-        <Input label="Record key" name="key" initial={params.key} size={12} />
+        <Input label="Table or bucket" name="table" initial={params.table} size={12} />
+        <Input label="Record key or recording" name="key" initial={params.key} size={12} />
         <Input label="From" name="from" type="datetime-local" step={1} initial={params.from} />
         <Input label="Before" step={1} name="to" type="datetime-local" initial={params.to} />
         <Filter label="Outcome" name="outcome" initial={params.outcome} options={["any", ...OUTCOMES]} />
@@ -74,7 +72,7 @@ export function Audit({ params }: { params: Params }) {
         <Submit>Find</Submit>
       </Form>
       <Loaded load={load}>
-        {({ entries, next_page_token }) => (
+        {({ entries, next_page_token, note }) => (
           <Card title="Entries, newest first">
             {params.key && params.action !== "record.query" && (
               <p class="muted">
@@ -91,6 +89,7 @@ export function Audit({ params }: { params: Params }) {
                 <Entry key={`${entry.log} ${entry.index}`} entry={entry} />
               ))}
             </div>
+            <Note text={note} />
             {!entries.length && <Empty>No entry matches{next_page_token && " so far"}.</Empty>}
             {next_page_token && <a href={here({ after: next_page_token })}>Older entries</a>}
           </Card>

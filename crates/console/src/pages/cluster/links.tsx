@@ -34,7 +34,7 @@ export const Links = ({ links }: { links: Link[] }) => (
         ))}
       </Table>
     ) : (
-      <Empty>One region: nothing is replicated.</Empty>
+      <Empty>There is no other region to replicate to.</Empty>
     )}
   </Card>
 );

@@ -8,7 +8,7 @@ import { go, here, link, type Params } from "../../lib/route";
 import { Entity } from "../../ui/entity";
 import { Button, Filter, Form, Input, oneOf, Submit } from "../../ui/form";
 import { LongList } from "../../ui/long-list";
-import { Badge, Disclosure, Empty, Facts, Heading, Loaded, Table } from "../../ui/parts";
+import { Badge, Disclosure, Empty, Facts, Heading, Loaded, Note, Table } from "../../ui/parts";
 import { Time } from "../../ui/time";
 import { showExceptionDialog } from "../admin/exception-dialog";
 import { SEVERITIES } from "./actions";
@@ -38,13 +38,14 @@ export function Alerts({ params }: { params: Params }) {
         <Submit>Filter</Submit>
       </Form>
       <Loaded load={load}>
-        {({ alerts, next_page_token }) => (
+        {({ alerts, next_page_token, note }) => (
           <div class="card">
             <div>
               {alerts.map((alert) => (
                 <Alert key={alert.id} alert={alert} />
               ))}
             </div>
+            <Note text={note} />
             {!alerts.length && <Empty>No alert matches.</Empty>}
             {next_page_token && <a href={here({ after: next_page_token })}>Older alerts</a>}
           </div>

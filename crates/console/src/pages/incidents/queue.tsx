@@ -8,7 +8,7 @@ import { useKeys } from "../../lib/keys";
 import { useLoad } from "../../lib/load";
 import { go, here, type Params } from "../../lib/route";
 import { Check, Filter, Form, Input, oneOf } from "../../ui/form";
-import { Badge, Empty, Heading, Loaded, Table } from "../../ui/parts";
+import { Badge, Empty, Heading, Loaded, Note, Table } from "../../ui/parts";
 import { Actions, SEVERITIES } from "./actions";
 import { useLive } from "./live";
 import { Cells, COLUMNS, idsOf, type Row } from "./row";
@@ -57,8 +57,9 @@ export function Queue({ params }: { params: Params }) {
         <Filter label="Order" name="sort" initial={params.sort} options={SORTS} />
       </Form>
       <Loaded load={load}>
-        {({ incidents, total, next_page_token }) => (
+        {({ incidents, total, next_page_token, note }) => (
           <>
+            <Note text={note} />
             {incidents.length ? <Rows rows={incidents} reload={load.reload} /> : <Empty>No incident matches.</Empty>}
             {next_page_token && <a href={here({ after: next_page_token })}>Next page of {count(total, "row")}</a>}
           </>

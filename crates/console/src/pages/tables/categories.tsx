@@ -1,6 +1,6 @@
 // The categories of a table's fields. Under an agreement, no role covers a field without one.
 
-import { api, type Schema } from "../../api/client";
+import { api, ifMatch, type Schema } from "../../api/client";
 import { entriesOf } from "../../api/registers";
 import { Button, Select } from "../../ui/form";
 import { Badge, Card, Facts, Failure } from "../../ui/parts";
@@ -47,7 +47,7 @@ function edit(table: TableView, agreed: string[], entry?: Schema<"RegisterEntryV
     submit: "Save",
     async send(values): Promise<undefined> {
       const fields = Object.fromEntries(Object.entries(values).flatMap(([name, one]) => (one ? [[name, one]] : [])));
-      const params = { path: { kind: "categories", id: table.name } };
+      const params = { path: { kind: "categories", id: table.name }, header: ifMatch(entry?.etag) };
       await api.PUT("/v1/registers/{kind}/{id}", { params, body: { fields, sample: entry?.sample } });
     },
   });

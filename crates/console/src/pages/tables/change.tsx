@@ -1,7 +1,7 @@
 // Dialogs that change a table. A change that stored records could be in the way of has a dry run first.
 
 import type { ComponentChildren } from "preact";
-import { api, body, type Schema } from "../../api/client";
+import { api, body, ifMatch, isProblem, type Schema } from "../../api/client";
 import { count, number } from "../../lib/format";
 import { link, type Params } from "../../lib/route";
 import { Store, useStore } from "../../lib/store";
@@ -64,7 +64,11 @@ export function showChangeDialog({ path, table, done }: Subject, { title, conten
         if (!isClear) throw new Error("Nothing was changed. Correct the records or the change, or make it anyway.");
       }
       const query = isForced ? { check: false } : {};
-      const { pending_regions } = await body(api.PATCH(TABLE, { params: { path, query }, body: wanted }));
+      const params = { path, query, header: ifMatch(wanted.change_fields && table.etag) };
+      const { pending_regions } = await body(api.PATCH(TABLE, { params, body: wanted })).catch((error) => {
+        if (isProblem(error, "precondition-failed")) done();
+        throw error;
+      });
       toast(`Changed ${path.table}${pending_regions?.length ? `; not yet in ${pending_regions.join(", ")}` : ""}`);
       done();
     },

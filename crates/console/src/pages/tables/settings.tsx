@@ -32,7 +32,7 @@ function change(subject: Subject) {
     ),
     submit: "Save",
     changes: (values) => ({
-      history_days: Number(values.history),
+      history_days: ifNew(Number(values.history), history_days),
       expires_at: ifNew(values.expires ?? "", expires_at ?? ""),
       strong: ifNew(Boolean(values.strong), strong),
       combine_reads: ifNew(Boolean(values.combines), combine_reads),
