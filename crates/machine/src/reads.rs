@@ -8,5 +8,6 @@ pub mod page;
 mod read_audit;
 pub mod reader;
 mod sort;
+mod texts;
 mod ties;
 mod visit;

@@ -51,3 +51,18 @@ pub struct Span {
     /// The end of the range, exclusive; none for the end of the index.
     pub to: Option<Vec<u8>>,
 }
+
+/// The order of a list, for sorting the records whose texts are equal as far as indexes have them.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TextOrder {
+    pub columns: Vec<Column>,
+    /// The fields whose type or merge rule was changed, as the caller knows them.
+    pub evolved: EvolvedFields,
+    /// The part of the previous page's `more` after [`Self::MARK`], if that page ended among such records.
+    pub next: Option<String>,
+}
+
+impl TextOrder {
+    /// Separates the position before a run of such records, which is empty at the start of the list, from `next`.
+    pub const MARK: char = '.';
+}

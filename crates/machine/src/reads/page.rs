@@ -5,13 +5,14 @@
 
 pub use crate::command::PAGE_BYTES;
 
-use crate::command::{Found, IndexRange, Outcome, Plan, Read, Refusal, Search, Select};
+use crate::command::{Found, IndexRange, Outcome, Plan, Read, Refusal, Search, Select, TextOrder};
 use crate::compat::{Edition, since};
 use crate::data::{DataMachine, Step};
 use crate::keys;
 use crate::reads::merge::{self, Merge, NO_INDEX, TIES_AT_ONCE};
 use crate::reads::reader::Reader;
 use crate::reads::sort;
+use crate::reads::texts::Ranked;
 use crate::reads::ties::{self, Entry, Ties};
 use crate::records::{index, mask};
 use crate::state::derived::Phase;
@@ -32,7 +33,7 @@ const ROWS_AT_ONCE_MIN: usize = 64;
 /// The stored size of the records of a lookup, in bytes, from which on it fails with [`UNSORTABLE`].
 pub const LOOKUP_BYTES_MAX: usize = 4 * PAGE_BYTES;
 /// The kind of error if a read cannot be divided into pages and is too large: a lookup, a sort, or the records that are
-/// equal in the visible fields of an index.
+/// equal in the visible fields of an index, or in the beginning of a text.
 pub const UNSORTABLE: io::ErrorKind = ties::TOO_MANY;
 
 /// A page of existing records, by key.
@@ -60,6 +61,8 @@ struct Query<'a> {
     lists_keys: bool,
     /// Set only by [`crate::defects::MERGED_TWICE`].
     repeats_records: bool,
+    /// The order by which runs of long texts are sorted, and the position after which the page begins.
+    texts: Option<(&'a TextOrder, &'a [u8])>,
 }
 
 impl Query<'_> {
@@ -93,6 +96,7 @@ impl Query<'_> {
             Select::Index(range) => return self.by_index(view, range),
             Select::Search(search) => return self.search(view, search),
             Select::Keys(names) => return self.look_up(view, names),
+            Select::Ordered(select, order) => return Query { select, ..*self }.in_order(view, order),
             Select::Masked(select, fields) => return Query { select, fields: Some(fields), ..*self }.run(view),
         };
         let limit = limit.min(model::limit::PAGE_RECORDS_MAX);
@@ -121,6 +125,22 @@ impl Query<'_> {
             }
         }
         Ok(page)
+    }
+
+    /// Returns a page in the order of whole texts. Most pages have no long one, and are read once.
+    fn in_order(&self, view: &View, order: &TextOrder) -> io::Result<Page> {
+        if order.next.is_none() {
+            let page = Query { keeps_records: true, ..*self }.run(view)?;
+            if !page.records.iter().any(|(_, record)| order.is_cut_off(record)) {
+                return Ok(page);
+            }
+        }
+        let after = match self.select {
+            Select::Index(range) => range.after.as_deref(),
+            Select::Search(search) => search.after.as_deref(),
+            _ => None,
+        };
+        Query { texts: Some((order, after.unwrap_or_default())), ..*self }.run(view)
     }
 
     /// Returns records in the order of an index.
@@ -248,6 +268,10 @@ impl Query<'_> {
         holds: impl Fn(&Entry, &Record) -> bool,
         position: impl Fn(&Entry) -> String,
     ) -> io::Result<Page> {
+        if let Some((order, after)) = self.texts {
+            let records = entries.filter_map(|entry| self.ranked(view, order, entry, &holds).transpose());
+            return self.fill_by_runs(records, (order, hex::encode(after)), limit, position);
+        }
         let mut page = Page::default();
         // `found` counts the records that meet the conditions, and `count` all entries looked at.
         let (mut found, mut count) = (0, 0);
@@ -274,6 +298,59 @@ impl Query<'_> {
             }
         }
     }
+
+    /// Reads the record of an entry.
+    fn ranked(
+        &self,
+        view: &View,
+        order: &TextOrder,
+        entry: io::Result<Entry>,
+        holds: impl Fn(&Entry, &Record) -> bool,
+    ) -> io::Result<Option<Ranked>> {
+        let entry = entry?;
+        let key = index::record_of(&entry.0, &entry.1).unwrap_or_default().to_owned();
+        let Some(row) = view.get(keys::DATA, &keys::record(self.tenant, self.table, &key))? else { return Ok(None) };
+        let record: Record = stored(&row)?;
+        let matches = holds(&entry, &record) && mask::passes(self.fields, &record);
+        Ok(Some(Ranked { entry, key, row, matches, values: order.values(&record) }))
+    }
+
+    /// Like [`Self::fill`], but sorts each [run](super::texts). `before` is the position before the first record.
+    fn fill_by_runs(
+        &self,
+        records: impl Iterator<Item = io::Result<Ranked>>,
+        (order, mut before): (&TextOrder, String),
+        limit: usize,
+        position: impl Fn(&Entry) -> String,
+    ) -> io::Result<Page> {
+        let (mut page, mut records, mut next) = (Page::default(), records.peekable(), order.next.as_ref());
+        let (mut found, mut count) = (0, 0);
+        loop {
+            let mut run = TextOrder::next_run(&mut records)?;
+            let Some(end) = run.last().map(|last| position(&last.entry)) else { break };
+            count += run.len();
+            order.sort(&mut run);
+            for one in &run {
+                next.take_if(|next| **next == one.id());
+                if next.is_some() {
+                    continue;
+                }
+                if found == limit || page.size_bytes >= PAGE_BYTES {
+                    return Ok(Page { more: Some(format!("{before}{}{}", TextOrder::MARK, one.id())), ..page });
+                }
+                found += usize::from(self.add(&mut page, &one.key, &one.row, |_| one.matches)?);
+            }
+            before = end;
+            if found == limit || count >= ENTRIES_MAX || page.size_bytes >= PAGE_BYTES {
+                page.more = Some(before);
+                break;
+            }
+        }
+        match next {
+            None => Ok(page),
+            Some(_) => Err(io::Error::new(UNSORTABLE, "the record with which the list continues has changed")),
+        }
+    }
 }
 
 impl Step<'_> {
@@ -296,6 +373,7 @@ impl Step<'_> {
             keeps_records,
             lists_keys: true,
             repeats_records: false,
+            texts: None,
         };
         let page = match query.run(self.view) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Outcome::Refused(Refusal::NotFound(0))),
@@ -351,6 +429,7 @@ impl Reader {
             keeps_records: true,
             lists_keys: false,
             repeats_records,
+            texts: None,
         };
         let page = query.run(&self.view())?;
         Ok(Found { records: page.records, more: page.more, vector: self.vector() })

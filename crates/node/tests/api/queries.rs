@@ -234,6 +234,41 @@ async fn random_queries_equal_a_naive_evaluation_and_refusals_name_indexes_that_
 }
 
 #[tokio::test(start_paused = true)]
+async fn texts_that_begin_alike_are_ordered_by_their_rest() {
+    let (alice, mia) = people().await;
+    change(&alice, json!({"add_indexes": [["name", "secret"], ["queue"]]})).await;
+    let long = |first: &str, rest: &str| format!("{}{rest}", first.repeat(256));
+    let names =
+        [long("b", ""), long("b", "1"), long("b", "2"), long("b", "2"), "c".into(), long("d", "1"), long("d", "2")];
+    let keys = ["g", "f", "d", "e", "c", "b", "a"];
+    for (at, (key, name)) in keys.iter().zip(&names).enumerate() {
+        let fields = json!({"name": name, "queue": (["x", "y"][at % 2]), "at": at, "secret": 9 - at});
+        assert_eq!(put(&alice, key, &fields).await.status, 200);
+    }
+    let lists = [
+        ("", "name,key", "gfdecba"),
+        ("", "name", "gfdecba"),
+        ("", "name desc", "abcedfg"),
+        ("", "name,at desc", "gfedcba"),
+        ("queue IN (x, y)", "fold(name) desc,at", "abcdefg"),
+        ("at > 1", "name,at desc", "edcba"),
+    ];
+    for (filter, order, wanted) in lists {
+        for limit in [1, 2, 3, 9] {
+            let list =
+                format!("{PEOPLE}/records?limit={limit}{}{}", parameter("filter", filter), parameter("order", order));
+            assert_eq!(listed(&alice, &mia, &list).await.unwrap().concat(), wanted, "{filter}, {order}, {limit}");
+        }
+    }
+    let list = format!("{PEOPLE}/records?limit=1&order=name");
+    let next = format!("{list}&page_token={}", alice.get(&list).await.json()["next_page_token"].as_str().unwrap());
+    put(&alice, "g", &json!({"name": "z"})).await;
+    assert_eq!(alice.get(&next).await.json()["records"][0]["key"], "f");
+    put(&alice, "f", &json!({"name": "z"})).await;
+    assert!(alice.get(&next).await.text().contains("begin the list again"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_sort_of_too_many_records_names_the_index_that_needs_none() {
     let (alice, _) = people().await;
     change(&alice, json!({"add_indexes": [["queue"]]})).await;

@@ -12,14 +12,14 @@ pub(super) use query::{Asked, Query};
 use super::cursor::{Basis, invalid_token, outdated};
 use api::ApiResult;
 use api::problem::Problem;
-use machine::command::{IndexRange, Plan, Search, Select};
+use machine::command::{IndexRange, Plan, Search, Select, TextOrder};
 use machine::control::table::TableDetails;
 use machine::reads::reader::Reader;
 use machine::records::index::{IndexState, Phase};
 use model::codec::encode;
 use model::column::Form;
 use model::filter::Filter;
-use model::{Column, FieldId, Index, Record};
+use model::{Column, FieldId, FieldKind, Index, Record};
 use planner::Planner;
 use query::Order;
 use replica::auth::authorize::Target;
@@ -69,6 +69,14 @@ impl Finder<'_> {
     pub fn search(&self, plan: Plan, after: Option<Vec<u8>>, limit: usize) -> Search {
         let (filter, evolved) = (self.query.filter.clone(), self.target.evolved().clone());
         Search { plan, filter, evolved, after, limit: u32::try_from(limit).unwrap_or(u32::MAX) }
+    }
+
+    /// Returns the order of the query if it has texts, of which indexes hold only the beginning.
+    pub fn text_order(&self, next: Option<&str>) -> Option<TextOrder> {
+        let (columns, table) = (self.planner().into_columns(), &self.target.table);
+        let mut fields = columns.iter().filter_map(|column| table.field_by_id(column.field));
+        let has_texts = fields.any(|field| matches!(field.kind, FieldKind::Text | FieldKind::Bytes));
+        has_texts.then(|| TextOrder { columns, evolved: self.target.evolved().clone(), next: next.map(str::to_owned) })
     }
 
     /// Returns the beginning of the positions in a plan: `~HASH,INDEX,… `.

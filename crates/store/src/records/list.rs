@@ -11,7 +11,7 @@ use crate::types::{KeyRange, Level, Read, ReadOptions, RecordPage};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
-use machine::command::{Found, IndexRange, Plan, Select};
+use machine::command::{Found, IndexRange, Plan, Select, TextOrder};
 use machine::compat::since;
 use machine::draft::AuditDraft;
 use machine::records::mask::first_hidden;
@@ -31,6 +31,8 @@ struct Request<'a> {
     range: &'a KeyRange,
     /// The position after which the list continues, without its bases.
     after: Option<&'a str>,
+    /// The record with which it continues, if the previous page ended among long texts that begin alike.
+    next: Option<&'a str>,
     options: &'a ReadOptions,
     /// The field mask of the session.
     fields: Option<BTreeSet<FieldId>>,
@@ -82,8 +84,9 @@ impl Records {
             let select = with_mask(Select::Range { from, to, after, limit: limit_of(range) }, fields);
             (self.read_at_level(target, select, options, draft).await?, String::new())
         } else {
-            let (found, start) =
-                Box::pin(self.find(&Request { target, range, after, options, fields }, &asked, draft)).await?;
+            let (before_run, next) = after.and_then(|after| after.split_once(TextOrder::MARK)).unzip();
+            let request = Request { target, range, after: before_run.or(after), next, options, fields };
+            let (found, start) = Box::pin(self.find(&request, &asked, draft)).await?;
             let tenant = target.tenant.id;
             let is_remote = options.level == Level::Home && home::of(&self.node, &target.tenant) != self.node.region.id;
             let here = || self.node.data_of(tenant).machine.vector(self.node.partition_of(tenant));
@@ -101,7 +104,7 @@ impl Records {
 
     /// Reads a page by a filter or an order. Also returns the beginning of positions in the list.
     async fn find(&self, request: &Request<'_>, asked: &Asked<'_>, draft: AuditDraft) -> ApiResult<(Found, String)> {
-        let Request { target, range, options, .. } = *request;
+        let Request { target, range, .. } = *request;
         let query = asked.resolve(target)?;
         let has_keys = range.from.is_some() || range.to.is_some() || range.prefix.is_some();
         if has_keys && (range.filter.is_some() || !query.order.columns.is_empty()) {
@@ -113,8 +116,27 @@ impl Records {
         let Some((range, start)) = self.select_index(request, &finder)? else {
             return Box::pin(self.search(request, &finder, draft)).await;
         };
-        let select = with_mask(Select::Index(range), request.fields.clone());
-        Ok((self.read_at_level(target, select, options, draft).await?, start))
+        Ok((self.read_in_order(request, &finder, Select::Index(range), draft).await?, start))
+    }
+
+    async fn read_in_order(
+        &self,
+        request: &Request<'_>,
+        finder: &Finder<'_>,
+        select: Select,
+        draft: AuditDraft,
+    ) -> ApiResult<Found> {
+        // A node that is behind the one of the previous page may not know the edition yet.
+        let is_supported = request.next.is_some() || self.node.control().edition >= since::WHOLE_TEXTS;
+        let select = match finder.text_order(request.next).filter(|_| is_supported) {
+            Some(order) => Select::Ordered(Box::new(select), order),
+            None => select,
+        };
+        let select = with_mask(select, request.fields.clone());
+        self.read_at_level(request.target, select, request.options, draft).await.map_err(|problem| {
+            let has_changed = request.next.is_some() && problem == unsortable();
+            if has_changed { outdated("records with long texts that begin alike have changed") } else { problem }
+        })
     }
 
     /// Returns the range of one index in which a list begins or continues, if it has one, and the beginning of
@@ -133,6 +155,7 @@ impl Records {
         if count_before.is_some_and(|before| before != count) {
             return Err(outdated("the order of this list has changed with the fields that the session may see"));
         }
+        let after = after.filter(|after| !after.is_empty());
         Ok(Some((IndexRange { after, limit: limit_of(request.range), ..found }, format!("{count}{} ", index.id))))
     }
 
@@ -157,9 +180,8 @@ impl Records {
             if let Plan::Table { from, to, .. } = &mut plan {
                 (*from, *to) = key_bounds(request.range);
             }
-            let search = finder.search(plan, after.clone(), request.range.limit);
-            let select = with_mask(Select::Search(Box::new(search)), request.fields.clone());
-            let found = self.read_at_level(request.target, select, request.options, draft.clone()).await;
+            let search = finder.search(plan, after.clone().filter(|after| !after.is_empty()), request.range.limit);
+            let found = self.read_in_order(request, finder, Select::Search(Box::new(search)), draft.clone()).await;
             if !is_sort || found.as_ref().err() != Some(&unsortable()) {
                 return Ok((found?, start));
             }

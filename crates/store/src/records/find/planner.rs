@@ -50,6 +50,11 @@ impl<'a> Planner<'a> {
         Self { table, branches, order: Order { columns, key: order.key } }
     }
 
+    /// Returns the columns that decide the order.
+    pub fn into_columns(self) -> Vec<Column> {
+        self.order.columns
+    }
+
     /// Returns the plans that these indexes allow, the best one first. Fewer indexes give the same plan, as long as
     /// they include its own, so that a list can continue.
     pub fn plans(&self, indexes: &[&Index]) -> Vec<Plan> {
