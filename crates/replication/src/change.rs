@@ -36,7 +36,7 @@ pub struct Header {
 /// The part of a change that only regions allowed to store the tenant's data may have.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Body {
-    /// The client's idempotency key.
+    /// The client's idempotency key, and since feature version 5 the digest of its request.
     pub request_id: Option<String>,
     /// The distributed trace that the transaction belongs to, if it is traced.
     pub trace: Option<Trace>,

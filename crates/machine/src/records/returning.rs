@@ -13,7 +13,8 @@ use std::io;
 
 /// Returns the key of an extra row (`key/part`) beside the result of a request; `None` without an idempotency key.
 fn row_of(transact: &Transact, part: &str) -> Option<Vec<u8>> {
-    transact.idempotency.as_ref().map(|known| keys::idempotency(transact.tenant, &format!("{}/{part}", known.key)))
+    let key = transact.idempotency.as_ref()?.stored_key();
+    Some(keys::idempotency(transact.tenant, &format!("{key}/{part}")))
 }
 
 impl Step<'_> {

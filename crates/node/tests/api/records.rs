@@ -89,6 +89,21 @@ async fn the_options_of_a_write_reach_the_core() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn another_region_tells_a_retry_from_reuse_of_a_key_and_answers_an_inquiry() {
+    let [eu, us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
+    let key = [("idempotency-key", "once"), ("holdfast-durability", "remote:1")];
+    assert_eq!(eu.put(RECORD, &key).await.status, 201);
+    assert_eq!(us.put(RECORD, &key).await.header("idempotency-replayed"), "true");
+    assert_eq!(us.put(&format!("{RECORD}2"), &key).await.kind(), "idempotency-reuse");
+    let check = async |tag: &str| {
+        let body = json!({"operations": [{"op": "check", "table": "calls", "key": "-", "if_match": tag}]});
+        us.json("POST", "/v1/tenants/acme/transactions", &key[..1], body).await
+    };
+    assert_eq!(check("-").await.header("idempotency-replayed"), "true");
+    assert_eq!(check("*").await.kind(), "idempotency-reuse");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_fingerprint_tells_a_retry_from_reuse_of_a_key() {
     let client = Client::start("alice").await;
     let requests = [

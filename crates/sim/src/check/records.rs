@@ -26,7 +26,7 @@ pub fn writes_survive(evidence: &Evidence, findings: &mut Findings) {
         .map(|region| {
             let ids = region.changes.iter().filter_map(|change| change.body()?.request_id.as_deref());
             ids.fold(BTreeMap::new(), |mut counts, id| {
-                *counts.entry(id).or_default() += 1;
+                *counts.entry(machine::command::Idempotency::split(id).0).or_default() += 1;
                 counts
             })
         })

@@ -10,6 +10,7 @@ use identity::Session;
 use machine::command::{Command, Idempotency, KnownTables, Outcome, Transact, Write, Written};
 use machine::compat::since;
 use model::TenantId;
+use replica::Node;
 use replica::problems::failed;
 
 impl Records {
@@ -23,7 +24,7 @@ impl Records {
         operations: usize,
     ) -> ApiResult<Written> {
         let Some(idempotency) =
-            idempotency(&who.session, write).filter(|_| self.node.control().edition >= since::REPLAYS)
+            idempotency(&self.node, &who.session, write).filter(|_| self.node.control().edition >= since::REPLAYS)
         else {
             return Err(problem);
         };
@@ -45,8 +46,9 @@ impl Records {
 }
 
 /// Returns the idempotency key of a request, hashed with the user's id so that nobody can probe others' requests.
-pub(super) fn idempotency(session: &Session, write: &WriteOptions) -> Option<Idempotency> {
+pub(super) fn idempotency(node: &Node, session: &Session, write: &WriteOptions) -> Option<Idempotency> {
     let owned = [session.user().get().to_be_bytes().as_slice(), write.idempotency_key.as_ref()?.as_bytes()].concat();
     let key = blake3::hash(&owned).to_hex().to_string();
-    Some(Idempotency { key, digest: write.fingerprint.unwrap_or_default() })
+    let request = Idempotency { key, digest: write.fingerprint.unwrap_or_default() };
+    Some(if node.control().edition >= since::REPLICATED_DIGESTS { request.replicated() } else { request })
 }
