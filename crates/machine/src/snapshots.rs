@@ -23,7 +23,7 @@ use crate::defects;
 use crate::keys;
 use crate::view::stored;
 use model::codec::encode;
-use model::{FieldId, Origin, PartitionId, Record, RegionId, Tenant, TenantId, VersionVector};
+use model::{FieldId, Origin, PartitionId, Record, RegionId, Stamp, Tenant, TenantId, VersionVector};
 use replication::join::{Copy, Place, join};
 use replication::{Position, Side, stamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -205,6 +205,12 @@ impl Step<'_> {
                 self.replace(tenant, table, key, old.as_ref(), new.as_ref())?;
             }
             self.put_conflicts(tenant, &conflicts);
+            if let Some(new) = &new {
+                let lacks = |seen: &VersionVector, write: Stamp| write.sequence > seen.get(write.origin);
+                self.put_slot_conflicts(Place { tenant, table, key }, (old.as_ref(), new), |one, other| {
+                    lacks(&local, one) && lacks(&remote, other) || lacks(&local, other) && lacks(&remote, one)
+                })?;
+            }
             // Repeating this command after a crash is safe: joining is idempotent.
             self.flush_if_large()?;
         }

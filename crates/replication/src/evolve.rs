@@ -12,6 +12,8 @@
 //! | `visits += 1`, after the change | 10 | +1 | 11 |
 //! | `visits = 20`, in a region that has not seen the change | 20 | +1 | 21 |
 
+use crate::conflict::{Conflict, Side};
+use crate::join::Place;
 use crate::merge::add_candidate;
 use crate::op::FieldWrite;
 use model::counter::{Account, RunningTotal};
@@ -32,6 +34,15 @@ pub fn seen<'a>(record: &'a Record, evolved: &EvolvedFields) -> Cow<'a, Record> 
         seen.fields.extend(state(record, field).map(|state| (*id, state)));
     }
     Cow::Owned(seen)
+}
+
+/// Returns the fields that are null in `seen` only because their text in `stored` does not fit their present type.
+pub fn unconverted(stored: &Record, seen: &Record, evolved: &EvolvedFields) -> impl Iterator<Item = FieldId> {
+    evolved.iter().filter_map(|(id, field)| {
+        let FieldState::Register { value: Value::Null, stamp } = seen.fields.get(id)? else { return None };
+        let mut states = field.slots.iter().filter_map(|slot| stored.fields.get(&slot.id));
+        states.any(|state| state.stamp() == *stamp && matches!(state.value(), Value::Text(_))).then_some(*id)
+    })
 }
 
 /// Returns the state that a field would have if its present rule had merged all of its values.
@@ -71,7 +82,7 @@ fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> Fi
             add_candidate(&mut fields, stamp, id, &value, merge);
             fields.remove(&id).expect("it was merged into")
         }
-        (Merge::Counter, Some(own)) if was_set_after(&own, stamp) => own,
+        (Merge::Counter, Some(own)) if value_set_after(&own, stamp).is_some() => own,
         (Merge::Counter, own) => {
             let (mut added, removed, latest) = match own {
                 Some(FieldState::Counter { added, removed, stamp }) => (added, removed, stamp),
@@ -86,10 +97,50 @@ fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> Fi
     }
 }
 
-/// Returns whether a counter was set after `write`, and so replaces that write's value.
-fn was_set_after(state: &FieldState, write: Stamp) -> bool {
-    let FieldState::Counter { added, .. } = state else { return false };
-    added.get(&Account::Base).is_some_and(|base| base.sequence > write.hlc.bits())
+/// Returns the value to which a counter was set after `write`, and which replaces that write's value.
+fn value_set_after(state: &FieldState, write: Stamp) -> Option<i64> {
+    let FieldState::Counter { added, .. } = state else { return None };
+    added.get(&Account::Base).filter(|base| base.sequence > write.hlc.bits()).map(|base| base.total)
+}
+
+/// Returns the conflicts between the slots of a field that have arisen since `old`. A merge cannot see them, because
+/// it knows no table. `are_concurrent` says whether neither of two writes had seen the other.
+pub fn conflicts(
+    place: Place<'_>,
+    (old, new): (Option<&Record>, &Record),
+    evolved: &EvolvedFields,
+    are_concurrent: impl Fn(Stamp, Stamp) -> bool,
+) -> Vec<Conflict> {
+    let known: Vec<_> = old.into_iter().flat_map(|old| replaced(place, old, evolved)).map(|one| one.id).collect();
+    let mut found = replaced(place, new, evolved);
+    found.retain(|one| !known.contains(&one.id) && are_concurrent(one.loser.stamp, one.winner.stamp));
+    found
+}
+
+/// Returns each value that readers do not see because another slot of its field has a later one.
+fn replaced(place: Place<'_>, record: &Record, evolved: &EvolvedFields) -> Vec<Conflict> {
+    let mut found = Vec::new();
+    for field in evolved.values().filter(|field| field.slots.len() > 1) {
+        let state = |id: FieldId| record.visible().find(|(known, _)| *known == id).map(|(_, state)| state);
+        let slots: Vec<_> = field.slots.iter().filter_map(|slot| Some((slot, state(slot.id)?))).collect();
+        for (at, (slot, own)) in slots.iter().enumerate() {
+            // An absent value is a slot that `route_writes` has cleared.
+            for (older_slot, older) in slots[..at].iter().filter(|(_, older)| !older.value().is_absent()) {
+                let value = match slot.merge {
+                    Merge::Lww => Some(own.value()),
+                    Merge::Counter => value_set_after(own, older.stamp()).map(Value::Int),
+                    Merge::Max | Merge::Min => None,
+                };
+                if value.is_some() {
+                    let lost_in = if older.stamp() < own.stamp() { older_slot.id } else { slot.id };
+                    let older = Side { stamp: older.stamp(), value: Some(older.value()) };
+                    let own = Side { stamp: own.stamp(), value };
+                    found.push(Conflict::between(place.tenant, place.table, place.key, lost_in, older, own));
+                }
+            }
+        }
+    }
+    found
 }
 
 /// Redirects the writes of changed fields to their newest slots. If the last write wins there, the older slots are

@@ -134,6 +134,9 @@ pub struct RecordView {
     /// The values by field name.
     #[schema(value_type = BTreeMap<String, Value>)]
     pub fields: Fields,
+    /// The fields that are `null` only because their text does not fit the type that they have now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconverted: Vec<String>,
 }
 
 /// Records with the same values.

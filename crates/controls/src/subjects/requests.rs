@@ -333,7 +333,7 @@ impl Subjects {
 fn recording_view(Located { id, name, size, created_ms, .. }: Located) -> RecordView {
     let fields = [("name".to_owned(), name.into()), ("bytes".to_owned(), size.into())].into();
     let etag = Etag::new(id.as_str()).expect("hexadecimal digits make a tag");
-    RecordView { key: id, etag, updated_ms: created_ms, fields }
+    RecordView { key: id, etag, updated_ms: created_ms, fields, unconverted: Vec::new() }
 }
 
 /// Refuses a restriction that would cover a removed match, as it covers a key in all copies of its table.

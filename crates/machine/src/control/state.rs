@@ -125,6 +125,18 @@ pub struct Control {
 }
 
 impl Control {
+    /// Returns the erasures of a table's records, oldest first, each with its number and its keys in that table.
+    pub fn erasures_of(
+        &self,
+        tenant: TenantId,
+        table: TableId,
+    ) -> impl Iterator<Item = (u64, &Erasure, &BTreeSet<String>)> {
+        self.erasures.iter().filter_map(move |(id, erasure)| match &erasure.subject {
+            Subject::Records(keys) if erasure.tenant == tenant => Some((*id, &**erasure, keys.get(&table)?)),
+            _ => None,
+        })
+    }
+
     /// Returns the tenant with this name, unless it was deleted.
     pub fn tenant(&self, name: &str) -> Option<&Arc<Tenant>> {
         self.tenants.get(self.tenant_ids.get(name)?).filter(|tenant| !self.is_deleted(tenant.id))
@@ -423,6 +435,23 @@ pub struct TableDetails {
     /// The field at whose time a record is deleted. Stored last, and only if it is set.
     #[serde(skip)]
     pub expires_at: Option<FieldId>,
+    /// The counters that got their minimum after an erasure of the table's records, each with the last such erasure.
+    /// Stored around the others, and only if there are any.
+    #[serde(skip)]
+    pub later_stock: BTreeMap<FieldId, u64>,
+}
+
+impl TableDetails {
+    /// Returns the counters of a table that have a minimum.
+    pub fn stock(&self, table: &Table) -> impl Iterator<Item = FieldId> {
+        let has_floor = |field: &&Field| self.rules.get(&field.id).is_some_and(|rule| rule.is_floor(field.merge));
+        table.fields.iter().filter(has_floor).map(|field| field.id)
+    }
+
+    /// Returns whether a counter had its minimum at an erasure. If not, a later record may be below zero by right.
+    pub fn was_stock_at(&self, field: FieldId, erasure: u64) -> bool {
+        self.later_stock.get(&field).is_none_or(|last| erasure > *last)
+    }
 }
 
 /// The part of a table or bucket that a region lacks. New variants go last.

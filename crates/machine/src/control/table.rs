@@ -5,6 +5,7 @@ pub use super::state::TableDetails;
 
 use super::relabel;
 use super::state::{Control, ControlOutcome, Discarded, put_tenant};
+use crate::compat::since;
 use crate::keys;
 use crate::view::{View, stored};
 use model::bucket::{self, BucketLimits, BucketSettings};
@@ -15,6 +16,9 @@ use model::{Column, Field, FieldId, FieldKind, FieldRule, Index, Merge, Table, T
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
+
+/// Begins a row of details that has `later_stock` before the others. Any other begins with the id of its tenant.
+const WITH_STOCK: u64 = u64::MAX;
 
 /// A change of a table. Fields have the names that they have after the changes before this one. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -205,9 +209,14 @@ pub(super) fn change(
     }
     let mut details =
         control.details(tenant, table.id).map(|details| TableDetails::clone(&details)).unwrap_or_default();
-    let before = table.clone();
+    let (before, stock): (_, Vec<FieldId>) = (table.clone(), details.stock(table).collect());
     if let Err(reason) = details.change_all(table, changes) {
         return ControlOutcome::Invalid(reason);
+    }
+    let added: Vec<FieldId> = details.stock(table).filter(|field| !stock.contains(field)).collect();
+    let erased = control.erasures_of(tenant, table.id).filter(|(_, erasure, _)| erasure.deleted.is_some());
+    if let Some((erasure, ..)) = erased.last().filter(|_| control.edition >= since::LATER_STOCK) {
+        details.later_stock.extend(added.into_iter().map(|field| (field, erasure)));
     }
     table.version += 1;
     let table = table.clone();
@@ -234,6 +243,7 @@ pub(super) fn put_details(
         }
         (combines_reads, Some(settings), _) => encode(&(row, combines_reads, settings)),
     };
+    let row = if details.later_stock.is_empty() { row } else { encode(&(WITH_STOCK, &details.later_stock, row)) };
     view.put(keys::DATA, details_key(tenant, table), row);
     control.table_details.insert((tenant, table), Arc::new(details));
 }
@@ -241,6 +251,11 @@ pub(super) fn put_details(
 /// Decodes a row of [`put_details`], which has `combines_reads`, and `bucket` or `expires_at`, only if they are needed.
 /// The settings of a bucket are longer than the id of a field.
 pub(super) fn load_details(control: &mut Control, row: &[u8]) -> io::Result<()> {
+    let (later_stock, row) = match decode::<(u64, _, Vec<u8>)>(row) {
+        Ok((WITH_STOCK, later_stock, inner)) => (later_stock, inner),
+        _ => (Default::default(), row.to_vec()),
+    };
+    let row = row.as_slice();
     if let Ok(((tenant, table, details), combines_reads, settings, limits)) = decode(row) {
         let details = TableDetails { combines_reads, bucket: Some(settings), limits, ..details };
         control.table_details.insert((tenant, table), Arc::new(details));
@@ -251,7 +266,7 @@ pub(super) fn load_details(control: &mut Control, row: &[u8]) -> io::Result<()> 
         .or_else(|_| decode(row).map(|(row, combines_reads, field)| (row, combines_reads, None, Some(field))))
         .or_else(|_| decode(row).map(|(row, combines_reads)| (row, combines_reads, None, None)))
         .or_else(|_| stored(row).map(|row| (row, false, None, None)))?;
-    let details = TableDetails { combines_reads, bucket, expires_at, ..details };
+    let details = TableDetails { combines_reads, bucket, expires_at, later_stock, ..details };
     control.table_details.insert((tenant, table), Arc::new(details));
     Ok(())
 }

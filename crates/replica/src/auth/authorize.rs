@@ -15,6 +15,7 @@ use api::types::Who;
 use identity::{
     Account, Action, Capability, FieldMask, Grant, Resource, Role, ScopeError, Session, SessionKeys, Subject,
 };
+use machine::control::Control;
 use machine::control::restriction::Restrictions;
 use machine::control::table::TableDetails;
 use model::topology::Topology;
@@ -38,6 +39,8 @@ pub struct Target {
     pub details: Option<Arc<TableDetails>>,
     /// The records that do not exist for any session: [`crate::release::mask::masked`] leaves nothing of them.
     pub restricted: Restrictions,
+    /// The state of the control plane that all this is from.
+    pub control: Arc<Control>,
 }
 
 impl Target {
@@ -211,7 +214,7 @@ impl Node {
                 let table = mask.table(found).into_owned();
                 let (details, restricted) =
                     (control.details(tenant.id, found.id), control.restrictions(tenant.id, found.id));
-                Ok(Target { tenant, table, mask, details, restricted })
+                Ok(Target { tenant, table, mask, details, restricted, control })
             }
             Err(denied) => {
                 let resource = format!("tenants/{}/tables/{}", tenant.name, found.name);

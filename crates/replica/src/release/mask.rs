@@ -1,7 +1,8 @@
 //! Applies a session's field mask, and the restrictions of data subjects, to stored records.
 
 use crate::auth::authorize::Target;
-use model::{FieldId, Record};
+use model::counter::Totals;
+use model::{FieldId, FieldState, Record, Value};
 use replication::evolve::seen;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -23,5 +24,28 @@ pub fn masked<'a>(target: &Target, key: &str, record: &'a Record) -> Cow<'a, Rec
     if !target.mask.is_whole() && !record.fields.keys().all(is_visible) {
         record.to_mut().fields.retain(|id, _| is_visible(id));
     }
+    for field in target.details.iter().flat_map(|details| details.stock(&target.table)) {
+        let negative = record.fields.get(&field).filter(|state| matches!(state.value(), Value::Int(..0)));
+        // Regions erase one after the other, so a decrement can outlast the units that it took, until its write-off.
+        if let Some(stamp) = negative.map(FieldState::stamp)
+            && erased_stock(target, field).any(|keys| keys.contains(key))
+        {
+            let zero = FieldState::Counter { added: Totals::new(), removed: Totals::new(), stamp };
+            record.to_mut().fields.insert(field, zero);
+        }
+    }
     record
+}
+
+/// Returns whether [`masked`] changes no value of a record that is not restricted.
+pub fn keeps_values(target: &Target) -> bool {
+    let mut stock = target.details.iter().flat_map(|details| details.stock(&target.table));
+    target.evolved().is_empty() && stock.all(|field| erased_stock(target, field).next().is_none())
+}
+
+/// Returns the keys under which each erasure may have overdrawn a stock.
+fn erased_stock(target: &Target, field: FieldId) -> impl Iterator<Item = &BTreeSet<String>> {
+    let was_stock = move |erasure| target.details.as_ref().is_some_and(|details| details.was_stock_at(field, erasure));
+    let erasures = target.control.erasures_of(target.tenant.id, target.table.id);
+    erasures.filter_map(move |(erasure, _, keys)| was_stock(erasure).then_some(keys))
 }

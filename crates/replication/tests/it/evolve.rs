@@ -5,7 +5,8 @@ use model::{
     Evolved, EvolvedFields, Field, FieldId, FieldKind, Hlc, Merge, Record, Stamp, Value, VersionVector, index::value_of,
 };
 use proptest::prelude::*;
-use replication::evolve::{route_writes, seen};
+use replication::evolve::{conflicts, route_writes, seen};
+use replication::join::Place;
 use replication::{FieldWrite, Op, OpKind, Writer, merge};
 
 const FIELD: FieldId = FieldId::new(1);
@@ -102,4 +103,31 @@ fn a_deletion_takes_values_of_all_places() {
     let op = replication::observe(Some(&old), Op::delete(TABLE, "k"));
     let deleted = merge(Some(&old), Writer { tenant: TENANT, stamp, deps: &deps }, &op).record;
     assert!(!seen(&deleted, &evolved(&rules)).exists());
+}
+
+#[test]
+fn a_write_that_loses_under_another_rule_is_a_conflict_once() {
+    let place = Place { tenant: TENANT, table: TABLE, key: "k" };
+    let reset = FieldWrite::Reset { to: 2, observed: [].into(), is_new: false };
+    for (rules, new, is_old_later, lost) in [
+        ([Merge::Max, Merge::Lww], set(2, Merge::Lww), false, Some((1, 2))),
+        ([Merge::Max, Merge::Lww], set(2, Merge::Lww), true, Some((2, 1))),
+        ([Merge::Lww, Merge::Counter], reset, false, Some((1, 2))),
+        ([Merge::Lww, Merge::Counter], FieldWrite::Increment { by: 2 }, false, None),
+        ([Merge::Lww, Merge::Max], set(2, Merge::Max), false, None),
+    ] {
+        let mut writes = [Write { known: 1, write: set(1, rules[0]) }, Write { known: 2, write: new }];
+        writes.rotate_left(usize::from(is_old_later));
+        let (both, evolved) = (record(&writes, &rules, &[0, 1]), evolved(&rules));
+        let listed = |old: &Record, are_concurrent: bool| -> Vec<_> {
+            let found = conflicts(place, (Some(old), &both), &evolved, |_, _| are_concurrent);
+            found.into_iter().map(|one| (one.loser.value.unwrap(), one.winner.value.unwrap())).collect()
+        };
+        for first in [0, 1].map(|at| record(&writes, &rules, &[at])) {
+            let expected = lost.map(|(lost, won)| (Value::Int(lost), Value::Int(won)));
+            assert_eq!(listed(&first, true), Vec::from_iter(expected), "{rules:?}");
+            assert_eq!(listed(&first, false), []);
+        }
+        assert_eq!(listed(&both, true), []);
+    }
 }

@@ -24,6 +24,7 @@ use replica::release::mask::masked;
 use replica::release::reading::Reading;
 use replica::telemetry::trace;
 use replica::wait::reach;
+use replication::evolve::unconverted;
 use std::borrow::Cow;
 use tracing::Instrument as _;
 
@@ -253,8 +254,9 @@ impl Records {
 
 /// Returns the error for [`UNSORTABLE`]. Sorts and lookups replace it with their own.
 pub(super) fn unsortable() -> Problem {
-    let message = "the index for this list has fields that the session may not see, and too many records are equal in \
-                   the others to sort them: add an index on just the fields of the filter and the order";
+    let message = "too many records are equal in the index for this list to sort them. If it has fields that the \
+                   session may not see, add an index on just the fields of the filter and the order; if texts of the \
+                   order share their first 256 bytes, use SQL";
     Problem::invalid("filter", message)
 }
 
@@ -312,5 +314,7 @@ pub(super) fn view(
         })
         .collect();
     let version = known.version();
-    Some(RecordView { key: key.to_owned(), etag: etag::of(version), updated_ms: version.hlc.wall_ms(), fields })
+    let unconverted = unconverted(record, &known, target.evolved()).filter_map(name).cloned().collect();
+    let (etag, updated_ms) = (etag::of(version), version.hlc.wall_ms());
+    Some(RecordView { key: key.to_owned(), etag, updated_ms, fields, unconverted })
 }

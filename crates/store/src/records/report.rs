@@ -62,12 +62,13 @@ impl Records {
 
 /// Copies a target for another thread.
 pub(super) fn copy_target(target: &Target) -> Target {
-    let Target { tenant, table, mask, details, restricted } = target;
+    let Target { tenant, table, mask, details, restricted, control } = target;
     Target {
         tenant: tenant.clone(),
         table: table.clone(),
         mask: mask.clone(),
         details: details.clone(),
         restricted: restricted.clone(),
+        control: control.clone(),
     }
 }

@@ -17,7 +17,7 @@ use model::sql::{Batch, Condition, Scan, Schema};
 use model::{Field, FieldKind, Record, Value};
 use replica::auth::authorize::Target;
 use replica::problems::internal;
-use replica::release::mask::{masked, visible_ids};
+use replica::release::mask::{keeps_values, masked, visible_ids};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -89,7 +89,7 @@ impl Source {
     fn by_key(&self, reader: &Reader, scan: &Scan, rows: &mut Rows) -> ApiResult<Option<Vec<u8>>> {
         let (target, (first, end)) = (&self.target, key_range(&scan.conditions));
         let from = scan.after.as_deref().map_or(first, |last| successor(&String::from_utf8_lossy(last)));
-        let (is_plain, mut looked, mut more) = (target.evolved().is_empty(), 0, Ok(None));
+        let (is_plain, mut looked, mut more) = (keeps_values(target), 0, Ok(None));
         // Copying the stored values is much faster than masking a decoded record.
         let restricted = target.restricted.keys();
         let visited =
@@ -117,7 +117,7 @@ impl Source {
 
     fn by_index(&self, reader: &Reader, filter: &Filter, scan: &Scan, rows: &mut Rows) -> ApiResult<Option<Vec<u8>>> {
         let (target, mut after) = (&self.target, scan.after.clone());
-        let is_plain = target.evolved().is_empty() && target.restricted.keys().is_empty();
+        let is_plain = keeps_values(target) && target.restricted.keys().is_empty();
         if let Some(range) = find::plain_range(reader, target, filter).filter(|_| is_plain) {
             let range = IndexRange { after, limit: scan.rows_max.clamp(1, BATCH_RECORDS_MAX) as u32, ..range };
             let mut decoded = Ok(());

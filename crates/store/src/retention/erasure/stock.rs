@@ -32,9 +32,8 @@ impl Work<'_> {
         let mut is_empty = true;
         for table in control.all_tables(tenant) {
             let Some((keys, details)) = records.get(&table.id).zip(control.details(tenant, table.id)) else { continue };
-            let fields = table.fields.iter();
-            let floors = fields.filter(|field| details.rules.get(&field.id).is_some_and(|of| of.is_floor(field.merge)));
-            for field in floors.map(|field| field.id).collect::<Vec<_>>() {
+            let floors = details.stock(table).filter(|field| details.was_stock_at(*field, self.id));
+            for field in floors.collect::<Vec<_>>() {
                 for key in keys {
                     tokio::task::yield_now().await;
                     let found = self.data.machine.read_local(tenant, table.id, &Select::Key(key.clone()))?;
