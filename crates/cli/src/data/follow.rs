@@ -24,7 +24,7 @@ pub struct Follow {
     /// Print the beginning and the end of a data subject's restriction too.
     #[arg(long)]
     restrictions: bool,
-    /// Fail once a copy of the records would be wrong, as after a restriction. Default: a filtered feed warns.
+    /// Fail once a copy of the records would be wrong, as after a restriction. Default: warn and go on.
     #[arg(long, value_name = "BOOL")]
     live: Option<bool>,
 }

@@ -104,10 +104,10 @@ fn is_stale(answer: &Answer) -> bool {
     answer.json()["stale"] == true
 }
 
-/// Checks that live views have to list again, and that other consumers go on: those with a filter are told.
+/// Checks that live views have to list again, and that other consumers go on, and are told unless they decline.
 async fn assert_outdated(client: &Client, position: &str) {
     assert_eq!(ask(client, position, "live=true").await.status, 410);
-    for (query, stale) in [(NOT_ENDED, true), ("limit=9", false), ("filter=state%3Da&live=false", false)] {
+    for (query, stale) in [(NOT_ENDED, true), ("limit=9", true), ("filter=state%3Da&live=false", false)] {
         let answer = ask(client, position, query).await;
         assert_eq!(is_stale(&answer), stale, "{query}");
         assert!(!is_stale(&ask(client, answer.header("holdfast-session"), query).await), "{query}");

@@ -130,6 +130,8 @@ async fn a_feed_reports_each_beginning_and_end_once_to_consumers_that_ask() {
         assert_eq!(told, json!([["k", name == "restrict", (name == "lift").then_some(SECRET)]]));
         assert_eq!(next(&alice, &mut position, "wait=0&restrictions=true").await, json!([]));
         assert_eq!(next(&alice, &mut before.clone(), "wait=0").await, json!([]));
+        // A filter that selected restrictions would tell the values of their records.
+        assert_eq!(next(&alice, &mut before.clone(), "wait=0&restrictions=true&filter=b%3Dother").await, told);
         assert_eq!(next(&limited, &mut before.clone(), "wait=0&restrictions=true").await, json!([]));
     }
 }

@@ -122,7 +122,7 @@ impl Records {
             let is_scanned = rest == Rest::Nothing || next.seen.covers(&at_start) || began.elapsed() >= SCAN_WAIT;
             let is_over = Instant::now() >= until && is_scanned && rest != Rest::UnknownField;
             if !changes.is_empty() || is_over || self.node.stopping.load(Ordering::Relaxed) {
-                let stale = (looks_different || is_behind) && follow.live.is_none() && follow.filter.is_some();
+                let stale = (looks_different || is_behind) && follow.live.is_none();
                 let value = ChangeList { changes, more: rest != Rest::Nothing, stale };
                 return Ok(Read { value, token: self.sign_position(&reading.target, next)? });
             }

@@ -19,7 +19,7 @@ pub struct Follow {
     /// Whether the beginnings and ends of restrictions come as changes.
     pub restrictions: bool,
     /// Whether the consumer keeps a copy of the records, and is refused if that would become wrong. If it does
-    /// not say, and has a filter, it is told with [`ChangeList::stale`].
+    /// not say, it is told with [`ChangeList::stale`].
     pub live: Option<bool>,
 }
 
@@ -30,7 +30,7 @@ pub struct ChangeList {
     pub changes: Vec<ChangeView>,
     /// Whether the node has later changes already, which may be of this table: retry at once.
     pub more: bool,
-    /// With `filter` and without `live`: true if a copy of the records may be wrong from here on, so list them again.
+    /// Without `live`: true if a copy of the records may be wrong from here on, so list them again.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
 }

@@ -244,7 +244,7 @@ class AsyncTable:
 
         It goes on in another region if this one is lost. With `conditions`, it has the changes of records that match
         before or after them. With `live`, it is refused with the kind `changes-gone` or `behind` where a copy of the
-        records would become wrong. If that is left out, a feed with conditions logs a warning, and goes on.
+        records would become wrong. If that is left out, the feed logs a warning, and goes on.
         With `restrictions`, the beginning and the end of a restriction come as changes with `restricted`.
         `on_position` gets the position to resume from whenever the loop has handled all changes that have arrived,
         also while the table is quiet. With asyncio it may be a coroutine function.

@@ -28,7 +28,8 @@ impl Records {
         Ok(())
     }
 
-    /// Returns a step with the next restrictions that have begun or ended, if there are any.
+    /// Returns a step with the next restrictions that have begun or ended, if there are any. The filter selects none of
+    /// them, or a consumer could search the values of a restricted record with it.
     pub(super) fn next_restrictions(
         &self,
         consumer: &Consumer<'_>,

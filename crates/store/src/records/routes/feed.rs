@@ -62,8 +62,8 @@ pub(crate) struct FollowQuery {
     /// like a deletion, the second with the record.
     restrictions: Option<bool>,
     /// Whether the consumer keeps a copy of the records. It then gets `410` once records look different without a
-    /// change, as after a restriction, and `425` from a region that is behind its position. If this is absent, a feed
-    /// with `filter` goes on, and says `stale` instead.
+    /// change, as after a restriction, and `425` from a region that is behind its position. If this is absent, the feed
+    /// goes on, and says `stale` instead.
     live: Option<bool>,
 }
 
