@@ -1,8 +1,8 @@
 //! Lockout after failed logins, per account and per address.
 //!
 //! Each region counts its own failures, and the counts of all regions are added. A count never decreases: a second
-//! counter records how many failures were cleared by a successful login or by time. Therefore regions agree in whatever
-//! order they receive each other's counts.
+//! counter records how many failures were cleared by an unlocking or by time. Therefore regions agree in whatever order
+//! they receive each other's counts.
 
 use model::RegionId;
 use std::collections::BTreeMap;
@@ -43,7 +43,7 @@ pub fn subscriber(address: IpAddr) -> IpAddr {
 pub struct Count {
     /// The total number of failures. It never decreases.
     pub failed: u64,
-    /// The number of failures that a successful login or the end of a window has cleared.
+    /// The number of failures that an unlocking or the end of a window has cleared.
     pub cleared: u64,
     /// The time of the first failure in the current window, in Unix milliseconds.
     pub since_ms: u64,
@@ -61,10 +61,10 @@ impl Count {
         Self { failed: self.failed.saturating_add(1), cleared, since_ms, last_ms: self.last_ms.max(now_ms) }
     }
 
-    /// Returns the count after a successful login, which clears the failures counted so far.
+    /// Returns the count with the failures so far cleared. The next one begins a window.
     #[must_use]
-    pub fn after_success(self) -> Self {
-        Self { cleared: self.failed, ..self }
+    pub fn restarted(self) -> Self {
+        Self { cleared: self.failed, since_ms: 0, ..self }
     }
 
     pub fn uncleared(&self) -> u64 {
@@ -195,13 +195,13 @@ mod tests {
     }
 
     #[test]
-    fn a_success_clears_only_what_it_knew() {
+    fn an_unlocking_clears_only_what_it_knew() {
         let known = failed(&[(EU, 10_000), (EU, 10_001), (EU, 10_002)]);
-        let cleared = known.of(EU).after_success();
+        let cleared = Count { cleared: known.of(EU).restarted().cleared, ..known.of(EU) };
         let check = |count: Count| Failures::from_iter([(EU, count)]).check(10_003, &POLICY);
         assert_eq!(check(cleared), Ok(()));
         let unknown = Count { failed: cleared.failed + 3, ..cleared };
-        assert!(check(unknown).is_err(), "failures the success did not know stand");
+        assert!(check(unknown).is_err(), "failures the unlocking did not know stand");
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Authentication with passwords and one-time codes, and lockout after failures.
 //!
 //! Responses must not reveal which logins exist: an unknown login takes as much time as an existing one and is locked
-//! after as many failures. Each region counts failures in its own rows of a replicated platform table, which
-//! `Node::keep` writes together with an audit log entry. A lockout considers the rows of all regions.
+//! after as many failures. So a successful login clears none. Each region counts failures in its own rows of a
+//! replicated platform table, which `Node::keep` writes together with an audit log entry. A lockout considers the rows
+//! of all regions.
 
 use super::Accounts;
 use super::hashing::Slot;
@@ -28,11 +29,13 @@ const FAILED: FieldId = FieldId::new(1);
 const CLEARED: FieldId = FieldId::new(2);
 const LAST_MS: FieldId = FieldId::new(3);
 const SINCE_MS: FieldId = FieldId::new(4);
+/// The hash of the address or unknown login whose failures a shared row has now. Earlier releases wrote none.
+const OWNER: FieldId = FieldId::new(5);
 /// The only field of the table of one-time codes.
 const STEP: FieldId = FieldId::new(1);
 /// The number of rows in which failures of addresses are counted, and also those of unknown logins. Attackers can
-/// choose both freely. Hashing them to a fixed number of rows limits the storage that they can use. Addresses that
-/// share a row are locked together, but even in a large attack only one row in hundreds is locked.
+/// choose both freely. Hashing them to a fixed number of rows limits the storage that they can use. A row counts for
+/// the last of them that failed, so that nobody is locked out for another's failures.
 const SHARED_ROWS: u32 = 1 << 20;
 /// The time after a login in which its session may change passkeys, or a password that must be changed, without
 /// further proof. It is short, so that a stolen token gets no lasting access.
@@ -41,6 +44,8 @@ const RECENT_MS: u64 = 10 * 60 * 1000;
 /// An account, login or address whose failures are counted.
 struct LockoutKey {
     key: String,
+    /// The value of [`OWNER`], if the row is shared.
+    owner: Option<i64>,
     policy: LockoutPolicy,
     /// The reason in the audit log for refusing an attempt during a lockout.
     locked: &'static str,
@@ -84,9 +89,9 @@ impl Accounts {
         let control = self.node.control();
         // The rows are derived from a secret, so that nobody can find out who shares a row with whom.
         let secret = control.keys.first().ok_or_else(starting)?.secret.derive("holdfast lockout 1");
-        let lockout = |key, policy, locked| LockoutKey { key, policy, locked };
+        let lockout = |(key, owner), policy, locked| LockoutKey { key, owner, policy, locked };
         let by_login = match &account {
-            Some(account) => lockout(account_key(account.id), LockoutPolicy::ACCOUNT, "account locked"),
+            Some(account) => lockout((account_key(account.id), None), LockoutPolicy::ACCOUNT, "account locked"),
             None => lockout(shared_row(&secret, "login", login), LockoutPolicy::ACCOUNT, "login locked"),
         };
         let row = shared_row(&secret, "address", &subscriber(address).to_string());
@@ -122,7 +127,7 @@ impl Accounts {
     fn lock_of(&self, attempt: &Attempt) -> ApiResult<Option<(&'static str, Locked)>> {
         let now_ms = self.node.world.clock.wall_ms();
         for lockout in &attempt.lockouts {
-            if let Err(locked) = self.failures(&lockout.key)?.check(now_ms, &lockout.policy) {
+            if let Err(locked) = self.failures(&lockout.key, lockout.owner)?.check(now_ms, &lockout.policy) {
                 return Ok(Some((lockout.locked, locked)));
             }
         }
@@ -165,58 +170,56 @@ impl Accounts {
     }
 
     async fn count_failure(&self, lockout: &LockoutKey, draft: AuditDraft) -> ApiResult<()> {
-        let known = self.failures(&lockout.key)?.of(self.node.region.id);
-        let next = known.after_failure(self.node.world.clock.wall_ms(), &lockout.policy);
+        let key = row_of(&lockout.key, self.node.region.id);
+        let (known, owner) = self.count(&key)?.unwrap_or_default();
+        let own = if is_of_another(owner, lockout.owner) { known.restarted() } else { known };
+        let next = own.after_failure(self.node.world.clock.wall_ms(), &lockout.policy);
         let changes = [
             (CLEARED, Merge::Max, known.cleared, next.cleared),
             (SINCE_MS, Merge::Lww, known.since_ms, next.since_ms),
             (LAST_MS, Merge::Max, known.last_ms, next.last_ms),
         ];
         let changed = changes.into_iter().filter(|(_, _, old, new)| old != new);
-        let set = changed.map(|(field, merge, _, new)| (field, merge, Value::Int(new.cast_signed()))).collect();
-        let key = row_of(&lockout.key, self.node.region.id);
+        let mut set: Vec<_> =
+            changed.map(|(field, merge, _, new)| (field, merge, Value::Int(new.cast_signed()))).collect();
+        set.extend(lockout.owner.filter(|new| owner != Some(*new)).map(|new| (OWNER, Merge::Lww, Value::Int(new))));
         self.node.keep(platform::FAILURES, key, Condition::Nothing, set, vec![(FAILED, 1)], draft).await
     }
 
-    /// Records an unlocking, and clears the account's failures in all regions.
+    /// Records an unlocking, and clears the account's failures in all regions. Clearing names the number of known
+    /// failures, so that concurrent ones remain.
     pub(super) async fn reset_lockout(&self, account: &Account, draft: AuditDraft) -> ApiResult<()> {
-        self.clear_failures(account, &draft).await?;
-        self.node.record(TenantId::PLATFORM, draft).await
-    }
-
-    /// Clears the account's failures in all regions, each region's with an entry like `cause`. Clearing names the
-    /// number of known failures, so that concurrent ones remain.
-    pub(super) async fn clear_failures(&self, account: &Account, cause: &AuditDraft) -> ApiResult<()> {
         let key = account_key(account.id);
-        let known = self.failures(&key)?;
+        let known = self.failures(&key, None)?;
         let uncleared: Vec<_> = known.counts().filter(|(_, count)| count.uncleared() > 0).collect();
         for (region, count) in uncleared {
-            let set = vec![(CLEARED, Merge::Max, Value::Int(count.after_success().cleared.cast_signed()))];
-            let draft = AuditDraft { action: audit::Action::LoginCounted, ..cause.clone() };
+            let set = vec![(CLEARED, Merge::Max, Value::Int(count.restarted().cleared.cast_signed()))];
+            let draft = AuditDraft { action: audit::Action::LoginCounted, ..draft.clone() };
             self.node
                 .keep(platform::FAILURES, row_of(&key, region), Condition::Nothing, set, Vec::new(), draft)
                 .await?;
         }
-        Ok(())
+        self.node.record(TenantId::PLATFORM, draft).await
     }
 
-    /// Returns the failures counted under a key in all regions, as far as they are known here.
-    fn failures(&self, key: &str) -> ApiResult<Failures> {
+    /// Returns the failures of `owner` that are counted under a key in all regions, as far as they are known here.
+    fn failures(&self, key: &str, owner: Option<i64>) -> ApiResult<Failures> {
         let mut counts = Vec::new();
         for region in &self.node.cluster().regions {
-            let Found { records, .. } =
-                self.node.platform_records(platform::FAILURES, &Select::Key(row_of(key, region.id)))?;
-            let Some((_, record)) = records.first() else { continue };
-            let field = |id| number(record, id).unwrap_or(0).max(0).cast_unsigned();
-            let count = Count {
-                failed: field(FAILED),
-                cleared: field(CLEARED),
-                since_ms: field(SINCE_MS),
-                last_ms: field(LAST_MS),
-            };
-            counts.push((region.id, count));
+            let own = self.count(&row_of(key, region.id))?.filter(|(_, stored)| !is_of_another(*stored, owner));
+            counts.extend(own.map(|(count, _)| (region.id, count)));
         }
         Ok(counts.into_iter().collect())
+    }
+
+    /// Returns the count in a row, and its owner.
+    fn count(&self, row: &str) -> ApiResult<Option<(Count, Option<i64>)>> {
+        let Found { records, .. } = self.node.platform_records(platform::FAILURES, &Select::Key(row.to_owned()))?;
+        Ok(records.first().map(|(_, record)| {
+            let [failed, cleared, since_ms, last_ms] =
+                [FAILED, CLEARED, SINCE_MS, LAST_MS].map(|id| number(record, id).unwrap_or(0).max(0).cast_unsigned());
+            (Count { failed, cleared, since_ms, last_ms }, number(record, OWNER))
+        }))
     }
 
     /// Checks the second factor of an account if it has one, and returns whether it has. A wrong code counts as a
@@ -347,11 +350,16 @@ fn account_key(user: UserId) -> String {
     format!("account/{}", user.get())
 }
 
-/// Returns the key under which failures of a freely chosen login or address are counted.
-fn shared_row(secret: &Secret, kind: &str, chosen: &str) -> String {
+/// Returns the key under which failures of a freely chosen login or address are counted, and its [`OWNER`].
+fn shared_row(secret: &Secret, kind: &str, chosen: &str) -> (String, Option<i64>) {
     let hash = blake3::keyed_hash(secret.as_bytes(), chosen.as_bytes());
-    let [a, b, c, d, ..] = *hash.as_bytes();
-    format!("{kind}/{:05x}", u32::from_be_bytes([a, b, c, d]) % SHARED_ROWS)
+    let [a, b, c, d, .., owner_a, owner_b, owner_c, owner_d] = *hash.as_bytes();
+    let owner = u32::from_be_bytes([owner_a, owner_b, owner_c, owner_d]);
+    (format!("{kind}/{:05x}", u32::from_be_bytes([a, b, c, d]) % SHARED_ROWS), Some(owner.into()))
+}
+
+fn is_of_another(stored: Option<i64>, owner: Option<i64>) -> bool {
+    stored.is_some() && stored != owner
 }
 
 /// Returns the key of a region's own row.

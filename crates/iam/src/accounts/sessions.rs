@@ -241,7 +241,6 @@ impl Accounts {
         let Range { start, end } = lifetime_ms;
         let issued = keys.issue(account, caller.address, second_factor, start, end.saturating_sub(start), id);
         let draft = AuditDraft { action: audit::Action::Login, session: Some(id), ..draft };
-        self.clear_failures(account, &draft).await?;
         open_sessions::begin(&self.node, account, &issued, draft).await?;
         Ok(LoggedIn {
             token: issued.token,

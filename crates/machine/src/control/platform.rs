@@ -88,6 +88,7 @@ pub(super) fn tenant(cluster: &Cluster) -> Tenant {
                     number(2, "cleared", Merge::Max),
                     number(3, "last_ms", Merge::Max),
                     number(4, "since_ms", Merge::Lww),
+                    number(5, "owner", Merge::Lww),
                 ],
             ),
             table(FACTORS, "factors", vec![number(1, "step", Merge::Max)]),

@@ -10,11 +10,10 @@ use iam::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, NewUser};
 use identity::password::{Cost, PasswordHash};
 use identity::totp::TotpSecret;
 use identity::{Account, Role};
-use machine::command::Condition;
-use machine::control::{ControlCommand, ControlOutcome, platform};
+use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use machine::keys;
-use model::{FieldId, Merge, TenantId, Value};
+use model::TenantId;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Bound;
 use std::time::Duration;
@@ -102,25 +101,36 @@ async fn nobody_learns_from_refusals_which_logins_exist() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_success_clears_failures_of_every_region() {
+async fn a_success_clears_no_failures_and_so_reveals_no_login() {
     let fixture = Fixture::start(Vec::new()).await;
     let totp = fixture.person("ann").await;
-    let user = fixture.node.control().user("ann").unwrap().id;
-    // Simulates failures that another region has counted.
-    let now_ms = i64::try_from(fixture.node.now_ms()).unwrap();
-    let set =
-        [(3, Merge::Max), (4, Merge::Lww)].map(|(id, merge)| (FieldId::new(id), merge, Value::Int(now_ms))).into();
-    let (key, nine) = (format!("account/{}/2", user.get()), vec![(FieldId::new(1), 9)]);
-    fixture
-        .node
-        .keep(platform::FAILURES, key, Condition::Nothing, set, nine, AuditDraft::new(audit::Action::OF_EACH_RECORD))
-        .await
-        .unwrap();
-    fixture.session("ann", &totp).await;
-    for _ in 0..10 {
+    for _ in 0..9 {
         assert_eq!(kind(&fixture.log_in(OFFICE, "ann", WRONG, None).await), "credentials-refused");
     }
+    fixture.session("ann", &totp).await;
+    assert_eq!(kind(&fixture.log_in(OFFICE, "ann", WRONG, None).await), "credentials-refused");
     assert_eq!(kind(&fixture.log_in(OFFICE, "ann", WRONG, None).await), "too-many-requests");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_address_is_not_locked_out_with_another_that_shares_its_row() {
+    let fixture = Fixture::start(Vec::new()).await;
+    let secret = fixture.node.control().keys[0].secret.derive("holdfast lockout 1");
+    let mut rows = std::collections::BTreeMap::new();
+    let mut addresses = (0..u16::MAX).map(|network| IpAddr::from([0x2001, 0xdb8, network, 0, 0, 0, 0, 0]));
+    let shared = addresses.find_map(|address| {
+        let hash = blake3::keyed_hash(secret.as_bytes(), address.to_string().as_bytes());
+        let row = u32::from_be_bytes(*hash.as_bytes().first_chunk().unwrap()) % (1 << 20);
+        Some((rows.insert(row, address)?, address))
+    });
+    let (one, other) = shared.unwrap();
+    for n in 0..100 {
+        assert_eq!(kind(&fixture.log_in(one, &format!("typo{n}"), WRONG, None).await), "credentials-refused");
+    }
+    assert_eq!(kind(&fixture.log_in(one, "typo", WRONG, None).await), "too-many-requests");
+    for _ in 0..2 {
+        assert_eq!(kind(&fixture.log_in(other, "typo", WRONG, None).await), "credentials-refused");
+    }
 }
 
 #[tokio::test(start_paused = true)]
