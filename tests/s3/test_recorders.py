@@ -21,7 +21,9 @@ def recipe(bucket):
     account = holdfast("service-accounts create acme-$B --role agent --table acme/$B")
     key = holdfast(f"s3-credentials --token {account['secret']}")
     local = {
+        "holdfast recordings": "holdfast RECORDINGS",
         "recordings": bucket.name,
+        "RECORDINGS": "recordings",
         "s3.example.com": bucket.endpoint.removeprefix("https://"),
         "/etc/ssl/holdfast/ca.pem": os.environ["AWS_CA_BUNDLE"],
         "ACCESS_KEY_ID": key["access_key_id"],
@@ -88,9 +90,9 @@ def test_the_uploader_of_jambonz(bucket):
     assert bucket.metadata("call.wav") == {"from": "+4144", "originating-sip-id": ""}
 
 
-@pytest.mark.conda
+@pytest.mark.quick("direct")
 def test_a_subject_is_added_afterwards(bucket, recipe):
-    bucket.put("call.wav", CALL)
-    sh(recipe("sh")[1])
-    bucket.holds({"call.wav": CALL})
-    assert bucket.metadata("call.wav") == {"subject": "c-9"}
+    bucket.put("call.wav", b"sound", Metadata={"from": "+4144"})
+    before = holdfast("recordings show acme/$B call.wav")
+    holdfast(recipe("sh")[1].strip().removeprefix("holdfast "))
+    assert holdfast("recordings show acme/$B call.wav") == before | {"metadata": {"from": "+4144", "subject": "c-9"}}

@@ -13,17 +13,24 @@ pub(crate) const SOURCES: &str = "holdfast-sources";
 const SOURCES_MAX: usize = 64;
 
 impl Metadata {
+    pub(crate) const SUBJECTS_MAX: usize = 16;
+
     /// Adds the subjects of a version from which bytes are copied, and notes it and its own sources.
     pub(crate) fn inherit(&mut self, bucket: TableId, source: &Version) {
         let Some(original) = source.content().map(|content| &content.metadata) else { return };
-        if original.subjects().any(|subject| self.subjects().all(|own| own != subject)) {
-            let all = distinct(self.subjects().chain(original.subjects())).join(",");
-            self.user.insert(Self::SUBJECT.into(), all);
-        }
+        self.add_subjects(&original.subjects().collect::<Vec<_>>());
         let nearest = restriction_id(bucket, &source.id.to_string());
         let mut all = distinct([nearest.as_str()].into_iter().chain(self.sources()).chain(original.sources()));
         all.truncate(SOURCES_MAX);
         self.headers.insert(SOURCES.into(), all.join(","));
+    }
+
+    pub(crate) fn add_subjects(&mut self, added: &[impl AsRef<str>]) {
+        let added = || added.iter().map(|subject| subject.as_ref().trim());
+        if added().any(|subject| self.subjects().all(|own| own != subject)) {
+            let all = distinct(self.subjects().chain(added())).join(",");
+            self.user.insert(Self::SUBJECT.into(), all);
+        }
     }
 
     pub(crate) fn sources(&self) -> impl Iterator<Item = &str> {

@@ -167,6 +167,16 @@ pub struct RecordingTags {
     pub tags: BTreeMap<String, String>,
 }
 
+/// The people to add to the metadata `subject` of a version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(example = json!({"subjects": ["c-9"]}))]
+pub struct RecordingSubjects {
+    /// A version has at most 16, each of at most 256 bytes and without a comma.
+    #[schema(min_items = 1, max_items = 16)]
+    pub subjects: Vec<String>,
+}
+
 /// The buckets that a session may see.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BucketList {

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 const CASES: u32 = 400;
 
-const PLACES: [(&str, &str); 46] = [
+const PLACES: [(&str, &str); 47] = [
     ("POST", "/v1/sessions"),
     ("PUT", "/v1/me/password"),
     ("POST", "/v1/tenants"),
@@ -27,6 +27,7 @@ const PLACES: [(&str, &str); 46] = [
     ("GET", "/v1/tenants/acme/buckets/sound/recordings"),
     ("PUT", "/v1/tenants/acme/buckets/sound/recording/lock?name=k"),
     ("PUT", "/v1/tenants/acme/buckets/sound/recording/tags?name=k"),
+    ("POST", "/v1/tenants/acme/buckets/sound/recording/subjects?name=k"),
     ("POST", "/v1/tenants/acme/recording-key"),
     ("GET", "/v1/listen"),
     ("POST", "/v1/events"),

@@ -69,6 +69,19 @@ async fn versions_are_listed_in_pages_read_in_ranges_and_kept_by_a_hold() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_upload_with_a_range_a_condition_or_no_body_is_refused() {
+    let alice = Client::start("alice").await;
+    create_bucket(&alice).await;
+    let (first, path) = (upload(&alice, NAME, "audio/wav", b"sound").await, format!("{BUCKET}/recordings"));
+    let (kind, body) = (("content-type", "application/json"), json!({"name": NAME, "content": ""}).to_string());
+    for header in [("Content-Range", "bytes 5-9/10"), ("If-None-Match", "*")] {
+        assert_refused(&alice.send("POST", &path, &[kind, header], body.clone()).await, 422, header.0);
+    }
+    assert_refused(&alice.send("POST", &path, &[kind], "").await, 400, "JSON");
+    assert_eq!(accepted(&alice.get(&path).await)["recordings"], json!([first]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_link_serves_ranges_as_its_session_and_nothing_that_runs() {
     let alice = Client::start("alice").await;
     create_bucket(&alice).await;

@@ -5,8 +5,8 @@ use super::purge::{self, about, grounds};
 use super::withdraw::withdraw;
 use crate::defects;
 use crate::error::{Error, Result};
-use crate::objects::Tags;
-use crate::row::{Body, Lock, Row, Version};
+use crate::objects::{Tags, check_metadata};
+use crate::row::{Body, Lock, Metadata, Row, Version};
 use crate::rows::{ATTEMPTS_MAX, Rows, Stored, Write, contended};
 use blobs::Id;
 use machine::draft::AuditDraft;
@@ -14,6 +14,7 @@ use model::limit::PAGE_RECORDS_MAX;
 use model::{TableId, TenantId, VersionVector};
 use replica::Node;
 use replica::call::{Call, Calls};
+use replication::Op;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -54,6 +55,8 @@ pub(crate) enum Act {
     /// Rewraps the rows after a key, for a bounded time.
     Rewrap(Option<String>),
     Tag(Id, Tags),
+    /// It exists since feature version 5.
+    AddSubjects(Id, Vec<String>),
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -165,6 +168,7 @@ async fn execute(rows: &Rows<'_>, act: &Act, draft: &AuditDraft) -> Result<Decis
         Act::FindLockAfter(key) => return find_lock(rows, key.clone(), TURN_PAGES).await,
         Act::Rewrap(key) => return rewrap(rows, key.clone()).await,
         Act::Tag(id, tags) => (id, tag(rows, *id, tags, draft).await),
+        Act::AddSubjects(id, subjects) => (id, add_subjects(rows, *id, subjects, draft).await),
     };
     if let Err(Error::Locked(reason)) = &done {
         let (resource, refused) = (Some(rows.resource(&id.to_string())), Some(reason.clone()));
@@ -277,6 +281,32 @@ async fn tag(rows: &Rows<'_>, id: Id, tags: &Tags, draft: &AuditDraft) -> Result
             content.metadata.set_tags(tags);
         }
         let ops = vec![Row::Version(version).write(rows.table, Some(&stored.row))];
+        if rows.write(Write { guards: vec![stored.guard()], ops, drafts, is_strong: true }).await?.is_some() {
+            return Ok(());
+        }
+    }
+    Err(contended())
+}
+
+async fn add_subjects(rows: &Rows<'_>, id: Id, subjects: &[String], draft: &AuditDraft) -> Result<()> {
+    purge::require_latest(rows)?;
+    for _ in 0..ATTEMPTS_MAX {
+        let (mut version, stored) = version(rows, id).await?.ok_or(Error::NoSuchVersion)?;
+        let earlier = version.subject_rows();
+        let Body::Content(content) = &mut version.body else { return Err(Error::NoSuchVersion) };
+        let values = |metadata: &Metadata| {
+            let subject = metadata.user.get(Metadata::SUBJECT);
+            Some(json!({"recording": {"name": version.name, "subject": subject}}).to_string())
+        };
+        let old = values(&content.metadata);
+        content.metadata.add_subjects(subjects);
+        check_metadata(&content.metadata)?;
+        let drafts = vec![AuditDraft { values: Some((old, values(&content.metadata))), ..draft.clone() }];
+        // The rows are numbered, and become fewer if an upload has named somebody twice.
+        let later = version.subject_rows();
+        let mut ops: Vec<Op> = earlier.iter().skip(later.len()).map(|row| Op::delete(rows.table, row.key())).collect();
+        ops.extend(later.iter().enumerate().map(|(at, row)| row.write(rows.table, earlier.get(at))));
+        ops.push(Row::Version(version).write(rows.table, Some(&stored.row)));
         if rows.write(Write { guards: vec![stored.guard()], ops, drafts, is_strong: true }).await?.is_some() {
             return Ok(());
         }

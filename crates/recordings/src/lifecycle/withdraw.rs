@@ -5,7 +5,7 @@ use super::lock::{Grounds, obstacle};
 use super::purge::{about, grounds, parts_of, renewed, replaced_by};
 use crate::error::Result;
 use crate::row::{Kind, Row, Version};
-use crate::rows::{ATTEMPTS_MAX, Rows, Write, contended};
+use crate::rows::{ATTEMPTS_MAX, Rows, Stored, Write, contended};
 use blobs::Id;
 use machine::command::Select;
 use machine::draft::AuditDraft;
@@ -35,7 +35,10 @@ pub(crate) async fn matching(rows: &Rows<'_>, wanted: &Wanted) -> Result<Vec<Id>
         for stored in rows.scan(span).all().await?.into_iter().rev() {
             match stored.row {
                 Row::Version(version) if version.content().is_some() => ids.push(version.id),
-                Row::Subject { version, .. } => ids.push(version),
+                Row::Subject { version, .. } => {
+                    ids.extend(originals(rows, version).await?);
+                    ids.push(version);
+                }
                 _ => {}
             }
         }
@@ -43,6 +46,24 @@ pub(crate) async fn matching(rows: &Rows<'_>, wanted: &Wanted) -> Result<Vec<Id>
     let mut seen = BTreeSet::new();
     ids.retain(|id| seen.insert(*id));
     Ok(ids)
+}
+
+/// Returns the versions of its own name of which a version is a whole copy, the oldest first. A client of S3 adds a
+/// subject by such a copy, so they are the same person's. A source of another name may be shared by many people.
+async fn originals(rows: &Rows<'_>, id: Id) -> Result<Vec<Id>> {
+    let version = |stored: Option<Stored>| match stored?.row {
+        Row::Version(version) | Row::Erasing(version, _) => Some(version),
+        _ => None,
+    };
+    let Some(copy) = version(rows.get(id).await?) else { return Ok(Vec::new()) };
+    let sources = copy.lineage(rows.table).skip(1).filter(|(bucket, _)| *bucket == rows.table);
+    let ids: Vec<Id> = sources.filter_map(|(_, id)| Id::parse(&id)).collect();
+    if ids.is_empty() {
+        return Ok(ids);
+    }
+    let size = |version: &Version| version.content().map(|content| content.size);
+    let found = rows.get_all(&ids).await?.into_iter().rev().filter_map(version);
+    Ok(found.filter(|one| one.name == copy.name && size(one) == size(&copy)).map(|one| one.id).collect())
 }
 
 pub(super) async fn withdraw(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraft) -> Result<Withdrawn> {

@@ -89,6 +89,13 @@ impl Recordings {
         Ok(all)
     }
 
+    /// Returns the names of the cluster's regions that may not have the data of a session's tenant.
+    pub async fn excluded_regions(&self, who: &Who) -> Result<Vec<String>> {
+        let (tenant, topology) = (self.own_tenant(who).await?, self.node.topology());
+        let excluded = topology.cluster.regions.iter().filter(|region| !tenant.allows(region.id));
+        Ok(excluded.map(|region| region.name.clone()).collect())
+    }
+
     /// Creates a bucket. A session that can see an existing one gets [`Error::BucketExists`] whatever its roles,
     /// because clients try to create a bucket before they upload.
     pub async fn create_bucket(

@@ -3,6 +3,7 @@
 
 use super::buckets::Bucket;
 use super::incoming::{Commit, Durable, Incoming};
+use super::listen::resolve;
 use crate::error::{Error, Result};
 use crate::row::{Body, Checksum, Content, Kind, Layout, Lock, Metadata, Retention, Row, Version};
 use crate::rows::{Rows, Write, is_first};
@@ -10,8 +11,10 @@ use crate::{Recordings, lineage};
 use api::types::Who;
 use blobs::Id;
 use identity::Action;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use model::VersionVector;
-use model::bucket::Versioning;
+use model::bucket::{DefaultRetention, Versioning};
 use model::duration::{DAY_MS, MINUTE_MS};
 use model::register::safeguard;
 use serde_json::json;
@@ -19,7 +22,7 @@ use store::replication::home;
 
 const NAME_BYTES_MAX: usize = 1_024;
 const METADATA_BYTES_MAX: usize = 8 * 1_024;
-const SUBJECTS_MAX: usize = 16;
+const SUBJECTS_MAX: usize = Metadata::SUBJECTS_MAX;
 const SUBJECT_BYTES_MAX: usize = 256;
 /// The end of the year 9999, in Unix milliseconds. S3 cannot write a later time.
 const UNTIL_MS_MAX: u64 = 253_402_300_799_999;
@@ -41,10 +44,10 @@ pub enum Precondition {
     Nothing,
     Absent,
     Exists,
-    /// It exists with this entity tag, without quotes.
-    Matches(String),
-    /// It is absent, or has another entity tag.
-    Differs(String),
+    /// It exists with one of these entity tags, without quotes.
+    Matches(Vec<String>),
+    /// It is absent, or has none of these entity tags.
+    Differs(Vec<String>),
 }
 
 impl Precondition {
@@ -52,8 +55,8 @@ impl Precondition {
         match (self, current) {
             (Self::Exists | Self::Matches(_), None) => Err(Error::NoSuchKey { marker: None }),
             (Self::Absent, Some(_)) => Err(Error::Precondition),
-            (Self::Differs(etag), Some(current)) if current.etag == *etag => Err(Error::Precondition),
-            (Self::Matches(etag), Some(current)) if current.etag != *etag => Err(Error::Precondition),
+            (Self::Differs(etags), Some(current)) if etags.contains(&current.etag) => Err(Error::Precondition),
+            (Self::Matches(etags), Some(current)) if !etags.contains(&current.etag) => Err(Error::Precondition),
             _ => Ok(()),
         }
     }
@@ -70,7 +73,7 @@ pub(super) fn check_name(name: &str) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn check_metadata(metadata: &Metadata) -> Result<()> {
+pub(crate) fn check_metadata(metadata: &Metadata) -> Result<()> {
     crate::tags::check(&metadata.tags())?;
     let given = metadata
         .headers
@@ -94,6 +97,17 @@ pub(super) fn check_retention(retention: Retention, now_ms: u64) -> Result<()> {
         return Ok(());
     }
     Err(Error::Invalid("a retention ends in the future, and before the year 10000".into()))
+}
+
+/// Returns the end of a default retention. Years go by the calendar, and from 29 February to 1 March.
+fn end_ms(default: DefaultRetention, start_ms: u64) -> u64 {
+    let days_of_years = || {
+        let today = TimeZone::UTC.to_datetime(Timestamp::from_millisecond(start_ms.cast_signed()).ok()?).date();
+        let month = today.first_of_month();
+        let later = month.with().year(month.year() + i16::try_from(default.days / 365).ok()?).build().ok()?;
+        u64::try_from(later.duration_since(month).as_hours() / 24).ok()
+    };
+    start_ms + default.is_in_years.then(days_of_years).flatten().unwrap_or(default.days.into()) * DAY_MS
 }
 
 /// A version that is about to be added to its name.
@@ -135,6 +149,16 @@ impl Recordings {
         }
         let home = self.node.region_name(home);
         Err(Error::Invalid(format!("a conditional upload goes to the tenant's home region, {home}")))
+    }
+
+    /// Checks a precondition against the version that is current now, for an upload that is committed later.
+    pub async fn check_current(&self, bucket: &Bucket, name: &str, precondition: &Precondition) -> Result<()> {
+        self.check_precondition(bucket, precondition)?;
+        if *precondition == Precondition::Nothing {
+            return Ok(());
+        }
+        let current = resolve(&self.rows(bucket, Action::RecordWrite)?, name, None).await?;
+        precondition.check(current.as_ref().and_then(Version::content))
     }
 
     /// Makes the received bytes durable, and commits them as the current version of a name.
@@ -209,8 +233,7 @@ impl Recordings {
         precondition.check(newest.and_then(Version::content))?;
         let created_ms = self.node.world.clock.wall_ms();
         if let (Body::Content(_), None, Some(default)) = (&body, lock.retention, bucket.settings.default_retention) {
-            lock.retention =
-                Some(Retention { mode: default.mode, until_ms: created_ms + u64::from(default.days) * DAY_MS });
+            lock.retention = Some(Retention { mode: default.mode, until_ms: end_ms(default, created_ms) });
         }
         let order = newest.map_or(0, |newest| newest.order + 1).max(created_ms << 16);
         let (is_null, region) = (bucket.settings.versioning != Versioning::Enabled, self.node.region.id);
@@ -267,5 +290,21 @@ impl Recordings {
             "the recording is stored in this region, but fewer than {wanted} other regions have confirmed it: keep your \
              copy, and upload it again"
         )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_default_retention_in_years_ends_on_the_anniversary() {
+        let ms = |day: &str| format!("{day}T10:00:00Z").parse::<Timestamp>().unwrap().as_millisecond().cast_unsigned();
+        let end = |day, is_in_years| {
+            end_ms(DefaultRetention { mode: model::bucket::LockMode::Compliance, days: 7 * 365, is_in_years }, ms(day))
+        };
+        assert_eq!(end("2027-01-04", true), ms("2034-01-04"));
+        assert_eq!(end("2028-02-29", true), ms("2035-03-01"));
+        assert_eq!(end("2027-01-04", false), ms("2034-01-02"));
     }
 }

@@ -12,7 +12,7 @@ use api::{ApiResult, Problem};
 use axum::response::Response;
 use http::StatusCode;
 use identity::Action;
-use model::bucket::{BucketLimits, BucketSettings, Versioning};
+use model::bucket::{BucketLimits, BucketSettings, DefaultRetention, Versioning};
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -138,6 +138,8 @@ fn apply(changes: BucketChanges, settings: &mut BucketSettings, limits: &mut Buc
     settings.versioning = changes.versioning.map_or(settings.versioning, Versioning::from);
     settings.has_lock = changes.object_lock.unwrap_or(settings.has_lock);
     let kept = settings.default_retention.filter(|_| !changes.remove_default_retention);
-    settings.default_retention = changes.default_retention.map(views::default_retention).or(kept);
+    // One in years is shown in days, and would lose its leap days if it were sent back.
+    let is_other = |new: &DefaultRetention| kept.is_none_or(|kept| (kept.mode, kept.days) != (new.mode, new.days));
+    settings.default_retention = changes.default_retention.map(views::default_retention).filter(is_other).or(kept);
     settings.remote_copies = changes.remote_copies.unwrap_or(settings.remote_copies);
 }

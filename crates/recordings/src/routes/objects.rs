@@ -1,6 +1,6 @@
 //! The routes for recordings in JSON: lists, metadata, locks, deletions, and content in small pieces.
 
-use super::parameters::{InBucket, NAME_BYTES_MAX, VersionQuery, checked};
+use super::parameters::{InBucket, NAME_BYTES_MAX, Unconditional, VersionQuery, checked};
 use super::{range, views};
 use crate::Recordings;
 use crate::lifecycle::lock::LockChange;
@@ -8,7 +8,7 @@ use crate::objects::{Deleted, Listed, Listing, NewObject, Page, Precondition, re
 use crate::row::{Metadata, NULL};
 use crate::types::{
     NewRecording, RECORDING_BYTES_MAX, RecordingContent, RecordingDeletion, RecordingList, RecordingLockChange,
-    RecordingTags, RecordingView,
+    RecordingSubjects, RecordingTags, RecordingView,
 };
 use api::extract::{Json, NoQuery, Query, State};
 use api::list::page;
@@ -37,6 +37,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
         .routes(routes!(recording_content))
         .routes(routes!(lock_recording))
         .routes(routes!(tag_recording))
+        .routes(routes!(add_recording_subjects))
 }
 
 /// The parameters of a list of recordings.
@@ -106,6 +107,7 @@ async fn put_recording(
     who: Who,
     at: InBucket,
     _: NoQuery,
+    _: Unconditional,
     request: Json<NewRecording>,
 ) -> ApiResult<Response> {
     let NewRecording { name, content, content_type, metadata: user, lock } = request.value;
@@ -242,6 +244,7 @@ async fn lock_recording(
     who: Who,
     at: InBucket,
     Query(query): Query<VersionQuery>,
+    _: Unconditional,
     request: Json<RecordingLockChange>,
 ) -> ApiResult<Response> {
     let (version, RecordingLockChange { hold, retention, remove_retention, bypass }) =
@@ -267,10 +270,35 @@ async fn tag_recording(
     who: Who,
     at: InBucket,
     Query(query): Query<VersionQuery>,
+    _: Unconditional,
     request: Json<RecordingTags>,
 ) -> ApiResult<Response> {
     let (version, bucket) = (query.checked()?, at.open(&topic, &who, Action::RecordWrite).await?);
     topic.tag(&who, &bucket, version, request.value.tags).await?;
+    Ok(empty(StatusCode::NO_CONTENT))
+}
+
+/// Add subjects to a version
+///
+/// The version keeps its id, its age and its lock. The tenant's home region decides it.
+#[utoipa::path(post, path = "/v1/tenants/{tenant}/buckets/{bucket}/recording/subjects", tag = "recordings",
+    request_body = RecordingSubjects, params(InBucket, VersionQuery), responses((status = 204)))]
+async fn add_recording_subjects(
+    topic: State<Recordings>,
+    who: Who,
+    at: InBucket,
+    Query(query): Query<VersionQuery>,
+    _: Unconditional,
+    request: Json<RecordingSubjects>,
+) -> ApiResult<Response> {
+    let (version, subjects) = (query.checked()?, request.value.subjects);
+    let is_bad =
+        |one: &String| one.trim().is_empty() || one.contains(|letter: char| letter == ',' || letter.is_control());
+    if !(1..=Metadata::SUBJECTS_MAX).contains(&subjects.len()) || subjects.iter().any(is_bad) {
+        return Err(Problem::invalid("subjects", "1 to 16 people, each without commas and control characters"));
+    }
+    let bucket = at.open(&topic, &who, Action::RecordWrite).await?;
+    topic.add_subjects(&who, &bucket, version, subjects).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 

@@ -53,6 +53,20 @@ impl<S: Send + Sync> FromRequestParts<S> for InBucket {
     }
 }
 
+/// A write that has no condition and is no piece of a larger one. The routes would ignore both.
+pub(super) struct Unconditional;
+
+impl<S: Send + Sync> FromRequestParts<S> for Unconditional {
+    type Rejection = Problem;
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let names = ["Content-Range", "If-Match", "If-None-Match", "If-Unmodified-Since"];
+        match names.into_iter().find(|name| parts.headers.contains_key(*name)) {
+            Some(name) => Err(Problem::invalid(name, "leave it out: only S3 has conditions, and uploads in parts")),
+            None => Ok(Self),
+        }
+    }
+}
+
 impl InBucket {
     /// Checks that the session may take an action on the bucket.
     pub(super) async fn open(&self, topic: &Recordings, who: &Who, action: Action) -> ApiResult<Bucket> {

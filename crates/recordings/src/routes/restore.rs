@@ -1,6 +1,6 @@
 //! The route by which `holdfast restore` sends recordings. Its body is a stream, so any node serves it itself.
 
-use super::parameters::{InBucket, enter};
+use super::parameters::{InBucket, Unconditional, enter};
 use crate::types::RestoreProgress;
 use crate::{Error, Recordings};
 use api::extract::{NoQuery, State};
@@ -36,6 +36,7 @@ async fn restore_recording(
     who: Who,
     at: InBucket,
     _: NoQuery,
+    _: Unconditional,
     body: Body,
 ) -> ApiResult<Response> {
     enter(&topic, &who, &at.tenant).await?;

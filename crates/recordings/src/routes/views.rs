@@ -20,7 +20,7 @@ pub(super) fn bucket(bucket: &Bucket) -> BucketView {
         default_retention: settings.default_retention.map(retention),
         remote_copies: settings.remote_copies,
         longest_lock_days: bucket.limits.longest_lock_days,
-        lifecycle: bucket.limits.lifecycle.iter().cloned().map(rule_view).collect(),
+        lifecycle: bucket.limits.lifecycle.iter().cloned().map(BucketRule::from).collect(),
     }
 }
 
@@ -65,17 +65,19 @@ pub(super) fn lock(given: RecordingLock) -> Lock {
     Lock { retention: given.retention.map(retention), is_held: given.hold }
 }
 
-fn rule_view(rule: LifecycleRule) -> BucketRule {
-    let LifecycleRule {
-        id,
-        prefix,
-        is_enabled,
-        expire_days,
-        noncurrent_days,
-        abort_days,
-        purges_markers: purge_markers,
-    } = rule;
-    BucketRule { id, prefix, disabled: !is_enabled, expire_days, noncurrent_days, abort_days, purge_markers }
+impl From<LifecycleRule> for BucketRule {
+    fn from(rule: LifecycleRule) -> Self {
+        let LifecycleRule { id, prefix, is_enabled, expire_days, noncurrent_days, abort_days, purges_markers } = rule;
+        Self {
+            id,
+            prefix,
+            disabled: !is_enabled,
+            expire_days,
+            noncurrent_days,
+            abort_days,
+            purge_markers: purges_markers,
+        }
+    }
 }
 
 pub(super) fn rule(given: BucketRule) -> LifecycleRule {

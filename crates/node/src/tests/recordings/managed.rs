@@ -51,6 +51,29 @@ async fn the_quota_counts_stored_running_and_unannounced_bytes_until_they_are_go
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_subject_that_was_added_in_place_or_by_a_copy_erases_the_first_upload() {
+    let pbx = Exchange::start(2, lockable()).await;
+    let (from, to) = (pbx.open(0, Action::RecordRead).await, pbx.open(0, Action::RecordWrite).await);
+    for (source, name) in [("call", "call"), ("greeting", "greeting-for-c-9")] {
+        let incoming = pbx.send(&to, b"one").await;
+        let incoming = incoming.copy_of(&from, &pbx.put(named(source), b"one").await);
+        let new = of_subject("c-9", named(name));
+        pbx.topic(0).put(&pbx.agents[0], &to, new, &Precondition::Nothing, incoming).await.unwrap();
+    }
+    pbx.put(of_subject("c-1,c-1,c-1", named("conference")), b"two").await;
+    pbx.has_files(5).await;
+    let away = pbx.open(1, Action::RecordWrite).await;
+    let add = async |subjects| pbx.topic(1).add_subjects(&pbx.agents[1], &away, ("conference", None), subjects).await;
+    assert!(matches!(add((0..16).map(|one| one.to_string()).collect()).await, Err(Error::Invalid(_))));
+    add(vec!["c-9".into()]).await.unwrap();
+    let admin = pbx.administrator("tia", pbx.tenant, Role::TenantAdmin).await;
+    let erasure = NewErasure { subjects: vec!["c-9".into()], ..NewErasure::default() };
+    pbx.nodes[0].topics.retention.erase(&admin, ACME, erasure).await.unwrap();
+    assert_eq!(pbx.versions(0).await, ["greeting"]);
+    pbx.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn lifecycle_rules_purge_by_prefix_and_successor_and_spare_locks() {
     let pbx = Exchange::start(1, lockable()).await;
     let locked = pbx.locked("tmp/locked", 99 * MINUTE);
