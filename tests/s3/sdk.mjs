@@ -1,5 +1,6 @@
 // What applications do with the SDK for JavaScript and its defaults, in the bucket $B: sdk.mjs COMMAND [ARGUMENTS]
 
+import { createHash } from "node:crypto";
 import fs from "node:fs";
 import { createRequire } from "node:module";
 import { dirname } from "node:path";
@@ -7,7 +8,7 @@ import { Readable } from "node:stream";
 
 // Unlike `import`, this looks in NODE_PATH.
 const require = createRequire(import.meta.url);
-const { S3, GetObjectCommand, paginateListObjectsV2 } = require("@aws-sdk/client-s3");
+const { S3, GetObjectCommand, PutObjectCommand, paginateListObjectsV2 } = require("@aws-sdk/client-s3");
 const { Upload } = require("@aws-sdk/lib-storage");
 const { getSignedUrl } = require("@aws-sdk/s3-request-presigner");
 
@@ -50,6 +51,10 @@ const commands = {
   },
   async link(Key) {
     console.log(await getSignedUrl(client, new GetObjectCommand({ Bucket, Key })));
+  },
+  async "upload-link"(Key, body) {
+    const ChecksumSHA256 = body && createHash("sha256").update(body).digest("base64");
+    console.log(await getSignedUrl(client, new PutObjectCommand({ Bucket, Key, ChecksumSHA256 })));
   },
   // The requests of lib/record and lib/utils/storage-utils.js in jambonz-api-server.
   async jambonz(account, Key, file) {

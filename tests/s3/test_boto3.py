@@ -15,11 +15,11 @@ def refused(code):
     return pytest.raises(ClientError, match=rf"\({code}\)")
 
 
-def submit(form, body, **changes):
+def submit(form, body, options="", **changes):
     """Return the response's body, followed by its status."""
     Path("call.wav").write_bytes(body)
     fields = [word for field in (form["fields"] | changes).items() for word in ["--form-string", "=".join(field)]]
-    return sh('curl -sS -w "%{http_code}" "$@" -F file=@call.wav', form["url"], *fields)
+    return sh('curl -sS -w "%{http_code}" "$@" -F file=@call.wav ' + options, form["url"], *fields)
 
 
 @pytest.mark.quick("direct", "nginx", "haproxy")
@@ -128,13 +128,103 @@ def test_a_form_does_only_what_was_signed(bucket):
     with minutes_ago(2):
         expired = sign()
     wider = base64.b64encode(base64.b64decode(form["fields"]["policy"]).replace(b"1000", b"9000")).decode()
-    assert submit(form, sound(1000)) == "204"
+    assert submit(form, sound(1000), "-F submit=Send") == "204"
     assert "AccessDenied" in submit(expired, b"bad")
     assert "AccessDenied" in submit(form, b"bad", key="b.wav")
     assert "AccessDenied" in submit(form, b"bad", **{"x-amz-meta-subject": "c-1"})
     assert "AccessDenied" in submit(form | {"url": f"{bucket.endpoint}/voicemail"}, b"bad")
     assert "SignatureDoesNotMatch" in submit(form, b"bad", policy=wider)
+    for options, code in [
+        ("-H 'Content-Range: bytes 3-5/6'", "NotImplemented"),
+        ("-H 'If-None-Match: *'", "NotImplemented"),
+        ("-H 'x-amz-meta-subject: c-1'", "NotImplemented"),
+        ("-F x-amz-meta-subject=c-1", "MalformedPOSTRequest"),
+        ("-F file=@call.wav", "MalformedPOSTRequest"),
+    ]:
+        assert code in submit(form, b"bad", options)
+    fields = {"x-amz-copy-source": "voicemail/a.wav"}
+    assert "NotImplemented" in submit(bucket.s3.generate_presigned_post(bucket.name, "a.wav", fields, [fields]), b"")
     assert "EntityTooSmall" in submit(form, b"b")
     for size in [1001, 40_000_000]:
         assert "EntityTooLarge" in submit(form, sound(size))
     bucket.holds({"a.wav": sound(1000)})
+
+
+@pytest.mark.quick("direct", "nginx", "haproxy")
+def test_a_piece_of_an_upload_leaves_the_recording(bucket):
+    bucket.put("a.wav", sound(3000))
+    Path("a.wav").write_bytes(sound(3000))
+    curl, link = 'curl -sS -o /dev/null -w "%{http_code}" "$1"', bucket.link("a.wav", "put_object")
+    assert [sh(f"{curl} {options}", link) for options in ["-C 2500 -T a.wav", "-X PUT"]] == ["501", "411"]
+    bucket.holds({"a.wav": sound(3000)})
+
+
+@pytest.mark.quick("direct")
+def test_conditions_are_those_of_http(bucket):
+    s3, call = bucket.s3, bucket.at("a.wav")
+    etag, head = s3.put_object(**call, Body=b"sound")["ETag"], s3.head_object(**call)
+    assert s3.list_objects_v2(Bucket=bucket.name)["Contents"][0]["LastModified"] == head["LastModified"]
+    for name, value, status in [
+        ("If-Match", f'"other", {etag}', 200),
+        ("If-Match", f"W/{etag}", 412),
+        ("If-None-Match", f'"other", W/{etag}', 304),
+        ("If-Modified-Since", "0", 200),
+        ("If-Modified-Since", head["LastModified"].ctime(), 304),
+        ("If-Unmodified-Since", "Sunday, 06-Nov-94 08:49:37 GMT", 412),
+    ]:
+        assert ask("GET", bucket.link("a.wav"), headers={name: value})[0] == status
+    with refused("PreconditionFailed"):
+        s3.put_object(**call, IfNoneMatch=f'"other", {etag}')
+    with refused("PreconditionFailed"):
+        s3.copy_object(**bucket.at("b.wav"), CopySource=call, CopySourceIfNoneMatch=f'"other", {etag}')
+    assert ask("POST", bucket.link("a.wav", "create_multipart_upload"), headers={"If-None-Match": "*"})[0] == 412
+    s3.meta.events.register("before-sign", lambda request, **_: request.headers.add_header("If-Modified-Since", "0"))
+    assert s3.get_object(**call)["Body"].read() == b"sound"
+    s3.put_object(**call, Body=b"later", IfMatch=f'"other", {etag}')
+    bucket.holds({"a.wav": b"later"})
+
+
+@pytest.mark.quick("direct")
+def test_a_description_that_would_be_dropped_is_refused(bucket):
+    s3, copy = bucket.s3, bucket.at("b.wav")
+    bucket.put("a.wav", b"sound", Metadata={"subject": "c-1"})
+    for more in [{"Metadata": {"subject": "c-9"}}, {"Tagging": "queue=sales"}]:
+        with refused("InvalidRequest"):
+            s3.copy_object(**copy, CopySource=bucket.at("a.wav"), **more)
+    s3.copy_object(**copy, CopySource=bucket.at("a.wav"), Metadata={"subject": "c-1"})
+    upload = copy | {"UploadId": s3.create_multipart_upload(**copy)["UploadId"]}
+    parts = [{"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"later")["ETag"]}]
+    s3.meta.events.register("before-sign", lambda request, **_: request.headers.add_header("x-amz-meta-subject", "c-9"))
+    with refused("InvalidRequest"):
+        s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    s3.abort_multipart_upload(**upload)
+    bucket.holds({"a.wav": b"sound", "b.wav": b"sound"})
+
+
+@pytest.mark.quick("direct")
+def test_what_is_read_from_a_bucket_can_be_written_back(bucket):
+    def read(subject):
+        answer = getattr(bucket.s3, f"get_{subject}")(Bucket=bucket.name)
+        del answer["ResponseMetadata"]
+        return answer
+
+    for subject, member in [
+        ("bucket_accelerate_configuration", "AccelerateConfiguration"),
+        ("bucket_acl", "AccessControlPolicy"),
+        ("bucket_cors", "CORSConfiguration"),
+        ("bucket_encryption", None),
+        ("bucket_logging", "BucketLoggingStatus"),
+        ("bucket_notification_configuration", "NotificationConfiguration"),
+        ("bucket_ownership_controls", None),
+        ("bucket_request_payment", "RequestPaymentConfiguration"),
+        ("bucket_versioning", "VersioningConfiguration"),
+        ("public_access_block", None),
+    ]:
+        before = read(subject)
+        getattr(bucket.s3, f"put_{subject}")(Bucket=bucket.name, **({member: before} if member else before))
+        assert read(subject) == before
+    rules = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "aws:kms"}}]}
+    with refused("NotImplemented"):
+        bucket.s3.put_bucket_encryption(Bucket=bucket.name, ServerSideEncryptionConfiguration=rules)
+    with refused("MissingRequestBodyError"):
+        bucket.s3.put_bucket_lifecycle_configuration(Bucket=bucket.name)

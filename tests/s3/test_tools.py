@@ -1,12 +1,13 @@
 """Programs that act on what they read, with no other settings than endpoint, key and CA. `$B` is the bucket."""
-# ruff: noqa: ANN001, ANN003, ANN201, ANN202, D103, INP001, S101
+# ruff: noqa: ANN001, ANN003, ANN201, ANN202, D103, INP001, PLR2004, S101
 
 import re
+import shutil
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from bed import AWKWARD, MIB, ask, sh, sound
+from bed import AWKWARD, MIB, ROOT, ask, sh, sound
 
 CALLS = {
     name: sound(1000 + number)
@@ -197,3 +198,45 @@ def test_the_form_of_mc(bucket):
 def test_a_bucket_is_removed_made_and_described(bucket, command):
     sh(command)
     bucket.holds({})
+
+
+@pytest.mark.conda
+def test_aws_fetches_nothing_twice(bucket):
+    bucket.put("a.wav", b"sound")
+    fetch = "aws s3 sync --exact-timestamps s3://$B back"
+    assert ["download" in sh(fetch), sh(fetch)] == [True, ""]
+
+
+@pytest.mark.quick("direct")
+def test_s3cmd_writes_back_the_headers_that_it_has_read(bucket):
+    bucket.put("a.wav", b"sound", Tagging="queue=sales", Metadata={"call_id": "7"})
+    sh("s3cmd modify s3://$B/a.wav --add-header x-amz-meta-subject:c-9")
+    assert (bucket.metadata("a.wav"), bucket.tags("a.wav")) == ({"call_id": "7", "subject": "c-9"}, {"queue": "sales"})
+
+
+@pytest.mark.conda
+def test_a_link_of_javascript_takes_only_the_bytes_of_its_checksum(bucket):
+    any_bytes, these_bytes = (sh('node "$SDK" upload-link a.wav "$@"', *body).strip() for body in [[], ["sound"]])
+    assert [ask("PUT", link, b"noise")[0] for link in [any_bytes, these_bytes]] == [200, 400]
+    assert ask("PUT", these_bytes, b"sound")[0] == 200
+    bucket.holds({"a.wav": b"sound"})
+
+
+# One route is enough: the provider waits a minute for lifecycle rules to settle.
+@pytest.mark.conda
+@pytest.mark.parametrize("route", ["nginx"])
+def test_opentofu_applies_a_bucket_finds_it_unchanged_and_destroys_it(bucket):
+    files = {"short.wav": sound(1000), "long.wav": LONG}
+    for name, body in files.items():
+        Path(name).write_bytes(body)
+    Path("terraform.tfvars").write_text(f'endpoint = "{bucket.endpoint}"\nbucket = "{bucket.name}"\n')
+    shutil.copy(ROOT / "tests/s3/main.tf", ".")
+    bucket.witness.delete_bucket(Bucket=bucket.name)
+    sh('tofu init -plugin-dir "$1"', Path(shutil.which("tofu")).parents[1] / "plugins")
+    sh("tofu apply -auto-approve")
+    bucket.holds(files, "calls/")
+    assert bucket.witness.head_object(**bucket.at("calls/short.wav"))["ContentEncoding"] == "identity"
+    sh("tofu plan -detailed-exitcode")
+    sh("tofu destroy -auto-approve")
+    assert bucket.name not in [one["Name"] for one in bucket.witness.list_buckets()["Buckets"]]
+    bucket.witness.create_bucket(Bucket=bucket.name)

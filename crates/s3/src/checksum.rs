@@ -170,7 +170,7 @@ impl Hasher {
     }
 }
 
-pub fn unknown_algorithm() -> Failure {
+fn unknown_algorithm() -> Failure {
     Failure::new(Code::NotImplemented, "the checksum algorithms are CRC32, CRC32C, CRC64NVME, SHA1 and SHA256")
 }
 

@@ -1,9 +1,10 @@
 //! The way of every request through `s3s`, and the checks that version 0.14.1 lacks.
 //!
 //! 1. [`signature`] refuses what `s3s` must not see: SigV2, unsigned headers, links that are too old.
-//! 2. `s3s` verifies the signature, and [`access`] makes a session of it. Nothing of the body is read before.
-//! 3. [`intake`] bounds the time and the memory of a body, and [`payload`] verifies an upload.
-//! 4. [`response`] adds what every response has.
+//! 2. `s3s` verifies the signature, and [`relay`] gathers the headers. Nothing of the body is read before.
+//! 3. [`access`] makes a session, and [`support`] refuses what the operation's [`members`] do not allow.
+//! 4. [`intake`] bounds the time and the memory of a body, and [`payload`] verifies an upload.
+//! 5. [`response`] adds what every response has.
 //!
 //! A [`form`] does not pass `s3s`.
 //!
@@ -16,7 +17,9 @@ mod form;
 mod form_data;
 mod hosts;
 mod intake;
+mod members;
 mod payload;
+mod relay;
 mod response;
 mod signature;
 mod support;
@@ -25,9 +28,10 @@ mod tests;
 
 pub use access::Host;
 pub use exchange::Exchange;
+pub use members::{ORIGINS, RIGHTS};
 pub use payload::Payload;
+pub use relay::Verified;
 pub use signature::Link;
-pub use support::RIGHTS;
 
 use crate::error::{Failure, Result};
 use crate::options::Options;
@@ -39,6 +43,8 @@ use axum::response::Response;
 use futures::FutureExt as _;
 use http::request::Parts;
 use intake::{BUFFERED_BYTES_MAX, Intake};
+use members::Operation;
+use relay::Relay;
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{HttpResponse, S3, S3ErrorCode as Code};
 use std::panic::AssertUnwindSafe;
@@ -60,14 +66,18 @@ pub struct Guard {
 impl Guard {
     /// `names` lists the operations that `operations` implements.
     pub fn new(host: Arc<dyn Host>, operations: impl S3 + Clone, names: Vec<&'static str>, options: Options) -> Self {
-        let mut builder = S3ServiceBuilder::new(operations.clone());
-        builder.set_host(options.clone());
-        let access = Access { host, names, options };
-        builder.set_auth(access.clone());
-        builder.set_access(access.clone());
+        let access = Access { host, operations: names.into_iter().map(Operation::new).collect(), options };
+        let [mut verifier, mut parser] = [(); 2].map(|()| {
+            let mut builder = S3ServiceBuilder::new(operations.clone());
+            builder.set_host(access.options.clone());
+            builder.set_auth(access.clone());
+            builder
+        });
+        parser.set_access(access.clone());
+        verifier.set_route(Relay(parser.build()));
         Self {
             access,
-            service: builder.build(),
+            service: verifier.build(),
             operations: Box::new(operations),
             budget: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
         }

@@ -18,6 +18,7 @@ mod tags;
 
 pub use endpoint::Endpoint;
 
+use crate::guard::Verified;
 use api::types::Who;
 use s3s::dto;
 use s3s::{S3, S3ErrorCode as Code, S3Request, S3Response, S3Result};
@@ -35,6 +36,8 @@ macro_rules! operations {
         impl S3 for Endpoint {
             $(async fn $method(&self, mut request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
                 let who = request.extensions.remove::<Who>().expect("the guard admits no request without a session");
+                let withheld = request.extensions.get::<Verified>().map(|verified| verified.withheld.clone());
+                request.headers.extend(withheld.unwrap_or_default());
                 Ok($handler(self, &who, request).await?)
             })*
 
@@ -92,6 +95,7 @@ operations! {
         -> PutBucketLifecycleConfigurationOutput = lifecycle::put;
     delete_bucket_lifecycle(DeleteBucketLifecycleInput) -> DeleteBucketLifecycleOutput = lifecycle::delete;
     get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput = fixed::cors;
+    put_bucket_cors(PutBucketCorsInput) -> PutBucketCorsOutput = fixed::set_cors;
     get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput = fixed::bucket_acl;
     get_object_acl(GetObjectAclInput) -> GetObjectAclOutput = fixed::object_acl;
     put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput = fixed::set_bucket_acl;
@@ -117,4 +121,23 @@ operations! {
     get_bucket_ownership_controls(GetBucketOwnershipControlsInput)
         -> GetBucketOwnershipControlsOutput = fixed::ownership();
     get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput = fixed::encryption();
+
+    // The guard has refused every other value than the one that a bucket has.
+    put_bucket_encryption(PutBucketEncryptionInput) -> PutBucketEncryptionOutput = fixed::off();
+    put_public_access_block(PutPublicAccessBlockInput) -> PutPublicAccessBlockOutput = fixed::off();
+    put_bucket_ownership_controls(PutBucketOwnershipControlsInput) -> PutBucketOwnershipControlsOutput = fixed::off();
+    put_bucket_request_payment(PutBucketRequestPaymentInput) -> PutBucketRequestPaymentOutput = fixed::off();
+    put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput = fixed::off();
+    put_bucket_logging(PutBucketLoggingInput) -> PutBucketLoggingOutput = fixed::off();
+    put_bucket_notification_configuration(PutBucketNotificationConfigurationInput)
+        -> PutBucketNotificationConfigurationOutput = fixed::off();
+    put_bucket_accelerate_configuration(PutBucketAccelerateConfigurationInput)
+        -> PutBucketAccelerateConfigurationOutput = fixed::off();
+    delete_bucket_encryption(DeleteBucketEncryptionInput) -> DeleteBucketEncryptionOutput = fixed::off();
+    delete_bucket_website(DeleteBucketWebsiteInput) -> DeleteBucketWebsiteOutput = fixed::off();
+    delete_bucket_replication(DeleteBucketReplicationInput) -> DeleteBucketReplicationOutput = fixed::off();
+    delete_public_access_block(DeletePublicAccessBlockInput)
+        -> DeletePublicAccessBlockOutput = fixed::stays("NoSuchPublicAccessBlockConfiguration");
+    delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput)
+        -> DeleteBucketOwnershipControlsOutput = fixed::stays("OwnershipControlsNotFoundError");
 }

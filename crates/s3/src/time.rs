@@ -7,6 +7,11 @@ pub fn timestamp(unix_ms: u64) -> Timestamp {
     Timestamp::from(UNIX_EPOCH + Duration::from_millis(unix_ms))
 }
 
+/// Returns a time as `Last-Modified` has it. Tools compare that with the time in a list.
+pub fn modified(unix_ms: u64) -> Timestamp {
+    timestamp(unix_ms - unix_ms % 1_000)
+}
+
 /// Returns 0 for a time before 1970.
 pub fn unix_ms(timestamp: &Timestamp) -> u64 {
     let seconds: f64 = text(timestamp, TimestampFormat::EpochSeconds).parse().unwrap_or_default();
@@ -20,6 +25,12 @@ pub fn text(timestamp: &Timestamp, format: TimestampFormat) -> String {
 
 pub fn http_date(unix_ms: u64) -> String {
     text(&timestamp(unix_ms), TimestampFormat::HttpDate)
+}
+
+/// Parses a date in any of the three forms of HTTP. Only `s3s` takes one before 1970.
+pub fn parse_http_date(text: &str) -> Option<u64> {
+    let obsolete = || httpdate::parse_http_date(text).ok().map(Timestamp::from);
+    Timestamp::parse(TimestampFormat::HttpDate, text).ok().or_else(obsolete).as_ref().map(unix_ms)
 }
 
 /// Parses a time of RFC 3339.

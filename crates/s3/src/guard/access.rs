@@ -1,6 +1,8 @@
 //! Gives `s3s` the secret of an access key, and makes a session of a request whose signature it has verified.
 
 use super::exchange::Exchange;
+use super::members::Operation;
+use super::relay::Verified;
 use super::{payload, support};
 use crate::error::{Failure, Result};
 use api::ApiResult;
@@ -34,7 +36,7 @@ pub trait Host: Send + Sync + 'static {
 pub struct Access {
     pub host: Arc<dyn Host>,
     /// The operations that are implemented.
-    pub names: Vec<&'static str>,
+    pub operations: Arc<[Operation]>,
     pub options: crate::Options,
 }
 
@@ -69,22 +71,28 @@ impl Access {
     }
 
     async fn admit(&self, request: &mut S3AccessContext<'_>) -> Result<()> {
-        let Some(access_key) = request.credentials().map(|credentials| credentials.access_key.clone()) else {
-            return Err(Failure::new(Code::AccessDenied, "the request is not signed"));
-        };
+        let verified = request.extensions_mut().get::<Verified>().cloned();
+        let Verified { access_key, withheld, .. } = verified.expect("only the relay calls the service that parses");
         let exchange = Exchange::of(request.extensions_mut());
-        let name = self.names.iter().copied().find(|name| *name == request.s3_op().name());
-        exchange.operation.get_or_init(|| name.unwrap_or("NotImplemented"));
+        let operation = self.operations.iter().find(|operation| operation.name == request.s3_op().name());
+        exchange.operation.get_or_init(|| operation.map_or("NotImplemented", |operation| operation.name));
         let (host, uri) =
             (crate::headers::text(request.headers(), "host").unwrap_or_default().to_owned(), request.uri().clone());
         self.authenticate(access_key, !request.method().is_safe(), (&host, uri.path()), request.extensions_mut())
             .await?;
-        let name = name.ok_or_else(|| support::unknown_operation(request.s3_op().name()))?;
-        support::check(name, request.uri(), request.headers())?;
-        if matches!(*request.method(), Method::PUT | Method::POST) && !matches!(name, "PutObject" | "UploadPart") {
-            let document = exchange.intake.document().await?;
-            payload::verify_document(request.headers(), &document, name != "CompleteMultipartUpload")?;
+        let operation = operation.ok_or_else(|| support::unknown_operation(request.s3_op().name()))?;
+        operation.check_query(&uri)?;
+        operation.check_headers(request.headers())?;
+        operation.check_headers(&withheld)?;
+        let name = operation.name;
+        if !matches!(*request.method(), Method::PUT | Method::POST) || matches!(name, "PutObject" | "UploadPart") {
+            return Ok(());
         }
-        Ok(())
+        let document = exchange.intake.document().await?;
+        payload::verify_document(request.headers(), &document, name != "CompleteMultipartUpload")?;
+        if name.contains("Copy") && !document.is_empty() {
+            return Err(Failure::new(Code::InvalidRequest, "a request has x-amz-copy-source or a body, not both"));
+        }
+        if operation.elements.is_empty() { Ok(()) } else { operation.check_document(&document) }
     }
 }

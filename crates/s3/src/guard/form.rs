@@ -4,7 +4,8 @@ use super::access::Access;
 use super::exchange::{Exchange, Form};
 use super::form_data::FormData;
 use super::hosts::Style;
-use super::{signature, support};
+use super::members::Operation;
+use super::signature;
 use crate::error::{Failure, Result};
 use crate::{headers, time};
 use http::request::Parts;
@@ -40,7 +41,13 @@ impl Access {
         fields.0.insert("bucket".into(), bucket.clone());
         let (least, most) = self.check_policy(&fields)?;
         let headers = fields.headers()?;
-        support::check("PutObject", &head.uri, &headers)?;
+        let (carrier, upload) = (Operation::new("PostObject"), Operation::new("PutObject"));
+        carrier.check_headers(&head.headers)?;
+        upload.check_query(&head.uri)?;
+        upload.check_headers(&headers)?;
+        if head.uri.query().is_some_and(|query| query.to_ascii_lowercase().contains("x-amz-")) {
+            return Err(Failure::new(Code::InvalidArgument, "a form has its settings in fields, not in its query"));
+        }
         let file = futures::stream::try_unfold((data, 0), move |(mut data, size)| async move {
             let bytes = data.file().await?;
             let size = size + bytes.as_ref().map_or(0, |bytes| bytes.len() as u64);
@@ -171,8 +178,8 @@ impl Fields {
 
     fn respond(&self, output: dto::PutObjectOutput, mut location: String) -> HttpResponse {
         let etag = format!("\"{}\"", output.e_tag.map(dto::ETag::into_value).unwrap_or_default());
-        let ([bucket, key, target], mut response) =
-            (["bucket", "key", "success_action_redirect"].map(|name| self.get(name)), HttpResponse::default());
+        let ([bucket, key], mut response) = (["bucket", "key"].map(|name| self.get(name)), HttpResponse::default());
+        let target = self.0.get("success_action_redirect").map_or(self.get("redirect"), String::as_str);
         *response.status_mut() = match self.get("success_action_status") {
             _ if target.starts_with("https://") || target.starts_with("http://") => {
                 let query = form_urlencoded::Serializer::new(String::new())

@@ -16,12 +16,14 @@ pub struct FormData {
     buffer: BytesMut,
     delimiter: Vec<u8>,
     room_bytes: usize,
+    /// Whether the file has neither a name nor bytes so far, as when nobody has chosen one in a browser.
+    is_unchosen: bool,
 }
 
 impl FormData {
     pub fn new(body: Intake, content_type: &str) -> Result<Self> {
         let delimiter = format!("\r\n--{}", parameter(content_type, "boundary").ok_or_else(malformed)?).into();
-        Ok(Self { body, buffer: "\r\n".into(), delimiter, room_bytes: FIELDS_BYTES_MAX })
+        Ok(Self { body, buffer: "\r\n".into(), delimiter, room_bytes: FIELDS_BYTES_MAX, is_unchosen: false })
     }
 
     /// Returns the fields before the file, by their names in lower case, with `${filename}` replaced.
@@ -29,12 +31,10 @@ impl FormData {
         let (delimiter, mut fields) = (self.delimiter.clone(), BTreeMap::<String, String>::new());
         self.text_before(&delimiter).await?;
         loop {
-            let head = self.text_before(b"\r\n\r\n").await?;
-            let line =
-                head.lines().find(|line| line.to_ascii_lowercase().starts_with("content-disposition:")).unwrap_or("");
-            let name = parameter(line, "name").ok_or_else(malformed)?.to_ascii_lowercase();
+            let (name, path) = self.names().await?;
             if name == "file" {
-                let file = parameter(line, "filename").and_then(|path| path.rsplit(['/', '\\']).next()).unwrap_or("");
+                self.is_unchosen = path.as_deref() == Some("");
+                let file = path.as_deref().and_then(|path| path.rsplit(['/', '\\']).next()).unwrap_or("");
                 fields.entry("key".into()).and_modify(|key| *key = key.replacen("${filename}", file, 4));
                 return Ok(fields);
             }
@@ -48,11 +48,46 @@ impl FormData {
     pub async fn file(&mut self) -> Result<Option<Bytes>> {
         loop {
             match (find(&self.buffer, &self.delimiter), self.buffer.len().saturating_sub(self.delimiter.len())) {
-                (Some(0), _) => return Ok(None),
+                (Some(0), _) if self.is_unchosen => {
+                    return Err(Failure::new(Code::IncorrectNumberOfFilesInPostRequest, "no file was chosen"));
+                }
+                (Some(0), _) => return self.finish().await.map(|()| None),
                 (None, 0) => self.read().await?,
-                (Some(end), _) | (None, end) => return Ok(Some(self.buffer.split_to(end).freeze())),
+                (Some(end), _) | (None, end) => {
+                    self.is_unchosen = false;
+                    return Ok(Some(self.buffer.split_to(end).freeze()));
+                }
             }
         }
+    }
+
+    /// Reads the fields after the file. A button may be among them, but no second file and no setting.
+    async fn finish(&mut self) -> Result<()> {
+        let delimiter = self.delimiter.clone();
+        self.room_bytes = FIELDS_BYTES_MAX;
+        loop {
+            self.text_before(&delimiter).await?;
+            while self.buffer.len() < 2 {
+                self.read().await?;
+            }
+            if self.buffer.starts_with(b"--") {
+                return Ok(());
+            }
+            let (name, path) = self.names().await?;
+            let is_setting = ["x-amz-", "if-"].iter().any(|prefix| name.starts_with(prefix)) || name == "tagging";
+            if is_setting || name == "file" || path.is_some_and(|path| !path.is_empty() && path != name) {
+                return Err(malformed());
+            }
+        }
+    }
+
+    /// Reads the head of a field, and returns its name in lower case and the path of its file.
+    async fn names(&mut self) -> Result<(String, Option<String>)> {
+        let head = self.text_before(b"\r\n\r\n").await?;
+        let line =
+            head.lines().find(|line| line.to_ascii_lowercase().starts_with("content-disposition:")).unwrap_or("");
+        let name = parameter(line, "name").ok_or_else(malformed)?.to_ascii_lowercase();
+        Ok((name, parameter(line, "filename").map(str::to_owned)))
     }
 
     async fn text_before(&mut self, end: &[u8]) -> Result<String> {
@@ -118,7 +153,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_pieces_of_a_form_do_not_matter_and_a_cut_one_is_refused() {
-        for at in 1..FORM.len() - 4 {
+        for at in 1..FORM.len() - 2 {
             assert_eq!(parse(FORM, at).await, Some((Some("in/a; name=b".into()), b"\r\n--\r\n-b".into())));
             assert_eq!(parse(&FORM[..at], 7).await, None);
             for byte in b"\r\n-b\";=\xff" {

@@ -2,6 +2,7 @@
 
 use super::exchange::{Exchange, Form};
 use super::intake::Intake;
+use super::relay::Verified;
 use crate::checksum::{Algorithm, Hasher};
 use crate::error::{Failure, Result};
 use crate::headers;
@@ -41,15 +42,18 @@ impl Payload {
         let invalid = |message: &'static str| Failure::new(Code::InvalidRequest, message);
         let is_framed =
             ["x-amz-decoded-content-length", "x-amz-trailer"].into_iter().any(|name| headers.contains_key(name));
-        if is_framed && request.trailing_headers.is_none() {
+        let trailers = request.extensions.get::<Verified>().and_then(|verified| verified.trailers.clone());
+        if is_framed && trailers.is_none() {
             return Err(invalid("a body in aws-chunked needs an x-amz-content-sha256 that begins with STREAMING-"));
         }
-        let size = body.remaining_length().exact().map(|size| size as u64);
+        // HTTP takes a request without a length for an empty one, also if its client goes on to send a stream.
+        let is_declared = is_framed || headers.contains_key("content-length") || declared_hash(headers).is_some();
+        let size = body.remaining_length().exact().filter(|_| is_declared).map(|size| size as u64);
         if size.is_none() && request.extensions.get::<Form>().is_none() {
             return Err(Failure::new(Code::MissingContentLength, "an upload declares its size: send Content-Length"));
         }
         let trailer = headers::text(headers, "x-amz-trailer").map(Algorithm::parse).transpose()?;
-        let (sent, expected) = match (Algorithm::declared(headers)?, trailer.zip(request.trailing_headers.clone())) {
+        let (sent, expected) = match (Algorithm::declared(headers)?, trailer.zip(trailers)) {
             (Some(_), Some(_)) => return Err(invalid("a request has one checksum")),
             (Some((algorithm, value)), None) => (Some(algorithm), Expected::Header(value)),
             (None, Some((algorithm, trailers))) => (Some(algorithm), Expected::Trailer(trailers)),
@@ -109,8 +113,7 @@ impl Payload {
 
 /// Verifies an XML body. `has_checksum` is false if the request's checksum is that of an object instead.
 pub fn verify_document(headers: &HeaderMap, document: &[u8], has_checksum: bool) -> Result<()> {
-    let hash = headers::text(headers, "x-amz-content-sha256").and_then(|text| hex::decode(text).ok());
-    if hash.is_some_and(|hash| hash != Sha256::checksum(document)) {
+    if declared_hash(headers).is_some_and(|hash| hash != Sha256::checksum(document)) {
         return Err(wrong_hash());
     }
     check_md5(declared_md5(headers)?, || Md5::checksum(document))?;
@@ -118,6 +121,10 @@ pub fn verify_document(headers: &HeaderMap, document: &[u8], has_checksum: bool)
     let mut hasher = algorithm.hasher();
     hasher.update(document);
     if hasher.finish().value == value { Ok(()) } else { Err(algorithm.mismatch()) }
+}
+
+fn declared_hash(headers: &HeaderMap) -> Option<Vec<u8>> {
+    hex::decode(headers::text(headers, "x-amz-content-sha256")?).ok()
 }
 
 fn declared_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>> {

@@ -5,23 +5,11 @@ use crate::error::{Failure, Result};
 use crate::time;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method};
 use model::duration::MINUTE_MS;
 use s3s::S3ErrorCode as Code;
 
-/// The beginnings of the headers that some SDKs move into the query of a link, where `s3s` would ignore them.
-const HOISTED: [&str; 10] = [
-    "x-amz-copy-source",
-    "x-amz-metadata-directive",
-    "x-amz-if-match-",
-    "x-amz-meta-",
-    "x-amz-object-lock-",
-    "x-amz-acl",
-    "x-amz-grant-",
-    "x-amz-server-side-encryption",
-    "x-amz-storage-class",
-    "x-amz-tagging",
-];
+const HASH: &str = "x-amz-content-sha256";
 
 /// The extension of a request that is signed in its query.
 #[derive(Clone, Copy)]
@@ -67,7 +55,12 @@ pub fn check(head: &mut Parts, now_ms: u64, options: &crate::Options) -> Result<
     if is_link {
         head.extensions.insert(Link);
     }
-    hoist(&query, &mut head.headers)
+    // `s3s` sets up the check of this hash together with that of the signature.
+    let is_hash = |(name, value): &&(String, String)| name.eq_ignore_ascii_case(HASH) && value.len() == 64;
+    if let Some((_, hash)) = query.0.iter().find(is_hash).filter(|_| is_link) {
+        crate::headers::set(&mut head.headers, HASH, hash);
+    }
+    Ok(())
 }
 
 impl Query {
@@ -147,7 +140,7 @@ fn check_headers(headers: &HeaderMap, signed: &str) -> Result<()> {
     for (name, value) in headers {
         let name = name.as_str();
         // The payload's hash asks for nothing but a check, and a signature in a header covers it anyway.
-        if name != "host" && (!name.starts_with("x-amz-") || name == "x-amz-content-sha256") {
+        if name != "host" && (!name.starts_with("x-amz-") || name == HASH) {
             continue;
         }
         if !signed.split(';').any(|one| one == name) {
@@ -159,7 +152,7 @@ fn check_headers(headers: &HeaderMap, signed: &str) -> Result<()> {
 }
 
 /// `s3s` leaves a value that is no UTF-8 out of the signature, and panics when it decodes the word `=?=` in metadata.
-fn check_value(name: &str, value: &[u8]) -> Result<()> {
+pub fn check_value(name: &str, value: &[u8]) -> Result<()> {
     match str::from_utf8(value) {
         Ok(text) if !text.split_whitespace().any(|word| word == "=?=") => Ok(()),
         _ => Err(malformed(name)),
@@ -168,20 +161,4 @@ fn check_value(name: &str, value: &[u8]) -> Result<()> {
 
 pub fn malformed(name: &str) -> Failure {
     Failure::new(Code::InvalidArgument, format!("the value of {name} is malformed"))
-}
-
-/// Turns parameters into the headers that they stand for. The signature covers the whole query.
-fn hoist(query: &Query, headers: &mut HeaderMap) -> Result<()> {
-    for (name, value) in &query.0 {
-        let name = name.to_ascii_lowercase();
-        if HOISTED.iter().any(|prefix| name.starts_with(*prefix)) && !headers.contains_key(name.as_str()) {
-            check_value(&name, value.as_bytes())?;
-            let (Ok(header), Ok(value)) = (HeaderName::from_bytes(name.as_bytes()), HeaderValue::from_str(value))
-            else {
-                return Err(malformed(&name));
-            };
-            headers.insert(header, value);
-        }
-    }
-    Ok(())
 }

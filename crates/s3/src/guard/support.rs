@@ -1,94 +1,137 @@
-//! Refuses the features of S3 that Holdfast lacks. No client may believe that an ignored setting has taken effect.
+//! Refuses what an operation does not understand. No client may believe that an ignored setting has taken effect.
 
-use crate::checksum::{Algorithm, unknown_algorithm};
+use super::members::{self, Class, ORIGINS, Operation, RIGHTS};
+use super::signature::malformed;
 use crate::error::{Failure, Result};
+use crate::headers;
 use http::{HeaderMap, Uri};
+use quick_xml::events::Event;
 use s3s::S3ErrorCode as Code;
 
-pub const RIGHTS: &str = "roles give access to a bucket, not ACLs or policies: grant `agent` or `reader` on its name";
-const ENCRYPTION: &str = "every recording is encrypted under its tenant's key; other keys cannot be chosen";
-const CONDITIONS: &str = "deletions have no conditions: delete a version by its id";
-
-/// The beginning of a header's name, the values that ask for nothing but what Holdfast does anyway, and the reason to
-/// refuse the others. The first match counts.
-const HEADERS: [(&str, &[&str], &str); 13] = [
-    ("x-amz-acl", &["private", "bucket-owner-full-control"], RIGHTS),
-    ("x-amz-grant-", &[], RIGHTS),
-    ("x-amz-object-ownership", &["BucketOwnerEnforced"], RIGHTS),
-    ("x-amz-expected-bucket-owner", &[], "an access key reaches the buckets of its own tenant only"),
-    ("x-amz-source-expected-bucket-owner", &[], "an access key reaches the buckets of its own tenant only"),
-    ("x-amz-server-side-encryption-", &["false"], ENCRYPTION),
-    ("x-amz-server-side-encryption", &["AES256"], ENCRYPTION),
-    ("x-amz-copy-source-server-side-encryption-", &[], ENCRYPTION),
-    ("x-amz-storage-class", &["STANDARD"], "the only storage class is STANDARD"),
-    ("x-amz-website-", &[], "buckets are not served as web sites"),
-    ("x-amz-write-offset-bytes", &[], "recordings cannot be appended to: upload them in parts"),
-    ("x-amz-if-match-", &[], CONDITIONS),
-    ("x-amz-mfa", &[], "deletions take no one-time code: use object lock"),
-];
-
-/// The operations to which `s3s` routes a request with a subresource that it does not know, with their own parameters.
-/// It would take a request to delete some new setting of a bucket for one to delete the bucket.
-const FALLBACKS: [(&str, &[&str]); 7] = [
-    ("ListObjects", &["prefix", "delimiter", "marker", "max-keys", "encoding-type"]),
-    ("CreateBucket", &[]),
-    ("DeleteBucket", &[]),
-    ("PutObject", &[]),
-    ("CopyObject", &[]),
-    ("DeleteObject", &["versionId"]),
-    ("GetObject", &["versionId", "partNumber", "response-"]),
-];
+/// The operations to which `s3s` routes a request with a subresource that it does not know. It would take a request to
+/// delete some new setting of a bucket for one to delete the bucket.
+const FALLBACKS: [&str; 7] =
+    ["ListObjects", "CreateBucket", "DeleteBucket", "PutObject", "CopyObject", "DeleteObject", "GetObject"];
 
 pub fn unknown_operation(name: &str) -> Failure {
-    let hints = [
-        ("Acl", RIGHTS),
-        ("Policy", RIGHTS),
-        ("PublicAccess", RIGHTS),
-        ("Ownership", RIGHTS),
-        ("Encryption", ENCRYPTION),
-        ("Tagging", "only recordings have tags"),
-        ("Cors", "api.origins in each node's configuration lists the allowed origins"),
-        ("Replication", "every recording reaches all regions of its tenant"),
-        ("Logging", "the audit log has every access: see `holdfast recordings listens`"),
-    ];
+    let hints =
+        [("Policy", RIGHTS), ("Cors", ORIGINS), ("Replication", "every recording reaches all regions of its tenant")];
     let hint = hints.into_iter().find(|(word, _)| name.contains(*word)).map(|(_, hint)| format!("; {hint}"));
     Failure::new(Code::NotImplemented, format!("{name} is not implemented{}", hint.unwrap_or_default()))
 }
 
-/// Checks the parameters and headers of a request for an operation that is implemented.
-pub fn check(operation: &str, uri: &Uri, headers: &HeaderMap) -> Result<()> {
-    let refuse = |name: &str, why: &str| Failure::new(Code::NotImplemented, format!("{name} is not supported; {why}"));
-    if let Some((_, own)) = FALLBACKS.into_iter().find(|(name, _)| *name == operation) {
-        for (name, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
-            // Applications add parameters to links. A subresource has no value.
-            let is_foreign = !value.is_empty()
-                && !operation.starts_with("Delete")
-                && !["uploadid", "partnumber", "versionid", "list-type"].contains(&&*name.to_lowercase());
-            if !is_foreign
-                && !name.starts_with("x-")
-                && !name.starts_with("X-")
-                && !own.iter().any(|own| name.starts_with(*own))
+impl Operation {
+    /// Lets the headers of proxies and browsers pass. A read also ignores those of Amazon that have no class.
+    pub fn check_headers(&self, sent: &HeaderMap) -> Result<()> {
+        for (name, value) in sent.iter().filter(|(_, value)| !value.is_empty()) {
+            match self.headers.class(name.as_str()) {
+                Some(class) => class.check(name.as_str(), &String::from_utf8_lossy(value.as_bytes()))?,
+                None if self.is_read() || !name.as_str().starts_with("x-amz-") => {}
+                None => return Err(self.lacks(name.as_str())),
+            }
+        }
+        match headers::text(sent, "content-range") {
+            Some(range)
+                if self.headers.class("content-range") == Some(Class::Honoured) && !self.is_whole(range, sent) =>
             {
-                return Err(refuse(&name, "this method has no such parameter"));
+                Err(refusal("Content-Range", "an upload replaces the whole recording, and cannot be resumed"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Lets the parameters pass that applications add to links. Those of Amazon are checked as headers.
+    pub fn check_query(&self, uri: &Uri) -> Result<()> {
+        let is_fallback = FALLBACKS.contains(&self.name);
+        for (name, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
+            let is_understood = match self.parameters.class(&name) {
+                Some(Class::Refused(_)) if value.is_empty() => !is_fallback,
+                Some(class) => class.check(&name, &value).map(|()| true)?,
+                None if name.starts_with("x-") || name.starts_with("X-") => true,
+                // A subresource has no value.
+                None if value.is_empty() => !is_fallback && (self.is_read() || !members::is_parameter(&name)),
+                None if is_fallback && self.name.starts_with("Delete") => false,
+                None => {
+                    !matches!(self.parameters.meant(&name), Some("versionId" | "uploadId" | "partNumber" | "list-type"))
+                }
+            };
+            if !is_understood {
+                return Err(self.lacks(&name));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses what `s3s` would skip: unknown elements, CDATA, and text between elements. Without its prefix, a
+    /// lifecycle rule would purge the whole bucket.
+    pub fn check_document(&self, document: &[u8]) -> Result<()> {
+        let unreadable = |why: &str| Failure::new(Code::MalformedXML, why.to_owned());
+        let mut reader = quick_xml::Reader::from_reader(document);
+        reader.config_mut().expand_empty_elements = true;
+        // The paths of the open elements. That of the root is empty.
+        let (mut open, mut text) = (Vec::<String>::new(), String::new());
+        loop {
+            match reader.read_event().map_err(|_| unreadable("the body is not well-formed XML"))? {
+                Event::Start(element) => {
+                    let path = match open.last().map(String::as_str) {
+                        None => String::new(),
+                        Some("") => element.name().0.to_owned(),
+                        Some(parent) => format!("{parent}/{}", element.name().0),
+                    };
+                    match self.elements.class(&path) {
+                        Some(Class::Refused(why)) => return Err(refusal(&path, why)),
+                        None if !self.elements.holds_elements(&path) => {
+                            return Err(unreadable(&format!("{} has no element {path}", self.name)));
+                        }
+                        _ => open.push(path),
+                    }
+                }
+                Event::End(_) => {
+                    let (path, text) = (open.pop().unwrap_or_default(), std::mem::take(&mut text));
+                    self.elements.class(&path).map_or(Ok(()), |class| class.check(&path, text.trim()))?;
+                }
+                Event::Text(piece) if piece.trim().is_empty() => {}
+                Event::Text(_) | Event::GeneralRef(_)
+                    if open.last().is_some_and(|at| self.elements.holds_elements(at)) =>
+                {
+                    return Err(unreadable("an element that holds others has no text"));
+                }
+                Event::Text(piece) => text.push_str(&piece),
+                Event::GeneralRef(_) => text.push('&'),
+                Event::CData(_) => return Err(unreadable("CDATA is not supported: escape the text instead")),
+                Event::Empty(_) | Event::Comment(_) | Event::Decl(_) | Event::PI(_) | Event::DocType(_) => {}
+                Event::Eof => return Ok(()),
             }
         }
     }
-    if (operation.starts_with("Delete") || operation == "AbortMultipartUpload")
-        && let Some(name) = headers.keys().find(|name| name.as_str().starts_with("if-"))
-    {
-        return Err(refuse(name.as_str(), CONDITIONS));
+
+    /// Returns whether a `Content-Range` covers all of an upload, as that of an uploader's only piece does.
+    fn is_whole(&self, range: &str, sent: &HeaderMap) -> bool {
+        let size = range.rsplit_once('/').and_then(|(_, size)| size.parse::<u64>().ok()).unwrap_or(0);
+        let length = headers::text(sent, "content-length").filter(|_| self.name != "PostObject");
+        size > 0
+            && range == format!("bytes 0-{}/{size}", size - 1)
+            && length.is_none_or(|length| length == size.to_string())
     }
-    for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
-        let name = name.as_str();
-        if let Some((_, allowed, why)) = HEADERS.into_iter().find(|(prefix, ..)| name.starts_with(*prefix))
-            && !allowed.iter().any(|allowed| allowed.as_bytes() == value.as_bytes())
-        {
-            return Err(refuse(name, why));
-        }
-        let is_unknown = |rest: &str| !matches!(rest, "algorithm" | "mode" | "type") && Algorithm::parse(rest).is_err();
-        if name.strip_prefix("x-amz-checksum-").is_some_and(is_unknown) {
-            return Err(unknown_algorithm());
+
+    fn lacks(&self, name: &str) -> Failure {
+        refusal(name, &format!("{} does not take it", self.name))
+    }
+}
+
+impl Class {
+    fn check(self, name: &str, value: &str) -> Result<()> {
+        match self {
+            Self::Honoured | Self::Harmless => Ok(()),
+            Self::Number => value.parse::<i64>().map(drop).map_err(|_| malformed(name)),
+            Self::Only(values, _) if value.is_empty() || values.iter().any(|own| own.eq_ignore_ascii_case(value)) => {
+                Ok(())
+            }
+            Self::Only(_, why) | Self::Refused(why) => Err(refusal(name, why)),
         }
     }
-    Ok(())
+}
+
+fn refusal(name: &str, why: &str) -> Failure {
+    Failure::new(Code::NotImplemented, format!("{name} is not supported; {why}"))
 }

@@ -94,7 +94,8 @@ impl Bench {
     }
 
     fn with_budget(bytes: usize) -> Self {
-        let (notes, names) = (Notes::default(), vec!["PutObject", "CopyObject", "DeleteObjects"]);
+        let (notes, names) =
+            (Notes::default(), vec!["PutObject", "CopyObject", "DeleteObjects", "PutBucketLifecycleConfiguration"]);
         let guard = Guard::new(
             Arc::new(notes.clone()),
             notes.clone(),
@@ -159,9 +160,11 @@ fn signed(line: &str, hash: &str, headers: &[(&str, &str)], body: impl Into<Body
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let mut all = vec![("host", "s3.test"), ("x-amz-content-sha256", hash), ("x-amz-date", date.as_str())];
     all.extend_from_slice(headers);
-    all.sort_unstable();
-    let names = all.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
-    let lines = all.iter().map(|(name, value)| format!("{name}:{value}\n")).collect::<Vec<_>>().concat();
+    all.sort_by_key(|(name, _)| *name);
+    let groups = || all.chunk_by(|one, other| one.0 == other.0);
+    let names = groups().map(|group| group[0].0).collect::<Vec<_>>().join(";");
+    let values = |group: &[(&str, &str)]| group.iter().map(|(_, value)| *value).collect::<Vec<_>>().join(",");
+    let lines = groups().map(|group| format!("{}:{}\n", group[0].0, values(group))).collect::<Vec<_>>().concat();
     let signature = sign(&date, &format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{hash}"));
     let authorization =
         format!("AWS4-HMAC-SHA256 Credential=KEY/{}, SignedHeaders={names}, Signature={signature}", scope(&date));
@@ -170,7 +173,7 @@ fn signed(line: &str, hash: &str, headers: &[(&str, &str)], body: impl Into<Body
 }
 
 fn put(headers: &[(&str, &str)]) -> Request<Body> {
-    signed("PUT /calls/one", "UNSIGNED-PAYLOAD", headers, "hello")
+    with_header(signed("PUT /calls/one", "UNSIGNED-PAYLOAD", headers, "hello"), "content-length", "5")
 }
 
 /// Returns an upload as boto3 sends it.
@@ -190,7 +193,7 @@ fn link(age_seconds: i64, more: &str) -> Request<Body> {
     );
     let signature = sign(&date, &format!("PUT\n/calls/one\n{query}\nhost:s3.test\n\nhost\nUNSIGNED-PAYLOAD"));
     let request = Request::put(format!("/calls/one?{query}&X-Amz-Signature={signature}"));
-    request.header("host", "s3.test").body("hello".into()).unwrap()
+    request.header("host", "s3.test").header("content-length", "5").body("hello".into()).unwrap()
 }
 
 fn with_header(mut request: Request<Body>, name: &'static str, value: &str) -> Request<Body> {
@@ -340,6 +343,80 @@ async fn settings_that_would_be_ignored_are_refused() {
     assert!(bench.refuses(cors, "NotImplemented").await.contains("api.origins"));
     bench.refuses(signed("PUT /calls/one?renameObject=", "UNSIGNED-PAYLOAD", &[], ""), "NotImplemented").await;
     assert_eq!(bench.notes(), ["put"]);
+}
+
+#[tokio::test]
+async fn an_upload_that_may_be_a_piece_is_refused() {
+    let bench = Bench::new();
+    for range in ["bytes 5-9/10", "bytes 0-4/10", "bytes 0-9/10", "bytes 0-4/*"] {
+        bench.refuses(with_header(link(0, ""), "content-range", range), "NotImplemented").await;
+    }
+    let mut unmeasured = link(0, "").map(|_| Body::empty());
+    unmeasured.headers_mut().remove("content-length");
+    bench.refuses(unmeasured, "MissingContentLength").await;
+    let source = ("x-amz-copy-source", "/calls/two");
+    bench.refuses(put(&[source, ("x-amz-copy-source-range", "bytes=0-1")]), "NotImplemented").await;
+    bench.refuses(put(&[source]), "InvalidRequest").await;
+    assert!(bench.notes().is_empty());
+    assert_eq!(bench.send(put(&[("content-range", "bytes 0-4/5")])).await.0, 200);
+    assert_eq!(bench.send(signed("PUT /calls/one", &hex::encode(Sha256::checksum(b"")), &[], "")).await.0, 200);
+}
+
+#[tokio::test]
+async fn a_header_counts_in_each_of_its_lines_and_in_a_query() {
+    let bench = Bench::new();
+    for (name, value) in [("if-unmodified-since", "0"), ("x-amz-acl", "public-read"), ("x-amz-of-next-year", "1")] {
+        for request in [put(&[(name, value)]), put(&[(name, ""), (name, value)]), link(0, &format!("&{name}={value}"))]
+        {
+            assert!(bench.refuses(request, "NotImplemented").await.contains(name));
+        }
+    }
+    bench.refuses(put(&[("x-amz-tagging", "a=1"), ("x-amz-tagging", "b=2")]), "InvalidArgument").await;
+    bench.refuses(link(0, "&x-amz-tagging=a&x-amz-tagging=b"), "InvalidArgument").await;
+    bench.refuses(link(0, "&version_id=7"), "NotImplemented").await;
+    let empty_sha1 = "&x-amz-checksum-sha1=2jmj7l5rSw0yVb%2FvlWAYkK%2FYBwk%3D";
+    for more in ["&content-md5=AAAAAAAAAAAAAAAAAAAAAA%3D%3D", "&x-amz-checksum-crc32=AAAAAQ%3D%3D", empty_sha1] {
+        bench.refuses(link(0, more), "BadDigest").await;
+    }
+    bench.refuses(link(0, &format!("&x-amz-content-sha256={}", "0".repeat(64))), "XAmzContentSHA256Mismatch").await;
+    for request in [
+        put(&[("x-amz-meta-subject", "7"), ("x-amz-meta-subject", "8")]),
+        put(&[("content-encoding", "gzip"), ("content-encoding", "aws-chunked"), ("expires", "0")]),
+        put(&[("via", "a"), ("via", "b"), ("sec-fetch-mode", "cors"), ("x-amzn-trace-id", "1")]),
+        link(0, "&agent=7&x-amz-checksum-crc32=AAAAAA%3D%3D&x-id=PutObject"),
+        link(0, &format!("{empty_sha1}&x-amz-sdk-checksum-algorithm=SHA1")),
+    ] {
+        assert_eq!(bench.send(request).await, (200, String::new()));
+    }
+    assert_eq!(bench.notes(), ["put7,8", "put", "put", "link", "link"]);
+}
+
+#[tokio::test]
+async fn a_document_is_refused_unless_all_of_it_is_read() {
+    let bench = Bench::new();
+    for (rules, code) in [
+        ("<Rules><Status>Enabled</Status></Rules>", "MalformedXML"),
+        ("<Rule><Status>Enabled</Status><Filter>tmp/</Filter></Rule>", "MalformedXML"),
+        ("<Rule><Status>Enabled</Status><Prefix><![CDATA[tmp/]]></Prefix></Rule>", "MalformedXML"),
+        ("<Rule><Status>Enabled</Status><Expiration><Days>1,000</Days></Expiration></Rule>", "InvalidArgument"),
+    ] {
+        let document = format!("<LifecycleConfiguration>{rules}</LifecycleConfiguration>");
+        let size = document.len().to_string();
+        let request = signed("PUT /calls?lifecycle=", "UNSIGNED-PAYLOAD", &[("content-length", &size)], document);
+        bench.refuses(request, code).await;
+    }
+}
+
+#[test]
+fn no_changed_or_cut_document_panics() {
+    let (operation, document) = (super::Operation::new("DeleteObjects"), b"<D> <Object><Key>&lt;a</Key></Object></D>");
+    assert!(operation.check_document(document).is_ok());
+    for at in 0..document.len() {
+        for byte in b"<>/&!?;\xff" {
+            let changed = [&document[..at], &[*byte], &document[at + 1..]].concat();
+            let _ = [&changed[..], &changed[..=at]].map(|bytes| operation.check_document(bytes));
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! The attributes of a version.
 
+use super::conditions::Conditions;
 use super::endpoint::Endpoint;
 use super::list::page_size;
 use super::metadata::{self, content};
@@ -21,6 +22,7 @@ pub async fn get(
 ) -> Result<S3Response<dto::GetObjectAttributesOutput>> {
     let input = request.input;
     let (bucket, version) = view(endpoint, who, &input.bucket, &input.key, input.version_id.as_deref()).await?;
+    Conditions::of_read(&request.headers)?.check(&version)?;
     let object_parts = if wants(&input, ObjectAttributes::OBJECT_PARTS) && !version.parts().is_empty() {
         Some(parts(endpoint, &bucket, &version, &input).await?)
     } else {

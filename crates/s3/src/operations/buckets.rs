@@ -39,6 +39,14 @@ pub async fn create(
     request: S3Request<dto::CreateBucketInput>,
 ) -> Result<S3Response<dto::CreateBucketOutput>> {
     let (name, has_lock) = (&request.input.bucket, request.input.object_lock_enabled_for_bucket == Some(true));
+    let location = request.input.create_bucket_configuration.as_ref().and_then(|all| all.location_constraint.as_ref());
+    // Clients send the region for which they sign, whatever it is.
+    if let Some(location) = location.map(|one| one.as_str()).filter(|location| *location != endpoint.region())
+        && endpoint.topic.excluded_regions(who).await?.iter().any(|region| same_region(region, location))
+    {
+        let message = format!("the tenant's data may not be in {location}: a bucket is in all regions of its tenant");
+        return Err(Failure::new(Code::InvalidLocationConstraint, message));
+    }
     let versioning = if has_lock { Versioning::Enabled } else { Versioning::Off };
     let settings = BucketSettings { versioning, has_lock, ..BucketSettings::default() };
     let bucket = match endpoint.topic.create_bucket(who, name, settings, Default::default()).await {
@@ -49,6 +57,11 @@ pub async fn create(
         return Err(Failure::new(Code::BucketAlreadyOwnedByYou, "the tenant has this bucket, without object lock"));
     }
     Ok(S3Response::new(dto::CreateBucketOutput { location: Some(format!("/{name}")) }))
+}
+
+/// The name of a region has no hyphens in S3's credentials.
+fn same_region(one: &str, other: &str) -> bool {
+    one.replace(['-', '_'], "") == other.replace(['-', '_'], "")
 }
 
 pub async fn head(
@@ -98,11 +111,11 @@ pub async fn set_versioning(
     who: &Who,
     request: S3Request<dto::PutBucketVersioningInput>,
 ) -> Result<S3Response<dto::PutBucketVersioningOutput>> {
-    let dto::VersioningConfiguration { mfa_delete, status } = &request.input.versioning_configuration;
-    if mfa_delete.as_ref().is_some_and(|wanted| wanted.as_str() != dto::MFADelete::DISABLED) {
-        return Err(Failure::new(Code::NotImplemented, "MfaDelete is not supported; use object lock"));
-    }
-    let versioning = match status.as_ref().map(Status::as_str) {
+    let versioning = match request.input.versioning_configuration.status.as_ref().map(Status::as_str) {
+        // A bucket that has never had versioning shows no status.
+        None if endpoint.view_bucket(who, &request.input.bucket).await?.settings.versioning == Versioning::Off => {
+            return Ok(S3Response::new(dto::PutBucketVersioningOutput {}));
+        }
         Some(Status::ENABLED) => Versioning::Enabled,
         Some(Status::SUSPENDED) => Versioning::Suspended,
         _ => return Err(Failure::new(Code::MalformedXML, "Status is Enabled or Suspended")),

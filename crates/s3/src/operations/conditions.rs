@@ -1,15 +1,20 @@
-//! The conditions under which a version is read or copied, in the order of RFC 9110.
+//! The conditions under which a version is read, copied or written, by RFC 9110.
 
 use super::metadata::content;
-use crate::time;
+use crate::error::{Failure, Result};
+use crate::{headers, time};
+use http::HeaderMap;
+use recordings::objects::Precondition;
 use recordings::row::Version;
-use s3s::dto::{ETagCondition, Timestamp};
+use s3s::S3ErrorCode as Code;
+use s3s::dto::ETag;
 
-pub struct Conditions<'a> {
-    pub if_match: Option<&'a ETagCondition>,
-    pub if_none_match: Option<&'a ETagCondition>,
-    pub if_modified_since: Option<&'a Timestamp>,
-    pub if_unmodified_since: Option<&'a Timestamp>,
+pub struct Conditions {
+    if_match: Option<Tags>,
+    if_none_match: Option<Tags>,
+    /// In Unix seconds, like `Last-Modified`.
+    if_modified_since: Option<u64>,
+    if_unmodified_since: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,18 +24,120 @@ pub enum Verdict {
     NotModified,
 }
 
-impl Conditions<'_> {
+#[derive(Debug, PartialEq, Eq)]
+enum Tags {
+    Any,
+    /// Entity tags without their quotes.
+    These(Vec<String>),
+}
+
+impl Conditions {
+    /// HTTP has a server ignore a date that is none.
+    pub fn of_read(sent: &HeaderMap) -> Result<Self> {
+        Self::parse(sent, "", |_| Ok(None))
+    }
+
+    pub fn of_source(sent: &HeaderMap) -> Result<Self> {
+        Self::parse(sent, "x-amz-copy-source-", |name| Err(invalid(name, "a date of HTTP")))
+    }
+
+    fn parse(sent: &HeaderMap, prefix: &str, undated: fn(&str) -> Result<Option<u64>>) -> Result<Self> {
+        let date = |name: String| match headers::text(sent, &name).map(time::parse_http_date) {
+            Some(None) => undated(&name),
+            ms => Ok(ms.flatten().map(|ms| ms / 1_000)),
+        };
+        Ok(Self {
+            if_match: Tags::parse(sent, &format!("{prefix}if-match"), false)?,
+            if_none_match: Tags::parse(sent, &format!("{prefix}if-none-match"), true)?,
+            if_modified_since: date(format!("{prefix}if-modified-since"))?,
+            if_unmodified_since: date(format!("{prefix}if-unmodified-since"))?,
+        })
+    }
+
     pub fn judge(&self, version: &Version) -> Verdict {
-        let etag = content(version).etag.as_str();
-        let is_match = |condition: &ETagCondition| condition.as_etag().is_none_or(|wanted| wanted.value() == etag);
-        // `Last-Modified` has whole seconds.
-        let is_modified = |since: &Timestamp| version.created_ms / 1_000 > time::unix_ms(since) / 1_000;
-        let is_expected = self.if_match.map_or(!self.if_unmodified_since.is_some_and(is_modified), is_match);
-        let is_known = self.if_none_match.map_or(!self.if_modified_since.is_none_or(is_modified), is_match);
+        let is_match = |tags: &Tags| match tags {
+            Tags::Any => true,
+            Tags::These(all) => all.contains(&content(version).etag),
+        };
+        let is_modified = |since: u64| version.created_ms / 1_000 > since;
+        let is_expected = self.if_match.as_ref().map_or(!self.if_unmodified_since.is_some_and(is_modified), is_match);
+        let is_known = self.if_none_match.as_ref().map_or(!self.if_modified_since.is_none_or(is_modified), is_match);
         match (is_expected, is_known) {
             (false, _) => Verdict::Fails,
             (true, true) => Verdict::NotModified,
             (true, false) => Verdict::Holds,
         }
+    }
+
+    /// Fails unless a version is to be sent.
+    pub fn check(&self, version: &Version) -> Result<()> {
+        match self.judge(version) {
+            Verdict::Holds => Ok(()),
+            Verdict::Fails => Err(recordings::Error::Precondition.into()),
+            Verdict::NotModified => Err(Failure::new(Code::NotModified, "Not Modified")
+                .with_header("etag", &format!("\"{}\"", content(version).etag))
+                .with_header("last-modified", &time::http_date(version.created_ms))),
+        }
+    }
+}
+
+/// Returns the condition of a write.
+pub fn precondition(sent: &HeaderMap) -> Result<Precondition> {
+    Ok(match (Tags::parse(sent, "if-match", false)?, Tags::parse(sent, "if-none-match", true)?) {
+        (None, None) => Precondition::Nothing,
+        (Some(Tags::Any), None) => Precondition::Exists,
+        (Some(Tags::These(all)), None) => Precondition::Matches(all),
+        (None, Some(Tags::Any)) => Precondition::Absent,
+        (None, Some(Tags::These(all))) => Precondition::Differs(all),
+        (Some(_), Some(_)) => {
+            return Err(Failure::new(Code::NotImplemented, "an upload has If-Match or If-None-Match, not both"));
+        }
+    })
+}
+
+impl Tags {
+    /// Leaves weak tags out, unless the comparison is weak.
+    fn parse(sent: &HeaderMap, name: &str, is_weak: bool) -> Result<Option<Self>> {
+        let Some(list) = sent.get(name).map(|value| value.as_bytes()).filter(|list| !list.is_empty()) else {
+            return Ok(None);
+        };
+        let (mut is_quoted, mut all) = (false, Vec::new());
+        let items = list.split(|byte| {
+            is_quoted ^= *byte == b'"';
+            *byte == b',' && !is_quoted
+        });
+        for item in items.map(<[u8]>::trim_ascii).filter(|item| !item.is_empty()) {
+            // Some clients quote whatever they are given.
+            if matches!(item, b"*" | b"\"*\"") {
+                return Ok(Some(Self::Any));
+            }
+            match ETag::parse_http_header(item).map_err(|_| invalid(name, "* or a list of entity tags"))? {
+                ETag::Weak(_) if !is_weak => {}
+                tag => all.push(tag.into_value()),
+            }
+        }
+        Ok(Some(Self::These(all)))
+    }
+}
+
+fn invalid(name: &str, form: &str) -> Failure {
+    Failure::new(Code::InvalidArgument, format!("{name} is {form}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_takes_a_list_of_tags_and_compares_weak_ones_only_for_a_difference() {
+        let of = |name: &'static str, value: &str| {
+            precondition(&HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())])).ok()
+        };
+        let tags = |all: &[&str]| all.iter().map(|tag| (*tag).to_owned()).collect();
+        let list = r#""a,b", W/"c",, d-2"#;
+        assert_eq!(of("if-match", list), Some(Precondition::Matches(tags(&["a,b", "d-2"]))));
+        assert_eq!(of("if-none-match", list), Some(Precondition::Differs(tags(&["a,b", "c", "d-2"]))));
+        assert_eq!(of("if-none-match", "\"*\""), Some(Precondition::Absent));
+        assert_eq!(of("if-none-match", "\"a"), None);
     }
 }

@@ -1,6 +1,6 @@
 //! Copies of objects and parts. A copy is a listen to its source and an upload, under a new key.
 
-use super::conditions::{Conditions, Verdict};
+use super::conditions::{Conditions, Verdict, precondition};
 use super::endpoint::{Endpoint, Transfer};
 use super::metadata::{self, content, encryption};
 use crate::checksum::{self, Algorithm, Hasher, with_checksum};
@@ -24,18 +24,6 @@ struct Source {
     range: Range<u64>,
 }
 
-/// Returns the conditions on the source, from the input of either operation.
-macro_rules! conditions {
-    ($input:expr) => {
-        Conditions {
-            if_match: $input.copy_source_if_match.as_ref(),
-            if_none_match: $input.copy_source_if_none_match.as_ref(),
-            if_modified_since: $input.copy_source_if_modified_since.as_ref(),
-            if_unmodified_since: $input.copy_source_if_unmodified_since.as_ref(),
-        }
-    };
-}
-
 pub async fn object(
     endpoint: &Endpoint,
     who: &Who,
@@ -45,17 +33,20 @@ pub async fn object(
     let (topic, input) = (&endpoint.topic, &request.input);
     let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
     let mut new = metadata::new_object(&input.key, &request.headers, user)?;
-    let (precondition, requested) =
-        (metadata::precondition(&request.headers)?, Algorithm::requested(&request.headers)?);
+    let (precondition, requested) = (precondition(&request.headers)?, Algorithm::requested(&request.headers)?);
     let replaces = replaces_metadata(input)?;
-    let source = Source::find(endpoint, who, &input.copy_source, conditions!(input), None).await?;
+    let source = Source::find(endpoint, who, &input.copy_source, &request.headers, None).await?;
     let original = content(&source.version);
     let tags = match input.tagging_directive.as_ref().map(dto::TaggingDirective::as_str) {
-        None | Some("COPY") => original.metadata.tags(),
+        None | Some("COPY") if metadata::has_tags(&original.metadata, &new.metadata) => original.metadata.tags(),
+        None | Some("COPY") => return source.refuse(endpoint, who, "tags needs x-amz-tagging-directive").await,
         Some("REPLACE") => new.metadata.tags(),
         Some(_) => return Err(Failure::new(Code::InvalidArgument, "x-amz-tagging-directive is COPY or REPLACE")),
     };
     if !replaces {
+        if !metadata::has_user_metadata(&original.metadata, &new.metadata) {
+            return source.refuse(endpoint, who, "metadata needs x-amz-metadata-directive").await;
+        }
         new.metadata = original.metadata.clone();
     }
     new.metadata.set_tags(&tags);
@@ -69,7 +60,7 @@ pub async fn object(
     let checksum = content(&version).checksum.as_ref();
     let result = dto::CopyObjectResult {
         e_tag: Some(metadata::etag(&version)),
-        last_modified: Some(time::timestamp(version.created_ms)),
+        last_modified: Some(time::modified(version.created_ms)),
         checksum_type: checksum.map(checksum::kind),
         ..Default::default()
     };
@@ -92,12 +83,12 @@ pub async fn part(
     let number = Recordings::check_part_number(input.part_number)?;
     let range = input.copy_source_range.as_deref().map(parse_range).transpose()?;
     let upload = topic.upload(&bucket, &input.key, &input.upload_id).await?;
-    let source = Source::find(endpoint, who, &input.copy_source, conditions!(input), range).await?;
+    let source = Source::find(endpoint, who, &input.copy_source, &request.headers, range).await?;
     let (algorithm, transfer) = (upload.checksum.as_ref().and_then(Algorithm::of), endpoint.begin_transfer(who)?);
     Exchange::of(&request.extensions).allow_keep_alive();
     let (incoming, checksum) = source.copy(endpoint, who, (&bucket, &transfer), algorithm).await?;
     let part = topic.put_part(who, &bucket, (&upload, number), checksum, incoming).await?;
-    let (e_tag, last_modified) = (Some(metadata::part_etag(part.md5)), Some(time::timestamp(part.created_ms)));
+    let (e_tag, last_modified) = (Some(metadata::part_etag(part.md5)), Some(time::modified(part.created_ms)));
     let result = dto::CopyPartResult { e_tag, last_modified, ..Default::default() };
     Ok(S3Response::new(dto::UploadPartCopyOutput {
         copy_part_result: Some(with_checksum!(result, part.checksum.as_ref())),
@@ -112,12 +103,13 @@ impl Source {
         endpoint: &Endpoint,
         who: &Who,
         source: &CopySource,
-        conditions: Conditions<'_>,
+        sent: &http::HeaderMap,
         range: Option<Range<u64>>,
     ) -> Result<Self> {
         let CopySource::Bucket { bucket, key, version_id } = source else {
             return Err(Failure::new(Code::NotImplemented, "the source of a copy is BUCKET/KEY, not an ARN"));
         };
+        let conditions = Conditions::of_source(sent)?;
         let bucket = endpoint.topic.bucket(who, Action::RecordRead, bucket).await?;
         let version = endpoint.topic.find(who, &bucket, key, version_id.as_deref()).await?;
         let size = content(&version).size;
@@ -130,6 +122,12 @@ impl Source {
         // The refusal tells something about the version.
         endpoint.topic.viewed(who, &bucket, &version).await?;
         Err(failure)
+    }
+
+    /// Refuses a copy that would drop what its request gives. The refusal tells something about the version.
+    async fn refuse<T>(&self, endpoint: &Endpoint, who: &Who, needs: &str) -> Result<T> {
+        endpoint.topic.viewed(who, &self.bucket, &self.version).await?;
+        Err(Failure::new(Code::InvalidRequest, format!("a copy with other {needs}: REPLACE")))
     }
 
     /// Streams the bytes into an upload, and returns it with their checksum.

@@ -3,7 +3,7 @@
 use super::attributes::view;
 use super::endpoint::Endpoint;
 use crate::error::{Failure, Result};
-use crate::guard::RIGHTS;
+use crate::guard::{ORIGINS, RIGHTS};
 use api::types::Who;
 use s3s::{S3ErrorCode as Code, S3Request, S3Response, dto};
 
@@ -14,6 +14,12 @@ pub fn off<T: Default>() -> Result<T> {
 
 pub fn absent<T>(code: Code) -> Result<T> {
     Err(Failure::new(code, "the bucket has no such setting"))
+}
+
+/// Refuses a deletion with the code after which tools stop waiting for the setting to go.
+pub fn stays<T>(code: &'static str) -> Result<T> {
+    let message = "the bucket has no such setting of its own: that of all buckets stays";
+    Err(Failure::custom(code, http::StatusCode::NOT_FOUND, message))
 }
 
 pub const fn policy_status() -> Result<dto::GetBucketPolicyStatusOutput> {
@@ -59,19 +65,37 @@ pub async fn cors(
     request: S3Request<dto::GetBucketCorsInput>,
 ) -> Result<S3Response<dto::GetBucketCorsOutput>> {
     endpoint.view_bucket(who, &request.input.bucket).await?;
-    let (allowed_origins, all) = (endpoint.options.origins.list(), || Some(vec!["*".into()]));
-    if allowed_origins.is_empty() {
-        return absent(Code::NoSuchCORSConfiguration);
+    let Some(rule) = cors_rule(endpoint) else { return absent(Code::NoSuchCORSConfiguration) };
+    Ok(S3Response::new(dto::GetBucketCorsOutput { cors_rules: Some(vec![rule]) }))
+}
+
+/// Accepts the rule that every bucket has.
+pub async fn set_cors(
+    endpoint: &Endpoint,
+    who: &Who,
+    request: S3Request<dto::PutBucketCorsInput>,
+) -> Result<S3Response<dto::PutBucketCorsOutput>> {
+    endpoint.view_bucket(who, &request.input.bucket).await?;
+    let sorted = |mut rule: dto::CORSRule| {
+        rule.allowed_origins.sort();
+        rule.allowed_methods.sort();
+        rule
+    };
+    if !request.input.cors_configuration.cors_rules.into_iter().map(sorted).eq(cors_rule(endpoint).map(sorted)) {
+        return Err(Failure::new(Code::NotImplemented, format!("a bucket has no CORS rules of its own; {ORIGINS}")));
     }
-    let allowed_methods = ["GET", "HEAD", "POST", "PUT", "DELETE"].map(String::from).into();
-    let rule = dto::CORSRule {
+    off().map(S3Response::new)
+}
+
+fn cors_rule(endpoint: &Endpoint) -> Option<dto::CORSRule> {
+    let (allowed_origins, all) = (endpoint.options.origins.list(), || Some(vec!["*".into()]));
+    (!allowed_origins.is_empty()).then(|| dto::CORSRule {
         allowed_origins,
-        allowed_methods,
+        allowed_methods: ["GET", "HEAD", "POST", "PUT", "DELETE"].map(String::from).into(),
         allowed_headers: all(),
         expose_headers: all(),
         ..Default::default()
-    };
-    Ok(S3Response::new(dto::GetBucketCorsOutput { cors_rules: Some(vec![rule]) }))
+    })
 }
 
 pub async fn bucket_acl(
@@ -132,9 +156,15 @@ fn grants(dto::Owner { display_name, id }: dto::Owner) -> Vec<dto::Grant> {
 
 /// Accepts the ACL that everything has. The guard has refused other ones in headers.
 fn keep_private<T: Default>(policy: Option<dto::AccessControlPolicy>, owner: &dto::Owner) -> Result<S3Response<T>> {
+    let named = policy.as_ref().and_then(|policy| policy.owner.as_ref()?.id.as_ref());
+    let keeps_owner = named.is_none_or(|id| Some(id) == owner.id.as_ref());
     match policy.map(|policy| policy.grants.unwrap_or_default()).as_deref() {
         Some([dto::Grant { grantee: Some(grantee), permission: Some(permission) }])
-            if grantee.id == owner.id && permission.as_str() == "FULL_CONTROL" => {}
+            if keeps_owner
+                && grantee.id == owner.id
+                && grantee.uri.is_none()
+                && grantee.email_address.is_none()
+                && permission.as_str() == "FULL_CONTROL" => {}
         None => {}
         Some(_) => return Err(Failure::new(Code::AccessControlListNotSupported, RIGHTS)),
     }

@@ -1,6 +1,6 @@
 //! Downloads, and their headers alone.
 
-use super::conditions::{Conditions, Verdict};
+use super::conditions::Conditions;
 use super::endpoint::Endpoint;
 use super::metadata::{self, checksum_headers, content};
 use crate::error::{Failure, Result};
@@ -13,9 +13,9 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use identity::Action;
 use model::bucket::Versioning;
+use recordings::Id;
 use recordings::objects::Bucket;
 use recordings::row::{Checksum, PartRef, Version};
-use recordings::{Error, Id};
 use s3s::dto::{self, GetObjectInput, TimestampFormat};
 use s3s::{S3ErrorCode as Code, S3Request, S3Response};
 use std::ops::Range;
@@ -80,10 +80,6 @@ fn as_get(head: dto::HeadObjectInput) -> GetObjectInput {
         key: head.key,
         version_id: head.version_id,
         checksum_mode: head.checksum_mode,
-        if_match: head.if_match,
-        if_none_match: head.if_none_match,
-        if_modified_since: head.if_modified_since,
-        if_unmodified_since: head.if_unmodified_since,
         part_number: head.part_number,
         range: head.range,
         response_cache_control: head.response_cache_control,
@@ -138,20 +134,7 @@ async fn prepare(endpoint: &Endpoint, who: &Who, request: &S3Request<GetObjectIn
 fn select(version: &Version, request: &S3Request<GetObjectInput>) -> Result<Selection> {
     let (input, size) = (&request.input, content(version).size);
     let (etag, modified) = (format!("\"{}\"", content(version).etag), time::http_date(version.created_ms));
-    let conditions = Conditions {
-        if_match: input.if_match.as_ref(),
-        if_none_match: input.if_none_match.as_ref(),
-        if_modified_since: input.if_modified_since.as_ref(),
-        if_unmodified_since: input.if_unmodified_since.as_ref(),
-    };
-    match conditions.judge(version) {
-        Verdict::Holds => {}
-        Verdict::Fails => return Err(Error::Precondition.into()),
-        Verdict::NotModified => {
-            let failure = Failure::new(Code::NotModified, "Not Modified");
-            return Err(failure.with_header("etag", &etag).with_header("last-modified", &modified));
-        }
-    }
+    Conditions::of_read(&request.headers)?.check(version)?;
     let is_unchanged = headers::text(&request.headers, "if-range").is_none_or(|seen| seen == etag || seen == modified);
     match (input.part_number, input.range.filter(|_| is_unchanged)) {
         (None, None) => Ok(Selection::All),

@@ -22,7 +22,8 @@ pub async fn get(
     if rules.is_empty() {
         return Err(Failure::new(Code::NoSuchLifecycleConfiguration, "the bucket's recordings do not expire"));
     }
-    Ok(S3Response::new(dto::GetBucketLifecycleConfigurationOutput { rules: Some(rules), ..Default::default() }))
+    let (rules, transition_default_minimum_object_size) = (Some(rules), Some(smallest_transition()));
+    Ok(S3Response::new(dto::GetBucketLifecycleConfigurationOutput { rules, transition_default_minimum_object_size }))
 }
 
 pub async fn put(
@@ -30,8 +31,10 @@ pub async fn put(
     who: &Who,
     request: S3Request<dto::PutBucketLifecycleConfigurationInput>,
 ) -> Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
-    let (name, given) = (request.input.bucket, request.input.lifecycle_configuration.unwrap_or_default().rules);
-    let mut rules = given.into_iter().zip(1..).map(parse).collect::<Result<Vec<_>>>()?;
+    let (name, Some(given)) = (request.input.bucket, request.input.lifecycle_configuration) else {
+        return Err(Failure::new(Code::MissingRequestBodyError, "the body has the rules: DELETE removes all of them"));
+    };
+    let mut rules = given.rules.into_iter().zip(1..).map(parse).collect::<Result<Vec<_>>>()?;
     // Tools send back the rules that they have read.
     let imposed = retention(endpoint, &endpoint.view_bucket(who, &name).await?);
     rules.retain(|rule| Some(rule) != imposed.as_ref());
@@ -42,7 +45,8 @@ pub async fn put(
         ));
     }
     endpoint.topic.configure(who, &name, |_, limits| limits.lifecycle = rules).await?;
-    Ok(S3Response::new(Default::default()))
+    let transition_default_minimum_object_size = Some(smallest_transition());
+    Ok(S3Response::new(dto::PutBucketLifecycleConfigurationOutput { transition_default_minimum_object_size }))
 }
 
 pub async fn delete(
@@ -63,6 +67,11 @@ pub fn set_expiration(endpoint: &Endpoint, all: &mut http::HeaderMap, bucket: &B
     }
 }
 
+/// Returns Amazon's default. It means nothing without transitions, but Terraform waits until it has read it.
+fn smallest_transition() -> dto::TransitionDefaultMinimumObjectSize {
+    dto::TransitionDefaultMinimumObjectSize::from_static("all_storage_classes_128K")
+}
+
 fn retention(endpoint: &Endpoint, bucket: &Bucket) -> Option<LifecycleRule> {
     let days = endpoint.topic.node.control().imposed_ms(bucket.tenant.id, bucket.id)?.div_ceil(DAY_MS);
     Some(LifecycleRule {
@@ -73,29 +82,19 @@ fn retention(endpoint: &Endpoint, bucket: &Bucket) -> Option<LifecycleRule> {
     })
 }
 
+/// The guard has refused the other members.
 fn parse((rule, number): (dto::LifecycleRule, u32)) -> Result<LifecycleRule> {
-    let (mut filter, expiration, noncurrent) = (
+    let (filter, expiration, noncurrent) = (
         rule.filter.unwrap_or_default(),
         rule.expiration.unwrap_or_default(),
         rule.noncurrent_version_expiration.unwrap_or_default(),
     );
-    let mut prefixes = filter.prefix.take().into_iter().chain(rule.prefix).filter(|prefix| !prefix.is_empty());
+    let mut prefixes = filter.prefix.into_iter().chain(rule.prefix).filter(|prefix| !prefix.is_empty());
     let (prefix, None, "Enabled" | "Disabled") =
         (prefixes.next().unwrap_or_default(), prefixes.next(), rule.status.as_str())
     else {
         return Err(Failure::new(Code::MalformedXML, "a rule has one Prefix, and its Status is Enabled or Disabled"));
     };
-    if filter != Default::default()
-        || expiration.date.is_some()
-        || noncurrent.newer_noncurrent_versions.is_some()
-        || rule.transitions.is_some()
-        || rule.noncurrent_version_transitions.is_some()
-    {
-        return Err(Failure::new(
-            Code::NotImplemented,
-            "a rule goes by a prefix and by days: not by tags, sizes, dates or counts, and has no transitions",
-        ));
-    }
     let abort_days = rule.abort_incomplete_multipart_upload.and_then(|abort| abort.days_after_initiation);
     let [expire_days, noncurrent_days, abort_days] =
         [expiration.days, noncurrent.noncurrent_days, abort_days].map(|days| days.map(i32::cast_unsigned));

@@ -175,7 +175,7 @@ fn object(version: &Version, encoding: Encoding, owner: Option<Owner>) -> dto::O
         key: Some(encoding.name(&version.name)),
         e_tag: Some(metadata::etag(version)),
         size: Some(content(version).size.cast_signed()),
-        last_modified: Some(time::timestamp(version.created_ms)),
+        last_modified: Some(time::modified(version.created_ms)),
         checksum_algorithm: checksum.map(|own| vec![algorithm(own)]),
         checksum_type: checksum.map(checksum::kind),
         storage_class: Some(ObjectStorageClass::from_static(ObjectStorageClass::STANDARD)),
@@ -207,7 +207,7 @@ fn marker(listed: &Listed, encoding: Encoding, owner: &Owner) -> dto::DeleteMark
         key: Some(encoding.name(&listed.version.name)),
         version_id: Some(listed.version.version_id()),
         is_latest: Some(listed.is_latest),
-        last_modified: Some(time::timestamp(listed.version.created_ms)),
+        last_modified: Some(time::modified(listed.version.created_ms)),
         owner: Some(owner.clone()),
     }
 }

@@ -4,10 +4,10 @@ use crate::error::{Failure, Result};
 use crate::{checksum, headers, time};
 use http::HeaderMap;
 use model::bucket::LockMode;
-use recordings::objects::{NewObject, Precondition, Tags};
+use recordings::objects::{NewObject, Tags};
 use recordings::row::{Checksum, Content, Lock, Metadata, Retention, Version};
 use s3s::S3ErrorCode as Code;
-use s3s::dto::{self, ETag, ETagCondition, ServerSideEncryption, TimestampFormat};
+use s3s::dto::{self, ETag, ServerSideEncryption, TimestampFormat};
 
 /// The standard headers that are stored with an object.
 const STORED_HEADERS: [&str; 6] =
@@ -67,22 +67,15 @@ pub fn parse_hold(text: &str) -> Option<bool> {
     [true, false].into_iter().find(|is_held| hold_name(*is_held) == text)
 }
 
-/// Returns the condition of a write.
-pub fn precondition(sent: &HeaderMap) -> Result<Precondition> {
-    let parse = |name: &str| {
-        let condition = headers::text(sent, name).map(str::parse::<ETagCondition>).transpose();
-        condition.map_err(|_| Failure::new(Code::InvalidArgument, format!("{name} is * or one entity tag")))
-    };
-    Ok(match (parse("if-match")?, parse("if-none-match")?) {
-        (None, None) => Precondition::Nothing,
-        (Some(ETagCondition::Any), None) => Precondition::Exists,
-        (Some(ETagCondition::ETag(etag)), None) => Precondition::Matches(etag.into_value()),
-        (None, Some(ETagCondition::Any)) => Precondition::Absent,
-        (None, Some(ETagCondition::ETag(etag))) => Precondition::Differs(etag.into_value()),
-        (Some(_), Some(_)) => {
-            return Err(Failure::new(Code::NotImplemented, "an upload has If-Match or If-None-Match, not both"));
-        }
-    })
+/// Returns whether the user's metadata in `given` adds nothing to that in `own`.
+pub fn has_user_metadata(own: &Metadata, given: &Metadata) -> bool {
+    given.subjects().all(|subject| own.subjects().any(|own| own == subject))
+        && given.user.iter().all(|(name, value)| name == Metadata::SUBJECT || own.user.get(name) == Some(value))
+}
+
+/// Returns whether `given` has no other tags than `own`.
+pub fn has_tags(own: &Metadata, given: &Metadata) -> bool {
+    given.tags().is_empty() || given.tags() == own.tags()
 }
 
 /// Returns the content of a version that was found, listed as an object or just written.

@@ -1,5 +1,6 @@
 //! The beginning, the parts and the end of an upload in parts.
 
+use super::conditions::precondition;
 use super::endpoint::Endpoint;
 use super::list::page_size;
 use super::metadata::{self, content, encryption};
@@ -12,7 +13,7 @@ use api::types::Who;
 use http::HeaderMap;
 use identity::Action;
 use recordings::objects::{Assembly, Bucket, NewObject};
-use recordings::row::{Checksum, Part, Version};
+use recordings::row::{Checksum, Lock, Part, Upload, Version};
 use recordings::{Error, Recordings};
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::{self, ChecksumType, CompleteMultipartUploadInput, CompletedPart, StorageClass};
@@ -27,6 +28,8 @@ pub async fn create(
     let bucket = endpoint.topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
     let new = metadata::new_object(&input.key, &request.headers, input.metadata)?;
     let checksum = choose(Algorithm::requested(&request.headers)?, &request.headers)?;
+    // Some clients state their condition only here. Others repeat it in the completion, which decides.
+    endpoint.topic.check_current(&bucket, &input.key, &precondition(&request.headers)?).await?;
     let upload = endpoint.topic.begin_upload(who, &bucket, NewObject { checksum, ..new }).await?;
     Ok(S3Response::new(dto::CreateMultipartUploadOutput {
         bucket: Some(input.bucket),
@@ -123,12 +126,13 @@ async fn commit(
     request: &S3Request<CompleteMultipartUploadInput>,
     listed: &[(u16, String)],
 ) -> Result<Version> {
-    let (topic, input, precondition) = (&endpoint.topic, &request.input, metadata::precondition(&request.headers)?);
+    let (topic, input, precondition) = (&endpoint.topic, &request.input, precondition(&request.headers)?);
     topic.check_precondition(bucket, &precondition)?;
     let assembly = topic.assemble(bucket, &input.key, &input.upload_id, listed).await?;
     if let Some((part, _)) = assembly.parts.iter().zip(listed_parts(input)).find(|(part, sent)| !agrees(part, sent)) {
         return Err(Failure::new(Code::InvalidPart, format!("part {} has another checksum", part.number)));
     }
+    check_description(&assembly.upload, &request.headers)?;
     let size: u64 = assembly.parts.iter().map(|part| part.blob.size).sum();
     if input.mpu_object_size.is_some_and(|declared| declared != size.cast_signed()) {
         return Err(Failure::new(Code::InvalidRequest, "x-amz-mp-object-size is not the size of the parts"));
@@ -136,6 +140,20 @@ async fn commit(
     let checksum = whole_checksum(&assembly, &request.headers).await?;
     Exchange::of(&request.extensions).allow_keep_alive();
     Ok(topic.complete(who, bucket, assembly, checksum, &precondition).await?)
+}
+
+/// Refuses a completion that describes the object otherwise than the upload's first request has.
+fn check_description(upload: &Upload, sent: &HeaderMap) -> Result<()> {
+    let (own, given) = (&upload.metadata, metadata::new_object(&upload.name, sent, None)?);
+    // Values may be encoded, and only `s3s` decodes them.
+    let mut user = sent.keys().filter_map(|name| name.as_str().strip_prefix("x-amz-meta-"));
+    if user.all(|name| own.user.contains_key(name))
+        && metadata::has_tags(own, &given.metadata)
+        && (given.lock == Lock::default() || given.lock == upload.lock)
+    {
+        return Ok(());
+    }
+    Err(Failure::new(Code::InvalidRequest, "an upload gets its metadata, tags and lock from CreateMultipartUpload"))
 }
 
 /// Returns the checksum of the object that the parts make up, after comparing it with the client's.

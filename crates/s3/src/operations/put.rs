@@ -1,5 +1,6 @@
 //! Uploads of objects and parts. Everything that can be refused by the headers is refused before `100 Continue`.
 
+use super::conditions::precondition;
 use super::endpoint::{Endpoint, Transfer};
 use super::metadata::{self, checksum_headers, encryption};
 use crate::checksum::{self, Algorithm};
@@ -21,7 +22,7 @@ pub async fn object(
     let (topic, body, user) = (&endpoint.topic, request.input.body.take(), request.input.metadata.take());
     let bucket = topic.bucket(who, Action::RecordWrite, &request.input.bucket).await?;
     let new = metadata::new_object(&request.input.key, &request.headers, user)?;
-    let precondition = metadata::precondition(&request.headers)?;
+    let precondition = precondition(&request.headers)?;
     topic.check_object(&bucket, &new)?;
     topic.check_precondition(&bucket, &precondition)?;
     let (payload, transfer) = (Payload::new(&request, body, None)?, endpoint.begin_transfer(who)?);

@@ -1,0 +1,149 @@
+//! Gathers each header of a verified request into one line, wherever the client has put it, and passes the request on.
+//!
+//! `s3s` lets nobody change a request between verifying and parsing it. So one service only verifies, and has this as
+//! its only route. The other gets the request without its signature.
+
+use super::signature::{check_value, malformed};
+use crate::checksum::Algorithm;
+use crate::error::{Failure, Result};
+use api::Problem;
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Uri};
+use s3s::service::S3Service;
+use s3s::{Body, S3ErrorCode as Code, S3Request, S3Response, S3Result, TrailingHeaders};
+
+/// The parameters of a link's signature, which stand for no header.
+const SIGNATURE: [&str; 7] = [
+    "x-amz-algorithm",
+    "x-amz-content-sha256",
+    "x-amz-credential",
+    "x-amz-date",
+    "x-amz-expires",
+    "x-amz-signature",
+    "x-amz-signedheaders",
+];
+/// The beginnings of the headers that may be in a query. Other parameters are the application's.
+const HOISTED: [&str; 11] = [
+    "x-amz-",
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-md5",
+    "content-range",
+    "content-type",
+    "if-match",
+    "if-none-match",
+    "if-unmodified-since",
+];
+/// The beginnings of the headers whose lines make up a list.
+const LISTS: [&str; 11] = [
+    "cache-control",
+    "content-encoding",
+    "content-language",
+    "if-",
+    "x-amz-copy-source-if-",
+    "x-amz-meta-",
+    "x-amz-object-attributes",
+    "x-amz-optional-object-attributes",
+    "x-amz-sdk-",
+    "x-amz-te",
+    "x-amz-user-agent",
+];
+/// The beginnings of the other headers that are read.
+const SINGLES: [&str; 4] = ["x-amz-", "content-", "expires", "range"];
+/// The beginnings of the headers of which `s3s` would misread or refuse values that HTTP allows.
+const WITHHELD: [&str; 3] = ["if-", "x-amz-copy-source-if-", "expires"];
+
+pub struct Relay(pub S3Service);
+
+/// The extension of a request whose signature is verified.
+#[derive(Clone)]
+pub struct Verified {
+    pub(super) access_key: String,
+    /// Set if the body is in `aws-chunked`.
+    pub(super) trailers: Option<TrailingHeaders>,
+    /// The headers that only the handlers read.
+    pub withheld: HeaderMap,
+}
+
+#[async_trait::async_trait]
+impl s3s::route::S3Route for Relay {
+    fn is_match(&self, _: &Method, _: &Uri, _: &HeaderMap, _: &mut Extensions) -> bool {
+        true
+    }
+
+    async fn call(&self, request: S3Request<Body>) -> S3Result<S3Response<Body>> {
+        let response = self.0.call(prepare(request)?).await.map_err(|_| Failure::from(Problem::Internal))?;
+        let (head, output) = response.into_parts();
+        Ok(S3Response { output, status: Some(head.status), headers: head.headers, extensions: head.extensions })
+    }
+}
+
+fn prepare(request: S3Request<Body>) -> Result<http::Request<Body>> {
+    let S3Request { input, method, uri, mut headers, mut extensions, credentials, trailing_headers, .. } = request;
+    let access_key = credentials.expect("s3s calls a route only with credentials").access_key;
+    let mut query: Vec<_> = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
+    query.retain(|(name, _)| name != "X-Amz-Signature");
+    headers.remove(http::header::AUTHORIZATION);
+    join(&mut headers)?;
+    hoist(&query, &method, &mut headers)?;
+    let names: Vec<_> = headers.keys().filter(|name| begins(name.as_str(), &WITHHELD)).cloned().collect();
+    let withheld = names.into_iter().filter_map(|name| headers.remove(&name).map(|value| (name, value))).collect();
+    extensions.insert(Verified { access_key, trailers: trailing_headers, withheld });
+    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
+    let uri = format!("{}?{query}", uri.path()).parse().map_err(|_| Failure(Code::InvalidURI.into()))?;
+    let (mut head, body) = http::Request::new(input).into_parts();
+    (head.method, head.uri, head.headers, head.extensions) = (method, uri, headers, extensions);
+    Ok(http::Request::from_parts(head, body))
+}
+
+fn join(headers: &mut HeaderMap) -> Result<()> {
+    let repeated: Vec<_> = headers.keys().filter(|name| headers.get_all(*name).iter().count() > 1).cloned().collect();
+    for name in repeated.into_iter().filter(|name| begins(name.as_str(), &LISTS) || begins(name.as_str(), &SINGLES)) {
+        let mut lines: Vec<_> = headers.get_all(&name).iter().map(HeaderValue::as_bytes).collect();
+        lines.retain(|line| !line.is_empty());
+        lines.dedup();
+        if lines.len() > 1 && !begins(name.as_str(), &LISTS) {
+            return Err(contradicted(name.as_str()));
+        }
+        let line = HeaderValue::from_bytes(&lines.join(&b',')).map_err(|_| malformed(name.as_str()))?;
+        headers.insert(name, line);
+    }
+    Ok(())
+}
+
+/// Turns parameters into the headers that they stand for. The signature covers the whole query, so they replace those
+/// that it need not cover.
+fn hoist(query: &[(String, String)], method: &Method, headers: &mut HeaderMap) -> Result<()> {
+    let is_by_sdk = query.iter().any(|(name, _)| name.eq_ignore_ascii_case("x-amz-sdk-checksum-algorithm"));
+    for (name, value) in query {
+        let name = name.to_ascii_lowercase();
+        // With another type, `s3s` could take a POST for a form.
+        let is_header = begins(&name, &HOISTED) && (name != "content-type" || method != Method::POST);
+        if !is_header || SIGNATURE.contains(&&*name) || value.is_empty() || is_placeholder(&name, value, is_by_sdk) {
+            continue;
+        }
+        check_value(&name, value.as_bytes())?;
+        let (Ok(header), Ok(value)) = (HeaderName::try_from(&name), HeaderValue::try_from(value)) else {
+            return Err(malformed(&name));
+        };
+        if headers.insert(header, value.clone()).is_some_and(|other| other != value) && name.starts_with("x-amz-") {
+            return Err(contradicted(&name));
+        }
+    }
+    Ok(())
+}
+
+/// The SDK for JavaScript signs a link with the checksum of the body that it has then: none. Its default is CRC32.
+fn is_placeholder(name: &str, value: &str, is_by_sdk: bool) -> bool {
+    let algorithm = Algorithm::ALL.into_iter().find(|algorithm| algorithm.header() == name);
+    algorithm.is_some_and(|one| (is_by_sdk || one == Algorithm::Crc32) && one.hasher().finish().value == value)
+}
+
+fn begins(name: &str, prefixes: &[&str]) -> bool {
+    prefixes.iter().any(|prefix| name.starts_with(prefix))
+}
+
+fn contradicted(name: &str) -> Failure {
+    Failure::new(Code::InvalidArgument, format!("{name} has two different values"))
+}
