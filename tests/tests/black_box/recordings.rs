@@ -3,7 +3,7 @@
 mod clients;
 mod s3;
 
-use crate::backups::{back_up, backed_up, done, files, now};
+use crate::backups::{back_up, backed_up, done, files, now, run};
 use crate::bed::{Bed, RESERVE, until};
 use crate::client::Client;
 use crate::encryption::places;
@@ -224,4 +224,26 @@ async fn a_restore_brings_recordings_back_except_those_of_an_erased_person() {
     assert!(s3.get(CALL).await.is(200).text == sound());
     refused(s3.get("/recordings/erased").await, 404, "NoSuchKey");
     assert_no_plaintext(bed, &["eu-1"]);
+}
+
+#[tokio::test]
+async fn a_bucket_that_a_restore_creates_has_its_lifecycle_rules() {
+    let bed = backed_up("eu", "1").await;
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
+    admin.post("/v1/tenants", json!({"name": "acme"})).await.is(201);
+    let owner = person(&admin, "acme-tina", "acme", json!([{"role": "tenant-admin"}, {"role": "agent"}])).await;
+    create_bucket(&owner, "acme").await;
+    let path = |name: &str| format!("/v1/tenants/acme/buckets/{name}");
+    let rules = json!({"lifecycle": [{"id": "old", "prefix": "calls/", "noncurrent_days": 90}]});
+    let mut rule = owner.patch(&path("recordings"), rules).await.is(200).json()["lifecycle"][0].clone();
+    back_up(&bed, &admin);
+    owner.ask(Method::DELETE, &path("recordings")).send().await.is(204);
+
+    let (config, key) = (bed.config("eu-1"), bed.path("backup.key"));
+    let command = ["restore", "recordings", "acme/recordings", "--config", &config, "--identity", &key];
+    for (name, more) in [("recordings", &[][..]), ("rescued", &["--into", "rescued"])] {
+        done(&run(&bed, &owner, &[&command, more].concat()));
+        rule["disabled"] = json!(name == "rescued");
+        assert_eq!(owner.get(&path(name)).await.is(200).json()["lifecycle"], json!([rule]));
+    }
 }

@@ -178,10 +178,14 @@ impl Scratch {
         })
     }
 
-    /// Returns the settings of a bucket, and its longest lock in days.
-    pub fn settings(&self, bucket: &Table) -> Option<(model::bucket::BucketSettings, Option<u32>)> {
+    pub fn settings(&self, bucket: &Table) -> Option<(model::bucket::BucketSettings, model::bucket::BucketLimits)> {
         let details = self.control.details(self.tenant.id, bucket.id)?;
-        Some((details.bucket?, details.limits.longest_lock_days))
+        Some((details.bucket?, (*details.limits).clone()))
+    }
+
+    /// Returns the retention period that the platform has set for a bucket.
+    pub fn retention_ms(&self, bucket: &Table) -> Option<u64> {
+        self.control.retention.tables.get(&(self.tenant.id, bucket.id)).copied()
     }
 
     /// Gives a version the lock that it got later, as far as that is tighter.

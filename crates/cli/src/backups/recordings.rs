@@ -8,9 +8,11 @@ use backup::restore::scratch::Scratch;
 use futures::{StreamExt as _, stream};
 use holdfast_client::Method;
 use model::Table;
+use model::bucket::{DefaultRetention, LifecycleRule, RETENTION_DAYS_MAX};
+use model::duration::DAY_MS;
 use recordings::objects::{RestoreStep, RestoredPart};
 use recordings::row::{Body, Row, Version};
-use recordings::types::{BucketRetention, NewBucket, RestoreProgress, RestoreState};
+use recordings::types::{BucketChanges, BucketRetention, BucketRule, NewBucket, RestoreProgress, RestoreState};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -93,31 +95,65 @@ impl Job<'_> {
         }
     }
 
-    /// Creates the bucket as it was, if there is none. Its lifecycle rules could purge what is restored.
-    async fn create(&self) -> Result<()> {
+    /// Creates the bucket as it was, if there is none. Returns whether it has got its lifecycle rules.
+    async fn create(&self) -> Result<bool> {
         let path = format!("/v1/tenants/{}/buckets", self.scratch.tenant.name);
         if self.client.find::<serde_json::Value>(&format!("{path}/{}", self.target())).await?.is_some() {
-            return Ok(());
+            return Ok(true);
         }
-        let (settings, longest_lock_days) = self.scratch.settings(self.bucket).context("it is no bucket")?;
+        let (settings, limits) = self.scratch.settings(self.bucket).context("it is no bucket")?;
+        let longest_lock_days = limits.longest_lock_days;
+        // The API takes days, so years get their leap days.
+        let days = |one: DefaultRetention| {
+            let leap_days = if one.is_in_years { (one.days / 365).div_ceil(4) } else { 0 };
+            (one.days + leap_days).min(longest_lock_days.unwrap_or(RETENTION_DAYS_MAX))
+        };
         let new = NewBucket {
             name: self.target().to_owned(),
             versioning: Some(settings.versioning.into()),
             object_lock: settings.has_lock,
             default_retention: settings
                 .default_retention
-                .map(|one| BucketRetention { mode: one.mode.into(), days: one.days }),
+                .map(|one| BucketRetention { mode: one.mode.into(), days: days(one) }),
             remote_copies: settings.remote_copies,
             longest_lock_days,
         };
-        self.client.post(&path, &new).await.map(drop)
+        self.client.post(&path, &new).await?;
+        if let Some(ms) = self.scratch.retention_ms(self.bucket) {
+            let period = format!("{}/{}={}d", self.scratch.tenant.name, self.target(), ms.div_ceil(DAY_MS));
+            eprintln!(
+                "holdfast: only the platform can restore the retention period: `holdfast retention change {period}`"
+            );
+        }
+        Ok(limits.lifecycle.is_empty() || self.set_rules(&format!("{path}/{}", self.target()), limits.lifecycle).await)
+    }
+
+    /// Another bucket gets the rules disabled, because they could purge what it is meant to rescue.
+    async fn set_rules(&self, path: &str, rules: Vec<LifecycleRule>) -> bool {
+        let (name, is_other) = (self.target(), self.target() != self.bucket.name);
+        let rule = |rule: LifecycleRule| BucketRule { disabled: is_other || !rule.is_enabled, ..rule.into() };
+        let changes = BucketChanges { lifecycle: Some(rules.into_iter().map(rule).collect()), ..Default::default() };
+        let set = self.client.patch(path, &changes).await;
+        match &set {
+            Ok(_) if is_other => {
+                eprintln!("holdfast: {name} has the lifecycle rules of {}, disabled", self.bucket.name)
+            }
+            Ok(_) => eprintln!("holdfast: {name} has its lifecycle rules again, which purge what has expired since"),
+            Err(error) => {
+                let rules = plain(&serde_json::json!(changes).to_string());
+                eprintln!(
+                    "holdfast: {name} has not got its lifecycle rules: {error:#}\nSend PATCH {path} with {rules}"
+                );
+            }
+        }
+        set.is_ok()
     }
 
     /// Restores the versions, and prints the result. Returns whether none has failed.
     pub(super) async fn run(&self) -> Result<bool> {
         model::bucket::check_name(self.target()).map_err(|reason| anyhow::anyhow!("--into: {reason}"))?;
         let (newest, buffers) = (self.newest()?, Semaphore::new(BUFFERS_MIB as usize));
-        self.create().await?;
+        let has_rules = self.create().await?;
         let (mut counts, mut after) = (BTreeMap::<RestoreState, u64>::new(), None);
         loop {
             let (versions, next) = self.page(after)?;
@@ -157,7 +193,7 @@ impl Job<'_> {
             .map(|(state, text)| format!(", {} {text}", count(*state)));
         let (tenant, restored) = (&self.scratch.tenant.name, count(RestoreState::Restored));
         println!("{tenant}/{}: {restored} versions restored{}", self.target(), others.collect::<String>());
-        Ok(count(RestoreState::Incomplete) == 0)
+        Ok(has_rules && count(RestoreState::Incomplete) == 0)
     }
 
     async fn restore(&self, step: &RestoreStep, buffers: &Semaphore) -> Result<RestoreState> {
