@@ -4,6 +4,7 @@
 
 pub mod cell;
 mod encoding;
+mod hidden;
 mod shown;
 mod split;
 mod text;

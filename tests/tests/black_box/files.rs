@@ -112,6 +112,40 @@ async fn bare_keys_become_records_and_those_that_exist_keep_their_fields() {
 }
 
 #[tokio::test]
+async fn a_merge_keeps_other_fields_and_a_replacement_says_which_values_go() {
+    let bed = Bed::start("eu", "1").await;
+    let Tenant { admin, agent } = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
+    let fields = json!([
+        {"name": "number", "kind": "text", "required": true},
+        {"name": "state", "kind": "text", "enum": ["open", "blocked"], "default": "open"},
+        {"name": "contact", "kind": "text", "references": "contacts"},
+    ]);
+    let table = json!({"name": "lines", "fields": fields, "unique_indexes": [["number"]]});
+    admin.post("/v1/tenants/acme/tables", table).await.is(201);
+    let (file, remote, path) = (bed.path("lines.csv"), remote(&bed, &agent), "/v1/tenants/acme/tables/lines/records/a");
+    let import = |text: &str, options: &[&str], parts: &[&str]| {
+        std::fs::write(&file, text).unwrap();
+        let output = run(&[&["records", "import", "acme/lines", &file], options].concat(), &remote);
+        assert!(parts.iter().all(|part| said(&output).contains(part)), "{}", said(&output));
+        output.status.success()
+    };
+    assert!(import("key,number\na,01\nb,02\n", &[], &["2 records written\n2 new, 0 changed, 0 the same\n"]));
+    assert!(import("key,state\na,blocked\nb,\n", &["--merge"], &["0 new, 1 changed, 1 the same", "--clear-empty"]));
+
+    // The last row is in another transaction than the one whose number it has.
+    let others: String = (0..100).map(|row| format!("n{row},+{row},,\n")).collect();
+    let faulty = format!("key,number,state,contact\nc,,open,\nd,04,odd,\ne,05,,none\nf,01,,\n{others}z,+0,,\n");
+    let faults = ["line 2, number: ", "line 3, state: ", "line 4, contact: ", "line 5, all: ", "line 106, all: line 6"];
+    assert!(!import(&faulty, &["--merge", "--dry-run"], &[&faults[..], &["100 new", "refused rows: 5"]].concat()));
+    assert!(!import("key,state\nc,open\n", &["--merge"], &["line 2, number: the record is new"]));
+
+    assert!(import("key,number\na,01\n", &["--dry-run"], &["would be removed or reset: 1 of state; --merge"]));
+    assert_eq!(agent.get(path).await.is(200).json()["fields"], json!({"number": "01", "state": "blocked"}));
+    assert!(import("key,number\na,01\n", &[], &["were removed or reset: 1 of state; --merge"]));
+    assert_eq!(agent.get(path).await.is(200).json()["fields"]["state"], "open");
+}
+
+#[tokio::test]
 async fn a_row_that_only_the_cluster_can_refuse_is_named_too() {
     let bed = Bed::start("eu", "1").await;
     let Tenant { admin, agent } = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
@@ -143,7 +177,7 @@ async fn a_dry_run_writes_nothing_and_large_rows_that_refer_to_earlier_ones_are_
     };
     std::fs::write(&file, (0..150).map(row).collect::<String>()).unwrap();
     let dry = run(&["records", "import", "acme/staff", &file, "--dry-run"], &remote);
-    assert!(dry.status.success() && said(&dry).contains("150 records can be read"), "{}", said(&dry));
+    assert!(dry.status.success() && said(&dry).contains("150 records can be read and written"), "{}", said(&dry));
     agent.get("/v1/tenants/acme/tables/staff/records/s-0").await.is(404);
     let output = run(&["records", "import", "acme/staff", &file], &remote);
     assert!(output.status.success() && said(&output).contains("150 records written"), "{}", said(&output));

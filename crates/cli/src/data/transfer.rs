@@ -1,9 +1,11 @@
 //! Imports of records from files, and exports to files. Start with [`import`] or [`export`].
 //!
 //! An import opens its [`input`] and maps the [`lines`] to the table. A [`survey`] decides the format of each column,
-//! and [`rows`] parses the cells with [`convert`]. It finds [`repeated`] keys, and saves its [`progress`].
+//! and [`rows`] parses the cells with [`convert`]. A [`scan`] finds [`repeated`] keys. The [`sender`] writes the rows, and
+//! the import saves its [`progress`] with the [`counts`] of new and changed records.
 
 pub mod convert;
+mod counts;
 mod dates;
 pub mod export;
 pub mod import;
@@ -12,8 +14,11 @@ mod lines;
 mod numbers;
 mod preview;
 mod progress;
+mod remarks;
 mod repeated;
 mod rows;
+mod scan;
+mod sender;
 mod survey;
 #[cfg(test)]
 mod tests;

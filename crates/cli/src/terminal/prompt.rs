@@ -36,11 +36,16 @@ impl Confirmation {
 
     /// Like [`Self::ask`], with the whole text of the question.
     pub fn confirm(&self, question: &str) -> Result<()> {
-        if !self.yes && std::io::stdin().is_terminal() {
+        if self.is_asked() {
             let answer = line(&format!("{question} [y/N]"))?.to_lowercase();
             ensure!(answer == "y" || answer == "yes", "cancelled; nothing was changed");
         }
         Ok(())
+    }
+
+    /// Returns whether a person gets the question.
+    pub fn is_asked(&self) -> bool {
+        !self.yes && std::io::stdin().is_terminal()
     }
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes report.xlsx and durations.parquet with XlsxWriter and PyArrow. Run it in this folder."""
+"""Writes report.xlsx, filtered.xlsx and durations.parquet with XlsxWriter and PyArrow. Run it in this folder."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import xlsxwriter
 
 
 def main() -> None:
-    """Write both files."""
+    """Write the files."""
     with xlsxwriter.Workbook("report.xlsx") as book:
         sheet = book.add_worksheet()
         sheet.write_row("A1", ["key", "name", "city"])
@@ -19,6 +19,14 @@ def main() -> None:
         sheet.write("B2", 4411, book.add_format({"num_format": '"+"0'}))
         sheet.merge_range("C2:C3", "Bern")
         sheet.write("B4", "=2*21")
+    with xlsxwriter.Workbook("filtered.xlsx") as book:
+        book.add_worksheet("Notes").set_row(1, options={"hidden": True})
+        sheet = book.add_worksheet()
+        for row, cells in enumerate([["key", "city"], ["a", "Bern"], ["b", "York"], ["c", "York"]]):
+            sheet.write_row(row, 0, cells)
+        for row in (2, 3, 9):
+            sheet.set_row(row, options={"hidden": True})
+        sheet.set_column("B:D", options={"hidden": True})
     pq.write_table(pa.table({"key": ["a"], "calls": [timedelta(seconds=95)]}), "durations.parquet")
 
 

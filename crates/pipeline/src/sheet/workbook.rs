@@ -2,6 +2,7 @@
 
 pub use super::shown::Shown;
 
+use super::hidden::Hidden;
 use calamine::{DataRef, Dimensions, ExcelDateTime, Reader as _, SheetType, SheetVisible, Xlsx};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,8 +69,15 @@ impl Row {
     }
 }
 
-/// Passes the header of a sheet and the rows below it to `each`, and returns the name of the sheet. The header is the
-/// first row with `column`. Without `sheet`, only one visible sheet may have such a row.
+/// The sheet that was read.
+pub struct Sheet {
+    pub name: String,
+    /// Sentences about its hidden rows and columns, which are read like the others.
+    pub remarks: Vec<String>,
+}
+
+/// Passes the header of a sheet and the rows below it to `each`. The header is the first row with `column`.
+/// Without `sheet`, only one visible sheet may have such a row.
 ///
 /// # Errors
 /// Fails if the file is no workbook or is too large, if the sheet is not found, or if `each` fails.
@@ -78,7 +86,7 @@ pub fn read(
     sheet: Option<&str>,
     column: &str,
     mut each: impl FnMut(Row) -> io::Result<()>,
-) -> io::Result<String> {
+) -> io::Result<Sheet> {
     let mut bytes = Vec::new();
     from.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     let size_bytes_max = (bytes.len() as u64 * RATIO_MAX).clamp(UNPACKED_BYTES.0, UNPACKED_BYTES.1);
@@ -89,16 +97,29 @@ pub fn read(
     let name = choose(&mut book, sheet, column, size_bytes_max)?;
     let uncomputed = uncomputed(&mut book, &name, awaits_calculation(&bytes))?;
     let mut merged = Merged::new(&book.merge_cells_by_sheet_name(&name).map_err(damaged)?);
-    let mut has_begun = false;
+    let position = book.sheet_names().iter().position(|other| *other == name).unwrap_or_default();
+    let hidden = Hidden::of(&bytes, position, size_bytes_max).map_err(damaged)?;
+    let (mut has_begun, mut remarks, mut hidden_lines) = (false, Vec::new(), Vec::new());
     rows(&mut book, &name, &uncomputed, size_bytes_max, |mut row| {
-        has_begun = has_begun || row.has(column);
+        if has_begun {
+            hidden_lines.extend(hidden.has_row(row.line).then_some(row.line));
+        } else if row.has(column) {
+            has_begun = true;
+            let names =
+                row.names().into_iter().enumerate().filter(|(at, name)| hidden.has_column(*at) && !name.is_empty());
+            remarks.extend(names.map(|(_, name)| format!("the column '{name}' is hidden in the sheet, but is read")));
+        }
         if has_begun {
             merged.mark(&mut row)?;
             each(row)?;
         }
         Ok(true)
     })?;
-    Ok(name)
+    if let [line, others @ ..] = hidden_lines.as_slice() {
+        let rows = if others.is_empty() { "is".to_owned() } else { format!("and {} more are", others.len()) };
+        remarks.push(format!("row {line} {rows} hidden or filtered out, but read: delete rows that are not meant"));
+    }
+    Ok(Sheet { name, remarks })
 }
 
 /// Finds the cells of named columns that the value of a merged cell covers. They would read as empty cells.

@@ -82,9 +82,12 @@ pub(super) struct Cells {
     /// Keep the apostrophe of texts such as '=1, for a file that was exported with this option.
     #[arg(long)]
     pub(super) no_formula_guard: bool,
-    /// Store texts such as 4.4E+11, 1067.0 and #N/A as they are, although they look like a spreadsheet's work.
+    /// Store texts such as 4.4E+11, 1067.0 and #N/A as they are, and make no remarks on doubtful texts.
     #[arg(long)]
     pub(super) keep_texts: bool,
+    /// Read cells with this text as empty, such as NULL or '\N'. Repeatable.
+    #[arg(long, value_name = "TEXT")]
+    pub(super) null: Vec<String>,
     /// Take rows with fewer cells than the header to lack their last cells.
     #[arg(long)]
     pub(super) short_rows: bool,
@@ -146,6 +149,15 @@ impl Cells {
             },
         };
         checked(kind, json).map(Some)
+    }
+
+    /// Whether the options say that a cell stands for no value.
+    pub(super) fn is_null(&self, cell: &Cell) -> bool {
+        !self.null.is_empty() && cell.text().is_some_and(|text| self.null.iter().any(|mark| mark == text))
+    }
+
+    pub(super) fn emptied(&self, cell: Cell) -> Cell {
+        if self.is_null(&cell) { Cell::Empty } else { cell }
     }
 
     /// Returns the decimal mark that the options give to a field.

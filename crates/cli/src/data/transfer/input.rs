@@ -24,6 +24,8 @@ const OTHERS: [(&[u8], &str); 5] = [
 pub(super) struct Input {
     path: PathBuf,
     form: Form,
+    /// Warnings about the parts of a workbook that its author does not see.
+    pub(super) remarks: Vec<String>,
 }
 
 enum Form {
@@ -56,6 +58,7 @@ impl Input {
             bail!("the file is {advice}");
         }
         ensure!(sheet.is_none() || first.starts_with(ZIP), "--sheet is for .xlsx workbooks, and the file is none");
+        let mut remarks = Vec::new();
         let form = if first.starts_with(PARQUET) {
             ensure!(!is_packed, "the file is Parquet packed with gzip: unpack it");
             Form::Parquet
@@ -64,13 +67,14 @@ impl Input {
             let mut out = BufWriter::new(rows.reopen()?);
             let sheet = workbook::read(content()?, sheet, key, |row| Ok(serde_json::to_writer(&mut out, &row)?))?;
             out.flush()?;
-            Form::Workbook { sheet, rows }
+            remarks = sheet.remarks;
+            Form::Workbook { sheet: sheet.name, rows }
         } else if let Some(encoding) = encoding {
             Form::Text { is_packed, encoding: encoding.confirm(content()?)? }
         } else {
             Form::Text { is_packed, encoding: Encoding::detect(content()?)? }
         };
-        Ok(Self { path: path.to_owned(), form })
+        Ok(Self { path: path.to_owned(), form, remarks })
     }
 
     /// Opens the file at its beginning. `bar` shows how many of its bytes were read.

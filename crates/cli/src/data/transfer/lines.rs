@@ -45,6 +45,8 @@ pub(super) struct Lines<'a> {
     pub(super) style: Style,
     /// The names of the columns that are not imported.
     pub(super) left_out: Vec<String>,
+    /// The positions of the fields that have a column. JSON has none.
+    pub(super) columns: Vec<usize>,
     /// An error means that the file cannot be read any further.
     pub(super) rows: Box<dyn Iterator<Item = Result<Line>> + 'a>,
 }
@@ -116,6 +118,7 @@ impl<'a> Layout<'a> {
             Opened::Workbook(mut rows) => {
                 let names = rows.next().context("the sheet is empty")??.names();
                 let (columns, left_out) = self.columns(&names)?;
+                let named = fields_of(&columns);
                 let data = move |row: Result<workbook::Row>| {
                     let row = row?;
                     anyhow::Ok((!sheet::repeats_header(&names, &row.names(), row.line)?).then_some(row))
@@ -125,7 +128,7 @@ impl<'a> Layout<'a> {
                     let row = rows.next()?;
                     Some(row.map(|row| Line { is_last: rows.peek().is_none(), ..self.workbook_line(row, &columns) }))
                 });
-                Ok(Lines { style: Style::Workbook, left_out, rows: Box::new(rows) })
+                Ok(Lines { style: Style::Workbook, left_out, columns: named, rows: Box::new(rows) })
             }
         }
     }
@@ -134,15 +137,16 @@ impl<'a> Layout<'a> {
         match if self.is_list { sheet::File::open_list(text, self.key) } else { sheet::File::open(text, self.key) } {
             Ok(sheet::File::Objects(objects)) => {
                 let rows = objects.map(move |object| anyhow::Ok(object.map(|(at, text)| self.json_line(at, &text))?));
-                Ok(Lines { style: Style::Typed, left_out: Vec::new(), rows: Box::new(rows) })
+                Ok(Lines { style: Style::Typed, left_out: Vec::new(), columns: Vec::new(), rows: Box::new(rows) })
             }
             Ok(sheet::File::Sheet(sheet)) => {
                 let (style, (columns, left_out)) = (Style::Delimited(sheet.delimiter()), self.columns(sheet.names())?);
                 let is_field = |name: &String| self.fields.iter().any(|field| field.name == *name);
                 let nulls: Vec<bool> =
                     sheet.names().iter().enumerate().map(|(at, name)| sheet.is_quoted(at) && is_field(name)).collect();
+                let named = fields_of(&columns);
                 let rows = sheet.map(move |row| anyhow::Ok(self.csv_line(row?, &columns, &nulls)));
-                Ok(Lines { style, left_out, rows: Box::new(rows) })
+                Ok(Lines { style, left_out, columns: named, rows: Box::new(rows) })
             }
             Err(OpenError::NoHeader(names)) => Err(self.no_key(&names)),
             Err(error) => Err(error.into()),
@@ -152,6 +156,7 @@ impl<'a> Layout<'a> {
     fn parquet(self, table: Table, bar: ProgressBar) -> Result<Lines<'a>> {
         let ((columns, left_out), kinds) = (self.columns(&table.names())?, table.kinds());
         bar.set_length(table.row_count());
+        let named = fields_of(&columns);
         let nulls: Vec<bool> = table.names().iter().map(|name| table.has_flag(&nulls_flag(name))).collect();
         let is_read = |at: &usize| matches!(columns[*at], Column::Key | Column::Field(_));
         let chosen: Vec<usize> = (0..columns.len()).filter(is_read).collect();
@@ -177,7 +182,7 @@ impl<'a> Layout<'a> {
             }
             anyhow::Ok(line)
         });
-        Ok(Lines { style: Style::Typed, left_out, rows: Box::new(rows) })
+        Ok(Lines { style: Style::Typed, left_out, columns: named, rows: Box::new(rows) })
     }
 
     fn kind(self, column: Column) -> FieldKind {
@@ -315,6 +320,10 @@ impl<'a> Layout<'a> {
         }
         line
     }
+}
+
+fn fields_of(columns: &[Column]) -> Vec<usize> {
+    columns.iter().filter_map(|column| if let Column::Field(field) = column { Some(*field) } else { None }).collect()
 }
 
 /// Converts a member of an object. Numbers are taken from their digits, since a parser rounds long ones.

@@ -1,5 +1,6 @@
 //! The progress of an import, in a small file beside the imported one, so that an interrupted import can continue.
 
+use super::counts::Counts;
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -20,11 +21,25 @@ pub(super) struct Refused {
     pub(super) reason: String,
 }
 
-/// Identifies an import: the table, the key column, and the size and modification time of the file.
+/// The effect of a row on an existing record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Mode {
+    /// The record gets exactly the values of the row.
+    #[default]
+    Replace,
+    /// The record keeps the fields for which the row has no value.
+    Merge,
+    /// The record keeps the fields for which the file has no column.
+    Clear,
+}
+
+/// Identifies an import: the table, the key column, the mode, and the size and modification time of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Subject {
     pub(super) table: String,
     pub(super) key: String,
+    #[serde(default)]
+    mode: Mode,
     size_bytes: u64,
     changed_ms: u128,
 }
@@ -36,6 +51,8 @@ pub(super) struct Progress {
     /// All rows before this line are written or refused.
     pub(super) next_line: u64,
     pub(super) written: u64,
+    #[serde(default)]
+    pub(super) counts: Counts,
     /// The number of refused rows.
     pub(super) refused: u64,
     /// The first refused values, for the summary.
@@ -47,22 +64,33 @@ pub(super) struct Progress {
 }
 
 impl Subject {
-    pub(super) fn of(file: &Path, table: String, key: &str) -> Result<Self> {
+    pub(super) fn of(file: &Path, table: String, key: &str, mode: Mode) -> Result<Self> {
         let data = std::fs::metadata(file).with_context(|| file.display().to_string())?;
         let changed = data.modified().ok().and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
         let changed_ms = changed.unwrap_or_default().as_millis();
-        Ok(Self { table, key: key.to_owned(), size_bytes: data.len(), changed_ms })
+        Ok(Self { table, key: key.to_owned(), mode, size_bytes: data.len(), changed_ms })
     }
 }
 
 impl Progress {
     pub(super) fn new(subject: Subject, next_line: u64) -> Self {
         let (written, refused, shown, reasons, refused_bytes) = (0, 0, Vec::new(), 0, 0);
-        Self { version: VERSION, subject, next_line, written, refused, shown, reasons, refused_bytes }
+        Self {
+            version: VERSION,
+            subject,
+            next_line,
+            written,
+            counts: Counts::default(),
+            refused,
+            shown,
+            reasons,
+            refused_bytes,
+        }
     }
 
     /// Adds rows that were written or refused.
-    pub(super) fn add(&mut self, next_line: u64, written: usize, refused: &[Refused]) {
+    pub(super) fn add(&mut self, next_line: u64, written: usize, refused: &[Refused], counts: &Counts) {
+        self.counts.add(counts);
         self.next_line = next_line;
         self.written += written as u64;
         self.refused += refused.chunk_by(|one, other| one.line == other.line).count() as u64;
@@ -94,6 +122,11 @@ impl ProgressFile {
         };
         let progress: Progress = serde_json::from_slice(&text).with_context(named)?;
         ensure!(progress.version == VERSION, "{}: a later version wrote it", named());
+        ensure!(
+            progress.subject.mode == subject.mode,
+            "{}: give --merge and --clear-empty as the interrupted import had them",
+            named()
+        );
         ensure!(
             progress.subject == *subject,
             "{} belongs to another import, or the file has changed since: start again without --resume",

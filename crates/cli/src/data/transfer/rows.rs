@@ -3,11 +3,10 @@
 use super::convert::{Cell, Cells, is_total};
 use super::input::Input;
 use super::lines::{Layout, Line};
-use super::progress::Refused;
+use super::progress::{Mode, Refused};
 use super::survey::Survey;
 use anyhow::Result;
 use indicatif::ProgressBar;
-use model::Merge;
 use model::limit::KEY_BYTES_MAX;
 use serde_json::{Map, Value};
 
@@ -22,6 +21,7 @@ pub(super) struct RowReader<'a> {
     pub(super) input: Input,
     pub(super) layout: Layout<'a>,
     pub(super) cells: &'a Cells,
+    pub(super) mode: Mode,
     pub(super) survey: Survey,
 }
 
@@ -32,9 +32,15 @@ pub(super) type Rows<'a> = Box<dyn Iterator<Item = Result<Checked>> + 'a>;
 
 impl<'a> RowReader<'a> {
     /// Reads the whole file once, to decide the formats of its columns. `bar` shows how much of it was read.
-    pub(super) fn new(input: Input, layout: Layout<'a>, cells: &'a Cells, bar: &ProgressBar) -> Result<Self> {
-        let survey = Survey::of(layout.open(&input, bar)?, layout.fields, cells)?;
-        Ok(Self { input, layout, cells, survey })
+    pub(super) fn new(
+        input: Input,
+        layout: Layout<'a>,
+        cells: &'a Cells,
+        mode: Mode,
+        bar: &ProgressBar,
+    ) -> Result<Self> {
+        let survey = Survey::of(layout.open(&input, bar)?, layout, cells)?;
+        Ok(Self { input, layout, cells, mode, survey })
     }
 
     pub(super) fn open(&'a self, bar: &ProgressBar) -> Result<Rows<'a>> {
@@ -55,32 +61,26 @@ impl<'a> RowReader<'a> {
         }
         let (cells, mut fields) = (std::mem::take(&mut line.cells), Map::new());
         let names: Vec<&String> = cells.iter().map(|(at, _)| &self.layout.fields[*at].name).collect();
+        let is_bare = self.survey.is_bare() && !line.outline.is_short;
         for (at, cell) in cells {
             let field = &self.layout.fields[at];
-            match self.cells.value(field.kind, cell, self.survey.formats[at].unwrap_or_default()) {
+            match self.cells.value(field.kind, self.cells.emptied(cell), self.survey.formats[at].unwrap_or_default()) {
                 Ok(value) => fields.extend(value.map(|value| (field.name.clone(), value))),
                 Err(reason) => line.refuse(&field.name, reason),
             }
         }
-        if fields.is_empty() && line.is_whole {
-            fields.extend(names.into_iter().map(|name| (name.clone(), Value::Null)));
-        }
-        if self.survey.is_bare() && !line.outline.is_short {
-            // A record needs a field. The node adds the other defaults.
-            let all = self.layout.fields;
-            let field = all
-                .iter()
-                .find(|field| field.default.is_some())
-                .or_else(|| all.iter().min_by_key(|field| field.merge != Merge::Lww));
-            let nothing = |merge| if merge == Merge::Counter { 0.into() } else { Value::Null };
-            fields.extend(
-                field.map(|field| (field.name.clone(), field.default.clone().unwrap_or_else(|| nothing(field.merge)))),
-            );
-        }
-        match self.key(std::mem::take(&mut line.key), line.is_last) {
+        let cleared = match self.mode {
+            Mode::Replace if fields.is_empty() && line.is_whole => names,
+            Mode::Clear => self.survey.columns.iter().map(|at| &self.layout.fields[*at].name).collect(),
+            Mode::Replace | Mode::Merge => Vec::new(),
+        };
+        cleared.into_iter().for_each(|name| _ = fields.entry(name).or_insert(Value::Null));
+        match self.key(self.cells.emptied(std::mem::take(&mut line.key)), line.is_last) {
             Err(reason) => line.refuse(self.layout.key, reason),
             Ok(_) if !line.refused.is_empty() => {}
-            Ok(_) if fields.is_empty() => line.refuse("all", "a record needs at least one value"),
+            Ok(_) if fields.is_empty() && !is_bare && (self.mode == Mode::Replace || line.outline.is_short) => {
+                line.refuse("all", "a record needs at least one value");
+            }
             Ok(key) => return Ok(ValidRow { line: line.number, key, fields }),
         }
         Err(line.refused)

@@ -2,18 +2,20 @@
 
 use super::convert::{Cell, Cells, Format};
 use super::dates::{self, Order};
-use super::lines::{Lines, Style};
+use super::lines::{Layout, Lines, Style};
 use super::numbers::{self, Mark};
+use super::remarks::Remarks;
 use super::texts::Floats;
 use super::times::Counts;
 use super::widths::Widths;
 use anyhow::{Result, ensure};
 use model::FieldKind;
-use store::types::FieldSpec as Field;
 
 pub(super) struct Survey {
     pub(super) style: Style,
     pub(super) left_out: Vec<String>,
+    /// The positions of the fields that have a column. JSON has none.
+    pub(super) columns: Vec<usize>,
     /// The format of each field of the table; `None` if the file does not have the field.
     pub(super) formats: Vec<Option<Format>>,
     /// The number of empty cells beyond the header that all rows have.
@@ -21,7 +23,7 @@ pub(super) struct Survey {
     /// The format of the keys.
     pub(super) key: Format,
     pub(super) widths: Widths,
-    /// The decisions that the file does not prove, for the user to check.
+    /// The decisions that the file does not prove, and its doubtful cells, for the user to check.
     pub(super) assumptions: Vec<String>,
 }
 
@@ -41,14 +43,17 @@ struct Seen {
 }
 
 impl Survey {
-    pub(super) fn of(lines: Lines<'_>, fields: &[Field], options: &Cells) -> Result<Self> {
+    pub(super) fn of(lines: Lines<'_>, layout: Layout<'_>, options: &Cells) -> Result<Self> {
+        let fields = layout.fields;
         for name in options.decimal.iter().filter_map(|choice| choice.field.as_ref()) {
             let is_known = fields.iter().any(|field| field.name.eq_ignore_ascii_case(name));
             ensure!(is_known, "--decimal names '{name}', but the table has no such field");
         }
         let mut columns: Vec<Option<Seen>> = vec![None; fields.len()];
         let (mut surplus, mut has_idle_quotes, mut widths) = (usize::MAX, false, Widths::default());
-        let mut keys = Floats::default();
+        let (mut keys, mut key_remarks) = (Floats::default(), Remarks::default());
+        let mut remarks = vec![Remarks::default(); fields.len()];
+        let doubted = |cell: &Cell| !options.keep_texts && !options.is_null(cell);
         for line in lines.rows {
             let line = line?;
             surplus = surplus.min(line.surplus.unwrap_or(usize::MAX));
@@ -56,12 +61,15 @@ impl Survey {
             if line.refused.is_empty() {
                 widths.add(&line.outline);
                 keys.add(line.key.text().unwrap_or_default());
+                key_remarks.add(line.number, line.key.text().filter(|_| doubted(&line.key)).unwrap_or_default(), true);
             }
             for (field, cell) in &line.cells {
                 let seen = columns[*field].get_or_insert_default();
                 // The cells of a broken row may be in other columns than their own.
                 if line.refused.is_empty() {
-                    seen.add(fields[*field].kind, cell);
+                    let (kind, text) = (fields[*field].kind, cell.text().filter(|_| doubted(cell)));
+                    seen.add(kind, cell);
+                    remarks[*field].add(line.number, text.unwrap_or_default(), kind == FieldKind::Text);
                 }
             }
         }
@@ -89,13 +97,15 @@ impl Survey {
                     _ => Order::DayFirst,
                 },
                 counts: seen.counts,
-                floats: seen.floats,
+                floats: seen.floats.of_column(&field.name),
                 has_idle_quotes,
             })
         });
         let formats: Vec<Option<Format>> = formats.collect();
-        let key = Format { floats: keys, has_idle_quotes, ..Format::default() };
-        Ok(Self { style, left_out: lines.left_out, formats, surplus, key, widths, assumptions })
+        assumptions.extend(key_remarks.describe(layout.key));
+        assumptions.extend(remarks.iter().zip(fields).flat_map(|(remarks, field)| remarks.describe(&field.name)));
+        let key = Format { floats: keys.of_column(layout.key), has_idle_quotes, ..Format::default() };
+        Ok(Self { style, left_out: lines.left_out, columns: lines.columns, formats, surplus, key, widths, assumptions })
     }
 
     /// Whether the file has nothing but keys.

@@ -4,6 +4,7 @@ use super::convert::Cells;
 use super::export::{Format, Writer};
 use super::input::Input;
 use super::lines::Layout;
+use super::progress::Mode;
 use super::rows::{Checked, RowReader};
 use super::times::{Length, Repeated, Unit};
 use anyhow::Result;
@@ -42,7 +43,8 @@ fn fields(kinds: &[(&str, Kind)]) -> Vec<Field> {
 fn import(file: &[u8], layout: Layout<'_>, cells: &Cells, sheet: Option<&str>) -> Result<Vec<Checked>> {
     let (saved, bar) = (tempfile::NamedTempFile::new()?, ProgressBar::hidden());
     std::fs::write(&saved, file)?;
-    let reader = RowReader::new(Input::new(saved.path(), layout.key, None, sheet)?, layout, cells, &bar)?;
+    let reader =
+        RowReader::new(Input::new(saved.path(), layout.key, None, sheet)?, layout, cells, Mode::Replace, &bar)?;
     let rows: Vec<Checked> = reader.open(&bar)?.collect::<Result<_>>()?;
     Ok(rows)
 }
@@ -82,13 +84,20 @@ fn decimal(choices: &[&str]) -> Cells {
     Cells { decimal: choices.iter().map(|choice| choice.parse().unwrap()).collect(), ..Cells::default() }
 }
 
-fn assumptions(file: &str) -> String {
-    let (saved, fields, cells) = (tempfile::NamedTempFile::new().unwrap(), fields(&FIELDS), Cells::default());
+/// Returns the warnings about a file, and the fields of its rows.
+fn read_in(mode: Mode, file: impl AsRef<[u8]>, fields: &[Field], cells: &Cells) -> (Vec<String>, Json) {
+    let (saved, bar) = (tempfile::NamedTempFile::new().unwrap(), ProgressBar::hidden());
     std::fs::write(&saved, file).unwrap();
-    let layout = Layout { key: "key", fields: &fields, skips_unknown: false, is_list: false };
+    let layout = Layout { key: "key", fields, skips_unknown: false, is_list: false };
     let input = Input::new(saved.path(), "key", None, None).unwrap();
-    let reader = RowReader::new(input, layout, &cells, &ProgressBar::hidden()).unwrap();
-    reader.survey.assumptions.join("\n")
+    let reader = RowReader::new(input, layout, cells, mode, &bar).unwrap();
+    let shown = |row: Checked| row.map_or_else(|refused| json!(refused[0].reason), |row| json!(row.fields));
+    let rows = reader.open(&bar).unwrap().map(|row| shown(row.unwrap())).collect();
+    ([&reader.survey.assumptions[..], &reader.input.remarks].concat(), rows)
+}
+
+fn assumptions(file: impl AsRef<[u8]>) -> String {
+    read_in(Mode::Replace, file, &fields(&FIELDS), &Cells::default()).0.join("\n")
 }
 
 fn fixture(name: &str) -> Vec<u8> {
@@ -226,6 +235,44 @@ fn texts_that_a_program_changed_are_restored_or_refused() {
         let kept = Cells { keep_texts: true, ..Cells::default() };
         check(&file, &kept, &[&format!("1 name=\"{text}\""), &format!("{text} name=\"a\"")]);
     }
+}
+
+#[test]
+fn an_empty_cell_removes_a_value_in_a_merge_only_on_request() {
+    let (fields, cells) = (fields(&FIELDS), Cells { null: vec!["\\N".into()], ..Cells::default() });
+    let file = "key,name,calls\n1,Ann,\n2,\\N,\\N\n";
+    assert_eq!(read_in(Mode::Merge, file, &fields, &cells), (Vec::new(), json!([{"name": "Ann"}, {}])));
+    let cleared = json!([{"name": "Ann", "calls": null}, {"name": null, "calls": null}]);
+    assert_eq!(read_in(Mode::Clear, file, &fields, &cells).1, cleared);
+    let objects = "{\"key\":1,\"name\":null}\n{\"key\":2,\"city\":\"Bern\"}\n";
+    assert_eq!(read_in(Mode::Clear, objects, &fields, &cells).1, json!([{"name": null}, {"city": "Bern"}]));
+}
+
+#[test]
+fn cells_that_probably_mean_something_else_get_a_remark() {
+    let fields = fields(&[("phone", Kind::Text), ("zip", Kind::Text), ("note", Kind::Text)]);
+    let remarks = |file: &str| read_in(Mode::Merge, file, &fields, &Cells::default()).0;
+    for (file, expected) in [
+        ("key,note\n1,a\n2,\\N\n3,NULL\n", "note: '\\N' on line 3 and 1 more may stand for no value"),
+        ("key,note\n1,MÃ¼ller\n", "note: 'MÃ¼ller' on line 2 may have been read in a wrong encoding"),
+        ("key,phone\n1,+442079460101\n2,2079460102\n", "phone: '2079460102' on line 3 may have lost a leading 0"),
+        ("key,zip\n1,80331\n2,1067\n", "zip: '1067' on line 3 may have lost a leading 0"),
+        ("key,note\n0123,a\n124,b\n", "key: '124' on line 3 may have lost a leading 0"),
+        ("key,note\n1,4411349.0\n", "note: '4411349.0' on line 2 may have lost a leading 0"),
+    ] {
+        assert!(matches!(&remarks(file)[..], [remark] if remark.starts_with(expected)), "{:?}", remarks(file));
+    }
+    let plain = "key,phone,zip,note\n999,02079460101,8001,SÃO\n1000,201,3011,Null\n";
+    assert_eq!(remarks(plain), [""; 0]);
+    let (_, rows) = read_in(Mode::Merge, "key,phone\n1,2079460101.0\n", &fields, &Cells::default());
+    assert!(rows[0].as_str().unwrap().contains("--keep-texts"), "{rows}");
+}
+
+#[test]
+fn hidden_rows_and_columns_get_a_remark() {
+    let expected = "the column 'city' is hidden in the sheet, but is read\n\
+                    row 3 and 1 more are hidden or filtered out, but read: delete rows that are not meant";
+    assert_eq!(assumptions(fixture("filtered.xlsx")), expected);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Texts and keys that a spreadsheet or pandas has taken for something else. They are restored only if that is certain.
 
 use super::numbers::{is_shortened_text, lost_digits};
+use super::remarks::is_telephone;
 
 /// The errors of spreadsheets in English and German, and the missing values of pandas.
 const NO_VALUES: [&str; 16] = [
@@ -19,9 +20,15 @@ pub(super) struct Floats {
     digits_max: usize,
     /// Whether a number has another fraction.
     has_fractions: bool,
+    /// Whether the column has telephone numbers, which do not survive as numbers: they lose their leading 0 or +.
+    is_telephone: bool,
 }
 
 impl Floats {
+    pub(super) fn of_column(self, name: &str) -> Self {
+        Self { is_telephone: is_telephone(name), ..self }
+    }
+
     pub(super) fn add(&mut self, text: &str) {
         match parts(text) {
             Some((whole, "0")) => self.digits_max = self.digits_max.max(whole.len()),
@@ -42,8 +49,8 @@ pub(super) fn restored(text: &str, column: Floats) -> Result<&str, String> {
             if (!column.has_fractions || whole.len() >= *WHOLE_DIGITS.start())
                 && column.digits_max > VERSION_DIGITS_MAX =>
         {
-            if !column.has_fractions && column.digits_max >= *WHOLE_DIGITS.start() && whole.len() <= *WHOLE_DIGITS.end()
-            {
+            let is_whole = column.digits_max >= *WHOLE_DIGITS.start() && whole.len() <= *WHOLE_DIGITS.end();
+            if is_whole && !column.has_fractions && !column.is_telephone {
                 return Ok(&cell[..cell.len() - ".0".len()]);
             }
             format!(
@@ -63,7 +70,7 @@ fn is_placeholder(cell: &str) -> bool {
 
 /// Whether [`restored`] changes or refuses a text in some column.
 pub(super) fn is_suspect(text: &str) -> bool {
-    restored(text, Floats { digits_max: usize::MAX, has_fractions: false }) != Ok(text)
+    restored(text, Floats { digits_max: usize::MAX, ..Floats::default() }) != Ok(text)
 }
 
 /// Returns the digits before and after the point of a number.
@@ -79,7 +86,8 @@ mod tests {
 
     #[test]
     fn a_fraction_in_the_column_lets_no_damaged_cell_pass() {
-        let is_refused = |text| restored(text, Floats { digits_max: 12, has_fractions: true }).is_err();
+        let is_refused =
+            |text| restored(text, Floats { digits_max: 12, has_fractions: true, is_telephone: false }).is_err();
         assert_eq!(
             ["441134960001.0", "########", "Err:502", "2.0", "##"].map(is_refused),
             [true, true, true, false, false]

@@ -1,0 +1,55 @@
+//! The numbers of new, changed and same records of an import, and of the values that it removes.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use store::types::Comparison;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Counts {
+    pub(super) new: u64,
+    changed: u64,
+    same: u64,
+    /// The number of values that are removed or reset, by field.
+    lost: BTreeMap<String, u64>,
+}
+
+impl From<Comparison> for Counts {
+    fn from(comparison: Comparison) -> Self {
+        let Comparison { created, changed, same, uncompared: _, lost } = comparison;
+        Self { new: created.len() as u64, changed, same, lost: lost.into_values().flatten().collect() }
+    }
+}
+
+impl Counts {
+    pub(super) fn add(&mut self, other: &Self) {
+        self.new += other.new;
+        self.changed += other.changed;
+        self.same += other.same;
+        other.lost.iter().for_each(|(field, count)| *self.lost.entry(field.clone()).or_default() += count);
+    }
+
+    /// Returns the number of the `written` records that are not known to be new, changed or the same.
+    fn uncompared(&self, written: u64) -> u64 {
+        written.saturating_sub(self.new + self.changed + self.same)
+    }
+
+    pub(super) fn describe(&self, written: u64) -> String {
+        let Self { new, changed, same, .. } = self;
+        let known = format!("{new} new, {changed} changed, {same} the same");
+        match self.uncompared(written) {
+            0 => known,
+            others => format!("{known}, {others} not compared"),
+        }
+    }
+
+    /// Describes the values that go, if any may. `at_risk` are the fields that some row takes the value from.
+    pub(super) fn loss(&self, written: u64, at_risk: &[&str]) -> Option<String> {
+        let fields: Vec<String> = self.lost.iter().map(|(field, count)| format!("{count} of {field}")).collect();
+        let mut parts = Vec::from_iter((!fields.is_empty()).then(|| fields.join(", ")));
+        let others = self.uncompared(written);
+        if others > 0 && !at_risk.is_empty() {
+            parts.push(format!("up to {others} in records that were not compared, of {}", at_risk.join(", ")));
+        }
+        (!parts.is_empty()).then(|| parts.join("; "))
+    }
+}

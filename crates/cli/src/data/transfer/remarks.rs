@@ -1,0 +1,100 @@
+//! Cells that fit their field, but probably mean something else. They are imported as they are, with a remark.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The marks that MySQL, PostgreSQL, SQL Server, their clients, R and Python write for a missing value.
+const NULLS: [&str; 11] =
+    ["\\N", "NULL", "null", "(null)", "(NULL)", "<null>", "[NULL]", "[null]", "NA", "N/A", "None"];
+/// Words in the names of columns with telephone numbers.
+const TELEPHONES: [&str; 10] =
+    ["phone", "telephone", "tel", "telefon", "mobile", "fax", "msisdn", "caller", "callee", "did"];
+const POSTCODES: [&str; 5] = ["zip", "zipcode", "postcode", "postal", "plz"];
+/// The numbers of digits of a telephone number that is no extension.
+const TELEPHONE_DIGITS: std::ops::RangeInclusive<usize> = 7..=15;
+/// The numbers of digits of a code that can have lost its zeros. A spreadsheet shortens longer ones.
+const CODE_DIGITS: std::ops::RangeInclusive<usize> = 3..=15;
+
+/// Cells of one kind in a column.
+#[derive(Clone)]
+struct Found {
+    count: u64,
+    /// The line and the text of the first one.
+    first: (u64, String),
+}
+
+/// The doubtful cells of a column.
+#[derive(Clone, Default)]
+pub(super) struct Remarks {
+    nulls: Option<Found>,
+    garbled: Option<Found>,
+    /// Long whole numbers that end in `.0`.
+    floats: Option<Found>,
+    /// Texts of digits without a leading zero, by their length.
+    unpadded: BTreeMap<usize, Option<Found>>,
+    /// The lengths of those with one.
+    padded: BTreeSet<usize>,
+}
+
+impl Remarks {
+    /// Looks at a cell. `is_text` says that its field takes any text.
+    pub(super) fn add(&mut self, line: u64, text: &str, is_text: bool) {
+        let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+        let found = match text.strip_suffix(".0") {
+            _ if NULLS.contains(&text) => &mut self.nulls,
+            _ if !is_text => return,
+            _ if is_garbled(text) => &mut self.garbled,
+            Some(whole) if is_digits(whole) && TELEPHONE_DIGITS.contains(&whole.len()) => &mut self.floats,
+            _ if !is_digits(text) || !CODE_DIGITS.contains(&text.len()) => return,
+            _ if text.starts_with('0') => {
+                self.padded.insert(text.len());
+                return;
+            }
+            _ => self.unpadded.entry(text.len()).or_default(),
+        };
+        found.get_or_insert_with(|| Found { count: 0, first: (line, text.to_owned()) }).count += 1;
+    }
+
+    /// Returns the remarks about the column with this name.
+    pub(super) fn describe(&self, name: &str) -> impl Iterator<Item = String> {
+        let doubts = [
+            (self.nulls.clone(), "may stand for no value; --null TEXT reads such cells as empty"),
+            (self.garbled.clone(), "may have been read in a wrong encoding before the file was saved"),
+            (self.shortened(name), "may have lost a leading 0 or +; save the column as text, or give --keep-texts"),
+        ];
+        doubts.into_iter().filter_map(move |(found, doubt)| {
+            let Found { count, first: (line, text) } = found?;
+            let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+            Some(format!("{name}: '{text}' on line {line}{others} {doubt}"))
+        })
+    }
+
+    /// Returns the cells that have probably been numbers, which have no leading zeros.
+    fn shortened(&self, name: &str) -> Option<Found> {
+        let longest = self.unpadded.keys().chain(&self.padded).max().copied().unwrap_or(0);
+        let is_short = |length: usize| {
+            self.padded.range(length + 1..=length + 2).next().is_some()
+                || is_telephone(name) && TELEPHONE_DIGITS.contains(&length)
+                || has_word(name, &POSTCODES) && (length + 1..=length + 2).contains(&longest)
+        };
+        let short = self.unpadded.iter().filter(|(length, _)| is_short(**length)).map(|(_, found)| found);
+        let join =
+            |one: Found, other: Found| Found { count: one.count + other.count, first: one.first.min(other.first) };
+        short.chain([&self.floats]).flatten().cloned().reduce(join)
+    }
+}
+
+/// Whether the name of a column says that it has telephone numbers.
+pub(super) fn is_telephone(name: &str) -> bool {
+    name.eq_ignore_ascii_case("number") || has_word(name, &TELEPHONES)
+}
+
+fn has_word(name: &str, words: &[&str]) -> bool {
+    let is_known = |word: &str| words.iter().any(|known| known.eq_ignore_ascii_case(word));
+    name.split(|letter: char| !letter.is_alphabetic()).any(is_known)
+}
+
+/// Whether a text has the replacement character, or an accented letter of UTF-8 that was read as Windows-1252.
+fn is_garbled(text: &str) -> bool {
+    let continues = |rest: &str| rest.starts_with(|letter| matches!(letter, '\u{a1}'..='\u{bf}' | 'Ÿ' | '„' | 'œ'));
+    text.contains(char::REPLACEMENT_CHARACTER) || text.split('Ã').skip(1).any(continues)
+}

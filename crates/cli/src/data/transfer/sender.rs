@@ -1,0 +1,211 @@
+//! Writes the batches of an import as transactions, or has the cluster check them, and finds the rows that it refuses.
+
+use super::counts::Counts;
+use super::progress::Refused;
+use super::rows::ValidRow;
+use crate::connection::Client;
+use crate::data::name::TableName;
+use crate::terminal::show::plain;
+use anyhow::Result;
+use holdfast_client::{Kind, Problem, Violation};
+use model::Merge;
+use replica::control::OLD_NODES;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::cell::{Cell, RefCell};
+use std::collections::HashSet;
+use store::types::{Comparison, FieldSpec as Field, INCOMPLETE, LookupResult};
+
+/// Consecutive rows of the file: the valid ones, which form one transaction, and those refused between them.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) rows: Vec<ValidRow>,
+    pub(super) size_bytes: usize,
+    pub(super) refused: Vec<Refused>,
+    pub(super) next_line: u64,
+    pub(super) counts: Counts,
+}
+
+pub(super) struct Sender<'a> {
+    client: &'a Client,
+    table: &'a TableName,
+    fields: &'a [Field],
+    merges: bool,
+    is_dry: bool,
+    /// False once the cluster has refused to compare: it has nodes of an earlier release, or allows no dry run.
+    pub(super) compares: Cell<bool>,
+    /// The keys of the records that a dry run would have created, if later rows can refer to them.
+    created: RefCell<HashSet<String>>,
+}
+
+#[derive(Deserialize)]
+struct Transacted {
+    comparison: Option<Comparison>,
+}
+
+impl<'a> Sender<'a> {
+    pub(super) fn new(
+        client: &'a Client,
+        table: &'a TableName,
+        fields: &'a [Field],
+        merges: bool,
+        is_dry: bool,
+    ) -> Self {
+        Self { client, table, fields, merges, is_dry, compares: Cell::new(true), created: RefCell::default() }
+    }
+
+    /// Returns the fields that refer to records of the same table.
+    fn links(&self) -> impl Iterator<Item = &'a Field> {
+        self.fields.iter().filter(|field| field.references.as_ref() == Some(&self.table.table))
+    }
+
+    /// Whether a row may refer to one of the batch before, which must be done by then.
+    pub(super) fn is_chained(&self) -> bool {
+        self.links().next().is_some()
+    }
+
+    /// Writes a batch. If the cluster refuses some rows, moves them to `refused` and retries with the others. If it
+    /// finds the transaction too large, writes it in parts.
+    pub(super) async fn send(&self, batch: Result<Batch>) -> Result<Batch> {
+        let mut batch = batch?;
+        let (mut done, mut count) = (0, batch.rows.len());
+        while done < batch.rows.len() {
+            let rows = &batch.rows[done..batch.rows.len().min(done + count)];
+            let is_compared = self.compares.get();
+            let error = match if is_compared { self.compare(rows).await } else { self.write(rows).await } {
+                Ok(counts) => {
+                    batch.counts.add(&counts);
+                    done += rows.len();
+                    continue;
+                }
+                Err(error) => error,
+            };
+            let Some(holdfast_client::Error::Refused(problem)) = error.downcast_ref() else { return Err(error) };
+            if matches!(problem.kind, Kind::TooLarge) && rows.len() > 1 {
+                count = rows.len() / 2;
+                continue;
+            }
+            if is_compared && self.gives_up_comparing(problem) {
+                continue;
+            }
+            let refused = refused(problem, rows);
+            if refused.is_empty() {
+                return Err(error);
+            }
+            batch.rows.retain(|row| refused.iter().all(|one| one.line != row.line));
+            batch.refused.extend(refused);
+        }
+        batch.refused.sort_by_key(|one| one.line);
+        Ok(batch)
+    }
+
+    /// Goes on without comparisons if the problem is about them, and says so once.
+    fn gives_up_comparing(&self, problem: &Problem) -> bool {
+        let reason = if problem.detail == OLD_NODES || problem.violations.iter().any(|one| one.at == "query") {
+            OLD_NODES
+        } else if self.is_dry && problem.kind == Kind::Forbidden && !problem.detail.ends_with(INCOMPLETE) {
+            // Whoever may see the table can still learn how the file is read.
+            &problem.detail
+        } else {
+            return false;
+        };
+        if self.compares.replace(false) {
+            eprintln!("warning: the rows are not compared with the stored records: {}", plain(reason));
+        }
+        true
+    }
+
+    async fn compare(&self, rows: &[ValidRow]) -> Result<Counts> {
+        let query = if self.is_dry { "?dry_run=true" } else { "?compare=true" };
+        let comparison = self.transact(query, rows.iter().map(|row| self.operation(row)).collect()).await?;
+        if self.is_dry && self.is_chained() {
+            let keys = comparison.created.iter().filter_map(|index| Some(rows.get(*index)?.key.clone()));
+            self.created.borrow_mut().extend(keys);
+        }
+        Ok(comparison.into())
+    }
+
+    /// Writes rows as earlier releases allow. They take no patch without a field, so a bare key has to be looked up.
+    async fn write(&self, rows: &[ValidRow]) -> Result<Counts> {
+        if self.is_dry {
+            return Ok(Counts::default());
+        }
+        let bare: Vec<&String> = rows.iter().filter(|row| row.fields.is_empty()).map(|row| &row.key).collect();
+        let mut missing = Vec::new();
+        if !bare.is_empty() {
+            let path = format!("{}/lookup", self.table.path());
+            missing = self.client.post(&path, &json!({"keys": bare})).await?.read::<LookupResult>()?.missing;
+        }
+        let table = &self.table.table;
+        let operation = |row: &ValidRow| match row.fields.is_empty() {
+            false => self.operation(row),
+            true if missing.contains(&row.key) => {
+                json!({"op": "put", "table": table, "key": row.key, "fields": self.least_fields()})
+            }
+            true => json!({"op": "check", "table": table, "key": row.key, "if_match": "*"}),
+        };
+        self.transact("", rows.iter().map(operation).collect()).await.map(Counts::from)
+    }
+
+    /// Returns one field for a new record without values. The node adds the other defaults.
+    fn least_fields(&self) -> Value {
+        let field = self.fields.iter().min_by_key(|field| (field.default.is_none(), field.merge != Merge::Lww));
+        let nothing = |field: &Field| if field.merge == Merge::Counter { 0.into() } else { Value::Null };
+        field.iter().map(|field| (&field.name, field.default.clone().unwrap_or_else(|| nothing(field)))).collect()
+    }
+
+    fn operation(&self, row: &ValidRow) -> Value {
+        let (table, key, mut fields) = (&self.table.table, &row.key, row.fields.clone());
+        for link in self.links() {
+            // A dry run has not stored the earlier row. A reference of a record to itself holds as well.
+            let is_pending = |value: &&mut Value| value.as_str().is_some_and(|to| self.created.borrow().contains(to));
+            if let Some(value) = fields.get_mut(&link.name).filter(is_pending) {
+                *value = json!(key);
+            }
+        }
+        // A bare key says nothing about fields, so a record that exists keeps its own.
+        if self.merges || fields.is_empty() {
+            json!({"op": "patch", "table": table, "key": key, "set": fields, "create": true})
+        } else {
+            json!({"op": "put", "table": table, "key": key, "fields": fields, "overwrite": true})
+        }
+    }
+
+    async fn transact(&self, query: &str, operations: Vec<Value>) -> Result<Comparison> {
+        let path = format!("/v1/tenants/{}/transactions{query}", self.table.tenant);
+        let response = self.client.post(&path, &json!({"operations": operations})).await?;
+        Ok(response.read::<Transacted>()?.comparison.unwrap_or_default())
+    }
+}
+
+/// Returns the rows of a transaction that a problem blames; none if it blames no row. The column `all` is a whole row.
+fn refused(problem: &Problem, rows: &[ValidRow]) -> Vec<Refused> {
+    let refusal = |index: usize, column: &str, reason: &str| {
+        let line = rows.get(index)?.line;
+        Some(Refused { line, column: column.to_owned(), reason: reason.to_owned() })
+    };
+    // The cluster names no operation if there is only one.
+    let is_of_row = matches!(problem.kind, Kind::Conflict | Kind::TooLarge) || problem.detail == INCOMPLETE;
+    match (problem.kind, problem.operation.or((is_of_row && rows.len() == 1).then_some(0))) {
+        (Kind::Invalid, _) => {
+            let violation = |one: &Violation| {
+                let (index, path) = match one.at.strip_prefix("operations[") {
+                    Some(rest) => rest.split_once(']')?,
+                    None => ("0", one.at.strip_prefix("set.").filter(|_| rows.len() == 1)?),
+                };
+                let column = path.rsplit('.').next().filter(|column| !column.is_empty()).unwrap_or("all");
+                refusal(index.parse().ok()?, column, &one.message)
+            };
+            problem.violations.iter().filter_map(violation).collect()
+        }
+        (
+            Kind::Conflict | Kind::TooLarge | Kind::PreconditionRequired | Kind::Forbidden | Kind::NotInstructed,
+            Some(index),
+        ) => {
+            let prefix = format!("operations[{index}]: ");
+            let reason = problem.detail.strip_prefix(&prefix).unwrap_or(&problem.detail);
+            refusal(index, "all", reason).into_iter().collect()
+        }
+        _ => Vec::new(),
+    }
+}
