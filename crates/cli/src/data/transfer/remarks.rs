@@ -1,5 +1,6 @@
 //! Cells that fit their field, but probably mean something else. They are imported as they are, with a remark.
 
+use super::convert::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The marks that MySQL, PostgreSQL, SQL Server, their clients, R and Python write for a missing value.
@@ -27,7 +28,12 @@ struct Found {
 pub(super) struct Remarks {
     nulls: Option<Found>,
     garbled: Option<Found>,
-    /// Long whole numbers that end in `.0`.
+    /// Texts with spaces around them, or with control characters.
+    untidy: Option<Found>,
+    /// Short whole numbers that end in `.0`. They are versions or grades if the column `has_fractions`.
+    wholes: Option<Found>,
+    has_fractions: bool,
+    /// Long ones, which lose that ending.
     floats: Option<Found>,
     /// Texts of digits without a leading zero, by their length.
     unpadded: BTreeMap<usize, Option<Found>>,
@@ -37,13 +43,19 @@ pub(super) struct Remarks {
 
 impl Remarks {
     /// Looks at a cell. `is_text` says that its field takes any text.
-    pub(super) fn add(&mut self, line: u64, text: &str, is_text: bool) {
-        let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    pub(super) fn add(&mut self, line: u64, cell: &Cell, is_text: bool) {
+        let Some(text) = cell.text().filter(|text| !text.is_empty()) else { return };
+        let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        let is_untidy = matches!(cell, Cell::Written(whole) if whole.trim() != whole)
+            || text.contains(|letter: char| letter.is_control() && !letter.is_whitespace());
+        self.has_fractions |= text.split_once('.').is_some_and(|(_, fraction)| is_digits(fraction) && fraction != "0");
         let found = match text.strip_suffix(".0") {
             _ if NULLS.contains(&text) => &mut self.nulls,
             _ if !is_text => return,
             _ if is_garbled(text) => &mut self.garbled,
             Some(whole) if is_digits(whole) && TELEPHONE_DIGITS.contains(&whole.len()) => &mut self.floats,
+            Some(whole) if is_digits(whole) => &mut self.wholes,
+            _ if is_untidy => &mut self.untidy,
             _ if !is_digits(text) || !CODE_DIGITS.contains(&text.len()) => return,
             _ if text.starts_with('0') => {
                 self.padded.insert(text.len());
@@ -54,11 +66,18 @@ impl Remarks {
         found.get_or_insert_with(|| Found { count: 0, first: (line, text.to_owned()) }).count += 1;
     }
 
+    /// Looks at a key, which loses the spaces around it.
+    pub(super) fn add_key(&mut self, line: u64, cell: &Cell) {
+        self.add(line, &Cell::Exact(cell.text().unwrap_or_default().to_owned()), true);
+    }
+
     /// Returns the remarks about the column with this name.
     pub(super) fn describe(&self, name: &str) -> impl Iterator<Item = String> {
         let doubts = [
             (self.nulls.clone(), "may stand for no value; --null TEXT reads such cells as empty"),
             (self.garbled.clone(), "may have been read in a wrong encoding before the file was saved"),
+            (self.untidy.clone(), "may have stray spaces or control characters"),
+            (self.wholes.clone().filter(|_| !self.has_fractions), "may be a whole number to which a program added .0"),
             (self.shortened(name), "may have lost a leading 0 or +; save the column as text, or give --keep-texts"),
         ];
         doubts.into_iter().filter_map(move |(found, doubt)| {

@@ -61,15 +61,18 @@ impl Survey {
             if line.refused.is_empty() {
                 widths.add(&line.outline);
                 keys.add(line.key.text().unwrap_or_default());
-                key_remarks.add(line.number, line.key.text().filter(|_| doubted(&line.key)).unwrap_or_default(), true);
+                if doubted(&line.key) {
+                    key_remarks.add_key(line.number, &line.key);
+                }
             }
             for (field, cell) in &line.cells {
                 let seen = columns[*field].get_or_insert_default();
                 // The cells of a broken row may be in other columns than their own.
                 if line.refused.is_empty() {
-                    let (kind, text) = (fields[*field].kind, cell.text().filter(|_| doubted(cell)));
-                    seen.add(kind, cell);
-                    remarks[*field].add(line.number, text.unwrap_or_default(), kind == FieldKind::Text);
+                    seen.add(fields[*field].kind, cell);
+                    if doubted(cell) {
+                        remarks[*field].add(line.number, cell, fields[*field].kind == FieldKind::Text);
+                    }
                 }
             }
         }

@@ -256,6 +256,8 @@ fn cells_that_probably_mean_something_else_get_a_remark() {
         ("key,note\n1,a\n2,\\N\n3,NULL\n", "note: '\\N' on line 3 and 1 more may stand for no value"),
         ("key,note\n1,MÃ¼ller\n", "note: 'MÃ¼ller' on line 2 may have been read in a wrong encoding"),
         ("key,phone\n1,+442079460101\n2,2079460102\n", "phone: '2079460102' on line 3 may have lost a leading 0"),
+        ("key,note\n1.0,1.0\n2.0,1.1\n", "key: '1.0' on line 2 and 1 more may be a whole number"),
+        ("key,note\n1 ,Ann \n2,\"Bob \"\n", "note: 'Ann' on line 2 may have stray spaces"),
         ("key,zip\n1,80331\n2,1067\n", "zip: '1067' on line 3 may have lost a leading 0"),
         ("key,note\n0123,a\n124,b\n", "key: '124' on line 3 may have lost a leading 0"),
         ("key,note\n1,4411349.0\n", "note: '4411349.0' on line 2 may have lost a leading 0"),
