@@ -10,12 +10,12 @@ use crate::host::{bundle, certificates, cluster, dev, init, keys, root_key, star
 use crate::incidents::{commands as incidents, escalation, mutes, notifications, soc, tickets};
 use crate::security::blocks;
 use crate::security::{alerts, audit, detection, events, pipeline, rules, searches};
+use crate::terminal::pipe;
 use crate::words;
 use crate::{access, backups::zone, drill, released};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 /// The headings of `--help`: the first command below each, and its text.
 const HEADINGS: [(&str, &str); 9] = [
@@ -201,9 +201,8 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
     let command = parse(line).and_then(|parsed| Command::from_arg_matches(&parsed));
     let command = command.unwrap_or_else(|error| error.exit());
     if !matches!(command, Command::Start(_) | Command::Dev(_) | Command::Drill(_)) {
-        // A command ends silently when the reader of its output is gone, as with `head`. Sockets raise no signal.
         // A drill must live to heal its fault.
-        signal_hook::flag::register_conditional_default(signal_hook::consts::SIGPIPE, Arc::new(true.into()))?;
+        pipe::end_when_closed()?;
     }
     match command {
         Command::Dev(dev) => dev::run(&dev),

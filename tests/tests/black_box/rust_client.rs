@@ -1,12 +1,13 @@
 //! The Rust client: its example, and many tasks. `failover` has it while nodes and regions are lost.
 
-use crate::bed::{Bed, until};
+use crate::bed::{Bed, program, until};
 use crate::people::{self, Tenant};
 use futures::FutureExt as _;
 use holdfast_client::{Cluster, Error, Find, Kind, Request, Update, object};
 use reqwest::Method;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 
 #[path = "../../../crates/client/examples/contacts.rs"]
@@ -151,6 +152,15 @@ async fn a_typed_client_reads_what_it_wrote_and_releases_its_exports() {
             records.close().await;
         }
     }
+    for _ in 0..4 {
+        let (_, closed) = std::io::pipe().unwrap();
+        let mut export = tokio::process::Command::new(program());
+        export.args(["records", "export", "acme/calls", "--api", acme.agent.base(), "--ca", &bed.path("ca.pem")]);
+        let ended = export.args(["--token", cluster.token().unwrap()]).stdout(closed).status().await.unwrap();
+        assert_eq!(ended.signal(), Some(13), "the command ends by SIGPIPE");
+    }
+    let unfinished = cluster.send(Request::get(format!("{}/export?limit=1", calls.path()))).await;
+    assert!(unfinished.is_ok(), "{unfinished:?}");
     assert_eq!(calls.export("").collect().await.unwrap().len(), 513);
 }
 
