@@ -35,6 +35,7 @@ fn column(term: Term, scalars: Scalars) -> Result<Expr> {
     match (term.kind, term.style.form) {
         (Kind::Numeric, Form::Decimal) => Ok(term.expr),
         (Kind::Numeric, Form::Plain) if term.style.scale == Some(0) => as_kind(Kind::BigInt),
+        (Kind::Numeric, Form::Amount) => Ok(scalars.call("as amount", [term])?.expr),
         (Kind::Numeric, _) => as_kind(Kind::Float),
         (Kind::Float, _) => Ok(scalars.call("in range", [term])?.expr),
         (Kind::Time, _) => as_kind(Kind::Text),

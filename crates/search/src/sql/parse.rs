@@ -6,7 +6,9 @@ use datafusion::sql::parser;
 use datafusion::sql::resolve::resolve_table_references;
 use datafusion::sql::sqlparser::ast::{Expr, Query, Statement, TableFactor, UnaryOperator, Visit as _, Visitor};
 use datafusion::sql::sqlparser::dialect::{Dialect, GenericDialect, PostgreSqlDialect, Precedence};
-use datafusion::sql::sqlparser::keywords::Keyword::{DISTINCT, FROM, IN, IS, NOT};
+use datafusion::sql::sqlparser::keywords::Keyword::{
+    DAY, DISTINCT, FROM, HOUR, IN, INTERVAL, IS, LEADING, MINUTE, MONTH, NOT, SECOND, TRAILING, TRIM, YEAR,
+};
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use std::any::TypeId;
@@ -79,7 +81,47 @@ fn statements(text: &str) -> Result<Vec<Statement>, ParserError> {
         }
         tokens.push(one);
     }
+    check(&tokens).map_err(|advice| ParserError::ParserError(advice.into()))?;
     Parser::new(&Grammar).with_tokens_with_locations(tokens).parse_statements()
+}
+
+/// Refuses the sequences of which the library would drop a part, or take it for an alias.
+fn check(tokens: &[TokenWithSpan]) -> Result<(), &'static str> {
+    use Token::{DoubleColon, LParen, Number, RParen, SingleQuotedString as Text, Word};
+    if tokens.windows(2).any(|pair| matches!((&pair[0].token, &pair[1].token), (Number(..), Word(_)))) {
+        return Err("a number is followed by a letter or _: write only digits, and a space before a name");
+    }
+    let tokens: Vec<&Token> =
+        tokens.iter().map(|one| &one.token).filter(|one| !matches!(one, Token::Whitespace(_))).collect();
+    (0..tokens.len()).try_for_each(|at| match &tokens[at..] {
+        [Text(_) | Token::EscapedStringLiteral(_), Text(_), ..] => {
+            Err("a text follows a text: join them with ||, or write a comma or AS between them")
+        }
+        [Word(name), LParen, Number(..), RParen, Text(_), ..] if name.keyword == INTERVAL => {
+            Err("an interval takes no precision: write INTERVAL '90 seconds'")
+        }
+        [DoubleColon, Word(name), Word(unit), ..]
+            if name.keyword == INTERVAL && [YEAR, MONTH, DAY, HOUR, MINUTE, SECOND].contains(&unit.keyword) =>
+        {
+            Err("a cast to INTERVAL takes no unit: write it in the text, as in '3 days', or AS before a name")
+        }
+        [Word(name), LParen, Word(side), rest @ ..]
+            if name.keyword == TRIM && [LEADING, TRAILING].contains(&side.keyword) && is_list(rest) =>
+        {
+            Err("write trim(LEADING 'x' FROM text), or ltrim(text, 'x') and rtrim(text, 'x')")
+        }
+        _ => Ok(()),
+    })
+}
+
+/// Returns whether a comma comes before the closing parenthesis.
+fn is_list(tokens: &[&Token]) -> bool {
+    let mut depth = 0;
+    let end = tokens.iter().position(|token| {
+        depth += i32::from(**token == Token::LParen) - i32::from(**token == Token::RParen);
+        depth < 0 || depth == 0 && **token == Token::Comma
+    });
+    end.is_some_and(|at| *tokens[at] == Token::Comma)
 }
 
 #[derive(Debug)]

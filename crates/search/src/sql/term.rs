@@ -4,10 +4,11 @@ use datafusion::arrow::array::timezone::Tz;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Case, Expr, ident, lit};
+use model::FieldKind;
 
 /// The number of digits that a numeric has after the point: those of a product of two fields.
 pub(crate) const SCALE: u8 = 36;
-/// The key in the metadata of a column of lists or maps.
+/// The key in the metadata of a column of lists or maps. Its value is the name of the field's type.
 pub(crate) const JSON: &str = "json";
 
 /// A type. Among numbers and among points in time, an earlier one converts to a later one.
@@ -84,12 +85,16 @@ impl Kind {
 /// expression's operands, the last one in this list wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Form {
+    /// A text that the caller has passed as a parameter.
+    Parameter,
     /// A timestamp that is whole days after a date.
     Date,
     #[default]
     Plain,
     Decimal,
     Float,
+    /// A float that comes from a decimal, and so may be money.
+    Amount,
     /// An interval in milliseconds.
     Duration,
     /// The text of a list or map. Spaces and the order of members do not count in its comparisons.
@@ -104,6 +109,10 @@ pub(super) struct Style {
     pub(super) scale: Option<u8>,
     /// The zone of whose clock a timestamp is the reading, unless it is that of the query.
     pub(super) zone: Option<Tz>,
+    /// Whether PostgreSQL has a float in place of this numeric, as for `date_part`.
+    pub(super) rounds_to_even: bool,
+    /// The type of the field, if the value is a stored list or map.
+    pub(super) field: Option<FieldKind>,
 }
 
 impl Style {
@@ -111,9 +120,14 @@ impl Style {
     pub(super) fn inherited(kind: Kind, operands: &[Term]) -> Self {
         let styles = operands.iter().filter(|one| one.kind == kind && !one.is_null()).map(|one| one.style);
         let both = |a: Self, b: Self| Self {
-            form: a.form.max(b.form),
+            form: match (a.form.min(b.form), a.form.max(b.form)) {
+                (Form::Decimal, Form::Float) => Form::Amount,
+                (_, last) => last,
+            },
             scale: a.scale.zip(b.scale).map(|(a, b)| a.max(b)),
             zone: a.zone.or(b.zone),
+            rounds_to_even: a.rounds_to_even || b.rounds_to_even,
+            field: None,
         };
         styles.reduce(both).unwrap_or_default()
     }

@@ -55,7 +55,8 @@ impl Node for Tables {
     fn tables(&self, names: Vec<String>) -> io::Result<Vec<Schema>> {
         self.1.lock().clone_from(&names);
         let schema = |table: &Table| Schema { columns: table.columns.clone(), size_rows: table.rows.len() };
-        names.iter().map(|name| self.0.get(name).map(schema).ok_or(io::ErrorKind::NotFound.into())).collect()
+        let missing = || io::Error::other(super::refusal::refusal("there is no such table"));
+        names.iter().map(|name| self.0.get(name).map(schema).ok_or_else(missing)).collect()
     }
 
     fn rows(&self, scan: &Scan) -> io::Result<(Batch, Vec<u8>)> {
@@ -120,10 +121,16 @@ fn agrees(answer: &Answer, case: &Case) -> bool {
 }
 
 /// Runs the queries of some seeds, and passes on those that agree.
-fn compare(first: u64, seeds: u64, mut agreed: impl FnMut(&Query, &Arc<dyn Node>)) {
+fn compare_drawn(first: u64, seeds: u64, agreed: impl FnMut(&Query, &Arc<dyn Node>)) {
+    assert!(compare(&["main.py", &first.to_string(), &seeds.to_string()], &REFUSALS, agreed) > seeds * 95);
+}
+
+/// Runs the queries that a script prints, and returns how many agree. A refusal must contain one of `refusals`.
+fn compare(script: &[&str], refusals: &[&str], mut agreed: impl FnMut(&Query, &Arc<dyn Node>)) -> u64 {
     let mut generator = Command::new("python3");
-    generator.args(["-B", "tests/generator/main.py", &first.to_string(), &seeds.to_string()]);
+    generator.current_dir("tests/generator").arg("-B").args(script);
     let mut generator = generator.stdout(Stdio::piped()).spawn().expect("python3 is installed");
+    let is_allowed = |why: &str| !why.starts_with("engine") && refusals.iter().any(|one| why.contains(one));
     let mut counts = BTreeMap::<&str, u64>::new();
     for line in BufReader::new(generator.stdout.take().unwrap()).lines() {
         let Seed { seed, tables, cases } = serde_json::from_str(&line.unwrap()).unwrap();
@@ -143,9 +150,7 @@ fn compare(first: u64, seeds: u64, mut agreed: impl FnMut(&Query, &Arc<dyn Node>
                 (Ok(Ok(answer)), Some(_)) if agrees(answer, &case) => "agree",
                 (Ok(Err(Failure::Sql(why))), None) if !why.starts_with("engine") => "refused by both",
                 (Ok(Ok(_)), None) if !case.sql.contains("overflows") => "refused by PostgreSQL only",
-                (Ok(Err(Failure::Sql(why))), _) => {
-                    REFUSALS.into_iter().find(|one| why.contains(one)).unwrap_or("wrong")
-                }
+                (Ok(Err(Failure::Sql(why))), _) if is_allowed(why) => "refused",
                 _ => "wrong",
             };
             *counts.entry(verdict).or_default() += 1;
@@ -156,9 +161,15 @@ fn compare(first: u64, seeds: u64, mut agreed: impl FnMut(&Query, &Arc<dyn Node>
             }
         }
     }
-    println!("{seeds} seeds from {first}: {counts:?}");
+    println!("{script:?}: {counts:?}");
     assert!(generator.wait().unwrap().success());
-    assert!(!counts.contains_key("wrong") && counts["agree"] > seeds * 95);
+    assert!(!counts.contains_key("wrong"));
+    counts["agree"]
+}
+
+fn binder_source() -> String {
+    let files = std::fs::read_dir("src/sql/bind").unwrap();
+    files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap()).collect()
 }
 
 /// Returns the syntax and the functions that the binder's source names.
@@ -167,8 +178,7 @@ fn offered_syntax() -> BTreeSet<String> {
         \\w*SelectItem|Distinct|GroupByExpr|LimitClause|Window(?:Type|Frame\\w+)|NamedWindowExpr|\
         FunctionArgumentClause";
     let offered = Regex::new(&format!(r#"\b(?:{types})::([A-Z]\w*)|^ +\("(\w+)".*=>"#)).unwrap();
-    let sources = std::fs::read_dir("src/sql/bind").unwrap().map(|file| std::fs::read_to_string(file.unwrap().path()));
-    let source: String = sources.map(Result::unwrap).collect();
+    let source = binder_source();
     let lines = source.lines().filter(|line| !line.contains("=> Err(unsupported"));
     lines.flat_map(|line| offered.captures_iter(line)).map(|found| found.extract::<1>().1[0].to_owned()).collect()
 }
@@ -178,10 +188,13 @@ fn all_that_is_offered_agrees_with_postgresql() {
     let (mut syntax, mut calls): (_, Vec<_>) = (offered_syntax(), overloads().collect());
     assert!(["SimilarTo", "FullOuter", "Intersect", "median"].iter().all(|one| syntax.contains(*one)));
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    compare(1, 30, |query, node| {
-        for word in format!("{:?}", super::parse(&query.sql)).split(|c: char| !c.is_alphanumeric() && c != '_') {
+    let (with_members, mut nodes) = (Regex::new(r"\b([A-Z]\w*) \{ \w+:").unwrap(), BTreeSet::new());
+    compare_drawn(1, 30, |query, node| {
+        let tree = format!("{:?}", super::parse(&query.sql));
+        for word in tree.split(|c: char| !c.is_alphanumeric() && c != '_') {
             syntax.remove(word);
         }
+        nodes.extend(with_members.captures_iter(&tree).map(|found| found[1].to_owned()));
         let planned = tables::plan(
             query,
             query.time_zone.parse().unwrap(),
@@ -196,6 +209,19 @@ fn all_that_is_offered_agrees_with_postgresql() {
         frame.logical_plan().apply(|node| node.apply_expressions(|expr| expr.apply(&mut note))).unwrap();
     });
     assert!(syntax.is_empty() && calls.is_empty(), "offered, but never generated: {syntax:?} {calls:?}");
+    // The compiler checks the members of a pattern, but not those of a node that is only read through its fields.
+    let source = binder_source();
+    assert!(nodes.contains("OrderByExpr"));
+    nodes.retain(|node| !Regex::new(&format!(r"\b{node} \{{\s+\w+[:, ]")).unwrap().is_match(&source));
+    nodes.retain(|node| !["TokenWithSpan", "Word"].contains(&node.as_str()));
+    assert!(nodes.is_empty(), "the binder has no pattern for {nodes:?}");
+}
+
+#[test]
+fn the_binder_names_every_member_of_the_nodes_that_it_reads() {
+    let (source, rest) = (binder_source(), Regex::new(r".*\.\.\s*\}").unwrap());
+    let found: Vec<&str> = rest.find_iter(&source).map(|found| found.as_str()).collect();
+    assert!(found.is_empty(), "read or refuse the other members: {found:#?}");
 }
 
 mod slow {
@@ -205,6 +231,13 @@ mod slow {
     fn a_hundred_thousand_queries_agree_with_postgresql() {
         let seeds = std::env::var_os("HOLDFAST_SQL_SEEDS").unwrap_or("1000,1000".into());
         let (first, count) = seeds.to_str().unwrap().split_once(',').unwrap();
-        super::compare(first.parse().unwrap(), count.parse().unwrap(), |_, _| {});
+        super::compare_drawn(first.parse().unwrap(), count.parse().unwrap(), |_, _| {});
+    }
+
+    /// Any refusal passes here: these queries use much that is not offered.
+    #[test]
+    #[ignore = "slow"]
+    fn no_regression_query_of_postgresql_gets_another_answer() {
+        assert!(super::compare(&["regress.py"], &[""], |_, _| {}) > 1_500);
     }
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 const RESCALE: i256 = i256::from_i128(10_i128.pow((SCALE - decimal::SCALE_MAX) as u32));
 
 pub(super) fn field(name: &str, kind: FieldKind) -> Field {
-    let json = matches!(kind, FieldKind::List | FieldKind::Map).then(|| (JSON.to_owned(), String::new()));
+    let json = matches!(kind, FieldKind::List | FieldKind::Map).then(|| (JSON.to_owned(), kind.name().to_owned()));
     Field::new(name, data_type(kind), true).with_metadata(json.into_iter().collect())
 }
 

@@ -20,8 +20,8 @@ struct Calls(Mutex<Vec<Scan>>);
 
 impl Node for Calls {
     fn tables(&self, names: Vec<String>) -> io::Result<Vec<Schema>> {
-        let kinds = [FieldKind::Text, FieldKind::Time, FieldKind::Decimal, FieldKind::Int];
-        let columns = ["key", "at", "price", "secs"].map(str::to_owned).into_iter().zip(kinds).collect();
+        let kinds = [FieldKind::Text, FieldKind::Time, FieldKind::Decimal, FieldKind::Int, FieldKind::List];
+        let columns = ["key", "at", "price", "secs", "tags"].map(str::to_owned).into_iter().zip(kinds).collect();
         let schema = Schema { columns, size_rows: 3 };
         let known = |name: &String| (name == "calls").then(|| schema.clone()).ok_or(io::ErrorKind::NotFound.into());
         names.iter().map(known).collect()
@@ -34,7 +34,8 @@ impl Node for Calls {
         let all =
             [("a", -1, "1234.56", Value::Int(5)), ("b", 0, LARGEST, Value::ABSENT), ("c", 1, LARGEST, Value::Null)];
         for (key, late_ms, price, secs) in all {
-            let values = [Value::Time(MIDNIGHT_MS + late_ms), Value::Decimal(price.parse().unwrap()), secs];
+            let tags = Value::List(r#"["vip"]"#.into());
+            let values = [Value::Time(MIDNIGHT_MS + late_ms), Value::Decimal(price.parse().unwrap()), secs, tags];
             let states = values.map(|value| FieldState::Register { value, stamp: Stamp::default() });
             rows.push(key, &Record { fields: (1..).map(FieldId::new).zip(states).collect(), tombstone: None });
         }
@@ -91,6 +92,8 @@ fn decimals_are_exact_and_absent_values_are_null() {
     let sums = rows("SELECT sum(price), count(secs), count(*), max(at) - min(at) FROM calls");
     assert_eq!(sums, json!([["200000000000000001234.54", 1, 3, 2]]));
     assert_eq!(rows("SELECT key, price * secs FROM calls WHERE price = 1234.56"), json!([["a", "6172.8"]]));
+    assert_eq!(rows("SELECT price * 1.19 FROM calls WHERE key = 'a'"), json!([[1469.1264]]));
+    assert_eq!(rows("SELECT (max(price) * 1.19)::numeric FROM calls"), json!([["118999999999999999999.9881"]]));
 }
 
 #[test]
@@ -163,6 +166,7 @@ fn a_refusal_says_what_to_write() {
         ("SELECT count(*) OVER (ORDER BY at::date RANGE 1 PRECEDING) FROM calls", "INTERVAL"),
         ("SELECT to_char(now() - at, '%H:%M') FROM calls", "x::text"),
         ("SELECT \"calls.secs + Int64(2)\" FROM (SELECT secs + 1 FROM calls)", "with AS"),
+        ("SELECT price * 1.19 FROM calls", "::numeric"),
         ("SELECT $1", "has no value"),
         ("SELECT * FROM calls-restored", "double quotes"),
         ("SELECT key FROM calls WHERE at > '2026-12-18 9'", "09:00:00"),
@@ -170,6 +174,105 @@ fn a_refusal_says_what_to_write() {
     for (sql, advice) in mistakes {
         let answer = ask(&query(sql)).0;
         assert!(matches!(&answer, Err(Failure::Sql(why)) if why.contains(advice)), "{sql}: {answer:?}");
+    }
+}
+
+#[test]
+fn syntax_that_would_be_ignored_or_misread_is_refused() {
+    let outer = |total| format!("(SELECT {total}) FROM calls c");
+    let mistakes = [
+        ("INTERVAL(0) '90 seconds'", "no precision"),
+        ("'2'::interval day", "takes no unit"),
+        ("1_000", "only digits"),
+        ("'a'\n'b'", "with ||"),
+        ("trim(LEADING '007', '0')", "ltrim"),
+        ("key FROM calls FOR UPDATE", "locks nothing"),
+        ("key FROM calls WITH (NOLOCK)", "not supported"),
+        ("1 FROM calls a GLOBAL JOIN calls b ON true", "GLOBAL"),
+        ("key FROM calls ORDER BY 'at'", "sorts nothing"),
+        ("key FROM calls FETCH FIRST 1 ROW WITH TIES", "needs ORDER BY"),
+        ("median(0.5) WITHIN GROUP (ORDER BY secs) FROM calls", "no WITHIN GROUP"),
+        ("percentile_cont(0.5, 0.9) WITHIN GROUP (ORDER BY secs) FROM calls", "0.95"),
+        ("count(secs) RESPECT NULLS FROM calls", "ignores nulls"),
+        ("sum(secs ORDER BY nothing) FROM calls", "no column"),
+        ("count(other.*) FROM calls", "no table"),
+        ("lag(DISTINCT secs) OVER () FROM calls", "without DISTINCT"),
+        ("rank() OVER w FROM calls WINDOW w AS (), w AS (ORDER BY at)", "defined twice"),
+        ("* FROM (WITH a AS (SELECT 1), a AS (SELECT 2) SELECT * FROM a)", "defined twice"),
+        ("1 AS a, 2 AS a UNION BY NAME SELECT 3 AS a", "name of its own"),
+        (&outer("max((SELECT 1 WHERE c.secs = 5))"), "enclosing query"),
+        (&outer("count(c.secs IN (SELECT 5))"), "enclosing query"),
+        (&outer("count(1 ORDER BY c.secs)"), "enclosing query"),
+        ("key FROM calls WHERE tags = '{}'", "no list"),
+        ("key FROM calls WHERE tags <@ '{}'", "no list"),
+        ("key FROM calls WHERE tags IN ('vip', 'new')", "no list"),
+        ("key FROM calls WHERE tags[1] = '1001'", "no array"),
+        ("'abc'::bytea LIKE '_b_'", "takes texts"),
+        ("substring('abc'::bytea FROM 2)", "not (bytea"),
+        ("x FROM (VALUES (10.5), ('9'), ('inf')) t (x)", "as numeric"),
+        ("extract(day FROM TIME '10:00')", "no date"),
+        ("'a b' ~ '[[:<:]]b'", "[:class:]"),
+        ("20261218::date", "counts days"),
+    ];
+    for (sql, advice) in mistakes {
+        let answer = ask(&query(&format!("SELECT {sql}"))).0;
+        assert!(matches!(&answer, Err(Failure::Sql(why)) if why.contains(advice)), "{sql}: {answer:?}");
+    }
+}
+
+#[test]
+fn unusual_forms_have_their_right_values() {
+    let forms = [
+        (r"regexp_replace('0044207946', '^(0|00)(.*)', '+\2')", json!("+44207946")),
+        (r"regexp_replace('00442079460101', '^(\+|0|00)(44)?(.*)', '\3')", json!("2079460101")),
+        (r"substring('ab123' FROM '.*?(\d+)')", json!("1")),
+        (r"substring('aab' FROM '(a|aa|b)*b')", json!("aa")),
+        (r"regexp_replace('ab', '(a) (b) # [', '\2\1', 'x')", json!("ba")),
+        (r"regexp_replace('aB', '(?i:(b))', '<\1>')", json!("a<B>")),
+        (r"'&' ~ '[a&&b]' AND '[' ~ '[[]' AND 'a' ~ '[:alpha:]' AND '«' ~ '[[:punct:]]'", json!(true)),
+        (r"'٣' ~ '\d' OR 'AB' ~ '\x41B' OR regexp_like(E'\n', '[^x]', 'n')", json!(false)),
+        (r#"'ab' SIMILAR TO 'a\"b\"' AND '%' SIMILAR TO '[]%]'"#, json!(true)),
+        ("round(date_part('epoch', INTERVAL '150 seconds') / 60)", json!(2.0)),
+        ("round(extract(epoch FROM INTERVAL '150 seconds') / 60)", json!(3.0)),
+        ("(date_part('minute', TIME '00:30') / 60)::int", json!(0)),
+        ("date_part('hour', TIME '10:00') + 1", json!(11)),
+        ("(date_part('hour', TIME '10:00') * 1.50)::text", json!("15")),
+        ("round(round(5) / 2)", json!(2)),
+        ("DATE '2026-12-18' - '7'", json!("2026-12-11")),
+        ("concat(('[1, 2]'::jsonb)['1'], ('{\"1\": 3}'::jsonb)[1], ('4'::jsonb)[0])", json!("23")),
+        ("count(*) FROM calls WHERE tags <> '[]' AND tags[0] = '\"vip\"'", json!(3)),
+        ("CASE (1, NULL::int) WHEN (1, NULL) THEN 1 END", json!(1)),
+        ("CASE WHEN n > 0 THEN -n ELSE n END FROM (VALUES (1), (2)) t (n) ORDER BY n LIMIT 1", json!(-2)),
+        ("(SELECT -t.n AS n) FROM (VALUES (1), (2)) t (n) ORDER BY n LIMIT 1", json!(-2)),
+        ("(SELECT max((SELECT i.secs + c.secs)) FROM calls i) FROM calls c WHERE key = 'a'", json!(10)),
+        ("lead(secs, 1, length(key)) IGNORE NULLS OVER (ORDER BY key) FROM calls ORDER BY key LIMIT 1", json!(1)),
+    ];
+    for (sql, expected) in forms {
+        assert_eq!(rows(&format!("SELECT {sql}")), json!([[expected]]), "{sql}");
+    }
+}
+
+#[test]
+fn a_parameter_finds_the_time_that_was_written_with_it() {
+    let keys = |condition: &str, parameter: serde_json::Value| {
+        let sql = format!("SELECT key FROM calls WHERE {condition}");
+        ask(&Query { parameters: vec![parameter.to_string()], ..query(&sql) }).0.map(|answer| answer.rows)
+    };
+    let last = Ok(vec![vec![Value::Text("c".into())]]);
+    for time in ["2026-12-17T23:00:00.001789+00:00", "2026-12-17T23:00:00.001999999Z"] {
+        assert_eq!(Value::from_json(FieldKind::Time, &json!(time)), Ok(Value::Time(MIDNIGHT_MS + 1)));
+        for condition in
+            ["at = $1", "at >= $1", "at >= $1::timestamptz", "at IN ($1, now())", "at = coalesce($1, now())"]
+        {
+            assert_eq!(keys(condition, json!(time)), last, "{condition}");
+        }
+        assert_eq!(keys("at = ANY ($1)", json!([time, "2000-01-01"])), last);
+    }
+    assert_eq!(keys("at = to_timestamp_millis($1)", json!(MIDNIGHT_MS + 1)), last);
+    assert_eq!(keys("at > $1::timestamptz", json!(MIDNIGHT_MS / 1_000)), last);
+    for condition in ["at >= $1", "at >= $1::timestamptz", "at >= to_timestamp($1)"] {
+        let answer = keys(condition, json!(MIDNIGHT_MS));
+        assert!(matches!(&answer, Err(Failure::Sql(why)) if why.contains("to_timestamp_millis")), "{answer:?}");
     }
 }
 

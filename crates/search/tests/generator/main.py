@@ -3,17 +3,13 @@
 Each line is the JSON of one seed.
 """
 
-# ruff: noqa: ANN001, ANN201, D103, INP001, PLR2004, S311, S603, S608, T201
+# ruff: noqa: ANN001, ANN201, D103, INP001, PLR2004, S311, S608, T201
 import json
-import os
 import random
-import shutil
-import subprocess
 import sys
-import tempfile
 from datetime import datetime, timedelta
-from pathlib import Path
 
+from postgres import server
 from queries import TABLES, Query, side
 
 QUERIES_OF_SEED = 100
@@ -75,30 +71,6 @@ def run_seed(seed, psql):
     return {"seed": seed, "tables": tables, "cases": [a | b for a, b in zip(cases, answers, strict=True)]}
 
 
-def main(first, count, folder):
-    programs = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None) or shutil.which("initdb")
-    programs = Path(programs or sys.exit("there is no initdb: install PostgreSQL")).parent
-    # PostgreSQL refuses to run as root.
-    user = "nobody" if os.getuid() == 0 else None
-    if user:
-        shutil.chown(folder, user)
-
-    def run(program, options, text=None):  # noqa: ANN202
-        command = [programs / program, *options]
-        return subprocess.check_output(command, input=text, encoding="utf-8", user=user, cwd=folder)
-
-    def psql(text):  # noqa: ANN202
-        return run("psql", ["-XqAt", "-v", "ON_ERROR_STOP=1", "-h", folder, "postgres"], text)
-
-    run("initdb", ["--no-sync", "--auth=trust", "--locale=C.UTF-8", "data"])
-    run("pg_ctl", ["start", "-D", "data", "-l", "log", "-o", f"-F -h '' -k {folder} -c jit=off"])
-    try:
-        psql(Path(__file__).with_name("reference.sql").read_text())
-        for seed in range(first, first + count):
-            print(json.dumps(run_seed(seed, psql)), flush=True)
-    finally:
-        run("pg_ctl", ["stop", "-D", "data", "-m", "immediate"])
-
-
-with tempfile.TemporaryDirectory() as temporary:
-    main(int(sys.argv[1]), int(sys.argv[2]), temporary)
+with server() as client:
+    for number in range(int(sys.argv[1]), int(sys.argv[1]) + int(sys.argv[2])):
+        print(json.dumps(run_seed(number, client)), flush=True)

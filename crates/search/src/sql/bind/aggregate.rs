@@ -1,7 +1,9 @@
 //! Aggregates, of groups and over windows. Sums of whole numbers, numerics and intervals are exact.
 
 use super::call::Call;
+use super::window::order_key;
 use super::{Binder, Pending};
+use crate::sql::decorrelate::outer_columns;
 use crate::sql::distinct_sum;
 use crate::sql::refusal::refuse;
 use crate::sql::term::{Form, Kind, Style, Term, case, coalesce};
@@ -60,22 +62,47 @@ impl Binder<'_> {
         if let Some(filter) = call.filter.clone() {
             arguments[0] = case([(filter, arguments[0].clone())], None);
         }
+        let mut order = self.order(call.order)?;
         if let Some(over) = call.over {
             let can_slide = call.name == "count" || call.name == "sum" && is_whole;
             if (call.is_distinct && !can_slide || call.name.starts_with("approx")) && self.is_sliding(call)? {
                 refuse!("DISTINCT and estimates need a frame from UNBOUNDED PRECEDING here");
             }
             return self.over(function.into(), arguments, call, over);
-        } else if arguments[0].contains_outer() && !arguments[0].any_column_refs() {
+        } else if self.is_outer(order.iter().map(|key| &key.expr).chain(&arguments).collect())? {
             refuse!("{} has only columns of an enclosing query: compute it there, in a subquery in FROM", call.name);
         }
-        let mut order = self.order(if is_ordered { call.order } else { &[] })?;
-        // The engine panics at a repeated key.
+        // The order changes no other total, and the engine panics at a repeated key.
         let mut seen = std::collections::HashSet::new();
-        order.retain(|key| seen.insert(key.expr.clone()));
+        order.retain(|key| is_ordered && seen.insert(key.expr.clone()));
         let filter = call.filter.clone().filter(|_| is_ordered).map(Box::new);
         let total = AggregateFunction::new_udf(function, arguments, call.is_distinct, filter, order, call.nulls);
         Ok(self.defer(Pending::Aggregate(Expr::AggregateFunction(total))))
+    }
+
+    /// Returns whether all columns of a call, in its subqueries too, are those of enclosing queries. PostgreSQL
+    /// then groups the rows of such a query.
+    fn is_outer<'e>(&'e self, mut exprs: Vec<&'e Expr>) -> Result<bool> {
+        let (mut has_outer, mut names) = (false, Vec::new());
+        while let Some(expr) = exprs.pop() {
+            has_outer |= expr.contains_outer();
+            for column in expr.column_refs() {
+                let (plan, inner) = match self.scope.pending.get(&column.name) {
+                    Some(Pending::Exists(plan, condition)) => (plan, condition.as_ref()),
+                    Some(Pending::Single(plan, _)) => (plan, None),
+                    _ => {
+                        names.push(column.name.clone());
+                        continue;
+                    }
+                };
+                let free = outer_columns(plan)?;
+                has_outer |= !free.is_empty();
+                names.extend(free.into_keys());
+                exprs.extend(inner);
+            }
+        }
+        let mut own = self.scope.attributes.iter().flat_map(|one| one.term.expr.column_refs());
+        Ok(has_outer && !own.any(|column| names.contains(&column.name)))
     }
 
     fn count_of(&mut self, call: &Call<'_>, value: &Term) -> Result<Term> {
@@ -138,16 +165,19 @@ impl Binder<'_> {
     }
 
     fn percentile(&mut self, call: &Call<'_>) -> Result<Term> {
+        // A further argument tunes an estimate.
+        let is_estimate = call.name.starts_with("approx");
         let (value, fraction, is_descending) = match (call.order, call.arguments.as_slice()) {
-            ([order], [fraction] | [fraction, _]) => {
-                (self.expr(&order.expr)?, fraction, order.options.asc == Some(false))
+            ([order], [fraction, rest @ ..]) if rest.len() <= is_estimate.into() => {
+                let (value, options) = order_key(order)?;
+                (self.expr(value)?, fraction, options.asc == Some(false))
             }
-            ([], [value, fraction] | [value, fraction, _]) => (value.clone(), fraction, false),
+            ([], [value, fraction, rest @ ..]) if rest.len() <= is_estimate.into() => (value.clone(), fraction, false),
             _ => refuse!("write {}(0.95) WITHIN GROUP (ORDER BY x)", call.name),
         };
         let fraction = self.float(call, fraction)?;
         let fraction = if is_descending { self.scalars.call("-", [Term::int(1), fraction])? } else { fraction };
-        if call.name.starts_with("approx") {
+        if is_estimate {
             if !matches!(fraction.expr.as_literal(), Some(ScalarValue::Float64(Some(0.0..=1.0)))) {
                 refuse!("a percentile is a constant between 0 and 1");
             }

@@ -1,5 +1,6 @@
 //! Calls of functions, and those functions that look at nulls or take any number of arguments.
 
+use super::condition::check_shapes;
 use super::{Binder, Pending, simple_name};
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::Scalars;
@@ -54,6 +55,12 @@ impl Binder<'_> {
         if let Some(term) = self.window_function(&call)? {
             return Ok(term);
         } else if is_aggregate(call.name) {
+            let is_ordered = call.name.ends_with("_value");
+            if !within_group.is_empty() && !is_ordered && !call.name.ends_with("_cont") {
+                refuse!("{name} takes no WITHIN GROUP: write {name}(x), or percentile_cont(0.5) WITHIN GROUP (…)");
+            } else if call.nulls == Some(NullTreatment::RespectNulls) && !is_ordered {
+                refuse!("{name} always ignores nulls: replace them with coalesce");
+            }
             return self.aggregate(&call);
         }
         let term = self.scalar(call.name, call.arguments)?;
@@ -66,12 +73,13 @@ impl Binder<'_> {
     }
 
     fn read_list<'s>(&mut self, list: &'s ast::FunctionArgumentList, call: &mut Call<'s>) -> Result<()> {
-        call.is_distinct = list.duplicate_treatment == Some(DuplicateTreatment::Distinct);
-        call.arguments = match list.args.as_slice() {
+        let ast::FunctionArgumentList { duplicate_treatment, args, clauses } = list;
+        call.is_distinct = *duplicate_treatment == Some(DuplicateTreatment::Distinct);
+        call.arguments = match args.as_slice() {
             [FunctionArg::Unnamed(counted)] if call.name == "count" => vec![self.counted(counted, call.is_distinct)?],
             all => self.exprs(arguments(all)?)?,
         };
-        for clause in &list.clauses {
+        for clause in clauses {
             match clause {
                 FunctionArgumentClause::OrderBy(order) if call.order.is_empty() => call.order = order,
                 FunctionArgumentClause::IgnoreOrRespectNulls(nulls) => call.nulls = Some((*nulls).into()),
@@ -85,7 +93,13 @@ impl Binder<'_> {
     fn counted(&mut self, argument: &FunctionArgExpr, is_distinct: bool) -> Result<Term> {
         match argument {
             FunctionArgExpr::Wildcard if !is_distinct => Ok(Term::int(1)),
-            FunctionArgExpr::QualifiedWildcard(_) if !is_distinct && !self.has_outer_join => Ok(Term::int(1)),
+            FunctionArgExpr::QualifiedWildcard(table) if !is_distinct && !self.has_outer_join => {
+                let table = simple_name(table)?;
+                if !self.scope.attributes.iter().any(|one| one.is_in(Some(table))) {
+                    refuse!("there is no table '{table}' in this FROM: write count(*)");
+                }
+                Ok(Term::int(1))
+            }
             FunctionArgExpr::Expr(Sql::Tuple(row)) => {
                 let mut parts = Vec::new();
                 for value in self.exprs(row)? {
@@ -140,10 +154,17 @@ impl Binder<'_> {
             ("date_part" | "datepart", _) => {
                 let mut part = scalars.call("extract", arguments)?;
                 part.style.scale.take_if(|scale| *scale > 0);
+                part.style.rounds_to_even = true;
                 return Ok(part);
             }
+            ("round", [float]) if float.style.rounds_to_even => return scalars.call("round to even", arguments),
+            ("@>" | "<@", [a, b]) if a.as_text().or(b.as_text()).is_some_and(|text| text.trim() == "{}") => {
+                return check_shapes(&arguments).and_then(|()| scalars.call(name, arguments));
+            }
             ("round", [whole]) if matches!(whole.kind, Kind::Int | Kind::BigInt) => {
-                return scalars.cast(whole.clone(), Kind::Numeric);
+                let mut whole = scalars.cast(whole.clone(), Kind::Numeric)?;
+                whole.style.rounds_to_even = true;
+                return Ok(whole);
             }
             ("to_unixtime", [_, _, ..]) => return scalars.call(name, [self.scalar("to_timestamp", arguments)?]),
             ("to_unixtime", [time]) if time.kind == Kind::Local => {

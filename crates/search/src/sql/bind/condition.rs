@@ -8,6 +8,7 @@ use crate::sql::term::{Form, Kind, Term, case, same};
 use datafusion::common::Result;
 use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator as Op, Expr as Sql, UnaryOperator, ValueWithSpan};
+use model::FieldKind;
 
 impl Binder<'_> {
     pub(super) fn condition(&mut self, sql: &Sql) -> Result<Expr> {
@@ -21,7 +22,7 @@ impl Binder<'_> {
     /// Returns `None` for other kinds of expressions.
     pub(super) fn predicate(&mut self, sql: &Sql) -> Result<Option<Expr>> {
         let (is_negated, expr) = match sql {
-            Sql::BinaryOp { op: op @ (Op::And | Op::Or), .. } => (false, self.chain(sql, op)),
+            Sql::BinaryOp { op: op @ (Op::And | Op::Or), left: _, right: _ } => (false, self.chain(sql, op)),
             Sql::BinaryOp { left, op, right } => return self.binary_predicate(left, op, right),
             Sql::UnaryOp { op: UnaryOperator::Not, expr } => (true, self.condition(expr)),
             Sql::IsTrue(a) => (false, self.condition(a).map(Expr::is_true)),
@@ -44,7 +45,9 @@ impl Binder<'_> {
                 let (left, right) = (self.row(expr)?, self.subquery(subquery)?);
                 (*negated, self.any_row(&left, Operator::Eq, right))
             }
-            Sql::AnyOp { left, compare_op, right, .. } => (false, self.any(left, comparator(compare_op), right)),
+            Sql::AnyOp { left, compare_op, right, is_some: _ } => {
+                (false, self.any(left, comparator(compare_op), right))
+            }
             Sql::AllOp { left, compare_op, right } => {
                 (true, self.any(left, comparator(compare_op).and_then(|op| op.negate()), right))
             }
@@ -153,6 +156,7 @@ impl Binder<'_> {
         {
             refuse!("a text is compared with a list or map: write x = ANY ($1) for one of a list, or x::jsonb");
         }
+        check_shapes(&terms)?;
         self.scalars.comparable(terms)?.into_iter().map(|one| self.scalars.key(one)).collect()
     }
 
@@ -167,15 +171,15 @@ impl Binder<'_> {
         let left = self.row(left)?;
         let values = match right {
             Sql::Subquery(query) => return self.subquery(query).and_then(|rows| self.any_row(&left, op, rows)),
-            Sql::Array(array) => self.exprs(&array.elem)?,
-            Sql::Value(ValueWithSpan { value: ast::Value::Placeholder(name), .. }) => {
+            Sql::Array(ast::Array { elem, named: _ }) => self.exprs(elem)?,
+            Sql::Value(ValueWithSpan { value: ast::Value::Placeholder(name), span: _ }) => {
                 // The command line has texts only.
                 let given = self.parameter(name)?;
                 let all = given.as_array().cloned().or_else(|| serde_json::from_str(given.as_str()?).ok());
                 let Some(all) = all else { refuse!("{name} must be a list for ANY or ALL, such as [\"a\", \"b\"]") };
                 all.iter().map(|one| self.json(one)).collect::<Result<_>>()?
             }
-            Sql::Cast { data_type: ast::DataType::Array(_), .. } => {
+            Sql::Cast { data_type: ast::DataType::Array(_), kind: _, expr: _, array: _, format: _ } => {
                 return Err(unsupported(right, "leave out the cast: the values take the type of the left side"));
             }
             Sql::Value(_) => return Err(unsupported(right, "write ANY (ARRAY['a', 'b']), or IN ('a', 'b')")),
@@ -216,7 +220,7 @@ impl Binder<'_> {
     }
 
     fn pattern(&mut self, translation: &str, pattern: &Sql, escape: Option<&ValueWithSpan>) -> Result<Term> {
-        let escape = escape.map_or(Ok(Term::quoted("\\")), |escape| self.literal(&escape.value))?;
+        let escape = escape.map_or(Ok(Term::quoted("\\")), |escape| self.literal(escape))?;
         if escape.as_text().is_none_or(|text| text.chars().count() > 1) {
             refuse!("ESCAPE takes one character");
         }
@@ -224,7 +228,11 @@ impl Binder<'_> {
     }
 
     fn like(&mut self, test: fn(Expr, Expr) -> Expr, sides: [&Sql; 2], escape: Option<&ValueWithSpan>) -> Result<Expr> {
-        let both = vec![self.expr_as(sides[0], Kind::Text)?, self.pattern("like pattern", sides[1], escape)?];
+        let text = self.expr(sides[0])?;
+        if text.kind == Kind::Bytes {
+            refuse!("LIKE takes texts: x::text has the hexadecimal digits of bytes");
+        }
+        let both = vec![self.scalars.cast(text, Kind::Text)?, self.pattern("like pattern", sides[1], escape)?];
         let mut both = self.keys(both)?;
         Ok(test(both.remove(0).expr, both.remove(0).expr))
     }
@@ -234,6 +242,17 @@ impl Binder<'_> {
         let flags = Term::quoted(if ignores_case || self.is_lower_case(&text) { "i" } else { "" });
         Ok(self.scalars.call("regexp_like", [text, pattern, flags])?.expr)
     }
+}
+
+/// Refuses a constant that no value of a list or map can equal, such as the array `'{}'`.
+pub(super) fn check_shapes(terms: &[Term]) -> Result<()> {
+    let (bracket, advice) = match terms.iter().find_map(|one| one.style.field) {
+        Some(FieldKind::List) => ('[', r#"no list: write '[]' or '["a", "b"]', or 'a' = ANY (x) for an element"#),
+        Some(_) => ('{', r#"no map: write '{}' or '{"a": 1}', or x ->> 'name' for a member"#),
+        None => return Ok(()),
+    };
+    let other = terms.iter().filter_map(Term::as_text).find(|text| !text.trim_start().starts_with(bracket));
+    other.map_or(Ok(()), |text| refuse!("'{text:.80}' is {advice}"))
 }
 
 fn comparator(op: &Op) -> Option<Operator> {

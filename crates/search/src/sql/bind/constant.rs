@@ -10,13 +10,14 @@ use datafusion::sql::sqlparser::ast::{self, DataType as Type, ExactNumberInfo as
 use serde_json::Value as Json;
 
 impl<'a> Binder<'a> {
-    pub(super) fn literal(&mut self, value: &Value) -> Result<Term> {
+    pub(super) fn literal(&mut self, literal: &ast::ValueWithSpan) -> Result<Term> {
+        let ast::ValueWithSpan { value, span: _ } = literal;
         match value {
             Value::Null => Ok(Term::null(Kind::Unknown)),
             Value::Boolean(value) => Ok(Term::bool(lit(*value))),
-            Value::Number(digits, _) => self.number(digits),
+            Value::Number(digits, false) => self.number(digits),
             Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => Ok(Term::quoted(text)),
-            Value::DollarQuotedString(text) => Ok(Term::quoted(&text.value)),
+            Value::DollarQuotedString(ast::DollarQuotedString { value, tag: _ }) => Ok(Term::quoted(value)),
             Value::HexStringLiteral(digits) => self.scalars.cast(Term::quoted(&format!("\\x{digits}")), Kind::Bytes),
             Value::Placeholder(name) => self.parameter(name).and_then(|value| self.json(value)),
             _ => Err(unsupported(value, "write a text in single quotes")),
@@ -51,7 +52,7 @@ impl<'a> Binder<'a> {
             Json::Null => Ok(Term::null(Kind::Unknown)),
             Json::Bool(value) => Ok(Term::bool(lit(*value))),
             Json::Number(number) => self.number(&number.to_string()),
-            Json::String(text) => Ok(Term::quoted(text)),
+            Json::String(text) => Ok(Term::quoted(text).in_form(Form::Parameter)),
             Json::Object(only)
                 if only.len() == 1
                     && let Some(Json::String(digits)) = only.get("$decimal") =>
@@ -63,15 +64,20 @@ impl<'a> Binder<'a> {
     }
 
     pub(super) fn interval(&mut self, interval: &ast::Interval) -> Result<Term> {
-        let value = self.expr_as(&interval.value, Kind::Text)?;
-        let is_plain = interval.last_field.is_none() && interval.leading_precision.is_none();
-        let text = match (value.as_text().filter(|_| is_plain), &interval.leading_field) {
+        let refused = || unsupported(interval, "write INTERVAL '1.5 hours', or n * INTERVAL '1 hour'");
+        #[rustfmt::skip]
+        let ast::Interval {
+            value, leading_field, leading_precision: None, last_field: None, fractional_seconds_precision: None,
+        } = interval else {
+            return Err(refused());
+        };
+        let text = match (self.expr_as(value, Kind::Text)?.as_text(), leading_field) {
             (Some(text), None) => text.to_owned(),
             // With any other unit, PostgreSQL would drop the fraction.
             (Some(count), Some(unit)) if count.parse::<i64>().is_ok() || *unit == ast::DateTimeField::Second => {
                 format!("{count} {unit}")
             }
-            _ => return Err(unsupported(interval, "write INTERVAL '1.5 hours', or n * INTERVAL '1 hour'")),
+            _ => return Err(refused()),
         };
         self.scalars.cast(Term::quoted(&text), Kind::Interval)
     }
@@ -91,7 +97,8 @@ pub(super) fn cast(scalars: Scalars, term: Term, to: &Type) -> Result<Term> {
         }
         Type::Real | Type::Float4 => scalars.call("as real", [plain(Kind::Float)?]),
         Type::Numeric(digits) | Type::Decimal(digits) => {
-            let exact = plain(Kind::Numeric)?.in_form(Form::Decimal);
+            let mut exact = plain(Kind::Numeric)?.in_form(Form::Decimal);
+            exact.style.rounds_to_even = false;
             let (precision, scale) = match *digits {
                 Digits::None => return Ok(exact),
                 Digits::Precision(precision) => (precision, 0),

@@ -10,6 +10,7 @@ use datafusion::logical_expr::Operator;
 use datafusion::sql::sqlparser::ast::{
     self, AccessExpr, CastKind, CeilFloorKind, DateTimeField, Expr as Sql, Subscript, TrimWhereField, UnaryOperator,
 };
+use model::FieldKind;
 
 impl Binder<'_> {
     pub(super) fn expr(&mut self, sql: &Sql) -> Result<Term> {
@@ -36,25 +37,30 @@ impl Binder<'_> {
             },
             Sql::CompoundFieldAccess { root, access_chain } => self.member(root, access_chain),
             Sql::Nested(inner) | Sql::UnaryOp { op: UnaryOperator::Plus, expr: inner } => self.expr(inner),
-            Sql::Value(value) => self.literal(&value.value),
+            Sql::Value(value) => self.literal(value),
             Sql::Interval(interval) => self.interval(interval),
-            Sql::TypedString(typed) => cast(self.scalars, self.literal(&typed.value.value)?, &typed.data_type),
+            Sql::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: _ }) => {
+                cast(self.scalars, self.literal(value)?, data_type)
+            }
             Sql::Cast { kind, expr, data_type, array: false, format: None } => {
-                let is_lenient = matches!(kind, CastKind::TryCast | CastKind::SafeCast);
+                let is_lenient = match kind {
+                    CastKind::TryCast | CastKind::SafeCast => true,
+                    CastKind::Cast | CastKind::DoubleColon => false,
+                };
                 cast(Scalars { is_lenient, ..self.scalars }, self.expr(expr)?, data_type)
             }
             Sql::UnaryOp { op: UnaryOperator::Minus, expr } => match &**expr {
-                Sql::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. }) => {
+                Sql::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), span: _ }) => {
                     self.number(&format!("-{digits}"))
                 }
                 _ => self.call_on("-", [&**expr]),
             },
-            Sql::BinaryOp { op: ast::BinaryOperator::Overlaps, .. } => {
+            Sql::BinaryOp { op: ast::BinaryOperator::Overlaps, left: _, right: _ } => {
                 Err(unsupported("OVERLAPS", "write a.start < b.end AND b.start < a.end"))
             }
             Sql::BinaryOp { left, op, right } => self.call_on(&op.to_string(), [&**left, right]),
             Sql::Function(function) => self.function(function),
-            Sql::Case { operand, conditions, else_result, .. } => {
+            Sql::Case { operand, conditions, else_result, case_token: _, end_token: _ } => {
                 self.case(operand.as_deref(), conditions, else_result.as_deref())
             }
             Sql::Subquery(query) => {
@@ -73,14 +79,14 @@ impl Binder<'_> {
         const WHOLE: CeilFloorKind = CeilFloorKind::DateTimeField(DateTimeField::NoDateTime);
         match sql {
             Sql::AtTimeZone { timestamp, time_zone } => self.call_on("timezone", [&**time_zone, timestamp]),
-            Sql::Extract { field, expr, .. } => {
+            Sql::Extract { field, expr, syntax: _ } => {
                 let arguments = [Term::quoted(field.to_string().trim_matches('\'')), self.expr(expr)?];
                 self.scalars.call("extract", arguments)
             }
             Sql::Ceil { expr, field } if *field == WHOLE => self.call_on("ceil", [&**expr]),
             Sql::Floor { expr, field } if *field == WHOLE => self.call_on("floor", [&**expr]),
             Sql::Position { expr, r#in } => self.call_on("strpos", [&**r#in, expr]),
-            Sql::Substring { expr, substring_from, substring_for, shorthand, .. } => {
+            Sql::Substring { expr, substring_from, substring_for, shorthand, special: _ } => {
                 let first = Sql::value(ast::Value::Number("1".into(), false));
                 let arguments = [expr, substring_from.as_deref().unwrap_or(&first)];
                 let name = if *shorthand { "substr" } else { "substring" };
@@ -98,8 +104,11 @@ impl Binder<'_> {
                 let set = trim_what.as_deref().into_iter().chain(trim_characters.iter().flatten());
                 self.call_on(name, [&**expr].into_iter().chain(set))
             }
-            Sql::Like { .. } | Sql::ILike { .. } => Err(unsupported(sql, "join the patterns with OR")),
-            Sql::Collate { .. } => Err(unsupported(sql, "texts sort by code points; fold(x) ignores case and accents")),
+            Sql::Like { any: true, negated: _, expr: _, pattern: _, escape_char: _ }
+            | Sql::ILike { any: true, negated: _, expr: _, pattern: _, escape_char: _ } => {
+                Err(unsupported(sql, "join the patterns with OR"))
+            }
+            Sql::Collate { expr: _, collation: _ } => Err(unsupported(sql, "fold(x) ignores case and accents")),
             _ => Err(unsupported(sql, SEE_MANUAL)),
         }
     }
@@ -116,15 +125,23 @@ impl Binder<'_> {
             _ => (self.expr(root)?, path),
         };
         path.iter().try_fold(whole, |whole, step| match step {
-            AccessExpr::Subscript(Subscript::Index { index }) => self.scalars.call("->", [whole, self.expr(index)?]),
+            AccessExpr::Subscript(Subscript::Index { index }) => {
+                let index = self.expr(index)?;
+                if whole.style.field == Some(FieldKind::List) && index.as_int().is_none_or(i64::is_positive) {
+                    return Err(unsupported(step, "a list is no array; x ->> 0 is its first element, as a text"));
+                }
+                self.scalars.call("member of", [whole, index])
+            }
             _ => Err(unsupported(step, "write x -> 'name', or x ->> 0 for the first element as a text")),
         })
     }
 
     fn case(&mut self, operand: Option<&Sql>, branches: &[ast::CaseWhen], otherwise: Option<&Sql>) -> Result<Term> {
-        let condition = |branch: &ast::CaseWhen| match operand {
-            Some(operand) => self.comparison(operand, Operator::Eq, &branch.condition),
-            None => Ok(self.expr_as(&branch.condition, Kind::Bool)?.expr),
+        let condition = |ast::CaseWhen { condition, result: _ }: &ast::CaseWhen| match operand {
+            // Rows are compared as whole values here, in which nulls are equal.
+            Some(row @ Sql::Tuple(_)) => self.comparison(row, Operator::IsNotDistinctFrom, condition),
+            Some(operand) => self.comparison(operand, Operator::Eq, condition),
+            None => Ok(self.expr_as(condition, Kind::Bool)?.expr),
         };
         let conditions = branches.iter().map(condition).collect::<Result<Vec<_>>>()?;
         let results = self.exprs(branches.iter().map(|one| &one.result).chain(otherwise))?;

@@ -6,7 +6,7 @@ use super::{Attribute, Binder, ELEMENT, Relation, find, simple_name};
 use crate::sql::decorrelate::{decorrelate, outer_columns};
 use crate::sql::plan;
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
-use crate::sql::term::{Form, JSON, Kind, Term, coalesce};
+use crate::sql::term::{Form, JSON, Kind, Style, Term, coalesce};
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::{JoinType, Result, TableReference};
 use datafusion::datasource::provider_as_source;
@@ -14,6 +14,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Operator, 
 use datafusion::sql::sqlparser::ast::{
     self, Expr as Sql, JoinConstraint, JoinOperator, TableAlias, TableFactor, TableWithJoins,
 };
+use model::FieldKind;
 
 impl Binder<'_> {
     pub(super) fn sources(&mut self, all: &[TableWithJoins]) -> Result<Relation> {
@@ -26,8 +27,12 @@ impl Binder<'_> {
 
     /// `LATERAL` can refer to the attributes `before` it.
     fn joined(&mut self, tables: &TableWithJoins, before: &[Attribute]) -> Result<Relation> {
-        tables.joins.iter().try_fold(self.factor(&tables.relation, before)?, |left, join| {
-            let (kind, on) = match &join.join_operator {
+        let TableWithJoins { relation: first, joins } = tables;
+        joins.iter().try_fold(self.factor(first, before)?, |left, join| {
+            let ast::Join { relation, global: false, join_operator } = join else {
+                return Err(unsupported(join, "leave out GLOBAL"));
+            };
+            let (kind, on) = match join_operator {
                 JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::CrossJoin(on) => (JoinType::Inner, on),
                 JoinOperator::Left(on) | JoinOperator::LeftOuter(on) => (JoinType::Left, on),
                 JoinOperator::Right(on) | JoinOperator::RightOuter(on) => (JoinType::Right, on),
@@ -39,7 +44,7 @@ impl Binder<'_> {
                 _ => return Err(unsupported(join, "write an inner, LEFT, RIGHT, FULL or CROSS JOIN, or EXISTS")),
             };
             self.has_outer_join |= kind.is_outer();
-            let right = self.factor(&join.relation, &[before, &left.attributes].concat())?;
+            let right = self.factor(relation, &[before, &left.attributes].concat())?;
             self.join(left, kind, right, on)
         })
     }
@@ -49,32 +54,33 @@ impl Binder<'_> {
             self.scoped(before.to_vec(), |binder| binder.elements(name, lists, alias.as_ref()))
         };
         let (relation, alias) = match factor {
-            TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
-                return Err(unsupported("TABLESAMPLE", "narrow the rows with WHERE or LIMIT"));
-            }
-            TableFactor::Table { name, alias, args: None, version: None, json_path: None, partitions, .. }
-                if partitions.is_empty() =>
-            {
-                (self.table(simple_name(name)?)?, alias)
-            }
+            #[rustfmt::skip]
             TableFactor::Table {
-                name,
-                alias,
-                args: Some(ast::TableFunctionArgs { args, .. }),
-                with_ordinality: false,
-                ..
-            }
-            | TableFactor::Function { name, alias, args, with_ordinality: false, .. } => {
+                name, alias, args, with_hints, partitions, index_hints,
+                version: None, with_ordinality: false, json_path: None, sample: None,
+            } if with_hints.is_empty() && partitions.is_empty() && index_hints.is_empty() => match args {
+                None => (self.table(simple_name(name)?)?, alias),
+                Some(ast::TableFunctionArgs { args, settings: None }) => {
+                    (elements(simple_name(name)?, arguments(args)?, alias)?, alias)
+                }
+                Some(_) => return Err(unsupported(factor, SEE_MANUAL)),
+            },
+            // A function sees the tables before it, with or without `LATERAL`.
+            TableFactor::Function { lateral: _, name, alias, args, with_ordinality: false } => {
                 (elements(simple_name(name)?, arguments(args)?, alias)?, alias)
             }
-            TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality: false, .. } => {
-                (elements("unnest", array_exprs.iter().collect(), alias)?, alias)
-            }
-            TableFactor::Derived { lateral, subquery, alias, .. } => {
+            #[rustfmt::skip]
+            TableFactor::UNNEST {
+                alias, array_exprs, with_offset: false, with_offset_alias: None, with_ordinality: false,
+            } => (elements("unnest", array_exprs.iter().collect(), alias)?, alias),
+            TableFactor::Derived { lateral, subquery, alias, sample: None } => {
                 let visible = if *lateral { before.to_vec() } else { Vec::new() };
                 (self.scoped(visible, |binder| binder.query(subquery))?, alias)
             }
             TableFactor::NestedJoin { table_with_joins, alias } => (self.joined(table_with_joins, before)?, alias),
+            _ if factor.to_string().contains("SAMPLE ") => {
+                return Err(unsupported("TABLESAMPLE", "narrow the rows with WHERE or LIMIT"));
+            }
             _ => return Err(unsupported(factor, SEE_MANUAL)),
         };
         alias.iter().try_fold(relation, aliased)
@@ -105,7 +111,7 @@ impl Binder<'_> {
         let (mut stage, name) = (Stage::new(plan::one_row()?), self.names.fresh(""));
         let list = self.scoped(Vec::new(), |binder| {
             match binder.exprs(arguments).and_then(|arguments| binder.scalars.call(function, arguments))? {
-                Term { expr, kind: Kind::Texts, .. } => binder.provide(&mut stage, expr),
+                Term { expr, kind: Kind::Texts, style: _ } => binder.provide(&mut stage, expr),
                 _ => refuse!("{function} gives no rows: call it in SELECT"),
             }
         })?;
@@ -187,14 +193,17 @@ impl Binder<'_> {
 
 pub(super) fn aliased(mut relation: Relation, alias: &TableAlias) -> Result<Relation> {
     relation.attributes.retain(|one| !one.is_merged);
-    let has_types = alias.columns.iter().any(|one| one.data_type.is_some());
-    if alias.columns.len() > relation.attributes.len() || has_types || alias.at.is_some() {
+    let TableAlias { explicit: _, name, columns, at } = alias;
+    if columns.len() > relation.attributes.len() || at.is_some() {
         return Err(unsupported(alias, "give one name at most for each column"));
     }
-    for (attribute, column) in relation.attributes.iter_mut().zip(&alias.columns) {
-        (attribute.name, attribute.text) = (column.name.value.clone(), None);
+    for (attribute, column) in relation.attributes.iter_mut().zip(columns) {
+        let ast::TableAliasColumnDef { name, data_type: None } = column else {
+            return Err(unsupported(column, "give the name without a type"));
+        };
+        (attribute.name, attribute.text) = (name.value.clone(), None);
     }
-    relation.attributes.iter_mut().for_each(|one| (one.table, one.origin) = (Some(alias.name.value.clone()), None));
+    relation.attributes.iter_mut().for_each(|one| (one.table, one.origin) = (Some(name.value.clone()), None));
     Ok(relation)
 }
 
@@ -210,7 +219,11 @@ fn stored(column: Expr, field: &Field) -> Term {
         DataType::Binary => Kind::Bytes,
         DataType::Date32 => Kind::Date,
         DataType::Timestamp(..) => Kind::Instant,
-        _ if field.metadata().contains_key(JSON) => return Term::new(column, Kind::Text).in_form(Form::Json),
+        _ if let Some(kind) = field.metadata().get(JSON) => {
+            let field = [FieldKind::List, FieldKind::Map].into_iter().find(|one| one.name() == kind);
+            let style = Style { form: Form::Json, field, ..Style::default() };
+            return Term { expr: column, kind: Kind::Text, style };
+        }
         _ => Kind::Text,
     };
     Term::new(if *data_type == kind.data_type() { column } else { cast(column, kind.data_type()) }, kind)

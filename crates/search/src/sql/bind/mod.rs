@@ -1,5 +1,8 @@
 //! Resolves the names and types of a query, and builds its plan. Syntax that no arm here names is refused.
 //!
+//! A pattern names every member of its node, so that a member which the parser gains is a compile error. `_` is for
+//! those that only record a spelling or a position. A test keeps it so.
+//!
 //! An aggregate, a window function or a subquery is bound to a column that no plan has yet ([`Pending`]). The clause
 //! that uses the expression then adds the operator for it ([`stage`]).
 
@@ -27,7 +30,7 @@ use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan, ident};
 use datafusion::sql::sqlparser::ast;
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The depth of expressions and set operations, beyond which a query is refused.
 const DEPTH_MAX: usize = 200;
@@ -229,10 +232,18 @@ fn find<'a>(attributes: &'a [Attribute], table: Option<&str>, name: &str) -> Res
 }
 
 fn simple_name(name: &ast::ObjectName) -> Result<&str> {
-    match name.0.as_slice() {
-        [ast::ObjectNamePart::Identifier(only)] => Ok(&only.value),
+    let ast::ObjectName(parts) = name;
+    match parts.as_slice() {
+        [ast::ObjectNamePart::Identifier(ast::Ident { value, quote_style: _, span: _ })] => Ok(value),
         _ => Err(unsupported(name, "write the name without a tenant or a schema")),
     }
+}
+
+/// Refuses two definitions of a name, of which a reference would silently take one.
+fn check_distinct<'n>(names: impl IntoIterator<Item = &'n ast::Ident>) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    let repeated = names.into_iter().find(|name| !seen.insert(&name.value));
+    repeated.map_or(Ok(()), |name| Err(refusal(format!("'{}' is defined twice: rename one", name.value))))
 }
 
 fn ungrouped(name: &str) -> DataFusionError {

@@ -3,7 +3,7 @@
 use super::from::aliased;
 use super::select::Tail;
 use super::stage::Stage;
-use super::{Attribute, Binder, Relation};
+use super::{Attribute, Binder, Relation, check_distinct};
 use crate::sql::plan;
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::term::{Kind, Term, same};
@@ -11,49 +11,74 @@ use datafusion::common::{JoinType, Result};
 use datafusion::functions_window::row_number::row_number_udwf;
 use datafusion::logical_expr::{Expr, LogicalPlan, cast, ident};
 use datafusion::sql::sqlparser::ast::{
-    self, LimitClause, OrderBy, OrderByKind, Query, SetExpr, SetOperator, SetQuantifier,
+    self, Cte, Fetch, LimitClause, Offset, OrderBy, OrderByKind, Parens, Query, SetExpr, SetOperator, SetQuantifier,
+    Values, With,
 };
+use std::collections::BTreeSet;
 
 impl Binder<'_> {
     pub(super) fn query(&mut self, query: &Query) -> Result<Relation> {
-        let (tail, before) = (self.tail(query)?, self.defined.len());
-        if query.with.as_ref().is_some_and(|with| with.recursive) {
-            return Err(unsupported("WITH RECURSIVE", "join the table once for each level"));
+        #[rustfmt::skip]
+        let Query {
+            with, body, order_by, limit_clause, fetch, locks, pipe_operators,
+            for_clause: None, settings: None, format_clause: None,
+        } = query else {
+            refuse!("a query ends with ORDER BY, LIMIT or OFFSET")
+        };
+        if let Some(lock) = locks.first() {
+            return Err(unsupported(lock, "a query locks nothing; leave it out, and write with a condition"));
+        } else if let Some(operator) = pipe_operators.first() {
+            return Err(unsupported(operator, SEE_MANUAL));
         }
-        for table in query.with.iter().flat_map(|with| &with.cte_tables) {
-            let relation = aliased(self.deeper(|binder| binder.query(&table.query))?, &table.alias)?;
-            self.defined.push((table.alias.name.value.clone(), relation));
-        }
-        let relation = self.deeper(|binder| binder.body(&query.body, &tail));
+        let (tail, before) = (self.tail(order_by.as_ref(), limit_clause.as_ref(), fetch.as_ref())?, self.defined.len());
+        with.iter().try_for_each(|with| self.define(with))?;
+        let relation = self.deeper(|binder| binder.body(body, &tail));
         self.defined.truncate(before);
         relation
     }
 
-    fn tail<'s>(&mut self, query: &'s Query) -> Result<Tail<'s>> {
-        #[rustfmt::skip]
-        let Query {
-            with: _, body: _, locks: _, order_by, limit_clause, fetch,
-            for_clause: None, settings: None, format_clause: None, pipe_operators: _,
-        } = query else {
-            refuse!("a query ends with ORDER BY, LIMIT or OFFSET")
+    fn define(&mut self, with: &With) -> Result<()> {
+        let With { with_token: _, recursive: false, cte_tables } = with else {
+            return Err(unsupported("WITH RECURSIVE", "join the table once for each level"));
         };
+        check_distinct(cte_tables.iter().map(|table| &table.alias.name))?;
+        for table in cte_tables {
+            let Cte { alias, query, from: None, materialized: None, closing_paren_token: _ } = table else {
+                return Err(unsupported(table, "write WITH name AS (SELECT …)"));
+            };
+            let relation = aliased(self.deeper(|binder| binder.query(query))?, alias)?;
+            self.defined.push((alias.name.value.clone(), relation));
+        }
+        Ok(())
+    }
+
+    fn tail<'s>(
+        &mut self,
+        order_by: Option<&'s OrderBy>,
+        limit: Option<&LimitClause>,
+        fetch: Option<&Fetch>,
+    ) -> Result<Tail<'s>> {
         let order = match order_by {
             None => &[][..],
             Some(OrderBy { kind: OrderByKind::Expressions(keys), interpolate: None }) => keys,
             Some(other) => return Err(unsupported(other, "name the columns, or their positions")),
         };
-        let (limit, offset) = match limit_clause {
+        let (limit, offset) = match limit {
             None => (None, None),
-            Some(LimitClause::LimitOffset { limit, offset, .. }) => {
-                (limit.as_ref(), offset.as_ref().map(|by| &by.value))
+            Some(LimitClause::LimitOffset { limit, offset, limit_by }) if limit_by.is_empty() => {
+                (limit.as_ref(), offset.as_ref().map(|Offset { value, rows: _ }| value))
             }
             Some(LimitClause::OffsetCommaLimit { offset, limit }) => (Some(limit), Some(offset)),
+            Some(other) => return Err(unsupported(other, "number the rows with row_number() OVER (PARTITION BY …)")),
         };
         let mut count = |sql: Option<&ast::Expr>, default| sql.map_or(Ok(default), |sql| self.count(sql));
         let skip = count(offset, None)?.unwrap_or(0);
         Ok(match fetch {
             None => Tail { order, skip, fetch: count(limit, None)?, has_ties: false },
-            Some(ast::Fetch { with_ties, percent: false, quantity }) if limit.is_none() => {
+            Some(Fetch { with_ties, percent: false, quantity }) if limit.is_none() => {
+                if *with_ties && order.is_empty() {
+                    refuse!("WITH TIES needs ORDER BY, or else all rows tie");
+                }
                 Tail { order, skip, fetch: count(quantity.as_ref(), Some(1))?, has_ties: *with_ties }
             }
             Some(other) => return Err(unsupported(other, "write one LIMIT with a number of rows")),
@@ -64,11 +89,11 @@ impl Binder<'_> {
         let Relation { plan, attributes } = match body {
             SetExpr::Select(select) => return self.select(select, tail),
             SetExpr::Query(query) => self.query(query)?,
-            SetExpr::Values(values) => {
-                let rows = values.rows.iter().map(|row| self.scoped(Vec::new(), |binder| binder.values(&row.content)));
+            SetExpr::Values(Values { explicit_row: _, value_keyword: _, rows }) => {
+                let rows = rows.iter().map(|row| self.scoped(Vec::new(), |binder| binder.values(row)));
                 rows.collect::<Result<_>>().and_then(|rows| self.append(rows))?
             }
-            SetExpr::SetOperation { op: SetOperator::Union, set_quantifier: SetQuantifier::All, .. } => {
+            SetExpr::SetOperation { op: SetOperator::Union, set_quantifier: SetQuantifier::All, left: _, right: _ } => {
                 let (mut first, mut others) = (body, Vec::new());
                 while let SetExpr::SetOperation {
                     left,
@@ -99,9 +124,10 @@ impl Binder<'_> {
         })
     }
 
-    fn values(&mut self, row: &[ast::Expr]) -> Result<Relation> {
+    fn values(&mut self, row: &Parens<Vec<ast::Expr>>) -> Result<Relation> {
+        let Parens { opening_token: _, content, closing_token: _ } = row;
         let (mut stage, mut attributes) = (Stage::new(plan::one_row()?), Vec::new());
-        for (term, number) in self.exprs(row)?.into_iter().zip(1..) {
+        for (term, number) in self.exprs(content)?.into_iter().zip(1..) {
             let term = term.with(self.provide(&mut stage, term.expr.clone())?);
             attributes.push(Attribute::new(&format!("column{number}"), term));
         }
@@ -133,7 +159,7 @@ impl Binder<'_> {
     /// `INTERSECT` and `EXCEPT` are joins, which keep only one side in memory. With `ALL`, duplicates are numbered.
     fn set_operation(&self, mut sides: [Relation; 2], op: SetOperator, quantifier: SetQuantifier) -> Result<Relation> {
         if matches!(quantifier, SetQuantifier::ByName | SetQuantifier::AllByName | SetQuantifier::DistinctByName) {
-            align_by_name(&mut sides);
+            align_by_name(&mut sides)?;
         }
         let keeps_duplicates = matches!(quantifier, SetQuantifier::All | SetQuantifier::AllByName);
         let (mut plans, attributes) = self.unify(sides.into())?;
@@ -176,15 +202,19 @@ fn constant_or_column(part: &Relation, at: usize) -> Term {
 }
 
 /// Gives both sides the columns of either, with nulls for those that one lacks.
-fn align_by_name(sides: &mut [Relation; 2]) {
+fn align_by_name(sides: &mut [Relation; 2]) -> Result<()> {
     let mut names: Vec<String> = sides.iter().flat_map(|side| &side.attributes).map(|one| one.name.clone()).collect();
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = BTreeSet::new();
     names.retain(|name| seen.insert(name.clone()));
     for side in sides {
+        if side.attributes.iter().map(|one| &one.name).collect::<BTreeSet<_>>().len() < side.attributes.len() {
+            refuse!("BY NAME needs a name of its own for each column: give them with AS");
+        }
         let column = |name: &String| match side.attributes.iter().find(|one| one.name == *name) {
             Some(own) => own.clone(),
             None => Attribute::new(name, Term::null(Kind::Unknown)),
         };
         side.attributes = names.iter().map(column).collect();
     }
+    Ok(())
 }

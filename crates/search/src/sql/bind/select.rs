@@ -1,7 +1,8 @@
 //! One `SELECT`, clause by clause.
 
 use super::stage::Stage;
-use super::{Attribute, Binder, Relation, find, simple_name};
+use super::window::order_key;
+use super::{Attribute, Binder, Relation, check_distinct, find, simple_name};
 use crate::sql::plan;
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::undo_reading;
@@ -11,8 +12,8 @@ use datafusion::functions_aggregate::expr_fn::first_value;
 use datafusion::functions_window::rank::rank_udwf;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Sort, SortExpr, ident, lit};
 use datafusion::sql::sqlparser::ast::{
-    self, Distinct, ExcludeSelectItem, Expr as Sql, Select, SelectItem, SelectItemQualifiedWildcardKind as Qualifier,
-    WildcardAdditionalOptions,
+    self, Distinct, ExceptSelectItem, ExcludeSelectItem, Expr as Sql, ReplaceSelectElement, ReplaceSelectItem, Select,
+    SelectItem, SelectItemQualifiedWildcardKind as Qualifier, WildcardAdditionalOptions,
 };
 use std::mem::take;
 
@@ -33,6 +34,7 @@ impl Binder<'_> {
     }
 
     fn clauses(&mut self, select: &Select, mut stage: Stage, tail: &Tail<'_>) -> Result<Relation> {
+        check_distinct(select.named_window.iter().map(|ast::NamedWindowDefinition(name, _)| name))?;
         self.scope.windows.clone_from(&select.named_window);
         if let Some(condition) = self.row_condition(select.selection.as_ref())? {
             self.filter(&mut stage, condition)?;
@@ -48,7 +50,11 @@ impl Binder<'_> {
         }
         let mut order = self.order_by(tail, &items)?;
         self.scope.shadowing.clear();
-        let first_by = if let Some(Distinct::On(keys)) = &select.distinct { &keys[..] } else { &[] };
+        let (first_by, is_distinct) = match &select.distinct {
+            Some(Distinct::On(keys)) => (&keys[..], false),
+            Some(Distinct::Distinct) => (&[][..], true),
+            Some(Distinct::All) | None => (&[][..], false),
+        };
         let first_by = first_by.iter().map(|key| self.item_or_expr(key, &items).and_then(|key| self.scalars.key(key)));
         let mut first_by = first_by.map(|key| Ok(key?.expr)).collect::<Result<Vec<_>>>()?;
         if let Some(grouping) = self.grouping(&select.group_by, &items, having.is_some())? {
@@ -67,7 +73,7 @@ impl Binder<'_> {
         let mut plan = plan::filter(stage.plan, qualify)?;
         if !first_by.is_empty() {
             plan = self.first_rows(plan, first_by, &order)?;
-        } else if select.distinct == Some(Distinct::Distinct) {
+        } else if is_distinct {
             plan = self.without_duplicates(plan, &mut items, &mut order)?;
         }
         // The result of the whole query has moments in place of timestamps.
@@ -103,24 +109,31 @@ impl Binder<'_> {
     }
 
     fn wildcard(&mut self, table: Option<&str>, options: &WildcardAdditionalOptions) -> Result<Vec<Attribute>> {
+        #[rustfmt::skip]
+        let WildcardAdditionalOptions {
+            wildcard_token: _, opt_exclude, opt_except, opt_replace, opt_ilike: None, opt_rename: None, opt_alias: None,
+        } = options else {
+            return Err(unsupported(options, "name the columns"));
+        };
         let all = self.scope.attributes.iter().filter(|one| one.is_in(table));
         let mut all: Vec<_> = all.map(Attribute::selected).collect();
         if all.is_empty() {
             refuse!("* needs its table in FROM");
         }
-        let mut left_out = match &options.opt_exclude {
+        let mut left_out = match opt_exclude {
             Some(ExcludeSelectItem::Single(name)) => vec![simple_name(name)?],
             Some(ExcludeSelectItem::Multiple(names)) => names.iter().map(simple_name).collect::<Result<_>>()?,
             None => Vec::new(),
         };
-        if let Some(except) = &options.opt_except {
-            left_out.extend(except.additional_elements.iter().chain([&except.first_element]).map(|one| &*one.value));
+        if let Some(ExceptSelectItem { first_element, additional_elements }) = opt_except {
+            left_out.extend(additional_elements.iter().chain([first_element]).map(|one| &*one.value));
         }
         left_out.iter().try_for_each(|name| self.column(table, name).map(drop))?;
         all.retain(|one| !left_out.contains(&one.name.as_str()));
-        for new in options.opt_replace.iter().flat_map(|replace| &replace.items) {
-            let term = self.column(table, &new.column_name.value).and(self.expr(&new.expr))?;
-            all.iter_mut().filter(|one| one.name == new.column_name.value).for_each(|one| one.term = term.clone());
+        for new in opt_replace.iter().flat_map(|ReplaceSelectItem { items }| items) {
+            let ReplaceSelectElement { expr, column_name, as_keyword: _ } = &**new;
+            let term = self.column(table, &column_name.value).and(self.expr(expr))?;
+            all.iter_mut().filter(|one| one.name == column_name.value).for_each(|one| one.term = term.clone());
         }
         Ok(all)
     }
@@ -130,7 +143,7 @@ impl Binder<'_> {
         let item = match sql {
             Sql::Nested(inner) => return self.item_or_expr(inner, items),
             Sql::Identifier(name) => find(items, None, &name.value)?,
-            Sql::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. }) => {
+            Sql::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), span: _ }) => {
                 let item = digits.parse::<usize>().ok().and_then(|position| items.get(position.checked_sub(1)?));
                 Some(item.ok_or_else(|| unsupported(digits, "the result has no column at this position"))?)
             }
@@ -140,8 +153,18 @@ impl Binder<'_> {
     }
 
     pub(super) fn order_by(&mut self, tail: &Tail<'_>, items: &[Attribute]) -> Result<Vec<SortExpr>> {
-        let keys = tail.order.iter();
-        keys.map(|key| self.item_or_expr(&key.expr, items).and_then(|term| self.sorted(term, key.options))).collect()
+        let sort = |key| {
+            let (sql, options) = order_key(key)?;
+            let term = self.item_or_expr(sql, items)?;
+            if matches!(sql, Sql::Value(_) | Sql::UnaryOp { op: _, expr: _ })
+                && term.expr.as_literal().is_some_and(|value| !value.is_null())
+                && items.iter().all(|item| item.term.expr != term.expr)
+            {
+                refuse!("ORDER BY {sql} is a constant, and sorts nothing: write the column without single quotes");
+            }
+            self.sorted(term, options)
+        };
+        tail.order.iter().map(sort).collect()
     }
 
     /// Keeps a row of each group in memory, where a sort would keep all. Of rows that tie, each column takes the first.
@@ -182,7 +205,7 @@ impl Binder<'_> {
         order: Vec<SortExpr>,
         tail: &Tail<'_>,
     ) -> Result<Relation> {
-        let Tail { skip, mut fetch, has_ties, .. } = *tail;
+        let Tail { skip, mut fetch, has_ties, order: _ } = *tail;
         if let Some(count) = fetch.take_if(|count| has_ties && *count > 0) {
             let (ranked, rank) = plan::number(plan, rank_udwf(), (Vec::new(), order.clone()), &self.names)?;
             plan = plan::filter(ranked, [rank.lt_eq(lit((skip + count) as u64))])?;
@@ -204,13 +227,21 @@ fn implied_name(sql: &Sql) -> &str {
     match sql {
         Sql::Identifier(name) => &name.value,
         Sql::CompoundIdentifier(names) => names.last().map_or("", |name| &name.value),
-        Sql::Cast { expr, .. } | Sql::Nested(expr) => implied_name(expr),
+        Sql::Cast { expr, kind: _, data_type: _, array: _, format: _ } | Sql::Nested(expr) => implied_name(expr),
+        Sql::Case { else_result: Some(expr), case_token: _, end_token: _, operand: _, conditions: _ } => {
+            implied_name(expr)
+        }
+        Sql::Subquery(query) => match query.body.as_select().and_then(|select| select.projection.first()) {
+            Some(SelectItem::ExprWithAlias { expr: _, alias }) => &alias.value,
+            Some(SelectItem::UnnamedExpr(expr)) => implied_name(expr),
+            _ => "?column?",
+        },
         Sql::Function(function) => simple_name(&function.name).unwrap_or_default(),
         _ => "?column?",
     }
 }
 
-/// Names every field, so that a clause which the parser learns is not ignored.
+/// Refuses the clauses that [`Binder::clauses`] does not read. Hints are comments.
 fn check(select: &Select) -> Result<()> {
     #[rustfmt::skip]
     let Select {

@@ -4,11 +4,11 @@ use super::call::Call;
 use super::{Binder, Pending};
 use crate::sql::refusal::{refuse, unsupported};
 use crate::sql::scalar::as_span;
-use crate::sql::term::{Kind, Term, case};
+use crate::sql::term::{Kind, Term, case, coalesce};
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::functions_window::all_default_window_functions;
-use datafusion::logical_expr::expr::{WindowFunction, WindowFunctionParams};
+use datafusion::logical_expr::expr::{NullTreatment, WindowFunction, WindowFunctionParams};
 use datafusion::logical_expr::{
     Expr, SortExpr, WindowFrame, WindowFrameBound as Bound, WindowFrameUnits as Units, WindowFunctionDefinition, cast,
     lit,
@@ -24,10 +24,12 @@ impl Binder<'_> {
         let (name, scalars) = (call.name, self.scalars);
         let function = all_default_window_functions().into_iter().find(|one| one.name() == name);
         let (function, over) = match (function, call.over) {
-            (Some(function), Some(over)) if call.filter.is_none() && call.order.is_empty() => (function, over),
+            (Some(function), Some(over)) if call.filter.is_none() && call.order.is_empty() && !call.is_distinct => {
+                (function, over)
+            }
             (None, _) => return Ok(None),
             (_, None) if ["first_value", "last_value"].contains(&name) => return Ok(None),
-            _ => refuse!("write {name}(…) OVER (PARTITION BY … ORDER BY …), without FILTER"),
+            _ => refuse!("write {name}(…) OVER (PARTITION BY … ORDER BY …), without DISTINCT or FILTER"),
         };
         let mut column = |arguments| self.over(function.clone().into(), arguments, call, over);
         let constant = |term: &Term, least: i32| match scalars.cast(term.clone(), Kind::BigInt)?.as_int() {
@@ -51,6 +53,8 @@ impl Binder<'_> {
                 let (value, default) = (both[0].expr.clone(), both[1].expr.clone());
                 both[0].with(if default.as_literal().is_some() {
                     column(vec![value, rows, default])?
+                } else if call.nulls == Some(NullTreatment::IgnoreNulls) {
+                    coalesce(column(vec![value, rows])?, default)
                 } else {
                     let has_row = column(vec![value.clone().is_null(), rows.clone()])?.is_not_null();
                     case([(has_row, column(vec![value, rows])?)], Some(default))
@@ -93,23 +97,25 @@ impl Binder<'_> {
     }
 
     pub(super) fn order(&mut self, keys: &[ast::OrderByExpr]) -> Result<Vec<SortExpr>> {
-        keys.iter().map(|key| self.expr(&key.expr).and_then(|term| self.sorted(term, key.options))).collect()
+        let sort = |(sql, options)| self.expr(sql).and_then(|term| self.sorted(term, options));
+        keys.iter().map(order_key).collect::<Result<Vec<_>>>()?.into_iter().map(sort).collect()
     }
 
     pub(super) fn sorted(&self, term: Term, options: ast::OrderByOptions) -> Result<SortExpr> {
-        let is_ascending = options.asc != Some(false);
-        Ok(self.scalars.sort_key(term)?.expr.sort(is_ascending, options.nulls_first.unwrap_or(!is_ascending)))
+        let ast::OrderByOptions { asc, nulls_first } = options;
+        let is_ascending = asc != Some(false);
+        Ok(self.scalars.sort_key(term)?.expr.sort(is_ascending, nulls_first.unwrap_or(!is_ascending)))
     }
 
     fn frame(&mut self, window: &WindowSpec, order: &mut [SortExpr]) -> Result<WindowFrame> {
         use WindowFrameBound::{CurrentRow, Following, Preceding};
-        let frame = window.window_frame.clone().unwrap_or_default();
-        let bounds = [frame.start_bound, frame.end_bound.unwrap_or(CurrentRow)];
+        let ast::WindowFrame { units, start_bound, end_bound } = window.window_frame.clone().unwrap_or_default();
+        let bounds = [start_bound, end_bound.unwrap_or(CurrentRow)];
         if let [Following(None), _] | [_, Preceding(None)] = bounds {
             refuse!("a window's frame ends before it begins: swap its bounds");
         }
         let has_offset = bounds.iter().any(|bound| matches!(bound, Preceding(Some(_)) | Following(Some(_))));
-        let (units, mut key) = match (frame.units, window.order_by.as_slice()) {
+        let (units, mut key) = match (units, window.order_by.as_slice()) {
             (WindowFrameUnits::Rows, _) => (Units::Rows, None),
             // Without an order, all rows are peers.
             (_, []) if !has_offset => return Ok(WindowFrame::new(None)),
@@ -175,6 +181,13 @@ impl Binder<'_> {
     }
 }
 
+pub(super) fn order_key(key: &ast::OrderByExpr) -> Result<(&Sql, ast::OrderByOptions)> {
+    let ast::OrderByExpr { expr, options, with_fill: None } = key else {
+        return Err(unsupported(key, "join with the values that you need"));
+    };
+    Ok((expr, *options))
+}
+
 fn named(name: &ast::Ident, defined: &[ast::NamedWindowDefinition]) -> Result<WindowSpec> {
     let Some(at) = defined.iter().position(|one| one.0.value == name.value) else {
         refuse!("there is no window '{}': define it with WINDOW name AS (…)", name.value)
@@ -186,10 +199,11 @@ fn named(name: &ast::Ident, defined: &[ast::NamedWindowDefinition]) -> Result<Wi
 }
 
 fn inherit(window: &WindowSpec, defined: &[ast::NamedWindowDefinition]) -> Result<WindowSpec> {
-    let Some(name) = &window.window_name else { return Ok(window.clone()) };
+    let WindowSpec { window_name, partition_by, order_by, window_frame: _ } = window;
+    let Some(name) = window_name else { return Ok(window.clone()) };
     let base = named(name, defined)?;
-    let orders = [base.order_by, window.order_by.clone()];
-    if base.window_frame.is_some() || !window.partition_by.is_empty() || orders.iter().all(|one| !one.is_empty()) {
+    let orders = [base.order_by, order_by.clone()];
+    if base.window_frame.is_some() || !partition_by.is_empty() || orders.iter().all(|one| !one.is_empty()) {
         return Err(unsupported(window, "a window may only add an order and a frame to one that has none"));
     }
     Ok(WindowSpec { partition_by: base.partition_by, order_by: orders.concat(), ..window.clone() })

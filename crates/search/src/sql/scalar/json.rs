@@ -12,6 +12,7 @@ overloads! { _;
     "->"(a: Json, index: BigInt) -> Json = element(&parse(a)?, index).map(print);
     "->>"(a: Json, name: Text) -> Text = parse(a)?.get(name).and_then(text);
     "->>"(a: Json, index: BigInt) -> Text = element(&parse(a)?, index).and_then(text);
+    "member of"(a: Json, name: Text) -> Json = member(&parse(a)?, name).map(print);
     "?"(a: Json, name: Text) -> Bool = parse(a).map(|a| a.get(name).is_some() || has(&a, &name.into()))?;
     "@>"(a: Json, b: Json) -> Bool = has(&parse(a)?, &parse(b)?);
     "<@"(a: Json, b: Json) -> Bool = has(&parse(b)?, &parse(a)?);
@@ -40,6 +41,11 @@ fn element(value: &Value, index: i64) -> Option<&Value> {
         single => std::slice::from_ref(single),
     };
     all.get(usize::try_from(if index < 0 { index + all.len() as i64 } else { index }).ok()?)
+}
+
+/// Unlike `->`, a subscript takes its type from the value.
+fn member<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
+    if value.is_array() { element(value, name.parse().ok()?) } else { value.get(name) }
 }
 
 fn text(value: &Value) -> Option<String> {

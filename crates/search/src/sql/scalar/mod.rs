@@ -5,6 +5,7 @@ mod json;
 mod kernel;
 mod numeric;
 mod pattern;
+mod regex;
 mod text;
 mod time;
 mod values;
@@ -78,8 +79,16 @@ impl Scalars {
             && number.is_infinite()
         {
             return Ok(Term::new(lit(number), kind));
+        } else if kind == Kind::Text && term.style.rounds_to_even {
+            return self.cast(self.cast(term, Kind::Float)?, kind);
         } else if let (Kind::Numeric, Kind::Text, Some(scale)) = (from, kind, term.style.scale) {
             return self.call("as text", [term, Term::int(scale.into())]);
+        } else if widened(kind) == Kind::BigInt && term.style.rounds_to_even {
+            return self.cast(Term::new(self.call("round to even", [term])?.expr, Kind::Numeric), kind);
+        } else if let (Form::Parameter, Kind::Local | Kind::Instant, Some(text)) =
+            (term.style.form, kind, term.as_text())
+        {
+            return self.cast(Term::quoted(&time::as_stored(text)), kind);
         }
         let is_wanted =
             |one: &&Overload| one.names == ["::"] && one.parameters == [from] && one.result == widened(kind);
@@ -90,7 +99,6 @@ impl Scalars {
                 }
                 (Kind::Numeric, Kind::Bool) => self.cast(self.cast(term, Kind::Float)?, kind),
                 (_, Kind::Bool) => refuse!("{} is no condition: compare it with a value", term.kind.name()),
-                (Kind::BigInt, Kind::Date) => self.call("+", [self.cast(Term::quoted("1970-01-01"), kind)?, term]),
                 (Kind::BigInt, Kind::Local | Kind::Instant) => self.cast(self.call("to_timestamp", [term])?, kind),
                 _ => refuse!("{} cannot be converted to {}: {SEE_MANUAL}", term.kind.name(), kind.name()),
             };
@@ -125,7 +133,10 @@ impl Scalars {
             .iter()
             .find(|one| one.kind == kind && matches!(one.style.form, Form::Decimal | Form::Json))
             .map(|one| one.style.form);
-        let terms = convert(kind).or_else(|error| if kind.is_number() { convert(Kind::Text) } else { Err(error) })?;
+        // A label such as 'total' makes texts of numbers. A number that is out of range does not.
+        let mut numbers = terms.iter().filter_map(|one| one.as_text()?.parse().ok());
+        let has_label = kind.is_number() && numbers.all(f64::is_finite);
+        let terms = convert(kind).or_else(|error| if has_label { convert(Kind::Text) } else { Err(error) })?;
         let mut style = Style::inherited(kind, &terms);
         style.form = kept.unwrap_or(style.form);
         Ok(terms.into_iter().map(|one| Term { style, ..one }).collect())
@@ -178,7 +189,9 @@ fn common(kinds: impl Iterator<Item = Kind>) -> Result<Kind> {
         if a != b && !(a.is_number() && b.is_number()) && !(a.is_point_in_time() && b.is_point_in_time()) {
             let instead = match (a.min(b).is_number(), a.max(b)) {
                 (true, Kind::Interval) => "write INTERVAL '60 seconds', or n * INTERVAL '1 second'",
-                (true, Kind::Date | Kind::Local | Kind::Instant) => "write to_timestamp(milliseconds / 1000.0)",
+                (true, Kind::Date | Kind::Local | Kind::Instant) => {
+                    "write to_timestamp_millis(x) for a time in milliseconds"
+                }
                 _ => "convert one with CAST",
             };
             refuse!("{} and {} do not go together: {instead}", a.name(), b.name());
@@ -195,10 +208,14 @@ fn call_cost(kinds: &[Kind], overload: &Overload) -> Option<u32> {
         (from, to) if from == to => Some(0),
         (Unknown, to) if !is_function && to != Json && kinds.iter().any(|kind| widened(*kind) == to) => Some(0),
         (Unknown, Text) | (Text, Json) => Some(1),
+        // `day - '7'` means days, where an interval would count seconds.
+        (Unknown, BigInt) if kinds.contains(&Date) => Some(1),
         (Unknown, Float | Instant | Interval) | (BigInt | Numeric, Float) | (Date | Local, Instant) => Some(2),
         (Unknown, _) | (BigInt, Numeric) | (Date, Local) => Some(3),
         (Float, Numeric) | (Numeric, BigInt) | (Text, Instant) if is_function => Some(10),
         (Text, Interval | BigInt) if is_function => Some(20),
+        // Positions in bytes are not those in their hexadecimal digits.
+        (Kind::Bytes, Text) if is_function => None,
         (from, Text) if from < Json && (is_function || overload.names == ["||"]) => Some(30),
         _ => None,
     };
@@ -214,11 +231,11 @@ fn style_of(overload: &Overload, arguments: &[Term]) -> Style {
         (Kind::Numeric, "/", _) => scaled(None),
         (Kind::Numeric, "sqrt" | "power", _) => Style { form: Form::Float, ..scaled(None) },
         (Kind::Numeric, "sign", _) => Style { form: Form::Float, ..scaled(Some(0)) },
-        (Kind::Numeric, "round" | "trunc", [_, digits]) => scaled(digits.as_int()),
+        (Kind::Numeric, "round" | "trunc", [_, digits]) => Style { rounds_to_even: false, ..scaled(digits.as_int()) },
         (Kind::Numeric, "trunc" | "ceil" | "floor", _) if style.form == Form::Plain => {
             Style { form: Form::Float, ..scaled(Some(0)) }
         }
-        (Kind::Numeric, "round" | "trunc" | "ceil" | "floor", _) => scaled(Some(0)),
+        (Kind::Numeric, "round" | "round to even" | "trunc" | "ceil" | "floor", _) => scaled(Some(0)),
         (Kind::Numeric, "extract", [part, of]) => match part.as_text().map(interval::unit).as_deref() {
             Some("epoch") => Style { form: Form::Float, ..scaled(Some(if of.kind == Kind::Date { 0 } else { 6 })) },
             Some("second") => scaled(Some(6)),

@@ -13,6 +13,7 @@ use std::sync::LazyLock;
 const BY_ZERO: &str = "division by zero: write x / nullif(y, 0)";
 const NO_NUMBER: &str = "a text is no number of that type: TRY_CAST gives NULL for such texts";
 const UNDEFINED: &str = "a root, power or logarithm is not defined for a number: leave it out with CASE";
+const NO_AMOUNT: &str = "an amount is out of range for a float, which would lose cents: write (…)::numeric around it";
 /// All powers of ten that fit.
 static TENS: LazyLock<[i256; 77]> = LazyLock::new(|| std::array::from_fn(|n| i256::from(10).wrapping_pow(n as u32)));
 const ONE: i256 = i256::from_i128(10_i128.pow(SCALE as u32));
@@ -44,6 +45,7 @@ overloads! { _;
     "ceil" | "ceiling"(a: Numeric) -> Numeric = a.round(0, RoundingMode::Ceiling)?;
     "floor"(a: Numeric) -> Numeric = a.round(0, RoundingMode::Floor)?;
     "round"(a: Numeric) -> Numeric = a.round(0, RoundingMode::HalfUp)?;
+    "round to even"(a: Numeric) -> Numeric = a.round(0, RoundingMode::HalfEven)?;
     "trunc"(a: Numeric) -> Numeric = a.round(0, RoundingMode::Down)?;
     "round"(a: Numeric, digits: BigInt) -> Numeric = a.round(digits, RoundingMode::HalfUp)?;
     "trunc"(a: Numeric, digits: BigInt) -> Numeric = a.round(digits, RoundingMode::Down)?;
@@ -74,6 +76,7 @@ overloads! { _;
     "in range"(a: Float) -> Float = a;
     "as written"(a: Float) -> Numeric = Exact::parse(&format!("{a:e}"))?;
     "variance of"(count: BigInt, sum: Numeric, squares: Numeric) -> Float = variance(count, sum, squares);
+    "as amount"(a: Numeric) -> Float = a.amount()?;
     "as real"(a: Float) -> Float = f64::from(a as f32);
     "percentile of"(all: Floats, fraction: Float) -> Float = percentile(&all, fraction)?;
     "is single"(rows: BigInt) -> Bool =
@@ -154,11 +157,19 @@ impl Exact {
         }
     }
 
+    /// Returns the nearest float, unless that is written with other cents.
+    fn amount(self) -> Outcome<f64> {
+        let float = self.float();
+        let is_near = |written: Self| (written.0 - self.0).wrapping_abs() < step(2) >> 1_u8;
+        Self::parse(&format!("{float:e}")).is_ok_and(is_near).then_some(float).ok_or(NO_AMOUNT)
+    }
+
     fn round(self, digits: i64, mode: RoundingMode) -> Outcome<Self> {
         let step = step(digits);
         let rest = self.0 % step;
         let goes_away = match mode {
-            RoundingMode::HalfUp => rest.wrapping_abs() >= step - rest.wrapping_abs(),
+            RoundingMode::HalfEven if rest.wrapping_abs() == step >> 1_u8 => (self.0 / step).as_i128() % 2 != 0,
+            RoundingMode::HalfUp | RoundingMode::HalfEven => rest.wrapping_abs() >= step - rest.wrapping_abs(),
             RoundingMode::Ceiling => rest.is_positive(),
             RoundingMode::Floor => rest.is_negative(),
             _ => false,

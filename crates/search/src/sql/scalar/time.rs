@@ -12,6 +12,11 @@ use std::fmt::{Display, Write as _};
 const OUT_OF_RANGE: &str = "a date or time is out of range";
 const NO_TIME: &str = "a text is no date or time: write one as '2026-12-29 09:00:00', or use TRY_CAST";
 const NO_PATTERN: &str = "patterns are those of strftime: write '%Y-%m-%d %H:%M' for 'YYYY-MM-DD HH24:MI'";
+const NO_SECONDS: &str =
+    "a number that becomes a time counts seconds, up to the year 9999: write to_timestamp_millis(x) for milliseconds";
+const NO_DAYS: &str = "a number that becomes a date counts days, up to the year 9999: give the date as a text";
+/// The first day of the year 10000. A number beyond it has another unit, and would silently match nothing.
+const END_DAYS: i64 = 2_932_897;
 
 overloads! { zone;
     "+"(a: Date, days: BigInt) -> Date = date_of(days.saturating_add(a.into()).saturating_mul(DAY))?;
@@ -39,7 +44,7 @@ overloads! { zone;
     "extract"(part: Text, a: Instant) -> Numeric = extract(part, local(a, zone)?, a)?;
     "extract"(part: Text, a: Local) -> Numeric = extract(part, a, a)?;
     "extract"(part: Text, a: Date) -> Numeric = extract(part, midnight(a)?, midnight(a)?)?;
-    "extract"(part: Text, a: Time) -> Numeric = Span::of_micros(a).extract(&unit(part))?;
+    "extract"(part: Text, a: Time) -> Numeric = extract_clock(&unit(part), a)?;
     "date_trunc" | "datetrunc"(part: Text, a: Instant) -> Instant = truncate_in(&unit(part), a, zone)?;
     "date_trunc"(part: Text, a: Instant, name: Text) -> Instant = truncate_in(&unit(part), a, named_zone(name)?)?;
     "date_trunc" | "datetrunc"(part: Text, a: Local) -> Local = truncate(&unit(part), a)?;
@@ -65,6 +70,7 @@ overloads! { zone;
     "::"(a: Date) -> Local = midnight(a)?;
     "::"(a: Date) -> Instant = instant(midnight(a)?, zone)?;
     "::"(a: Date) -> Text = civil(midnight(a)?)?.date().to_string();
+    "::"(days: BigInt) -> Date = (days < END_DAYS).then(|| date_of(days.saturating_mul(DAY))).ok_or(NO_DAYS)??;
     "::"(a: Date) -> BigInt = i64::from(a);
     "::"(a: Local) -> Date = date_of(a)?;
     "::"(a: Local) -> Time = a.rem_euclid(DAY);
@@ -161,6 +167,9 @@ fn difference(a: i64, b: i64) -> Outcome<Span> {
 }
 
 fn from_seconds(seconds: f64) -> Outcome<i64> {
+    if seconds.abs() >= (END_DAYS * (DAY / SECOND)) as f64 {
+        return Err(NO_SECONDS);
+    }
     checked((seconds as i64).saturating_mul(SECOND).saturating_add((seconds.fract() * 1e6).round_ties_even() as i64))
 }
 
@@ -185,6 +194,13 @@ fn extract(part: &str, local: i64, since_epoch: i64) -> Outcome<Exact> {
         other => return Span::of_micros(local.rem_euclid(DAY)).extract(other),
     };
     Ok(Exact::scaled(number, 0))
+}
+
+fn extract_clock(unit: &str, time: i64) -> Outcome<Exact> {
+    if ["year", "quarter", "month", "week", "day"].contains(&unit) {
+        return Err("a time of day has no date: write hour, minute or second");
+    }
+    Span::of_micros(time).extract(unit)
 }
 
 fn truncate(unit: &str, local: i64) -> Outcome<i64> {
@@ -237,6 +253,13 @@ impl Written {
     fn instant(&self, zone: Tz) -> Outcome<i64> {
         instant(self.local, self.zone.unwrap_or(zone))
     }
+}
+
+/// Cuts a time to milliseconds, as a write does, so that it finds the record that was written with it.
+pub(super) fn as_stored(text: &str) -> String {
+    let Some((whole, rest)) = text.split_once('.') else { return text.to_owned() };
+    let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
+    format!("{whole}.{}{}", &rest[..digits.min(3)], &rest[digits..])
 }
 
 fn parse(text: &str) -> Option<Written> {
