@@ -180,10 +180,15 @@ async fn stock_under_an_erased_key_is_written_off_also_after_the_erasure_has_end
         let read = shop.topics.records.get_record(&shop.who, &at(key), &ReadOptions::default()).await.unwrap();
         read.value.fields["seats"].clone()
     };
-    assert_eq!(seats("erased").await, -7);
+    let stored = |key: &str| {
+        let select = machine::command::Select::Key(key.into());
+        let found = node.data_of(shop.tenant).machine.read_local(shop.tenant, table, &select).unwrap();
+        found.records[0].1.fields[&FieldId::new(4)].value().to_json()
+    };
+    assert_eq!([stored("erased"), seats("erased").await, seats("other").await], [-7, 0, -7]);
     sleep(Duration::from_secs(120)).await;
-    assert_eq!([seats("erased").await, seats("other").await], [0, -7]);
-    assert_eq!(seats("settled").await, -7, "no such change can arrive any more, so nobody reads the key");
+    assert_eq!([stored("erased"), stored("other")], [0, -7]);
+    assert_eq!(stored("settled"), -7, "no such change can arrive any more, so nobody reads the key");
 }
 
 #[tokio::test(start_paused = true)]

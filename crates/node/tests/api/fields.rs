@@ -2,9 +2,6 @@
 
 use crate::fixture::{Client, RECORD, RECORDS, until};
 use crate::restrictions::ok;
-use machine::command::{Command, Condition, KnownTable, OperationChange, Outcome, RecordOperation, Transact, Write};
-use machine::draft::AuditDraft;
-use model::FieldId;
 use serde_json::Value::Null;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -18,32 +15,6 @@ async fn change_field(client: &Client, query: &str, field: Value) {
 
 async fn patch(client: &Client, key: &str, set: Value) {
     ok(client, &format!("PATCH {RECORDS}/{key}"), json!({"set": set, "create": true})).await;
-}
-
-async fn erase(client: &Client) {
-    ok(client, "POST /v1/tenants/acme/erasures", json!({"records": {"calls": ["k"]}})).await;
-    until(async || client.node.control().erasures.values().all(|one| one.deleted.is_some()).then_some(())).await;
-}
-
-/// Decrements the counter whatever its minimum, like a region that still has units which are erased here.
-async fn overdraw(client: &Client, key: &str) {
-    let tenant = client.node.control().tenant("acme").unwrap().clone();
-    let operation = RecordOperation {
-        table: tenant.tables[0].id,
-        key: key.into(),
-        condition: Condition::Nothing,
-        seen: None,
-        change: OperationChange::Upsert { set: Vec::new(), increment: vec![(FieldId::new(1), -7)] },
-        resource: key.into(),
-        names: [].into(),
-    };
-    let (operations, draft) = (vec![operation], AuditDraft::new(audit::Action::OF_EACH_RECORD));
-    let transact = Transact { tenant: tenant.id, schema_version: 1, operations, idempotency: None, draft, trace: None };
-    let tables = [(tenant.tables[0].id, KnownTable { version: tenant.tables[0].version, ..KnownTable::default() })];
-    let (tables, home) = (tables.into(), client.node.region.id);
-    let write = Command::Write(Write { transact, tables, home, has_asked: true, view: None, residence: None });
-    let outcome = client.node.propose_and_apply(client.node.group_of(tenant.id), &write).await.unwrap();
-    assert!(matches!(outcome, Outcome::Written(_)), "{outcome:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,22 +76,11 @@ async fn a_hidden_default_that_wins_against_another_region_leaves_a_conflict() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stock_that_an_erasure_has_overdrawn_reads_as_zero() {
-    let alice = Client::start("alice").await;
-    patch(&alice, "k", json!({"a": 9})).await;
-    change_field(&alice, "", json!({"name": "a", "kind": "int", "merge": "counter", "minimum": 0})).await;
-    erase(&alice).await;
-    for (key, shown) in [("k", 0), ("never-erased", -7)] {
-        overdraw(&alice, key).await;
-        assert_eq!(alice.get(&format!("{RECORDS}/{key}")).await.json()["fields"]["a"], shown);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_later_record_under_an_erased_key_keeps_its_debt_when_it_gets_a_minimum() {
     let alice = Client::start("alice").await;
     patch(&alice, "k", json!({"a": 9})).await;
-    erase(&alice).await;
+    ok(&alice, "POST /v1/tenants/acme/erasures", json!({"records": {"calls": ["k"]}})).await;
+    until(async || alice.node.control().erasures.values().all(|one| one.deleted.is_some()).then_some(())).await;
     patch(&alice, "k", json!({"a": -5})).await;
     change_field(&alice, "", json!({"name": "a", "kind": "int", "merge": "counter", "minimum": 0})).await;
     let known = alice.node.control().table_details.clone();
