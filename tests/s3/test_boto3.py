@@ -142,8 +142,14 @@ def test_a_form_does_only_what_was_signed(bucket):
         ("-F file=@call.wav", "MalformedPOSTRequest"),
     ]:
         assert code in submit(form, b"bad", options)
-    fields = {"x-amz-copy-source": "voicemail/a.wav"}
-    assert "NotImplemented" in submit(bucket.s3.generate_presigned_post(bucket.name, "a.wav", fields, [fields]), b"")
+    for fields, code in [
+        ({"x-amz-copy-source": "voicemail/a.wav"}, "NotImplemented"),
+        ({"x-amz-content-sha256": "0" * 64}, "BadDigest"),
+    ]:
+        assert code in submit(bucket.s3.generate_presigned_post(bucket.name, "a.wav", fields, [dict(fields)]), b"")
+    Path("empty").touch()
+    unchosen = [word for field in form["fields"].items() for word in ["--form-string", "=".join(field)]]
+    assert "no file was chosen" in sh('curl -sS "$@" -F "file=@empty;filename="', form["url"], *unchosen)
     assert "EntityTooSmall" in submit(form, b"b")
     for size in [1001, 40_000_000]:
         assert "EntityTooLarge" in submit(form, sound(size))

@@ -8,6 +8,8 @@ use super::members::Operation;
 use super::signature;
 use crate::error::{Failure, Result};
 use crate::{headers, time};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use keyring::mac::{MacKey, Tag};
@@ -42,7 +44,8 @@ impl Access {
         let (least, most) = self.check_policy(&fields)?;
         let headers = fields.headers()?;
         let (carrier, upload) = (Operation::new("PostObject"), Operation::new("PutObject"));
-        carrier.check_headers(&head.headers)?;
+        let others = head.headers.iter().filter(|(name, value)| headers.get(*name) != Some(*value));
+        carrier.check_headers(&others.map(|(name, value)| (name.clone(), value.clone())).collect())?;
         upload.check_query(&head.uri)?;
         upload.check_headers(&headers)?;
         if head.uri.query().is_some_and(|query| query.to_ascii_lowercase().contains("x-amz-")) {
@@ -157,6 +160,9 @@ impl Fields {
             let malformed = || signature::malformed(name);
             let (header, value) = match name.as_str() {
                 "acl" => ("x-amz-acl", value.clone()),
+                "x-amz-content-sha256" if let Ok(hash) = hex::decode(value) => {
+                    ("x-amz-checksum-sha256", BASE64_STANDARD.encode(hash))
+                }
                 "tagging" => {
                     let tags = dto::Tagging::deserialize(&mut s3s::xml::Deserializer::new(value.as_bytes()))
                         .map_err(|_| malformed())?;

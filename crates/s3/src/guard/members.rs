@@ -247,12 +247,6 @@ impl Members {
         self.0.iter().find(|(pattern, _)| covers(pattern, name)).map(|(_, class)| *class)
     }
 
-    /// Returns the member that a name misspells, as `version_id` does.
-    pub fn meant(&self, name: &str) -> Option<&'static str> {
-        let plain = |name: &str| name.replace(['-', '_'], "").to_ascii_lowercase();
-        self.0.iter().map(|(own, _)| *own).find(|own| plain(own) == plain(name))
-    }
-
     /// Returns whether an element is the root, or holds some that are listed.
     pub fn holds_elements(&self, path: &str) -> bool {
         path.is_empty()

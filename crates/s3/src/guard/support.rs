@@ -13,6 +13,9 @@ use s3s::S3ErrorCode as Code;
 const FALLBACKS: [&str; 7] =
     ["ListObjects", "CreateBucket", "DeleteBucket", "PutObject", "CopyObject", "DeleteObject", "GetObject"];
 
+/// Parameters that were meant to choose a version or a part, in lower case.
+const MISSPELT: [&str; 5] = ["versionid", "version-id", "version_id", "uploadid", "partnumber"];
+
 pub fn unknown_operation(name: &str) -> Failure {
     let hints =
         [("Policy", RIGHTS), ("Cors", ORIGINS), ("Replication", "every recording reaches all regions of its tenant")];
@@ -51,9 +54,7 @@ impl Operation {
                 // A subresource has no value.
                 None if value.is_empty() => !is_fallback && (self.is_read() || !members::is_parameter(&name)),
                 None if is_fallback && self.name.starts_with("Delete") => false,
-                None => {
-                    !matches!(self.parameters.meant(&name), Some("versionId" | "uploadId" | "partNumber" | "list-type"))
-                }
+                None => !MISSPELT.contains(&&*name.to_lowercase()),
             };
             if !is_understood {
                 return Err(self.lacks(&name));

@@ -276,6 +276,7 @@ async fn only_a_body_that_is_as_declared_is_committed() {
         (put(&[("x-amz-decoded-content-length", "5")]), "InvalidRequest"),
         (put(&[("x-amz-meta-subject", "=?=")]), "InvalidArgument"),
         (signed("PUT /calls/one", &other_hash, &[], "hello"), "XAmzContentSHA256Mismatch"),
+        (signed("PUT /calls/one", &other_hash, &[], ""), "XAmzContentSHA256Mismatch"),
         (signed("POST /calls?delete=", &other_hash, &[], "<Delete/>"), "XAmzContentSHA256Mismatch"),
         (signed("POST /calls?delete=", "UNSIGNED-PAYLOAD", &other_md5, "<Delete/>"), "BadDigest"),
     ];
@@ -383,7 +384,7 @@ async fn a_header_counts_in_each_of_its_lines_and_in_a_query() {
         put(&[("x-amz-meta-subject", "7"), ("x-amz-meta-subject", "8")]),
         put(&[("content-encoding", "gzip"), ("content-encoding", "aws-chunked"), ("expires", "0")]),
         put(&[("via", "a"), ("via", "b"), ("sec-fetch-mode", "cors"), ("x-amzn-trace-id", "1")]),
-        link(0, "&agent=7&x-amz-checksum-crc32=AAAAAA%3D%3D&x-id=PutObject"),
+        link(0, "&upload_id=7&x-amz-checksum-crc32=AAAAAA%3D%3D&x-id=PutObject"),
         link(0, &format!("{empty_sha1}&x-amz-sdk-checksum-algorithm=SHA1")),
     ] {
         assert_eq!(bench.send(request).await, (200, String::new()));
