@@ -27,6 +27,7 @@ fn body(path: &str, method: &str) -> Option<Value> {
         ("buckets", "post") => Some(json!({"name": "other"})),
         ("recordings", "post") => Some(json!({"name": "k", "content": ""})),
         ("tags", "put") => Some(json!({"tags": {}})),
+        ("subjects", "post") => Some(json!({"subjects": ["c-9"]})),
         ("recording-key", "post") => Some(json!({})),
         ("lock", "put") => Some(json!({"hold": true})),
         ("{bucket}", "patch") => Some(json!({"versioning": "enabled"})),
@@ -53,7 +54,7 @@ async fn probe(who: &Client, tenant: &str, seen: &str) -> Vec<(String, u16, Stri
             let verb = Method::from_bytes(method.to_uppercase().as_bytes()).unwrap();
             let query = match path.rsplit('/').next() {
                 Some("duplicates") => "?fields=name",
-                Some("recording" | "content" | "lock" | "links" | "listens" | "tags") => "?name=k",
+                Some("recording" | "content" | "lock" | "links" | "listens" | "tags" | "subjects") => "?name=k",
                 _ => "",
             };
             let mut ask = who.ask(verb.clone(), &format!("{filled}{query}"));

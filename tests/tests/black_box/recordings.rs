@@ -247,3 +247,17 @@ async fn a_bucket_that_a_restore_creates_has_its_lifecycle_rules() {
         assert_eq!(owner.get(&path(name)).await.is(200).json()["lifecycle"], json!([rule]));
     }
 }
+
+#[tokio::test]
+async fn a_bucket_is_not_created_for_a_region_that_its_tenant_may_not_use() {
+    let bed = Bed::start("eu,us", "1").await;
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
+    admin.post("/v1/tenants", json!({"name": "acme", "allowed_regions": ["eu"]})).await.is(201);
+    let s3 = S3::of(&bed, &person(&admin, "acme-tina", "acme", json!([{"role": "tenant-admin"}])).await).await;
+    let create = async |region: &str| {
+        let location = format!("<LocationConstraint>{region}</LocationConstraint>");
+        s3.put("/calls", &format!("<CreateBucketConfiguration>{location}</CreateBucketConfiguration>")).await
+    };
+    refused(create("us").await, 400, "InvalidLocationConstraint");
+    create("eu-central-1").await.is(200);
+}
