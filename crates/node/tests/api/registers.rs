@@ -109,6 +109,11 @@ async fn a_file_is_imported_whole_or_not_at_all() {
     let token = accepted(&get(&alice, "device?limit=1").await)["next_page_token"].as_str().unwrap().to_owned();
     let last = get(&alice, &format!("device?limit=1&page_token={token}")).await;
     assert_eq!((ids(&last), last.json()["next_page_token"].is_null()), (vec!["c".to_owned()], true));
+
+    let (path, headers) = ("/v1/registers/device?dry_run=true", [("content-type", "text/csv")]);
+    let dry = accepted(&alice.send("POST", path, &headers, "id,serial\na,\nb,S2\n").await);
+    assert_eq!((&dry["removed"], &dry["reopened"]), (&json!({"serial": 1}), &json!(["b"])));
+    assert_eq!(accepted(&get(&alice, "device/a").await)["fields"]["serial"], "S1");
 }
 
 #[tokio::test(start_paused = true)]

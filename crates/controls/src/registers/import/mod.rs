@@ -24,6 +24,8 @@ pub struct Options {
     pub server: Option<String>,
     pub order: Option<DateOrder>,
     pub is_sample: bool,
+    /// Whether the changes are only counted.
+    pub is_dry: bool,
 }
 
 /// The changes of the rows that were read so far.
@@ -143,6 +145,10 @@ impl Plan {
             } else {
                 self.counts.created += u32::from(stored.is_none());
                 self.counts.changed += u32::from(stored.is_some());
+                self.counts.reopened.extend((stored.is_some() && !is_open).then(|| id.clone()));
+                for name in stored.iter().flat_map(|entry| removed(&entry.content, &content)) {
+                    *self.counts.removed.entry(name.to_owned()).or_default() += 1;
+                }
                 self.changes.push(RegisterChange::Put(content));
             }
         } else if !is_open || self.lines.get(&id).is_some_and(|closed_on| *closed_on != line) {
@@ -156,6 +162,12 @@ impl Plan {
         self.changes.extend(row.is_closed.then_some(RegisterChange::Close(key)));
         Ok(())
     }
+}
+
+/// Returns the names of the values that an entry loses.
+fn removed<'a>(old: &'a Content, new: &Content) -> Vec<&'a str> {
+    let fields = old.fields.keys().filter(|name| !new.fields.contains_key(*name)).map(String::as_str);
+    fields.chain((old.expires_ms.is_some() && new.expires_ms.is_none()).then_some("expires")).collect()
 }
 
 /// Returns the stored content with the changes of a row.
