@@ -3,6 +3,7 @@
 import { readFileSync } from "node:fs";
 import { expect } from "@playwright/test";
 import { guarded, unguarded } from "../src/pages/data/csv";
+import { remarks } from "../src/pages/data/remarks";
 import { convert, KEY, likelyDelimiter, type Options, readSource, readText } from "../src/pages/data/rows";
 import type { Kind } from "../src/pages/data/values";
 import { test } from "./fixtures/browser";
@@ -13,6 +14,7 @@ function read(kind: Kind, content: string, options: Partial<Options> = {}) {
   const { entries, faults } = convert(source, [{ name: "a", kind }], {
     targets: [KEY, "a"],
     unguards: true,
+    existing: "merge",
     ...options,
   });
   return [...entries.map(({ fields }) => fields.a), ...faults.map(({ line, reason }) => `${line}: ${reason}`)];
@@ -63,7 +65,22 @@ test("the work of a spreadsheet or pandas is undone or refused", () => {
   expect(read("text", file)).toEqual(["0113", "1.0", refused(/^5: /), refused(/^6: /), refused(/^7: /)]);
   expect(() => read("text", "key,a\n1,x\na,key")).toThrow("line 3 is a header");
   expect(read("text", 'key,"a"\n1,\n2,""\n"3","4,4E+11"')).toEqual([null, "", "4,4E+11"]);
-  expect(read("text", "key\n0113", { targets: [KEY] })).toEqual([null]);
+  expect(read("text", "key\n0113", { targets: [KEY] })).toEqual([undefined]);
+});
+
+test("an empty cell clears its field only on request, and doubtful cells get a remark", () => {
+  expect(read("int", "key,a\n1,")).toEqual([undefined]);
+  expect(read("int", "key,a\n1,", { existing: "clear" })).toEqual([null]);
+  const rows = [
+    { line: 2, key: "999", fields: { phone: "02079460101", zip: "80331", note: "\\N" } },
+    { line: 3, key: "1000", fields: { phone: "2079460102", zip: "1067", note: "NULL" } },
+  ];
+  const fields = ["phone", "zip", "note"].map((name) => ({ name, kind: "text" as const }));
+  expect(remarks(rows, fields)).toEqual([
+    'phone: "2079460102" on line 3 may have lost a leading 0 or +.',
+    'zip: "1067" on line 3 may have lost a leading 0 or +.',
+    'note: "\\N" on line 2 and 1 more may stand for no value.',
+  ]);
 });
 
 test("a file with a stray quote, or in another encoding, is refused as a whole", async () => {

@@ -57,6 +57,15 @@ test("a table is made, filled, searched, edited, summed, exported, changed and d
     await expect(card(page, "Preview")).toContainText("Imported 3 of 5 rows");
     await expect(card(page, "2 rows left out").locator("tbody tr")).toHaveText([/^4visits: "1.000"/, /^5name: /]);
     await expectAccessible(page);
+    const buffer = Buffer.from("key,name\nt-5,anna\n");
+    await page.getByLabel("CSV with").setInputFiles({ name: "b.csv", mimeType: "text/csv", buffer });
+    await page.getByLabel("Existing records").selectOption("replace");
+    await expect(page.getByRole("button", { name: "Import 1 row" })).toBeDisabled();
+    await click(page, "Dry run");
+    await expect(card(page, "Preview")).toContainText("would be removed or reset: 1 of at, 1 of visits.");
+    await page.getByLabel("Existing records").selectOption("merge");
+    await click(page, "Import 1 row");
+    await expect(card(page, "Preview")).toContainText("Imported 1 row: 0 new, 0 changed, 1 the same.");
     await follow(page, "Show the records");
   });
 

@@ -39,10 +39,10 @@ export function showCreateDialog(tenant: string, table: TableView, done: (key: s
     submit: "Create",
     async run({ key }) {
       const fields = parseDraft(table.fields, draft, (_, typed) => typed !== "");
-      const [result] = await transact(tenant, [{ op: "put", table: table.name, key, fields }]).catch((error) => {
+      const { results } = await transact(tenant, [{ op: "put", table: table.name, key, fields }]).catch((error) => {
         throw isProblem(error, "precondition-required") ? new Error("A record with this key exists already.") : error;
       });
-      const made = key ?? result?.key ?? "";
+      const made = key ?? results[0]?.key ?? "";
       toast(`Created ${made}`);
       done(made);
     },

@@ -7,10 +7,13 @@ import { useLoad } from "../../lib/load";
 import { link } from "../../lib/route";
 import { Button, Check, oneOf, Select } from "../../ui/form";
 import { Card, Heading, Table } from "../../ui/parts";
+import { remarks } from "./remarks";
 import {
   convert,
   DELIMITERS,
   type Entry,
+  EXISTING,
+  type Existing,
   type Fault,
   KEY,
   likelyDelimiter,
@@ -91,9 +94,9 @@ function Mapping({ table, source }: { table: TableView; source: Source }) {
   const [options, setOptions] = useState<Options>({
     targets: source.columns.map((column) => namesake(table, column)),
     unguards: true,
+    existing: "merge",
   });
   const [generates, setGenerates] = useState(false);
-  const [replaces, setReplaces] = useState(false);
   // Another option would begin another import, and hide the result of this one.
   const [isRunning, setRunning] = useState(false);
   const change = (changes: Partial<Options>) => setOptions({ ...options, ...changes });
@@ -146,11 +149,15 @@ function Mapping({ table, source }: { table: TableView; source: Source }) {
             />
           )}
           {targets.includes(KEY) ? (
-            <Check
-              label="Replace existing records; fields that a row lacks are cleared"
-              checked={replaces}
-              onChange={setReplaces}
-            />
+            <div class="filters">
+              <Select
+                label="Existing records"
+                name="existing"
+                options={EXISTING}
+                initial={options.existing}
+                onChange={(existing) => change({ existing: existing as Existing })}
+              />
+            </div>
           ) : (
             <Check
               label="Generate keys; a second import then adds all rows again"
@@ -166,10 +173,10 @@ function Mapping({ table, source }: { table: TableView; source: Source }) {
         </p>
       ) : (
         <Outcome
-          key={JSON.stringify([options, replaces])}
+          key={JSON.stringify(options)}
           table={table}
           source={source}
-          replaces={replaces}
+          existing={targets.includes(KEY) ? options.existing : "refuse"}
           setRunning={setRunning}
           {...converted}
         />
@@ -183,45 +190,61 @@ function Outcome(props: {
   source: Source;
   entries: Entry[];
   faults: Fault[];
-  replaces: boolean;
+  existing: Existing;
   setRunning: (isRunning: boolean) => void;
 }) {
-  const { table, source, entries } = props;
-  const path = { tenant: useSession().tenant, table: table.name };
+  const { table, source, entries, existing } = props;
+  const { tenant } = useSession();
   const [progress, setProgress] = useState<Progress>();
   const [isDone, setDone] = useState(false);
-  const abort = useRef(new AbortController()).current;
-  useEffect(() => () => abort.abort(), [abort]);
-  async function start() {
-    setProgress({ written: 0, faults: [] });
+  const doubts = useMemo(() => remarks(entries, table.fields), [entries, table]);
+  const abort = useRef<AbortController>();
+  useEffect(() => () => abort.current?.abort(), []);
+  async function start(isDry: boolean) {
+    abort.current = new AbortController();
+    setDone(false);
     props.setRunning(true);
-    await upload(path, entries, props.replaces, setProgress, abort.signal);
+    await upload({ tenant, table, existing, isDry }, entries, setProgress, abort.current.signal);
     props.setRunning(false);
     setDone(true);
   }
   const faults = [...props.faults, ...(progress?.faults ?? [])].sort((one, other) => one.line - other.line);
   const total = entries.length + props.faults.length;
   const share = (some: number) => (some < total ? `${number(some)} of ${count(total, "row")}` : count(total, "row"));
-  const button = !progress ? (
-    <Button class="primary" disabled={!entries.length} onClick={start}>
-      Import {share(entries.length)}
-    </Button>
-  ) : (
-    !isDone && (
-      <Button key="stop" onClick={() => abort.abort()}>
+  const removes = existing === "replace" || existing === "clear";
+  const buttons =
+    progress && !isDone ? (
+      <Button key="stop" onClick={() => abort.current?.abort()}>
         Stop
       </Button>
-    )
-  );
+    ) : (
+      (!progress || progress.isDry) && (
+        <>
+          <Button key="check" disabled={!entries.length} onClick={() => start(true)}>
+            Dry run
+          </Button>
+          <Button
+            key="import"
+            class="primary"
+            disabled={!entries.length || (removes && !progress)}
+            onClick={() => start(false)}
+          >
+            Import {share(entries.length)}
+          </Button>
+        </>
+      )
+    );
   return (
     <>
-      <Card title="Preview" tools={button}>
+      <Card title="Preview" tools={buttons}>
         <div role="status">
-          {progress && (
-            <p class={isDone && progress.written === total ? "notice good" : "notice"}>
-              {isDone ? "Imported" : "Importing:"} {share(progress.written)}. {progress.stop}{" "}
-              {isDone && <a href={link("data", { table: table.name })}>Show the records</a>}
+          {progress ? (
+            <p class={isDone && progress.written === total && !progress.lost.size ? "notice good" : "notice"}>
+              {verb(progress, isDone)} {share(progress.written)}: {describe(progress)} {progress.stop}{" "}
+              {isDone && !progress.isDry && <a href={link("data", { table: table.name })}>Show the records</a>}
             </p>
+          ) : (
+            removes && <p class="notice">This can remove values. A dry run must first show how many.</p>
           )}
         </div>
         {source.joined.length > 0 && (
@@ -230,11 +253,29 @@ function Outcome(props: {
             meant.
           </p>
         )}
+        {doubts.map((doubt) => (
+          <p key={doubt} class="notice">
+            {doubt}
+          </p>
+        ))}
         <Preview table={table} entries={entries.slice(0, PREVIEW_ROWS)} />
       </Card>
       {faults.length > 0 && <Faults faults={faults} />}
     </>
   );
+}
+
+function verb({ isDry }: Progress, isDone: boolean): string {
+  if (isDry) return isDone ? "Would import" : "Checking";
+  return isDone ? "Imported" : "Importing";
+}
+
+function describe({ isDry, written, created, changed, same, lost }: Progress): string {
+  const others = written - created - changed - same;
+  const known = `${number(created)} new, ${number(changed)} changed, ${number(same)} the same`;
+  const values = [...lost].map(([name, values]) => `${number(values)} of ${name}`).join(", ");
+  const loss = values && ` These values ${isDry ? "would be" : "were"} removed or reset: ${values}.`;
+  return `${known}${others ? `, ${number(others)} not compared` : ""}.${loss}`;
 }
 
 const Preview = ({ table, entries }: { table: TableView; entries: Entry[] }) => (

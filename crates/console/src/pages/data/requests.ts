@@ -19,13 +19,17 @@ export function useTables() {
 }
 
 /** Writes records, all or none. Unlike a path, a transaction can name every key, such as `..`. */
-export async function transact(tenant: string, operations: Operation[]) {
-  const request = { params: { path: { tenant } }, body: { operations } };
+export async function transact(
+  tenant: string,
+  operations: Operation[],
+  query?: { compare?: boolean; dry_run?: boolean },
+) {
+  const request = { params: { path: { tenant }, query }, body: { operations } };
   try {
-    return (await body(api.POST("/v1/tenants/{tenant}/transactions", request))).results;
+    return await body(api.POST("/v1/tenants/{tenant}/transactions", request));
   } catch (error) {
     if (error instanceof Problem)
-      error.message = error.message.replace(/operations\[\d+\](: |\.)(fields\.|set\.)?/g, "");
+      error.message = error.message.replace(/operations\[\d+\](: |\.)(fields\.|set\.)?|^set\./g, "");
     throw error;
   }
 }

@@ -30,7 +30,17 @@ export interface Source {
   joined: number[];
 }
 
+/** The choices for a row whose key has a record already. */
+export const EXISTING = {
+  merge: "merge: change the fields that have a value",
+  clear: "merge, and clear the fields of empty cells",
+  replace: "replace: clear all fields that a row lacks",
+  refuse: "leave the row out",
+};
+export type Existing = keyof typeof EXISTING;
+
 export interface Options extends Notation {
+  existing: Existing;
   /** A field's name, `KEY` or `SKIP` for each column. */
   targets: string[];
   unguards: boolean;
@@ -143,7 +153,9 @@ export function convert(source: Source, fields: Field[], options: Options): { en
         else if (kind && value) entry.fields[target] = read(value, kind, options);
       }
       column = "";
-      if (options.targets.every((target) => target === KEY)) entry.fields = leastFields(fields);
+      const isEmpty = Object.values(entry.fields).every((value) => value === undefined);
+      if (options.existing === "clear" ? !source.isJson : options.existing === "replace" && isEmpty)
+        for (const target of options.targets) if (kinds.has(target)) entry.fields[target] ??= null;
       if (lines.has(entry.key)) throw new Error(`line ${lines.get(entry.key)} has the same key`);
       if (entry.key) lines.set(entry.key, line);
       entries.push(entry);
@@ -152,13 +164,6 @@ export function convert(source: Source, fields: Field[], options: Options): { en
     }
   }
   return { entries, faults: faults.sort((one, other) => one.line - other.line) };
-}
-
-/** Returns the fields for a bare key: a record needs one, and the node adds the other defaults. */
-function leastFields(fields: Field[]): Entry["fields"] {
-  const field =
-    fields.find((one) => one.default != null) ?? fields.find(({ merge = "lww" }) => merge === "lww") ?? fields[0];
-  return field ? { [field.name]: field.default ?? (field.merge === "counter" ? 0 : null) } : {};
 }
 
 function keyOf(value: Value | undefined, options: Options): string {
