@@ -11593,7 +11593,10 @@ export interface operations {
                 rule?: string;
                 /** @description Return only alerts of at least this severity. */
                 severity?: "informational" | "low" | "medium" | "high" | "critical";
-                /** @description Return only alerts of this tenant. */
+                /**
+                 * @description Return only alerts of this tenant.
+                 * @example acme
+                 */
                 tenant?: string;
                 /**
                  * @description Return only alerts that involve this entity, given as kind and name, such as `user:ann`.
@@ -11726,7 +11729,10 @@ export interface operations {
     entries: {
         parameters: {
             query?: {
-                /** @description Return only entries of this tenant. */
+                /**
+                 * @description Return only entries of this tenant.
+                 * @example acme
+                 */
                 tenant?: string;
                 /** @description Return only actions of the user with this login. */
                 actor?: string;
@@ -13916,7 +13922,10 @@ export interface operations {
                 priority?: "low" | "medium" | "high" | "critical";
                 /** @description Return only incidents assigned to this login, or unassigned ones if it is empty. */
                 assignee?: string;
-                /** @description Return only incidents of this tenant. */
+                /**
+                 * @description Return only incidents of this tenant.
+                 * @example acme
+                 */
                 tenant?: string;
                 /**
                  * @description Return only incidents that involve this entity, given as kind and name, such as `user:ann`.

@@ -61,7 +61,10 @@ async fn a_joiner_gets_access_by_three_people_and_is_out_when_it_ends() {
     carol.get(&record("acme", "k")).await.problem(404, "not-found");
     let request = ["request", "support", "--purpose", "support", "--why", "I join the help desk"];
     refused(carol, &["request", "support", "--purpose", "fun", "--why", "x"], "purpose");
-    let id = done(carol, &request)["id"].to_string();
+    let made = done(carol, &[&request[..], &["--for", "7d"]].concat());
+    let id = made["id"].to_string();
+    let changed = done(carol, &[&["change", &id], &request[1..]].concat());
+    assert_eq!(changed["until_ms"], made["until_ms"], "a change without --for keeps the end");
     refused(carol, &["approve", &id], "you cannot approve your own");
     refused(carl, &["approve", &id], "the superior has to sign it first");
     assert_eq!(done(sue, &["waiting"])["accesses"][0]["login"], "acme-carol");
@@ -95,7 +98,7 @@ async fn a_joiner_gets_access_by_three_people_and_is_out_when_it_ends() {
     auditor.get("/v1/audit/entries").await.problem(403, "forbidden");
     done(&runs, &["people", "acme-otto", "--attest", passport]);
     let hash = format!("sha256:{}", granted["hash"].as_str().unwrap());
-    for (action, count) in [("access.request", 1), ("access.approve", 2), ("access.grant", 1), ("access.revoke", 1)] {
+    for (action, count) in [("access.edit", 1), ("access.approve", 2), ("access.grant", 1), ("access.revoke", 1)] {
         let list = auditor.get(&format!("/v1/audit/entries?action={action}")).await.is(200).json();
         let signed =
             list["entries"].as_array().unwrap().iter().filter(|entry| entry["event"]["fields"][0] == hash.as_str());

@@ -47,8 +47,9 @@ const LEFT_OUT: [&str; 29] = [
 ];
 /// Parameters that must name something that exists, or that have a grammar of their own. So not every value within
 /// their limits is accepted. The shortest `timeout_ms` suffices for no query.
-const KNOWN: [&str; 33] = [
+const KNOWN: [&str; 35] = [
     "Holdfast-Recipient",
+    "action",
     "add_fields",
     "add_indexes",
     "add_unique_indexes",
@@ -66,6 +67,7 @@ const KNOWN: [&str; 33] = [
     "Holdfast-Session",
     "fields",
     "level",
+    "log",
     "node",
     "only",
     "operations",

@@ -56,6 +56,8 @@ impl Client {
         let is_https =
             api.split([' ', ',']).all(|url| url.trim().is_empty() || url.trim().to_lowercase().starts_with("https://"));
         ensure!(is_https, "--api {api}: HTTPS is required, such as https://eu-1.example.com:7401");
+        // The path of each request would end up in the fragment.
+        ensure!(!api.contains('#'), "--api {api}: this is a page of the console: give only https://HOST:PORT");
         let cluster = discovery.connect(&discovery.addresses(api), ca)?.within(TIMEOUT).patient(false);
         let (api, ca) = (api.trim_end_matches('/').to_owned(), ca.map(Path::to_owned));
         let renewed_epoch = Arc::new(AtomicU64::new(discovery.epoch()));
@@ -358,6 +360,12 @@ mod tests {
         let error = client.get("/v1/me").await.err().unwrap();
         silent.set_nonblocking(true).unwrap();
         assert_eq!(silent.incoming().map_while(Result::ok).count(), 2, "{error:#}");
+    }
+
+    #[test]
+    fn a_page_of_the_console_is_no_address() {
+        let error = Client::new("https://localhost:7401/console#/data", None).err().unwrap();
+        assert!(error.to_string().contains("give only https://HOST:PORT"), "{error}");
     }
 
     #[test]

@@ -190,13 +190,6 @@ impl Workflow {
         for (name, attestation) in &changes.attested {
             attest(&mut profile, name, attestation)?;
         }
-        // A name that the policy needs passes, so that the request can be repeated.
-        let policy = control.access.concept(known.tenant);
-        let is_known = |name: &String| profile.attested.contains_key(name) || policy.needs.contains(name);
-        if !changes.withdrawn.iter().all(is_known) {
-            let names = Vec::from_iter(profile.attested.keys().map(String::as_str)).join(", ");
-            return Err(Problem::invalid("withdrawn", format!("the person has only these attestations: [{names}]")));
-        }
         profile.attested.retain(|name, _| !changes.withdrawn.contains(name));
         let mut account = Account::clone(known);
         if let Some(keeps) = changes.keep_direct_roles {

@@ -36,7 +36,7 @@ pub fn router() -> OpenApiRouter<Arc<Auditor>> {
 #[serde(deny_unknown_fields)]
 pub(crate) struct EntryQuery {
     /// Return only entries of this tenant.
-    #[param(max_length = 512)]
+    #[param(pattern = "^[a-z][a-z0-9_-]{0,63}$", example = "acme")]
     tenant: Option<String>,
     /// Return only actions of the user with this login.
     #[param(max_length = 512)]

@@ -58,12 +58,10 @@ async fn of_two_changes_of_one_version_the_second_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_condition_or_a_name_that_would_be_ignored_is_refused() {
+async fn a_condition_that_would_be_ignored_is_refused() {
     let (alice, calls) = (Client::start("alice").await, format!("{TABLES}/calls"));
     for condition in [("if-match", "\"1-1\""), ("if-none-match", "*")] {
         assert_refused(&alice.send("DELETE", &calls, &[condition], "").await, 400, "cannot check If-Match");
     }
     accepted(&alice.send("DELETE", &calls, &[("if-match", "*")], "").await);
-    let misspelt = alice.json("PATCH", "/v1/access/people/bob", &[], json!({"withdrawn": ["identty"]})).await;
-    assert_refused(&misspelt, 422, "only these attestations");
 }

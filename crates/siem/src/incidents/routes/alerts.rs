@@ -34,7 +34,7 @@ pub(crate) struct AlertQuery {
     #[param(inline)]
     severity: Option<Severity>,
     /// Return only alerts of this tenant.
-    #[param(max_length = 512)]
+    #[param(pattern = "^[a-z][a-z0-9_-]{0,63}$", example = "acme")]
     tenant: Option<String>,
     /// Return only alerts that involve this entity, given as kind and name, such as `user:ann`.
     #[param(

@@ -56,7 +56,7 @@ pub(crate) struct IncidentQuery {
     #[param(max_length = 512)]
     assignee: Option<String>,
     /// Return only incidents of this tenant.
-    #[param(max_length = 512)]
+    #[param(pattern = "^[a-z][a-z0-9_-]{0,63}$", example = "acme")]
     tenant: Option<String>,
     /// Return only incidents that involve this entity, given as kind and name, such as `user:ann`.
     #[param(

@@ -31,7 +31,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
 #[serde(deny_unknown_fields)]
 pub(crate) struct TicketQuery {
     /// Return only tickets about this incident.
-    #[param(max_length = 512)]
+    #[param(pattern = "^[0-9A-Fa-f]{32}$")]
     incident: Option<String>,
     /// Return only tickets of this queue.
     #[param(max_length = 512)]
