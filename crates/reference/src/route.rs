@@ -89,6 +89,7 @@ routes! {
     Content = "GET" "/v1/tenants/{tenant}/buckets/{bucket}/recording/content",
     Lock = "PUT" "/v1/tenants/{tenant}/buckets/{bucket}/recording/lock",
     Tag = "PUT" "/v1/tenants/{tenant}/buckets/{bucket}/recording/tags",
+    AddSubjects = "POST" "/v1/tenants/{tenant}/buckets/{bucket}/recording/subjects",
     RotateRecordingKey = "POST" "/v1/tenants/{tenant}/recording-key",
     ChangeTenant = "PATCH" "/v1/tenants/{tenant}",
     Link = "POST" "/v1/tenants/{tenant}/buckets/{bucket}/recording/links",

@@ -64,6 +64,8 @@ pub struct Version {
     pub lifted: Vec<Lock>,
     /// The changes of its tags: the times of request and acknowledgement. The tag has the change's position.
     pub taggings: Vec<(Duration, Option<Duration>)>,
+    /// The time at which the addition of a second subject was acknowledged.
+    pub subject_added: Option<Duration>,
 }
 
 impl Version {
@@ -133,6 +135,7 @@ impl Recordings {
             version.shown_in.clear();
             version.gone_in.clear();
             version.taggings.iter_mut().for_each(|(_, acknowledged)| *acknowledged = None);
+            version.subject_added = None;
         }
     }
 

@@ -27,7 +27,8 @@ impl Client {
                 continue;
             };
             match roll {
-                ..30 => self.change_tags(number).await,
+                ..29 => self.change_tags(number).await,
+                29 => self.add_subject(number).await,
                 30 => self.rotate_key().await,
                 31 => self.exceed_lock(number).await,
                 32..50 => self.listen(number).await,

@@ -157,6 +157,16 @@ impl Client {
         }
     }
 
+    /// Adds the upload's tag as a second subject, so that the search for erased tags covers it.
+    pub(super) async fn add_subject(&mut self, number: usize) {
+        let (Some(call), asked) = (self.by_id(Route::AddSubjects, &self.version(number)), self.ask()) else { return };
+        let call = call.bearer(&self.tenant().agent).json(json!({"subjects": [self.tag_of(number)]}));
+        if self.succeed(asked, &call).await.is_some() {
+            let mut model = self.model();
+            model.recordings.versions[number].subject_added = asked.is_certain(&model).then(|| self.run.now());
+        }
+    }
+
     /// Rotates the tenant's key, as far as it gets. That changes nothing which a client sees.
     pub(super) async fn rotate_key(&mut self) {
         let (call, asked, mut position) =

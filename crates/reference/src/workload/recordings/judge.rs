@@ -35,8 +35,20 @@ impl Client {
         };
         self.model().recordings.versions[number].id = view["id"].as_str().map(str::to_owned);
         self.judge_tags(asked, number, view["tags"]["note"].as_str());
+        self.judge_subjects(asked, number, view["metadata"]["subject"].as_str().unwrap_or_default());
         self.judge_shown(asked, number);
         Some(number)
+    }
+
+    /// Checks that a version has kept its subject, and in the home region that it has one which was added.
+    fn judge_subjects(&self, asked: Asked, number: usize, shown: &str) {
+        let version = self.version(number);
+        let is_home = asked.node.region == asked.home && asked.is_certain(&self.model());
+        let is_due = is_home && version.subject_added.is_some_and(|at| at < asked.sent);
+        let own = self.subject_of(version.name);
+        if shown != format!("{own},{}", self.tag_of(number)) && (is_due || shown != own) {
+            self.accuse(Check::Bytes, asked, number, &format!("has the subjects {shown:?}"));
+        }
     }
 
     /// Checks that a tag was given to this version, and in the home region that no acknowledged change has replaced it.
