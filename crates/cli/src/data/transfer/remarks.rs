@@ -1,14 +1,13 @@
 //! Cells that fit their field, but probably mean something else. They are imported as they are, with a remark.
 
 use super::convert::Cell;
+use super::texts::{has_word, is_telephone};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The marks that MySQL, PostgreSQL, SQL Server, their clients, R and Python write for a missing value.
 const NULLS: [&str; 11] =
     ["\\N", "NULL", "null", "(null)", "(NULL)", "<null>", "[NULL]", "[null]", "NA", "N/A", "None"];
-/// Words in the names of columns with telephone numbers.
-const TELEPHONES: [&str; 10] =
-    ["phone", "telephone", "tel", "telefon", "mobile", "fax", "msisdn", "caller", "callee", "did"];
+/// Words in the names of columns with postal codes.
 const POSTCODES: [&str; 5] = ["zip", "zipcode", "postcode", "postal", "plz"];
 /// The numbers of digits of a telephone number that is no extension.
 const TELEPHONE_DIGITS: std::ops::RangeInclusive<usize> = 7..=15;
@@ -100,16 +99,6 @@ impl Remarks {
             |one: Found, other: Found| Found { count: one.count + other.count, first: one.first.min(other.first) };
         short.chain([&self.floats]).flatten().cloned().reduce(join)
     }
-}
-
-/// Whether the name of a column says that it has telephone numbers.
-pub(super) fn is_telephone(name: &str) -> bool {
-    name.eq_ignore_ascii_case("number") || has_word(name, &TELEPHONES)
-}
-
-fn has_word(name: &str, words: &[&str]) -> bool {
-    let is_known = |word: &str| words.iter().any(|known| known.eq_ignore_ascii_case(word));
-    name.split(|letter: char| !letter.is_alphabetic()).any(is_known)
 }
 
 /// Whether a text has the replacement character, or an accented letter of UTF-8 that was read as Windows-1252.

@@ -104,7 +104,7 @@ impl<'a> Sender<'a> {
         let reason = if problem.detail == OLD_NODES || problem.violations.iter().any(|one| one.at == "query") {
             OLD_NODES
         } else if self.is_dry && problem.kind == Kind::Forbidden && !problem.detail.ends_with(INCOMPLETE) {
-            // Whoever may see the table can still learn how the file is read.
+            // A session that may only see the table can still learn how the file is read.
             &problem.detail
         } else {
             return false;

@@ -1,13 +1,15 @@
 //! Texts and keys that a spreadsheet or pandas has taken for something else. They are restored only if that is certain.
 
 use super::numbers::{is_shortened_text, lost_digits};
-use super::remarks::is_telephone;
 
 /// The errors of spreadsheets in English and German, and the missing values of pandas.
 const NO_VALUES: [&str; 16] = [
     "#N/A", "#NAME?", "#VALUE!", "#REF!", "#DIV/0!", "#NUM!", "#NULL!", "#ERROR!", "#NV", "#WERT!", "#BEZUG!",
     "#ZAHL!", "nan", "NaN", "NaT", "<NA>",
 ];
+/// Words in the names of columns with telephone numbers.
+const TELEPHONES: [&str; 10] =
+    ["phone", "telephone", "tel", "telefon", "mobile", "fax", "msisdn", "caller", "callee", "did"];
 /// The number of digits up to which `12.0` is taken for a version or a grade.
 const VERSION_DIGITS_MAX: usize = 2;
 /// The numbers of digits with which `4411349.0` can only have been a whole number, and a float keeps all of them.
@@ -71,6 +73,16 @@ fn is_placeholder(cell: &str) -> bool {
 /// Whether [`restored`] changes or refuses a text in some column.
 pub(super) fn is_suspect(text: &str) -> bool {
     restored(text, Floats { digits_max: usize::MAX, ..Floats::default() }) != Ok(text)
+}
+
+/// Whether the name of a column says that it has telephone numbers.
+pub(super) fn is_telephone(name: &str) -> bool {
+    name.eq_ignore_ascii_case("number") || has_word(name, &TELEPHONES)
+}
+
+pub(super) fn has_word(name: &str, words: &[&str]) -> bool {
+    let is_known = |word: &str| words.iter().any(|known| known.eq_ignore_ascii_case(word));
+    name.split(|letter: char| !letter.is_alphabetic()).any(is_known)
 }
 
 /// Returns the digits before and after the point of a number.
