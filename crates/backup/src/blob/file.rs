@@ -111,6 +111,12 @@ impl Folder<'_> {
 
     /// Lists the files of some slots. Files of other names are ignored.
     pub fn list(self, slots: RangeInclusive<u8>) -> io::Result<Listing> {
+        // A bucket lists the files of subfolders too, so one request is enough while they are few.
+        let first = self.0.store.list(&self.path(), "")?;
+        let files = first.names.iter().map(|file| self.parse(file)).collect::<Option<Vec<_>>>();
+        if let Some(files) = files.filter(|_| !first.has_more) {
+            return Ok(Listing(files.into_iter().filter(|(name, _)| slots.contains(&name.slot())).collect()));
+        }
         let (slots, mut all) = (Vec::from_iter(slots), Listing::default());
         for found in parallel_map(&*self.0.store, &slots, |slot| self.list_slot(*slot)) {
             all.0.extend(found?);
