@@ -117,6 +117,8 @@ impl Snapshot {
                 (was.own, is.own) = (&settled[0], &settled[1]);
             }
             if was.shared != is.shared || was.own != is.own {
+                let marks = [was.shared, was.own, is.shared, is.own].map(without_newcomers);
+                let [was, is] = [0, 2].map(|at| ScopeMarks { shared: &marks[at], own: &marks[at + 1] });
                 let places = (0..PLAN.measures.len()).filter(|place| has_broken(was, is, *place));
                 // A check that passes while there are no people or recipients fails between the steps that add them.
                 let places = places.filter(|place| !before.is_early || has_probe_failed(was, is, *place));
@@ -144,6 +146,20 @@ impl Snapshot {
 
 pub(super) fn key(scope: Scope, at_ms: u64, part: usize) -> String {
     format!("{}{at_ms:015}/{part}", scope.prefix())
+}
+
+/// Returns the marks as if everybody had requested a group and acknowledged the policies. Each newcomer and each new
+/// version of a policy leaves such a gap, which is no incident. Other checks notice a faulty policy.
+fn without_newcomers(marks: &Marks) -> Marks {
+    let mut marks = marks.clone();
+    for (item, mark) in PLAN.items.iter().zip(&mut marks.0) {
+        let waits_for_people = item.key == "condition.everybody-in-a-group"
+            || matches!(item.check, Check::Register { acknowledged: true, .. });
+        if waits_for_people && mark.is_some() {
+            *mark = Some(Mark::Check(CheckState::Passed));
+        }
+    }
+    marks
 }
 
 /// Returns whether a measure is no longer satisfied. A check that turns from passed to failed counts also while the
@@ -214,6 +230,25 @@ mod tests {
         assert!(with_new_tenant(0).broken(&all(CheckState::Passed)).is_empty());
         assert!(!with_new_tenant(SET_UP_MS).broken(&with_new_tenant(SET_UP_MS - 1)).is_empty());
         assert!(with_new_tenant(SET_UP_MS + 1).broken(&with_new_tenant(SET_UP_MS)).is_empty());
+    }
+
+    #[test]
+    fn a_newcomer_breaks_no_measure_but_a_missing_policy_does() {
+        let breaks = |slot: usize| {
+            let mut after = all(CheckState::Passed);
+            for scope in [Scope::Shared, ACME] {
+                set(&mut after, scope, slot, Mark::Check(CheckState::Missing));
+            }
+            !after.broken(&all(CheckState::Passed)).is_empty()
+        };
+        let slot_of = |start: &str| PLAN.items.iter().position(|item| item.key.starts_with(start)).expect(start);
+        assert!(!breaks(slot_of("condition.everybody-in-a-group")));
+        let policies = Vec::from_iter(PLAN.items.iter().filter_map(|item| item.key.split_once("/acknowledged")));
+        assert!(!policies.is_empty());
+        for (policy, _) in policies {
+            assert!(!breaks(slot_of(&format!("{policy}/acknowledged"))), "{policy}");
+            assert!(breaks(slot_of(&format!("{policy}@"))), "{policy}");
+        }
     }
 
     #[test]
