@@ -61,7 +61,8 @@ class Judge:
 
     def no_alerts(self, when, but=()):
         false = [alert for alert in self.new_alerts() if alert["rule"] not in but]
-        require(not false, f"{when} has raised {[one['rule'] for one in false]}:\n{json.dumps(false)[:4000]}")
+        shown = "".join(self.analyst("alerts", "show", one["id"]) for one in false[:3])
+        require(not false, f"{when} has raised {[one['rule'] for one in false]}:\n{shown}")
 
     def paged(self, title):
         def check():

@@ -89,7 +89,9 @@ class Life:
 
     def begin_shifts(self, logins):
         """Let the agents log in from the office, which is this machine's address."""
-        present = [(self.agents[one["agent"]], one["typos"]) for one in logins if one["agent"] in self.agents]
+        # Those who are off today have worked on other days of the month.
+        slips = {one["agent"]: one["typos"] for one in logins}
+        present = [(agent, slips.get(name, 0)) for name, agent in self.agents.items()]
         for agent, typos in present:
             for _ in range(typos):
                 chores.mistype(agent)
@@ -238,6 +240,7 @@ def live(options, folder):
         print(f"({clock.real() - began:.0f} s)")
     life.last_backup_restores()
     print("the last backup is restored, and the programs of the first day read it")
+    cluster.remove()
 
 
 def main():
