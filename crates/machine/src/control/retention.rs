@@ -116,9 +116,11 @@ impl Control {
 
     /// Returns the longest retention that the agreement allows a table.
     pub fn agreed_ms(&self, tenant: TenantId, table: TableId) -> Option<u64> {
-        let agreement = self.agreement(tenant)?;
-        let is_kept = |name| self.all_tables(tenant).any(|one| one.id == table && one.name == name);
-        agreed_period(agreement.field("retention")).filter(|_| !agreement.list("kept_tables").any(is_kept))
+        // It covers only a customer's own tables: neither the platform's, nor the hidden one with the recordings' keys.
+        let agreement = self.agreement(tenant).filter(|_| tenant != TenantId::PLATFORM)?;
+        let table = self.all_tables(tenant).find(|one| one.id == table)?;
+        let is_kept = agreement.list("kept_tables").any(|name| name == table.name);
+        agreed_period(agreement.field("retention")).filter(|_| !is_kept)
     }
 }
 

@@ -157,6 +157,23 @@ async fn the_agreement_purges_all_tables_but_the_kept_ones() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_recording_still_plays_when_the_first_one_has_reached_the_agreed_age() {
+    let (alice, bucket) = (instructed().await, "/v1/tenants/acme/buckets/sound");
+    accepted(&alice.post("/v1/tenants/acme/buckets", json!({"name": "sound"})).await);
+    put(&alice, "acme", ("categories", "sound"), "*=contact").await;
+    turn_on(&alice, "retention").await;
+    // The agreement says 30 days. The first upload makes the tenant's key.
+    for name in ["first", "second"] {
+        let recording = json!({"name": name, "content": "AAAA"});
+        accepted(&alice.of("alice").post(&format!("{bucket}/recordings"), recording).await);
+        tokio::time::advance(Duration::from_millis(20 * DAY_MS)).await;
+        tokio::time::sleep(Duration::from_secs(1_200)).await;
+    }
+    let play = async |name| alice.of("alice").get(&format!("{bucket}/recording/content?name={name}")).await.status;
+    assert_eq!([play("first").await, play("second").await], [404, 200]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_tenant_without_data_changes_no_measure() {
     let carol = Client::start("carol").await;
     accepted(&carol.send("POST", "/v1/controls/setup", &[], "").await);
