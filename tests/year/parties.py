@@ -99,6 +99,7 @@ class Recorder(Party):
 
     def plays(self, call):
         body = self.s3.get_object(Bucket="recordings", Key=recording(call))["Body"].read()
+        self.s3.close()
         return body == (SOUNDS / f"{call['queue']}.wav").read_bytes()
 
     def names(self):

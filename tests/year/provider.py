@@ -6,6 +6,7 @@ import secrets
 import shutil
 import sys
 import tomllib
+from pathlib import Path
 
 import boto3
 from company import HERE, Company
@@ -39,9 +40,8 @@ def install(program, folder):
     run(*new, "-subj", "/CN=vault", "-CA", ca, "-CAkey", ca.with_suffix(".key"), "-keyout", key, "-out", certificate)
     # The vault's authority stands for a public one, which the machines know.
     os.environ["SSL_CERT_FILE"] = str(ca)
-    cluster.spawn(
-        "vault", sys.executable, "-m", "moto.server", "-H", VAULT_HOST, "-p", "9000", "-c", certificate, "-k", key
-    )
+    moto = Path(__file__).with_name("vault.py")
+    cluster.spawn("vault", sys.executable, moto, "-H", VAULT_HOST, "-p", "9000", "-c", certificate, "-k", key)
     eventually(lambda: run("curl", "--silent", "--noproxy", "*", "--cacert", ca, VAULT), 120)
     vault = boto3.client("s3", "us-east-1", None, True, str(ca), VAULT, "vault", "vault")  # noqa: FBT003
     vault.create_bucket(Bucket="backups", ObjectLockEnabledForBucket=True)

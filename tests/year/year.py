@@ -186,7 +186,7 @@ class Life:
         self.judge.close_incidents()
 
     def only_kept_data_is_left(self):
-        """Check that each recording is there until it is erased or a year old, and no longer."""
+        """Check that each recording is there until it is erased or a year old, and no longer. Play the oldest."""
         for tenant, recorder in self.recorders.items():
             kept = {name for (of, name), call in self.uploaded.items() if of == tenant and not is_over(call)}
 
@@ -195,6 +195,8 @@ class Life:
                 require(names == kept, f"recordings that are over: {names - kept}; lost: {kept - names}")
 
             eventually(check, 60)
+            oldest = next(call for (of, name), call in self.uploaded.items() if of == tenant and name in kept)
+            require(recorder.plays(oldest), f"the recording of this call has changed: {oldest}")
 
     def nothing_over_is_left(self, days):
         """Check that rows and memory stop growing, once everything has had the time to end and to be purged."""
@@ -211,8 +213,6 @@ class Life:
         eventually(self.only_kept_data_is_left)
         for tenant, router in self.routers.items():
             require(router.count() == calls[tenant] > 0, f"{tenant} had {calls[tenant]} calls before the restore")
-            call = [call for (of, _), call in self.uploaded.items() if of == tenant][-1]
-            require(self.recorders[tenant].plays(call), f"the recording of this call is not restored: {call}")
 
 
 def is_over(call):
