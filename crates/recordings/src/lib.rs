@@ -16,6 +16,7 @@ mod error;
 pub mod keys;
 pub mod lifecycle;
 mod lineage;
+mod metadata;
 pub mod objects;
 mod quota;
 pub mod repair;

@@ -13,8 +13,6 @@ pub(crate) const SOURCES: &str = "holdfast-sources";
 const SOURCES_MAX: usize = 64;
 
 impl Metadata {
-    pub(crate) const SUBJECTS_MAX: usize = 16;
-
     /// Adds the subjects of a version from which bytes are copied, and notes it and its own sources.
     pub(crate) fn inherit(&mut self, bucket: TableId, source: &Version) {
         let Some(original) = source.content().map(|content| &content.metadata) else { return };

@@ -26,6 +26,5 @@ pub use list::{Listed, Listing, Page};
 pub(crate) use listen::resolve;
 pub use listen::{Download, pace};
 pub use multipart::Assembly;
-pub(crate) use put::check_metadata;
 pub use put::{NewObject, Precondition};
 pub use restore::{RestoreStep, RestoredPart};

@@ -2,10 +2,11 @@
 
 use super::buckets::Bucket;
 use super::listen::resolve;
-use super::put::{Addition, Precondition, check_name};
+use super::put::{Addition, Precondition};
 use crate::Recordings;
 use crate::error::Result;
 use crate::lifecycle::home::{self, Act};
+use crate::metadata::check_name;
 use crate::row::{Body, Lock};
 use crate::rows::{ATTEMPTS_MAX, Write, contended};
 use api::types::Who;

@@ -2,8 +2,8 @@
 //! to the audit log before it returns a byte.
 
 use super::buckets::Bucket;
-use super::put::check_name;
 use crate::error::{Error, Result};
+use crate::metadata::check_name;
 use crate::row::{Blob, Body, Kind, Layout, NULL, Part, Row, Version};
 use crate::rows::{Rows, Stored};
 use crate::{Recordings, defects, keys};

@@ -2,10 +2,11 @@
 
 use super::buckets::Bucket;
 use super::incoming::{Commit, Durable, Incoming};
-use super::put::{Addition, NewObject, Precondition, check_metadata};
+use super::put::{Addition, NewObject, Precondition};
 use crate::Recordings;
 use crate::error::{Error, Result};
 use crate::lifecycle::purge;
+use crate::metadata::check_metadata;
 use crate::row::{Body, Checksum, Content, Kind, Layout, Part, PartRef, Row, Upload, Version};
 use crate::rows::{ATTEMPTS_MAX, Rows, Stored, Write, contended, is_first};
 use api::types::Who;

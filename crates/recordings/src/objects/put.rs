@@ -5,6 +5,7 @@ use super::buckets::Bucket;
 use super::incoming::{Commit, Durable, Incoming};
 use super::listen::resolve;
 use crate::error::{Error, Result};
+use crate::metadata::{check_metadata, check_name};
 use crate::row::{Body, Checksum, Content, Kind, Layout, Lock, Metadata, Retention, Row, Version};
 use crate::rows::{Rows, Write, is_first};
 use crate::{Recordings, lineage};
@@ -20,10 +21,6 @@ use model::register::safeguard;
 use serde_json::json;
 use store::replication::home;
 
-const NAME_BYTES_MAX: usize = 1_024;
-const METADATA_BYTES_MAX: usize = 8 * 1_024;
-const SUBJECTS_MAX: usize = Metadata::SUBJECTS_MAX;
-const SUBJECT_BYTES_MAX: usize = 256;
 /// The end of the year 9999, in Unix milliseconds. S3 cannot write a later time.
 const UNTIL_MS_MAX: u64 = 253_402_300_799_999;
 
@@ -60,35 +57,6 @@ impl Precondition {
             _ => Ok(()),
         }
     }
-}
-
-/// Checks the name of an object. Sort keys end names with a zero byte.
-pub(super) fn check_name(name: &str) -> Result<()> {
-    if name.len() > NAME_BYTES_MAX {
-        return Err(Error::NameTooLong);
-    }
-    if name.is_empty() || name.contains('\0') {
-        return Err(Error::Invalid("the name of a recording is not empty, and has no zero byte".into()));
-    }
-    Ok(())
-}
-
-pub(crate) fn check_metadata(metadata: &Metadata) -> Result<()> {
-    crate::tags::check(&metadata.tags())?;
-    let given = metadata
-        .headers
-        .iter()
-        .filter(|(name, _)| *name != lineage::SOURCES && !name.starts_with(crate::tags::PREFIX))
-        .chain(&metadata.user);
-    if given.map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX {
-        return Err(Error::MetadataTooLarge);
-    }
-    let is_bad = |subject: &str| subject.len() > SUBJECT_BYTES_MAX || subject.contains('\0');
-    if metadata.subjects().count() > SUBJECTS_MAX || metadata.subjects().any(is_bad) {
-        let limits = format!("at most {SUBJECTS_MAX} people, each in at most {SUBJECT_BYTES_MAX} bytes");
-        return Err(Error::Invalid(format!("the metadata `subject` names {limits}; those of a copy's sources count")));
-    }
-    Ok(())
 }
 
 /// Checks the end of a retention that is being set.

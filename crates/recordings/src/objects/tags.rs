@@ -2,10 +2,10 @@
 
 use super::buckets::Bucket;
 use super::listen::{resolve, with_content};
-use super::put::check_metadata;
 use crate::Recordings;
 use crate::error::{Error, Result};
 use crate::lifecycle::home::{self, Act};
+use crate::metadata::check_metadata;
 use crate::row::Version;
 use crate::tags::{Tags, check};
 use api::types::Who;

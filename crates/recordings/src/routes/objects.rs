@@ -4,6 +4,7 @@ use super::parameters::{InBucket, NAME_BYTES_MAX, Unconditional, VersionQuery, c
 use super::{range, views};
 use crate::Recordings;
 use crate::lifecycle::lock::LockChange;
+use crate::metadata::SUBJECTS_MAX;
 use crate::objects::{Deleted, Listed, Listing, NewObject, Page, Precondition, resolve};
 use crate::row::{Metadata, NULL};
 use crate::types::{
@@ -294,7 +295,7 @@ async fn add_recording_subjects(
     let (version, subjects) = (query.checked()?, request.value.subjects);
     let is_bad =
         |one: &String| one.trim().is_empty() || one.contains(|letter: char| letter == ',' || letter.is_control());
-    if !(1..=Metadata::SUBJECTS_MAX).contains(&subjects.len()) || subjects.iter().any(is_bad) {
+    if !(1..=SUBJECTS_MAX).contains(&subjects.len()) || subjects.iter().any(is_bad) {
         return Err(Problem::invalid("subjects", "1 to 16 people, each without commas and control characters"));
     }
     let bucket = at.open(&topic, &who, Action::RecordWrite).await?;
