@@ -10,7 +10,7 @@ import json
 import shutil
 import sys
 import tempfile
-from collections import defaultdict
+from collections import Counter, defaultdict
 from pathlib import Path
 
 import chores
@@ -52,7 +52,7 @@ class Life:
         self.inventories = [parties.Inventory(provider, company) for company in ["sample", *CUSTOMERS]]
         # The agents of acme have passwords, and birch has a directory.
         self.directory = parties.Directory(provider, "birch", "directory", "operations")
-        self.lived_until = self.settled = None
+        self.lived_until, self.most_rows, self.most_mb = None, Counter(), 0
 
     def draw(self, plots):
         """Return the happenings of the last day by their kind and tenant, with all joiners and leavers since."""
@@ -201,11 +201,13 @@ class Life:
     def nothing_over_is_left(self, days):
         """Check that rows and memory stop growing, once everything has had the time to end and to be purged."""
         if days < SETTLED_DAYS:
-            self.settled = self.judge.rows(), self.judge.memory_mb()
+            self.most_rows |= Counter(self.judge.rows())
+            self.most_mb = max(self.most_mb, self.judge.memory_mb())
             return
-        rows, memory_mb = self.settled
-        self.judge.at_most({kind: count * 1.2 + 20 for kind, count in rows.items() if kind not in EVIDENCE})
-        require(self.judge.memory_mb() < memory_mb * 1.2, f"a node has grown from {memory_mb} MB")
+        # Notifications are kept for just as long as a step, so those of one or of two steps are there.
+        rows = self.most_rows + Counter(notices=self.most_rows["notices"])
+        self.judge.at_most({kind: rows[kind] * 1.2 + 20 for kind in self.judge.rows().keys() - EVIDENCE})
+        require(self.judge.memory_mb() < self.most_mb * 1.2, f"a node has grown from {self.most_mb} MB")
 
     def last_backup_restores(self):
         calls = {tenant: router.count() for tenant, router in self.routers.items()}
