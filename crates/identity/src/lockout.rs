@@ -113,11 +113,6 @@ impl Failures {
         }
     }
 
-    /// Returns the failures counted by a region.
-    pub fn of(&self, region: RegionId) -> Count {
-        self.0.get(&region).copied().unwrap_or_default()
-    }
-
     /// Returns the failures counted by each region.
     pub fn counts(&self) -> impl Iterator<Item = (RegionId, Count)> + '_ {
         self.0.iter().map(|(region, count)| (*region, *count))
@@ -197,7 +192,7 @@ mod tests {
     #[test]
     fn an_unlocking_clears_only_what_it_knew() {
         let known = failed(&[(EU, 10_000), (EU, 10_001), (EU, 10_002)]);
-        let cleared = Count { cleared: known.of(EU).restarted().cleared, ..known.of(EU) };
+        let cleared = Count { cleared: known.0[&EU].restarted().cleared, ..known.0[&EU] };
         let check = |count: Count| Failures::from_iter([(EU, count)]).check(10_003, &POLICY);
         assert_eq!(check(cleared), Ok(()));
         let unknown = Count { failed: cleared.failed + 3, ..cleared };
@@ -209,7 +204,7 @@ mod tests {
         let hour = 3_600_000;
         let failures = failed(&[(EU, hour), (EU, hour), (EU, hour), (EU, 10_000)]);
         assert_eq!(failures.check(10_000, &POLICY), Ok(()));
-        assert_eq!(failures.of(EU).uncleared(), 1);
+        assert_eq!(failures.0[&EU].uncleared(), 1);
     }
 
     proptest! {
