@@ -1,7 +1,7 @@
 //! `holdfast dev`: a cluster with sample data, for trying out and for tests of other programs.
 
-use crate::backups::done;
-use crate::bed::{program, until};
+use crate::backups::{done, fails};
+use crate::bed::{holdfast, program, until};
 use crate::client::Client;
 use crate::released::faketime;
 use reqwest::Method;
@@ -130,7 +130,11 @@ async fn a_kept_trial_replaces_its_expired_passwords() {
     let (child, told) = start_by(later, &arguments);
     stop(child).await;
     assert!(told["s3"]["endpoint"].is_string(), "{told:#}");
-    assert!(told["password"] != first["password"] && told["soc"]["password"] != first["soc"]["password"]);
+    for password in ["/password", "/soc/password", "/admin/password"] {
+        assert_ne!(told.pointer(password), first.pointer(password), "{password}");
+    }
+    std::fs::remove_file(keep.join("access.json")).unwrap();
+    fails(&holdfast(&["dev", "--keep", arguments[1]]), "delete that folder");
 }
 
 /// Mounts a disk of 8 GiB in the folder `$0`, fills it but for 600 MiB, and runs the arguments. The disk is a sparse

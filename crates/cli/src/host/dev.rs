@@ -84,6 +84,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     let folder = dev.keep.clone().or_else(|| scratch.as_ref().map(|folder| folder.path().to_owned()));
     let folder = folder.context("a folder is kept or made")?;
     let is_new = !folder.join("cluster.toml").exists();
+    let kept = (!is_new).then(|| Access::load(&folder)).transpose()?;
     let config = folder.join("nodes").join(NODE).join("node.toml");
     if is_new {
         check_ports_free(dev.port)?;
@@ -119,7 +120,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
         let mut node = std::pin::pin!(host::run(prepared, gate, runtimes.threads()));
         let set_up = async {
             wait_until_ready(&ready).await?;
-            set_up(dev, &Client::new(&api, Some(&folder.join("ca.pem")))?, &folder, is_new).await
+            set_up(dev, &Client::new(&api, Some(&folder.join("ca.pem")))?, &folder, kept).await
         };
         // The node runs while it is set up. After the announcement it runs on, and handles signals itself.
         let (session, samples) = tokio::select! {
@@ -148,11 +149,18 @@ struct Samples {
 
 /// Fills a new cluster or logs in to a kept one, and announces it. Returns the developer's session, and the samples
 /// that are not complete yet.
-async fn set_up(dev: &Dev, client: &Client, folder: &Path, is_new: bool) -> anyhow::Result<(Client, Option<Samples>)> {
-    let (mut access, session, operator) = if is_new {
-        populate(dev, client, folder).await.map(|(access, session, operator)| (access, session, Some(operator)))?
-    } else {
-        Access::resume(client, folder).await.map(|(access, session)| (access, session, None))?
+async fn set_up(
+    dev: &Dev,
+    client: &Client,
+    folder: &Path,
+    kept: Option<Access>,
+) -> anyhow::Result<(Client, Option<Samples>)> {
+    let is_new = kept.is_none();
+    let (mut access, session, operator) = match kept {
+        None => {
+            populate(dev, client, folder).await.map(|(access, session, operator)| (access, session, Some(operator)))?
+        }
+        Some(mut access) => access.resume(client, folder).await.map(|session| (access, session, None))?,
     };
     let s3 = recorder::set_up(&session, TENANT, &mut access.recorder).await;
     access.save(folder)?;

@@ -2,7 +2,7 @@
 
 use super::people::{change_password, codes};
 use crate::connection::Client;
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use encryption::key_file::replace_secret;
 use identity::totp::STEP_SECONDS;
 use serde::{Deserialize, Serialize};
@@ -58,23 +58,42 @@ impl Access {
         replace_secret(&path, serde_json::to_string_pretty(self)?).with_context(|| path.display().to_string())
     }
 
-    /// Logs in to a kept cluster, and returns the developer's session too. Replaces the passwords of the developer and
-    /// the analyst if they have expired. The console asks the other people for new ones.
-    pub async fn resume(client: &Client, folder: &Path) -> Result<(Self, Client)> {
+    /// Reads the logins of a kept cluster.
+    pub fn load(folder: &Path) -> Result<Self> {
         let path = folder.join(FILE);
+        ensure!(
+            path.exists(),
+            "{} has no {FILE}: if the first `holdfast dev` was stopped before it was ready, delete that folder",
+            folder.display()
+        );
         let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-        let mut access: Self = serde_json::from_str(&text).with_context(|| path.display().to_string())?;
-        let hint =
-            |login: &str| format!("{login} cannot log in: if the password is new, write it into {}", path.display());
-        let Analyst { login, password, token } = &mut access.soc;
-        renew(client, login, password, token, None).await.with_context(|| hint(login))?;
-        // A new password must not be lost if the next login fails.
-        access.save(folder)?;
-        let Self { login, password, token, totp, .. } = &mut access;
-        renew(client, login, password, token, Some(totp)).await.with_context(|| hint(login))?;
-        access.save(folder)?;
-        let session = client.with(&access.token);
-        Ok((access, session))
+        serde_json::from_str(&text).with_context(|| path.display().to_string())
+    }
+
+    /// Logs in again, replaces the passwords that have expired, and returns the developer's session.
+    pub async fn resume(&mut self, client: &Client, folder: &Path) -> Result<Client> {
+        let has_paused = client.with(&self.token).me().await.is_err();
+        let result = self.renew_all(client, has_paused).await;
+        // A new password must not be lost if a later login has failed.
+        self.save(folder)?;
+        let hint = || format!("if you have changed a password, write it into {}", folder.join(FILE).display());
+        result.with_context(hint)?;
+        Ok(client.with(&self.token))
+    }
+
+    async fn renew_all(&mut self, client: &Client, has_paused: bool) -> Result<()> {
+        let Self { login, password, totp, token, admin, soc, agent, auditor, recorder: _ } = self;
+        renew(client, &soc.login, &mut soc.password, &mut soc.token, None).await.context(soc.login.clone())?;
+        renew(client, login, password, token, Some(totp)).await.context(login.clone())?;
+        let people = [agent, auditor].into_iter().flatten().map(|one| (&one.login, &mut one.password, None));
+        let people = people.chain([(&admin.login, &mut admin.password, Some(admin.totp.as_str()))]);
+        // Not at each start, because a login uses a one-time code up.
+        for (login, password, totp) in people.filter(|_| has_paused) {
+            if let Err(error) = renew(client, login, password, &mut String::new(), totp).await {
+                eprintln!("holdfast: {login} cannot log in with the saved password: {error:#}");
+            }
+        }
+        Ok(())
     }
 }
 
@@ -87,7 +106,7 @@ async fn renew(
     totp: Option<&str>,
 ) -> Result<()> {
     let mut session = client.with(token);
-    if session.me().await.is_err() {
+    if token.is_empty() || session.me().await.is_err() {
         session = with_code(totp, async |code| client.login(login, password, code.as_deref()).await).await?;
     }
     if session.me().await?.must_change_password {

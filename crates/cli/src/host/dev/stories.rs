@@ -20,7 +20,8 @@ const ATTACKS: [&str; 2] = ["Toll fraud", "SSH brute force succeeded"];
 const DETECTION_LIMIT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Writes the exception. One person creates all accounts, which is an incident in any other cluster.
+/// Writes the exception. One person creates all accounts, and later renews the recorder's secret, which is an
+/// incident in any other cluster.
 pub(super) fn except_setup(folder: &Path, now_ms: u64) -> Result<()> {
     let (rules, until_ms, recorder) = (folder.join(RULES), now_ms + SETUP_MS, recorder::NAME);
     let filter = format!(
@@ -32,7 +33,10 @@ pub(super) fn except_setup(folder: &Path, now_ms: u64) -> Result<()> {
              resources.name|endswith: [/{USER}, /{ANALYST}, /{AGENT}, /{AUDITOR}, /{recorder}, /{JOINER}, \
                /{NEIGHBOUR}, /{OPERATOR}, access/concept]\n    \
              time|lte: {until_ms}\n  \
-           condition: not setup\n"
+           renewal:\n    \
+             resources.name|endswith: /{recorder}\n    \
+             actor.user.name: {USER}\n  \
+           condition: not setup and not renewal\n"
     );
     let written = std::fs::create_dir_all(&rules).and_then(|()| std::fs::write(rules.join("setup.yml"), filter));
     written.with_context(|| rules.display().to_string())
