@@ -34,7 +34,7 @@ impl Unauthenticated {
         let detail = match self {
             Self::SessionMissing => "log in, and send the token as Authorization: Bearer",
             Self::SessionInvalid => "the token was not issued by this cluster",
-            Self::SessionExpired => "the session has expired: log in again",
+            Self::SessionExpired => "the session has expired: log in again, or give the service account a new secret",
             Self::SessionIpMismatch => "the session is bound to another IP address: log in from this one",
             Self::SessionRevoked => "the session was revoked: log in again",
             Self::SecretRevoked => {

@@ -1,6 +1,7 @@
 //! `holdfast users`: the accounts of people, from joining to leaving.
 
 use super::grants::{self, roles};
+use super::service_accounts;
 use crate::connection::{Client, Remote, Response, kind};
 use crate::host::recover::Recover;
 use crate::terminal::prompt::Confirmation;
@@ -8,7 +9,7 @@ use crate::terminal::show::{self, cells};
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use holdfast_client::{Kind, encode};
-use iam::types::{CreatedUser, NewUser, UserChanges, UserList, UserView};
+use iam::types::{CreatedUser, NewUser, ProgramList, UserChanges, UserList, UserView};
 use model::entropy::Entropy as _;
 use replica::world::SystemEntropy;
 
@@ -105,6 +106,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::Recover(_) => unreachable!("it needs no session, and has run above"),
         Command::Unlock(User { user }) => (user, UserChanges { unlock: true, ..none }),
         Command::Delete { user, confirmation } => {
+            warn_of_service_accounts(&client, &user).await;
             confirmation.ask(&format!("End the account {user}, with all its grants and credentials"))?;
             (user, UserChanges { left: true, ..none })
         }
@@ -114,6 +116,18 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             bail!("there is no user '{user}' in your tenant: see `holdfast users list`")
         }
         changed => print(remote, changed?, changes.password),
+    }
+}
+
+/// Names the service accounts that would lose their owner. If they cannot be listed, the deletion says why.
+async fn warn_of_service_accounts(client: &Client, login: &str) {
+    let all = client.read(service_accounts::PATH).await.map(|all: ProgramList| all.programs).unwrap_or_default();
+    for owned in all.iter().filter(|one| one.owner == login && !one.disabled) {
+        eprintln!(
+            "warning: {login} owns the service account {}, which needs a new owner and a new secret. In strict mode it \
+             stops until it has them.",
+            owned.name
+        );
     }
 }
 
