@@ -233,8 +233,9 @@ mod tests {
             let words = translated(line.split(" --").next().unwrap());
             let help = parsed(&format!("{words} --help")).unwrap_err().to_string();
             for flag in ["--yes", "--no-prompt"] {
-                // This one asks only if `--sign` has no value, which no release accepted.
-                let prompts = help.contains(&format!("  {flag}")) && !line.starts_with("access logs");
+                // The first asks only if `--sign` has no value, which no release accepted; the second before a loss.
+                let may_ask = ["access logs", "records import"].iter().any(|command| line.starts_with(command));
+                let prompts = help.contains(&format!("  {flag}")) && !may_ask;
                 assert_eq!(prompts, words.contains(flag), "{line}");
             }
         }
