@@ -119,9 +119,13 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     }
 }
 
-/// Names the service accounts that would lose their owner. If they cannot be listed, the deletion says why.
+/// Names the service accounts that would lose their owner.
 async fn warn_of_service_accounts(client: &Client, login: &str) {
-    let all = client.read(service_accounts::PATH).await.map(|all: ProgramList| all.programs).unwrap_or_default();
+    let all = match client.read::<ProgramList>(service_accounts::PATH).await {
+        Ok(list) => list.programs,
+        // A leaver must be out all the same.
+        Err(error) => return eprintln!("warning: the service accounts of {login} could not be checked: {error:#}"),
+    };
     for owned in all.iter().filter(|one| one.owner == login && !one.disabled) {
         eprintln!(
             "warning: {login} owns the service account {}, which needs a new owner and a new secret. In strict mode it \
