@@ -148,6 +148,8 @@ pub mod since {
 impl Edition {
     /// The newest edition that this program supports.
     pub const NEWEST: Self = Self::Fifth;
+    /// The edition of the previous release, which is the oldest that runs in one cluster with this version.
+    pub const OLDEST_PEER: Self = Self::Fourth;
 
     /// Returns the newest edition that both this program and another node support.
     ///
