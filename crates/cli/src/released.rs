@@ -178,7 +178,7 @@ mod tests {
             !matches!(kind, Some(ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand))
         };
         assert!(!is_known("users end --for 1") && !is_known("programs end"));
-        let released = std::fs::read_to_string("../../tests/tests/black_box/released/27d2cf5c/commands.txt").unwrap();
+        let released = std::fs::read_to_string("../../tests/releases/27d2cf5c/commands.txt").unwrap();
         assert_eq!(released.lines().count(), 156);
         for line in released.lines() {
             let (flags, command): (Vec<&str>, Vec<&str>) = line.split(' ').partition(|word| word.starts_with("--"));
@@ -227,9 +227,7 @@ mod tests {
         for (old, _) in SPELLINGS {
             assert!(page.contains(&format!("`{}", old.trim_end_matches(" *"))), "{old}");
         }
-        for line in
-            std::fs::read_to_string("../../tests/tests/black_box/released/27d2cf5c/commands.txt").unwrap().lines()
-        {
+        for line in std::fs::read_to_string("../../tests/releases/27d2cf5c/commands.txt").unwrap().lines() {
             let words = translated(line.split(" --").next().unwrap());
             let help = parsed(&format!("{words} --help")).unwrap_err().to_string();
             for flag in ["--yes", "--no-prompt"] {

@@ -1,6 +1,6 @@
 //! Clusters that earlier releases stored open whole, and their commands and READMEs work.
 //!
-//! `released/README.md` describes the data. No result may depend on today's date.
+//! `tests/releases/clusters.md` describes the data. No result may depend on today's date.
 
 mod commands;
 mod expected;
@@ -22,7 +22,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// The folder of the data, from that of the package.
-const DATA: &str = "tests/black_box/released";
+const DATA: &str = "releases";
 /// A time at which the passwords, secrets, accesses and certificates of all stored clusters have expired.
 const LATER: &str = "2030-06-01 12:00:00 UTC";
 /// The variable by which [`at`] recognises the process that it has started.

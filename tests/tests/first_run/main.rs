@@ -128,7 +128,7 @@ fn the_lines_of_the_releases_readmes_build_and_find_the_program() {
         said(machine.start_program("bash", &["-c", &script]).wait_with_output().unwrap())
     };
     for (release, last) in [("259cb90", "holdfast init"), ("27d2cf5c", "./dev demo"), ("45b0837b", "./dev demo")] {
-        let readme = fs::read_to_string(format!("tests/black_box/released/{release}/readme.sh")).unwrap();
+        let readme = fs::read_to_string(format!("releases/{release}/readme.sh")).unwrap();
         let is_wanted = |line: &&str| ["./dev ", "PATH=", last].iter().any(|begin| line.starts_with(begin));
         let (tests, lines): (Vec<&str>, Vec<&str>) =
             readme.lines().filter(is_wanted).partition(|line| line.starts_with("./dev test"));

@@ -2,7 +2,7 @@
 //!
 //! They run word for word, but on free ports, and with waits where a README says "a moment later".
 
-use super::{DATA, faketime, free_addresses, stored};
+use super::{faketime, free_addresses, stored};
 use crate::bed::{ATTEMPTS, program, said};
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -24,7 +24,7 @@ fn type_in(commands: &str) -> Option<Typed> {
     let inside = |path: &str| checkout.path().join(path);
     symlink(Path::new("../cluster").canonicalize().unwrap(), inside("cluster")).unwrap();
     symlink(program.parent().unwrap(), inside("release")).unwrap();
-    let reader = std::fs::read_to_string(format!("{DATA}/reader.sh")).unwrap();
+    let reader = std::fs::read_to_string("tests/black_box/released/reader.sh").unwrap();
     std::fs::write(inside("typed.sh"), reader + commands).unwrap();
     let mut bash = faketime();
     bash.args(["-f", "+0", "timeout", WITHIN_S, "bash", "typed.sh"]).current_dir(checkout.path());
@@ -125,7 +125,7 @@ fn the_install_page_works() {
     // Blocks for systemd need a machine of their own. `./dev package` tries that way.
     let mut commands = blocks(page, "sh");
     commands.retain(|block| !block.contains("/etc/") && !block.contains("/mnt/backups"));
-    let operator = std::fs::read_to_string(format!("{DATA}/operator.sh")).unwrap();
+    let operator = std::fs::read_to_string("tests/black_box/released/operator.sh").unwrap();
     let commands = format!("{operator}cat >machines.toml <<END\n{}END\n{}", blocks(page, "toml")[0], commands.concat());
     let commands = commands
         .replace("https://127.0.0.1:7401", "https://$(address api)")
