@@ -4,7 +4,15 @@ import { readFileSync } from "node:fs";
 import { expect } from "@playwright/test";
 import { guarded, unguarded } from "../src/pages/data/csv";
 import { remarks } from "../src/pages/data/remarks";
-import { convert, KEY, likelyDelimiter, type Options, readSource, readText } from "../src/pages/data/rows";
+import {
+  ambiguousLine,
+  convert,
+  KEY,
+  likelyDelimiter,
+  type Options,
+  readSource,
+  readText,
+} from "../src/pages/data/rows";
 import type { Kind } from "../src/pages/data/values";
 import { test } from "./fixtures/browser";
 
@@ -66,6 +74,12 @@ test("the work of a spreadsheet or pandas is undone or refused", () => {
   expect(() => read("text", "key,a\n1,x\na,key")).toThrow("line 3 is a header");
   expect(read("text", 'key,"a"\n1,\n2,""\n"3","4,4E+11"')).toEqual([null, "", "4,4E+11"]);
   expect(read("text", "key\n0113", { targets: [KEY] })).toEqual([undefined]);
+});
+
+test("an export of an earlier release is read as it was written, on request", () => {
+  const file = `key,a\n"0","a;'-b"\n1,120.0\n2,"'=1;'-' is no"\n`;
+  expect(ambiguousLine(readSource(file, ","))).toBe(3);
+  expect(read("text", file, { isOldExport: true }).slice(1)).toEqual(["120.0", "=1;'-' is no"]);
 });
 
 test("an empty cell clears its field only on request, and doubtful cells get a remark", () => {

@@ -161,13 +161,13 @@ class Typed(unittest.TestCase):
         self.assertEqual(next(self.table.find()).fields["since"], at)
 
     def test_a_value_that_would_become_another_is_refused(self) -> None:
-        for client in (cluster, self.cluster):
-            calls = client.table("acme", self.table.name)
-            for now in (int(time.time()) | 1, np.int64(1_799_000_001), "1799000001", time.time_ns()):
-                self.assertRaisesRegex(ValueError, "counts milliseconds", calls.insert, {"a_time": now})
-                patch: Any = {"op": "patch", "table": calls.name, "key": "a", "set": {"a_time": now}}
-                self.assertRaisesRegex(ValueError, "counts milliseconds", client.transact, "acme", [patch])
-            calls.insert({"a_int": 1_799_000_001, "a_time": 1_799_000_001_000})
+        for now in (int(time.time()) | 1, np.int64(1_799_000_001), "1799000001", time.time_ns()):
+            self.assertRaisesRegex(ValueError, "counts milliseconds", self.table.insert, {"a_time": now})
+            patch: Any = {"op": "patch", "table": self.table.name, "key": "a", "set": {"a_time": now}}
+            self.assertRaisesRegex(ValueError, "counts milliseconds", self.cluster.transact, "acme", [patch])
+        self.table.insert({"a_int": 1_799_000_001, "a_time": 1_799_000_001_000})
+        with self.assertLogs("holdfast", "WARNING"):
+            cluster.table("acme", self.table.name).insert({"a_time": 1_799_000_001})
         self.assertRaisesRegex(ValueError, "decode", self.table.insert, {"a_text": b"Anna"})
         self.assertRaisesRegex(ValueError, "encode", self.table.insert, {"a_bytes": "Anna"})
         for wrong in (np.float32("nan"), np.datetime64("NaT", "D"), np.datetime64(1, "ns"), np.timedelta64(1, "ns")):

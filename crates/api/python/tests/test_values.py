@@ -40,6 +40,16 @@ class Values(unittest.TestCase):
         self.cluster.sql("acme", "SELECT 1", recipient="billing")
         self.assertEqual(self.send.call_args.args[1].headers["holdfast-recipient"], "billing")
 
+    def test_a_time_that_no_datetime_holds_warns(self) -> None:
+        rows = [[0], [None], [10**15]]
+        self.send.return_value = Answer(
+            200, {}, {"columns": [{"name": "at", "kind": "time"}], "rows": rows, "truncated": False}
+        )
+        with self.assertLogs("holdfast", "WARNING") as logs:
+            read = holdfast.Cluster([["https://e1"]], typed=True).sql("acme", "SELECT at FROM calls")
+        self.assertEqual([str(row["at"]) for row in read], ["1970-01-01 00:00:00+00:00", "None", str(10**15)])
+        self.assertEqual(["at has a time" in line for line in logs.output], [True])
+
     def test_a_stale_feed_warns_and_goes_on(self) -> None:
         change = {"id": "1", "key": "c", "region": "eu", "changed_ms": 1, "changed": ["a"], "record": None}
         self.send.return_value = Answer(200, {"holdfast-session": "Ag"}, {"changes": [change], "stale": True})

@@ -18,6 +18,8 @@ export interface Settings {
     fetch?: typeof fetch;
     /** Whether times are read as a `Date` and bytes as a `Uint8Array`, and every `bigint` is written as a number. */
     typed?: boolean;
+    /** The type of whole numbers from 2^53 on: `bigint` by default, or `number`, which rounds them, as in the third release. */
+    largeIntegers?: "bigint" | "number";
 }
 interface SqlOptions extends Abortable {
     /** The values of `$1`, `$2` and so on; an array among them is for `= ANY($1)`. */
@@ -58,7 +60,8 @@ export declare class Cluster {
 }
 /**
  * Connects as Node's environment says. `HOLDFAST_API` has the addresses of nodes, with commas inside a region and spaces
- * between regions; `HOLDFAST_TOKEN` is as for the command line. `HOLDFAST_DISCOVER=no` keeps to these addresses.
+ * between regions; `HOLDFAST_TOKEN` is as for the command line. `HOLDFAST_DISCOVER=no` keeps to these addresses,
+ * and `HOLDFAST_LARGE_INTEGERS` is the default of `largeIntegers`.
  */
 export declare function connect(settings?: Partial<Settings>): Cluster;
 export {};

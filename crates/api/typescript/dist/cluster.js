@@ -7,17 +7,25 @@ import { advance } from "./position.js";
 import { IDEMPOTENCY_KEY, isRead, newKey, takesKey } from "./request.js";
 import { SCAN, Table } from "./table.js";
 import { json, only, parameter, segment } from "./values.js";
-const SETTINGS = ["regions", "token", "timeoutMs", "discover", "patient", "fetch", "typed"];
+const SETTINGS = ["regions", "token", "timeoutMs", "discover", "patient", "fetch", "typed", "largeIntegers"];
 export class Cluster {
     token;
     /** The position of this client. Every response is at least as new, in every region. */
     seen;
     #route;
     #kinds;
+    #rounds;
     /** The requests for which writes wait. */
     #ahead = new Set();
     constructor(settings) {
-        only(settings, ...SETTINGS);
+        // Programs pass their whole configuration.
+        const unknown = Object.keys(settings).filter((name) => !SETTINGS.includes(name));
+        if (unknown.length > 0)
+            console.warn(`these are no settings of a client, and are ignored: ${unknown.join(", ")}`);
+        const { largeIntegers = "bigint" } = only(settings, ...SETTINGS, ...unknown);
+        if (!["bigint", "number"].includes(largeIntegers))
+            throw new TypeError('large integers are "bigint" or "number"');
+        this.#rounds = largeIntegers === "number";
         const { regions, token, timeoutMs = 10_000, discover = true, patient = true, fetch: send } = settings;
         const wrong = regions.flat().find((url) => !url.startsWith("https://") && url !== globalThis.location?.origin);
         if (wrong !== undefined) {
@@ -39,6 +47,7 @@ export class Cluster {
         other.seen = this.seen;
         other.#route = this.#route;
         other.#kinds = this.#kinds;
+        other.#rounds = this.#rounds;
         return other;
     }
     /** The kinds of the fields of the tables that this client has used. */
@@ -135,8 +144,9 @@ export class Cluster {
         const given = Object.entries(query).filter(([, value]) => value !== undefined && value !== null);
         const search = new URLSearchParams(given.map(([name, value]) => [name, value instanceof Date ? value.toISOString() : String(value)])).toString();
         const headers = new Headers(options.headers);
-        const content = body === undefined || body instanceof ArrayBuffer ? body : json(body, this.#kinds.typed);
-        const request = { ...options, method, path: search ? `${path}?${search}` : path, headers, body: content };
+        const rounds = this.#rounds;
+        const content = body === undefined || body instanceof ArrayBuffer ? body : json(body, this.#kinds.typed, rounds);
+        const request = { ...options, method, path: search ? `${path}?${search}` : path, headers, body: content, rounds };
         const defaults = {
             authorization: this.token && `Bearer ${this.token.trim()}`,
             "holdfast-session": this.seen,
@@ -158,13 +168,17 @@ function warnIfUnconfirmed({ durable, fields, name, pending_regions, }) {
 }
 /**
  * Connects as Node's environment says. `HOLDFAST_API` has the addresses of nodes, with commas inside a region and spaces
- * between regions; `HOLDFAST_TOKEN` is as for the command line. `HOLDFAST_DISCOVER=no` keeps to these addresses.
+ * between regions; `HOLDFAST_TOKEN` is as for the command line. `HOLDFAST_DISCOVER=no` keeps to these addresses,
+ * and `HOLDFAST_LARGE_INTEGERS` is the default of `largeIntegers`.
  */
 export function connect(settings = {}) {
     const { env = {} } = globalThis.process ?? {};
-    const regions = only(settings, ...SETTINGS).regions ?? env.HOLDFAST_API?.match(/\S+/g)?.map((region) => region.split(","));
+    const regions = only(settings, ...Object.keys(settings)).regions ??
+        env.HOLDFAST_API?.match(/\S+/g)?.map((region) => region.split(","));
     if (!regions) {
         throw new TypeError("HOLDFAST_API is not set: set it to node addresses, such as https://eu-1.example.com:8443");
     }
-    return new Cluster({ token: env.HOLDFAST_TOKEN, discover: env.HOLDFAST_DISCOVER !== "no", ...settings, regions });
+    const largeIntegers = (env.HOLDFAST_LARGE_INTEGERS || undefined);
+    const usual = { token: env.HOLDFAST_TOKEN, discover: env.HOLDFAST_DISCOVER !== "no", largeIntegers };
+    return new Cluster({ ...usual, ...settings, regions });
 }

@@ -1,7 +1,7 @@
 import type { Answer } from "./request.js";
 import type { Schema } from "./routes.js";
 type Describe = (path: string) => Promise<Answer<Schema<"TableView">>>;
-/** Returns a value of a response in the type of its kind, or as it is if that type cannot hold it. */
+/** Returns a value of a response in the type of its kind, or, with a warning, as it is if that type cannot hold it. */
 export declare function read(kind: string | undefined, value: unknown): unknown;
 /** The kinds of the fields of the tables that a client has used, by their paths. */
 export declare class Kinds {
@@ -14,7 +14,10 @@ export declare class Kinds {
     read(describe: Describe, path: string, records: {
         fields: object;
     }[]): Promise<void>;
-    /** Throws `RangeError` for a value that its field would take for another. Few values need the kinds for that. */
+    /**
+     * Throws `RangeError` for a value that its field would take for another. Few values need the kinds for that.
+     * A client that is not typed only warns: earlier releases wrote the value, and a program may read the same one back.
+     */
     check(describe: Describe, path: string, fields: unknown): Promise<void>;
 }
 export {};

@@ -16,6 +16,8 @@ export interface Outgoing extends Options {
     path: string;
     headers: Headers;
     body?: string | ArrayBuffer;
+    /** Whether every number of the response is read as a `number`. */
+    rounds?: boolean;
 }
 /** A response that has arrived completely. */
 export interface Answer<Body = unknown> {
@@ -42,4 +44,4 @@ export declare function newKey(): string;
 /** Returns a request that changes nothing, and succeeds only in a region that has the write with this key already. */
 export declare function inquiry(write: Outgoing): Outgoing | undefined;
 /** Sends a request to one node, once. */
-export declare function attempt(send: typeof fetch, node: string, { method, path, headers, body, signal }: Outgoing, limitMs: number): Promise<Answer | Failure>;
+export declare function attempt(send: typeof fetch, node: string, { method, path, headers, body, signal, rounds }: Outgoing, limitMs: number): Promise<Answer | Failure>;

@@ -29,7 +29,7 @@ export function inquiry(write) {
     return { method: "POST", path: `${tenant}/transactions`, headers, body, signal: write.signal };
 }
 /** Sends a request to one node, once. */
-export async function attempt(send, node, { method, path, headers, body, signal }, limitMs) {
+export async function attempt(send, node, { method, path, headers, body, signal, rounds }, limitMs) {
     signal?.throwIfAborted();
     const control = new AbortController();
     const abort = () => control.abort();
@@ -39,7 +39,7 @@ export async function attempt(send, node, { method, path, headers, body, signal 
         const response = await send(node + path, { method, headers, body, signal: control.signal, redirect: "error" });
         const bytes = await response.arrayBuffer();
         const isJson = bytes.byteLength > 0 && /^application\/(\w+\+)?json/.test(response.headers.get("content-type") ?? "");
-        const parsed = isJson ? parse(new TextDecoder().decode(bytes)) : undefined;
+        const parsed = isJson ? (rounds ? JSON.parse : parse)(new TextDecoder().decode(bytes)) : undefined;
         return { status: response.status, headers: response.headers, bytes, body: parsed, node };
     }
     catch (error) {

@@ -23,7 +23,11 @@ function conditions(given, surplus, ...others) {
 }
 /** Returns the options of a write. An argument after them may be a condition, which must not be dropped. */
 function writing(given, surplus, ...names) {
-    if (surplus.length > 0)
+    const isIndex = typeof given === "number";
+    // Only `map` and `forEach` give a number, with the array after it.
+    if (isIndex && !Array.isArray(surplus[0]))
+        throw new TypeError("options cannot be a number: give an object");
+    if (!isIndex && surplus.length > 0)
         throw new TypeError("there are too many arguments: give all options in one object");
     return only(given, ...names, "signal");
 }

@@ -8,8 +8,9 @@ export declare function parse(text: string): unknown;
 /**
  * Returns a value as JSON. Throws `TypeError` instead of writing something else in its place.
  * A `bigint` becomes a text, unless it was read as a number, or `typed` is set.
+ * With `rounds`, a large `number` stands for the digits that it prints.
  */
-export declare function json(value: unknown, typed?: boolean): string;
+export declare function json(value: unknown, typed?: boolean, rounds?: boolean): string;
 /** Returns a parameter of SQL as the API takes it. */
 export declare function parameter(value: unknown): unknown;
 /**

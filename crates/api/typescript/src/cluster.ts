@@ -10,7 +10,7 @@ import type { Input, Method, Output, Path, Schema } from "./routes.js";
 import { type Abortable, type Fields, SCAN, type Sent, Table } from "./table.js";
 import { json, only, parameter, segment, type Value } from "./values.js";
 
-const SETTINGS = ["regions", "token", "timeoutMs", "discover", "patient", "fetch", "typed"];
+const SETTINGS = ["regions", "token", "timeoutMs", "discover", "patient", "fetch", "typed", "largeIntegers"];
 
 export interface Settings {
   /** The addresses of each region's nodes, the nearest region first. */
@@ -27,6 +27,8 @@ export interface Settings {
   fetch?: typeof fetch;
   /** Whether times are read as a `Date` and bytes as a `Uint8Array`, and every `bigint` is written as a number. */
   typed?: boolean;
+  /** The type of whole numbers from 2^53 on: `bigint` by default, or `number`, which rounds them, as in the third release. */
+  largeIntegers?: "bigint" | "number";
 }
 
 interface SqlOptions extends Abortable {
@@ -45,11 +47,17 @@ export class Cluster {
   seen: string | undefined;
   #route: Route;
   #kinds: Kinds;
+  #rounds: boolean;
   /** The requests for which writes wait. */
   readonly #ahead = new Set<Promise<unknown>>();
 
   constructor(settings: Settings) {
-    only(settings, ...SETTINGS);
+    // Programs pass their whole configuration.
+    const unknown = Object.keys(settings).filter((name) => !SETTINGS.includes(name));
+    if (unknown.length > 0) console.warn(`these are no settings of a client, and are ignored: ${unknown.join(", ")}`);
+    const { largeIntegers = "bigint" } = only(settings, ...SETTINGS, ...unknown);
+    if (!["bigint", "number"].includes(largeIntegers)) throw new TypeError('large integers are "bigint" or "number"');
+    this.#rounds = largeIntegers === "number";
     const { regions, token, timeoutMs = 10_000, discover = true, patient = true, fetch: send } = settings;
     const wrong = regions.flat().find((url) => !url.startsWith("https://") && url !== globalThis.location?.origin);
     if (wrong !== undefined) {
@@ -72,6 +80,7 @@ export class Cluster {
     other.seen = this.seen;
     other.#route = this.#route;
     other.#kinds = this.#kinds;
+    other.#rounds = this.#rounds;
     return other;
   }
 
@@ -187,8 +196,9 @@ export class Cluster {
       given.map(([name, value]) => [name, value instanceof Date ? value.toISOString() : String(value)]),
     ).toString();
     const headers = new Headers(options.headers);
-    const content = body === undefined || body instanceof ArrayBuffer ? body : json(body, this.#kinds.typed);
-    const request = { ...options, method, path: search ? `${path}?${search}` : path, headers, body: content };
+    const rounds = this.#rounds;
+    const content = body === undefined || body instanceof ArrayBuffer ? body : json(body, this.#kinds.typed, rounds);
+    const request = { ...options, method, path: search ? `${path}?${search}` : path, headers, body: content, rounds };
     const defaults = {
       authorization: this.token && `Bearer ${this.token.trim()}`,
       "holdfast-session": this.seen,
@@ -214,14 +224,18 @@ function warnIfUnconfirmed({
 
 /**
  * Connects as Node's environment says. `HOLDFAST_API` has the addresses of nodes, with commas inside a region and spaces
- * between regions; `HOLDFAST_TOKEN` is as for the command line. `HOLDFAST_DISCOVER=no` keeps to these addresses.
+ * between regions; `HOLDFAST_TOKEN` is as for the command line. `HOLDFAST_DISCOVER=no` keeps to these addresses,
+ * and `HOLDFAST_LARGE_INTEGERS` is the default of `largeIntegers`.
  */
 export function connect(settings: Partial<Settings> = {}): Cluster {
   const { env = {} } = (globalThis as { process?: { env?: Record<string, string | undefined> } }).process ?? {};
   const regions =
-    only(settings, ...SETTINGS).regions ?? env.HOLDFAST_API?.match(/\S+/g)?.map((region) => region.split(","));
+    only(settings, ...Object.keys(settings)).regions ??
+    env.HOLDFAST_API?.match(/\S+/g)?.map((region) => region.split(","));
   if (!regions) {
     throw new TypeError("HOLDFAST_API is not set: set it to node addresses, such as https://eu-1.example.com:8443");
   }
-  return new Cluster({ token: env.HOLDFAST_TOKEN, discover: env.HOLDFAST_DISCOVER !== "no", ...settings, regions });
+  const largeIntegers = (env.HOLDFAST_LARGE_INTEGERS || undefined) as Settings["largeIntegers"];
+  const usual = { token: env.HOLDFAST_TOKEN, discover: env.HOLDFAST_DISCOVER !== "no", largeIntegers };
+  return new Cluster({ ...usual, ...settings, regions });
 }

@@ -23,9 +23,13 @@ const FORMS: Record<string, string[]> = {
 type OfTable = Map<string, string>;
 type Describe = (path: string) => Promise<Answer<Schema<"TableView">>>;
 
-/** Returns a value of a response in the type of its kind, or as it is if that type cannot hold it. */
+/** Returns a value of a response in the type of its kind, or, with a warning, as it is if that type cannot hold it. */
 export function read(kind: string | undefined, value: unknown): unknown {
-  if (kind === "time" && typeof value === "number" && !Number.isNaN(new Date(value).getTime())) return new Date(value);
+  if (kind === "time" && (typeof value === "number" || typeof value === "bigint")) {
+    const time = new Date(Number(value));
+    if (!Number.isNaN(time.getTime())) return time;
+    console.warn("a Date cannot hold a time, so it stays a number of milliseconds");
+  }
   if (kind !== "bytes" || typeof value !== "string") return value;
   try {
     return Uint8Array.from(atob(value), (letter) => letter.charCodeAt(0));
@@ -62,6 +66,8 @@ export class Kinds {
   /** Whether results have the types of their kinds. */
   readonly typed: boolean;
   readonly #known = new Map<string, { untilMs: number; kinds: OfTable }>();
+  /** The fields for which a slip was reported. */
+  readonly #warned = new Set<string>();
 
   constructor(typed: boolean) {
     this.typed = typed;
@@ -81,14 +87,24 @@ export class Kinds {
     }
   }
 
-  /** Throws `RangeError` for a value that its field would take for another. Few values need the kinds for that. */
+  /**
+   * Throws `RangeError` for a value that its field would take for another. Few values need the kinds for that.
+   * A client that is not typed only warns: earlier releases wrote the value, and a program may read the same one back.
+   */
   async check(describe: Describe, path: string, fields: unknown): Promise<void> {
     const slips = Object.entries(fields ?? {}).flatMap((field) => slipsOf(field, this.typed));
     if (slips.length === 0) return;
     const slipIn = (kinds: OfTable) => slips.find(({ name, kind }) => kinds.get(name) === kind);
     try {
-      const slip = slipIn(await this.#of(describe, path, (kinds) => !slipIn(kinds)));
-      if (slip) throw new RangeError(`${slip.name} is a field of the kind ${slip.kind}: ${slip.advice}`);
+      const slip = slipIn(await this.#of(describe, path, (kinds) => !this.typed || !slipIn(kinds)));
+      if (!slip) return;
+      const [field, message] = [
+        `${path}/${slip.name}`,
+        `${slip.name} is a field of the kind ${slip.kind}: ${slip.advice}`,
+      ];
+      if (this.typed) throw new RangeError(message);
+      if (!this.#warned.has(field)) console.warn(message);
+      this.#warned.add(field);
     } catch (error) {
       // The refusal of the write says more.
       if (!(error instanceof HoldfastError && ["not-found", "forbidden"].includes(error.kind))) throw error;

@@ -21,6 +21,8 @@ export interface Outgoing extends Options {
   path: string;
   headers: Headers;
   body?: string | ArrayBuffer;
+  /** Whether every number of the response is read as a `number`. */
+  rounds?: boolean;
 }
 
 /** A response that has arrived completely. */
@@ -77,7 +79,7 @@ export function inquiry(write: Outgoing): Outgoing | undefined {
 export async function attempt(
   send: typeof fetch,
   node: string,
-  { method, path, headers, body, signal }: Outgoing,
+  { method, path, headers, body, signal, rounds }: Outgoing,
   limitMs: number,
 ): Promise<Answer | Failure> {
   signal?.throwIfAborted();
@@ -90,7 +92,7 @@ export async function attempt(
     const bytes = await response.arrayBuffer();
     const isJson =
       bytes.byteLength > 0 && /^application\/(\w+\+)?json/.test(response.headers.get("content-type") ?? "");
-    const parsed = isJson ? parse(new TextDecoder().decode(bytes)) : undefined;
+    const parsed = isJson ? (rounds ? JSON.parse : parse)(new TextDecoder().decode(bytes)) : undefined;
     return { status: response.status, headers: response.headers, bytes, body: parsed, node };
   } catch (error) {
     signal?.throwIfAborted();

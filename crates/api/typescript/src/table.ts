@@ -119,7 +119,11 @@ function conditions<Given extends Conditions>(given: Given, surplus: unknown[], 
 
 /** Returns the options of a write. An argument after them may be a condition, which must not be dropped. */
 function writing<Given extends Abortable>(given: Given, surplus: unknown[], ...names: string[]): Given {
-  if (surplus.length > 0) throw new TypeError("there are too many arguments: give all options in one object");
+  const isIndex = typeof given === "number";
+  // Only `map` and `forEach` give a number, with the array after it.
+  if (isIndex && !Array.isArray(surplus[0])) throw new TypeError("options cannot be a number: give an object");
+  if (!isIndex && surplus.length > 0)
+    throw new TypeError("there are too many arguments: give all options in one object");
   return only(given, ...names, "signal");
 }
 

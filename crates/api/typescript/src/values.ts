@@ -17,14 +17,19 @@ const MARKED = new RegExp(`"${MARK}([^"]+)"`, "g");
 const numbersRead = new WeakMap<object, Set<bigint>>();
 
 const isUnsafe = (value: unknown): value is number => Number.isInteger(value) && !Number.isSafeInteger(value);
+/** A time in milliseconds has 13 digits, and zeros follow in a finer unit. Rounding leaves so few once in a thousand. */
+const isRound = (value: number) => Math.abs(value) < 2 ** 63 && Number(value.toPrecision(13)) === value;
 const typeOf = (value: unknown) => Object.prototype.toString.call(value).slice("[object ".length, -1);
 
 /** Returns the options of a call. Throws `TypeError` for any that would be ignored. */
 export function only<Given extends object>(options: Given, ...names: string[]): Given {
+  // `keys.map(table.get.bind(table))` gives an index.
+  if (typeof options === "number") return {} as Given;
   const hint = `give an object with any of ${names.join(", ")}`;
   if (typeOf(options) !== "Object") throw new TypeError(`options cannot have the type ${typeOf(options)}: ${hint}`);
   for (const [name, value] of Object.entries(options)) {
-    if (!names.includes(name)) throw new TypeError(`there is no option \`${name}\` here: ${hint}`);
+    if (!names.includes(name) && value !== undefined)
+      throw new TypeError(`there is no option \`${name}\` here: ${hint}`);
     if (Number.isNaN(value)) throw new TypeError(`the option \`${name}\` is NaN`);
   }
   return options;
@@ -52,8 +57,9 @@ function isLost(value: unknown): boolean {
 /**
  * Returns a value as JSON. Throws `TypeError` instead of writing something else in its place.
  * A `bigint` becomes a text, unless it was read as a number, or `typed` is set.
+ * With `rounds`, a large `number` stands for the digits that it prints.
  */
-export function json(value: unknown, typed = false): string {
+export function json(value: unknown, typed = false, rounds = false): string {
   const text = JSON.stringify(value, function (this: Record<string, unknown>, name, converted) {
     // `toJSON` has already made `null` of an invalid date, and an object of Node's `Buffer`.
     const given = this[name];
@@ -68,7 +74,7 @@ export function json(value: unknown, typed = false): string {
     if (ArrayBuffer.isView(converted) && "length" in converted) return Array.from(converted as Int8Array);
     if (isLost(converted)) throw refuse(`the type ${type}`);
     // It may be rounded already. With an exponent, a node takes it as a floating-point number only.
-    if (isUnsafe(converted)) return MARK + converted.toExponential();
+    if (isUnsafe(converted) && !rounds && !isRound(converted)) return MARK + converted.toExponential();
     if (typeof converted !== "bigint") return converted;
     return (typed || numbersRead.get(this)?.has(converted) ? MARK : "") + converted;
   });
@@ -90,8 +96,7 @@ export function parameter(value: unknown): unknown {
  * It is not for SQL, which takes parameters.
  */
 export function literal(value: Value, options: { prefix?: boolean } = {}): string {
-  // `values.map(literal)` gives an index.
-  const { prefix = false } = typeof options === "number" ? {} : only(options, "prefix");
+  const { prefix = false } = only(options, "prefix");
   if (!COMPARABLE.includes(typeOf(value))) {
     throw new TypeError(`a filter cannot hold the type ${typeOf(value)}: give a text, number, boolean, Date or null`);
   }
@@ -127,6 +132,9 @@ function comparison([name, values]: [string, Value | readonly Value[]]): string 
 /** Returns a name or key as a text. */
 export function keyText(key: unknown): string {
   if (typeof key === "string" || typeof key === "bigint" || Number.isSafeInteger(key)) return String(key);
+  // The identifiers of libraries, such as a UUID, print themselves.
+  const prints = typeOf(key) === "Object" && typeof (key as object).toString === "function";
+  if (prints && (key as object).toString !== Object.prototype.toString) return String(key);
   const what = typeof key === "number" ? key : `of the type ${typeOf(key)}`;
   throw new TypeError(`a name or key cannot be ${what}: give a text or a safe integer`);
 }

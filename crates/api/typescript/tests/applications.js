@@ -30,7 +30,7 @@ test("a misplaced condition, option or key throws, and nothing is written", asyn
     () => cluster.transact("acme", [{ op: "delete", table: name, key: "x" }], when),
     () => cluster.sql("acme", "SELECT 1", { time_zone: "UTC" }),
     () => cluster.send("GET", "/v1/me", { header: {} }),
-    () => connect({ timeout: 1 }),
+    () => table.delete("x", 7),
     ...[undefined, null, {}, 1.5, NaN, 2 ** 53].flatMap((key) => [
       () => table.upsert(key, set),
       () => table.lookup([key]),
@@ -135,9 +135,13 @@ test("a typed client reads what it wrote, from the call of follow on", async () 
   await assert.rejects(calls.insert({ a_bytes: "Anna" }), /encode/);
 });
 
-test("a time in seconds is refused", async () => {
-  const set = { a_time: 1_799_000_001 };
-  await assert.rejects(table.insert(set), /looks like seconds/);
-  await assert.rejects(cluster.transact("acme", [{ op: "patch", table: name, key: "x", set }]), /looks like seconds/);
+test("a time in seconds is refused by a typed client, and another one warns once", async ({ mock }) => {
+  const [set, typed] = [{ a_time: 1_799_000_001 }, connect({ timeoutMs: 60_000, typed: true })];
+  const warn = mock.method(console, "warn", () => {});
+  for (const key of [await table.insert(set), await table.insert(set)])
+    assert.deepEqual((await table.get(key)).fields, set);
+  assert.equal(warn.mock.calls.filter((call) => /looks like seconds/.test(call.arguments[0])).length, 1);
+  await assert.rejects(typed.table("acme", name).insert(set), /looks like seconds/);
+  await assert.rejects(typed.transact("acme", [{ op: "patch", table: name, key: "x", set }]), /looks like seconds/);
   await table.insert({ a_int: set.a_time, a_time: set.a_time * 1000 });
 });

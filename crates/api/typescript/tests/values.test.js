@@ -100,6 +100,14 @@ test("a bigint in a list or map is sent as a text, unless the client is typed", 
   assert.deepEqual(sent[0].body.fields, { list: ["1", "9007199254740993"], map: { id: "2" } });
 });
 
+test("an unknown setting, and a time that no Date holds, get a warning", async ({ mock }) => {
+  const warn = mock.method(console, "warn", () => {});
+  const fetch = async () => Response.json({ columns: [{ name: "at", kind: "time" }], rows: [[9e15]] });
+  const cluster = new Cluster({ regions: [["https://e1"]], fetch, typed: true, timeout: 1 });
+  assert.deepEqual(await cluster.sql("acme", "SELECT at FROM calls"), [{ at: 9e15 }]);
+  assert.match(warn.mock.calls.map((call) => call.arguments[0]).join(), /ignored: timeout,a Date cannot hold/);
+});
+
 test("a slow export reads ahead, and ends at the node of its first page", async ({ mock }) => {
   const asked = [];
   let nowMs = 0;

@@ -163,7 +163,7 @@ class AsyncCluster:
             message = f'several columns are named "{repeated[0]}": give each its own name with AS'
             raise ValueError(message)
         of_columns = [column["kind"] if self.typed else None for column in result["columns"]]
-        return [dict(zip(names, map(kinds.read, of_columns, row), strict=True)) for row in result["rows"]]
+        return [dict(zip(names, map(kinds.read, of_columns, row, names), strict=True)) for row in result["rows"]]
 
     async def request(  # noqa: PLR0913
         self,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
+import logging
 import re
 import time
 from base64 import b64decode
@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 
     from holdfast.errors import Answer
 
+LOG = logging.getLogger("holdfast")
+WARNED: set[tuple[str, str]] = set()
+"""The paths of tables, and their fields, for which a slip was logged."""
 KNOWN_SECONDS = 60.0
 """The time after which a table is described again."""
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -38,11 +41,14 @@ READERS: dict[str, Callable[[Any], object]] = {
 }
 
 
-def read(kind: str | None, value: object) -> object:
-    """Return a value of a response in the type of its kind, or as it is if that type cannot hold it."""
-    if kind in READERS and _fits(kind, value):
-        with contextlib.suppress(ArithmeticError, TypeError, ValueError):
+def read(kind: str | None, value: object, name: str) -> object:
+    """Return the value of a field or column in the type of its kind, or as it is if that type cannot hold it."""
+    if kind in READERS and value is not None and _fits(kind, value):
+        try:
             return READERS[kind](value)
+        except (ArithmeticError, ValueError):
+            # An error would keep a program from the other records of a page, and stop a feed for good.
+            LOG.warning("%s has a %s that Python's type cannot hold: it is read as without `typed`", name, kind)
     return value
 
 
@@ -60,16 +66,19 @@ class Kinds:
         named = [pair for record in records for pair in record["fields"].items()]
         kinds = await self._of(path, lambda kinds: all(_fits(kinds.get(name), value) for name, value in named))
         for record in records:
-            record["fields"] = {name: read(kinds.get(name), value) for name, value in record["fields"].items()}
+            record["fields"] = {name: read(kinds.get(name), value, name) for name, value in record["fields"].items()}
 
     async def check(self, path: str, fields: object, *, typed: bool) -> None:
-        """Raise `ValueError` for a value that its field would take for another. Few values need the kinds for that."""
+        """Raise `ValueError` for a value that its field would take for another. Few values need the kinds for that.
+
+        Without `typed`, only warn: earlier releases wrote the value, and a program may read the same one back.
+        """
         given = fields.items() if isinstance(fields, Mapping) else ()
         slips = [(name, *slip) for name, value in given for slip in _slips(usual(value), typed=typed)]
         if not slips:
             return
         try:
-            kinds = await self._of(path, lambda kinds: all(kinds.get(name) != kind for name, kind, _ in slips))
+            kinds = await self._of(path, lambda kinds: not typed or all(kinds.get(one[0]) != one[1] for one in slips))
         except HoldfastError as error:
             # The refusal of the write says more.
             if error.kind in {"not-found", "forbidden"}:
@@ -78,7 +87,11 @@ class Kinds:
         for name, kind, advice in slips:
             if kinds.get(name) == kind:
                 message = f"{name} is a field of the kind {kind}: {advice}"
-                raise ValueError(message)
+                if typed:
+                    raise ValueError(message)
+                if (path, name) not in WARNED:
+                    WARNED.add((path, name))
+                    LOG.warning(message)
 
     async def _of(self, path: str, suits: Callable[[dict[str, str]], bool]) -> dict[str, str]:
         """Return the kinds of a table's fields. Known ones that do not suit may be outdated."""

@@ -21,7 +21,7 @@ export const SHORTENED = /^\s*-?\d([.,]\d+)?E\+(0?[6-9]|[1-9]\d+)\s*$/i;
 export const FLOAT = /^\s*-?(0|[1-9]\d*)\.0\s*$/;
 /** The errors of spreadsheets, and the missing values of pandas. */
 export const NO_VALUE =
-  /^\s*(#(N\/A|NV|NAME\?|(VALUE|REF|DIV\/0|NUM|NULL|ERROR|WERT|BEZUG|ZAHL)!)|nan|NaN|NaT|<NA>)\s*$/;
+  /^\s*(#(N\/A|NV|NAME\?|(VALUE|REF|DIV\/0|NUM|NULL|ERROR|WERT|BEZUG|ZAHL)!)|nan|NaN|NaT|<NA>|#{5,}|Err:5\d\d)\s*$/;
 /** A fraction that looks like thousands. */
 const ROUND = /^-?[1-9]\d{0,2}\.\d\d0$/;
 
@@ -30,6 +30,9 @@ export const guarded = (text: string) => text.replace(FORMULA, "'$&").replace(/^
 export const unguarded = (text: string) =>
   CONSTANT.exec(text)?.[1]?.replaceAll('""', '"') ??
   text.replace(/^'(?='*[\t\r])/, "").replace(FORMULA, (found) => found.replace("'", ""));
+
+/** The same for an export of the second or third release, which guarded only the beginning of a text. */
+export const unguardedOnce = (text: string) => text.replace(/^'(?='*[-=+@\t\r])/, "");
 
 /** Whether CSV needs quotes around a cell, or an import needs them to take it as it is. */
 export const needsQuotes = (text: string, kind = "text") =>

@@ -7,7 +7,7 @@ import { showDialog } from "../../ui/dialog";
 import { saveFile } from "../../ui/file";
 import { Input, Select } from "../../ui/form";
 import { toast } from "../../ui/toast";
-import { guarded, isHeader, needsQuotes, quoted, SHORTENED } from "./csv";
+import { guarded, isHeader, needsQuotes, quoted, SHORTENED, unguarded, unguardedOnce } from "./csv";
 import { TABLE } from "./requests";
 import { fieldOf, isNested, keyColumn, mayBeRounded, type TableView } from "./values";
 
@@ -59,7 +59,11 @@ export class Sheet {
     const [first = "", ...rest] = this.columns.map(({ kind }, index) => cell(values[index], kind));
     const [names, cells] = [this.columns.map(({ name }) => name), [first, ...rest]];
     const isChanged = (one: string) => one !== one.normalize() || SHORTENED.test(one.slice(1, -1));
-    const isDelicate = TOTALS.test(first) || isHeader(names, cells) || cells.some(isChanged);
+    // Earlier releases wrote such a cell for another text, but without these quotes.
+    const isAmbiguous = (one: string) => unguarded(one) !== unguardedOnce(one);
+    const guardedTexts = values.flatMap((value) => (typeof value === "string" ? guarded(value) : []));
+    const isDelicate =
+      TOTALS.test(first) || isHeader(names, cells) || cells.some(isChanged) || guardedTexts.some(isAmbiguous);
     return [isDelicate && !first.startsWith('"') ? quoted(first) : first, ...rest].join();
   }
 

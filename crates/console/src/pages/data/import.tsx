@@ -9,6 +9,7 @@ import { Button, Check, oneOf, Select } from "../../ui/form";
 import { Card, Heading, Table } from "../../ui/parts";
 import { remarks } from "./remarks";
 import {
+  ambiguousLine,
   convert,
   DELIMITERS,
   type Entry,
@@ -106,6 +107,7 @@ function Mapping({ table, source }: { table: TableView; source: Source }) {
   const choices = { "": "Choose…", [KEY]: "the key", [SKIP]: "leave out", ...Object.fromEntries(fields) };
   const has = (...kinds: string[]) =>
     table.fields.some(({ name, kind }) => targets.includes(name) && kinds.includes(kind));
+  const ambiguous = useMemo(() => ambiguousLine(source), [source]);
   const missing = undecided(source, targets, generates);
   return (
     <>
@@ -147,6 +149,16 @@ function Mapping({ table, source }: { table: TableView; source: Source }) {
               checked={options.unguards}
               onChange={(unguards) => change({ unguards })}
             />
+          )}
+          {ambiguous && (
+            <>
+              <p class="notice">Line {ambiguous} means something else in an export of an earlier release.</p>
+              <Check
+                label="The file is an export of the second or third release"
+                checked={Boolean(options.isOldExport)}
+                onChange={(isOldExport) => change({ isOldExport })}
+              />
+            </>
           )}
           {targets.includes(KEY) ? (
             <div class="filters">

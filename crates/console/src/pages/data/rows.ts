@@ -2,7 +2,18 @@
 
 import { count, text } from "../../lib/format";
 import { asError } from "../../lib/load";
-import { type Cell, FLOAT, folded, isHeader, NO_VALUE, needsQuotes, parseCsv, SHORTENED, unguarded } from "./csv";
+import {
+  type Cell,
+  FLOAT,
+  folded,
+  isHeader,
+  NO_VALUE,
+  needsQuotes,
+  parseCsv,
+  SHORTENED,
+  unguarded,
+  unguardedOnce,
+} from "./csv";
 import { excerpt, type Field, isObject, type Notation, parseJson, parseValue, TYPED } from "./values";
 
 /** The size of a file that the page reads. The command line takes any. */
@@ -44,6 +55,8 @@ export interface Options extends Notation {
   /** A field's name, `KEY` or `SKIP` for each column. */
   targets: string[];
   unguards: boolean;
+  /** Whether the file is an export of the second or third release. */
+  isOldExport?: boolean;
 }
 
 export interface Entry {
@@ -137,6 +150,20 @@ function readJsonLines(content: string): Source {
   return source;
 }
 
+/** Returns the first line that means something else if the file is an export of the second or third release. */
+export function ambiguousLine({ columns, rows }: Source): number | undefined {
+  const isDamaged = (text: string) =>
+    SHORTENED.test(text) || NO_VALUE.test(text) || (FLOAT.test(text) && /\d{3}/.test(text));
+  const differs = (value?: Value) =>
+    value &&
+    "text" in value &&
+    (unguarded(value.text) !== unguardedOnce(value.text) || (!value.isMeant && isDamaged(value.text)));
+  // Later exports put quotes around the key of such a row.
+  const isVerbatim = ([key]: (Value | undefined)[]) => key && "text" in key && key.isQuoted && !needsQuotes(key.text);
+  if (!/^_?key$/.test(columns[0] ?? "")) return undefined;
+  return rows.find(({ values }) => !isVerbatim(values) && values.some(differs))?.line;
+}
+
 /** Converts all rows. Of two with the same key, the first counts. */
 export function convert(source: Source, fields: Field[], options: Options): { entries: Entry[]; faults: Fault[] } {
   const [entries, faults] = [[] as Entry[], [...source.faults]];
@@ -184,6 +211,7 @@ function read(value: Value, kind: Field["kind"], options: Options): unknown {
     return parseValue(kind, text(json), TYPED);
   }
   if (kind !== "text") return value.text ? parseValue(kind, value.text, options) : undefined;
+  if (options.isOldExport) return options.unguards ? unguardedOnce(value.text) : value.text;
   if (!value.isMeant) {
     if (SHORTENED.test(value.text)) throw new Error(`a spreadsheet has shortened ${value.text}`);
     if (NO_VALUE.test(value.text)) throw new Error(`${value.text} stands for an error or a missing value`);
