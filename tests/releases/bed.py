@@ -45,9 +45,9 @@ class Bed:
             out.seek(0)
             err.seek(0)
             outputs, messages = (file.read().decode(errors="replace").split(END) for file in (out, err))
-        if len(outputs) != len(cases) + 1:
-            message = f"{name}:{cases[len(outputs) - 1].line}: the shell ended or took too long\n{messages[-1]}"
-            raise SystemExit(message)
+        # The commands after a time-out or an `exit` fail.
+        outputs += ["124\n"] * (len(cases) + 1 - len(outputs))
+        messages += ["the shell has ended"] * (len(cases) - len(messages))
         statuses = [int(output.partition("\n")[0]) for output in outputs[1:]]
         texts = [outputs[0], *(output.partition("\n")[2] for output in outputs[1:-1])]
         return list(zip(map(transcript.answer, texts, statuses), messages, strict=False))
@@ -73,6 +73,7 @@ def start(release: Path, program: Path, later_s: int = 0) -> Iterator[Bed]:
             "LANG": "C.UTF-8",
             "TZ": "UTC",
             "REPOSITORY": str(HERE.parent.parent),
+            "CLIENTS": os.environ.get("CLIENTS", str(HERE.parent.parent / "crates/api")),
             "RELEASE": str(release),
             "CLUSTER": str(cluster),
             "METRICS": f"http://{nodes[0]['metrics']}",

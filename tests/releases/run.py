@@ -5,6 +5,7 @@ import argparse
 import re
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import bed
@@ -12,6 +13,8 @@ import transcript
 
 # The second of two recordings runs so much later, so that times differ in all of their parts below the day.
 LATER_S = 3_661
+# The number of releases that are checked side by side.
+AT_ONCE = 2
 
 
 def check(release: Path, files: list[Path], program: Path, *, as_released: bool) -> int:
@@ -19,34 +22,36 @@ def check(release: Path, files: list[Path], program: Path, *, as_released: bool)
     failed = 0
     with bed.start(release, program) as cluster:
         for file in files:
-            cases, began, failed_before = transcript.read(file), time.monotonic(), failed
-            for case, (given, messages) in zip(cases, cluster.play(file.stem, cases), strict=True):
-                if not case.holds(given, as_released=as_released):
-                    failed += 1
-                    print(f"{release.name}/{file.name}:{case.line}: $", "\n> ".join(case.command))
-                    for label, lines in differences(case.wanted(as_released=as_released), given, messages):
-                        print("".join(f"  {label} {line}\n" for line in lines), end="")
-            outcome = f"{len(cases)} commands, {failed - failed_before} differ, {time.monotonic() - began:.1f} s"
-            print(f"{release.name}/{file.name}: {outcome}")
+            cases, began, name = transcript.read(file), time.monotonic(), f"{release.name}/{file.name}"
+            reports = [
+                f"{name}:{case.line}: {report(case, given, messages, as_released=as_released)}"
+                for case, (given, messages) in zip(cases, cluster.play(file.stem, cases), strict=True)
+                if not case.holds(given, as_released=as_released)
+            ]
+            outcome = f"{name}: {len(cases)} commands, {len(reports)} differ, {time.monotonic() - began:.1f} s\n"
+            sys.stdout.write("".join([*reports, outcome]))
+            failed += len(reports)
     return failed
 
 
-def differences(wanted: list[str], given: list[str], messages: str) -> list[tuple[str, list[str]]]:
-    """Return the lines that only one of two answers has, or all lines if their order differs."""
-    was, now = [line for line in wanted if line not in given], [line for line in given if line not in wanted]
-    was, now = (was, now) if was or now else (wanted, given)
-    return [("was ", was), ("is  ", now), ("said", messages.splitlines())]
+def report(case: transcript.Case, given: list[str], messages: str, *, as_released: bool) -> str:
+    """Describe an answer that differs."""
+    was, now = case.differences(given, as_released=as_released)
+    parts = {"was ": was, "is  ": now, "said": messages.splitlines()}
+    lines = [f"  {label} {line}\n" for label, part in parts.items() for line in part]
+    return "$ " + "\n> ".join(case.command) + "\n" + "".join(lines)
 
 
 def record(release: Path, files: list[Path], program: Path) -> None:
     """Run the transcripts on two clusters, and write into them what both have answered."""
     transcripts, runs = {file: transcript.read(file) for file in files}, []
-    for later_s in (0, LATER_S):
+    # In both orders, so that no answer keeps the traces of another transcript.
+    for later_s, order in (0, files), (LATER_S, files[::-1]):
         with bed.start(release, program, later_s) as cluster:
-            runs.append({file: cluster.play(file.stem, cases) for file, cases in transcripts.items()})
+            runs.append({file: cluster.play(file.stem, transcripts[file]) for file in order})
     for file, cases in transcripts.items():
         for case, (one, said), (other, said_too) in zip(cases, runs[0][file], runs[1][file], strict=True):
-            answer = transcript.common(one, other)
+            answer = transcript.common(one, other, may_grow=case.may_grow)
             if answer is None:
                 sys.exit(f"{release.name}/{file.name}:{case.line}: two runs differ:\n{one}\n{said}{other}\n{said_too}")
             # A slip in a command must not pass for an answer.
@@ -74,12 +79,15 @@ def main() -> None:
             releases.setdefault(file.parent, []).append(file)
     if (options.record or options.as_released) and len(releases) > 1:
         parser.error("name the release of this program")
-    program, failed = options.program.resolve(strict=True), 0
-    for release, files in releases.items():
-        if options.record:
-            record(release, files, program)
-        else:
-            failed += check(release, files, program, as_released=options.as_released)
+    program = options.program.resolve(strict=True)
+    if options.record:
+        record(*releases.popitem(), program)
+        return
+    # Each stored cluster has ports of its own. The newest ones take longest, and so begin.
+    newest = sorted(releases, key=lambda release: (release / "clock").read_text(), reverse=True)
+    with ThreadPoolExecutor(AT_ONCE) as pool:
+        checks = [pool.submit(check, one, releases[one], program, as_released=options.as_released) for one in newest]
+    failed = sum(one.result() for one in checks)
     sys.exit(f"{failed} answers differ" if failed else 0)
 
 

@@ -4,6 +4,7 @@
 import json
 import re
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,10 +24,21 @@ class Case:
     reason: str | None = None
     corrected: list[str] = field(default_factory=list)
 
+    @property
+    def may_grow(self) -> bool:
+        """Say whether later answers may have more lines and items."""
+        return self.command[-1].endswith("# may grow")
+
     def holds(self, given: list[str], *, as_released: bool) -> bool:
         """Say whether a program's answer has all of the recorded one."""
-        may_grow = self.command[-1].endswith("# may grow")
-        return has_items(given, self.wanted(as_released=as_released), has_line, may_grow=may_grow)
+        return has_items(given, self.wanted(as_released=as_released), has_line, may_grow=self.may_grow)
+
+    def differences(self, given: list[str], *, as_released: bool) -> tuple[list[str], list[str]]:
+        """Return the lines that only the recorded and only the given answer has, or all if their order differs."""
+        wanted, has = self.wanted(as_released=as_released), partial(has_line, may_grow=self.may_grow)
+        was = [old for old in wanted if not any(has(new, old) for new in given)]
+        now = [new for new in given if not any(has(new, old) for old in wanted)]
+        return (was, now) if was or (now and not self.may_grow) else (wanted, given)
 
     def wanted(self, *, as_released: bool) -> list[str]:
         """Return the answer of the release itself, or that of later versions."""
@@ -73,9 +85,11 @@ def answer(output: str, status: int) -> list[str]:
     return [line.replace("\r", "␍") for line in lines if line] + ([f"[exit {status}]"] if status else [])
 
 
-def common(one: list[str], other: list[str]) -> list[str] | None:
-    """Return what two answers to one command share, or None if their lengths differ."""
-    return list(map(common_line, one, other)) if len(one) == len(other) else None
+def common(one: list[str], other: list[str], *, may_grow: bool) -> list[str] | None:
+    """Return what two answers to one command share, or None if their lengths differ and must not."""
+    if len(one) == len(other):
+        return list(map(common_line, one, other))
+    return [line for line in one if line in other] if may_grow else None
 
 
 def common_line(one: str, other: str) -> str:

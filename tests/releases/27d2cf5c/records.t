@@ -1,0 +1,205 @@
+# Tables, records and filters through the API.
+$ as tina; T=/v1/tenants/acme/tables/pages
+$ ask /v1/tenants/acme/tables -d '{"name":"pages","fields":[{"name":"title","kind":"text"},{"name":"city","kind":"text"},
+>   {"name":"price","kind":"decimal","minimum":0},{"name":"day","kind":"date"},{"name":"tags","kind":"list"},
+>   {"name":"hits","kind":"int","merge":"counter"},{"name":"last","kind":"time","merge":"max"},
+>   {"name":"score","kind":"float"},{"name":"public","kind":"bool"},{"name":"icon","kind":"bytes"}]}' | jq -c 'del(.id)'
+  {"name":"pages","version":1,"fields":[{"name":"title","kind":"text","merge":"lww"},{"name":"city","kind":"text","merge":"lww"},{"name":"price","kind":"decimal","merge":"lww","minimum":"0"},{"name":"day","kind":"date","merge":"lww"},{"name":"tags","kind":"list","merge":"lww"},{"name":"hits","kind":"int","merge":"counter"},{"name":"last","kind":"time","merge":"max"},{"name":"score","kind":"float","merge":"lww"},{"name":"public","kind":"bool","merge":"lww"},{"name":"icon","kind":"bytes","merge":"lww"}],"indexes":[],"strong":false,"history_days":0,"combine_reads":false}
+$ ask $T -X PATCH -d '{"add_indexes":[["city","title"],["score"]],"history_days":30}' | jq -c '[.indexes[].fields]'
+  [["city","title"],["score"]]
+$ as ann
+$ ask $T/records/home -X PUT -d '{"fields":{"title":"Änne Müller","city":"Basel","hits":1,"last":1797555600000,"score":1.5,"public":true,"icon":"AAEC"}}'
+  {"etag":"…","durable":"as_asked"}
+$ ask $T/records/home -X PUT -d '{"fields":{"hits":1}}'
+  428 precondition-required
+$ ask $T/records/home -X PATCH -H 'if-match: *' -d '{"increment":{"hits":2},"set":{"last":5}}'
+  {"etag":"…","durable":"as_asked"}
+$ ask $T/records/home -X PATCH -H 'if-match: "1-1"' -d '{"set":{"city":"Bern"}}'
+  412 precondition-failed
+$ ask $T/records/home -X PATCH -H 'if-match: *' -d '{"set":{"hits":"many"}}'
+  422 invalid
+$ ask $T/records/home
+  {"key":"home","etag":"…","updated_ms":"…","fields":{"city":"Basel","hits":3,"icon":"AAEC","last":1797555600000,"public":true,"score":1.5,"title":"Änne Müller"}}
+$ ask /v1/tenants/acme/transactions -d '{"operations":[
+>   {"op":"put","table":"pages","key":"shop/a","fields":{"title":"Anton","city":"Basel","score":-2,"hits":9007199254740993}},
+>   {"op":"put","table":"pages","key":"shop/b","fields":{"title":"Zoë","city":"St. Gallen","score":7}},
+>   {"op":"put","table":"pages","key":"shop/c","fields":{"title":"","city":null}},
+>   {"op":"check","table":"pages","key":"none","if_none_match":"*"}]}'
+  {"results":[{"etag":"…"},{"etag":"…"},{"etag":"…"},{"etag":null}],"durable":"as_asked"}
+$ ask $T/records/shop%2Fa
+  {"key":"shop/a","etag":"…","updated_ms":"…","fields":{"city":"Basel","hits":9007199254740993,"score":-2.0,"title":"Anton"}}
+$ ask "$T/records?prefix=shop/"
+  {"records":[{"key":"shop/a","etag":"…","updated_ms":"…","fields":{"city":"Basel","hits":9007199254740993,"score":-2.0,"title":"Anton"}},{"key":"shop/b","etag":"…","updated_ms":"…","fields":{"city":"St. Gallen","score":7.0,"title":"Zoë"}},{"key":"shop/c","etag":"…","updated_ms":"…","fields":{"city":null,"title":""}}],"next_page_token":null}
+$ PAGE=$(ask "$T/records?limit=3" | jq -r .next_page_token); ask "$T/records?limit=3&page_token=$PAGE"
+  {"records":[{"key":"shop/c","etag":"…","updated_ms":"…","fields":{"city":null,"title":""}}],"next_page_token":null}
+$ for try in 1 2; do ask $T/records/home -X PATCH -H 'if-match: *' -H 'idempotency-key: once' -d '{"increment":{"hits":1}}'; done
+  {"etag":"…","durable":"as_asked"}
+  {"etag":"…","durable":"as_asked"}
+$ ask $T/records/home | jq .fields.hits
+  4
+$ ask $T/records/home -X PATCH -H 'if-match: *' -H 'prefer: return=representation' \
+>   -d '{"set":{"price":12.50,"day":"2026-12-18","tags":["vip",1],"last":"2026-12-18T03:00:00+01:00"}}'
+  {"etag":"…","durable":"as_asked","record":{"key":"home","etag":"…","updated_ms":"…","fields":{"city":"Basel","day":"2026-12-18","hits":4,"icon":"AAEC","last":1797559200000,"price":"12.5","public":true,"score":1.5,"tags":["vip",1],"title":"Änne Müller"}}}
+$ ask "$T/records/home?values=text"
+  {"key":"home","etag":"…","updated_ms":"…","fields":{"city":"Basel","day":"2026-12-18","hits":"4","icon":"AAEC","last":"2026-12-18T02:00:00.000Z","price":"12.5","public":true,"score":1.5,"tags":["vip",1],"title":"Änne Müller"}}
+$ ask $T/records/home -X PATCH -H 'if-match: *' -d '{"set":{"price":"-1"}}'
+  422 invalid
+$ ask $T/records/home/versions | jq -c '[.versions[] | del(.etag)] | .[-2:]'
+  [{"began_ms":"…","record":{"key":"home","etag":"…","updated_ms":"…","fields":{"city":"Basel","hits":3,"icon":"AAEC","last":1797555600000,"public":true,"score":1.5,"title":"Änne Müller"}}},{"began_ms":"…","record":{"key":"home","etag":"…","updated_ms":"…","fields":{"city":"Basel","hits":1,"icon":"AAEC","last":1797555600000,"public":true,"score":1.5,"title":"Änne Müller"}}}]
+
+$ keys() { ask $T/records -G --data-urlencode "filter=$1" ${2:+--data-urlencode "order=$2"} | sed '/^{/!s/.*/"&"/' | jq -c '[.records[].key]? // .'; }
+$ await '^true' eval "ask $T | jq '[.indexes[].ready] | all'"
+$ keys 'city = "Basel" AND title = "An*"'
+  ["shop/a"]
+$ keys 'city = "Basel"' 'title desc'
+  ["home","shop/a"]
+$ keys 'score >= -2 AND score < 7' score
+  ["shop/a","home"]
+$ keys 'city = null'
+  ["shop/c"]
+$ keys 'public = true'
+  "422 invalid"
+
+$ SEEN=$(ask $T/records -D - -o /dev/null | tr -d '\r' | sed -n 's/^holdfast-session: //p')
+$ ask $T/records/shop%2Fb -X DELETE -H 'if-match: *'
+$ ask $T/records/shop%2Fb
+  404 not-found
+$ ask $T/changes -H "holdfast-session: $SEEN" | jq -c 'del(.changes[].id)'
+  {"changes":[{"key":"shop/b","region":"eu","changed_ms":"…","changed":[],"record":null}]}
+$ as ada; ask $T/records/home
+  404 not-found
+
+$ routes # may grow
+  {"delete /v1/events/jobs/{id}":[]}
+  {"delete /v1/events/searches/{id}":[]}
+  {"delete /v1/me/passkeys/{id}":[]}
+  {"delete /v1/mutes/{id}":[]}
+  {"delete /v1/sessions/current":[]}
+  {"delete /v1/tenants/{tenant}":[]}
+  {"delete /v1/tenants/{tenant}/tables/{table}":[]}
+  {"delete /v1/tenants/{tenant}/tables/{table}/records/{key}":["Holdfast-Durability","Holdfast-Session","Idempotency-Key","If-Match","If-None-Match","Prefer"]}
+  {"get /healthz":[]}
+  {"get /readyz":[]}
+  {"get /v1/access/concept":[]}
+  {"get /v1/access/logs/{kind}":["until_ms"]}
+  {"get /v1/access/people":[]}
+  {"get /v1/access/requests":["of"]}
+  {"get /v1/access/requests/{number}":[]}
+  {"get /v1/alerts":["entity","from_ms","rule","severity","superseded","tenant","to_ms"]}
+  {"get /v1/alerts/{id}":[]}
+  {"get /v1/alerts/{id}/events/{event}":[]}
+  {"get /v1/audit/entries":["action","actor","from_ms","key","limit","log","page_token","table","tenant","to_ms"]}
+  {"get /v1/audit/logs":[]}
+  {"get /v1/audit/logs/{log}/checkpoint":[]}
+  {"get /v1/audit/logs/{log}/proofs/{index}":[]}
+  {"get /v1/audit/logs/{log}/tile/{path}":[]}
+  {"get /v1/audit/verification":["wait_ms"]}
+  {"get /v1/backups":[]}
+  {"get /v1/cluster/convergence":[]}
+  {"get /v1/cluster/metrics":["minutes"]}
+  {"get /v1/cluster/status":[]}
+  {"get /v1/detection":[]}
+  {"get /v1/detection/rules":["limit","page_token"]}
+  {"get /v1/detection/rules/{id}":[]}
+  {"get /v1/endpoints":[]}
+  {"get /v1/erasures":[]}
+  {"get /v1/escalation/on-call":["at_ms"]}
+  {"get /v1/escalation/policy":["If-None-Match"]}
+  {"get /v1/escalations":[]}
+  {"get /v1/events/archive":[]}
+  {"get /v1/events/jobs":[]}
+  {"get /v1/events/jobs/{id}":["after","limit"]}
+  {"get /v1/events/searches":[]}
+  {"get /v1/incidents":["If-None-Match","alike","assignee","entity","limit","page_token","priority","severity","sort","status","tenant","text"]}
+  {"get /v1/incidents/revision":[]}
+  {"get /v1/incidents/{id}":["If-None-Match"]}
+  {"get /v1/incidents/{id}/timeline":["If-None-Match"]}
+  {"get /v1/keys/rotations":[]}
+  {"get /v1/me":[]}
+  {"get /v1/me/passkeys":[]}
+  {"get /v1/mutes":[]}
+  {"get /v1/notices/refused":["limit","page_token","sink"]}
+  {"get /v1/openapi.json":[]}
+  {"get /v1/pipeline":[]}
+  {"get /v1/pipeline/dead-letters":["code","component","limit","page_token"]}
+  {"get /v1/programs":[]}
+  {"get /v1/retention":[]}
+  {"get /v1/tenants":[]}
+  {"get /v1/tenants/{tenant}":[]}
+  {"get /v1/tenants/{tenant}/conflicts":["limit","page_token","values"]}
+  {"get /v1/tenants/{tenant}/durability":["Holdfast-Session"]}
+  {"get /v1/tenants/{tenant}/tables":[]}
+  {"get /v1/tenants/{tenant}/tables/{table}":[]}
+  {"get /v1/tenants/{tenant}/tables/{table}/changes":["Holdfast-Session","Last-Event-ID","fields","limit","values","wait"]}
+  {"get /v1/tenants/{tenant}/tables/{table}/count":["Holdfast-Session","filter"]}
+  {"get /v1/tenants/{tenant}/tables/{table}/duplicates":["fields","limit","page_token"]}
+  {"get /v1/tenants/{tenant}/tables/{table}/records":["Holdfast-Session","fields","filter","from","level","limit","order","page_token","prefix","to","values"]}
+  {"get /v1/tenants/{tenant}/tables/{table}/records/{key}":["Holdfast-Session","If-None-Match","at","fields","level","values"]}
+  {"get /v1/tenants/{tenant}/tables/{table}/records/{key}/versions":["Holdfast-Session","limit","page_token","values"]}
+  {"get /v1/tickets":["incident","limit","page_token","queue","state"]}
+  {"get /v1/tickets/{id}":["If-None-Match"]}
+  {"get /v1/users":[]}
+  {"patch /v1/access/people/{login}":[]}
+  {"patch /v1/programs/{program}":[]}
+  {"patch /v1/retention":[]}
+  {"patch /v1/tenants/{tenant}":[]}
+  {"patch /v1/tenants/{tenant}/tables/{table}":[]}
+  {"patch /v1/tenants/{tenant}/tables/{table}/records/{key}":["Holdfast-Durability","Holdfast-Session","Idempotency-Key","If-Match","If-None-Match","Prefer"]}
+  {"patch /v1/tickets/{id}":["If-Match"]}
+  {"patch /v1/users/{login}":[]}
+  {"post /v1/access/logs/{kind}":[]}
+  {"post /v1/access/requests":[]}
+  {"post /v1/access/requests/{number}":[]}
+  {"post /v1/backups":[]}
+  {"post /v1/detection/rules/{id}/charge":[]}
+  {"post /v1/events":["Idempotency-Key","source"]}
+  {"post /v1/events/hunt":[]}
+  {"post /v1/events/search":[]}
+  {"post /v1/events/searches":[]}
+  {"post /v1/incidents/{id}/acknowledge":["If-Match"]}
+  {"post /v1/incidents/{id}/assign":["If-Match"]}
+  {"post /v1/incidents/{id}/clocks":["If-Match"]}
+  {"post /v1/incidents/{id}/clocks/met":["If-Match"]}
+  {"post /v1/incidents/{id}/clocks/stopped":["If-Match"]}
+  {"post /v1/incidents/{id}/close":["If-Match"]}
+  {"post /v1/incidents/{id}/comments":["If-Match"]}
+  {"post /v1/incidents/{id}/merge":["If-Match"]}
+  {"post /v1/incidents/{id}/post-mortem":["If-Match"]}
+  {"post /v1/incidents/{id}/priority":["If-Match"]}
+  {"post /v1/incidents/{id}/severity":["If-Match"]}
+  {"post /v1/incidents/{id}/split":["If-Match"]}
+  {"post /v1/incidents/{id}/status":["If-Match"]}
+  {"post /v1/incidents/{id}/suppress":["If-Match"]}
+  {"post /v1/incidents/{id}/unassign":["If-Match"]}
+  {"post /v1/incidents/{id}/undo":["If-Match"]}
+  {"post /v1/incidents/{id}/unsuppress":["If-Match"]}
+  {"post /v1/keys/rotations":[]}
+  {"post /v1/me/passkeys":[]}
+  {"post /v1/me/passkeys/options":[]}
+  {"post /v1/mutes":[]}
+  {"post /v1/notices/refused/drop":[]}
+  {"post /v1/notices/refused/replay":[]}
+  {"post /v1/pipeline/dead-letters/drop":[]}
+  {"post /v1/pipeline/dead-letters/replay":[]}
+  {"post /v1/programs":[]}
+  {"post /v1/programs/{program}/secret":[]}
+  {"post /v1/sessions":[]}
+  {"post /v1/sessions/oidc":[]}
+  {"post /v1/sessions/oidc/options":[]}
+  {"post /v1/sessions/passkey":[]}
+  {"post /v1/sessions/passkey/options":[]}
+  {"post /v1/tenants":[]}
+  {"post /v1/tenants/{tenant}/erasures":[]}
+  {"post /v1/tenants/{tenant}/restore":[]}
+  {"post /v1/tenants/{tenant}/tables":[]}
+  {"post /v1/tenants/{tenant}/tables/{table}/copy":[]}
+  {"post /v1/tenants/{tenant}/tables/{table}/restore":[]}
+  {"post /v1/tenants/{tenant}/transactions":["Holdfast-Durability","Holdfast-Session","Idempotency-Key","Prefer"]}
+  {"post /v1/tickets":[]}
+  {"post /v1/users":[]}
+  {"put /v1/access/concept":[]}
+  {"put /v1/access/requests/{number}":[]}
+  {"put /v1/escalation/policy":["If-Match","If-None-Match"]}
+  {"put /v1/me/password":[]}
+  {"put /v1/me/second-factor":[]}
+  {"put /v1/tenants/{tenant}/tables/{table}/records/{key}":["Holdfast-Durability","Holdfast-Session","Idempotency-Key","If-Match","If-None-Match","Prefer"]}

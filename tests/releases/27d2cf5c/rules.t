@@ -1,0 +1,32 @@
+# Rules of a user's own, a copy of a file of the release's pack, and the release's examples of pipelines.
+$ holdfast rules check sigma --json | jq -c 'del(.program)'
+  {"rules":2,"correlations":2,"filters":0,"errors":[],"findings":[]}
+$ holdfast rules backtest sigma --events events.ndjson --json
+  {"events":5,"rejected":{},"span_ms":2700000,"rules":[{"rule":"shop_failed","title":"A step in the shop failed","hits":3,"first_ms":1798369500000,"last_ms":1798370520000,"alerts":false},{"rule":"shop_slow","title":"A slow step","hits":1,"first_ms":1798371600000,"last_ms":1798371600000,"alerts":true}],"alerts":{"shop_addresses":{"alerts":1,"per_day":24.0,"at_most_per_day":159.64241034597805},"shop_failures":{"alerts":1,"per_day":24.0,"at_most_per_day":159.64241034597805},"shop_slow":{"alerts":1,"per_day":24.0,"at_most_per_day":159.64241034597805}}}
+$ holdfast rules explain sigma --rule shop_slow --events <(sed -n 4p events.ndjson) --json
+  {"events":[{"event":1,"rejected":null,"rules":[{"rule":"shop_slow","title":"A slow step","matches":true,"wanted_source":{"product":"shop","category":null,"service":null},"source":{"product":"shop","category":null,"services":[]},"source_fits":true,"conditions":[{"condition":"slow and not login","holds":true,"holds_alone":true}],"selections":[{"name":"slow","holds":true,"part":{"kind":"all","holds":true,"parts":[{"kind":"field","holds":true,"field":"millis","written":[],"all":false,"met":["≥ 1500"],"unmet":[],"values":["2000"],"shortened":false}]}},{"name":"login","holds":false,"part":{"kind":"all","holds":false,"parts":[{"kind":"field","holds":false,"field":"message","written":[],"all":false,"met":[],"unmet":["matches /^log(in|out)/"],"values":["disk is slow"],"shortened":false}]}}],"added":[]}]}],"correlations":[]}
+$ holdfast rules coverage sigma --json
+  {"rules":4,"without_technique":3,"tactics":{"impact":{"rules":1,"alerting":1,"levels":{"medium":1},"sources":["shop/*/*"]}},"techniques":{"T1499":{"rules":1,"alerting":1,"levels":{"medium":1},"sources":["shop/*/*"]}},"sources":{"shop/*/*":2},"renamed":{}}
+$ holdfast rules test pack --json | jq -c '{passed, failed}'
+  {"passed":5,"failed":0}
+
+$ for file in pipelines/*.toml; do holdfast pipeline check $file --without-secrets >&2 && holdfast pipeline test $file --json | jq -c .; done
+  [{"file":"pipelines/fortigate.toml","report":{"passed":3,"failed":0,"failures":[]}}]
+$ for file in pipelines/*.toml; do holdfast pipeline graph $file --format mermaid; done
+  flowchart LR
+    n_fortigate(["fortigate<br/>syslog"])
+    n_fortigate-fields["fortigate-fields<br/>parse"]
+    n_fortigate-kinds["fortigate-kinds<br/>route"]
+    n_fortigate-traffic["fortigate-traffic<br/>normalise"]
+    n_fortigate-logins["fortigate-logins<br/>normalise"]
+    n_fortigate-events["fortigate-events<br/>normalise"]
+    n_detector[/"detector<br/>own"/]
+    n_fortigate --> n_fortigate-fields
+    n_fortigate-fields --> n_fortigate-kinds
+    n_fortigate-kinds -->|traffic| n_fortigate-traffic
+    n_fortigate-kinds -->|logins| n_fortigate-logins
+    n_fortigate-kinds -->|events| n_fortigate-events
+    n_fortigate-kinds -->|unmatched| n_fortigate-events
+    n_fortigate-traffic --> n_detector
+    n_fortigate-logins --> n_detector
+    n_fortigate-events --> n_detector
