@@ -5,6 +5,7 @@
 mod commands;
 mod expected;
 mod first;
+mod fourth;
 mod readmes;
 mod second;
 mod third;
@@ -81,6 +82,16 @@ async fn the_third_release_s_cluster_opens_whole_and_comes_back_from_new_backups
 #[tokio::test]
 async fn the_third_release_s_backups_restore() {
     at(third::SOON, third::is_restored()).await;
+}
+
+#[tokio::test]
+async fn the_fourth_release_s_cluster_opens_whole_and_comes_back_from_new_backups() {
+    at(fourth::SOON, fourth::opens_whole_and_comes_back()).await;
+}
+
+#[tokio::test]
+async fn the_fourth_release_s_backups_restore() {
+    at(fourth::SOON, fourth::is_restored()).await;
 }
 
 /// Returns the command that runs a program with another wall clock. Its arguments begin with the time.
@@ -162,13 +173,15 @@ async fn start_from(folder: impl Fn() -> Bed, spawn: impl Fn(&mut Bed)) -> Bed {
     panic!("the cluster did not start in {ATTEMPTS} attempts");
 }
 
+/// Returns the names of the nodes, without a dead one, which has no folder.
 fn names(bed: &Bed) -> Vec<String> {
-    bed.cluster.nodes().map(|(_, node)| node.name.clone()).collect()
+    let all = bed.cluster.nodes().map(|(_, node)| node.name.clone());
+    all.filter(|name| Path::new(&bed.config(name)).exists()).collect()
 }
 
-/// Returns 18 addresses whose ports are free for TCP and UDP, and are none that the kernel gives to clients.
+/// Returns 24 addresses whose ports are free for TCP and UDP, and are none that the kernel gives to clients.
 fn free_addresses() -> Vec<String> {
-    let bed = Bed::init(&["--regions", "eu,us", "--nodes", "3"]);
+    let bed = Bed::init(&["--regions", "eu,us", "--nodes", "4"]);
     bed.cluster.nodes().flat_map(|(_, node)| [&node.link, &node.api, &node.metrics].map(ToString::to_string)).collect()
 }
 
@@ -232,9 +245,9 @@ fn verify_audit_logs(bed: &Bed, token: &str) {
     }
 }
 
-/// Adds one to the visits of `e-1` in each region, and waits until both regions have both.
-async fn visit_in_both(regions: &[Client; 2]) {
-    let path = people::record("acme", "e-1");
+/// Adds one to the visits of a contact in each region, and waits until both regions have both.
+async fn visit_in_both(regions: &[Client; 2], key: &str) {
+    let path = people::record("acme", key);
     let visits = async |region: &Client| region.get(&path).await.is(200).json()["fields"]["visits"].as_i64().unwrap();
     let before = visits(&regions[0]).await;
     for region in regions {

@@ -1,7 +1,8 @@
-//! The program takes the commands and flags of the third release. Each call ends with `--help`, and does nothing.
+//! The program takes the commands and flags of the third and fourth releases. Each call ends with `--help`, and does nothing.
 
 use super::stored;
 use crate::bed::{holdfast, said};
+use std::collections::BTreeSet;
 
 /// Returns the parts of a line of `commands.txt` that the program does not know.
 fn unknown(line: &str) -> Vec<String> {
@@ -22,10 +23,12 @@ fn unknown(line: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_third_release_s_commands_take_each_of_their_flags() {
-    let commands = stored("45b0837b", "commands.txt");
-    assert_eq!(commands.lines().count(), 293);
-    assert_eq!(commands.lines().flat_map(unknown).collect::<Vec<_>>(), [""; 0]);
+fn released_commands_take_each_of_their_flags() {
+    let commands = ["45b0837b", "a3cf2b85"].map(|release| stored(release, "commands.txt"));
+    assert_eq!(commands.each_ref().map(|commands| commands.lines().count()), [293, 312]);
+    // Most lines are the same in both.
+    let lines: BTreeSet<&str> = commands.iter().flat_map(|commands| commands.lines()).collect();
+    assert_eq!(lines.into_iter().flat_map(unknown).collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The parts of `expected.json` that all releases share, and their comparison with a running cluster.
 
-use super::{Age, client, enter};
+use super::{Age, client, enter, names};
 use crate::bed::{Bed, until};
 use crate::client::{Answer, Ask, Client};
 use crate::people::{Codes, record};
@@ -52,13 +52,30 @@ pub struct Read {
     #[serde(default)]
     headers: BTreeMap<String, String>,
     /// The status, if it is not 200.
-    status: Option<u16>,
+    pub status: Option<u16>,
     until_ms: Option<u64>,
     #[serde(default)]
     pub may_grow: bool,
     #[serde(default)]
     pub not_restored: bool,
     pub answer: Value,
+}
+
+/// A version of a recording, and the account that listens to it.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Recording {
+    pub r#as: String,
+    pub path: String,
+    pub r#in: Vec<String>,
+    pub size: usize,
+    pub sha256: String,
+}
+
+#[derive(Deserialize)]
+pub struct Search {
+    request: Value,
+    rows: Value,
 }
 
 impl Accounts {
@@ -91,6 +108,11 @@ impl Accounts {
 }
 
 impl Read {
+    /// Returns a read that holds in both regions.
+    pub fn new(login: &str, path: &str, answer: &Value) -> Self {
+        serde_json::from_value(json!({"as": login, "path": path, "in": ["eu", "us"], "answer": answer})).unwrap()
+    }
+
     /// Returns the request, with the client of a node.
     fn ask(&self, node: &Client, tokens: &Tokens) -> Ask {
         let ask = node.with(&tokens[&self.r#as]).ask(Method::GET, &self.path);
@@ -98,7 +120,7 @@ impl Read {
     }
 
     /// Whether an answer is the stored one. After its time, an access opens no record.
-    fn holds(&self, answer: &Answer, age: Age) -> bool {
+    pub fn holds(&self, answer: &Answer, age: Age) -> bool {
         if age == Age::Expired && self.until_ms.is_some() {
             return if self.path.contains("/records") { answer.status.is_client_error() } else { answer.status == 200 };
         }
@@ -107,10 +129,30 @@ impl Read {
     }
 }
 
+impl Recording {
+    pub async fn plays(&self, node: &Client, tokens: &Tokens) {
+        let bytes = listen(&node.with(&tokens[&self.r#as]), &self.path).await;
+        assert_eq!((bytes.len(), &sha256(&bytes)), (self.size, &self.sha256), "{} at {}", self.path, node.base());
+    }
+}
+
+impl Search {
+    pub async fn finds(&self, soc: &Client) {
+        let job = search(soc, self.request.clone()).await;
+        assert_eq!(job["rows"], self.rows, "at {}: {job}", soc.base());
+    }
+}
+
+/// Returns the first read of a path, so that a test can change what it expects.
+pub fn read<'a>(reads: &'a mut [Read], path: &str) -> &'a mut Read {
+    reads.iter_mut().find(|read| read.path == path).unwrap_or_else(|| panic!("{path} is not among the stored reads"))
+}
+
 /// Returns the name and a client of each node of a region.
 pub fn nodes(bed: &Bed, region: &str) -> Vec<(String, Client)> {
-    let nodes = &bed.cluster.region_named(region).unwrap().nodes;
-    nodes.iter().map(|node| (node.name.clone(), client(bed, &node.name))).collect()
+    let mut names = names(bed);
+    names.retain(|name| bed.cluster.node_named(name).is_some_and(|(its, _)| its.name == region));
+    names.into_iter().map(|name| (name.clone(), client(bed, &name))).collect()
 }
 
 /// Sends a request until the node is available. It is not while a group elects its leader.
@@ -125,7 +167,8 @@ pub async fn compare(bed: &Bed, reads: &[Read], tokens: &Tokens, age: Age) {
         let reads: Vec<&Read> = reads.iter().filter(|read| read.r#in.iter().any(|name| name == region)).collect();
         for (name, node) in if reads.is_empty() { Vec::new() } else { nodes(bed, region) } {
             for read in &reads {
-                let answer = available(|| read.ask(&node, tokens)).await;
+                let ask = || read.ask(&node, tokens);
+                let answer = if read.status == Some(503) { ask().send().await } else { available(ask).await };
                 if !read.holds(&answer, age) {
                     let what = format!("{} as {} on {name}", read.path, read.r#as);
                     differences
@@ -153,6 +196,23 @@ pub async fn search(soc: &Client, request: Value) -> Value {
         Some(soc.get(&path).await.is(200).json()).filter(|job| job["state"] != "running")
     });
     job.await
+}
+
+/// Returns all bytes of a recording. A response has at most 1 MiB of them.
+pub async fn listen(listener: &Client, path: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    loop {
+        let range = listener.get(&format!("{path}&offset={}", bytes.len())).await.is(200).json();
+        let more = STANDARD.decode(range["content"].as_str().unwrap()).unwrap();
+        bytes.extend(&more);
+        if more.is_empty() || range["size"] == bytes.len() {
+            return bytes;
+        }
+    }
+}
+
+pub fn sha256(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
 }
 
 /// Takes the 7 units of a stock in turn from both regions, and checks that an eighth is refused.

@@ -38,7 +38,7 @@ pub async fn opens_whole(age: Age) {
         assert_eq!(again.header("idempotency-replayed"), "true", "{}", again.text);
     }
     verify_audit_logs(&bed, &ada);
-    visit_in_both(&ann).await;
+    visit_in_both(&ann, "e-1").await;
     converge(&bed, &ada).await;
     crate::settings::import(&bed, &bed.client("eu-1").with(&ada)).await;
     becomes_encrypted(&mut bed, &ann[0]).await;

@@ -104,6 +104,11 @@ fn the_third_release_s_readme_works() {
 }
 
 #[test]
+fn the_fourth_release_s_readme_works() {
+    works_as_the_third(&stored("a3cf2b85", "readme.sh"), "HOLDFAST_TOKEN=$HOLDFAST_SOC_TOKEN ");
+}
+
+#[test]
 fn the_readme_works() {
     works_as_the_third(&blocks("README.md", "sh").concat(), "HOLDFAST_TOKEN=$HOLDFAST_SOC_TOKEN ");
 }

@@ -64,7 +64,7 @@ async fn is_whole(bed: &Bed, age: Age, has_archive: bool) {
     verify_audit_logs(bed, &tokens["sam"]);
     keeps_out(bed, &expected.accounts).await;
 
-    visit_in_both(&ann).await;
+    visit_in_both(&ann, "e-1").await;
     keeps_its_constraints(&ann).await;
     takes_deletions_back(bed, &mut expected.accounts, &tokens).await;
     converge(bed, &tokens["ada"]).await;

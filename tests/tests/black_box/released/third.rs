@@ -2,19 +2,15 @@
 
 mod changes;
 
-use super::expected::{Accounts, Log, Read, Tokens, compare, continues, had_contacts, nodes, search};
+use super::expected::{Accounts, Log, Read, Recording, Search, Tokens, compare, continues, had_contacts, nodes};
 use super::{Age, converge, names, start, start_from, start_with, stored, unpack, verify_audit_logs};
 use crate::backups::{back_up, done};
 use crate::bed::{Bed, holdfast, until};
-use crate::client::Client;
 use crate::restores::restore;
 use crate::site::edit;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use changes::{Proposals, Retry, S3Key, Upload};
 use serde::Deserialize;
 use serde_json::Value;
-use sha2::{Digest as _, Sha256};
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
@@ -39,22 +35,6 @@ struct Expected {
     retry: Retry,
     recordings: Vec<Recording>,
     reads: Vec<Read>,
-}
-
-#[derive(Deserialize)]
-struct Search {
-    request: Value,
-    rows: Value,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Recording {
-    r#as: String,
-    path: String,
-    r#in: Vec<String>,
-    size: usize,
-    sha256: String,
 }
 
 pub async fn audits_changed_rules() {
@@ -156,9 +136,7 @@ async fn is_whole(bed: &Bed, expected: &mut Expected) -> Tokens {
         for (name, node) in nodes(bed, region) {
             let [ann, sam, app] = ["ann", "sam", "strictco-app"].map(|login| node.with(&tokens[login]));
             for recording in expected.recordings.iter().filter(|recording| recording.r#in.contains(region)) {
-                let bytes = listen(&node.with(&tokens[&recording.r#as]), &recording.path).await;
-                let (path, wanted) = (&recording.path, (recording.size, &recording.sha256));
-                assert_eq!((bytes.len(), &sha256(&bytes)), wanted, "{path} on {name}");
+                recording.plays(&node, &tokens).await;
             }
             had_contacts(&ann, &expected.moment, &contacts).await;
             for (key, fields) in &expected.strict_notes {
@@ -170,28 +148,10 @@ async fn is_whole(bed: &Bed, expected: &mut Expected) -> Tokens {
             }
             // A region searches only its own events, and these were sent to eu.
             if region == "eu" {
-                let job = search(&sam, expected.search.request.clone()).await;
-                assert_eq!(job["rows"], expected.search.rows, "{name}: {job}");
+                expected.search.finds(&sam).await;
             }
         }
     }
     verify_audit_logs(bed, &tokens["sam"]);
     tokens
-}
-
-/// Returns all bytes of a recording. A response has at most 1 MiB of them.
-async fn listen(listener: &Client, path: &str) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    loop {
-        let range = listener.get(&format!("{path}&offset={}", bytes.len())).await.is(200).json();
-        let more = STANDARD.decode(range["content"].as_str().unwrap()).unwrap();
-        bytes.extend(&more);
-        if more.is_empty() || range["size"] == bytes.len() {
-            return bytes;
-        }
-    }
-}
-
-fn sha256(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
 }

@@ -1,11 +1,11 @@
 //! Ends what the third release has begun, and writes. Each step adds its effects to what a restore must bring back.
 
-use super::{Expected, Recording, listen, sha256};
+use super::Expected;
 use crate::backups::done;
 use crate::bed::{Bed, until};
 use crate::client::Client;
 use crate::people::record;
-use crate::released::expected::{Read, Tokens, had_contacts, use_up};
+use crate::released::expected::{Read, Recording, Tokens, had_contacts, listen, read, sha256, use_up};
 use crate::released::{authorities, client, clients, names};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -110,9 +110,9 @@ async fn use_proposals(node: &Client, expected: &mut Expected, tokens: &Tokens) 
     for used in listed.iter_mut().filter(|one| one["id"] == open.number || one["id"] == approved.number) {
         (used["stage"], used["decided_by"], used["waits_for_you"]) = (json!("done"), json!("sue"), json!(false));
     }
-    expected.reads.push(new_read(&approved.r#as, &approved.path, &approved.body));
+    expected.reads.push(Read::new(&approved.r#as, &approved.path, &approved.body));
     let created = format!("{}/{}", open.path, open.body["name"].as_str().unwrap());
-    expected.reads.push(new_read(&open.r#as, &created, &open.body));
+    expected.reads.push(Read::new(&open.r#as, &created, &open.body));
 }
 
 /// Puts a first part before the stored one, with the stored access key.
@@ -185,7 +185,7 @@ async fn write(name: &str, agent: &Client, expected: &mut Expected) {
     agent.put(&format!("{TABLES}/calls/records/{name}"), json!({ "fields": fields })).await.is(201);
     read(&mut expected.reads, &format!("{TABLES}/calls/records?limit=500")).may_grow = true;
     let by_index = format!("{TABLES}/calls/records?filter=state%20%3D%20%22{name}%22");
-    expected.reads.push(new_read("ann", &by_index, &json!({"records": [{"key": name, "fields": fields}]})));
+    expected.reads.push(Read::new("ann", &by_index, &json!({"records": [{"key": name, "fields": fields}]})));
 
     let sound = name.repeat(100);
     agent
@@ -203,12 +203,4 @@ fn expect_recording(expected: &mut Expected, name: &str, bytes: &[u8]) {
     read(&mut expected.reads, &format!("{BUCKET}/recordings?versions=true")).may_grow = true;
     let (r#as, r#in) = ("ann".to_owned(), vec!["eu".to_owned(), "us".to_owned()]);
     expected.recordings.push(Recording { r#as, path: content(name), r#in, size: bytes.len(), sha256: sha256(bytes) });
-}
-
-fn read<'a>(reads: &'a mut [Read], path: &str) -> &'a mut Read {
-    reads.iter_mut().find(|read| read.path == path).unwrap_or_else(|| panic!("{path} is not among the stored reads"))
-}
-
-fn new_read(login: &str, path: &str, answer: &Value) -> Read {
-    serde_json::from_value(json!({"as": login, "path": path, "in": ["eu", "us"], "answer": answer})).unwrap()
 }
