@@ -25,7 +25,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// The number of open events at which they are written to files.
 pub const OPEN_ROWS_MAX: usize = 50_000;
@@ -108,7 +107,6 @@ pub struct Archive {
     pub(crate) commit: Mutex<Commit>,
     broken: Mutex<BTreeMap<PathBuf, String>>,
     files_max: usize,
-    is_short: AtomicBool,
 }
 
 /// The files that a commit wrote.
@@ -154,7 +152,6 @@ impl Archive {
             commit: Mutex::new(commit),
             broken: Mutex::default(),
             files_max: FILES_MAX,
-            is_short: AtomicBool::new(false),
         })
     }
 
@@ -186,16 +183,11 @@ impl Archive {
         self.take_row(stream, sequence, entry.as_ref().map(Row::of), now_ms);
     }
 
-    /// Stores audit log entries without `fields` from now on, which releases cannot read. Files that are not encrypted
-    /// stay whole, because other programs may read them.
-    pub fn shorten(&self) {
-        self.is_short.store(self.files.key().is_some(), Relaxed);
-    }
-
     /// A faster [`Self::take`] for an audit log entry. Its owner is the tenant that it names if that one `exists`, else
     /// the platform.
     pub fn take_audit(&self, stream: &str, sequence: u64, raw: &RawEvent, exists: impl Fn(&str) -> bool, now_ms: u64) {
-        let row = Row::of_audit(raw, |name| layout::is_tenant(name) && exists(name), self.is_short.load(Relaxed));
+        // Files that are not encrypted keep `fields`, because other programs may read them.
+        let row = Row::of_audit(raw, |name| layout::is_tenant(name) && exists(name), self.files.key().is_some());
         self.take_row(stream, sequence, row, now_ms);
     }
 

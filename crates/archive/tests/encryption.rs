@@ -112,8 +112,9 @@ fn a_file_of_an_erased_tenant_does_not_open_if_it_is_put_back() {
 fn an_entry_that_is_stored_once_is_read_with_its_fields() {
     let [whole, short] = [false, true].map(|is_short| {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open_with(folder.path(), &encrypted(1)).unwrap();
-        is_short.then(|| archive.shorten());
+        let archive =
+            if is_short { Archive::open_with(folder.path(), &encrypted(1)) } else { Archive::open(folder.path()) };
+        let archive = archive.unwrap();
         let entry = common::leaf("acme", 0);
         let raw =
             events::RawEvent { source: entry.source, received_ms: NOW_MS, position: None, bytes: entry.event.raw };

@@ -4,7 +4,6 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
-use machine::compat::since;
 use model::{Tenant, TenantId};
 use replica::Node;
 use std::sync::Arc;
@@ -43,13 +42,4 @@ pub(crate) async fn scope(
     let resource = if tenant.id == own { resource.to_owned() } else { format!("tenants/{}/{resource}", tenant.name) };
     node.viewed(who, &resource).await?;
     Ok((tenant.id != TenantId::PLATFORM).then_some(tenant))
-}
-
-/// Refuses a command that older nodes in the cluster could not apply.
-pub(crate) fn require_upgraded(node: &Node) -> ApiResult<()> {
-    if node.control().edition >= since::REGISTERS {
-        Ok(())
-    } else {
-        Err(Problem::conflict(replica::control::OLD_NODES))
-    }
 }

@@ -195,11 +195,6 @@ impl Detector {
         Counts { keys, remembered: self.streams.remembered() as u64, ..self.counts }
     }
 
-    /// Sets whether telephone numbers are entities, as they are by default. Nodes of older releases cannot decode them.
-    pub const fn name_numbers(&mut self, is_on: bool) {
-        self.entity_cache.name_numbers(is_on);
-    }
-
     pub fn rules(&self) -> &RuleSet {
         &self.rules
     }

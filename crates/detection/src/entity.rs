@@ -134,7 +134,7 @@ pub enum EntityKind {
     Region,
     /// A badge of a person or visitor.
     Badge,
-    /// A telephone number. Nodes of older releases cannot decode it; see [`EntityCache::name_numbers`].
+    /// A telephone number.
     Number,
 }
 
@@ -208,20 +208,14 @@ pub fn fields_of(kind: EntityKind) -> impl Iterator<Item = &'static str> {
 #[derive(Debug, Default)]
 pub struct EntityCache {
     slots: Vec<Option<(Box<str>, Entity)>>,
-    omits_numbers: bool,
 }
 
 impl EntityCache {
-    /// Sets whether telephone numbers are entities. They must not be stored while a node cannot decode them.
-    pub const fn name_numbers(&mut self, is_on: bool) {
-        self.omits_numbers = !is_on;
-    }
-
     /// Returns the entities that an event concerns.
     pub fn entities(&mut self, event: &impl Matched) -> BTreeSet<Entity> {
         let named = entity_fields(event.text(PARSER_FIELD)).filter_map(|(field, kind)| {
             let text = event.text(field).filter(|text| !text.is_empty())?;
-            (kind != EntityKind::Number || !self.omits_numbers).then(|| self.entity(kind, text))
+            Some(self.entity(kind, text))
         });
         named.collect()
     }

@@ -5,7 +5,6 @@ use api::ApiResult;
 use api::problem::Problem;
 use identity::rights::Held;
 use identity::{Account, Grant, Role};
-use machine::compat::since;
 use machine::control::Control;
 use model::{FieldId, TableId, TenantId, UserId};
 use replica::Node;
@@ -22,18 +21,6 @@ pub(crate) fn parse_grants(node: &Node, tenant: TenantId, grants: &[GrantView]) 
         let known = || Role::ALL.iter().map(|role| role.name()).collect::<Vec<_>>().join(", ");
         let role = Role::parse(&grant.role)
             .ok_or_else(|| Problem::invalid(format!("{at}.role"), format!("no such role; there are {}", known())))?;
-        // The first release could not read an account with this role.
-        if role == Role::Provisioner {
-            node.require_upgraded()?;
-        }
-        if role == Role::Firewall && control.edition < since::REGISTERS {
-            return Err(Problem::conflict("the role firewall needs this version on all nodes: upgrade them first"));
-        }
-        if matches!(role, Role::BucketAdmin | Role::Custodian) && control.edition < since::RECORDINGS {
-            return Err(Problem::conflict(format!(
-                "the role {role} needs this version on all nodes: upgrade them first"
-            )));
-        }
         let Some(narrowed) = &grant.tables else {
             result.push(Grant::whole(role));
             continue;

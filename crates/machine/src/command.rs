@@ -32,7 +32,7 @@ use write::Handover;
 
 /// A command to a data group. New variants go last, and old ones stay because logs and older nodes have them.
 ///
-/// A transaction has three forms: `Write` today, `Exact` and `Transact` for earlier editions ([`crate::compat`]).
+/// A transaction has three forms: `Write` today, `Exact` in old logs, and `Transact` also for the platform's records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     /// A transaction of one tenant, in the form of edition 1.

@@ -14,6 +14,7 @@ mod concern;
 mod consequence;
 mod copy;
 pub mod destroy;
+mod dialect;
 pub mod duty;
 mod effective;
 mod ended;
@@ -45,6 +46,7 @@ mod strict;
 #[cfg(test)]
 mod strict_tests;
 pub mod table;
+pub mod tag;
 pub mod timeline;
 pub mod topology;
 pub mod transfer;
@@ -53,7 +55,7 @@ mod user;
 #[cfg(test)]
 mod user_tests;
 
-use crate::compat::{Edition, edition, needs_marker, since, stored_edition};
+use crate::compat::{Edition, edition, replay, stored_edition};
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::log::entry::{EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
@@ -80,7 +82,6 @@ use tokio::sync::watch;
 pub use command::ControlCommand;
 pub use proposal::CLOSED_KEPT;
 pub use state::{Control, ControlOutcome, SettingsVersion};
-pub use user::EXTERNAL_ID_TAKEN;
 
 /// The state machine of the control group.
 pub struct ControlMachine {
@@ -110,11 +111,6 @@ impl ControlMachine {
     /// Returns the latest version of the state.
     pub fn control(&self) -> Arc<Control> {
         self.control.load_full()
-    }
-
-    /// Returns the edition that the group has reached, permanently.
-    pub fn edition(&self) -> io::Result<Edition> {
-        stored_edition(&*self.space)
     }
 
     /// The state store, for reading the audit log.
@@ -151,11 +147,15 @@ impl ControlMachine {
         view: &mut View,
         log_writer: &mut AuditLogWriter,
         (edition, hlc): (Edition, Hlc),
-        mut command: ControlCommand,
+        command: ControlCommand,
     ) -> ControlOutcome {
-        let admitted = match edition >= since::STRICT_MODE {
+        let mut command = match command {
+            ControlCommand::IfMatch { object, tag, command, .. } if control.tag(&object) == tag => *command,
+            other => other,
+        };
+        let admitted = match edition >= replay::THIRD {
             true => admission::admit(control, view, &mut command, hlc.wall_ms()),
-            false => admission::admit_before_upgrade(&command),
+            false => Ok(Admitted::default()),
         };
         let proposal = admitted.as_ref().ok().and_then(Admitted::proposal);
         let consequences = Consequences::of(control, edition, &command, proposal);
@@ -198,8 +198,8 @@ impl ControlMachine {
         command: ControlCommand,
         more: &mut Vec<AuditDraft>,
     ) -> (ControlOutcome, AuditDraft) {
-        // The time for profiles of users; `None` while nodes of the first release, which has none, may be left.
-        let since = (edition >= since::MANAGEMENT).then(|| hlc.wall_ms());
+        // The time for profiles of users; `None` in the log of the first release, which has none.
+        let since = (edition >= replay::SECOND).then(|| hlc.wall_ms());
         user::begin_profiles(control, view, since);
         match command {
             // The first administrator's roles are not audited as grants, because nobody granted them.
@@ -244,7 +244,7 @@ impl ControlMachine {
             ControlCommand::SetConcept { tenant, concept, draft } => {
                 let before = control.access.concept(tenant);
                 let outcome = access::set_concept(control, view, tenant, concept);
-                if outcome == ControlOutcome::Noted && edition >= since::STRICT_MODE {
+                if outcome == ControlOutcome::Noted && edition >= replay::THIRD {
                     access::bind(control, view, (tenant, None));
                     more.extend(access::keep_signed(control, view, (tenant, &before), hlc.wall_ms(), &draft));
                 }
@@ -267,6 +267,7 @@ impl ControlMachine {
                 (outcome, *more) = access::order(control, view, &order, hlc.wall_ms(), &mut draft);
                 (outcome, draft)
             }
+            ControlCommand::IfMatch { draft, .. } => (ControlOutcome::Exists, draft),
             ControlCommand::PurgeAccesses { tenant, mut draft } => {
                 (ended::purge(control, view, tenant, hlc.wall_ms(), &mut draft), draft)
             }
@@ -310,7 +311,7 @@ impl ControlMachine {
                 (ControlOutcome::Noted, draft.with_first(log_writer.truncate(view, before)))
             }
             ControlCommand::Topology { update, draft } => {
-                (topology::replace(control, view, *update, (edition, hlc.wall_ms())), draft)
+                (topology::replace(control, view, *update, hlc.wall_ms()), draft)
             }
             ControlCommand::Secrets { order, draft } => {
                 (secrets::change(control, view, order.change, (edition, hlc.wall_ms())), draft)
@@ -444,31 +445,27 @@ impl ControlMachine {
 
 impl Prepare for ControlMachine {
     /// Executes the commands on a copy of the state, and proposes their writes (effects). Proposes the commands
-    /// themselves if the feature version has no effects, or if they are too large.
+    /// themselves if the effects are too large.
     fn prepare(&self, base: u64, mut entry: Entry) -> io::Result<Prepared> {
         entry.edition = edition(entry.edition, &*self.space)?;
-        if entry.edition < since::EFFECTS {
-            return Ok(Prepared::commands(&entry));
-        }
         let mut log_writer = self.log_writer.lock().clone();
         let mut control = Control::clone(&self.control.load());
         let mut view = View::new(Arc::clone(&self.space));
         log_writer.begin(entry.nonce);
         let outcomes = Self::execute_all(&entry, &mut control, &mut view, &mut log_writer);
         view.put(keys::META, keys::META_EDITION, encode(&entry.edition));
-        // Nodes of older releases stop at this unknown row, instead of following rules that they lack.
-        if needs_marker(control.edition, entry.edition) {
+        dialect::keep(&mut view, &self.control.load(), entry.edition);
+        // Nodes of older releases cannot decode this row and stop, instead of leading by their own rules.
+        if entry.edition > control.edition {
             view.put(keys::DATA, b"E", encode(&entry.edition));
         }
         if view.size_bytes() > EFFECTS_BYTES_MAX {
             return Ok(Prepared::commands(&entry));
         }
         let mut batch = view.take_batch();
-        if entry.edition >= since::FULL_RESTORES {
-            // Log the old rows for point-in-time restores, unless the entry ends a tenant's erasure.
-            let is_erasure = control.erased_tenants().count() > self.control.load().erased_tenants().count();
-            undo::log(&*self.space, &mut batch, (self.audit_head().0, entry.wall_ms), is_erasure)?;
-        }
+        // Log the old rows for point-in-time restores, unless the entry ends a tenant's erasure.
+        let is_erasure = control.erased_tenants().count() > self.control.load().erased_tenants().count();
+        undo::log(&*self.space, &mut batch, (self.audit_head().0, entry.wall_ms), is_erasure)?;
         let effects = Effects { base, wall_ms: entry.wall_ms, nonce: entry.nonce, writes: batch.as_bytes().into() };
         // Not compressed: the size would leak information about the secrets of accounts.
         Ok(Prepared::effects(effects.encode(), outcomes))

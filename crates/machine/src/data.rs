@@ -9,7 +9,7 @@
 use crate::command::snapshot::Sizes;
 use crate::command::write::Rules;
 use crate::command::{Command, Outcome, Refusal};
-use crate::compat::{Edition, since};
+use crate::compat::{Edition, replay, since};
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::state::derived::{Derived, Fences};
@@ -346,7 +346,7 @@ impl Step<'_> {
             Command::IndexListens => "index-listens",
         };
         self.machine.observer.command(self.machine.group, kind);
-        if self.edition >= since::TOPOLOGY && !self.owns_subject(&command) {
+        if self.edition >= replay::THIRD && !self.owns_subject(&command) {
             return Ok(Outcome::Moved);
         }
         if let Some(deferred) = self.deferred_by_residence(&command)? {
@@ -394,7 +394,7 @@ impl Step<'_> {
     /// Advances the group's clock and returns the stamp for a change of records that were last changed at `seen`.
     pub(super) fn tick(&mut self, seen: Hlc) -> Hlc {
         let last = self.state.values.scalars.hlc;
-        self.state.values.scalars.hlc = if self.edition >= since::CLOCK_RECOVERY {
+        self.state.values.scalars.hlc = if self.edition >= replay::SECOND {
             stamp::after(last, seen, self.wall_ms)
         } else {
             stamp::next(last, self.wall_ms)
@@ -411,7 +411,7 @@ impl Step<'_> {
     /// Returns the time of an audit log entry that is written now.
     pub(super) fn audit_time(&self) -> Hlc {
         let last = self.state.values.scalars.hlc;
-        if self.edition >= since::CLOCK_RECOVERY {
+        if self.edition >= replay::SECOND {
             stamp::believed(last, self.wall_ms)
         } else {
             last.max(Hlc::new(self.wall_ms, 0))

@@ -1,13 +1,13 @@
 //! Earlier versions of records, for tables that keep them.
 //!
 //! Each region keeps its own history, in the order in which changes took effect there. The keys of a record's versions
-//! sort newest first. `since::POSITIONS` is feature version 3.
+//! sort newest first.
 
 mod deletion;
 pub mod images;
 
 use crate::command::PAGE_BYTES;
-use crate::compat::since;
+use crate::compat::replay;
 use crate::data::{Began, Step};
 use crate::defects;
 use crate::keys;
@@ -42,7 +42,7 @@ impl Step<'_> {
         new: &Record,
     ) -> io::Result<Option<Began>> {
         let days = self.derived(tenant, table)?.history_days;
-        let (has_positions, now) = (self.edition >= since::POSITIONS, self.state.values.scalars.hlc);
+        let (has_positions, now) = (self.edition >= replay::THIRD, self.state.values.scalars.hlc);
         if days == 0 || self.machine.has(defects::VERSION_LOST) && now.logic().is_multiple_of(2) {
             return Ok(None);
         }
@@ -62,7 +62,7 @@ impl Step<'_> {
         let began = last.filter(|_| has_positions).map_or(now, |last| now.max(Hlc::from_bits(last.bits() + 1)));
         self.view.put(keys::HISTORY, keys::version(&prefix, began), encode(new));
         let kept = Some(Began { old: before, new: began });
-        // Since `POSITIONS`, only the retention task purges versions, because only it knows of legal holds.
+        // Since feature version 3, only the retention task purges versions, because only it knows of legal holds.
         if has_positions {
             return Ok(kept);
         }

@@ -3,7 +3,6 @@
 //! A new entry is indexed in its own batch. Those from before an upgrade or a restore are indexed backwards, in steps.
 
 use crate::command::Outcome;
-use crate::compat::since;
 use crate::data::Step;
 use crate::draft::AuditDraft;
 use crate::keys;
@@ -45,16 +44,13 @@ pub fn find(space: &dyn StateStore, prefix: &[u8], end: u64, limit: usize) -> io
 impl Step<'_> {
     /// Indexes the next entry, if it is a listen.
     pub(crate) fn index_draft(&mut self, draft: &AuditDraft) {
-        if draft.action == Action::RecordingListen && self.edition >= since::MANAGED_BUCKETS {
+        if draft.action == Action::RecordingListen {
             let values = draft.values.as_ref().and_then(|(_, new)| serde_json::from_str(new.as_deref()?).ok());
             self.index_listen(&keys::number(self.state.log_writer.size()), draft.resource.as_deref(), values);
         }
     }
 
     pub(crate) fn index_earlier_listens(&mut self) -> io::Result<Outcome> {
-        if self.edition < since::MANAGED_BUCKETS {
-            return Ok(Outcome::Malformed);
-        }
         let end = self.view.get(keys::DUTY, FROM)?.as_deref().map_or(Ok(self.state.log_writer.size()), stored)?;
         let start = end.saturating_sub(STEP_ENTRIES);
         let (from, to) = (keys::number(start), keys::number(end));

@@ -147,7 +147,12 @@ impl Fixture {
     pub(super) fn prepare(&self, commands: Vec<Bytes>) -> std::io::Result<Prepared> {
         let (wall_ms, nonce) = (self.wall_ms, [self.index as u8 + 1; 16]);
         let entry = Entry { wall_ms, nonce, commands, edition: self.edition };
-        if self.evaluates { self.machine.prepare(self.index, entry) } else { Ok(Prepared::commands(&entry)) }
+        // An edition that this version no longer proposes is replayed from a log.
+        if self.evaluates && self.edition >= Edition::OLDEST_PEER {
+            self.machine.prepare(self.index, entry)
+        } else {
+            Ok(Prepared::commands(&entry))
+        }
     }
 
     /// Applies the next log entry, and returns the state machine's answer.
@@ -364,7 +369,7 @@ fn a_replaced_record_has_the_fields_it_was_given() {
     let back = OperationChange::Patch { set: vec![(CITY, Merge::Lww, text("d"))], increment: Vec::new() };
     fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, back)));
     assert_eq!(fixture.value(TENANT, "a", CITY), Some(text("d")));
-    (fixture.edition, fixture.evaluates) = (Edition::First, false);
+    fixture.edition = Edition::First;
     fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(text("o")))));
     assert_eq!(fixture.value(TENANT, "a", CITY), Some(Value::Null), "as nodes of the first release have it");
 }

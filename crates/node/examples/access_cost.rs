@@ -10,7 +10,6 @@ use identity::strict::StrictChange;
 use identity::token::KeyId;
 use identity::{Account, Action, Capability, Grant, Policy, Profile, Role, SessionKey};
 use machine::command::Command;
-use machine::compat::since;
 use machine::control::access::AccessOrder;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
@@ -88,7 +87,6 @@ async fn main() -> Result<()> {
 /// Creates a strict tenant whose policy has attestations and separations, and returns a caller who is in two of its
 /// groups. All its people are copies of `template`.
 async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
-    node.control.machine.changes().wait_for(|_| node.control().edition >= since::STRICT_MODE).await?;
     let draft = || AuditDraft::new(audit::Action::AccessConcept);
     let (name, allowed_regions) = ("acme".to_owned(), vec![node.region.id]);
     let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: draft() };
@@ -206,13 +204,11 @@ async fn start(folder: &Path) -> Result<Running> {
             session_ms: 3_600_000,
             password_cost: Cost::Cheap,
             rules: tokio::sync::watch::channel(RuleSnapshot::of(detection::rules::RuleSet::default())).1,
-            limits: Default::default(),
             addresses: None,
             sinks: Vec::new(),
             backup: None,
             blobs: None,
             folder: None,
-            blocks: Default::default(),
         },
         journals: Arc::new(MemoryJournals::default()),
         disk: Disk::New,

@@ -4,7 +4,6 @@
 //! zones use the Core API. Every described node is a voter and holds data, so its zone is protected whatever its name.
 
 use bytes::Bytes;
-use machine::compat::since;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::cluster::{Cluster, PROTECTED_ZONE};
@@ -25,7 +24,7 @@ const SERVICES: [Service; 8] = [
     Service::Propose,
     Service::Home,
     Service::Pull,
-    Service::Status,
+    Service::Archive,
     Service::Call,
     Service::Forward,
 ];
@@ -84,9 +83,6 @@ impl Zones {
 
 /// Audits that a peer was refused a service, or without one the connection. Repeats within a minute are counted.
 pub(crate) async fn record(node: &Node, peer: &Peer, service: Option<Service>, address: Option<IpAddr>) {
-    if node.control().edition < since::REGISTERS {
-        return;
-    }
     let service = service.map_or_else(|| "link".to_owned(), |service| format!("{service:?}").to_lowercase());
     let draft = AuditDraft {
         user: None,

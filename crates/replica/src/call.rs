@@ -1,6 +1,4 @@
 //! Typed requests between nodes. A topic defines a [`Call`], and registers its handler in [`Calls`].
-//!
-//! Nodes of earlier releases refuse them, so they are sent only once the cluster has `since::TOPOLOGY`.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;

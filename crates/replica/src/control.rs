@@ -1,14 +1,32 @@
 //! Requests that change the control plane: tenants, tables and accounts.
 
 use crate::node::Node;
-use crate::problems::{failed_in_control, internal};
+use crate::problems::failed_in_control;
 use api::ApiResult;
+use api::headers::Conditions;
 use api::problem::Problem;
 use machine::compat::since;
+use machine::control::tag::Tagged;
 use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
 
 /// The reason for refusing something that nodes of an earlier release cannot apply.
 pub const OLD_NODES: &str = "this requires all nodes of the cluster to be upgraded";
+
+/// The tag that an object had when the conditions of a request were checked.
+pub struct ExpectedTag {
+    object: Tagged,
+    tag: Option<String>,
+}
+
+fn accepted(outcome: ControlOutcome, what: &'static str) -> ApiResult<ControlOutcome> {
+    match outcome {
+        ControlOutcome::Exists => Err(Problem::conflict(format!("a {what} with this name already exists"))),
+        ControlOutcome::Missing => Err(Problem::not_found("tenant")),
+        ControlOutcome::Invalid(reason) => Err(Problem::invalid(what, reason)),
+        done => Ok(done),
+    }
+}
 
 impl Node {
     /// Returns the mail addresses of those accounts that have one.
@@ -26,20 +44,33 @@ impl Node {
         }
     }
 
-    /// Like [`Node::submit`], and converts the other refusals too. `what` names the object that the command creates.
-    pub async fn command(&self, command: &ControlCommand, what: &'static str) -> ApiResult<ControlOutcome> {
-        match self.submit(command).await? {
-            ControlOutcome::Exists => Err(Problem::conflict(format!("a {what} with this name already exists"))),
-            ControlOutcome::Missing => Err(Problem::not_found("tenant")),
-            ControlOutcome::Invalid(reason) => Err(Problem::invalid(what, reason)),
-            done => Ok(done),
+    /// Checks a request's conditions against an object. Returns the tag that the object must still have when the
+    /// change is applied, if there are conditions.
+    pub async fn expect_tag(&self, conditions: &Conditions, object: Tagged) -> ApiResult<Option<ExpectedTag>> {
+        self.catch_up_for(conditions).await?;
+        let control = self.control();
+        let tag = control.tag(&object);
+        conditions.require(tag.as_deref())?;
+        let is_checked = conditions.are_stated() && control.edition >= since::MATCHED_TAGS;
+        Ok(is_checked.then_some(ExpectedTag { object, tag }))
+    }
+
+    /// Like [`Node::command`], but fails with `412` if the object has lost the expected tag. `draft` records that.
+    pub async fn command_if(
+        &self,
+        expected: Option<ExpectedTag>,
+        (command, draft): (ControlCommand, AuditDraft),
+        what: &'static str,
+    ) -> ApiResult<ControlOutcome> {
+        let Some(ExpectedTag { object, tag }) = expected else { return self.command(&command, what).await };
+        match self.submit(&ControlCommand::IfMatch { object, tag, command: Box::new(command), draft }).await? {
+            ControlOutcome::Exists => Err(Problem::PreconditionFailed { operation: None }),
+            outcome => accepted(outcome, what),
         }
     }
 
-    /// Refuses a command that older nodes in the cluster could not apply.
-    pub fn require_upgraded(&self) -> ApiResult<()> {
-        let edition = self.control.machine.edition();
-        let edition = edition.map_err(|error| internal("the control plane cannot be read", &error))?;
-        if edition >= since::MANAGEMENT { Ok(()) } else { Err(Problem::conflict(OLD_NODES)) }
+    /// Like [`Node::submit`], and converts the other refusals too. `what` names the object that the command creates.
+    pub async fn command(&self, command: &ControlCommand, what: &'static str) -> ApiResult<ControlOutcome> {
+        accepted(self.submit(command).await?, what)
     }
 }

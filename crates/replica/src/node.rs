@@ -20,13 +20,13 @@ use bytes::Bytes;
 use consensus::Group;
 use keyring::SigningKey;
 use machine::command::{Command, Outcome};
-use machine::compat::Edition;
 use machine::control::{Control, ControlCommand, ControlMachine, ControlOutcome};
 use machine::data::DataMachine;
 use machine::draft::AuditDraft;
 use machine::state::known_topology::KnownTopology;
 use model::cluster::{Cluster, Node as NodeConfig};
 use model::codec::{decode, encode, encode_sized};
+use model::sql::Dialect;
 use model::{GroupId, NodeId, TenantId};
 use parking_lot::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -113,12 +113,19 @@ pub struct Node {
     pub clocks: Arc<Clocks>,
     /// The log clock: the time according to the entries of the region's log.
     pub log_clock: Arc<LogClock>,
+    /// The setting `api.sql_dialect`, if the node has it.
+    pub sql_dialect: OnceLock<Dialect>,
 }
 
 impl Node {
     /// Returns the control plane's state on this node.
     pub fn control(&self) -> Arc<Control> {
         self.control.machine.control()
+    }
+
+    /// Returns the dialect of a query in SQL: the one that it names, or else the default.
+    pub fn dialect(&self, named: Option<Dialect>) -> Dialect {
+        named.or(self.sql_dialect.get().copied()).unwrap_or_else(|| self.control().sql_dialect())
     }
 
     /// Returns the current time in Unix milliseconds, once this node has applied every change that the control plane
@@ -239,14 +246,6 @@ impl Node {
     /// the region's log serves for comparison.
     pub fn clock_ahead_ms(&self) -> i64 {
         self.clocks.ahead_ms().unwrap_or_else(|| self.log_clock.ahead_ms(&*self.world.clock))
-    }
-
-    /// Returns the newest edition (feature version) that all nodes of the region support.
-    pub fn edition(&self) -> Edition {
-        let reported =
-            self.known.with(|topology| self.clocks.edition_in(topology, Some(self.region.id), self.local.id));
-        // A node that is down reports nothing, but it supports the cluster's edition.
-        if reported == Edition::NEWEST { reported } else { reported.max(self.control().edition) }
     }
 
     /// Returns the key that signs this region's checkpoints now. Backups stay with `audit_key`: a restore has only that.

@@ -4,7 +4,6 @@ use crate::manager::{Manager, RESOURCE};
 use crate::survey::{Survey, description};
 use api::types::Who;
 use api::{ApiResult, Problem};
-use machine::compat::since;
 use machine::control::topology::Update;
 use machine::draft::AuditDraft;
 
@@ -15,11 +14,6 @@ pub(crate) const WARNING: &str =
 const EFFECT: &str = "adopt the cluster for good, and create an online authority that signs the certificates of nodes";
 
 impl Manager {
-    pub(crate) fn require_edition(&self) -> ApiResult<()> {
-        let is_upgraded = self.node.control().edition >= since::TOPOLOGY;
-        if is_upgraded { Ok(()) } else { Err(Problem::conflict(replica::control::OLD_NODES)) }
-    }
-
     /// Commits the present nodes as epoch 1, unless that was done. No data moves.
     pub(crate) async fn adopt(&self, who: &Who) -> ApiResult<()> {
         self.adopt_as(self.node.draft(who, audit::Action::TopologyAdopt)).await
@@ -31,7 +25,6 @@ impl Manager {
         if seed.is_adopted() {
             return Ok(());
         }
-        self.require_edition()?;
         let survey = Survey::take(&self.node, &seed, false).await;
         for (id, report) in seed.members.keys().map(|id| (*id, survey.0.get(id))) {
             if report.is_some_and(|report| report.epoch == 0 && report.description != description(&seed)) {

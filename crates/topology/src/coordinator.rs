@@ -13,7 +13,6 @@ use crate::survey::Survey;
 use crate::types::OnlyCopy;
 use crate::{balance, nodes, recordings, regions, tenants};
 use api::ApiResult;
-use machine::compat::since;
 use machine::control::ControlCommand;
 use machine::control::topology::Update;
 use machine::draft::AuditDraft;
@@ -78,9 +77,6 @@ pub(crate) fn plan(facts: Facts<'_>, change: &Change) -> Result<Plan, Refusal> {
         }
         Change::SetRack(node, rack) => nodes::plan_rack(facts, *node, rack.as_ref()),
         Change::Rebalance => Ok(balance::plan(facts)),
-        Change::AddGroups(_) | Change::SetHealing(_) if facts.control.edition < since::HEALING => {
-            Err(replica::control::OLD_NODES.into())
-        }
         Change::AddGroups(total) => crate::groups::plan(facts, *total),
         Change::SetHealing(healing) => Ok(plan_healing(facts, *healing)),
         Change::MovePartition(partition, to) => balance::plan_partition(facts, *partition, *to),

@@ -117,7 +117,6 @@ impl Manager {
         {
             name.map(|name| check_name(name)).transpose().map_err(|error| Problem::invalid(at, error.to_string()))?;
         }
-        self.require_edition()?;
         let (control, topology, now_ms) = (node.control(), node.topology(), node.world.clock.wall_ms());
         let replaced = |old: &String| {
             let found = topology.cluster.node_named(old).filter(|(region, _)| region.name == request.region);

@@ -4,7 +4,6 @@ use crate::place::{active_nodes, rack_mates};
 use crate::plan::{Facts, size};
 use crate::room::Room;
 use blobs::place::holders;
-use machine::compat::since;
 use model::topology::COPIES;
 use model::{GroupId, NodeId, RegionId, Topology};
 
@@ -30,9 +29,7 @@ pub(crate) fn plan(facts: Facts<'_>, next: &mut Topology, room: &mut Room) -> Re
                 relief.steps.extend((slots > 0).then(|| format!("return {slots} slots of recordings to {name}")));
                 continue;
             };
-            // Earlier releases would not know the new places.
-            let may_shed = slot_bytes > 0 && facts.control.edition >= since::HEALING;
-            let shed = if may_shed { shed_slots(next, room, (region, node), slot_bytes, excess) } else { 0 };
+            let shed = if slot_bytes > 0 { shed_slots(next, room, (region, node), slot_bytes, excess) } else { 0 };
             relief.file_bytes += shed;
             let groups = shed_replicas(facts, next, room, (region, node), excess.saturating_sub(shed));
             let files = (shed > 0).then(|| format!("{} of recordings", size(shed)));

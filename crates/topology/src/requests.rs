@@ -101,7 +101,6 @@ fn accept_losses(plan: &mut Plan, change: &Change, accepted: &[String]) -> ApiRe
 impl Manager {
     /// Returns the present control plane.
     async fn confirmed_control(&self) -> ApiResult<Arc<Control>> {
-        self.require_edition()?;
         self.node.confirm_control().await?;
         Ok(self.node.control())
     }

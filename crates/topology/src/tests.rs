@@ -82,8 +82,7 @@ impl Case {
     fn with_facts<T>(&self, decide: impl FnOnce(Facts<'_>) -> T) -> T {
         let up = self.topology.members.keys().filter(|node| !self.down.contains(node));
         let survey = Survey(up.map(|node| (*node, self.report(*node))).collect());
-        let mut control = Control::default();
-        control.edition = machine::compat::since::HEALING;
+        let control = Control::default();
         decide(Facts { control: &control, topology: &self.topology, survey: &survey, now_ms: 0 })
     }
 

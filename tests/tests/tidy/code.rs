@@ -182,9 +182,42 @@ fn comments(tree: &Tree) -> Vec<String> {
 fn editions(tree: &Tree) -> Vec<String> {
     let is_allowed =
         |path: &str| ["/compat.rs", "machine/src/log/entry.rs", "raft/clocks.rs"].iter().any(|end| path.ends_with(end));
-    let names = |text: &str| ["First", "Second", "Third"].iter().any(|name| text.contains(&format!("Edition::{name}")));
+    let names = |text: &str| {
+        let mut rests = text.split("Edition::").skip(1).map(str::as_bytes);
+        rests.any(
+            |rest| matches!(rest, [first, second, ..] if first.is_ascii_uppercase() && second.is_ascii_lowercase()),
+        )
+    };
     let found = shipped(tree).filter(|(path, text)| !is_allowed(path) && names(text));
     found.map(|(path, _)| format!("{path}: compare with a name in machine::compat::since")).collect()
+}
+
+/// Finds switches that every possible peer has passed, and an oldest peer that is not the previous release.
+fn switches(tree: &Tree) -> Vec<String> {
+    let Some((path, text)) = shipped(tree).find(|(path, _)| path.ends_with("machine/src/compat.rs")) else {
+        return vec!["crates/machine/src/compat.rs is missing".into()];
+    };
+    let code = |start: &str| {
+        let item = text.split_once(start).and_then(|(_, rest)| rest.split_once("\n}")).unwrap_or_default().0;
+        item.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//")).collect::<Vec<_>>()
+    };
+    let editions = code("pub enum Edition {");
+    let [.., previous, newest] = editions[..] else { return vec![format!("{path}: there is no list of editions")] };
+    let has = |line: &str, edition: &str| line.ends_with(&edition.replace(',', ";"));
+    let old = code("pub mod since {").into_iter().filter(|line| line.contains("const ") && !has(line, newest));
+    let mut found: Vec<_> = old.map(|line| format!("{path}: delete this switch with its fallback: {line}")).collect();
+    if !text.lines().any(|line| line.contains("const OLDEST_PEER") && has(line, previous)) {
+        found.push(format!("{path}: OLDEST_PEER is not the edition before the newest"));
+    }
+    found
+}
+
+#[test]
+fn switches_last_for_one_release() {
+    clean(&switches(&Tree::repository()));
+    let compat = "pub enum Edition {\nOld,\nLast,\nNew,\n}\npub mod since {\nconst A: Edition = Last;\n\
+                  const B: Edition = New;\n}\nconst OLDEST_PEER: Self = Self::Old;";
+    finds(switches, &[("crates/machine/src/compat.rs", compat)], &["const A", "OLDEST_PEER"]);
 }
 
 #[test]

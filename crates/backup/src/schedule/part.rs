@@ -16,7 +16,6 @@ use crate::{SegmentWriter, Store};
 use machine::backups::bridge;
 use machine::backups::dump::{self, Summary};
 use machine::backups::rebuild;
-use machine::compat::since;
 use machine::control::erasure::Subject;
 use machine::control::undo;
 use machine::keys;
@@ -73,7 +72,7 @@ impl Source {
             false => BTreeSet::new(),
         };
         let (mut now, control) = (state_of(&now), node.control());
-        for (tenant, residence) in control.topology.residences.iter().filter(|_| control.edition >= since::HEALING) {
+        for (tenant, residence) in &control.topology.residences {
             if owned.contains(&node.partition_of(*tenant))
                 && let Some(owner) = control.tenants.get(tenant)
             {

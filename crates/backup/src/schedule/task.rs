@@ -16,7 +16,6 @@ use super::{Scheduler, recipient, rehearsals, upkeep};
 use crate::{Catalog, Manifest, ManifestError};
 use async_trait::async_trait;
 use futures::future::try_join_all;
-use machine::compat::since;
 use model::codec::encode;
 use model::duration::DAY_MS;
 use replica::Node;
@@ -246,7 +245,7 @@ impl BackupTask {
                 let since_ms = now_ms - made_ms + POLL_INTERVAL.as_millis() as u64 / 2;
                 let is_old = now_ms >= last.full_ms + u64::from(self.to.config.full_every_days) * DAY_MS;
                 // Backups of older feature versions have no `keep_days`, and lack the archive.
-                let is_outdated = last.keep_days == 0 && node.control().edition >= since::FULL_RESTORES;
+                let is_outdated = last.keep_days == 0;
                 let wants_full = (last.full_ms + 1..=now_ms).contains(&requested.full_ms);
                 let is_full = is_old || is_outdated || wants_full || !write::can_continue(node, last);
                 let is_due =
@@ -397,7 +396,7 @@ async fn catch_up(node: &Node, remote: &mut [Remote]) -> io::Result<u64> {
         since_ms = node.world.clock.wall_ms();
         for (group, data) in node.data.iter() {
             let is_own = remote.iter().all(|other| other.group != *group);
-            if is_own && node.edition() >= since::READ_INDEX && !is_current(&data.group).await {
+            if is_own && !is_current(&data.group).await {
                 return Err(without_leader(*group));
             }
         }

@@ -15,7 +15,6 @@ use crate::segment::Segment;
 use crate::{Catalog, Store};
 use archive::transfer::Export;
 use futures::future::{join, try_join_all};
-use machine::compat::since;
 use machine::keys;
 use model::{GroupId, PartitionId};
 use replica::Node;
@@ -125,10 +124,10 @@ impl BackupWriter {
         }
         let taken = try_join_all(taking).await?;
         states.extend(self.remote.iter().map(|remote| remote.group).zip(taken));
-        let (writer, has_archive) = (Arc::clone(&self), self.is_full && manifest.keep_days > 0);
+        let (writer, has_archive) = (Arc::clone(&self), self.is_full);
         let local = self.to.with(&self.node, move |_| writer.take(has_archive)).await?;
         states.extend(local.sources.iter().map(|one| (one.group, (one.now.clone(), one.owned.clone()))));
-        if self.is_full && self.node.control().edition >= since::HEALING {
+        if self.is_full {
             manifest.taken_ms = self.node.world.clock.wall_ms();
         }
         self.check(&mut manifest, &states)?;
@@ -175,8 +174,6 @@ impl BackupWriter {
     fn manifest(&self) -> Manifest {
         let (node, last) = (&self.node, self.last.as_ref());
         let (number, moment_ms, control) = (self.number + 1, self.moment_ms, node.control());
-        // Older feature versions refuse a manifest with members that they do not know.
-        let is_complete = control.edition >= since::FULL_RESTORES;
         Manifest {
             version: VERSION,
             cluster: node.cluster().name.clone(),
@@ -191,7 +188,7 @@ impl BackupWriter {
             node: node.local.name.clone(),
             parts: BTreeMap::new(),
             timeline: control.timeline.id(),
-            keep_days: if is_complete { self.to.config.keep_days } else { 0 },
+            keep_days: self.to.config.keep_days,
             archive: None,
             moved: BTreeMap::new(),
             recipients: None,
@@ -238,7 +235,7 @@ impl BackupWriter {
                 return Err(io::Error::new(io::ErrorKind::NotFound, "data has moved since the last backup"));
             }
             let has_same_copies = last.is_some_and(|last| last.has_copies_of(states.values().map(|(now, _)| now)));
-            manifest.continues &= !has_moved || has_same_copies && control.edition >= since::HEALING;
+            manifest.continues &= !has_moved || has_same_copies;
             manifest.bridges = has_moved && manifest.continues;
         }
         // Another replica may have been further when it was backed up.

@@ -2,7 +2,6 @@
 
 use super::stored::{self, Applied, DRILLS};
 use super::{Continuity, comparison, drill};
-use crate::permission::require_upgraded;
 use crate::signed_report;
 use crate::types::{BiaDiff, BiaDifference, BiaFirewalls, BiaView, DrillList, DrillReport, NewBia, NewDrills};
 use api::ApiResult;
@@ -34,7 +33,6 @@ impl Continuity {
     pub(super) async fn apply(&self, who: &Who, request: NewBia) -> ApiResult<BiaView> {
         let node = &self.node;
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, "bia").await?;
-        require_upgraded(node)?;
         let by = who.session.account().login.as_str().to_owned();
         let applied = Applied { text: request.text, at_ms: node.world.clock.wall_ms(), by, is_binding: true };
         let bia = node.audit_refusal(who, audit::Action::BiaApply, "bia".into(), checked(&applied)).await?;
@@ -75,7 +73,6 @@ impl Continuity {
     pub(super) async fn import(&self, who: &Who, request: NewDrills) -> ApiResult<DrillList> {
         let (node, action) = (&self.node, audit::Action::DrillImport);
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, "bia/drills").await?;
-        require_upgraded(node)?;
         let newer = newer(&node.control(), &request.reports, stored::drills(node)?, node.world.clock.wall_ms());
         let newer = node.audit_refusal(who, action.clone(), "bia/drills".into(), newer).await?;
         let mut operations = Vec::new();

@@ -4,7 +4,6 @@
 //! from the state, so a request that was interrupted is repeated.
 
 use super::Continuity;
-use crate::permission::require_upgraded;
 use crate::types::DrillAccess;
 use api::types::Who;
 use api::{ApiResult, Problem};
@@ -38,7 +37,6 @@ impl Continuity {
             let problem = Problem::forbidden("drills never run in production: use a staging cluster");
             return Err(node.deny(who, RESOURCE.into(), "production", problem).await);
         }
-        require_upgraded(node)?;
         if node.control().drill_tenant.is_none() {
             if node.control().tenant(DRILL_TENANT).is_some() {
                 return Err(Problem::conflict(format!("drills need the name {DRILL_TENANT}, which a tenant has")));

@@ -10,7 +10,6 @@ use crate::types::RegisterDueView;
 use api::ApiResult;
 use detection::Severity;
 use iam::access::notifications;
-use machine::compat::since;
 use machine::control::{Control, ControlCommand};
 use machine::draft::AuditDraft;
 use model::NodeId;
@@ -38,7 +37,7 @@ pub async fn run(node: Arc<Node>) {
     for pause in std::iter::once(NOTIFY_INTERVAL).chain(std::iter::repeat(AUDIT_INTERVAL)) {
         tokio::time::sleep(pause).await;
         let (control, now_ms) = (node.control(), node.world.clock.wall_ms());
-        if !node.control.group.is_leader() || control.edition < since::MANAGEMENT {
+        if !node.control.group.is_leader() {
             continue;
         }
         reminded.retain(|_, at_ms| now_ms < at_ms.saturating_add(REPEAT_MS));

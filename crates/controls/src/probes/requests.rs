@@ -6,7 +6,7 @@ use super::fixture::{keep_up, not_set_up};
 use super::probe::{Probe, all, find};
 use crate::catalogue::{self, Check};
 use crate::condition::Finding;
-use crate::permission::{permit_reading, require_upgraded};
+use crate::permission::permit_reading;
 use crate::types::{CheckState, ProbeNames, ProbeResult, ProbeRun, ProbeTenant};
 use api::types::Who;
 use api::{ApiResult, Problem, Router};
@@ -29,7 +29,6 @@ impl Prober {
     /// Creates the probes' tenant unless it exists, and everything in it.
     pub(super) async fn set_up(&self, who: &Who) -> ApiResult<ProbeTenant> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-        require_upgraded(&self.node)?;
         let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, audit::Action::ControlSetup) };
         let mut created = false;
         if self.node.is_observed() {

@@ -1,7 +1,6 @@
 //! Commits changes of registers, each with its old and new values in the audit log.
 
 use super::Registers;
-use crate::permission::require_upgraded;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
@@ -9,6 +8,7 @@ use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::register::{Register, RegisterChange};
+use replica::control::ExpectedTag;
 use serde_json::{Value, json};
 
 /// The size limit of the old and new values of one command.
@@ -17,11 +17,16 @@ const VALUES_BYTES_MAX: usize = 4 * 1024 * 1024;
 impl Registers {
     /// Makes all changes in the caller's tenant, or none. It checks neither permissions nor contents.
     pub async fn change(&self, who: &Who, changes: Vec<RegisterChange>) -> ApiResult<()> {
-        self.change_in(who, who.session.tenant(), changes).await
+        self.change_in(who, who.session.tenant(), changes, None).await
     }
 
-    pub(super) async fn change_in(&self, who: &Who, tenant: TenantId, changes: Vec<RegisterChange>) -> ApiResult<()> {
-        require_upgraded(&self.node)?;
+    pub(super) async fn change_in(
+        &self,
+        who: &Who,
+        tenant: TenantId,
+        changes: Vec<RegisterChange>,
+        expected: Option<ExpectedTag>,
+    ) -> ApiResult<()> {
         let Some(first) = changes.first() else { return Ok(()) };
         let action = match first {
             RegisterChange::Put(_) => audit::Action::RegisterPut,
@@ -47,7 +52,8 @@ impl Registers {
             values: Some((Some(old), Some(new))),
             ..self.node.draft(who, action)
         };
-        self.node.command(&ControlCommand::Register { tenant, changes, draft }, "entry").await.map(drop)
+        let command = ControlCommand::Register { tenant, changes, draft: draft.clone() };
+        self.node.command_if(expected, (command, draft), "entry").await.map(drop)
     }
 }
 

@@ -4,7 +4,6 @@ use super::dates;
 use super::kinds::{ENQUIRY, Kind, VULNERABILITY};
 use super::values::{Context, quoted, wrong};
 use api::problem::Violation;
-use machine::compat::since;
 use machine::control::retention::agreed_period;
 use model::TenantId;
 use model::duration::DAY_MS;
@@ -24,9 +23,6 @@ pub fn apply(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<()
         kind::AGREEMENT => agreement(ctx, content),
         kind::APPLICATION if ctx.account(&content.id).is_none() => {
             Err(wrong("id", format!("{} is not the login of an account of the tenant", quoted(&content.id))))
-        }
-        kind::BUDGET | kind::TESTER if ctx.control.edition < since::SAFE_SETUP => {
-            Err(wrong("kind", replica::control::OLD_NODES))
         }
         kind::BUDGET
             if ctx.account(&content.id).is_none()
@@ -138,9 +134,6 @@ fn recipient(content: &Content) -> Result<(), Violation> {
 fn safeguard(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
     let is_of_platform = [safeguard::AGREEMENTS, safeguard::RECIPIENTS, safeguard::RELEASES].contains(&&*content.id);
     let is_safe = safeguard::SAFE.contains(&&*content.id);
-    if is_safe && ctx.control.edition < since::SAFE_SETUP {
-        return Err(wrong("id", replica::control::OLD_NODES));
-    }
     if (is_of_platform || is_safe) && ctx.tenant != TenantId::PLATFORM {
         return Err(wrong("id", format!("only the platform has the safeguard {}", content.id)));
     }

@@ -3,7 +3,6 @@
 use super::Releases;
 use super::report::passed_tests;
 use crate::continuity::parse_drill_report;
-use crate::permission;
 use crate::signed_report;
 use crate::types::{NewRelease, ReleaseList, ReleaseView};
 use api::ApiResult;
@@ -64,7 +63,6 @@ impl Releases {
     /// Opens the proposal for a release; the same request registers it once a signer has approved that.
     pub async fn propose(&self, who: &Who, release: NewRelease) -> ApiResult<ReleaseView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-        permission::require_upgraded(&self.node)?;
         let now_ms = self.node.world.clock.wall_ms();
         let testers = self.testers(&release, now_ms)?;
         let mut content = content(release, who.session.account().login.as_str())?;

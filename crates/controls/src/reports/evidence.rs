@@ -4,7 +4,6 @@
 
 use super::countersign::{obtain, open_current, witnesses};
 use super::dossier::Dossier;
-use crate::permission::require_upgraded;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Who;
@@ -66,7 +65,6 @@ fn entry(control: &Control, entry: &Entry) -> Value {
 
 /// Writes the hash of the content to the audit log, and returns the bundle.
 pub(super) async fn seal(node: &Arc<Node>, who: &Who, tenant: Option<&Tenant>, content: String) -> ApiResult<Vec<u8>> {
-    require_upgraded(node)?;
     let content = RawValue::from_string(content).map_err(|error| internal("the content is not JSON", &error))?;
     let (own, hash) = (who.session.tenant(), commitment(&content));
     let group = node.group_of(own);

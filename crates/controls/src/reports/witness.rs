@@ -9,26 +9,23 @@ use audit::proof::verify_consistency;
 use audit::{Checkpoint, Hash};
 use iam::audit::reader::origin;
 use machine::command::Condition;
-use machine::compat::since;
 use machine::control::platform::COUNTERSIGNATURES;
 use machine::draft::AuditDraft;
 use model::cluster::Region;
-use model::codec::{decode, encode};
 use model::duration::SECOND_MS;
 use model::{GroupId, RegionId, TenantId};
 use replica::Node;
 use replica::audit_log::record::draft;
+use replica::call::Call;
 use replica::problems::internal;
 use serde::{Deserialize, Serialize};
-
-/// The first value of a request, which tells it from the others of its service.
-const TAG: &str = "countersign";
+use std::time::Duration;
 
 /// The timeline of the cluster and the incarnation of a region. A restore or a new start changes one of them.
-pub(super) type History = (u64, u16);
+pub type History = (u64, u16);
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Request {
+pub struct Request {
     pub group: GroupId,
     pub history: History,
     /// The public audit key of the sender, whose certificate says which region it is of.
@@ -42,7 +39,7 @@ pub(super) struct Request {
 
 /// New variants go last.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Response {
+pub enum Response {
     /// The checkpoint with the countersignature.
     Signed(String),
     /// The witness has signed this size last, and needs a proof from it.
@@ -63,10 +60,11 @@ pub(super) struct Countersigned {
     pub is_disputed: bool,
 }
 
-impl Request {
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
-        encode(&(TAG, self))
-    }
+impl Call for Request {
+    const NAME: &'static str = "audit.countersign";
+    const TIMEOUT: Duration = Duration::from_secs(3);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Response;
 }
 
 /// Returns the present history of a region, or `None` if it is not in the cluster.
@@ -86,27 +84,21 @@ pub(super) fn own_key(node: &Node) -> ApiResult<CosignerKey> {
         .map_err(|error| internal("the region's name cannot be signed for", &error))
 }
 
-/// Returns whether a call of another node asks for a countersignature.
-pub fn is_request(request: &[u8]) -> bool {
-    request.starts_with(&encode(&TAG))
-}
-
 /// Responds to the request of another region. Returns `None` if it is malformed, or cannot be decided at present.
-pub async fn answer(node: &Node, from: RegionId, request: &[u8]) -> Option<Vec<u8>> {
-    let (_, request): (String, Request) = decode(request).ok()?;
+pub async fn answer(node: &Node, from: RegionId, request: Request) -> Option<Response> {
     let cluster = node.cluster();
     let region = cluster.region(from).filter(|region| region.id != node.region.id)?;
     let is_log = request.group == GroupId::CONTROL || node.data.contains_key(&request.group);
-    if !is_log || node.control().edition < since::REGISTERS || Some(request.history) != history(node, from) {
+    if !is_log || Some(request.history) != history(node, from) {
         return None;
     }
     let key: CosignerKey = request.key.parse().ok()?;
     if key.is_same_key(&own_key(node).ok()?) {
-        return Some(encode(&Response::Refused("both regions have the same audit key".into())));
+        return Some(Response::Refused("both regions have the same audit key".into()));
     }
     let of_log = key.of_log(&origin(&node.cluster().name, &region.name, request.group)).ok()?;
     let checkpoint = Checkpoint::open(&request.checkpoint, &of_log).ok()?;
-    Some(encode(&decide(node, region, &request, &checkpoint).await.ok()?))
+    decide(node, region, &request, &checkpoint).await.ok()
 }
 
 async fn decide(node: &Node, region: &Region, request: &Request, checkpoint: &Checkpoint) -> ApiResult<Response> {

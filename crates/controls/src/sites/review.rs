@@ -3,7 +3,7 @@
 use super::Sites;
 use super::ledger;
 use super::roster::{self, SITE};
-use crate::permission::{permit_any, permit_reading, require_upgraded};
+use crate::permission::{permit_any, permit_reading};
 use crate::registers::kinds::ENTRY_REVIEW;
 use crate::types::{SignSiteReview, SiteReconciliation, SiteVisit, SiteVisitor, VisitVerdict};
 use api::ApiResult;
@@ -83,7 +83,6 @@ impl Sites {
             let why = "a service account signs no review: ask an auditor or an administrator";
             return Err(node.deny(who, resource, why, Problem::forbidden(why)).await);
         }
-        require_upgraded(node)?;
         let site = self.find(id)?;
         let (last_ms, until_ms) = (reviewed_until(&site), request.until_ms);
         let from_ms = request.from_ms.unwrap_or(last_ms);

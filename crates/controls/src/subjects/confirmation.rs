@@ -1,7 +1,6 @@
 //! Asks the regions of a tenant whether they enforce a new restriction.
 
 use futures::future::join_all;
-use machine::compat::since;
 use model::Tenant;
 use model::cluster::Region;
 use replica::Node;
@@ -38,9 +37,6 @@ pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
 
 /// Returns the regions in which no majority has this node's control plane. A minority serves nothing by itself.
 pub(super) async fn lagging_regions(node: &Node, tenant: &Tenant) -> Vec<String> {
-    if node.control().edition < since::SUBJECT_SEARCH {
-        return Vec::new();
-    }
     let (cluster, request) = (node.cluster(), Confirm(node.control.machine.audit_head().0));
     let regions = cluster.regions.iter().filter(|region| tenant.allows(region.id));
     let asked: Vec<_> = regions.map(|region| lagging(node, region, &request)).collect();

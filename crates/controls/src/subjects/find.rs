@@ -9,11 +9,9 @@ use api::extract::check_key;
 use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
-use machine::compat::since;
 use machine::control::follow_up::{UNDONE, contains, each};
 use model::register::Entry;
 use model::{Table, TableId, Tenant, TenantId};
-use replica::control::OLD_NODES;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use store::retention::Wanted;
@@ -85,9 +83,6 @@ impl Subjects {
     /// Applies the input of a step.
     async fn apply(&self, who: &Who, tenant: &Tenant, act: &SubjectAct, matches: &mut Matches) -> ApiResult<()> {
         let (control, is_added) = (self.node.control(), act.step != SubjectStep::Remove);
-        if act.step != SubjectStep::Add && control.edition < since::SUBJECT_SEARCH {
-            return Err(Problem::conflict(OLD_NODES));
-        }
         if act.step == SubjectStep::Find {
             self.add_values(who, tenant, act, matches)?;
         }

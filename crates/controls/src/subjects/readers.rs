@@ -115,8 +115,6 @@ fn beginning(node: &Node, tenant: &Tenant, lost: &mut Vec<UnsearchedLog>) -> Pos
     let (control, topology) = (node.control(), node.topology());
     let former = topology.residences.get(&tenant.id).into_iter().flat_map(|of| of.former.union(&of.leaving));
     let regions: BTreeSet<RegionId> = former.chain(&tenant.allowed_regions).copied().collect();
-    // Partitions move only in an adopted cluster.
-    let groups = if node.is_adopted() { node.data.keys().copied().collect() } else { vec![node.group_of(tenant.id)] };
     let mut positions = Positions::new();
     for region in regions {
         if let Some(removed) = topology.former_regions.get(&region) {
@@ -128,7 +126,8 @@ fn beginning(node: &Node, tenant: &Tenant, lost: &mut Vec<UnsearchedLog>) -> Pos
                 "it has lost its disks or was restored, and lacks the earlier reads that no backup brought back";
             lost.push(unsearched(node, region, reason, None));
         }
-        positions.extend(groups.iter().map(|group| (region, *group, 0)));
+        // The tenant may have been in any group.
+        positions.extend(node.data.keys().map(|group| (region, *group, 0)));
     }
     positions
 }
@@ -143,7 +142,7 @@ async fn search_all(node: &Node, sought: &Sought, positions: Positions, page: &m
     let mut rest = Positions::new();
     for (region, group, found) in join_all(positions.into_iter().map(ask)).await {
         let Some(found) = found else {
-            page.unsearched.push(unsearched(node, region, "it does not respond, or runs an earlier release", None));
+            page.unsearched.push(unsearched(node, region, "it does not respond", None));
             continue;
         };
         if found.purged_until_ms.is_some() {

@@ -31,6 +31,8 @@ use store::retention::{Located, Wanted};
 use store::types::{Level, ReadOptions};
 
 const RESOURCE: &str = "subject-requests";
+/// The topic of the evidence that an erasure was refused.
+const REFUSAL: &str = "refusal";
 /// The number of closed requests in a list.
 const CLOSED_MAX: usize = 100;
 
@@ -92,21 +94,50 @@ impl Subjects {
         if !request.is_open() && act.step != SubjectStep::Lift {
             return Err(Problem::conflict("the request is closed: open another"));
         }
+        let result = Box::pin(self.take_step(who, &tenant, request, &act)).await;
+        if act.step == SubjectStep::Erase && result.as_ref().is_err_and(|problem| problem.status().is_client_error()) {
+            self.note_refusal(who, request).await?;
+        }
+        result
+    }
+
+    /// Notes the first refused erasure of a request's matches, so that a script which goes on does not close it.
+    async fn note_refusal(&self, who: &Who, request: &Entry) -> ApiResult<()> {
+        let has_matches = !keys(request).is_empty() || Matches::of(request).undecided() > 0;
+        if has_matches && request.latest(REFUSAL).is_none() && !is_erased(request) {
+            let text = "was refused the erasure";
+            let evidence = Evidence { topic: REFUSAL.into(), ..self.step(who, SubjectStep::Erase, text) };
+            let changes = vec![RegisterChange::Attest(request.content.key(), evidence)];
+            self.store(who, &request.content.id, changes, text).await?;
+        }
+        Ok(())
+    }
+
+    async fn take_step(
+        &self,
+        who: &Who,
+        tenant: &Arc<Tenant>,
+        request: &Entry,
+        act: &SubjectAct,
+    ) -> ApiResult<SubjectRequest> {
+        let (control, id) = (self.node.control(), request.content.id.as_str());
         let count: usize = keys(request).values().map(|keys| keys.len()).sum();
-        check_step(request, &act, count)?;
         let (mut changes, mut exported, mut matches) = (Vec::new(), None, Matches::of(request));
-        if matches!(act.step, SubjectStep::Export | SubjectStep::Erase) {
-            match Box::pin(self.confirm(who, &tenant, request, &act)).await? {
+        // Scripts of the third release decide no matches, and get the certain ones that `find` has shown.
+        let is_reviewed = !control.has_legacy_defaults() || !matches.removed.is_empty();
+        check_step(request, act, count, is_reviewed)?;
+        if is_reviewed && matches!(act.step, SubjectStep::Export | SubjectStep::Erase) {
+            match Box::pin(self.confirm(who, tenant, request, act)).await? {
                 Some(present) => matches = present,
-                None => return Ok(SubjectRequest { searching: true, ..self.view(who, &tenant, request) }),
+                None => return Ok(SubjectRequest { searching: true, ..self.view(who, tenant, request) }),
             }
         }
         let text = match act.step {
             SubjectStep::Find | SubjectStep::Add | SubjectStep::Remove => {
-                return Box::pin(self.change_records(who, &tenant, request, &act)).await;
+                return Box::pin(self.change_records(who, tenant, request, act)).await;
             }
             SubjectStep::Export => {
-                let records = exported.insert(self.export(who, &tenant, request).await?);
+                let records = exported.insert(self.export(who, tenant, request).await?);
                 let gone = matches.found.iter().filter(|one| one.state == MatchState::Included && !one.exists).count();
                 let rest = if gone == 0 {
                     String::new()
@@ -125,16 +156,16 @@ impl Subjects {
                 format!("exported {count} records{rest}")
             }
             SubjectStep::Restrict => {
-                refuse_removed(&control, &tenant, &matches)?;
-                changes.extend(restrictions(&control, &tenant, request).into_iter().map(RegisterChange::Put));
+                refuse_removed(&control, tenant, &matches)?;
+                changes.extend(restrictions(&control, tenant, request).into_iter().map(RegisterChange::Put));
                 format!("restricted {count} records")
             }
             SubjectStep::Lift => {
-                changes.extend(restricted(&control, &tenant, id).map(|one| lifted(one, id)));
+                changes.extend(restricted(&control, tenant, id).map(|one| lifted(one, id)));
                 format!("lifted the restriction of {} records", changes.len())
             }
             SubjectStep::Erase => {
-                let text = self.erase(who, &tenant, id, matches.clone()).await?;
+                let text = self.erase(who, tenant, id, matches.clone()).await?;
                 if matches.person.has_values {
                     matches.note_erased();
                     changes.push(RegisterChange::Put(matches.stored_in(request)));
@@ -149,13 +180,19 @@ impl Subjects {
                 format!("answered: {}", answer.ok_or_else(|| Problem::invalid("text", "say how it was answered"))?)
             }
         };
+        let text = match matches.undecided() {
+            left @ 1.. if matches!(act.step, SubjectStep::Export | SubjectStep::Erase) => {
+                format!("left {left} undecided matches out, and {text}")
+            }
+            _ => text,
+        };
         if request.is_open() {
             changes.push(RegisterChange::Attest(request.content.key(), self.step(who, act.step, &text)));
         }
         changes.extend((act.step == SubjectStep::Close).then(|| RegisterChange::Close(request.content.key())));
         let mut view = self.store(who, id, changes, &text).await?;
         if act.step == SubjectStep::Restrict {
-            view.unconfirmed_regions = lagging_regions(&self.node, &tenant).await;
+            view.unconfirmed_regions = lagging_regions(&self.node, tenant).await;
         }
         Ok(SubjectRequest { exported, ..view })
     }
@@ -273,7 +310,6 @@ impl Subjects {
 
     /// Stores changes, and returns the request after them. The audit entry has no keys.
     async fn store(&self, who: &Who, id: &str, changes: Vec<RegisterChange>, text: &str) -> ApiResult<SubjectRequest> {
-        permission::require_upgraded(&self.node)?;
         let draft = self.node.draft(who, audit::Action::SubjectRequest);
         let draft = described(draft, format!("{RESOURCE}/{id}"), &serde_json::json!({"step": text}));
         let command = ControlCommand::Register { tenant: who.session.tenant(), changes, draft };
@@ -379,7 +415,7 @@ fn exportable(control: &Control, tenant: &Tenant, request: &Entry) -> ApiResult<
 }
 
 /// Refuses a step that would be incomplete, or has nothing to do for a request with `count` records.
-fn check_step(request: &Entry, act: &SubjectAct, count: usize) -> ApiResult<()> {
+fn check_step(request: &Entry, act: &SubjectAct, count: usize, is_reviewed: bool) -> ApiResult<()> {
     let step = act.step;
     if step != SubjectStep::Find && (act.dry_run || !act.values.is_empty()) {
         return Err(Problem::invalid("step", "only `find` takes `values` and `dry_run`"));
@@ -388,7 +424,12 @@ fn check_step(request: &Entry, act: &SubjectAct, count: usize) -> ApiResult<()> 
         return Err(Problem::invalid("step", "only `add` and `remove` take `matches`"));
     }
     if matches!(step, SubjectStep::Export | SubjectStep::Erase) {
-        Matches::of(request).require_complete()?;
+        let matches = Matches::of(request);
+        if is_reviewed { matches.require_complete() } else { matches.require_searched() }?;
+    }
+    if step == SubjectStep::Close && !act.unerased && request.latest(REFUSAL).is_some() && !is_erased(request) {
+        let advice = "repeat `holdfast subjects erase`, or close it with --unerased";
+        return Err(Problem::conflict(format!("the erasure was refused, so nothing is erased: {advice}")));
     }
     // Backups may have a person whom the search has not found.
     let is_for_backups = step == SubjectStep::Erase && Matches::of(request).person.has_values;
@@ -404,6 +445,10 @@ fn check_step(request: &Entry, act: &SubjectAct, count: usize) -> ApiResult<()> 
         return Err(Problem::conflict("the erasure of these records has begun already: see `holdfast erasures list`"));
     }
     Ok(())
+}
+
+fn is_erased(request: &Entry) -> bool {
+    request.latest(&word(&SubjectStep::Erase)).is_some()
 }
 
 /// Returns the restrictions that a request's records lack. The field `request` lists all requests that hold one.

@@ -11,7 +11,6 @@ use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
 use identity::access::LogKind;
-use machine::compat::since;
 use machine::control::access::ReviewMarks;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
@@ -57,7 +56,7 @@ impl Workflow {
         let settled_ms = now_ms.saturating_sub(SETTLED_MS);
         let (control, log) = (self.node.control(), (who.session.tenant(), kind_of(kind), self.node.region.id));
         let last_ms = control.access.reviewed_until(log.0, log.1, log.2);
-        let has_last = control.edition >= since::REVIEW_MARKS && control.access.reviewed.contains_key(&log);
+        let has_last = control.access.reviewed.contains_key(&log);
         let last = has_last.then(|| control.access.marks.get(&log).cloned().unwrap_or_default());
         if until_ms.is_some_and(|until_ms| until_ms > settled_ms || until_ms <= last_ms) {
             return Err(Problem::invalid("until_ms", "must be after the last review, and at least two seconds ago"));
@@ -129,7 +128,6 @@ impl Workflow {
 
     /// Signs a review. Anything that is not fine becomes an alert.
     pub async fn sign_log_review(&self, who: &Who, kind: KindView, request: SignLogReview) -> ApiResult<LogReview> {
-        self.node.require_upgraded()?;
         let (review, marks) = self.marked_review(who, kind, Some(request.until_ms)).await?;
         if let Some(percent) = review.read_percent {
             let message = format!("this node has read {percent}% of the period: repeat the request to continue");
@@ -167,10 +165,7 @@ impl Workflow {
             ..self.node.draft(who, ::audit::Action::LogsReview)
         };
         let (tenant, until_ms, region) = (who.session.tenant(), review.until_ms, self.node.region.id);
-        let command = match self.node.control().edition >= since::REVIEW_MARKS {
-            true => ControlCommand::SignMarkedLog { log: (tenant, kind_of(kind), region), until_ms, marks, draft },
-            false => ControlCommand::SignLog { tenant, kind: kind_of(kind), region, until_ms, draft },
-        };
+        let command = ControlCommand::SignMarkedLog { log: (tenant, kind_of(kind), region), until_ms, marks, draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
             ControlOutcome::Noted => Ok(review),
             _ => Err(Problem::conflict("somebody else has reviewed this log in the meantime")),

@@ -11,13 +11,11 @@ use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use identity::Action;
 use identity::strict::ProposalStage;
-use machine::compat::since;
 use machine::control::plan::PlanChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use replica::Node;
 use replica::audit_log::record::described;
-use replica::control::OLD_NODES;
 use replica::problems::failed_in_control;
 use serde_json::json;
 use std::sync::Arc;
@@ -87,9 +85,6 @@ pub async fn begin_step(node: &Node, who: &Who, proposal: u64, step: String) -> 
 }
 
 async fn submit(node: &Node, who: &Who, change: PlanChange, draft: AuditDraft) -> ApiResult<ControlOutcome> {
-    if node.control().edition < since::SETTINGS {
-        return Err(Problem::conflict(OLD_NODES));
-    }
     let command = ControlCommand::Plan { by: who.session.user(), change, draft };
     match node.propose_control(&command).await.map_err(failed_in_control)? {
         ControlOutcome::Forbidden(reason) => Err(Problem::forbidden(reason)),

@@ -11,7 +11,6 @@ use api::problem::{Problem, Violation};
 use identity::access::{AccessPolicy, Deputy, Group, GroupRole, Office, Term};
 use identity::role::GRANTS_MAX;
 use identity::{Action, Grant, Role};
-use machine::compat::since;
 use machine::control::Control;
 use model::{TenantId, UserId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +55,12 @@ impl Workflow {
         for (at, _) in counts.into_iter().filter(|(_, count)| *count > ITEMS_MAX) {
             faults.add(at, format!("at most {ITEMS_MAX}"));
         }
+        let present = self.policy_view(tenant).roles;
         for (name, role) in &view.roles {
+            // A custom role keeps its name when a release adds a built-in one.
+            if Role::parse(name).is_some() && !present.contains_key(name) {
+                faults.add(format!("roles.{name}"), "a role with this name already exists");
+            }
             check_role(&mut faults, name, role);
         }
         let mut groups = BTreeMap::new();
@@ -151,17 +155,6 @@ impl Workflow {
         if base == Role::PlatformAdmin && tenant != TenantId::PLATFORM {
             return Err("only the platform has this role".into());
         }
-        let names_blocks =
-            custom.iter().flat_map(|custom| custom.actions.iter().flatten()).any(|one| one == "block.read");
-        if (base == Role::Firewall || names_blocks) && self.node.control().edition < since::REGISTERS {
-            return Err("rights to blocks need this version on all nodes: upgrade them first".into());
-        }
-        let mut named = custom.iter().flat_map(|custom| custom.actions.iter().flatten());
-        let names_buckets =
-            named.any(|one| matches!(Action::parse(one), Some(Action::BucketManage | Action::LockBypass)));
-        if names_buckets && self.node.control().edition < since::RECORDINGS {
-            return Err("rights to buckets need this version on all nodes: upgrade them first".into());
-        }
         let grant = self.limited(tenant, base, role)?;
         let actions = custom.and_then(|custom| custom.actions.as_ref()).map(|actions| {
             let mut named: BTreeSet<Action> = actions.iter().filter_map(|action| Action::parse(action)).collect();
@@ -225,9 +218,6 @@ fn check_role(faults: &mut Faults, name: &str, role: &CustomRole) {
     let at = format!("roles.{name}");
     if let Err(error) = model::schema::check_name(name) {
         faults.add(&at, error.to_string());
-    }
-    if Role::parse(name).is_some() {
-        faults.add(&at, "a role with this name already exists");
     }
     if Role::parse(&role.like).is_none() {
         faults.add(format!("{at}.like"), format!("there is no role '{}'", role.like));

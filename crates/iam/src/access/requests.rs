@@ -40,7 +40,6 @@ impl Workflow {
     /// Replaces the access policy, if `version` is still that of the current one.
     pub async fn set_access_policy(&self, who: &Who, policy: ConceptView) -> ApiResult<ConceptView> {
         self.node.permit(who, Action::UserManage, who.session.tenant(), "access/concept").await?;
-        self.node.require_upgraded()?;
         let outdated =
             || Problem::conflict("the access policy has changed: read it again, and send its current version");
         let compiled = self.parse_policy(who.session.tenant(), &policy)?;
@@ -66,9 +65,6 @@ impl Workflow {
         };
         let (control, mut by) = (self.node.control(), who.session.user());
         if let Some(name) = &request.service_account {
-            if control.edition < machine::compat::since::SAFE_SETUP {
-                return Err(Problem::conflict(replica::control::OLD_NODES));
-            }
             let own = control
                 .user(name)
                 .filter(|one| one.tenant == who.session.tenant() && owner_of(&control, one) == Some(by));
@@ -171,7 +167,6 @@ impl Workflow {
     ) -> ApiResult<AccessPerson> {
         let resource = format!("access/people/{login}");
         self.node.permit(who, Action::UserManage, who.session.tenant(), &resource).await?;
-        self.node.require_upgraded()?;
         let control = self.node.control();
         let of_tenant = |login: &str| {
             let found = control.user(login).filter(|account| account.tenant == who.session.tenant());
@@ -234,7 +229,6 @@ impl Workflow {
     /// Checks an order against the local state, so that a refusal has a precise error, and then proposes it.
     async fn execute(&self, who: &Who, action: audit::Action, order: AccessOrder) -> ApiResult<AccessView> {
         self.require_person(&who.session)?;
-        self.node.require_upgraded()?;
         let control = self.node.control();
         let known = order.id.map(|id| control.access.accesses.get(&id));
         // A new request has no id. Any other order must name an access that exists and that the session may see.

@@ -8,13 +8,11 @@ use api::types::Who;
 use identity::rights::{Held, Holder, Withheld};
 use identity::strict::{DELEGATION_HOURS_MAX, Scope, StrictChange};
 use identity::{Account, Action, Role};
-use machine::compat::since;
 use machine::control::{Control, ControlCommand};
 use machine::draft::AuditDraft;
 use model::{Tenant, TenantId};
 use replica::audit_log::record::described;
 use replica::auth::authorize::ABSENT;
-use replica::control::OLD_NODES;
 use std::sync::Arc;
 
 impl Workflow {
@@ -32,9 +30,6 @@ impl Workflow {
     pub async fn change_strict_mode(&self, who: &Who, tenant: &str, changes: StrictChanges) -> ApiResult<StrictView> {
         let tenant = self.permitted_tenant(who, Action::UserManage, tenant).await?;
         let control = self.node.control();
-        if control.edition < since::STRICT_MODE {
-            return Err(Problem::conflict(OLD_NODES));
-        }
         let change = parse(changes)?;
         let is_platform = tenant.id == TenantId::PLATFORM;
         let action = match change {

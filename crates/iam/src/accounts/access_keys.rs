@@ -5,10 +5,8 @@ use crate::types::S3Credentials;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
-use machine::compat::since;
 use machine::draft::AuditDraft;
 use replica::call::{Call, Calls};
-use replica::control::OLD_NODES;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,9 +53,6 @@ impl Accounts {
         }
         if who.session.account().must_change {
             return Err(Problem::MustChangePassword);
-        }
-        if self.node.control().edition < since::RECORDINGS {
-            return Err(Problem::conflict(OLD_NODES));
         }
         let (access_key_id, secret_access_key) = self.node.access_key(&who.session)?;
         let draft = self.node.draft(who, audit::Action::CredentialsCreate);

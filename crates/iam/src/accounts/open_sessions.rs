@@ -7,7 +7,6 @@
 use api::ApiResult;
 use identity::{Account, Issued};
 use machine::command::{Command, Condition, Select};
-use machine::compat::since;
 use machine::control::{Control, platform};
 use machine::draft::AuditDraft;
 use machine::retention::forget::{Expired, PurgeCommand};
@@ -66,10 +65,6 @@ impl OpenSession {
 /// Writes the audit log entry of a login, and lists its session in the same commit. `account` is the effective one.
 pub(super) async fn begin(node: &Node, account: &Account, issued: &Issued, draft: AuditDraft) -> ApiResult<()> {
     let control = node.control();
-    // Older nodes, in any region, could not apply the deletion of the record.
-    if control.edition < since::STRICT_MODE {
-        return node.record(TenantId::PLATFORM, draft).await;
-    }
     let open = OpenSession {
         id: issued.session,
         user: account.id,
@@ -89,7 +84,7 @@ pub async fn run(node: Arc<Node>) {
     let (mut regions, mut after): (Vec<RegionId>, Option<String>) = (Vec::new(), None);
     loop {
         tokio::time::sleep(if regions.is_empty() { PASS_INTERVAL } else { PAGE_INTERVAL }).await;
-        if !node.home().group.is_leader() || node.control().edition < since::STRICT_MODE {
+        if !node.home().group.is_leader() {
             (regions, after) = (Vec::new(), None);
             continue;
         }

@@ -140,7 +140,6 @@ impl Accounts {
 
     /// Checks that a session is a person's, and began a moment ago with all factors of the account.
     pub(super) async fn may_change_factors(&self, who: &Who) -> ApiResult<()> {
-        self.node.require_upgraded()?;
         let (control, account): (_, &Account) = (self.node.control(), who.session.account());
         let why = if account.must_change {
             return Err(Problem::MustChangePassword);

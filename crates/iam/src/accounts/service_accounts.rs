@@ -36,7 +36,6 @@ impl Accounts {
         let resource = format!("programs/{}", request.name);
         self.node.permit(who, Action::UserManage, tenant.unwrap_or(ABSENT), &resource).await?;
         let tenant = tenant.ok_or(Problem::not_found("tenant"))?;
-        self.node.require_upgraded()?;
         let login = Login::parse(&request.name).map_err(|error| Problem::invalid("name", error.to_string()))?;
         let owner = request.owner.as_deref().unwrap_or(who.session.account().login.as_str());
         let mut program = ServiceAccount {

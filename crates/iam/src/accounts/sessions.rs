@@ -111,7 +111,6 @@ impl Accounts {
 
     /// Enrols a second factor for the session's own user, or replaces it. Earlier sessions become void.
     pub async fn change_second_factor(&self, who: &Who, request: ChangeSecondFactor) -> ApiResult<RecoveryCodes> {
-        self.node.require_upgraded()?;
         let account = Arc::clone(who.session.account());
         let draft = self.node.draft(who, audit::Action::FactorChange);
         let attempt =
@@ -241,6 +240,7 @@ impl Accounts {
         let Range { start, end } = lifetime_ms;
         let issued = keys.issue(account, caller.address, second_factor, start, end.saturating_sub(start), id);
         let draft = AuditDraft { action: audit::Action::Login, session: Some(id), ..draft };
+        self.clear_failures(account, Some(caller.address), &draft).await?;
         open_sessions::begin(&self.node, account, &issued, draft).await?;
         Ok(LoggedIn {
             token: issued.token,

@@ -88,9 +88,8 @@ impl Accounts {
         if was_with_directory {
             let_directory_enable(&account, &mut profile, changes.disabled.is_none() && !changes.left);
         }
-        // These changes are in the profile, which only `KeepUser` stores. Nodes of the first edition lack that command.
+        // These changes are in the profile, which only `KeepUser` stores.
         let command = if changes.left || was_with_directory || changes.email.is_some() || changes.sso_name.is_some() {
-            self.node.require_upgraded()?;
             ControlCommand::KeepUser { account: account.clone(), profile, draft }
         } else {
             ControlCommand::UpdateUser { account: account.clone(), draft }
@@ -165,9 +164,6 @@ impl Accounts {
         };
         let login = Login::parse(&request.login).map_err(|error| Problem::invalid("login", error.to_string()))?;
         let grants = parse_grants(&self.node, tenant, &request.grants)?;
-        if grants.is_empty() {
-            self.node.require_upgraded()?;
-        }
         let values = serde_json::json!({"person": request.person, "tenant": request.tenant, "grants": request.grants});
         let password = self.hash_password(NewPassword::given(request.password, login.as_str())).await?;
         let needs_code = grants.iter().any(|grant| grant.role.needs_second_factor());

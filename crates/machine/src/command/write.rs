@@ -42,7 +42,7 @@ pub struct KnownResidence {
 }
 
 impl Write {
-    /// Returns whether feature version 2 needs an [`Exact`] for this transaction, rather than a plain [`Transact`].
+    /// Returns whether the metrics count this transaction as an [`Exact`].
     pub fn is_exact(&self) -> bool {
         self.view.is_some() || self.tables.values().any(|table| !table.floors.is_empty() || !table.evolved.is_empty())
     }

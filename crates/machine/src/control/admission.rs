@@ -115,15 +115,6 @@ pub(super) fn admit(
     seek_approval(control, view, Proposal { document, ..proposed(change, actor.id, now_ms) }, draft)
 }
 
-/// Admits a command while nodes of an earlier release may be left, which cannot read the rows of registers.
-pub(super) fn admit_before_upgrade(command: &ControlCommand) -> Result<Admitted, Refusal> {
-    let (ControlCommand::Register { draft, .. } | ControlCommand::CreateProbeTenant { draft }) = command else {
-        return Ok(Admitted::default());
-    };
-    let why = "this requires all nodes of the cluster to be upgraded";
-    Err(Box::new((ControlOutcome::Invalid(why.into()), draft.clone())))
-}
-
 /// Admits a command that change control may put off.
 fn admit_change(
     control: &mut Control,

@@ -2,7 +2,7 @@
 
 use super::state::{Control, ControlOutcome};
 use super::user;
-use crate::compat::{Edition, since};
+use crate::compat::{Edition, replay};
 use crate::keys;
 use crate::view::View;
 use identity::{Account, SessionKey};
@@ -23,7 +23,7 @@ pub(super) fn bootstrap(
     }
     view.put(keys::DATA, [b"k".as_slice(), &0u64.to_be_bytes()].concat(), encode(&key));
     control.keys.push(key);
-    if edition >= since::HEALING {
+    if edition >= replay::FOURTH {
         view.put(keys::DATA, b"H", encode(&()));
         control.heals_by_default = true;
     }

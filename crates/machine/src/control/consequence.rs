@@ -4,7 +4,7 @@
 use super::access;
 use super::command::ControlCommand;
 use super::state::Control;
-use crate::compat::{Edition, since};
+use crate::compat::{Edition, replay, since};
 use crate::draft::AuditDraft;
 use crate::draft::grant;
 use crate::keys;
@@ -59,7 +59,7 @@ impl Consequences {
             drafts.iter_mut().for_each(|draft| draft.resource.clone_from(&resource));
         }
         let mut found = Self { cause: cause.clone(), drafts, exposed: Vec::new(), is_bound: false };
-        if edition < since::STRICT_MODE {
+        if edition < replay::THIRD {
             return found;
         }
         let before = control.profile(account.id);
@@ -145,7 +145,6 @@ fn implied_change(
 /// Returns the people for whom a command may change the end of their attestations, each with the present end.
 pub(super) fn attestations_before(control: &Control, command: &ControlCommand) -> Vec<(UserId, u64)> {
     let only = match command {
-        _ if control.edition < since::SITE_HISTORY => return Vec::new(),
         ControlCommand::KeepUser { account, .. } if account.tenant == TenantId::PLATFORM => Some(account.id),
         ControlCommand::SetConcept { tenant, .. } if *tenant == TenantId::PLATFORM => None,
         _ => return Vec::new(),

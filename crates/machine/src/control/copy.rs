@@ -67,11 +67,9 @@ pub(super) fn begin(
         ..TableDetails::default()
     };
     put_details(control, view, tenant, table.id, details);
-    if control.edition >= since::FULL_RESTORES {
-        let origin = Source { table: from, moment_ms: now_ms, is_restored: false };
-        source::put(control, view, (tenant, table.id), origin);
-        relabel::derived(control, view, tenant, &table, origin);
-    }
+    let origin = Source { table: from, moment_ms: now_ms, is_restored: false };
+    source::put(control, view, (tenant, table.id), origin);
+    relabel::derived(control, view, tenant, &table, origin);
     ControlOutcome::Table(table)
 }
 

@@ -37,8 +37,7 @@ impl Control {
                 .is_some_and(|bucket| bucket.has_lock)
                 && !matches!(data, Discarded::Table(_, other) if other != table.id)
         };
-        let is_held = is_held
-            || self.edition >= crate::compat::since::MANAGED_BUCKETS && self.all_tables(data.tenant()).any(has_lock);
+        let is_held = is_held || self.all_tables(data.tenant()).any(has_lock);
         !self.is_destroyed(data) && self.kept_until_ms(data).is_some_and(|until_ms| is_held || now_ms <= until_ms)
     }
 

@@ -271,11 +271,9 @@ fn undelete(control: &mut Control, view: &mut View, tenant: TenantId, now_ms: u6
     let owner = Tenant::clone(owner);
     view.delete(keys::DATA, erasure.row(id).0);
     control.drop_erasure(id);
-    if control.edition >= crate::compat::since::SAFE_SETUP {
-        // The audit log has the end of their sessions.
-        for account in control.accounts_in(tenant).cloned().collect::<Vec<_>>() {
-            user::put(control, view, identity::Account { epoch: account.epoch + 1, ..Arc::unwrap_or_clone(account) });
-        }
+    // The audit log has the end of their sessions.
+    for account in control.accounts_in(tenant).cloned().collect::<Vec<_>>() {
+        user::put(control, view, identity::Account { epoch: account.epoch + 1, ..Arc::unwrap_or_clone(account) });
     }
     ControlOutcome::Tenant(owner)
 }

@@ -33,6 +33,11 @@ impl Control {
         self.gaps.get(&region)?.get(&(tenant, table)).copied()
     }
 
+    /// Returns whether a region's gaps were ever noted. Releases before the fourth noted none when it began anew.
+    pub fn knows_gaps(&self, region: RegionId) -> bool {
+        self.gaps.contains_key(&region)
+    }
+
     /// Returns the gaps of a region by tenant, also those of dropped tables.
     pub fn gaps_in(&self, region: RegionId) -> BTreeMap<TenantId, Vec<TableId>> {
         let mut all = BTreeMap::<_, Vec<_>>::new();

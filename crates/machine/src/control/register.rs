@@ -2,7 +2,6 @@
 
 use super::state::{Control, ControlOutcome, Kept};
 use super::{categories, site_history};
-use crate::compat::since;
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::view::View;
@@ -95,8 +94,6 @@ pub(super) fn change(
         return ControlOutcome::Missing;
     };
     let (register, mut changed) = (control.register(tenant), BTreeMap::<Key, Entry>::new());
-    let are_lasting = control.edition >= since::LASTING_CATEGORIES;
-    let classifies = |content: &Content| are_lasting && content.kind == kind::CATEGORIES;
     for change in changes {
         if let RegisterChange::Put(content) = &change
             && let Some(region) = uninstructed_region(cluster, &owner.allowed_regions, content)
@@ -105,7 +102,7 @@ pub(super) fn change(
         }
         // A field that was renamed since the entry was checked would fall to `*`.
         if let RegisterChange::Put(content) = &change
-            && let Some(table) = owner.table(&content.id).filter(|_| classifies(content))
+            && let Some(table) = owner.table(&content.id).filter(|_| content.kind == kind::CATEGORIES)
             && let Some(name) = control.unknown_field(tenant, table, content)
         {
             return ControlOutcome::Invalid(format!("'{name}' is not a field of the table {}", table.name));
@@ -127,7 +124,7 @@ pub(super) fn change(
         ));
     }
     for entry in changed.into_values() {
-        if classifies(&entry.content) {
+        if entry.content.kind == kind::CATEGORIES {
             categories::reclassify(control, view, tenant, &entry.content);
         }
         site_history::keep_entry(control, view, tenant, &entry);
@@ -146,8 +143,7 @@ pub(super) fn purgeable(control: &Control, tenant: TenantId, now_ms: u64) -> imp
             REQUEST | kind::BADGE | kind::RECIPIENT | kind::RELEASE | "certificate" | "server" => CLOSED_KEPT_MS,
             _ => 0,
         };
-        control.edition >= since::PURGED_REGISTERS
-            && entry.closed_ms.is_some_and(|closed_ms| now_ms.saturating_sub(closed_ms) >= kept_ms)
+        entry.closed_ms.is_some_and(|closed_ms| now_ms.saturating_sub(closed_ms) >= kept_ms)
     })
 }
 

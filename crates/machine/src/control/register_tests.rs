@@ -222,15 +222,6 @@ fn a_restore_keeps_later_restrictions_safeguards_instructions_and_strict_mode() 
 }
 
 #[test]
-fn an_older_edition_has_no_registers() {
-    let mut acme = Acme::new(Edition::Second);
-    assert_invalid(acme.change(vec![agreement()]), "upgraded");
-    assert_invalid(acme.run(ControlCommand::CreateProbeTenant { draft: by("pia") }), "upgraded");
-    assert_eq!(acme.rows(), 0);
-    assert!(matches!(acme.run(create_tenant(PROBE_TENANT, by("pia"))), ControlOutcome::Tenant(_)));
-}
-
-#[test]
 fn nobody_takes_the_name_of_the_probes_tenant() {
     let mut acme = Acme::new(Edition::NEWEST);
     assert_invalid(acme.run(create_tenant(PROBE_TENANT, by("pia"))), "reserved");

@@ -3,7 +3,6 @@
 use super::categories::{self, OTHERS, UNCLASSIFIED, stated};
 use super::register::{self, Signatures};
 use super::state::{Control, Past, Source};
-use crate::compat::since;
 use crate::view::View;
 use model::register::{Content, ENTRIES_MAX, Entry, RegisterChange, kind};
 use model::{Field, Table, TenantId};
@@ -12,16 +11,14 @@ use model::{Field, Table, TenantId};
 pub(super) fn changed(control: &mut Control, view: &mut View, tenant: TenantId, before: &Table, after: &Table) {
     let names = before.fields.iter().filter_map(|old| Some((old, &after.field_by_id(old.id)?.name)));
     let renames: Vec<_> = names.filter(|(old, new)| old.name != **new).collect();
-    if control.edition >= since::LASTING_CATEGORIES {
-        let known = control.categories(tenant, before);
-        let gone = known.all().filter(|(field, _)| after.field_by_id(field.id).is_none());
-        let retired = gone.map(|(field, category)| (field.id, category.to_owned())).collect();
-        let mut past = Past { retired, ..known.past.clone() };
-        for (old, _) in &renames {
-            past.names.entry(old.name.clone()).or_default().insert(old.id);
-        }
-        categories::put(control, view, (tenant, before.id), past);
+    let known = control.categories(tenant, before);
+    let gone = known.all().filter(|(field, _)| after.field_by_id(field.id).is_none());
+    let retired = gone.map(|(field, category)| (field.id, category.to_owned())).collect();
+    let mut past = Past { retired, ..known.past.clone() };
+    for (old, _) in &renames {
+        past.names.entry(old.name.clone()).or_default().insert(old.id);
     }
+    categories::put(control, view, (tenant, before.id), past);
     let Some(known) = control.register(tenant).get(kind::CATEGORIES, &after.name) else { return };
     let (mut entry, fields) = (Entry::clone(known), &known.content.fields);
     entry.content.fields.retain(|name, _| renames.iter().all(|(old, new)| *name != old.name && name != *new));
@@ -34,37 +31,31 @@ pub(super) fn changed(control: &mut Control, view: &mut View, tenant: TenantId, 
 
 /// Exchanges the entries of two tables that exchange their names.
 pub(super) fn swapped(control: &mut Control, view: &mut View, tenant: TenantId, names: [&str; 2], now_ms: u64) {
-    if control.edition >= since::LASTING_CATEGORIES {
-        let entries = names.map(|name| control.categories_named(tenant, name).cloned());
-        for (name, entry) in names.into_iter().rev().zip(entries) {
-            assign(control, view, (tenant, name), entry, now_ms);
-        }
+    let entries = names.map(|name| control.categories_named(tenant, name).cloned());
+    for (name, entry) in names.into_iter().rev().zip(entries) {
+        assign(control, view, (tenant, name), entry, now_ms);
     }
 }
 
 /// Lets a table that is being dropped keep its entry, whatever becomes of its name.
 pub(super) fn dropped(control: &mut Control, view: &mut View, tenant: TenantId, table: &Table) {
-    if control.edition >= since::LASTING_CATEGORIES {
-        let known = control.categories(tenant, table);
-        let past = Past { entry: Some(known.entry.cloned().unwrap_or_default()), ..known.past.clone() };
-        categories::put(control, view, (tenant, table.id), past);
-    }
+    let known = control.categories(tenant, table);
+    let past = Past { entry: Some(known.entry.cloned().unwrap_or_default()), ..known.past.clone() };
+    categories::put(control, view, (tenant, table.id), past);
 }
 
 /// Puts the entry of a dropped table, which is about to return, back into the register.
 pub(super) fn returned(control: &mut Control, view: &mut View, tenant: TenantId, table: &Table, now_ms: u64) {
-    if control.edition >= since::LASTING_CATEGORIES {
-        let known = control.categories(tenant, table);
-        let (entry, past) = (known.entry.cloned(), Past { entry: None, ..known.past.clone() });
-        assign(control, view, (tenant, &table.name), entry.filter(|entry| !entry.fields.is_empty()), now_ms);
-        categories::put(control, view, (tenant, table.id), past);
-    }
+    let known = control.categories(tenant, table);
+    let (entry, past) = (known.entry.cloned(), Past { entry: None, ..known.past.clone() });
+    assign(control, view, (tenant, &table.name), entry.filter(|entry| !entry.fields.is_empty()), now_ms);
+    categories::put(control, view, (tenant, table.id), past);
 }
 
 /// Limits the entry that a dropped table has left under the name of a new one to the fields for which it was written.
 pub(super) fn created(control: &mut Control, view: &mut View, tenant: TenantId, table: &Table) {
     let earlier = control.dropped_tables(tenant).filter(|(earlier, _)| earlier.name == table.name);
-    let last = earlier.max_by_key(|(_, at_ms)| *at_ms).filter(|_| control.edition >= since::LASTING_CATEGORIES);
+    let last = earlier.max_by_key(|(_, at_ms)| *at_ms);
     let Some((last, at_ms)) = last.map(|(last, at_ms)| (last.clone(), at_ms)) else { return };
     // An earlier release may have dropped it.
     dropped(control, view, tenant, &last);
@@ -78,7 +69,7 @@ pub(super) fn created(control: &mut Control, view: &mut View, tenant: TenantId, 
 pub(super) fn derived(control: &mut Control, view: &mut View, tenant: TenantId, table: &Table, source: Source) {
     let from = control.all_tables(tenant).find(|from| from.id == source.table && from.id != table.id);
     let entry = from.and_then(|from| {
-        if !source.is_restored || control.edition < since::LASTING_CATEGORIES {
+        if !source.is_restored {
             return by_present_names(control.categories_named(tenant, &from.name), from, table);
         }
         // The time of a backup does not say which field had a name, because its region may have been behind.

@@ -5,7 +5,6 @@
 
 use super::register::restriction_id;
 use super::state::Control;
-use crate::compat::since;
 use model::register::{Entry, Register, RegisterChange, kind};
 use model::{TableId, TenantId};
 use std::collections::BTreeSet;
@@ -72,7 +71,7 @@ impl Control {
     pub fn keeping_requests(&self, tenant: TenantId, table: TableId) -> Option<&str> {
         let start = restriction_id(table, "");
         let found = self.register(tenant).open(kind::RESTRICTION).find(|entry| entry.content.id.starts_with(&start));
-        found.filter(|_| self.edition >= since::KEPT_RESTRICTIONS).map(|entry| entry.field("request"))
+        found.map(|entry| entry.field("request"))
     }
 }
 
@@ -84,7 +83,7 @@ pub fn parse_id(id: &str) -> Option<(TableId, &str)> {
 
 /// Returns the time for changes of a register. That of restrictions always rises, because it is a position in feeds.
 pub(super) fn time_of(control: &Control, tenant: TenantId, changes: &[RegisterChange], now_ms: u64) -> u64 {
-    if control.edition < since::KEPT_RESTRICTIONS || changes.iter().all(|one| one.key().0 != kind::RESTRICTION) {
+    if changes.iter().all(|one| one.key().0 != kind::RESTRICTION) {
         return now_ms;
     }
     control.register(tenant).of_kind(kind::RESTRICTION).map(|entry| changed_ms(entry) + 1).fold(now_ms, u64::max)

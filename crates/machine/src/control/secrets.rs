@@ -59,15 +59,14 @@ pub(super) fn change(
     change: SecretChange,
     (edition, now_ms): (Edition, u64),
 ) -> ControlOutcome {
-    if edition < if matches!(change, SecretChange::ReplaceSignatures(_)) { since::SIGNATURES } else { since::TOPOLOGY }
-    {
+    if edition < since::SIGNATURES && matches!(change, SecretChange::ReplaceSignatures(_)) {
         return ControlOutcome::Invalid("this requires all nodes of the cluster to be upgraded".into());
     }
     let mut secrets = Secrets::clone(&control.secrets);
     match change {
         SecretChange::AddAuthority { key, private, update } => {
             if let Some(update) = update {
-                let outcome = topology::replace(control, view, update, (edition, now_ms));
+                let outcome = topology::replace(control, view, update, now_ms);
                 if outcome != ControlOutcome::Noted {
                     return outcome;
                 }

@@ -1,7 +1,6 @@
 //! Earlier versions of the platform's sites, badges, sensors and attestations, by which late events are judged.
 
 use super::state::Control;
-use crate::compat::since;
 use crate::keys;
 use crate::view::View;
 use model::codec::encode;
@@ -39,7 +38,7 @@ impl Control {
 /// Keeps the version of an entry that `next` is about to replace.
 pub(super) fn keep_entry(control: &mut Control, view: &mut View, tenant: TenantId, next: &Entry) {
     let is_of_site = [kind::SITE, kind::BADGE, kind::SENSOR].contains(&next.content.kind.as_str());
-    if tenant != TenantId::PLATFORM || !is_of_site || control.edition < since::SITE_HISTORY {
+    if tenant != TenantId::PLATFORM || !is_of_site {
         return;
     }
     let key = next.content.key();

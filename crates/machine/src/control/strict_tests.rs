@@ -332,7 +332,7 @@ fn signed_roles_and_exposed_secrets_are_read_back_from_their_rows() {
     assert!(cluster.control().is_exposed(billing, secret) && !cluster.control().is_orphaned(billing));
 }
 
-// Invariant (upgrades): No row of strict mode is written while older nodes are left.
+// Invariant (upgrades): Commands in the log of the second release write no row of strict mode.
 #[test]
 fn an_older_edition_writes_none_of_the_new_rows_and_entries() {
     let [mut old, mut new] = [Edition::Second, Edition::Third].map(Cluster::new);

@@ -2,7 +2,6 @@
 
 use super::state::{Control, ControlOutcome, put_tenant};
 use super::{erasure, platform};
-use crate::compat::{Edition, since};
 use crate::keys;
 use crate::view::View;
 use model::codec::encode;
@@ -29,16 +28,8 @@ impl From<Topology> for Update {
     }
 }
 
-pub(super) fn replace(
-    control: &mut Control,
-    view: &mut View,
-    update: Update,
-    (edition, now_ms): (Edition, u64),
-) -> ControlOutcome {
+pub(super) fn replace(control: &mut Control, view: &mut View, update: Update, now_ms: u64) -> ControlOutcome {
     let Update { topology, tenants, .. } = update;
-    if edition < if topology.extension == Default::default() { since::TOPOLOGY } else { since::HEALING } {
-        return ControlOutcome::Invalid("this requires all nodes of the cluster to be upgraded".into());
-    }
     if topology.epoch != control.topology.epoch + 1 {
         return ControlOutcome::Exists;
     }

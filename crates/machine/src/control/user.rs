@@ -15,10 +15,7 @@ use std::sync::Arc;
 /// account has this id, so in a command it also means "create".
 pub(super) const FALLBACK: UserId = UserId::new(0);
 
-pub const EXTERNAL_ID_TAKEN: &str = "another account has this externalId";
-
-/// The time of the command in Unix milliseconds, if profiles may be written; `None` while a node of the first release
-/// may be left, which could not read them.
+/// The time of the command in Unix milliseconds, if profiles may be written; `None` in the first release's log.
 pub(super) type Since = Option<u64>;
 
 /// Creates the shared profile once. Passwords that are older than profiles age from this time on.
@@ -81,9 +78,6 @@ pub(super) fn upsert(
     if profile.sso_name.as_ref().is_some_and(is_taken) {
         return ControlOutcome::Invalid("another account has this name at the identity provider".into());
     }
-    if control.edition >= crate::compat::since::UNIQUE_EXTERNAL_IDS && control.takes_external_id(&account, &profile) {
-        return ControlOutcome::Invalid(EXTERNAL_ID_TAKEN.into());
-    }
     if account.id == FALLBACK {
         let outcome = create(control, view, account, since);
         if let ControlOutcome::User(id) = outcome {
@@ -143,8 +137,8 @@ impl Control {
         self.linked(tenant).map(|(account, _)| account.id).filter(has_id).collect()
     }
 
-    /// Returns whether an account's next profile gains the `externalId` of another. Twins that an earlier release has
-    /// made can still be changed and disabled.
+    /// Returns whether an account's next profile gains the `externalId` of another. Twins can still be changed
+    /// and disabled.
     pub fn takes_external_id(&self, account: &Account, next: &Profile) -> bool {
         let id_of = |profile: &Profile| profile.sso_name.as_ref().and(profile.external_id());
         let gained = id_of(next).filter(|id| Some(id) != id_of(&self.profile(account.id)).as_ref());
@@ -156,8 +150,8 @@ impl Control {
         self.profiles.get(&user).or_else(|| self.profiles.get(&FALLBACK)).cloned().unwrap_or_default()
     }
 
-    /// Returns the time at which an account's password expires, in Unix milliseconds; `None` without one, and while nodes
-    /// of the first release are left.
+    /// Returns the time at which an account's password expires, in Unix milliseconds; `None` without one, and until
+    /// the first entry after the first release.
     pub fn password_expires_ms(&self, account: &Account) -> Option<u64> {
         let profile = self.profile(account.id);
         let can_expire =

@@ -34,11 +34,14 @@ impl Plane {
         Self { machine: ControlMachine::open(space, cluster(), log_writer).unwrap(), index: 0 }
     }
 
-    /// Runs a command at a time, under the rules of an edition.
+    /// Runs a command at a time, under the rules of an edition. One that is no longer proposed is replayed.
     pub fn run(&mut self, edition: Edition, wall_ms: u64, command: &ControlCommand) -> ControlOutcome {
         self.index += 1;
         let entry = Entry { wall_ms, nonce: [0; 16], commands: vec![encode(command).into()], edition };
-        let prepared = self.machine.prepare(self.index - 1, entry).unwrap();
+        let prepared = match edition < Edition::OLDEST_PEER {
+            true => crate::log::evaluate::Prepared::commands(&entry),
+            false => self.machine.prepare(self.index - 1, entry).unwrap(),
+        };
         let committed = Committed { index: self.index, command: &prepared.entry, is_awaited: true };
         let answer = self.machine.apply(&[committed], &|_| Vec::new()).unwrap().remove(0);
         decode(&prepared.outcomes(&answer).unwrap()[0]).unwrap()
@@ -67,9 +70,9 @@ fn create(login: &str, roles: &[Role]) -> ControlCommand {
 fn passwords_of_the_first_release_count_from_the_upgrade() {
     let mut plane = Plane::new();
     plane.run(Edition::First, 1_000, &create("ann", &[Role::Auditor]));
-    assert_eq!(plane.expires_ms("ann"), None, "a node that cannot read profiles may be left");
-    plane.run(Edition::Second, 5_000, &ControlCommand::Audit(draft()));
-    plane.run(Edition::Second, 9_000, &create("bob", &[Role::PlatformAdmin]));
+    assert_eq!(plane.expires_ms("ann"), None, "the first release has no profiles");
+    plane.run(Edition::NEWEST, 5_000, &ControlCommand::Audit(draft()));
+    plane.run(Edition::NEWEST, 9_000, &create("bob", &[Role::PlatformAdmin]));
     for _ in 0..2 {
         assert_eq!(plane.expires_ms("ann"), Some(5_000 + PASSWORD_MS_MAX));
         assert_eq!(plane.expires_ms("bob"), Some(9_000 + CRITICAL_PASSWORD_MS_MAX));
@@ -87,7 +90,7 @@ fn passwords_of_the_first_release_count_from_the_upgrade() {
 #[test]
 fn an_expired_password_must_be_changed_and_is_not_taken_again() {
     let mut plane = Plane::new();
-    plane.run(Edition::Second, 0, &create("ann", &[Role::Auditor]));
+    plane.run(Edition::NEWEST, 0, &create("ann", &[Role::Auditor]));
     let stands = |plane: &Plane, at_ms| {
         let control = plane.machine.control();
         control.effective_account(control.user("ann").unwrap().id, at_ms).unwrap().must_change
@@ -96,7 +99,7 @@ fn an_expired_password_must_be_changed_and_is_not_taken_again() {
     for round in 1..=6_u32 {
         let next = Account { epoch: 1 + round, ..named("ann", &[Role::Auditor], &format!("p{round}")) };
         let changed = ControlCommand::UpdateUser { account: next, draft: draft() };
-        let outcome = plane.run(Edition::Second, PASSWORD_MS_MAX, &changed);
+        let outcome = plane.run(Edition::NEWEST, PASSWORD_MS_MAX, &changed);
         assert!(matches!(outcome, ControlOutcome::User(_)), "{outcome:?}");
     }
     assert!(!stands(&plane, PASSWORD_MS_MAX));
@@ -108,7 +111,7 @@ fn an_expired_password_must_be_changed_and_is_not_taken_again() {
 #[test]
 fn of_two_changes_of_a_profile_at_once_one_takes_effect() {
     let mut plane = Plane::new();
-    plane.run(Edition::Second, 0, &create("ann", &[Role::Auditor]));
+    plane.run(Edition::NEWEST, 0, &create("ann", &[Role::Auditor]));
     let known = plane.machine.control().user("ann").unwrap().as_ref().clone();
     let version = plane.machine.control().profile(known.id).version + 1;
     let (_, recovery) = RecoveryCode::draw(&Fixed);
@@ -118,16 +121,16 @@ fn of_two_changes_of_a_profile_at_once_one_takes_effect() {
         profile: profile.clone(),
         draft: draft(),
     };
-    let outcomes = [(); 2].map(|()| plane.run(Edition::Second, 0, &keep(&known, &profile)));
+    let outcomes = [(); 2].map(|()| plane.run(Edition::NEWEST, 0, &keep(&known, &profile)));
     assert_eq!(outcomes, [ControlOutcome::User(known.id), ControlOutcome::Exists]);
     assert_eq!(plane.machine.control().users[&known.id].epoch, 1, "sessions go on");
     // Another second factor makes the codes void.
     let totp = Some(identity::totp::TotpSecret::generate(&Fixed));
     let changed = Account { totp, epoch: 2, ..known.clone() };
-    plane.run(Edition::Second, 0, &ControlCommand::UpdateUser { account: changed, draft: draft() });
+    plane.run(Edition::NEWEST, 0, &ControlCommand::UpdateUser { account: changed, draft: draft() });
     assert!(plane.machine.control().profile(known.id).recovery.is_empty());
     let late = keep(&known, &Profile { version: version + 2, ..profile });
-    assert_eq!(plane.run(Edition::Second, 0, &late), ControlOutcome::Exists, "the account has changed");
+    assert_eq!(plane.run(Edition::NEWEST, 0, &late), ControlOutcome::Exists, "the account has changed");
 }
 
 /// A tenant's owner who decides alone, and a group that anybody gets at once.
@@ -152,17 +155,17 @@ fn concept(owner: UserId) -> AccessPolicy {
 #[test]
 fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it() {
     let mut plane = Plane::new();
-    plane.run(Edition::Second, 0, &create("olga", &[Role::Auditor]));
-    plane.run(Edition::Second, 0, &create("ann", &[]));
+    plane.run(Edition::NEWEST, 0, &create("olga", &[Role::Auditor]));
+    plane.run(Edition::NEWEST, 0, &create("ann", &[]));
     let control = plane.machine.control();
     let (olga, ann) = (control.user("olga").unwrap().id, Account::clone(control.user("ann").unwrap()));
     let tenant = ann.tenant;
     let set = ControlCommand::SetConcept { tenant, concept: concept(olga), draft: draft() };
-    assert_eq!(plane.run(Edition::Second, 0, &set), ControlOutcome::Noted);
-    assert_eq!(plane.run(Edition::Second, 0, &set), ControlOutcome::Exists, "somebody else was faster");
+    assert_eq!(plane.run(Edition::NEWEST, 0, &set), ControlOutcome::Noted);
+    assert_eq!(plane.run(Edition::NEWEST, 0, &set), ControlOutcome::Exists, "somebody else was faster");
     let attested = BTreeMap::from([("identity".into(), Attestation { how: "passport".into(), until_ms: Some(500) })]);
     let profile = Profile { version: 1, attested, ..Profile::default() };
-    plane.run(Edition::Second, 0, &ControlCommand::KeepUser { account: ann.clone(), profile, draft: draft() });
+    plane.run(Edition::NEWEST, 0, &ControlCommand::KeepUser { account: ann.clone(), profile, draft: draft() });
 
     let request =
         AccessRequest { group: "clerks".into(), purpose: "help".into(), why: "I join".into(), until_ms: 1_000 };
@@ -177,7 +180,7 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
         why: None,
     };
     let run = |plane: &mut Plane, at_ms, order: &AccessOrder| {
-        plane.run(Edition::Second, at_ms, &ControlCommand::Access { order: order.clone(), draft: draft() })
+        plane.run(Edition::NEWEST, at_ms, &ControlCommand::Access { order: order.clone(), draft: draft() })
     };
     for id in [1, 2] {
         let ControlOutcome::Access(access) = run(&mut plane, 10, &order) else { panic!("it is granted") };
@@ -291,29 +294,10 @@ fn lapsed_requests_leave_room_for_new_ones() {
 }
 
 #[test]
-fn no_account_gains_the_external_id_of_another_but_earlier_twins_can_change() {
-    let mut plane = Plane::new();
-    let keep = |plane: &mut Plane, edition, login: &str, id: &str| {
-        let control = plane.machine.control();
-        let new = || Account { id: UserId::new(0), ..named(login, &[], "one") };
-        let account = control.user(login).map_or_else(new, |known| Account::clone(known));
-        let (sso_name, scim) = (Some(login.to_owned()), Some(format!(r#"{{"externalId":"{id}"}}"#)));
-        let profile =
-            Profile { version: control.profile(account.id).version + 1, sso_name, scim, ..Profile::default() };
-        let outcome = plane.run(edition, 0, &ControlCommand::KeepUser { account, profile, draft: draft() });
-        matches!(outcome, ControlOutcome::User(_))
-    };
-    assert!(keep(&mut plane, Edition::Fourth, "ann", "1") && keep(&mut plane, Edition::Fourth, "bob", "1"));
-    let later = [("bob", "1"), ("cem", "1"), ("cem", "2"), ("bob", "2")];
-    let later = later.map(|(login, id)| keep(&mut plane, Edition::NEWEST, login, id));
-    assert_eq!(later, [true, false, true, false]);
-}
-
-#[test]
 fn a_critical_role_of_a_group_shortens_the_life_of_a_password() {
     const LIFE_MS: u64 = identity::profile::CRITICAL_PASSWORD_MS_MAX;
     let mut plane = Plane::new();
-    plane.run(Edition::Second, 0, &create("ann", &[]));
+    plane.run(Edition::NEWEST, 0, &create("ann", &[]));
     let mut control = super::state::Control::clone(&plane.machine.control());
     let ann = Account::clone(control.user("ann").unwrap());
     assert!(!control.effective_account(ann.id, LIFE_MS).unwrap().must_change);

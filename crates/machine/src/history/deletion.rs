@@ -3,7 +3,7 @@
 //!
 //! Each region writes its own notes, and purges them with the change log. A deletion without a note is delivered.
 
-use crate::compat::since;
+use crate::compat::replay;
 use crate::data::Step;
 use crate::keys;
 use crate::reads::reader::Reader;
@@ -34,7 +34,7 @@ impl Step<'_> {
     /// Writes the note of an operation that has deleted values.
     pub(crate) fn note_deletion(&mut self, writer: Writer<'_>, op: &Op, touched: &[FieldChange]) {
         let is_upsert = matches!(op.kind, OpKind::Upsert { .. });
-        if is_upsert || self.edition < since::STRICT_MODE || writer.tenant == TenantId::PLATFORM {
+        if is_upsert || self.edition < replay::THIRD || writer.tenant == TenantId::PLATFORM {
             return;
         }
         let removed = touched.iter().filter(|change| change.before != change.after);

@@ -4,7 +4,7 @@
 //! region takes effect long after its stamp, one that loses leaves none, and erasures leave gaps between versions.
 //! Notes have no values, so erasure and retention need not know them. They are purged with the change log.
 
-use crate::compat::since;
+use crate::compat::replay;
 use crate::data::{Began, Step};
 use crate::history::Version;
 use crate::history::deletion::key_of;
@@ -78,7 +78,7 @@ impl Step<'_> {
         // A snapshot may have brought the effects of this change and of later ones already.
         let is_joined =
             self.state.values.joined.get(&partition).is_some_and(|far| stamp.sequence <= far.get(stamp.origin));
-        if self.edition < since::IMAGES || is_joined || op.is_handover() {
+        if self.edition < replay::THIRD || is_joined || op.is_handover() {
             return;
         }
         let note = Note {

@@ -9,7 +9,7 @@
 //! which proves that nothing was written in between.
 
 use crate::command::Outcome;
-use crate::compat::{edition, since};
+use crate::compat::edition;
 use crate::data::{Basis, Begun, DataMachine, Step};
 use crate::keys;
 use crate::log::entry::{EFFECTS_BYTES, EFFECTS_BYTES_MAX, Effects, Entry, WRITTEN};
@@ -88,9 +88,6 @@ impl Prepare for DataMachine {
 
     fn prepare(&self, base: u64, mut entry: Entry) -> io::Result<Prepared> {
         entry.edition = edition(entry.edition, &*self.space)?;
-        if entry.edition < since::EFFECTS {
-            return Ok(Prepared::commands(&entry));
-        }
         let mut panicked = BTreeSet::new();
         loop {
             match self.evaluate(base, &entry, &panicked)? {

@@ -1,12 +1,12 @@
 //! Reads of records by key, key range or index, limited in size so that one request cannot fill a replica's memory.
 //!
 //! `Step::read` executes a read as a command of the log; [`DataMachine::read_local`] and [`Reader`] bypass the log.
-//! Index entries are in the keyspace `DUTY`. `since::LIMITS` is feature version 2.
+//! Index entries are in the keyspace `DUTY`.
 
 pub use crate::command::PAGE_BYTES;
 
 use crate::command::{Found, IndexRange, Outcome, Plan, Read, Refusal, Search, Select, TextOrder};
-use crate::compat::{Edition, since};
+use crate::compat::{Edition, replay};
 use crate::data::{DataMachine, Step};
 use crate::keys;
 use crate::reads::merge::{self, Merge, NO_INDEX, TIES_AT_ONCE};
@@ -119,7 +119,7 @@ impl Query<'_> {
             found += usize::from(self.add(&mut page, key, &row, |_| true)?);
             if page.more.is_none() && (found == limit || count == rows_max || page.size_bytes >= PAGE_BYTES) {
                 page.more = Some(key.to_owned());
-                if self.edition >= since::LIMITS {
+                if self.edition >= replay::SECOND {
                     break;
                 }
             }
@@ -358,7 +358,7 @@ impl Step<'_> {
     /// `Crowded`, so that the caller reads locally; feature version 1 still runs the read, for the audit log.
     pub(crate) fn read(&mut self, read: Read) -> io::Result<Outcome> {
         let is_full = self.read_bytes >= ENTRY_BYTES;
-        if is_full && self.edition >= since::LIMITS {
+        if is_full && self.edition >= replay::SECOND {
             return Ok(Outcome::Crowded);
         }
         let Read { tenant, table, select, mut draft } = read;

@@ -10,7 +10,7 @@ pub use crate::state::derived::Copying;
 use crate::command::{
     Condition, CopyCommand, Deferral, OperationChange, Outcome, PAGE_BYTES, RecordOperation, Transact,
 };
-use crate::compat::since;
+use crate::compat::replay;
 use crate::data::{DataMachine, Step};
 use crate::defects;
 use crate::keys;
@@ -77,7 +77,7 @@ impl Step<'_> {
         let mut derived = crate::state::derived::Derived::clone(&*self.derived(tenant, from)?);
         // Table ids grow, so a lower target belongs to an earlier copy. A tenant `is_closed` once it is deleted.
         let is_stale = derived.copying.as_ref().zip(command.to).is_some_and(|(copying, to)| to < copying.to);
-        if self.is_closed(tenant)? || is_stale && self.edition >= since::FENCES {
+        if self.is_closed(tenant)? || is_stale && self.edition >= replay::THIRD {
             return Ok(Outcome::Deferred(Deferral::Outdated));
         }
         // A finished copy has no pre-images left, so its state can be replaced without cleaning up.

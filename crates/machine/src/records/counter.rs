@@ -1,10 +1,9 @@
 //! Translates a client's increment, assignment or deletion of a counter into a write, and checks its range and floor.
 //!
 //! A counter is a sum of accounts, and `parts` are their balances. A counter with a floor never falls below zero; its
-//! units are stock, held by regions ([`crate::records::stock`]). `since::LIMITS` is feature version 2; before, counters
-//! wrap.
+//! units are stock, held by regions ([`crate::records::stock`]). In feature version 1, counters wrap.
 
-use crate::compat::{Edition, since};
+use crate::compat::{Edition, replay};
 use crate::records::stock::Holder;
 use model::counter::{Account, Totals};
 use model::{FieldId, FieldState, Origin, Record};
@@ -82,7 +81,7 @@ impl Counters<'_> {
         let own = self.parts(id).find(|(account, _)| *account == Account::Own(self.origin)).map_or(0, |(_, left)| left);
         let fits = |total: i128| i64::try_from(total).is_ok();
         let is_toward_zero = (sum + by).abs() < sum.abs();
-        if self.edition >= since::LIMITS && !(fits(own + by) && (fits(sum + by) || is_toward_zero)) {
+        if self.edition >= replay::SECOND && !(fits(own + by) && (fits(sum + by) || is_toward_zero)) {
             return Err(Limit::Range(id));
         }
         if by < 0 && self.floors.contains(&id) {

@@ -7,7 +7,6 @@
 pub use crate::state::derived::{Derived, IndexState, Phase};
 
 use crate::command::{Deferral, IndexCommand, Outcome, PAGE_BYTES};
-use crate::compat::{Edition, stored_edition};
 use crate::data::{DataMachine, Step};
 use crate::defects;
 use crate::keys;
@@ -82,11 +81,6 @@ impl DataMachine {
     /// Returns the derived state of a table, as of the last applied entry.
     pub fn derived(&self, tenant: TenantId, table: TableId) -> io::Result<Derived> {
         derived(&View::new(Arc::clone(&self.space)), tenant, table)
-    }
-
-    /// Returns the edition that the group has reached, permanently.
-    pub fn edition(&self) -> io::Result<Edition> {
-        stored_edition(&*self.space)
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Start at `Step::transact`: `replay` answers a retry, `plan` checks all operations and writes nothing, and `write`
 //! applies them. So a transaction that is refused or deferred changes no record. `Rules` has the constraints of the
-//! tables as the requesting node knows them, and `since::X` is the first feature version with the behaviour X.
+//! tables as the requesting node knows them.
 
 use crate::command::write::Want;
 use crate::command::write::{PLAIN, Rules};
@@ -11,7 +11,7 @@ use crate::command::{
     Condition, Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, OperationChange, Outcome,
     RecordOperation, Refusal, Transact, Written,
 };
-use crate::compat::since;
+use crate::compat::replay;
 use crate::data::Step;
 use crate::draft::AuditDraft;
 use crate::log::entry::BATCH_BYTES;
@@ -192,7 +192,7 @@ impl Step<'_> {
     /// Returns whether a stored record counts for an operation. A check is a read, so it needs a field that the caller
     /// may see. A write needs none: it may give the record its first such field.
     fn is_known(&self, operation: &RecordOperation, record: &Record) -> bool {
-        let is_read = operation.change == OperationChange::Check && self.edition >= since::STRICT_MODE;
+        let is_read = operation.change == OperationChange::Check && self.edition >= replay::THIRD;
         !is_read || mask::passes(operation.seen.as_ref(), record)
     }
 
@@ -214,14 +214,14 @@ impl Step<'_> {
             // Other regions would refuse this transaction, so that it must not be written here.
             return Some(Refusal::TooLarge);
         }
-        let is_large = self.edition >= since::LIMITS && rewritten_bytes > limit::TRANSACTION_RECORDS_BYTES_MAX;
+        let is_large = self.edition >= replay::SECOND && rewritten_bytes > limit::TRANSACTION_RECORDS_BYTES_MAX;
         is_large.then_some(Refusal::RecordsTooLarge)
     }
 
     /// Returns the audit draft of a transaction that is refused as a whole: that of its first operation.
     pub(crate) fn draft_of_first(&self, transact: &Transact) -> AuditDraft {
         match transact.operations.first() {
-            Some(operation) if self.edition >= since::NAMED_TRANSACTIONS => draft_of(&transact.draft, operation, &[]),
+            Some(operation) if self.edition >= replay::SECOND => draft_of(&transact.draft, operation, &[]),
             _ => transact.draft.clone(),
         }
     }
@@ -288,7 +288,7 @@ impl Step<'_> {
         let Some((key, digest)) = body.request_id.as_deref().map(Idempotency::split) else { return };
         let stamp = change.header.stamp();
         let versions = body.ops.iter().map(|op| matches!(op.kind, OpKind::Upsert { .. }).then_some(stamp));
-        let operations = existed.into_iter().map(|existed| existed && self.edition >= since::REPLAYS).zip(versions);
+        let operations = existed.into_iter().map(|existed| existed && self.edition >= replay::THIRD).zip(versions);
         let written = Written {
             stamp,
             vector: self.state.values.vector(change.header.partition),
@@ -351,7 +351,7 @@ fn to_op(operation: &RecordOperation, table: &KnownTable, counters: &Counters<'_
             return counters.delete().map(|()| Some(Op::delete(operation.table, &operation.key)));
         }
         OperationChange::Put(fields) => {
-            let nothing = if counters.edition >= since::ABSENT_FIELDS { Value::ABSENT } else { Value::Null };
+            let nothing = if counters.edition >= replay::SECOND { Value::ABSENT } else { Value::Null };
             let values = fields.iter().chain(table.hidden_defaults.iter().filter(|_| is_new()));
             let mut writes: BTreeMap<FieldId, FieldWrite> = values.map(assign).collect::<Result<_, _>>()?;
             // A put replaces the record: visible fields that it omits are removed.

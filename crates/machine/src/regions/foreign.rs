@@ -1,7 +1,7 @@
 //! Applying the changes of other regions, and storing their acknowledgements of this region's changes.
 
 use crate::command::Outcome;
-use crate::compat::since;
+use crate::compat::replay;
 use crate::data::Step;
 use crate::keys;
 use model::codec::encode;
@@ -67,7 +67,7 @@ impl Step<'_> {
         region: RegionId,
         vectors: &BTreeMap<PartitionId, VersionVector>,
     ) -> io::Result<Outcome> {
-        let is_taken = |partition: PartitionId| self.edition < since::TOPOLOGY || self.owns_partition(partition);
+        let is_taken = |partition: PartitionId| self.edition < replay::SECOND || self.owns_partition(partition);
         let taken: Vec<_> = vectors.iter().filter(|(partition, _)| is_taken(**partition)).collect();
         let known = self.state.values.progress.entry(region).or_default();
         for (partition, vector) in taken {

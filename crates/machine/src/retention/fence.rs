@@ -7,7 +7,7 @@
 pub use crate::command::remove::{ErasedRecords, Fence, FirstFences};
 
 use crate::command::Outcome;
-use crate::compat::since;
+use crate::compat::replay;
 use crate::data::{DataMachine, Step};
 use crate::defects;
 use crate::keys;
@@ -103,7 +103,7 @@ impl Step<'_> {
     }
 
     pub(crate) fn raise_last_field(&mut self, tenant: TenantId, table: TableId, record: &Record) -> io::Result<()> {
-        let Some(&id) = record.fields.keys().next_back().filter(|_| self.edition >= since::LAST_FIELDS) else {
+        let Some(&id) = record.fields.keys().next_back().filter(|_| self.edition >= replay::FOURTH) else {
             return Ok(());
         };
         let old = self.fences(tenant, table)?;

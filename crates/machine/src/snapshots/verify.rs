@@ -72,12 +72,8 @@ impl Summary {
 }
 
 impl Piece {
-    /// Verifies the piece sent for the cursor `at`, and returns the next cursor. Sources before feature version 3 send
-    /// no summary.
-    pub fn verify(&mut self, at: &Cursor, summary: Option<Summary>) -> Result<Option<Cursor>, Unsound> {
-        if summary.is_none() {
-            self.keep_to_range();
-        }
+    /// Verifies the piece sent for the cursor `at`, and returns the next cursor.
+    pub fn verify(&self, at: &Cursor, source: Summary) -> Result<Option<Cursor>, Unsound> {
         if !self.continues(at) {
             return Err(Unsound::Gap);
         }
@@ -85,10 +81,10 @@ impl Piece {
         if let Content::Records(records) = &self.content {
             records.iter().for_each(|(key, record)| actual.add(key, record));
         }
-        match summary {
-            Some(source) if source != actual => Err(Unsound::Differs { sent: actual.records, stored: source.records }),
-            _ => Ok(self.next()),
+        if source != actual {
+            return Err(Unsound::Differs { sent: actual.records, stored: source.records });
         }
+        Ok(self.next())
     }
 
     /// Returns the cursor after the keys and fields that the piece covers; none after the last piece.
@@ -124,17 +120,6 @@ impl Piece {
         // A piece with only some of the fields must cover exactly one record.
         let is_part = self.fields.0 <= self.fields.1 && self.stage() == Stage::Records && *end == after(from);
         is_next && from < end && (self.fields == ALL_FIELDS || is_part)
-    }
-
-    /// Removes a record beyond the piece's range. A source before feature version 3 sends the first record after the
-    /// cursor, if that is large, as if it were at the cursor. It is requested again by its own key.
-    fn keep_to_range(&mut self) {
-        let Content::Records(records) = &mut self.content else { return };
-        let Some((beyond, _)) = records.split_off(&self.keys.1).pop_first() else { return };
-        if self.fields.0 == ALL_FIELDS.0 {
-            self.keys.1 = beyond;
-        }
-        self.fields.1 = ALL_FIELDS.1;
     }
 }
 

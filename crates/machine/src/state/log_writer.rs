@@ -1,6 +1,6 @@
 //! The audit log writer of a group. An entry is stored in the same batch as the operation that it describes.
 
-use crate::compat::{Edition, since};
+use crate::compat::{Edition, replay};
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::state::known_topology::KnownTopology;
@@ -87,7 +87,7 @@ impl AuditLogWriter {
 
     /// Advances the log clock of a group that has no other clock, and returns the new time.
     pub fn advance(&mut self, edition: Edition, leader_wall_ms: u64) -> Hlc {
-        self.hlc = if edition >= since::CLOCK_RECOVERY {
+        self.hlc = if edition >= replay::SECOND {
             stamp::after(self.hlc, Hlc::ZERO, leader_wall_ms)
         } else {
             stamp::next(self.hlc, leader_wall_ms)

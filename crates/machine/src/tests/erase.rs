@@ -115,7 +115,7 @@ impl Plane {
     fn apply_together(&mut self, commands: &[ControlCommand]) -> ControlOutcome {
         self.index += 1;
         let commands = commands.iter().map(|command| encode(command).into()).collect();
-        let entry = Entry { wall_ms: self.wall_ms, nonce: [0; 16], commands, edition: Edition::Second };
+        let entry = Entry { wall_ms: self.wall_ms, nonce: [0; 16], commands, edition: Edition::NEWEST };
         let prepared = self.machines[0].prepare(self.index - 1, entry).unwrap();
         let committed = Committed { index: self.index, command: &prepared.entry, is_awaited: true };
         let answers = self.machines.each_ref().map(|one| one.apply(&[committed], &|_| Vec::new()).unwrap().remove(0));

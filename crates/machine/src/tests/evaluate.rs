@@ -88,18 +88,16 @@ fn a_replica_that_only_writes_reaches_the_leaders_state_and_can_lead() {
 }
 
 #[test]
-fn a_log_with_effects_stays_with_them_while_a_node_is_silent() {
+fn an_entry_has_at_least_the_edition_of_the_previous_release_and_of_its_group() {
     let mut fixture = Fixture::new(1);
-    let has_effects = |fixture: &Fixture| {
-        Effects::decode(&fixture.prepare(encoded(&[add("a", 1)])).unwrap().entry).unwrap().is_some()
+    let mut propose = |edition| {
+        let entry = Entry { wall_ms: 1, nonce: [fixture.index as u8; 16], commands: encoded(&[add("a", 1)]), edition };
+        let prepared = fixture.machine.prepare(fixture.index, entry).unwrap();
+        fixture.write(&prepared.entry, true).unwrap();
+        crate::compat::stored_edition(&*fixture.machine.read_space()).unwrap()
     };
-    fixture.edition = Edition::First;
-    assert!(!has_effects(&fixture), "a node of the first release may be in the group");
-    fixture.edition = Edition::Second;
-    fixture.one(add("a", 1));
-    fixture.edition = Edition::First;
-    fixture.reopen();
-    assert!(has_effects(&fixture));
+    let reached = [Edition::First, Edition::NEWEST, Edition::OLDEST_PEER].map(&mut propose);
+    assert_eq!(reached, [Edition::OLDEST_PEER, Edition::NEWEST, Edition::NEWEST]);
 }
 
 #[test]

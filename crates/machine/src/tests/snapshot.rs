@@ -48,7 +48,7 @@ fn send(from: &mut Fixture, to: &mut Fixture, mut meanwhile: impl FnMut(&mut Fix
     let mut joined = 0;
     while let Some(at) = &transfer.next {
         let (mut piece, told, summary) = from.machine.piece(partition, &scope, at).unwrap();
-        let next = piece.verify(at, Some(summary)).unwrap();
+        let next = piece.verify(at, summary).unwrap();
         assert_eq!(next, told);
         if *at == Cursor::default() {
             transfer.positions.clone_from(&piece.positions);
@@ -174,30 +174,14 @@ fn a_piece_that_skips_or_lacks_something_is_refused() {
     let at_large = piece(&one, &Cursor::default()).1.unwrap();
     let (mut part, inside, summary) = piece(&one, &at_large);
     let inside = inside.unwrap();
-    assert_eq!(part.verify(&inside, Some(summary)), Err(Unsound::Gap));
+    assert_eq!(part.verify(&inside, summary), Err(Unsound::Gap));
     let Content::Records(records) = &mut part.content else { panic!("records come first") };
     records.values_mut().for_each(|record| record.fields.clear());
-    assert_eq!(part.verify(&at_large, Some(summary)), Err(Unsound::Differs { sent: 1, stored: 1 }));
+    assert_eq!(part.verify(&at_large, summary), Err(Unsound::Differs { sent: 1, stored: 1 }));
 
     write(&mut one, ["big".to_owned()], &OperationChange::Delete);
-    let (mut rest, _, summary) = piece(&one, &inside);
-    assert_eq!(rest.verify(&inside, Some(summary)), Err(Unsound::Differs { sent: 1, stored: 10 }));
-    // Without a summary, the receiver goes on after the record that it got, whatever the source says.
-    let next = rest.verify(&inside, None).unwrap().unwrap();
-    assert!(matches!(piece(&one, &next).0.content, Content::Records(records) if records.len() == 9));
-}
-
-#[test]
-fn a_large_record_that_an_older_source_sends_beyond_its_range_is_asked_for_again() {
-    let mut one = Fixture::new(1);
-    write(&mut one, ["big".to_owned()], &large());
-    let scope = Scope { tenants: BTreeSet::from([TENANT]), ..Scope::default() };
-    let piece = |at: &Cursor| one.machine.piece(TENANT.partition(4), &scope, at).unwrap();
-    let (before, at_large, _) = piece(&Cursor::default());
-    let (mut old, ..) = piece(at_large.as_ref().unwrap());
-    old.keys = (before.keys.0.clone(), [&before.keys.0[..], &[0]].concat());
-    assert_eq!(old.verify(&Cursor::default(), None), Ok(at_large));
-    assert_eq!(old, before);
+    let (rest, _, summary) = piece(&one, &inside);
+    assert_eq!(rest.verify(&inside, summary), Err(Unsound::Differs { sent: 1, stored: 10 }));
 }
 
 #[test]

@@ -4,7 +4,6 @@ use crate::types::{MissingData, NewRecovery};
 use api::types::Who;
 use api::{ApiResult, Problem};
 use identity::Action;
-use machine::compat::since;
 use machine::control::ControlCommand;
 use machine::control::gaps::GapChange;
 use machine::draft::AuditDraft;
@@ -77,9 +76,6 @@ pub(super) async fn list(node: &Node, who: &Who, tenant: &str) -> ApiResult<Miss
 /// Ends the named gaps, and returns what is still missing.
 pub(super) async fn settle(node: &Node, who: &Who, tenant: &str, request: &NewRecovery) -> ApiResult<MissingData> {
     let (owner, resource) = permitted(node, who, tenant).await?;
-    if node.control().edition < since::GAPS {
-        return Err(Problem::conflict(replica::control::OLD_NODES));
-    }
     // Only what is missing counts: the request is safe to repeat, and tells the platform nothing of other tables.
     let (control, found) = (node.control(), find(node, &owner).await);
     let named = control.incomplete(&owner, &owner.allowed_regions).filter(|table| request.tables.contains(&table.name));

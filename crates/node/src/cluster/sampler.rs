@@ -4,45 +4,38 @@ use super::Overview;
 use super::history::SAMPLE_INTERVAL;
 use super::load::ReadLoad;
 use super::reading::Reading;
-use bytes::Bytes;
 use futures::future::join_all;
-use machine::compat::since;
 use model::NodeId;
-use model::codec::{decode, encode};
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior};
-use transport::Service;
 
-/// The request, with the version of the response. Nodes that do not know it refuse it, and have no reading.
-const REQUEST: &str = "reading 1";
+#[derive(Serialize, Deserialize)]
+struct Read;
 
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Responds to another node's request for a reading, or returns `None` if the request is a different one.
-pub(crate) fn answer(topic: &Overview, request: &[u8]) -> Option<Bytes> {
-    decode::<String>(request).ok().filter(|text| text == REQUEST)?;
-    Some(encode(&own(topic)).into())
+impl Call for Read {
+    const NAME: &'static str = "cluster.reading";
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Reading;
 }
 
-/// Returns the readings of this node and of all others that respond.
+pub(crate) fn register(calls: &mut Calls, topic: &Arc<Overview>) {
+    calls.on(
+        topic,
+        |topic, _, Read| async move { Some(Reading::of(&topic.node, topic.history.lock().disk_used_percent)) },
+    );
+}
+
+/// Returns the readings of all nodes that respond.
 pub(crate) async fn read_all(topic: &Overview) -> BTreeMap<NodeId, Reading> {
-    let node = &*topic.node;
-    let own = (node.local.id, own(topic));
-    let cluster = node.cluster();
-    let others = cluster.nodes().map(|(_, other)| other.id).filter(|id| *id != node.local.id);
-    let calls = others.map(async |id| {
-        let response =
-            node.world.link.call(id, Service::Status, encode(&REQUEST).into(), RESPONSE_TIMEOUT).await.ok()?;
-        Some((id, decode::<Reading>(&response).ok()?))
-    });
-    join_all(calls).await.into_iter().flatten().chain([own]).collect()
-}
-
-fn own(topic: &Overview) -> Reading {
-    Reading::of(&topic.node, topic.history.lock().disk_used_percent)
+    let ids = Vec::from_iter(topic.node.cluster().nodes().map(|(_, one)| one.id));
+    let calls = ids.into_iter().map(async |id| Some((id, topic.node.call(id, &Read).await.ok()?)));
+    join_all(calls).await.into_iter().flatten().collect()
 }
 
 /// Samples all nodes until this one stops.
@@ -56,13 +49,11 @@ pub(crate) async fn run(topic: Arc<Overview>, data: PathBuf) {
         let used = disk_used_percent(&data);
         topic.history.lock().disk_used_percent = used;
         let (time_ms, mut readings) = (topic.node.world.clock.wall_ms(), read_all(&topic).await);
-        if topic.node.control().edition >= since::TOPOLOGY {
-            let (node, mut asked) = (&*topic.node, Vec::new());
-            for (id, reading) in &mut readings {
-                asked.push(async move { reading.load = node.call(*id, &ReadLoad).await.ok() });
-            }
-            join_all(asked).await;
+        let (node, mut asked) = (&*topic.node, Vec::new());
+        for (id, reading) in &mut readings {
+            asked.push(async move { reading.load = node.call(*id, &ReadLoad).await.ok() });
         }
+        join_all(asked).await;
         topic.history.lock().add(time_ms, elapsed, readings);
     }
 }

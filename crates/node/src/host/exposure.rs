@@ -3,7 +3,6 @@
 //! [`find`] lists them, and [`run`] closes their [`Gate`] while the cluster is strict. The store is never affected.
 
 use crate::config::{Config, Sockets};
-use machine::compat::since;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use pipeline::exposure::{is_local, of_topology};
@@ -116,7 +115,7 @@ fn passage(node: &Node) -> Passage {
 
 async fn publish(node: &Node, exposures: &[String]) {
     loop {
-        let is_done = has_strict_mode(node) && node.publish_exposures(exposures).await.is_ok();
+        let is_done = is_set_up(node) && node.publish_exposures(exposures).await.is_ok();
         tokio::time::sleep(if is_done { PUBLISH_INTERVAL } else { RETRY_AFTER }).await;
     }
 }
@@ -132,13 +131,13 @@ async fn record_use(node: &Node, gate: &Gate, exposures: &[String]) {
         node: node.local.id,
         ..AuditDraft::new(audit::Action::AccessBypass)
     };
-    while !has_strict_mode(node) || node.record(TenantId::PLATFORM, draft.clone()).await.is_err() {
+    while !is_set_up(node) || node.record(TenantId::PLATFORM, draft.clone()).await.is_err() {
         tokio::time::sleep(RETRY_AFTER).await;
     }
 }
 
-fn has_strict_mode(node: &Node) -> bool {
-    node.control().edition >= since::STRICT_MODE
+fn is_set_up(node: &Node) -> bool {
+    !node.control().keys.is_empty()
 }
 
 #[cfg(test)]

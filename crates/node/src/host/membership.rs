@@ -1,7 +1,6 @@
 //! A node's place in a cluster that changes: it announces its addresses, follows its peers, and says what it waits for.
 
 use super::metrics_server::MetricsServer;
-use machine::compat::since;
 use machine::state::known_topology::KnownTopology;
 use model::cluster::Cluster;
 use model::topology::{Change, NodeState, RegionState};
@@ -24,7 +23,7 @@ const ISOLATION_INTERVAL: Duration = Duration::from_secs(10);
 /// Starts the tasks that run from a node's start on, also while it joins or leaves.
 pub(super) fn spawn(tasks: &mut JoinSet<()>, manager: &Arc<Manager>, link: &Arc<QuicLink>) {
     tasks.spawn(announce(Arc::clone(manager)));
-    tasks.spawn(follow(Arc::clone(&manager.node)));
+    tasks.spawn(topology::follow::run(Arc::clone(&manager.node)));
     tasks.spawn(warn_of_isolation(Arc::clone(&manager.node), Arc::clone(link)));
 }
 
@@ -45,24 +44,13 @@ async fn announce(manager: Arc<Manager>) {
     }
 }
 
-/// Asks peers for the topology, once none of them is of a release that does not know the request.
-async fn follow(node: Arc<Node>) {
-    let mut changes = node.control.machine.changes();
-    while !node.is_adopted() && node.control().edition < since::TOPOLOGY {
-        if changes.changed().await.is_err() {
-            return;
-        }
-    }
-    topology::follow::run(node).await;
-}
-
 /// A node that was removed as dead is told so only by a peer that it knows and can reach.
 async fn warn_of_isolation(node: Arc<Node>, link: Arc<QuicLink>) {
     let mut was_isolated = false;
     loop {
         tokio::time::sleep(ISOLATION_INTERVAL).await;
         let peers = link.status().peers;
-        let may_be_removed = node.is_adopted() || node.control().edition >= since::TOPOLOGY;
+        let may_be_removed = node.is_adopted() || !node.control().keys.is_empty();
         let is_isolated = may_be_removed && !peers.is_empty() && peers.values().all(|peer| peer.rtt.is_none());
         if is_isolated && !was_isolated {
             let last_error = peers.into_values().find_map(|peer| peer.error);

@@ -5,7 +5,6 @@
 use super::leaving::Removed;
 use crate::config::Config;
 use encryption::key_file;
-use machine::compat::since;
 use replica::Node;
 use std::time::Duration;
 use transport::QuicLink;
@@ -25,7 +24,7 @@ pub(super) fn refuse(config: &Config) -> anyhow::Result<()> {
 
 /// Gives the peers a chance to refuse this node before it serves.
 pub(super) async fn ask(node: &Node, link: &QuicLink) {
-    let may_be_removed = node.is_adopted() || node.control().edition >= since::TOPOLOGY;
+    let may_be_removed = node.is_adopted() || !node.control().keys.is_empty();
     if may_be_removed {
         let _ = tokio::time::timeout(GREETING_TIMEOUT, link.greet()).await;
     }

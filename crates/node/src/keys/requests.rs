@@ -16,8 +16,6 @@ impl Rotations {
     /// Asks all nodes to replace their keys.
     pub async fn rotate_keys(&self, who: &Who, request: NewRotation) -> ApiResult<RotationView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-        // Refuses the request while the cluster has older nodes that could not apply the command.
-        self.node.require_upgraded()?;
         let action = if request.destroy { audit::Action::KeyDestroy } else { audit::Action::KeyRotate };
         let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, action) };
         let command = ControlCommand::Rotate { change: RotationChange::Begin { destroys: request.destroy }, draft };

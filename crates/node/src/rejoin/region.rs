@@ -6,7 +6,6 @@
 use super::plan::{Plan, plan};
 use super::{PAUSE, Rejoin, WaitLog};
 use bytes::Bytes;
-use machine::compat::since;
 use machine::control::gaps::{GapChange, Tables};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
@@ -93,7 +92,7 @@ impl Rejoin {
             ..AuditDraft::new(audit::Action::ClusterMember)
         };
         let (region, described) = (self.region.id, self.region.incarnation);
-        let command = match restored.filter(|_| control.machine.control().edition >= since::GAPS).cloned() {
+        let command = match restored.cloned() {
             Some(restored) => {
                 ControlCommand::Gaps { change: GapChange::BeginAnew { region, described, restored }, draft }
             }

@@ -10,12 +10,10 @@ use api::types::Who;
 use api::{ApiResult, Problem};
 use bytes::Bytes;
 use identity::Action;
-use machine::compat::since;
 use machine::control::{ControlCommand, ControlOutcome, SettingsVersion};
 use machine::draft::AuditDraft;
 use model::TenantId;
 use replica::audit_log::record::described;
-use replica::control::OLD_NODES;
 use replica::problems::internal;
 use replica::wait::aside;
 use std::collections::BTreeMap;
@@ -65,7 +63,6 @@ impl StoredSettings {
     pub(super) async fn of_nodes(&self, who: &Who, winners: &[&str]) -> ApiResult<Files> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         self.node.viewed(who, &format!("{RESOURCE}/nodes")).await?;
-        self.require_upgraded()?;
         if winners.iter().any(|name| self.node.cluster().node_named(name).is_none()) {
             return Err(Problem::invalid("from", "the cluster has no such node"));
         }
@@ -76,10 +73,6 @@ impl StoredSettings {
             regions.entry(region).or_default().insert(node, parts);
         }
         own::merge(&regions, winners).map_err(|error| Problem::conflict(format!("{error:#}")))
-    }
-
-    fn require_upgraded(&self) -> ApiResult<()> {
-        if self.node.control().edition >= since::SETTINGS { Ok(()) } else { Err(Problem::conflict(OLD_NODES)) }
     }
 
     /// Administrators change all files, and the platform's analysts the rules and exceptions.
@@ -96,7 +89,6 @@ impl StoredSettings {
         }
         // On a node that lags, a change back would look like none.
         node.confirm_control().await?;
-        self.require_upgraded()?;
         let number = node.control().settings_version();
         let outdated = || Problem::conflict("the settings have changed meanwhile: repeat the command");
         base.is_none_or(|base| base == number).then_some(()).ok_or_else(outdated)?;
@@ -186,6 +178,11 @@ impl StoredSettings {
                 }
                 None => silent.push(node),
             }
+        }
+        // The previous release may not know a setting that all others have accepted.
+        if let Some(old) = replica::raft::edition::awaited(&self.node).iter().find(|old| silent.contains(old)) {
+            let why = format!("{old} is not upgraded yet, and cannot check the settings: start or remove it");
+            return Err(Problem::conflict(why));
         }
         let faults: Vec<String> =
             faults.iter().map(|(why, nodes)| format!("{why} (on {})", nodes.join(", "))).collect();

@@ -211,7 +211,7 @@ async fn a_new_cluster_has_the_newest_edition_before_its_last_node_runs() {
     }
     for node in [machines.node(1), machines.node(2)] {
         until("the cluster is set up", async || node.session_keys()).await;
-        assert_eq!([node.control().edition, node.edition()], [machine::compat::Edition::NEWEST; 2]);
+        assert_eq!(node.control().edition, machine::compat::Edition::NEWEST);
     }
     machines.stop().await;
 }

@@ -8,14 +8,12 @@ use crate::rows::Rows;
 use api::Problem;
 use api::types::Who;
 use identity::Action;
-use machine::compat::since;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::bucket::{self, BucketLimits, BucketSettings};
 use model::{Table, TableId, Tenant};
 use replica::audit_log::record::described;
-use replica::control::OLD_NODES;
 use std::sync::Arc;
 
 /// The highest number of buckets of a tenant. Every node keeps all of them in memory.
@@ -112,9 +110,6 @@ impl Recordings {
         }
         let resource = format!("tenants/{}/tables/{name}", tenant.name);
         self.node.permit(who, Action::BucketManage, tenant.id, &resource).await?;
-        if self.node.control().edition < since::RECORDINGS {
-            return Err(Error::BucketState(OLD_NODES.into()));
-        }
         if tenant.tables.iter().filter(|table| table.is_bucket()).count() >= BUCKETS_MAX {
             return Err(Error::Invalid(format!("a tenant has at most {BUCKETS_MAX} buckets")));
         }
@@ -176,13 +171,7 @@ impl Recordings {
         if limits == *old {
             return Ok(vec![TableChange::SetBucket(settings)]);
         }
-        self.require_upgraded().map(|()| vec![TableChange::SetBucket(settings), TableChange::LimitBucket(limits)])
-    }
-
-    pub(super) fn require_upgraded(&self) -> Result<()> {
-        (self.node.control().edition >= since::MANAGED_BUCKETS)
-            .then_some(())
-            .ok_or_else(|| Error::BucketState(OLD_NODES.into()))
+        Ok(vec![TableChange::SetBucket(settings), TableChange::LimitBucket(limits)])
     }
 
     /// Drops an empty bucket. It can be restored like a table, with any upload that raced the deletion.

@@ -8,7 +8,6 @@ use crate::row::Version;
 use crate::row::{Metadata, Row};
 use crate::rows::Rows;
 use api::ApiResult;
-use machine::compat::since;
 use machine::control::restriction::parse_id;
 use machine::draft::AuditDraft;
 use machine::retention::fence::Fence;
@@ -42,7 +41,7 @@ impl Buckets for Recordings {
         // This fence forbids nothing, but the home region has the others' earlier uploads once it is raised.
         let catch_up = || fence::raise(&self.node, tenant, Fence::Constraints(bucket, 0));
         let (mut unreached, rows) = (catch_up().await, || Rows::new(&self.node, Arc::clone(tenant), bucket));
-        if unreached.is_empty() && self.node.control().edition >= since::SUBJECT_SEARCH {
+        if unreached.is_empty() {
             let uploads = abort::wanted(&rows(), &wanted, &draft).await?;
             if !uploads.is_empty() {
                 wanted.versions.extend(uploads);
@@ -61,9 +60,6 @@ impl Buckets for Recordings {
     async fn is_locked(&self, tenant: &Arc<Tenant>, bucket: TableId) -> ApiResult<bool> {
         let rows = Rows::new(&self.node, Arc::clone(tenant), bucket);
         let (control, draft) = (self.node.control(), AuditDraft::new(audit::Action::View));
-        if control.edition < since::MANAGED_BUCKETS {
-            return Ok(home::decide(&rows, Act::FindLock, draft).await?.has_lock);
-        }
         // A search from before the deletion may have missed a lock, so the one before the destruction begins anew.
         let is_discarded = control.is_deleted(tenant.id) || tenant.tables.iter().all(|table| table.id != bucket);
         let key = (tenant.id, bucket, is_discarded);

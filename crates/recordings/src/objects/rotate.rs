@@ -17,7 +17,6 @@ impl Recordings {
         let resource = format!("tenants/{}/recording-key", tenant.name);
         self.node.permit(who, Action::BucketManage, tenant.id, &resource).await?;
         self.node.resident(&tenant)?;
-        self.require_upgraded()?;
         let parsed =
             position.unwrap_or("0:").split_once(':').and_then(|(bucket, key)| Some((bucket.parse::<u32>().ok()?, key)));
         let (from, after) = parsed.ok_or_else(|| Error::Invalid("`resume` is none that a response has had".into()))?;

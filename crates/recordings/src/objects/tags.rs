@@ -23,7 +23,6 @@ impl Recordings {
         tags: Tags,
     ) -> Result<Version> {
         check(&tags)?;
-        self.require_upgraded()?;
         let rows = self.rows(bucket, Action::RecordWrite)?;
         let version = with_content(resolve(&rows, name, id).await?, id.is_some())?;
         if rows.restricts(&version) {

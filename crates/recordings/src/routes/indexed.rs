@@ -5,7 +5,6 @@ use audit::{AuditEvent, Detail};
 use blobs::Id;
 use futures::future::join_all;
 use machine::command::Command;
-use machine::compat::since;
 use machine::listens as index;
 use model::{GroupId, RegionId, Tenant, TenantId};
 use replica::Node;
@@ -54,9 +53,7 @@ pub(crate) async fn index_listens(node: &Node) {
         data.group.is_leader() && index::indexed_from(&*data.machine.read_space()).is_ok_and(|from| from > 0)
     };
     loop {
-        for group in
-            node.data.keys().filter(|_| node.control().edition >= since::MANAGED_BUCKETS).copied().collect::<Vec<_>>()
-        {
+        for group in node.data.keys().copied().collect::<Vec<_>>() {
             while node.read_held(group, is_due) == Some(true)
                 && node.propose(group, &Command::IndexListens).await.is_ok()
             {
@@ -82,7 +79,8 @@ pub(super) async fn heard(
         .map(|(_, at_ms)| at_ms)
         .max();
     for region in regions(node, &rows.tenant) {
-        for group in groups(node, tenant) {
+        // The tenant may have been in any group.
+        for group in node.data.keys().copied() {
             let request = Heard {
                 tenant,
                 group,
@@ -155,11 +153,6 @@ pub(super) async fn read_index(
         tokio::task::yield_now().await;
     }
     Ok(None)
-}
-
-/// Partitions move only in an adopted cluster.
-pub(super) fn groups(node: &Node, tenant: TenantId) -> Vec<GroupId> {
-    if node.is_adopted() { node.data.keys().copied().collect() } else { vec![node.group_of(tenant)] }
 }
 
 /// Returns the regions that have the tenant, and those of the cluster that had it.

@@ -63,9 +63,7 @@ async fn recording_listens(
         let draft = topic.draft(&who, audit::Action::RecordingView, &rows, "*");
         node.record(rows.tenant.id, AuditDraft { refused: Some("not found".into()), resource: resource("*"), ..draft })
             .await?;
-        if let Some(region) =
-            unsure.first().filter(|_| node.control().edition >= machine::compat::since::MANAGED_BUCKETS)
-        {
+        if let Some(region) = unsure.first() {
             return Err(crate::Error::unavailable(format!(
                 "region {region} is unreachable or still indexes its log: a purged version may have listens"
             ))

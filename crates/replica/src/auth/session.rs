@@ -19,7 +19,6 @@ use identity::service_account::{self, PREFIX};
 use identity::session::Holder;
 use identity::{Account, Session, SessionError, SessionKeys};
 use machine::command::Select;
-use machine::compat::since;
 use machine::control::{Control, platform};
 use machine::draft::AuditDraft;
 use model::{SessionId, TenantId, UserId};
@@ -268,12 +267,11 @@ pub async fn confirm(node: Arc<Node>) {
     }
 }
 
-/// Waits until this node has every change of the control plane from before the call. In an edition without read
-/// indexes, having a leader is enough.
+/// Waits until this node has every change of the control plane from before the call.
 async fn is_current(node: &Node) -> bool {
     let group = &node.control.group;
     match group.read_index().await {
         Some(index) => group.wait_applied(index).await.is_ok(),
-        None => group.is_led() && node.control.machine.edition().is_ok_and(|edition| edition < since::READ_INDEX),
+        None => false,
     }
 }

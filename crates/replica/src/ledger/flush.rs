@@ -6,7 +6,6 @@ use crate::node::Node;
 use crate::problems::RETRY_AFTER;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
-use machine::compat::since;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::duration::HOUR_MS;
@@ -40,9 +39,6 @@ impl Node {
         let _flushing = self.ledger.flushing.lock().await;
         let now = self.world.clock.monotonic();
         self.ledger.budgets.lock().retain(|_, full_at| now < *full_at);
-        if self.control().edition < since::REGISTERS {
-            return Ok(());
-        }
         self.flush_warnings().await?;
         self.flush_deliveries().await?;
         self.flush_uses().await

@@ -4,14 +4,12 @@
 //! relative to the monotonic clock, so they remain valid when this node's wall clock jumps, and while the others are
 //! unreachable. As the node's [`Clock`], [`Clocks`] returns the local time unless that is far from the agreed time.
 
+use crate::call::{Call, Calls, send};
 use crate::world::World;
-use bytes::Bytes;
 use machine::compat::Edition;
-use machine::compat::since;
 use machine::control::ControlMachine;
 use machine::state::known_topology::KnownTopology;
 use model::NodeId;
-use model::codec::{decode, encode};
 use model::time::Clock;
 use model::{RegionId, Topology};
 use parking_lot::Mutex;
@@ -22,7 +20,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use transport::{LinkError, Service};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The poll interval while some nodes have not responded yet, since the nodes of a cluster start together.
@@ -30,16 +27,21 @@ const STARTUP_INTERVAL: Duration = Duration::from_millis(250);
 const STARTUP_ROUNDS_MAX: u32 = 20;
 /// The number of nodes that one polls, so that the polls of a cluster do not grow with the square of its size.
 const PEERS_MAX: usize = 8;
-/// The time that a node has to respond. A later response says little about the time.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The local clock is used while it is this close to the agreed time. Two such clocks are within the allowed skew.
 const TOLERANCE_MS: u64 = SKEW_MS_MAX / 2;
 /// The longest round trip that distance explains. Half of it is below [`TOLERANCE_MS`].
 const ROUND_TRIP_MS: i64 = 300;
-/// The content of the request. No other request to [`Service::Status`] has the same content.
-const REQUEST: &str = "What time is it, and which edition do you read?";
-/// The request of nodes of the second edition, which cannot decode a response that names a later one.
-const REQUEST_OF_SECOND_EDITION: &str = "What time is it?";
+
+#[derive(Serialize, Deserialize)]
+struct Poll;
+
+impl Call for Poll {
+    const NAME: &'static str = "clock";
+    /// A later response says little about the time.
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Reading;
+}
 
 /// The response of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,7 +50,7 @@ struct Reading {
     wall_ms: u64,
     /// The time on which the node has agreed with others, if any have answered.
     agreed_ms: Option<u64>,
-    /// The number of the newest edition that the node can read. It may be one that this program does not know.
+    /// The newest edition that the node can read, counted from 0. It may be one that this program does not know.
     edition: u8,
 }
 
@@ -120,24 +122,19 @@ impl Clocks {
         Some(format!("this node's clock is {seconds} s {direction} the other nodes'; theirs counts"))
     }
 
-    /// Returns the newest edition that this node and all given ones support. One that never responded has the first.
-    pub fn edition(&self, nodes: &[NodeId]) -> Edition {
+    /// Returns the newest edition that this node and all given ones support. One that never responded has the oldest
+    /// that can connect.
+    pub fn edition(&self, nodes: impl IntoIterator<Item = NodeId>) -> Edition {
         let peers = self.peers.lock();
-        let reads = |node: &NodeId| peers.get(node).map_or(Edition::First, |(_, edition)| *edition);
-        nodes.iter().map(reads).min().unwrap_or(Edition::NEWEST)
+        let reads = |node| peers.get(&node).map_or(Edition::OLDEST_PEER, |(_, edition)| *edition);
+        nodes.into_iter().map(reads).min().unwrap_or(Edition::NEWEST)
     }
 
-    /// Like [`Clocks::edition`], for the other nodes of a region or of the cluster. No older node joins an adopted one.
+    /// Like [`Clocks::edition`], for the other nodes of a region or of the cluster.
     pub fn edition_in(&self, topology: &Topology, region: Option<RegionId>, local: NodeId) -> Edition {
-        let peers = self.peers.lock();
         let others =
             topology.cluster.nodes().filter(|(of, node)| node.id != local && region.is_none_or(|id| id == of.id));
-        let editions = others.map(|(_, node)| peers.get(&node.id).map_or(Edition::First, |(_, edition)| *edition));
-        editions.min().unwrap_or(Edition::NEWEST).max(if topology.is_adopted() {
-            since::TOPOLOGY
-        } else {
-            Edition::First
-        })
+        self.edition(others.map(|(_, node)| node.id))
     }
 
     /// Waits for the first round of polling, since a leader that has just started may have a wrong clock.
@@ -145,16 +142,11 @@ impl Clocks {
         let _ = self.asked.subscribe().wait_for(|asked| *asked).await;
     }
 
-    /// Responds to another node's poll, or returns `None` if the request is not one.
-    pub fn answer(&self, request: &[u8]) -> Option<Bytes> {
-        let (wall_ms, agreed_ms) = (self.own.wall_ms(), self.agreed_and_ahead().map(|(agreed_ms, _)| agreed_ms));
-        match decode::<String>(request).ok()?.as_str() {
-            REQUEST => Some(encode(&Reading { wall_ms, agreed_ms, edition: Edition::NEWEST as u8 }).into()),
-            REQUEST_OF_SECOND_EDITION => {
-                Some(encode(&Reading { wall_ms, agreed_ms, edition: Edition::Second as u8 }).into())
-            }
-            _ => None,
-        }
+    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
+        calls.on(self, |clocks, _, Poll| async move {
+            let agreed_ms = clocks.agreed_and_ahead().map(|(agreed_ms, _)| agreed_ms);
+            Some(Reading { wall_ms: clocks.own.wall_ms(), agreed_ms, edition: Edition::NEWEST as u8 })
+        });
     }
 
     fn is_trusted(ahead_ms: i64) -> bool {
@@ -167,7 +159,8 @@ impl Clocks {
         let now = |offset: i64| u64::try_from(offset.saturating_add(now_ms)).unwrap_or(0);
         let (mut peers, mut peers_agreed) = (self.peers.lock(), Vec::new());
         for (node, at_ms, reading) in responses {
-            peers.insert(node, (signed(reading.wall_ms).saturating_sub(at_ms), Edition::up_to(reading.edition)));
+            let edition = if reading.edition < Edition::NEWEST as u8 { Edition::OLDEST_PEER } else { Edition::NEWEST };
+            peers.insert(node, (signed(reading.wall_ms).saturating_sub(at_ms), edition));
             peers_agreed.extend(reading.agreed_ms.map(|agreed_ms| now(signed(agreed_ms).saturating_sub(at_ms))));
         }
         if peers.is_empty() {
@@ -184,27 +177,11 @@ impl Clocks {
         self.is_wrong.store(self.ahead_ms().is_some_and(|ahead_ms| !Self::is_trusted(ahead_ms)), Ordering::Relaxed);
     }
 
-    /// Records that a node refused both requests: it runs the first release, which does not know them.
-    fn mark_downgraded(&self, node: NodeId) {
-        if let Some((_, edition)) = self.peers.lock().get_mut(&node) {
-            *edition = Edition::First;
-        }
-    }
-
     /// Returns a node's response with the local monotonic time that it refers to.
     async fn poll(&self, world: &World, node: NodeId) -> Option<(NodeId, i64, Reading)> {
-        for request in [REQUEST, REQUEST_OF_SECOND_EDITION] {
-            let before_ms = self.monotonic_ms();
-            match world.link.call(node, Service::Status, encode(request).into(), RESPONSE_TIMEOUT).await {
-                Err(LinkError::Refused(_)) => {}
-                response => {
-                    let reading: Reading = decode(&response.ok()?).ok()?;
-                    return Some((node, self.read_at_ms(before_ms, reading.wall_ms), reading));
-                }
-            }
-        }
-        self.mark_downgraded(node);
-        None
+        let before_ms = self.monotonic_ms();
+        let reading = send(&*world.link, node, &Poll).await.ok()?;
+        Some((node, self.read_at_ms(before_ms, reading.wall_ms), reading))
     }
 
     /// Returns the monotonic time at which a peer has read its clock: the middle of the round trip that ends now.
@@ -350,30 +327,14 @@ mod tests {
     fn the_newest_edition_is_written_once_everybody_reads_it() {
         let clocks = Clocks::new(Arc::new(ManualClock::default()));
         let others = [NodeId::new(2), NodeId::new(3)];
-        assert_eq!(clocks.edition(&[]), Edition::NEWEST, "alone");
-        assert_eq!(clocks.edition(&others), Edition::First);
+        assert_eq!(clocks.edition([]), Edition::NEWEST, "alone");
         reading(&clocks, &[(2, 0)]);
-        assert_eq!(clocks.edition(&others), Edition::First);
+        assert_eq!(clocks.edition(others), Edition::OLDEST_PEER);
         reading(&clocks, &[(3, 0)]);
-        assert_eq!(clocks.edition(&others), Edition::NEWEST);
-        let old = Reading { wall_ms: 0, agreed_ms: None, edition: 0 };
-        clocks.update([(NodeId::new(3), 0, old)]);
-        assert_eq!(clocks.edition(&others), Edition::First);
-        reading(&clocks, &[(3, 0)]);
-        clocks.mark_downgraded(NodeId::new(2));
-        assert_eq!(clocks.edition(&others), Edition::First);
-    }
-
-    #[test]
-    fn only_its_own_question_is_answered() {
-        let clocks = Clocks::new(Arc::new(ManualClock::default()));
-        let answer = clocks.answer(&encode(REQUEST)).unwrap();
-        let reading = Reading { wall_ms: 0, agreed_ms: None, edition: Edition::NEWEST as u8 };
-        assert_eq!(decode::<Reading>(&answer), Ok(reading));
-        let of_second =
-            decode::<(u64, Option<u64>, Edition)>(&clocks.answer(&encode(REQUEST_OF_SECOND_EDITION)).unwrap());
-        assert_eq!(of_second, Ok((0, None, Edition::Second)));
-        assert!([&b""[..], b"\x01\x00\x00", b"\x01\x03abc"].iter().all(|other| clocks.answer(other).is_none()));
+        assert_eq!(clocks.edition(others), Edition::NEWEST);
+        let downgraded = Reading { wall_ms: 0, agreed_ms: None, edition: Edition::OLDEST_PEER as u8 };
+        clocks.update([(NodeId::new(3), 0, downgraded)]);
+        assert_eq!(clocks.edition(others), Edition::OLDEST_PEER);
     }
 
     #[test]

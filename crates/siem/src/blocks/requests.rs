@@ -11,7 +11,6 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
-use machine::compat::since;
 use model::Tenant;
 use model::duration::MINUTE_MS;
 use model::id::Hex;
@@ -86,9 +85,6 @@ impl Blocks {
 
     async fn store(&self, who: &Who, tenant: &Tenant, request: NewBlock) -> ApiResult<BlockView> {
         let (node, address) = (&*self.node, self.check(&request)?);
-        if node.control().edition < since::REGISTERS {
-            return Err(Problem::conflict("some nodes run an earlier version: upgrade them first"));
-        }
         may_store_everywhere(node, tenant.id, "blocks by hand")?;
         if self.in_force(tenant)?.len() >= BLOCKS_MAX {
             return Err(Problem::conflict(format!("{BLOCKS_MAX} blocks are in force already: lift one")));

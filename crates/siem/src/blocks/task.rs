@@ -11,7 +11,6 @@ use api::problem::Problem;
 use async_trait::async_trait;
 use detection::Alert;
 use machine::command::{Command, RecordOperation, Transact};
-use machine::compat::since;
 use machine::control::erasure::Subject;
 use machine::control::platform::{ALERTS, BLOCKS, ONLY, SEARCHES};
 use machine::draft::AuditDraft;
@@ -106,7 +105,7 @@ impl Blocks {
 
     /// Sets the blocks of the alerts after a position in the change log. There is no position while no rule blocks.
     async fn follow(&self, lease: &mut LeaseHandle, position: &mut Option<u64>) -> Result<(), Stop> {
-        if self.config().rules.is_empty() || self.node.control().edition < since::REGISTERS {
+        if self.config().rules.is_empty() {
             *position = None;
             return Ok(());
         }

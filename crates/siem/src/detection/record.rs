@@ -3,9 +3,8 @@
 use crate::defects;
 use crate::ingest::streams;
 use detection::engine::{Effect, coverage_degraded};
-use detection::{Alert, Entity, EntityCounts, EntityKind, MatchRecord};
+use detection::{Alert, EntityCounts, EntityKind, MatchRecord};
 use machine::command::{Condition, Select, Transact, record};
-use machine::compat::since;
 use machine::control::platform::{self, ONLY};
 use model::{FieldId, Merge, Value};
 use replica::Node;
@@ -41,11 +40,7 @@ pub(crate) fn effect_transaction(node: &Node, effect: Effect) -> Option<Transact
             let by = Value::Text(by.to_string());
             (old, Condition::Exist, vec![(SUPERSEDED_BY, Merge::Lww, by)], audit::Action::AlertSuperseded)
         }
-        Effect::Extended { alert, count, last_ms, mut whom } => {
-            if node.edition() < since::REGISTERS {
-                let known = whom.iter().filter(|(entity, _)| is_no_number(entity));
-                whom = EntityCounts::of(known.map(|(entity, events)| (entity.clone(), events)), whom.beyond());
-            }
+        Effect::Extended { alert, count, last_ms, whom } => {
             let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
             let whom = Value::Text(format!("{count:0COUNT_DIGITS$}{}", serde_json::to_string(&whom).ok()?));
             let numbers = [(COUNT, count), (LAST_MS, last_ms)].map(|(field, of)| (field, Merge::Max, number(of)));
@@ -69,8 +64,7 @@ pub(crate) fn decode_entities(text: Option<&str>) -> EntityCounts {
 /// Returns the transaction that stores an alert, or `None` if it cannot be stored.
 pub fn alert_transaction(node: &Node, alert: &Alert) -> Option<Transact> {
     let draft = draft(node, audit::Action::AlertRaised, format!("alerts/{}", alert.id));
-    let older = (node.edition() < since::REGISTERS).then(|| without_numbers(alert));
-    let set = vec![(ONLY, Merge::Lww, Value::Text(fitted_json(older.as_ref().unwrap_or(alert))?))];
+    let set = vec![(ONLY, Merge::Lww, Value::Text(fitted_json(alert)?))];
     // A region's sinks get only what it stores itself, so it does that even if another region was faster.
     let is_due = is_of_control(node, alert) && !is_stored_here(node, alert);
     let condition = if is_due { Condition::Nothing } else { Condition::BeAbsent };
@@ -89,20 +83,6 @@ fn is_stored_here(node: &Node, alert: &Alert) -> bool {
     let found = node.platform_records(platform::ALERTS, &Select::Key(alert.id.to_string())).ok();
     let stamp = found.and_then(|found| Some(found.records.first()?.1.fields.get(&ONLY)?.stamp()));
     stamp.is_some_and(|stamp| stamp.origin.region == node.region.id)
-}
-
-/// Returns an alert that nodes of older releases can decode: they do not know telephone numbers as entities.
-fn without_numbers(alert: &Alert) -> Alert {
-    let mut alert = alert.clone();
-    alert.entities.retain(is_no_number);
-    for event in alert.events.iter_mut().filter(|event| !event.entities.iter().all(is_no_number)) {
-        Arc::make_mut(event).entities.retain(is_no_number);
-    }
-    alert
-}
-
-fn is_no_number(entity: &Entity) -> bool {
-    entity.kind != EntityKind::Number
 }
 
 /// Returns the transaction that stores a match record. The key depends only on event and rule, so an event that all
@@ -203,7 +183,7 @@ pub fn degraded(node: &Node, task: &str, text: String) -> Option<Transact> {
 mod tests {
     use super::*;
     use detection::alert::RuleReference;
-    use detection::{EventId, EventSummary, SemanticHash, Severity};
+    use detection::{Entity, EventId, EventSummary, SemanticHash, Severity};
     use proptest::prelude::*;
     use std::collections::BTreeMap;
 
@@ -248,15 +228,6 @@ mod tests {
         let other = stored(&alert(3, "ann", &("a".repeat(199_999) + "b"), "t"));
         assert_ne!(one.group_key, other.group_key, "what is cut is told apart by its hash");
         assert_eq!(one.events.len(), 3);
-    }
-
-    #[test]
-    fn older_nodes_get_an_alert_without_its_telephone_numbers() {
-        let plain = alert(2, "ann", "x", "t");
-        let (mut named, number) = (plain.clone(), Entity { kind: EntityKind::Number, name: "+5375550100".into() });
-        named.entities.insert(number.clone());
-        Arc::make_mut(&mut named.events[1]).entities.insert(number);
-        assert_eq!(without_numbers(&named), plain);
     }
 
     #[test]

@@ -105,9 +105,8 @@ impl Segments {
         !self.damaged.is_empty()
     }
 
-    /// Returns the rows to store, in order, for these changes of the detector's rows. `may_pack` permits new segments;
-    /// it must be false while the cluster's feature version is too old for them.
-    pub fn store(&mut self, changes: Vec<Row>, may_pack: bool) -> Vec<Row> {
+    /// Returns the rows to store, in order, for these changes of the detector's rows.
+    pub fn store(&mut self, changes: Vec<Row>) -> Vec<Row> {
         let mut stored: Vec<Row> = self.damaged.drain(..).map(|key| (key, None)).collect();
         let (mut new, mut changed) = (Vec::new(), BTreeSet::new());
         // Remove the old version of each changed row. `new` collects the rows to write, `changed` the segments hit.
@@ -134,7 +133,7 @@ impl Segments {
             }
         }
         // Pack the small rows if there are enough new ones, and store the rest loose.
-        let packs = may_pack && new.len() >= ROWS_MIN;
+        let packs = new.len() >= ROWS_MIN;
         let (packed, loose): (Vec<Pair>, Vec<Pair>) =
             new.into_iter().partition(|(key, value)| packs && key.len() + value.len() <= ROW_BYTES_MAX);
         for (key, value) in loose {
@@ -190,14 +189,14 @@ mod tests {
     proptest! {
         #[test]
         fn the_same_rows_come_back_and_deleted_ones_leave_the_disk(
-            steps in proptest::collection::vec((0..400_u16, 0..300_u16, 0..5_usize, any::<[bool; 3]>()), 1..12)
+            steps in proptest::collection::vec((0..400_u16, 0..300_u16, 0..5_usize, any::<bool>()), 1..12)
         ) {
             let (mut segments, mut disk, mut expect) = (Segments::default(), Disk::new(), Disk::new());
-            for (step, (first, count, kind, [restarts, packs, packs_too])) in (0_u8..).zip(steps) {
+            for (step, (first, count, kind, restarts)) in (0_u8..).zip(steps) {
                 let value = [None, None, Some(1), Some(9), Some(ROW_BYTES_MAX)][kind].map(|size| vec![step; size]);
                 let changes = rows(first..first + count, value.as_deref());
                 write(&mut expect, changes.clone());
-                write(&mut disk, segments.store(changes, packs || packs_too));
+                write(&mut disk, segments.store(changes));
                 let (restored, rows) = restore(&disk);
                 prop_assert_eq!(rows, expect.clone().into_iter().collect::<Vec<_>>());
                 prop_assert!(!restored.is_damaged() && !restored.segments.values().any(Segment::is_sparse));
@@ -205,27 +204,26 @@ mod tests {
                     segments = restored;
                 }
             }
-            write(&mut disk, segments.store(rows(0..700, None), true));
+            write(&mut disk, segments.store(rows(0..700, None)));
             prop_assert_eq!(disk, Disk::new());
         }
 
         #[test]
         fn a_damaged_segment_takes_only_its_own_rows(bytes: Vec<u8>, part in 0..2_usize) {
             let (mut segments, mut disk) = (Segments::default(), Disk::new());
-            write(&mut disk, segments.store(rows(0..300, Some(b"v")), true));
+            write(&mut disk, segments.store(rows(0..300, Some(b"v"))));
             disk.insert(key_of(0, [&[], DELETED][part]), bytes);
             let (mut segments, live) = restore(&disk);
             prop_assert_eq!((segments.is_damaged(), live.len()), (true, 300 - ROWS_MAX));
-            write(&mut disk, segments.store(Vec::new(), true));
+            write(&mut disk, segments.store(Vec::new()));
             prop_assert_eq!(disk.into_keys().collect::<Vec<_>>(), [key_of(1, &[])]);
         }
     }
 
     #[test]
-    fn rows_are_stored_as_in_the_first_release_unless_they_may_be_packed() {
-        let loose = Segments::default().store(rows(0..1_000, Some(b"v")), false);
-        assert_eq!((loose.len(), &loose[1]), (1_000, &(b"s\0\x01".to_vec(), Some(b"v".to_vec()))));
-        assert_eq!(Segments::default().store(rows(0..1_000, Some(b"v")), true).len(), 4);
+    fn few_rows_are_stored_as_in_the_first_release_and_many_are_packed() {
+        assert_eq!(Segments::default().store(rows(1..2, Some(b"v"))), [(b"s\0\x01".to_vec(), Some(b"v".to_vec()))]);
+        assert_eq!(Segments::default().store(rows(0..1_000, Some(b"v"))).len(), 4);
     }
 
     #[test]

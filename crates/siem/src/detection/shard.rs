@@ -25,9 +25,7 @@ use crate::rules::snapshot::RuleSnapshot;
 use async_trait::async_trait;
 use detection::SemanticHash;
 use detection::engine::{Detector, Effect, Input};
-use detection::rollout::RolloutLimits;
 use detection::rules::RuleSet;
-use machine::compat::since;
 use model::codec::{decode, encode};
 use pipeline::transform::enrich::Addresses;
 use replica::Node;
@@ -95,7 +93,6 @@ pub struct Shard {
     pub of: u16,
     /// The current rules of all shards.
     pub rules: watch::Receiver<RuleSnapshot>,
-    pub limits: RolloutLimits,
     /// The list that locates addresses, if one is configured.
     pub addresses: Option<Arc<Addresses>>,
 }
@@ -176,7 +173,6 @@ impl Runner {
                 runner.rollouts.replace(Arc::clone(&own), &mut runner.detector);
                 runner.publisher.invalidate();
             }
-            runner.name_numbers();
             let round = runner.read(&mut effects);
             // All shards read the same logs, so only one reports gaps.
             if shard.number == 0 {
@@ -223,13 +219,6 @@ impl Runner {
         }
     }
 
-    /// Lets the detectors name telephone numbers once all nodes can decode them.
-    fn name_numbers(&mut self) {
-        let is_on = self.lease.node.edition() >= since::REGISTERS;
-        self.detector.name_numbers(is_on);
-        self.rollouts.name_numbers(is_on);
-    }
-
     /// Updates the shard's status and examples if they have changed.
     fn publish_status(&mut self, now_ms: u64) {
         if self.publisher.is_due(now_ms) {
@@ -273,7 +262,7 @@ impl Runner {
         let tuples = self.detector.take_tuples();
         let writes = effects.drain(..).filter_map(|effect| effect_transaction(&node, effect));
         let writes = writes.chain(tuples.iter().filter_map(|tuple| match_transaction(&node, tuple))).collect();
-        let rows = self.segments.store(self.detector.take_rows(), node.edition() >= since::SEGMENTS).into_iter();
+        let rows = self.segments.store(self.detector.take_rows()).into_iter();
         let rows = rows.chain([(CURSOR.to_vec(), Some(encode(&self.cursor)))]);
         let rows = rows.chain(self.late.take_rows()).chain(self.replay.take_rows()).chain(self.examples.take_row());
         let rows = rows.chain(self.publisher.take_row()).chain(self.take_memo()).collect();

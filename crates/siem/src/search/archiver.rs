@@ -21,7 +21,6 @@ use detection::SourceKind;
 use detection::normalise::normalise_for;
 use detection::rules::RuleSet;
 use encryption::Files;
-use machine::compat::since;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use replica::Node;
@@ -178,9 +177,6 @@ async fn round(
 /// Reads one batch of every stream, or of as many as there is room for. Round `number` selects the first stream.
 fn read_streams(search: &Search, follower: &Follower, archive: &Archive, number: usize, now_ms: u64) -> usize {
     let node = &*search.node;
-    if node.control().edition >= since::SHORT_ARCHIVE {
-        archive.shorten();
-    }
     let mut names = streams::names(node);
     let first = number % names.len().max(1);
     names.rotate_left(first);

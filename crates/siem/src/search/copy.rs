@@ -7,12 +7,10 @@ use anyhow::Context as _;
 use archive::Archive;
 use archive::transfer::Import;
 use bytes::Bytes;
-use machine::compat::since;
 use model::NodeId;
 use model::codec::{decode, encode};
 use parking_lot::Mutex;
 use replica::Node;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -58,7 +56,7 @@ pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
                 // The time in which a large archive was arriving does not count.
                 until += began.elapsed().saturating_sub(2 * CHUNK_TIMEOUT);
                 // Only this node has the files that have arrived.
-                let files = resume(node, &import).len();
+                let files = import.lock().resume(RESUMED_FILES_MAX).len();
                 others.insert(if files > std::mem::replace(&mut arrived, files) { others.len() } else { 0 }, from);
                 tokio::time::sleep(RETRY / 5).await;
             }
@@ -77,15 +75,10 @@ pub(super) async fn fill(node: &Node, archive: &Arc<Archive>) {
     }
 }
 
-/// Returns the files that need not be sent again. Earlier releases send all.
-fn resume(node: &Node, import: &Mutex<Import>) -> BTreeSet<String> {
-    import.lock().resume(if node.control().edition >= since::HEALING { RESUMED_FILES_MAX } else { 0 })
-}
-
 /// Imports the archive of another node. Returns `false` if that has none.
 async fn receive(node: &Node, from: NodeId, import: &Arc<Mutex<Import>>) -> anyhow::Result<bool> {
-    let mut stream = timeout(CHUNK_TIMEOUT, node.world.link.open(from, Service::Status)).await??;
-    let received = resume(node, import);
+    let mut stream = timeout(CHUNK_TIMEOUT, node.world.link.open(from, Service::Archive)).await??;
+    let received = import.lock().resume(RESUMED_FILES_MAX);
     let hashes = if received.is_empty() { Vec::new() } else { encode(&received) };
     stream.send([REQUEST, &hashes].concat().into()).await?;
     loop {

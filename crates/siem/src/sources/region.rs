@@ -4,28 +4,23 @@
 //! keep what is usual across restarts.
 
 use super::counts::{News, SOURCES_MAX};
-use super::report::RESPONSE_TIMEOUT;
 use super::rhythm::{Habits, Heard};
 use super::share::Usual;
 use super::watch::record;
 use super::{PLATFORM, Sources};
 use async_trait::async_trait;
-use bytes::Bytes;
 use futures::future::join_all;
 use machine::command::Row;
-use machine::compat::since;
 use model::NodeId;
 use model::codec::{decode, encode};
 use model::duration::HOUR_MS;
+use replica::call::Call;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::Service;
 
-/// The request, with the version of the response.
-const REQUEST: &str = "news of sources 1";
 const ROUND: Duration = Duration::from_secs(60);
 /// The number of rounds after which a source is stored even if nothing has happened.
 const STORE_ROUNDS: u32 = 5;
@@ -56,11 +51,14 @@ pub fn tasks(sources: &Arc<Sources>) -> Vec<Arc<dyn LeasedTask>> {
     vec![Arc::clone(sources) as Arc<dyn LeasedTask>]
 }
 
-/// Responds to the request of the leaseholder, or returns `None` if the request is a different one.
-pub fn answer(topic: &Sources, request: &[u8]) -> Option<Bytes> {
-    let (_, shares) = decode::<(String, Vec<_>)>(request).ok().filter(|(text, _)| text == REQUEST)?;
-    let news = topic.counts.lock().take_news(topic.node.world.clock.wall_ms(), shares);
-    Some(encode(&news).into())
+/// Asks a node for its news, and reminds it of its usual shares, by tenant and source.
+#[derive(Serialize, Deserialize)]
+pub(super) struct TakeNews(pub Vec<(String, String, Usual)>);
+
+impl Call for TakeNews {
+    const NAME: &'static str = "sources.news";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    type Response = Vec<News>;
 }
 
 #[async_trait]
@@ -78,8 +76,8 @@ impl LeasedTask for Sources {
         }
         loop {
             tokio::time::sleep(ROUND).await;
-            // An older node does not say what it receives, and a node that is cut off hears no other.
-            if self.node.control().edition < since::WATCHED_SOURCES || !self.collect(&mut state).await {
+            // A node that is cut off hears no other.
+            if !self.collect(&mut state).await {
                 continue;
             }
             let mut rows = Vec::new();
@@ -117,17 +115,14 @@ impl Sources {
         is_majority
     }
 
-    /// Asks a node for its news, and reminds it of its usual shares.
     async fn news(&self, of: NodeId, state: &State) -> Option<Vec<News>> {
         let mut shares = Vec::new();
         for (tenant, sources) in state {
-            shares.extend(sources.iter().filter_map(|(name, source)| Some((tenant, name, source.shares.get(&of)?))));
+            for (name, source) in sources {
+                shares.extend(source.shares.get(&of).map(|usual| (tenant.clone(), name.clone(), *usual)));
+            }
         }
-        let request = encode(&(REQUEST, shares));
-        if of == self.node.local.id {
-            return decode(&answer(self, &request)?).ok();
-        }
-        decode(&self.node.world.link.call(of, Service::Status, request.into(), RESPONSE_TIMEOUT).await.ok()?).ok()
+        self.node.call(of, &TakeNews(shares)).await.ok()
     }
 
     /// Ends the round for the sources of a tenant. Returns the rows to store.

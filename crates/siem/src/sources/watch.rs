@@ -8,7 +8,6 @@ use detection::report::{Known, unfed};
 use detection::rules::RuleSet;
 use detection::sigma::Audience;
 use machine::command::Command;
-use machine::compat::since;
 use machine::draft::AuditDraft;
 use replica::Node;
 use replica::audit_log::record::draft;
@@ -57,9 +56,9 @@ pub async fn run(topic: Arc<Sources>) {
             let rules = Arc::clone(&topic.rules.borrow().rules);
             let judged = node.world.background.spawn(async move { reason(&rules, change) });
             let Ok(Some(why)) = judged.await else { continue };
-            topic.raise(&tenant, &source, if is_share { "share".into() } else { why.clone() }, why).await;
+            topic.raise(&tenant, &source, if is_share { "share".into() } else { why.clone() }, why);
         }
-        topic.check_pipeline(&mut unread).await;
+        topic.check_pipeline(&mut unread);
     }
 }
 
@@ -69,18 +68,12 @@ pub(super) async fn record(node: &Node, tenant: &str, source: &str, why: String)
 }
 
 impl Sources {
-    /// Leaves a fault to the watcher of the region, or records it while there is none. Only the watcher
-    /// records losses, which can recur at every check.
-    async fn raise(&self, tenant: &str, source: &str, kind: String, why: String) {
-        let edition = self.node.control().edition;
-        if edition >= since::WATCHED_SOURCES {
-            self.counts.lock().note_fault(self.node.world.clock.wall_ms(), (tenant, source), kind, why);
-        } else if edition >= since::REGISTERS && kind != "lost" {
-            record(&self.node, tenant, source, why).await;
-        }
+    /// Leaves a fault to the watcher of the region.
+    fn raise(&self, tenant: &str, source: &str, kind: String, why: String) {
+        self.counts.lock().note_fault(self.node.world.clock.wall_ms(), (tenant, source), kind, why);
     }
 
-    async fn check_pipeline(&self, unread: &mut BTreeMap<Arc<str>, Unread>) {
+    fn check_pipeline(&self, unread: &mut BTreeMap<Arc<str>, Unread>) {
         let Some((monitor, topology)) = self.pipeline.lock().clone() else { return };
         let (counters, down) = (monitor.status().sources, monitor.down());
         unread.retain(|name, _| counters.contains_key(name));
@@ -89,7 +82,7 @@ impl Sources {
             let state = unread.entry(Arc::clone(&source.name)).or_default();
             for (kind, what) in state.check(down.contains(&source.name), counts["unread_files"], counts["lost"]) {
                 let why = format!("unread: {what} on {}", self.node.local.name);
-                self.raise(source.tenant.as_deref().unwrap_or(PLATFORM), &source.name, kind.into(), why).await;
+                self.raise(source.tenant.as_deref().unwrap_or(PLATFORM), &source.name, kind.into(), why);
             }
         }
     }
@@ -98,7 +91,7 @@ impl Sources {
         let (now_ms, control) = (self.node.world.clock.wall_ms(), self.node.control());
         let mut counts = self.counts.lock();
         counts.expire(now_ms, |tenant| tenant == PLATFORM || control.tenant(tenant).is_some());
-        if control.edition < since::REGISTERS { Vec::new() } else { counts.take_changes(now_ms) }
+        counts.take_changes(now_ms)
     }
 }
 

@@ -11,13 +11,11 @@ use api::problem::{Problem, Violation};
 use api::types::{Obstacle, Who};
 use identity::Action;
 use machine::command::Select;
-use machine::compat::since;
 use machine::control::table::{TableChange, TableDetails};
 use machine::draft::AuditDraft;
 use machine::reads::reader::Reader;
 use model::{Field, FieldId, Table, TableId, Tenant, limit};
 use replica::auth::authorize::Target;
-use replica::control::OLD_NODES;
 use replica::problems::{failed, internal};
 use replica::raft::batch::ProposeFailed;
 use replica::release::mask::masked;
@@ -74,9 +72,6 @@ impl Catalog {
         let mut tests = Test::all(&before, &after, self.node.world.clock.wall_ms());
         let parsed = tests.iter().filter(|test| matches!(test, Test::Parses(_)));
         let parsed: Vec<String> = parsed.flat_map(|test| test.names(&after.table)).collect();
-        if !parsed.is_empty() && control.edition < since::PARSED_TEXTS {
-            return Err(Problem::conflict(OLD_NODES));
-        }
         if !is_asked && (check == Check::Nothing || parsed.is_empty()) {
             return Ok(None);
         }

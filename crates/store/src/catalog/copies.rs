@@ -18,7 +18,6 @@ impl Catalog {
         let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
         let capability = self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
-        self.node.require_upgraded()?;
         check_name(&request.name).map_err(|error| Problem::invalid("name", error.to_string()))?;
         let from = owner.table(table).ok_or(Problem::not_found("table"))?.id;
         let draft = self.node.draft(who, audit::Action::TableCopy);

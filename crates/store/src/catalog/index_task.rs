@@ -4,7 +4,6 @@
 //! indexes the existing records in batches, so that writes continue in between.
 
 use machine::command::{Command, IndexCommand, Outcome};
-use machine::compat::since;
 use machine::control::table::TableDetails;
 use machine::records::index::{Derived, IndexState, Phase};
 use model::{GroupId, PartitionId, Table, TableId, TenantId};
@@ -83,8 +82,11 @@ async fn step_all(node: &Node, led: &Led) -> Result<Backlog, IndexError> {
         let mut known = owner.tables.iter().chain(details.dropped.iter().map(|(dropped, _)| dropped));
         let Some(table) = known.find(|known| known.id == *table) else { continue };
         // A node that has lost leadership may regain it unnoticed, so the round must not count as done.
-        let may_work = data.group.is_leader() && data.machine.edition()? >= since::MANAGEMENT;
-        left = left.max(if may_work { step(node, data, *tenant, table, details).await? } else { Backlog::Waiting });
+        left = left.max(if data.group.is_leader() {
+            step(node, data, *tenant, table, details).await?
+        } else {
+            Backlog::Waiting
+        });
     }
     Ok(left)
 }
@@ -99,10 +101,8 @@ async fn step(
     for _ in 0..STEPS_MAX {
         let command = match next(tenant, table.id, &data.machine.derived(tenant, table.id)?, details) {
             None => return Ok(Backlog::Nothing),
-            // If the edition allows it, a definition carries the table's version, so that an older one is refused.
-            Some(define @ IndexCommand::Define { .. }) if node.control().edition >= since::FENCES => {
-                IndexCommand::Versioned(table.version, Box::new(define))
-            }
+            // A definition carries the table's version, so that an older one is refused.
+            Some(define @ IndexCommand::Define { .. }) => IndexCommand::Versioned(table.version, Box::new(define)),
             Some(command) => command,
         };
         // The command is refused if an earlier leader knew a later version of the table than this node does.

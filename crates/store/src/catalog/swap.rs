@@ -8,14 +8,12 @@ use api::ApiResult;
 use api::problem::Problem;
 use identity::{Action, Capability};
 use machine::command::Select;
-use machine::compat::since;
 use machine::control::erasure::{Erasure, Subject};
 use machine::control::instructions::UNCLASSIFIED;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use machine::retention::fence::Fence;
 use model::{Table, Tenant};
-use replica::control::OLD_NODES;
 use replica::problems::{failed, internal};
 use std::collections::BTreeSet;
 
@@ -35,9 +33,6 @@ impl Catalog {
         }
         let other = owner.table(other).filter(|other| other.id != table.id);
         let other = other.ok_or_else(|| Problem::invalid("swap_with", "there is no other table of this name"))?;
-        if self.node.control().edition < since::FULL_RESTORES {
-            return Err(Problem::conflict(OLD_NODES));
-        }
         for (from, to) in [(table, other), (other, table)] {
             self.refuse_unrestricted(owner, from, to)?;
             match capability.allows(Action::RecordRead, to.id).is_ok_and(|mask| mask.is_whole()) {

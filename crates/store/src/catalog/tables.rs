@@ -10,7 +10,6 @@ use api::headers::Conditions;
 use api::problem::{Problem, Violation};
 use api::types::Who;
 use identity::{Action, Capability};
-use machine::compat::since;
 use machine::control::destroy::Discarded;
 use machine::control::source::Source;
 use machine::control::table::TableChange;
@@ -18,12 +17,10 @@ use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use machine::records::index::Phase;
 use machine::retention::fence::Fence;
-use model::column::ColumnName;
 use model::index::INDEXES_MAX;
 use model::limit::FIELDS_MAX;
 use model::{Field, FieldId, FieldRule, Index, Table, TableId, Tenant, TenantId, Value};
 use replica::audit_log::record::described;
-use replica::control::OLD_NODES;
 use replica::problems::internal;
 
 /// The highest number of days for which earlier versions of records are kept.
@@ -70,12 +67,9 @@ impl Catalog {
             ..TableChanges::default()
         };
         let fields_only = changes == TableChanges { add_fields: changes.add_fields.clone(), ..TableChanges::default() };
-        // `MakeTable` is the general command. `MakeRestored` also records the source, and its edition implies upgraded
-        // nodes; before that edition a restored table is an ordinary one. `CreateTable` has only plain fields, and is
-        // used where it suffices, because nodes of the first release understand it.
-        let command = if let Some(source) =
-            restored_from.filter(|_| self.node.control().edition >= since::FULL_RESTORES)
-        {
+        // `MakeTable` is the general command. `MakeRestored` also records the source. `CreateTable` has only plain
+        // fields, and its audit log entry names them as `fields`.
+        let command = if let Some(source) = restored_from {
             let source = Source { table: TableId::new(source.table), moment_ms: source.moment_ms, is_restored: true };
             let (draft, changes) = (change_draft(draft, resource, &changes), self.table_changes(&owner, changes)?);
             ControlCommand::MakeRestored { tenant: owner.id, name, changes, source, draft }
@@ -83,7 +77,6 @@ impl Catalog {
             let fields = changes.add_fields.into_iter().map(|field| (field.name, field.kind, field.merge)).collect();
             ControlCommand::CreateTable { tenant: owner.id, name, fields, draft: described(draft, resource, &values) }
         } else {
-            self.node.require_upgraded()?;
             let draft = change_draft(draft, resource, &changes);
             ControlCommand::MakeTable { tenant: owner.id, name, changes: self.table_changes(&owner, changes)?, draft }
         };
@@ -113,7 +106,6 @@ impl Catalog {
             ("add_unique_indexes", changes.add_unique_indexes.len(), INDEXES_MAX),
             ("drop_indexes", changes.drop_indexes.len(), INDEXES_MAX),
         ])?;
-        self.node.require_upgraded()?;
         let Some(existing) = owner.table(table) else { return Err(Problem::not_found("table")) };
         conditions.require(Some(&super::table_view::etag(existing)))?;
         let draft = change_draft(self.node.draft(who, audit::Action::TableUpdate), resource, &changes);
@@ -138,6 +130,7 @@ impl Catalog {
                 .any(|field| field.required || field.default.is_some() || field.minimum.is_some());
         // Planted bug: responds without raising the fence.
         let has_constraints = has_constraints && !self.node.home().machine.has(machine::defects::UNIQUE_EARLY);
+        self.refuse_redefinition(&owner, existing, &changes)?;
         let (id, version, changes) = (existing.id, existing.version, self.table_changes(&owner, changes)?);
         let checked = self.check_change(who, &owner, existing, &changes, check).await?;
         if check == Check::DryRun {
@@ -164,7 +157,6 @@ impl Catalog {
         let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
         self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
-        self.node.require_upgraded()?;
         let Some(existing) = owner.table(table) else { return Err(Problem::not_found("table")) };
         let draft = self.node.draft(who, audit::Action::TableDelete);
         let draft = AuditDraft { resource: Some(resource), ..draft };
@@ -191,7 +183,6 @@ impl Catalog {
         let (tenant, name) = (owner.id, table.to_owned());
         let command = match dropped_ms {
             None => ControlCommand::RestoreTable { tenant, name, draft },
-            Some(_) if self.node.control().edition < since::GAPS => return Err(Problem::conflict(OLD_NODES)),
             Some(dropped_ms) => ControlCommand::RestoreDropped { tenant, name, dropped_ms, draft },
         };
         match self.node.submit(&command).await? {
@@ -201,21 +192,29 @@ impl Catalog {
         }
     }
 
+    /// Refuses to add a field that exists with another type, or whose rules the new ones would replace.
+    fn refuse_redefinition(&self, owner: &Tenant, table: &Table, changes: &TableChanges) -> ApiResult<()> {
+        let details = self.node.control().details(owner.id, table.id).unwrap_or_default();
+        let stays = |name: &String| !changes.retire_fields.contains(name) && !changes.rename_fields.contains_key(name);
+        for spec in changes.add_fields.iter().filter(|spec| stays(&spec.name)) {
+            let Some(field) = table.field(&spec.name) else { continue };
+            let stated = |rule: &FieldRule| *rule != FieldRule::default();
+            let old = details.rules.get(&field.id).filter(|rule| stated(rule));
+            let rules = old.zip(self.parse_rule(owner, spec).ok().filter(stated));
+            if (field.kind, field.merge) != (spec.kind, spec.merge) || rules.is_some_and(|(old, new)| *old != new) {
+                let why = "this field exists with another definition: change_fields (--change-field) replaces that";
+                return Err(Problem::invalid(format!("add_fields.{}", spec.name), why));
+            }
+        }
+        Ok(())
+    }
+
     /// Converts requested changes to commands in dependency order: an index may use a new field, for example.
     fn table_changes(&self, owner: &Tenant, changes: TableChanges) -> ApiResult<Vec<TableChange>> {
-        let mut columns = changes.add_indexes.iter().chain(&changes.add_unique_indexes).flatten();
-        if columns.any(|name| ColumnName::parse(name).field != name.as_str())
-            && self.node.control().edition < since::QUERIES
-        {
-            return Err(Problem::conflict(OLD_NODES));
-        }
         if changes.history_days.is_some_and(|days| days > HISTORY_DAYS_MAX) {
             return Err(Problem::invalid("history_days", format!("at most {HISTORY_DAYS_MAX}")));
         }
         changes.expires_at.as_deref().filter(|name| !name.is_empty()).map_or(Ok(()), check_expiry_field)?;
-        if changes.expires_at.is_some() && self.node.control().edition < since::RECORD_EXPIRY {
-            return Err(Problem::conflict(OLD_NODES));
-        }
         let mut violations = Vec::new();
         let mut rules = |specs: &[FieldSpec], member: &str, keeps_empty: bool| {
             let mut found = Vec::new();

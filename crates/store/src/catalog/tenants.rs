@@ -3,14 +3,16 @@
 use super::Catalog;
 use crate::types::{NewTenant, Quota as QuotaView, TenantChanges, TenantList, TenantView};
 use api::ApiResult;
+use api::headers::Conditions;
 use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
+use machine::control::tag::Tagged;
 use machine::control::{ControlCommand, ControlOutcome};
 use model::{Quota, Tenant, TenantId};
 use replica::Node;
 use replica::audit_log::record::described;
-use replica::problems::{failed_in_control, internal};
+use replica::problems::internal;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -95,11 +97,18 @@ impl Catalog {
         }
     }
 
-    pub async fn change_tenant(&self, who: &Who, name: &str, changes: TenantChanges) -> ApiResult<TenantView> {
+    pub async fn change_tenant(
+        &self,
+        who: &Who,
+        name: &str,
+        changes: TenantChanges,
+        conditions: &Conditions,
+    ) -> ApiResult<TenantView> {
         let resource = format!("tenants/{name}");
         self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let found = self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).cloned();
         let tenant = found.ok_or(Problem::not_found("tenant"))?;
+        let expected = self.node.expect_tag(conditions, Tagged::Quota(tenant.id)).await?;
         let Some(wanted) = changes.quota else { return Ok(tenant_view(&self.node, &tenant)) };
         let within = |name: &str, is_within: bool, least: u64, most: u64| match is_within {
             true => Ok(()),
@@ -110,32 +119,30 @@ impl Catalog {
         within("requests_per_second", is_within, u64::from(*REQUESTS.start()), u64::from(*REQUESTS.end()))?;
         let is_within = bytes_per_second.is_none_or(|bytes| BYTES.contains(&bytes));
         within("bytes_per_second", is_within, *BYTES.start(), *BYTES.end())?;
-        self.node.require_upgraded()?;
         let draft = self.node.draft(who, audit::Action::TenantUpdate);
         let draft = described(draft, resource, &serde_json::json!(changes));
         let quota = Quota { requests_per_second, bytes_per_second, stored_bytes };
+        let refusal = draft.clone();
         let command = match stored_bytes {
             None => ControlCommand::SetQuota { tenant: tenant.id, quota, draft },
-            Some(_) if self.node.control().edition < machine::compat::since::MANAGED_BUCKETS => {
-                return Err(Problem::conflict(replica::control::OLD_NODES));
-            }
             Some(stored_bytes) => ControlCommand::SetStorageQuota { tenant: tenant.id, quota, stored_bytes, draft },
         };
-        match self.node.propose_control(&command).await.map_err(failed_in_control)? {
+        match self.node.command_if(expected, (command, refusal), "quota").await? {
             ControlOutcome::Tenant(tenant) => Ok(tenant_view(&self.node, &tenant)),
-            ControlOutcome::Missing => Err(Problem::not_found("tenant")),
             other => Err(internal("a quota command had an unexpected result", &format!("{other:?}"))),
         }
     }
 }
 
 pub(crate) fn tenant_view(node: &Node, tenant: &Tenant) -> TenantView {
+    let control = node.control();
     TenantView {
         id: tenant.id.get(),
         name: tenant.name.clone(),
         allowed_regions: tenant.allowed_regions.iter().map(|region| node.region_name(*region)).collect(),
         continuity_class: tenant.continuity_class,
-        quota: quota_view(node.control().quotas.get(&tenant.id).copied().unwrap_or_default()),
+        quota: quota_view(control.quotas.get(&tenant.id).copied().unwrap_or_default()),
+        etag: control.tag(&Tagged::Quota(tenant.id)).unwrap_or_default(),
     }
 }
 

@@ -165,14 +165,10 @@ async fn relocate(
     if wanted() != Some(to) {
         return Ok(());
     }
-    let (from, resumes) = (data.group.id(), node.control().edition >= machine::compat::since::HEALING);
-    let begin = match resumes {
-        true => MoveCommand::Resume { partition, from, generation, epoch },
-        false => MoveCommand::Begin { partition, from, generation, epoch },
-    };
+    let begin = MoveCommand::Resume { partition, from: data.group.id(), generation, epoch };
     match commit(node, to, begin).await? {
         MoveOutcome::Begun(attempt) => {
-            Mover { node, data, attempt, target_served: AtomicU64::new(0) }.run(resumes && attempt.number > 1).await
+            Mover { node, data, attempt, target_served: AtomicU64::new(0) }.run(attempt.number > 1).await
         }
         MoveOutcome::Refused => Err(MoveError::Later("the target has not ended its last move of the partition")),
         other => Err(MoveError::Unexpected(other)),

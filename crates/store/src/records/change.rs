@@ -9,11 +9,9 @@ use api::problem::{Problem, Violation};
 use api::types::{Fields, Precondition, Who};
 use identity::{Action, Capability, FieldMask, Session};
 use machine::command::{Condition, KnownTable, OnValues, OperationChange, RecordOperation};
-use machine::compat::since;
 use model::filter::Filter;
 use model::{Field, FieldId, FieldRule, Hlc, Merge, TableId, Value};
 use replica::auth::authorize::Target;
-use replica::control::OLD_NODES;
 use replica::release::mask::visible_ids;
 use replication::stamp::SKEW_MS_MAX;
 use std::collections::BTreeSet;
@@ -70,9 +68,6 @@ impl Records {
         let (is_insert, creates) = (matches!(change, Some(Change::Insert(_))), patch.is_some_and(|patch| patch.create));
         let (base, text) = precondition.split();
         let text = text.or(patch.and_then(|patch| patch.condition.as_deref()));
-        if (is_insert || creates || text.is_some()) && self.node.control().edition < since::CONDITIONAL_WRITES {
-            return Err(Problem::conflict(OLD_NODES));
-        }
         if is_insert {
             let mut converted = self.convert_change(&who.session, target, "", change, base, at)?;
             converted.operation.condition = Condition::NewKey;

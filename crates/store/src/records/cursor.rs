@@ -7,7 +7,6 @@ use super::Records;
 use super::visibility::Visibility;
 use api::ApiResult;
 use api::problem::Problem;
-use machine::compat::since;
 use model::{Origin, RegionId, VersionVector};
 use replica::Node;
 use replica::auth::authorize::Target;
@@ -80,22 +79,13 @@ impl Position {
 }
 
 impl Records {
-    /// Returns whether all nodes accept tokens that name a table.
-    pub(super) fn has_positions(&self) -> bool {
-        self.node.control().edition >= since::POSITIONS
-    }
-
     /// Returns a consistency token that is also a position in this table's change feed: `TOKEN~NAME.ID`, then any
     /// partial change, then `~VISIBILITY`. The suffix is not signed: it selects among what the session may read.
     pub(super) fn sign_position(&self, target: &Target, position: Position) -> ApiResult<String> {
         let Position { seen, partial, visibility } = position;
         let token = self.sign(target.tenant.id, seen)?;
-        if !self.has_positions() {
-            return Ok(token);
-        }
         let rest = partial.map(|(of, sequence, op)| format!(".{}.{}.{sequence}.{op}", of.region.get(), of.incarnation));
         let (name, id) = (&target.table.name, target.table.id.get());
-        let visibility = visibility.filter(|_| self.node.control().edition >= since::LIVE_VIEWS);
         let visibility = visibility.map(|visibility| format!("{SEPARATOR}{visibility}")).unwrap_or_default();
         Ok(format!("{token}{SEPARATOR}{name}.{id}{}{visibility}", rest.unwrap_or_default()))
     }

@@ -14,7 +14,6 @@ use crate::types::{ChangeList, Follow, Read, ReadOptions};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::{ChangeView, RecordView};
-use machine::compat::since;
 use machine::draft::AuditDraft;
 use machine::history::Version;
 use machine::history::images::Images;
@@ -93,7 +92,7 @@ impl Records {
             Box::pin(self.catch_up(tenant, options.token.as_deref())).await?;
         }
         // A consumer that does not wait has no other chance to see a write that was acknowledged just now.
-        if follow.wait.is_zero() && self.node.edition() >= since::READ_INDEX {
+        if follow.wait.is_zero() {
             let Some(index) = data.group.read_index().await else {
                 let detail = "this node cannot confirm that it has the latest changes: retry, or use another node";
                 return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
@@ -161,9 +160,6 @@ impl Records {
             return Ok((requested, None));
         }
         let filter = follow.filter.as_deref().map(|text| filter::resolve(target, text, "filter")).transpose()?;
-        if self.node.control().edition < since::IMAGES {
-            return Err(Problem::conflict("filters and images of changes require all nodes to be upgraded"));
-        }
         if !versions::are_kept(target) {
             let message = "this needs the record as it was at each change, and the table keeps no earlier versions: \
                            set its 'history_days' to 1 or more";
@@ -279,8 +275,8 @@ impl Records {
             if at < first || is_restricted && !changed.is_empty() || consumer.is_hidden_deletion(reader, change, op)? {
                 continue;
             }
-            // Splits a large transaction, if all nodes understand tokens that point into one.
-            if step.size_bytes >= full_bytes && self.has_positions() {
+            // Splits a large transaction.
+            if step.size_bytes >= full_bytes {
                 step.at.partial = Some((header.origin, header.sequence, at));
                 return Ok(());
             }

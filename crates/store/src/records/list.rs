@@ -17,7 +17,6 @@ use machine::draft::AuditDraft;
 use machine::records::mask::first_hidden;
 use model::{FieldId, Record};
 use replica::auth::authorize::Target;
-use replica::control::OLD_NODES;
 use replica::problems::internal;
 use replica::release::mask::visible_ids;
 use replica::release::reading::Reading;
@@ -78,7 +77,7 @@ impl Records {
         let wanted = requested_fields(target, options)?;
         let resource = format!("{}*", target.resource(range.prefix.as_deref().unwrap_or("")));
         let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &wanted);
-        let fields = visible_ids(target).filter(|_| self.node.control().edition >= since::STRICT_MODE);
+        let fields = visible_ids(target);
         let (found, start) = if range.filter.is_none() && range.order.is_none() {
             let ((from, to), after) = (key_bounds(range), after.map(str::to_owned));
             let select = with_mask(Select::Range { from, to, after, limit: limit_of(range) }, fields);
@@ -170,10 +169,6 @@ impl Records {
             Some(position) => finder.resume(position).map(|(plan, after)| (vec![plan], Some(after)))?,
             None => (finder.plans(), None),
         };
-        if self.node.control().edition < since::QUERIES {
-            let lacks_index = finder.query.simple_tests().is_some() && plans.iter().all(Plan::is_sort);
-            return Err(if lacks_index { finder.refusal(false) } else { Problem::conflict(OLD_NODES) });
-        }
         let may_sort = plans.is_empty();
         for mut plan in plans {
             let (start, is_sort) = (finder.start(&plan), plan.is_sort());

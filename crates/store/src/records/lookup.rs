@@ -8,10 +8,8 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::{RecordView, Who};
 use machine::command::Select;
-use machine::compat::since;
 use machine::reads::page::LOOKUP_BYTES_MAX;
 use model::Record;
-use replica::control::OLD_NODES;
 use replica::release::mask::visible_ids;
 use replica::release::reading::Reading;
 use std::collections::BTreeSet;
@@ -27,9 +25,6 @@ impl Records {
         options: &ReadOptions,
     ) -> ApiResult<Read<LookupResult>> {
         let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
-        if self.node.control().edition < since::QUERIES {
-            return Err(Problem::conflict(OLD_NODES));
-        }
         let mut known = BTreeSet::new();
         keys.retain(|key| known.insert(key.clone()));
         loop {

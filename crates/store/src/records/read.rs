@@ -12,7 +12,6 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Page, RecordAt, RecordView, Who};
 use machine::command::{Command, Found, Outcome, Read as ReadCommand, Refusal, Select};
-use machine::compat::since;
 use machine::draft::AuditDraft;
 use machine::reads::page::UNSORTABLE;
 use model::codec::{CodecError, decode, encode};
@@ -185,11 +184,11 @@ impl Records {
             return Box::pin(self.read_remote(home, read, seen.unwrap_or_default())).await;
         }
         self.catch_up(tenant, options.token.as_deref()).await?;
-        let (data, has_read_index) = (self.node.data_of(tenant), self.node.edition() >= since::READ_INDEX);
-        let may_lose_home = options.level == Level::Home && self.node.is_adopted();
+        let data = self.node.data_of(tenant);
+        let may_lose_home = options.level == Level::Home;
         // These levels wait until this node has applied the leader's read index. Without one, the read is a command.
         if matches!(options.level, Level::Linearizable | Level::Home) {
-            match if has_read_index { data.group.read_index().await } else { None } {
+            match data.group.read_index().await {
                 Some(index) => reach(data, index).await?,
                 None => {
                     let read = ReadCommand { tenant, table, select: select.clone(), draft: draft.clone() };
@@ -215,12 +214,7 @@ impl Records {
             _ => internal("a local read failed", &error),
         })?;
         let draft = with_results(draft, target, &select, &found);
-        // Entries of reads are written in batches. The first edition commits each one before the response.
-        if has_read_index {
-            self.node.record_read(tenant, table, draft).await?;
-        } else {
-            self.node.record(tenant, draft).await?;
-        }
+        self.node.record_read(tenant, table, draft).await?;
         Ok(found)
     }
 

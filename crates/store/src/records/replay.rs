@@ -23,9 +23,7 @@ impl Records {
         write: &WriteOptions,
         operations: usize,
     ) -> ApiResult<Written> {
-        let Some(idempotency) =
-            idempotency(&self.node, &who.session, write).filter(|_| self.node.control().edition >= since::REPLAYS)
-        else {
+        let Some(idempotency) = idempotency(&self.node, &who.session, write) else {
             return Err(problem);
         };
         let transact = Transact {

@@ -3,7 +3,6 @@
 use super::Records;
 use api::ApiResult;
 use api::types::Who;
-use machine::compat::since;
 use machine::draft::AuditDraft;
 use machine::reads::reader::Reader;
 use model::Tenant;
@@ -24,7 +23,7 @@ impl Records {
     ) -> ApiResult<Reader> {
         self.catch_up(tenant.id, token).await?;
         let data = self.node.data_of(tenant.id);
-        match if self.node.edition() >= since::READ_INDEX { data.group.read_index().await } else { None } {
+        match data.group.read_index().await {
             Some(index) => reach(data, index).await?,
             None => {
                 let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &[]);
@@ -39,11 +38,7 @@ impl Records {
 
     /// Audits a read of a table, and makes sure that this node knows all fields of its records.
     pub(super) async fn audit_report(&self, target: &Target, draft: AuditDraft) -> ApiResult<()> {
-        if self.node.edition() >= since::READ_INDEX {
-            self.node.record_read(target.tenant.id, target.table.id, draft).await?;
-        } else {
-            self.node.record(target.tenant.id, draft).await?;
-        }
+        self.node.record_read(target.tenant.id, target.table.id, draft).await?;
         self.node.require_fields(target, false).await
     }
 

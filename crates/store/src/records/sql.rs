@@ -13,11 +13,10 @@ use crate::types::{Read, ReadOptions, SQL_BYTES_MAX, SqlColumn, SqlQuery, SqlRes
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Who;
-use machine::compat::since;
 use machine::draft::AuditDraft;
 use model::limit::{NAME_BYTES_MAX, PAGE_RECORDS_MAX};
 use model::sensitive::Inspection;
-use model::sql::{Answer, Query};
+use model::sql::{Answer, Dialect, Query};
 use model::{TableId, Tenant};
 use program::Program;
 use replica::problems::RETRY_AFTER;
@@ -67,7 +66,8 @@ impl Records {
     ) -> ApiResult<Read<SqlResult>> {
         let tenant = self.node.own_tenant(who, tenant).await?;
         self.node.resident(&tenant)?;
-        let mut program = self.start_program(&tenant, with_limits(query)?).await?;
+        let dialect = self.node.dialect(query.dialect);
+        let mut program = self.start_program(&tenant, with_limits(query, dialect)?).await?;
         let _stop = program.stop_on_drop();
         let (names, mut program) = self.in_background(move || (program.tables(), program)).await?;
         let mut readings = self.open_tables(who, &tenant.name, &names?).await?;
@@ -99,13 +99,11 @@ impl Records {
             let detail = "records were erased or moved while the query ran: retry";
             return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
         }
-        Ok(Read { value: self.release_answer(who, &tenant, &sources, answer?, options.values).await?, token })
+        let result = self.release_answer(who, &tenant, &sources, answer?, options.values).await?;
+        Ok(Read { value: SqlResult { dialect: Some(dialect), ..result }, token })
     }
 
     async fn start_program(&self, tenant: &Tenant, query: Query) -> ApiResult<Program> {
-        if self.node.control().edition < since::REPORTS {
-            return Err(Problem::conflict("queries in SQL need this release on all nodes: finish the upgrade first"));
-        }
         let Some(path) = self.locate_engine.get().and_then(|locate| locate()) else {
             let detail = "the program holdfast-search is not installed beside this node's holdfast";
             return Err(Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER));
@@ -172,7 +170,7 @@ impl Records {
         self.node.export(who, tenant, fields, &mut rows).await?;
         let columns = answer.columns.into_iter().map(|(name, kind)| SqlColumn { name, kind: kind.name().into() });
         let rows = rows.into_iter().map(|row| row.0).collect();
-        Ok(SqlResult { columns: columns.collect(), rows, truncated: answer.is_truncated })
+        Ok(SqlResult { columns: columns.collect(), rows, truncated: answer.is_truncated, dialect: None })
     }
 }
 
@@ -192,7 +190,7 @@ fn returned(answer: &ApiResult<Answer>) -> u64 {
     count as u64
 }
 
-fn with_limits(query: &SqlQuery) -> ApiResult<Query> {
+fn with_limits(query: &SqlQuery, dialect: Dialect) -> ApiResult<Query> {
     if query.sql.is_empty() || query.sql.len() > SQL_BYTES_MAX {
         return Err(Problem::invalid("sql", format!("1 to {SQL_BYTES_MAX} bytes")));
     }
@@ -206,6 +204,7 @@ fn with_limits(query: &SqlQuery) -> ApiResult<Query> {
     }
     Ok(Query {
         sql: query.sql.clone(),
+        dialect,
         parameters: query.parameters.iter().map(ToString::to_string).collect(),
         time_zone,
         time: Duration::from_millis(time_ms),

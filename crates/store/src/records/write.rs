@@ -17,8 +17,8 @@ use api::problem::{Problem, Unavailable};
 use api::types::{Precondition, RecordAt, Who, WriteOptions};
 use identity::Action;
 use machine::command::{
-    Command, Compare, Condition, Deferral, Difference, Exact, KnownTables, OperationChange, Outcome, RecordOperation,
-    Refusal, Transact, Write, Written as Done,
+    Command, Compare, Condition, Deferral, Difference, KnownTables, OperationChange, Outcome, RecordOperation, Refusal,
+    Transact, Write, Written as Done,
 };
 use machine::compat::since;
 use machine::control::table::names;
@@ -244,11 +244,11 @@ impl Records {
         };
         // With one region there is nobody to ask for stock, so a lack of it is final.
         let has_asked = tenant.allowed_regions.len() == 1;
-        // 1. Proposes the command here or in the home region. Earlier editions use `Transact` or `Exact` for `Write`.
+        // 1. Proposes the command here or in the home region.
         let built = Write { transact, tables, home, has_asked, view: None, residence };
         let mut command = match report {
-            Report::Nothing => self.node.control().edition.write(built),
-            Report::Records(view) => self.node.control().edition.write(Write { view: Some(*view), ..built }),
+            Report::Nothing => Command::Write(built),
+            Report::Records(view) => Command::Write(Write { view: Some(*view), ..built }),
             Report::Differences(dry_run) => Command::Compare(Compare { write: built, dry_run }),
         };
         let mut outcome = if is_strong && home != self.node.region.id {
@@ -270,19 +270,11 @@ impl Records {
                 (outcome, _) => outcome,
             };
         }
-        // 3. In the second edition (`Exact`), a transaction that lacks stock here is tried in the other regions.
-        let should_move = match &outcome {
-            Outcome::Refused(Refusal::BelowZero(..)) => matches!(command, Command::Exact(_)) && !is_strong,
-            Outcome::Deferred(Deferral::Stock(_)) => machine.has(defects::TRANSACTION_MOVED),
-            _ => false,
-        };
-        if should_move {
+        if matches!(outcome, Outcome::Deferred(Deferral::Stock(_))) && machine.has(defects::TRANSACTION_MOVED) {
             outcome = Box::pin(self.commit_at_stock(tenant, &command, outcome, write)).await?;
         }
-        let (Command::Transact(transact)
-        | Command::Exact(Exact { transact, .. })
-        | Command::Write(Write { transact, .. })
-        | Command::Compare(Compare { write: Write { transact, .. }, .. })) = command
+        let (Command::Write(Write { transact, .. }) | Command::Compare(Compare { write: Write { transact, .. }, .. })) =
+            command
         else {
             unreachable!("it was made above")
         };
@@ -324,7 +316,7 @@ impl Records {
         Ok(outcome)
     }
 
-    /// Tries the transaction in each other region until one has enough stock. The second edition cannot move stock.
+    /// Runs `defects::TRANSACTION_MOVED`: tries the transaction in each other region, instead of fetching stock.
     async fn commit_at_stock(
         &self,
         tenant: &Tenant,

@@ -4,7 +4,6 @@
 use super::home::{self, HomeFailed};
 use futures::future::join_all;
 use machine::command::{Command, Outcome};
-use machine::compat::since;
 use machine::retention::fence::Fence;
 use model::{RegionId, Tenant, TenantId, VersionVector};
 use replica::Node;
@@ -41,13 +40,10 @@ async fn serve(node: Arc<Node>, _: Peer, Raise { fence, seen }: Raise) -> Option
     Some(home::execute(&node, fence, &seen).await)
 }
 
-/// Returns the regions that have not confirmed the fence; all of them while a node runs an earlier edition.
+/// Returns the regions that have not confirmed the fence.
 pub async fn raise(node: &Node, owner: &Tenant, fence: Fence) -> Vec<RegionId> {
     let is_expiry = matches!(fence, Fence::Expiry(..));
     let mut pending = owner.allowed_regions.clone();
-    if node.control().edition < since::FENCES {
-        return pending;
-    }
     add_new_regions(node, owner.id, is_expiry, &mut pending);
     let command = Command::Fence(owner.id, fence);
     let mut raised = send_to_all(node, &pending, &command, &VersionVector::new()).await;

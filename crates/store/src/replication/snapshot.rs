@@ -23,7 +23,6 @@ use super::links::Links;
 use super::{inherit, moved};
 use bytes::Bytes;
 use machine::command::Command;
-use machine::compat::since;
 use machine::control::Control;
 use machine::snapshots::{
     Cursor, Ends, Piece, Positions, Scope, SnapshotCommand, Summary, Transfer, Unsound, adoptable,
@@ -78,7 +77,7 @@ struct Request {
     seen: VersionVector,
 }
 
-/// An option that is appended to a request from the third edition on. New variants go last.
+/// What follows a request. New variants go last.
 #[derive(Serialize, Deserialize)]
 enum RequestOption {
     /// The response ends with a [`Summary`].
@@ -96,20 +95,17 @@ fn vector(positions: &Positions) -> VersionVector {
 
 /// Responds to a request of another region. Returns `None` to refuse it.
 pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]) -> Option<Bytes> {
-    let with_option = decode::<(Request, RequestOption)>(request).map(|(request, option)| (request, Some(option)));
-    let (Request { partition, at, seen }, option) =
-        with_option.or_else(|_| decode(request).map(|old| (old, None))).ok()?;
-    if let Some(RequestOption::Ends(incarnation)) = option {
+    let (Request { partition, at, seen }, option) = decode(request).ok()?;
+    if let RequestOption::Ends(incarnation) = option {
         return inherit::serve_end(node, links, Origin::new(peer.region, incarnation), partition).await;
     }
     let (control, group) = (node.control(), node.group_of_partition(partition));
-    let epoch = if let Some(RequestOption::Epoch(epoch)) = option { epoch } else { 0 };
+    let epoch = if let RequestOption::Epoch(epoch) = option { epoch } else { 0 };
     let data = node.data.get(&group)?;
     let scope = scope(node, &control, group, partition, peer.region)?;
     // A tenant may be copied or erased here before this node's control plane shows it.
-    let is_whole = |tenant: &TenantId| {
-        !node.is_adopted() || data.machine.presence(*tenant).is_ok_and(|own| own.is_none_or(|own| own.role.is_whole()))
-    };
+    let is_whole =
+        |tenant: &TenantId| data.machine.presence(*tenant).is_ok_and(|own| own.is_none_or(|own| own.role.is_whole()));
     // Compared before and after the read: the receiver takes records that a piece lacks for deleted.
     let ownership = || {
         let is_here = node.holds(group) && data.machine.owns(partition) && scope.tenants.iter().all(is_whole);
@@ -125,7 +121,7 @@ pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]
     if ownership() != Some(before) || node.topology().epoch != epoch {
         return None;
     }
-    Some(Bytes::from(if option.is_some() { encode(&(piece, next, summary)) } else { encode(&(piece, next)) }))
+    Some(Bytes::from(encode(&(piece, next, summary))))
 }
 
 /// Returns the tenants of a partition that a region may receive, or `None` while a tenant with records is unknown here.
@@ -272,7 +268,7 @@ async fn adopt(node: &Node, group: GroupId, from: RegionId, partition: Partition
             return Err(SnapshotFailed::Incomplete);
         }
         // Changes of this region's earlier incarnations are missing. The ends tell how many of them still exist.
-        if inherit::lacks(node, &known, &vector(&joined.positions)) && node.control().edition >= since::INHERITANCE {
+        if inherit::lacks(node, &known, &vector(&joined.positions)) {
             let request = Request { partition, at: Cursor::default(), seen: VersionVector::new() };
             let request = Bytes::from(encode(&(request, RequestOption::Ends(node.region.incarnation))));
             inherit::ask_ends(node, partition, &request, &mut ends).await;
@@ -306,15 +302,11 @@ async fn pull(
     request: &Request,
 ) -> Result<(Piece, Option<Cursor>), SnapshotFailed> {
     let option = match control.topology.epoch {
-        0 => (control.edition >= since::INHERITANCE).then_some(RequestOption::Summary),
-        epoch => Some(RequestOption::Epoch(epoch)),
+        0 => RequestOption::Summary,
+        epoch => RequestOption::Epoch(epoch),
     };
-    let has_summary = option.is_some();
-    let bytes = Bytes::from(option.map_or_else(|| encode(request), |option| encode(&(request, option))));
-    let read = |response: &[u8]| match has_summary {
-        true => decode::<(Piece, Option<Cursor>, Summary)>(response).map(|(piece, next, sum)| (piece, next, Some(sum))),
-        false => decode(response).map(|(piece, next)| (piece, next, None)),
-    };
+    let bytes = Bytes::from(encode(&(request, option)));
+    let read = |response: &[u8]| decode::<(Piece, Option<Cursor>, Summary)>(response);
     let mut failure = SnapshotFailed::Silent;
     for to in node.candidates(region, control.topology.group_of(request.partition)) {
         let response = node.world.link.call(to, Service::Pull, bytes.clone(), PIECE_WAIT).await;
@@ -325,8 +317,8 @@ async fn pull(
             Ok((piece, next, _)) if node.home().machine.has(machine::defects::SNAPSHOT_SKIPS) => {
                 return Ok((piece, next));
             }
-            // The source's cursor is ignored: that of older releases skips records.
-            Ok((mut piece, _, summary)) => match piece.verify(&request.at, summary) {
+            // The source's cursor is ignored: a wrong one would skip records.
+            Ok((piece, _, summary)) => match piece.verify(&request.at, summary) {
                 Ok(next) => return Ok((piece, next)),
                 Err(error) => failure = error.into(),
             },

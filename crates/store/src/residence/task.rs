@@ -6,7 +6,6 @@ use super::copy;
 use super::report::{Inspect, State, has_indexes};
 
 use machine::command::{Command, Outcome};
-use machine::compat::since;
 use machine::control::gaps::Gap;
 use machine::regions::residence::{Action, Fill, Presence, ResidenceCommand, ResidenceOutcome, Role};
 use model::topology::Residence;
@@ -96,7 +95,7 @@ async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<
 async fn is_backing_up(node: &Node, tenant: TenantId, residence: &Residence) -> bool {
     let request = BackUp { epoch: node.topology().epoch.max(residence.epoch), tenant };
     let members: Vec<_> = node.region_nodes().iter().map(|member| member.id).collect();
-    node.control().edition >= since::HEALING && request.is_pending(node, &members).await
+    request.is_pending(node, &members).await
 }
 
 /// Returns whether a residence is the present one. A node that has rejoined passes through the earlier ones.
@@ -131,7 +130,7 @@ async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
         tables.filter(|table| control.gap(region, owner.id, *table) == Some(Gap::All)).collect()
     };
     // A copy would refuse the tenant meanwhile, and for good if its source were lost too.
-    let is_restored = epoch == 0 && node.control().edition >= since::GAPS && lacks(node.region.id).is_empty();
+    let is_restored = epoch == 0 && node.control().knows_gaps(node.region.id) && lacks(node.region.id).is_empty();
     if is_restored {
         return Some((epoch, Action::Open));
     }

@@ -2,7 +2,6 @@
 
 use super::Consumers;
 use super::round::{RetentionError, cutoff};
-use machine::compat::since;
 use machine::control::retention::Kept;
 use machine::retention::forget::PurgeCommand;
 use replica::{DataGroup, Node};
@@ -12,7 +11,7 @@ use std::io;
 pub(super) async fn report_position(node: &Node, consumers: &dyn Consumers) -> Result<(), RetentionError> {
     let event = consumers.first_event_for_node();
     let home = node.home();
-    if home.machine.needs()?.get(&node.local.id) == Some(&event) || home.machine.edition()? < since::MANAGEMENT {
+    if home.machine.needs()?.get(&node.local.id) == Some(&event) {
         return Ok(());
     }
     crate::retention::round::purge(node, home, PurgeCommand::Needs { node: node.local.id, event }).await

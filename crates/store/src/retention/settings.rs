@@ -6,7 +6,6 @@ use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::Who;
 use identity::Action;
-use machine::compat::since;
 use machine::control::retention::{Kept, RetentionChange};
 use machine::control::{ControlCommand, ControlOutcome};
 use model::cluster::Environment;
@@ -31,7 +30,6 @@ impl Retention {
     /// Applies all of the changes or none.
     pub async fn change_retention(&self, who: &Who, changes: RetentionChanges) -> ApiResult<RetentionView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
-        self.node.require_upgraded()?;
         let values = serde_json::json!({
             "logs": changes.logs, "tables": changes.tables, "holds": changes.holds,
         });
@@ -127,8 +125,8 @@ impl Retention {
         }
         for (index, LegalHold { tenant, reason }) in request.holds.into_iter().enumerate() {
             let is_invalid = |reason: &String| reason.trim().is_empty() || reason.len() > REASON_BYTES_MAX;
-            // A hold applies to a deleted tenant too. Earlier editions would not order it against the erasure.
-            let deleted = control.tenant_ids.get(&tenant).filter(|_| control.edition >= since::DECIDED_DESTRUCTION);
+            // A hold applies to a deleted tenant too.
+            let deleted = control.tenant_ids.get(&tenant);
             let change = match control.tenant(&tenant).map(|tenant| tenant.id).or(deleted.copied()) {
                 None => Err(format!("there is no tenant '{tenant}'")),
                 Some(_) if reason.as_ref().is_some_and(is_invalid) => {

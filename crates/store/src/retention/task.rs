@@ -11,7 +11,6 @@ use super::records::{self, Sweep};
 use super::round::RetentionError;
 use super::{Consumers, Retention, changes, decide, due, entries, events, rows, versions};
 use crate::defects;
-use machine::compat::since;
 use machine::control::Control;
 use machine::control::retention::Kept;
 use model::GroupId;
@@ -65,8 +64,8 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
                 break;
             };
         }
-        // A node of the first release knows neither purge commands, nor how to catch up without the purged changes.
-        if node.control.machine.edition().unwrap_or_default() < since::MANAGEMENT {
+        // A node without the control plane knows no periods and no holds.
+        if node.control().keys.is_empty() {
             continue;
         }
         if let Err(error) = events::report_position(node, consumers).await {
@@ -80,7 +79,7 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
             tracing::warn!(%error, "expired data of the control plane could not be purged; retrying");
         }
         for (group, data) in node.data.iter() {
-            if !data.group.is_leader() || data.machine.edition().unwrap_or_default() < since::MANAGEMENT {
+            if !data.group.is_leader() {
                 sweeps.remove(group);
                 continue;
             }
@@ -110,9 +109,7 @@ async fn round_of_control(
     now_ms: u64,
 ) -> Result<(), RetentionError> {
     let node = &*topic.node;
-    if node.control().edition >= since::DECIDED_DESTRUCTION {
-        decide::destroy(topic, postponed, now_ms).await?;
-    }
+    decide::destroy(topic, postponed, now_ms).await?;
     entries::purge_of_control(node, now_ms).await
 }
 

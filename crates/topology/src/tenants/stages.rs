@@ -6,7 +6,6 @@ use crate::only_copies::Inquiry;
 use crate::plan::{Facts, Step, size};
 use crate::recordings;
 use futures::future::join_all;
-use machine::compat::since;
 use machine::control::erasure::Subject;
 use machine::control::topology::Update;
 use model::topology::{Barrier, Move, RegionState, Residence};
@@ -109,9 +108,7 @@ impl Mover<'_> {
         };
         let (copied_bytes, at_ms) = (reports.iter().filter_map(|(_, report)| copied(report)).min()?, self.facts.now_ms);
         let last = self.manager.fill.lock().filter(|last| last.move_id == moving.id);
-        if self.facts.control.edition < since::HEALING
-            || last.is_some_and(|last| at_ms.abs_diff(last.at_ms) < SAMPLE_MS)
-        {
+        if last.is_some_and(|last| at_ms.abs_diff(last.at_ms) < SAMPLE_MS) {
             return None;
         }
         let size_bytes =

@@ -74,7 +74,6 @@ pub(super) async fn advance(manager: &Manager) -> ApiResult<()> {
 }
 
 pub(super) async fn rotate_audit_key(manager: &Manager, who: &Who, request: &NewAuditKey) -> ApiResult<()> {
-    manager.require_edition()?;
     let (node, name) = (&manager.node, &request.region);
     let region = node.cluster().region_named(name).map(|region| region.id).ok_or(Problem::not_found("region"))?;
     let salt = Hidden(hex::encode(Secret::generate(&*node.world.entropy).as_bytes()));

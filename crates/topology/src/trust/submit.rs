@@ -14,7 +14,6 @@ pub(super) async fn submit(
     effects: Vec<String>,
     draft: AuditDraft,
 ) -> ApiResult<()> {
-    manager.require_edition()?;
     let command = ControlCommand::Secrets { order: Box::new(Order { change, effects }), draft };
     match manager.node.submit(&command).await? {
         ControlOutcome::Noted => Ok(()),

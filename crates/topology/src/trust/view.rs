@@ -19,10 +19,7 @@ fn certificate(held: HeldCertificate) -> CertificateView {
 }
 
 pub(super) async fn view(manager: &Manager) -> TrustView {
-    let reports = match manager.require_edition() {
-        Ok(()) => report::collect(&manager.node, &manager.node.topology()).await,
-        Err(_) => report::Reports::new(),
-    };
+    let reports = report::collect(&manager.node, &manager.node.topology()).await;
     let (control, topology) = (manager.node.control(), manager.node.topology());
     let (trust, now_ms) = (&topology.trust, manager.node.world.clock.wall_ms());
     let root = |root: &Root| {

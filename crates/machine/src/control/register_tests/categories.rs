@@ -1,7 +1,6 @@
 //! The cases of categories that random histories lack: earlier editions, corrections, and the restore of a cluster.
 
 use super::*;
-use crate::compat::since;
 use crate::control::relabel;
 use model::FieldId;
 
@@ -62,20 +61,18 @@ fn a_new_table_has_categories_only_for_the_fields_of_the_dropped_one_of_its_name
 }
 
 #[test]
-fn the_third_edition_writes_what_it_did_and_its_lost_names_fail_closed() {
-    let mut acme = Acme::classified(since::REGISTERS);
-    let tables = [acme.calls(), acme.copy()];
+fn the_names_that_the_third_release_has_lost_fail_closed() {
+    let mut acme = Acme::classified(Edition::NEWEST);
+    let calls = acme.calls();
     acme.alter(TableChange::RetireField("card".into()));
-    assert_eq!(acme.control().category(ACME, tables[0], CARD), "payment");
+    // The third release kept no past of tables.
+    let mut control = Control::clone(&acme.control());
+    control.pasts.clear();
+    assert_eq!(control.category(ACME, calls, CARD), "payment");
     acme.classify(&[("*", "traffic")]);
-    assert_eq!(acme.control().category(ACME, tables[0], CARD), "unclassified");
-    let entries = acme.entries();
-    acme.replace(&["pan"]);
-    assert_eq!(acme.control().category(ACME, tables[0], FieldId::new(1)), "unclassified");
-    let tables = [tables[1], acme.control().tenants[&ACME].table("calls").unwrap().id];
-    acme.run(ControlCommand::SwapTables { tenant: ACME, tables, draft: system() });
-    assert_eq!(acme.entries(), entries);
-    assert!(acme.control().pasts.is_empty());
+    let mut control = Control::clone(&acme.control());
+    control.pasts.clear();
+    assert_eq!(control.category(ACME, calls, CARD), "unclassified");
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use crate::command::remove::EraseCommand;
 use crate::command::residence::{Role, Stage};
 use crate::command::snapshot::{PIECE_ROWS, after};
-use crate::compat::since;
 use crate::data::{DataMachine, Step};
 use crate::defects;
 use crate::keys;
@@ -62,7 +61,7 @@ impl Step<'_> {
         let until: VersionVector =
             decode(from.get(end.len()..).unwrap_or_default()).unwrap_or_else(|_| self.applied_of(tenant));
         let (rows, mut next) = self.next_rows(keys::CHANGE, from, &end)?;
-        if let Some((_, row)) = rows.last().filter(|_| next.is_some() && self.edition >= since::HEALING) {
+        if let Some((_, row)) = rows.last().filter(|_| next.is_some()) {
             let last = stored::<Change>(row)?.header;
             let sequence = if last.sequence < until.get(last.origin) { last.sequence } else { u64::MAX };
             next = Some([keys::change(partition, last.origin, sequence), encode(&until)].concat());

@@ -224,13 +224,6 @@ impl Rollouts {
         self.parts.iter().any(|part| part.is_in_shadow() && part.raises.contains(rule))
     }
 
-    /// Does [`Detector::name_numbers`] for the secondary detector, whose state is stored once its rules are active.
-    pub(crate) fn name_numbers(&mut self, is_on: bool) {
-        if let Some(secondary) = &mut self.secondary {
-            secondary.detector.name_numbers(is_on);
-        }
-    }
-
     /// Passes an event to the secondary detector.
     pub fn process(&mut self, now_ms: u64, raw: &RawEvent, owner: Owner<'_>) {
         if let Some(secondary) = &mut self.secondary {

@@ -92,21 +92,6 @@ fn limits(shadow_ms: u64) -> RolloutLimits {
 }
 
 #[test]
-fn rules_in_shadow_name_telephone_numbers_only_if_told_to() {
-    for is_on in [false, true] {
-        let mut shard = Shard::new(doors(&["d1"]), limits(10_000));
-        shard.propose(0, &doors(&["d1", "d2"]));
-        shard.settle();
-        shard.rollouts.name_numbers(is_on);
-        let bytes = Bytes::from(r#"{"product":"doors","door":"d2","time":1000,"call":{"destination":"+5375550100"}}"#);
-        shard.rollouts.process(1_000, &RawEvent { bytes, ..knock_at(0, 2) }, Owner::Itself);
-        shard.rollouts.observe(1_000, 1, &[]);
-        let alert = &shard.rollouts.secondary().unwrap().shadows().values().next().unwrap().first[0];
-        assert_eq!(alert.entities.iter().any(|entity| entity.kind == detection::EntityKind::Number), is_on);
-    }
-}
-
-#[test]
 fn new_rules_run_in_shadow_and_then_are_in_charge() {
     let (old, new) = (rules(3), rules(4));
     let mut shard = Shard::new(Arc::clone(&old), limits(10_000));

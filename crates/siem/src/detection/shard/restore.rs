@@ -34,7 +34,7 @@ impl Runner {
         let memo: Option<Memo> = lease.stored(MEMO).await.pop().and_then(|(_, row)| decode(&row).ok());
         let (own, earlier) =
             (share(all), if let Some(memo) = &memo { memo.active(snapshot, share).await } else { None });
-        let mut rollouts = Rollouts::new(earlier.unwrap_or_else(|| Arc::clone(&own)), shard.limits.clone());
+        let mut rollouts = Rollouts::new(earlier.unwrap_or_else(|| Arc::clone(&own)), snapshot.limits.clone());
         rollouts.version = memo.as_ref().map_or(0, |memo| memo.version);
         let (detector, segments, cursor) = restore(&mut lease, rollouts.active()).await?;
         let (late, unreadable) = Reprocessor::restore(&lease).await;
@@ -123,7 +123,7 @@ async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detec
         // state from the first event, and finds the same alerts. These are stored only once.
         (_, Err(error)) => (error.to_string(), None),
     };
-    discard_state(lease, segments.store(deletions, false), why).await?;
+    discard_state(lease, segments.store(deletions), why).await?;
     Ok((Detector::new(Arc::clone(rules), Options::default()), segments, cursor.unwrap_or_default()))
 }
 

@@ -10,7 +10,6 @@ use api::problem::{Problem, Violation};
 use api::types::{Etag, Precondition, Who};
 use incidents::escalation::{EscalationConfig, Run, RunStatus, Stop};
 use machine::command::Condition;
-use machine::compat::since;
 use machine::control::platform;
 use machine::draft::AuditDraft;
 
@@ -115,17 +114,13 @@ impl Incidents {
             at_ms: self.node.now_ms(),
             why: request.why,
         };
-        let config = document.config().map_err(|errors| {
+        document.config().map_err(|errors| {
             let violation = |error: &incidents::escalation::PolicyError| Violation {
                 at: format!("line {}", error.line),
                 message: error.reason.to_string(),
             };
             Problem::Invalid { violations: errors.iter().map(violation).collect() }
         })?;
-        // An earlier version cannot read such a policy, and would page nobody.
-        if !config.join_by_tenant.is_empty() && self.node.control().edition < since::SETTINGS {
-            return Err(Problem::conflict("by_tenant: some nodes run an earlier version: upgrade them first"));
-        }
         let resource = Some(format!("escalation/policy/{}", document.revision));
         let draft = AuditDraft { resource, ..self.node.draft(who, audit::Action::EscalationPolicy) };
         let key = PolicyDocument::key(document.revision);

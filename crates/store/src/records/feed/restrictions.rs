@@ -9,18 +9,13 @@ use crate::records::read::view;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::ChangeView;
-use machine::compat::since;
 use machine::reads::page::PAGE_BYTES;
 use model::Record;
-use replica::control::OLD_NODES;
 use replica::problems::{RETRY_AFTER, internal};
 
 impl Records {
     /// Makes sure that this node knows the restrictions that a consumer does. It would skip the wrong changes otherwise.
     pub(super) async fn require_restrictions(&self, is_behind: bool) -> ApiResult<()> {
-        if self.node.control().edition < since::KEPT_RESTRICTIONS {
-            return Err(Problem::conflict(OLD_NODES));
-        }
         if is_behind && self.node.confirmed_now().await.is_none() {
             let detail = "this node does not know the latest restrictions yet: retry, or use another node";
             return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));

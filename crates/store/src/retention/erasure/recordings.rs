@@ -9,12 +9,10 @@ use api::problem::Problem;
 use api::types::Who;
 use futures::future::try_join_all;
 use identity::Action;
-use machine::compat::since;
 use machine::control::Control;
 use machine::control::erasure::{ErasedRecordings, Erasure};
 use machine::draft::AuditDraft;
 use model::{TableId, Tenant, bucket};
-use replica::control::OLD_NODES;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -59,9 +57,6 @@ impl Retention {
         wanted: BTreeMap<TableId, Wanted>,
         records: &mut BTreeMap<TableId, BTreeSet<String>>,
     ) -> ApiResult<ErasedRecordings> {
-        if self.node.control().edition < since::RECORDINGS {
-            return Err(Problem::conflict(OLD_NODES));
-        }
         self.node.resident(owner)?;
         wanted.keys().try_for_each(|bucket| self.node.require_data(Action::RecordDelete, owner, *bucket))?;
         let (action, fields) = (audit::Action::RecordingPurge, vec![bucket::field().name]);

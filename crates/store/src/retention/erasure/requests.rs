@@ -11,10 +11,9 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
-use machine::compat::since;
 use machine::control::destroy::Discarded;
-use machine::control::erasure::{Erasure, ErasureChange, Subject};
-use machine::control::follow_up::{Keys, UNDONE, each, insert};
+use machine::control::erasure::{ErasedRecordings, Erasure, ErasureChange, Subject};
+use machine::control::follow_up::{Keys, UNDONE, contains, each, insert};
 use machine::control::register::restriction_id;
 use machine::control::rotation::Rotation;
 use machine::control::{Control, ControlCommand, ControlOutcome};
@@ -39,7 +38,6 @@ impl Retention {
     pub async fn delete_tenant(&self, who: &Who, name: &str) -> ApiResult<ErasureView> {
         let resource = format!("tenants/{name}");
         self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
-        self.node.require_upgraded()?;
         let found =
             self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).map(|tenant| tenant.id);
         let tenant = found.ok_or(Problem::not_found("tenant"))?;
@@ -72,7 +70,6 @@ impl Retention {
         let owner = self.node.own_tenant(who, name).await?;
         let resource = format!("tenants/{name}/erasures");
         self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
-        self.node.require_upgraded()?;
         let mut order = parse(&self.node, &owner, request)?;
         order.follow_up.absent = self.absent(&owner, &order.records).await;
         self.carry_out(&owner, order, self.node.draft(who, audit::Action::RecordErase)).await
@@ -131,13 +128,7 @@ impl Retention {
         if follow_up.continues.is_some() && records.is_empty() {
             return Err(Problem::conflict("none of the remaining recordings can be erased yet"));
         }
-        let change = match found {
-            _ if control.edition >= since::SUBJECT_SEARCH => {
-                ErasureChange::Followed(owner.id, records, found, follow_up.into())
-            }
-            Some(found) => ErasureChange::Recordings(owner.id, records, found),
-            None => ErasureChange::Records(owner.id, records),
-        };
+        let change = ErasureChange::Followed(owner.id, records, found, follow_up.into());
         self.begin_erasure(change, described(draft, resource, &values)).await
     }
 
@@ -241,7 +232,7 @@ impl Retention {
                 .map(|(table, key)| format!("{}/{key}", table_name(&control, erasure.tenant, table)))
                 .collect(),
             continues: erasure.follow_up.as_ref().and_then(|follow_up| follow_up.continues),
-            verification: verification(erasure),
+            verification: verification(erasure).or_else(|| unverifiable(&control, id, erasure)),
             request: erasure.follow_up.as_ref().filter(|_| with_keys).and_then(|follow_up| follow_up.request.clone()),
         }
     }
@@ -292,6 +283,25 @@ fn verification(erasure: &Erasure) -> Option<VerificationView> {
         remains: last.remains.into_iter().map(Into::into).collect(),
         unsearched: last.unsearched.into_iter().collect(),
     })
+}
+
+/// Returns the open verification of an erasure from before the fourth release, if it should search again but cannot.
+fn unverifiable(control: &Control, id: u64, erasure: &Erasure) -> Option<VerificationView> {
+    let is_erased = |(table, key, _): &(TableId, String, String)| {
+        let mut own = control.erasures.values().filter(|one| one.tenant == erasure.tenant);
+        own.any(|one| matches!(&one.subject, Subject::Records(keys) if contains(keys, *table, key)))
+    };
+    let has_retained = |found: &ErasedRecordings| {
+        found.retained_count > found.retained.len() as u64 || !found.retained.iter().all(is_erased)
+    };
+    let what = match erasure.subject {
+        Subject::Records(_) if erasure.follow_up.is_some() => return None,
+        Subject::Records(_) if control.cuts.contains_key(&id) => "the restored data",
+        Subject::Records(_) if erasure.recordings.as_ref().is_some_and(has_retained) => "the retained recordings",
+        _ => return None,
+    };
+    let why = format!("{what}, because an earlier release kept no values to search for: erase again");
+    Some(VerificationView { unsearched: vec![why], ..VerificationView::default() })
 }
 
 /// Returns the names of tables that are related to `table` by a copy or restore, and may still have the erased records.
@@ -373,4 +383,37 @@ fn undestroyed_nodes(control: &Control, id: u64, erasure: &Erasure) -> Vec<Strin
         !is_done && !former.is_unreadable() && is_concerned(&former.region)
     });
     left.map(|(_, former)| former.name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_earlier_erasure_is_open_while_it_retains_recordings_and_after_a_restore() {
+        let (bucket, mut control) = (TableId::new(1), Control::default());
+        let retained = vec![(bucket, "v1".to_owned(), "a lock".to_owned())];
+        let earlier = Erasure {
+            tenant: TenantId::new(1),
+            subject: Subject::Records(Keys::new()),
+            at_ms: 1,
+            begins_ms: 1,
+            deleted: None,
+            values: 0,
+            has_all_values: true,
+            regions: BTreeMap::new(),
+            ended_ms: Some(2),
+            recordings: Some(ErasedRecordings { retained_count: 1, retained, ..Default::default() }),
+            follow_up: None,
+        };
+        let open = |control: &Control, erasure| unverifiable(control, 1, erasure).map(|view| view.unsearched.concat());
+        assert!(open(&control, &earlier).unwrap().starts_with("the retained recordings"));
+        let subject = Subject::Records([(bucket, ["v1".to_owned()].into())].into());
+        let later = Erasure { subject, recordings: None, follow_up: Some(Default::default()), ..earlier.clone() };
+        control.erasures.insert(2, Arc::new(later.clone()));
+        assert_eq!(open(&control, &earlier), None);
+        control.cuts.insert(1, Default::default());
+        assert!(open(&control, &earlier).unwrap().starts_with("the restored data"));
+        assert_eq!(open(&control, &later), None);
+    }
 }

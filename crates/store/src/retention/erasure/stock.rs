@@ -8,7 +8,6 @@
 use super::task::{ErasureError, Work, draft};
 use super::watch::Watch;
 use machine::command::{Command, Select};
-use machine::compat::since;
 use machine::control::erasure::Subject;
 use machine::retention::forget::{Overdrawn, PurgeCommand};
 
@@ -26,7 +25,7 @@ impl Work<'_> {
         let (control, tenant) = (self.node.control(), self.owner.id);
         let Subject::Records(records) = &self.erasure.subject else { return Ok(true) };
         let has_fences = self.erasure.deleted.as_ref().is_some_and(|deleted| self.vector().covers(deleted));
-        if !has_fences || control.edition < since::WRITE_OFFS {
+        if !has_fences {
             return Ok(false);
         }
         let mut is_empty = true;

@@ -31,7 +31,6 @@ use crate::retention::Retention;
 use crate::retention::decide::is_destroyed;
 use crate::retention::settled::Settled;
 use machine::command::{Command, Outcome};
-use machine::compat::since;
 use machine::control::ControlCommand;
 use machine::control::destroy::Discarded;
 use machine::control::erasure::{Erased, Erasure, ErasureChange, Subject};
@@ -124,10 +123,10 @@ pub async fn run(topic: Arc<Retention>) {
 }
 
 /// Returns whether an erasure is unfinished and may proceed. A tenant's needs the control plane's decision to destroy
-/// it, which follows the grace period. All wait for the edition that has such decisions.
+/// it, which follows the grace period.
 fn is_due(node: &Node, erasure: &Erasure) -> bool {
     let is_decided = erasure.subject != Subject::Tenant || is_destroyed(node, Discarded::Tenant(erasure.tenant));
-    erasure.ended_ms.is_none() && is_decided && node.control().edition >= since::DECIDED_DESTRUCTION
+    erasure.ended_ms.is_none() && is_decided
 }
 
 /// Returns the fence of an erasure: it closes a whole tenant to writes, or deletes the named records.
@@ -147,11 +146,7 @@ fn own_fence(node: &Node, id: u64, erasure: &Erasure) -> Command {
             let mut first = cut.fences.clone();
             // For a region that raised none, the cut has the deletions of all, which may lack its earlier writes.
             first.retain(|region, changes| changes.iter().all(|(origin, _)| origin.region == *region));
-            if control.edition >= since::FIRST_FENCES {
-                Fence::Restarted(records, first)
-            } else {
-                Fence::Records(records)
-            }
+            Fence::Restarted(records, first)
         }
         (fence, _) => fence,
     };
@@ -316,8 +311,7 @@ impl Work<'_> {
 
     /// Returns whether this region has never had records of an erased tenant. It may have joined after their deletion.
     fn is_bystander(&self) -> bool {
-        let topology = self.node.topology();
-        self.is_of_tenant() && topology.is_adopted() && !topology.has_hosted(self.owner, self.node.region.id)
+        self.is_of_tenant() && !self.node.topology().has_hosted(self.owner, self.node.region.id)
     }
 
     /// Returns the other regions, except those that are still joining, and so have only the platform's data.
