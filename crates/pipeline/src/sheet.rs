@@ -32,6 +32,8 @@ pub struct Sheet {
     delimiter: u8,
     /// Whether a space follows each delimiter, as people type it.
     is_spaced: bool,
+    /// Whether all rows are taken as they are, like those whose key has quotes.
+    is_verbatim: bool,
     text: Text,
 }
 
@@ -110,7 +112,7 @@ impl File {
         let text = Text::open(from)?;
         let delimiter = text.buffered().iter().copied().find(|byte| DELIMITERS.contains(byte)).unwrap_or(b',');
         let (names, quoted) = (vec![column.to_owned()], Vec::new());
-        Ok(Self::Sheet(Sheet { names, quoted, key: None, delimiter, is_spaced: false, text }))
+        Ok(Self::Sheet(Sheet { names, quoted, key: None, delimiter, is_spaced: false, is_verbatim: false, text }))
     }
 
     /// Opens a file. The header of a table is the first row with a column of this name.
@@ -147,7 +149,13 @@ impl Sheet {
         let ((names, quoted, key, delimiter, is_spaced), at) =
             found.map_err(|names| OpenError::NoHeader(names.unwrap_or_default()))?;
         text.skip(at);
-        Ok(Self { names, quoted, key, delimiter, is_spaced, text })
+        Ok(Self { names, quoted, key, delimiter, is_spaced, is_verbatim: false, text })
+    }
+
+    /// Keeps combining accents, and rows that look like the header, for a file that a program has written exactly.
+    #[must_use]
+    pub fn verbatim(self) -> Self {
+        Self { is_verbatim: true, ..self }
     }
 
     pub fn delimiter(&self) -> char {
@@ -183,7 +191,7 @@ impl Sheet {
             let last_line = self.text.line() - u64::from(has_end);
             let quoted: Vec<bool> = cells.iter().map(|cell| cell.is_quoted && self.key.is_some()).collect();
             let key = self.key.and_then(|key| cells.get(key));
-            let is_verbatim = key.is_some_and(|key| key.is_quoted && !key.bytes.is_empty());
+            let is_verbatim = key.is_some_and(|key| (key.is_quoted || self.is_verbatim) && !key.bytes.is_empty());
             let cells: Vec<String> = cells.into_iter().map(|cell| decode(cell, is_verbatim)).collect();
             if is_verbatim
                 || cells.iter().any(|cell| !cell.trim().is_empty()) && !repeats_header(&self.names, &cells, line)?
@@ -197,7 +205,8 @@ impl Sheet {
 
 fn decode(cell: Cell, is_verbatim: bool) -> String {
     match String::from_utf8(cell.bytes) {
-        Ok(text) if is_verbatim || text.is_ascii() => text,
+        // Inside quotes, a byte-order mark is a part of the text.
+        Ok(text) if is_verbatim || text.is_ascii() || cell.is_quoted && text.starts_with('\u{feff}') => text,
         Ok(text) => line(text.as_bytes()).into_owned(),
         Err(error) => line(error.as_bytes()).into_owned(),
     }

@@ -2,11 +2,13 @@
 //!
 //! An import opens its [`input`] and maps the [`lines`] to the table. A [`survey`] decides the format of each column,
 //! and [`rows`] parses the cells with [`convert`]. A [`scan`] finds [`repeated`] keys. The [`sender`] writes the rows, and
-//! the import saves its [`progress`] with the [`counts`] of new and changed records.
+//! the import saves its [`progress`] with the [`counts`] of new and changed records. The exports of [`earlier`] releases
+//! are read as they were written.
 
 pub mod convert;
 mod counts;
 mod dates;
+mod earlier;
 pub mod export;
 pub mod import;
 mod input;

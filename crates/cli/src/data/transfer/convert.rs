@@ -9,6 +9,7 @@ use model::value::check_float;
 use model::{FieldKind, Value};
 use pipeline::sheet::cell::{constant, guarded, quoted, unguarded};
 use serde_json::Value as Json;
+use store::types::FieldSpec as Field;
 
 /// The column with the keys in an export.
 pub(super) const KEY: &str = "key";
@@ -91,6 +92,17 @@ pub(super) struct Cells {
     /// Take rows with fewer cells than the header to lack their last cells.
     #[arg(long)]
     pub(super) short_rows: bool,
+    /// Whether the file is an export of the second or third release. Default: as its form shows.
+    #[arg(
+        long,
+        value_name = "yes|no",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "yes",
+        value_parser = clap::builder::BoolishValueParser::new(),
+        hide_possible_values = true
+    )]
+    pub(super) old_export: Option<bool>,
 }
 
 impl Cell {
@@ -262,6 +274,16 @@ pub(super) fn cell(value: &Json, kind: FieldKind, is_guarded: bool) -> String {
 pub(super) fn needs_quotes(text: &str, kind: FieldKind) -> bool {
     let is_doubted = kind == FieldKind::Text && texts::is_suspect(text) || kind == FieldKind::Decimal && is_round(text);
     text.is_empty() || text.contains(['"', ',', ';', '\n', '\r']) || text.trim() != text || is_doubted
+}
+
+/// Whether the console or another careful program puts quotes around a cell that needs none here.
+pub(super) fn may_have_quotes(text: &str) -> bool {
+    text.contains(['\t', '|', '\u{feff}']) || text.contains('+') && text.contains(['E', 'e']) && number(text).is_some()
+}
+
+/// Whether an import must write the empty cells of a field as nulls, because it would get its default otherwise.
+pub(super) fn keeps_nulls(field: &Field) -> bool {
+    field.default.is_some() && !field.required && field.merge != model::Merge::Counter
 }
 
 /// Returns the flag of a Parquet file that makes the empty cells of a column nulls. In CSV, the name has quotes instead.

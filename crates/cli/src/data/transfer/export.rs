@@ -1,6 +1,7 @@
 //! `holdfast records export`: writes the records of a table to a file, or prints them.
 
-use super::convert::{KEY, OTHER_KEY, cell, is_total, nulls_flag, read};
+use super::convert::{KEY, OTHER_KEY, cell, is_total, keeps_nulls, nulls_flag, read};
+use super::earlier::is_misread;
 use super::texts::is_suspect;
 use crate::connection::{Client, kind, query};
 use crate::data::name::TableName;
@@ -242,18 +243,14 @@ fn key_column(fields: &[Field]) -> &'static str {
     if fields.iter().any(|field| field.name == KEY) { OTHER_KEY } else { KEY }
 }
 
-/// Whether an import must write the empty cells of a field as nulls, because it would get its default otherwise.
-fn keeps_nulls(field: &Field) -> bool {
-    field.default.is_some() && !field.required && field.merge != model::Merge::Counter
-}
-
 fn csv_row(fields: &[Field], names: &[String], key: String, values: &Map<String, Json>, is_guarded: bool) -> String {
     let value = |field: &Field| cell(values.get(&field.name).unwrap_or(&Json::Null), field.kind, is_guarded);
     let is_sum = is_total(&key);
     let mut cells = vec![cell(&key.into(), FieldKind::Text, is_guarded)];
     cells.extend(fields.iter().map(value));
     // Quotes around the key make an import take the row as it is.
-    let is_plain = |text: &str| is_normal(text) && !(text.contains(',') && is_suspect(text));
+    let is_plain =
+        |text: &str| is_normal(text) && !(text.contains(',') && is_suspect(text) || is_guarded && is_misread(text));
     let is_delicate = is_sum
         || !cells.iter().all(|cell| is_plain(cell.trim_matches('"')))
         || repeats_header(names, &cells, 0).unwrap_or(true);

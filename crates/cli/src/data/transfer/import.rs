@@ -15,12 +15,13 @@ use super::scan::Scan;
 use super::sender::{Batch, Sender};
 use crate::connection::Client;
 use crate::data::name::TableName;
-use crate::terminal::prompt::Confirmation;
+use crate::terminal::prompt::{Confirmation, confirm_from};
 use crate::terminal::show::plain;
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use futures::{Stream, StreamExt as _, stream};
 use indicatif::{ProgressBar, ProgressStyle};
+use model::Merge;
 use pipeline::sheet::Encoding;
 use serde_json::json;
 use std::fs::File;
@@ -91,7 +92,7 @@ pub struct Import {
 }
 
 impl Import {
-    pub async fn run(&self, client: &Client) -> Result<()> {
+    pub async fn run(&self, client: &Client, as_json: bool) -> Result<()> {
         let (file, table) = (self.file.as_path(), client.read::<TableView>(&self.table.path()).await?);
         // A pipe is copied to a temporary file, because it is read several times. Its progress is not saved.
         let spooled = if file.is_file() && !is_standard_input(file) { None } else { Some(spool(file)?) };
@@ -112,9 +113,17 @@ impl Import {
         checking.finish_and_clear();
         let sender = |is_dry| Sender::new(client, &self.table, &table.fields, self.merge, is_dry);
         if self.dry_run {
-            println!("{}", preview::describe(&reader)?);
-        } else if !self.merge && self.confirmation.is_asked() && !scan.at_risk().is_empty() {
-            self.confirm(&sender(true), &reader, &scan, progress.next_line).await?;
+            let preview = preview::describe(&reader)?;
+            if as_json { eprintln!("{preview}") } else { println!("{preview}") }
+        } else if !self.merge
+            && !scan.at_risk().is_empty()
+            && let Some(terminal) = self.confirmation.terminal(is_standard_input(file))
+            && let Some(loss) = loss(&sender(true), &reader, &scan, progress.next_line).await?
+        {
+            confirm_from(
+                terminal,
+                &format!("The import removes or resets these values: {loss}; {MERGE_HINT}. Go on?"),
+            )?;
         }
 
         let (mut report, sender) = (Report::open(self.refused.as_deref(), &mut progress)?, sender(self.dry_run));
@@ -141,8 +150,20 @@ impl Import {
         }
         bar.finish_and_clear();
         saved.iter().for_each(ProgressFile::remove);
-        self.print_counts(&progress, &scan, sender.compares.get());
-        print_refused(&progress)
+        if as_json {
+            let Progress { written, refused, counts, shown, .. } = &progress;
+            let counts = sender.compares.get().then_some(counts);
+            let (dry_run, reasons) = (self.dry_run, shown);
+            let report = json!({"dry_run": dry_run, "written": written, "counts": counts, "refused": refused, "reasons": reasons});
+            println!("{report:#}");
+        } else {
+            self.print_counts(&progress, sender.compares.get());
+            print_refused(&progress);
+        }
+        self.warn_of_loss(&progress, &scan);
+        self.warn_of_ignored(&progress, &scan, &reader);
+        ensure!(progress.refused == 0, "refused rows: {}", progress.refused);
+        Ok(())
     }
 
     const fn mode(&self) -> Mode {
@@ -159,7 +180,8 @@ impl Import {
         let input = Input::new(file, &self.key, self.encoding, self.sheet.as_deref());
         // The error may have names from the file.
         let input = input.map_err(|error| anyhow::Error::msg(plain(&format!("{error:#}"))))?;
-        let layout = Layout { key: &self.key, fields, skips_unknown: self.skip_unknown, is_list: self.no_header };
+        let (skips_unknown, is_list) = (self.skip_unknown, self.no_header);
+        let layout = Layout { key: &self.key, fields, skips_unknown, is_list, old_export: None };
         let reader = RowReader::new(input, layout, &self.cells, self.mode(), &bar);
         bar.finish_and_clear();
         let reader = reader?;
@@ -171,27 +193,7 @@ impl Import {
         Ok(reader)
     }
 
-    /// Finds by a dry run which values the import removes, and asks if there are any.
-    async fn confirm(
-        &self,
-        sender: &Sender<'_>,
-        reader: &RowReader<'_>,
-        scan: &Scan<'_>,
-        from_line: u64,
-    ) -> Result<()> {
-        let (bar, mut counts, mut written) = (bar("comparing", scan.count)?, Counts::default(), 0);
-        let mut batches = pin!(send(sender, reader, scan, from_line, from_line)?);
-        while let Some(batch) = batches.next().await.transpose()? {
-            counts.add(&batch.counts);
-            written += batch.rows.len() as u64;
-            bar.set_position(written);
-        }
-        bar.finish_and_clear();
-        let Some(loss) = counts.loss(written, &scan.at_risk()) else { return Ok(()) };
-        self.confirmation.confirm(&format!("The import removes or resets these values: {loss}; {MERGE_HINT}. Go on?"))
-    }
-
-    fn print_counts(&self, progress: &Progress, scan: &Scan<'_>, is_compared: bool) {
+    fn print_counts(&self, progress: &Progress, is_compared: bool) {
         let verb = match (self.dry_run, is_compared) {
             (false, _) => "written",
             (true, true) => "can be read and written; this dry run wrote none",
@@ -201,10 +203,26 @@ impl Import {
         if is_compared {
             println!("{}", progress.counts.describe(progress.written));
         }
-        self.warn_of_loss(progress, scan);
-        let kept = scan.partly_empty().join(", ");
-        if self.mode() == Mode::Merge && !kept.is_empty() && progress.counts.new < progress.written {
+    }
+
+    /// Warns of the parts of the file that have had no effect.
+    fn warn_of_ignored(&self, progress: &Progress, scan: &Scan<'_>, reader: &RowReader<'_>) {
+        let (kept, has_met_records) = (scan.partly_empty().join(", "), progress.counts.new < progress.written);
+        if self.mode() == Mode::Merge && !kept.is_empty() && has_met_records {
             eprintln!("warning: empty cells leave the stored values of {kept}; --clear-empty removes those");
+        }
+        for (field, format) in reader.layout.fields.iter().zip(&reader.survey.formats) {
+            let is_written = format.is_some() || self.clear_empty;
+            if matches!(field.merge, Merge::Max | Merge::Min) && is_written && has_met_records {
+                let rule = field.merge.name();
+                eprintln!("warning: {} keeps the {rule} of the stored and the imported value", field.name);
+            }
+        }
+        if !reader.survey.left_out.is_empty() && !self.dry_run {
+            eprintln!("warning: these columns were left out: {}", plain(&reader.survey.left_out.join(", ")));
+        }
+        if self.from_line > 1 && progress.written + progress.refused == 0 {
+            eprintln!("warning: the file has no row from line {} on", self.from_line);
         }
     }
 
@@ -214,6 +232,19 @@ impl Import {
         let hint = if self.merge { String::new() } else { format!("; {MERGE_HINT}") };
         eprintln!("warning: these values {verb} removed or reset: {loss}{hint}");
     }
+}
+
+/// Finds by a dry run which values the import removes.
+async fn loss(sender: &Sender<'_>, reader: &RowReader<'_>, scan: &Scan<'_>, from_line: u64) -> Result<Option<String>> {
+    let (bar, mut counts, mut written) = (bar("comparing", scan.count)?, Counts::default(), 0);
+    let mut batches = pin!(send(sender, reader, scan, from_line, from_line)?);
+    while let Some(batch) = batches.next().await.transpose()? {
+        counts.add(&batch.counts);
+        written += batch.rows.len() as u64;
+        bar.set_position(written);
+    }
+    bar.finish_and_clear();
+    Ok(counts.loss(written, &scan.at_risk()))
 }
 
 /// Sends the rows of a file. The batches come back in order, so all rows before the `next_line` of one are done.
@@ -329,10 +360,7 @@ impl Report {
     }
 }
 
-fn print_refused(progress: &Progress) -> Result<()> {
-    if progress.refused == 0 {
-        return Ok(());
-    }
+fn print_refused(progress: &Progress) {
     for one in &progress.shown {
         println!("line {}, {}: {}", one.line, plain(&one.column), plain(&one.reason));
     }
@@ -340,5 +368,4 @@ fn print_refused(progress: &Progress) -> Result<()> {
     if more > 0 {
         println!("and {more} more; --refused FILE has all");
     }
-    bail!("refused rows: {}", progress.refused)
 }

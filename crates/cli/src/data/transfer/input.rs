@@ -93,6 +93,14 @@ impl Input {
         })
     }
 
+    /// Whether the bytes of a text file begin so, before they are decoded.
+    pub(super) fn begins_with(&self, text: &str) -> Result<bool> {
+        let Form::Text { is_packed, .. } = self.form else { return Ok(false) };
+        let mut first = Vec::new();
+        unpacked(File::open(&self.path)?, is_packed).take(text.len() as u64).read_to_end(&mut first)?;
+        Ok(first == text.as_bytes() && self.is_unicode())
+    }
+
     pub(super) fn is_unicode(&self) -> bool {
         !matches!(self.form, Form::Text { encoding, .. } if !encoding.is_unicode())
     }

@@ -1,6 +1,7 @@
 //! Maps the columns of a file in any format to the key and the fields of a table. Start at [`Layout::open`].
 
-use super::convert::{Cell, KEY, OTHER_KEY, needs_quotes, nulls_flag};
+use super::convert::{Cell, KEY, OTHER_KEY, keeps_nulls, may_have_quotes, needs_quotes, nulls_flag};
+use super::earlier::OldExport;
 use super::input::{Input, Opened};
 use super::progress::Refused;
 use super::texts::is_suspect;
@@ -60,7 +61,7 @@ pub(super) enum Style {
 }
 
 /// The settings that map columns to a table.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Layout<'a> {
     /// The column with the keys.
     pub(super) key: &'a str,
@@ -69,6 +70,7 @@ pub(super) struct Layout<'a> {
     pub(super) skips_unknown: bool,
     /// Whether the file is a list of keys without a header.
     pub(super) is_list: bool,
+    pub(super) old_export: Option<OldExport>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,7 +89,7 @@ impl Line {
 
     /// Whether a cell has quotes that it does not need.
     pub(super) fn has_idle_quotes(&self, fields: &[Field]) -> bool {
-        let is_idle = |text: &str, at: usize| !needs_quotes(text, fields[at].kind) && !text.contains(['\t', '|']);
+        let is_idle = |text: &str, at: usize| !needs_quotes(text, fields[at].kind) && !may_have_quotes(text);
         self.cells.iter().any(|(at, cell)| matches!(cell, Cell::Quoted(text) if is_idle(text, *at)))
     }
 
@@ -142,8 +144,9 @@ impl<'a> Layout<'a> {
             Ok(sheet::File::Sheet(sheet)) => {
                 let (style, (columns, left_out)) = (Style::Delimited(sheet.delimiter()), self.columns(sheet.names())?);
                 let is_field = |name: &String| self.fields.iter().any(|field| field.name == *name);
-                let nulls: Vec<bool> =
-                    sheet.names().iter().enumerate().map(|(at, name)| sheet.is_quoted(at) && is_field(name)).collect();
+                let has_nulls = |(at, name)| sheet.is_quoted(at) && is_field(name) || self.has_old_nulls(columns[at]);
+                let nulls: Vec<bool> = sheet.names().iter().enumerate().map(has_nulls).collect();
+                let sheet = if self.old_export.is_some() { sheet.verbatim() } else { sheet };
                 let named = fields_of(&columns);
                 let rows = sheet.map(move |row| anyhow::Ok(self.csv_line(row?, &columns, &nulls)));
                 Ok(Lines { style, left_out, columns: named, rows: Box::new(rows) })
@@ -157,7 +160,9 @@ impl<'a> Layout<'a> {
         let ((columns, left_out), kinds) = (self.columns(&table.names())?, table.kinds());
         bar.set_length(table.row_count());
         let named = fields_of(&columns);
-        let nulls: Vec<bool> = table.names().iter().map(|name| table.has_flag(&nulls_flag(name))).collect();
+        let has_nulls =
+            |(name, column): (&String, &Column)| table.has_flag(&nulls_flag(name)) || self.has_old_nulls(*column);
+        let nulls: Vec<bool> = table.names().iter().zip(&columns).map(has_nulls).collect();
         let is_read = |at: &usize| matches!(columns[*at], Column::Key | Column::Field(_));
         let chosen: Vec<usize> = (0..columns.len()).filter(is_read).collect();
         let rows = table.rows(&chosen, |at| self.kind(columns[at]) != FieldKind::Bytes)?.map(move |row| {
@@ -187,6 +192,12 @@ impl<'a> Layout<'a> {
 
     fn kind(self, column: Column) -> FieldKind {
         if let Column::Field(field) = column { self.fields[field].kind } else { FieldKind::Text }
+    }
+
+    /// Whether the empty cells of a column are nulls, in an export that could not say so yet.
+    fn has_old_nulls(self, column: Column) -> bool {
+        self.old_export.is_some_and(|export| export.is_stated)
+            && matches!(column, Column::Field(field) if keeps_nulls(&self.fields[field]))
     }
 
     fn no_key(self, names: &[String]) -> anyhow::Error {
@@ -256,6 +267,9 @@ impl<'a> Layout<'a> {
                 Some(Column::Unnamed) if self.skips_unknown => {}
                 None | Some(Column::Unnamed) => line.check_unnamed(at, &text),
                 Some(column) if nulls[at] && text.is_empty() && !is_quoted => line.set(*column, Cell::Json(Json::Null)),
+                Some(column) if let Some(export) = self.old_export => {
+                    line.set(*column, export.cell(text, is_quoted, self.kind(*column)));
+                }
                 // The comma of `4,4E+11` needs its quotes anyway, so only those of the key can say that it is meant.
                 Some(column) if text.contains(',') && is_suspect(&text) && (!is_verbatim || *column == Column::Key) => {
                     line.set(*column, Cell::Written(text));

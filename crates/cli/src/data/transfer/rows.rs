@@ -1,6 +1,7 @@
 //! Parses the rows of a file, and validates them against the table. Start at [`RowReader::new`].
 
 use super::convert::{Cell, Cells, is_total};
+use super::earlier;
 use super::input::Input;
 use super::lines::{Layout, Line};
 use super::progress::{Mode, Refused};
@@ -39,7 +40,10 @@ impl<'a> RowReader<'a> {
         mode: Mode,
         bar: &ProgressBar,
     ) -> Result<Self> {
-        let survey = Survey::of(layout.open(&input, bar)?, layout, cells)?;
+        let (old_export, warnings) = earlier::recognise(&input, layout.key, layout.fields, cells)?;
+        let layout = Layout { old_export: old_export.filter(|_| !layout.is_list), ..layout };
+        let mut survey = Survey::of(layout.open(&input, bar)?, layout, cells)?;
+        survey.assumptions.extend(warnings);
         Ok(Self { input, layout, cells, mode, survey })
     }
 

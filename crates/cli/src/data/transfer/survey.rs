@@ -59,7 +59,7 @@ impl Survey {
             surplus = surplus.min(line.surplus.unwrap_or(usize::MAX));
             has_idle_quotes = has_idle_quotes || line.has_idle_quotes(fields);
             if line.refused.is_empty() {
-                widths.add(&line.outline);
+                widths.add(&line.outline, line.number);
                 keys.add(line.key.text().unwrap_or_default());
                 if doubted(&line.key) {
                     key_remarks.add_key(line.number, &line.key);
@@ -84,7 +84,7 @@ impl Survey {
         let has_commas = columns.iter().flatten().any(|seen| seen.unclear.contains(&Mark::Comma));
         let is_from_program = !has_commas && !matches!(style, Style::Delimited(';') | Style::Workbook);
         let usual = if marks.is_empty() { is_from_program.then_some(Mark::Point) } else { only(&marks) };
-        let mut assumptions = Vec::new();
+        let mut assumptions = Vec::from_iter(widths.assumption().filter(|_| !options.short_rows));
         let formats = columns.iter().zip(fields).map(|(seen, field)| {
             let seen = seen.as_ref()?;
             let known = options.mark(&field.name).or_else(|| only(&seen.marks));

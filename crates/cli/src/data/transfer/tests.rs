@@ -61,7 +61,7 @@ fn shown(file: &[u8], key: &str, cells: &Cells, sheet: Option<&str>) -> Result<V
         }),
         Err(refused) => format!("line {}, {}: {}", refused[0].line, refused[0].column, refused[0].reason),
     };
-    let rows = import(file, Layout { key, fields: &fields, skips_unknown: false, is_list: false }, cells, sheet)?;
+    let rows = import(file, Layout { key, fields: &fields, ..Layout::default() }, cells, sheet)?;
     Ok(rows.into_iter().map(show).collect())
 }
 
@@ -88,7 +88,7 @@ fn decimal(choices: &[&str]) -> Cells {
 fn read_in(mode: Mode, file: impl AsRef<[u8]>, fields: &[Field], cells: &Cells) -> (Vec<String>, Json) {
     let (saved, bar) = (tempfile::NamedTempFile::new().unwrap(), ProgressBar::hidden());
     std::fs::write(&saved, file).unwrap();
-    let layout = Layout { key: "key", fields, skips_unknown: false, is_list: false };
+    let layout = Layout { key: "key", fields, ..Layout::default() };
     let input = Input::new(saved.path(), "key", None, None).unwrap();
     let reader = RowReader::new(input, layout, cells, mode, &bar).unwrap();
     let shown = |row: Checked| row.map_or_else(|refused| json!(refused[0].reason), |row| json!(row.fields));
@@ -182,8 +182,10 @@ fn a_short_row_is_read_only_if_its_last_cells_are_left_out() {
     let (none, start) = (Cells::default(), "key,name,city,first_name\n1,Ann,Bern,4411\n");
     let ann = r#"1 name="Ann" city="Bern" first_name="4411""#;
     check(format!("{start}2,Bob,Lyon\n"), &none, &[ann, r#"2 name="Bob" city="Lyon""#]);
-    check(format!("{start}2,Lyon\n"), &none, &[ann, "line 3, all…--short-rows"]);
-    check(format!("{start}2,Bob\n"), &Cells { short_rows: true, ..Cells::default() }, &[ann, r#"2 name="Bob""#]);
+    check(format!("{start}2,Lyon\n"), &none, &[ann, r#"2 name="Lyon""#]);
+    assert!(assumptions(format!("{start}2,Lyon\n")).contains("first on line 3, are taken to lack their last cells"));
+    let allowed = Cells { short_rows: true, ..Cells::default() };
+    check(format!("{start}2,4412\n"), &allowed, &[ann, r#"2 name="4412""#]);
     check(format!("{start}2,Bob,4412\n"), &none, &[ann, "line 3, all…later column"]);
     check(format!("{start}2,Bob,Be"), &none, &[ann, "line 3, all…cut off"]);
     check(format!("{start}2,Bob\n3,Cy,,\n"), &none, &[ann, "line 3, all…fewer cells", r#"3 name="Cy""#]);
@@ -260,7 +262,7 @@ fn cells_that_probably_mean_something_else_get_a_remark() {
         ("key,note\n1 ,Ann \n2,\"Bob \"\n", "note: 'Ann' on line 2 may have stray spaces"),
         ("key,zip\n1,80331\n2,1067\n", "zip: '1067' on line 3 may have lost a leading 0"),
         ("key,note\n0123,a\n124,b\n", "key: '124' on line 3 may have lost a leading 0"),
-        ("key,note\n1,4411349.0\n", "note: '4411349.0' on line 2 may have lost a leading 0"),
+        ("key,note\r\n1,4411349.0\r\n", "note: '4411349.0' on line 2 may have lost a leading 0"),
     ] {
         assert!(matches!(&remarks(file)[..], [remark] if remark.starts_with(expected)), "{:?}", remarks(file));
     }
@@ -268,6 +270,50 @@ fn cells_that_probably_mean_something_else_get_a_remark() {
     assert_eq!(remarks(plain), [""; 0]);
     let (_, rows) = read_in(Mode::Merge, "key,phone\n1,2079460101.0\n", &fields, &Cells::default());
     assert!(rows[0].as_str().unwrap().contains("--keep-texts"), "{rows}");
+}
+
+#[test]
+fn an_earlier_export_is_known_by_its_form() {
+    let fields = fields(&[("note", Kind::Text), ("rate", Kind::Decimal), ("added", Kind::Int)]);
+    let read = |file: &str, old_export| read_in(Mode::Merge, file, &fields, &Cells { old_export, ..Cells::default() });
+    let file = "key,note,rate\n1,nan,1.250\n20260115,20260115.0,\n20260115.0,\"'=1;'-' is no\",\n";
+    let written = json!([{"note": "nan", "rate": "1.250"}, {"note": "20260115.0"}, {"note": "=1;'-' is no"}]);
+    let (warnings, rows) = read(file, None);
+    assert_eq!(rows, written);
+    assert!(warnings.concat().contains("--old-export=no"), "{warnings:?}");
+    let is_refused = |rows: Json| rows[0].as_str().is_some_and(|reason| reason.contains("--keep-texts"));
+    assert!(is_refused(read(file, Some(false)).1));
+    for other in [file.replace('\n', "\r\n"), format!("\u{feff}{file}"), file.replace("\n1,", "\n3,")] {
+        assert!(is_refused(read(&other, None).1), "{other}");
+        assert_eq!(read(&other, Some(true)).1, written);
+    }
+    for row in ["a,+44,", "a,\"b\",", "a,4.41135E+11,", "a,b,+1", "a,b", "total,b,"] {
+        assert!(is_refused(read(&format!("{file}{row}\n"), None).1), "{row}");
+    }
+}
+
+#[test]
+fn a_file_that_may_be_an_earlier_export_gets_a_warning() {
+    let mut fields = fields(&[("note", Kind::Text), ("city", Kind::Text)]);
+    fields[1].default = Some(json!("Bern"));
+    for (file, usual, old) in [
+        ("key,note,city\n1,\"a;'-b\",c\n", json!({"note": "a;-b", "city": "c"}), json!({"note": "a;'-b", "city": "c"})),
+        ("key,note\n1,4411349.0\n", json!({"note": "4411349"}), json!({"note": "4411349.0"})),
+        (
+            "key,note,city\n1,4411349.0,c\n2,,c\n",
+            json!({"note": "4411349", "city": "c"}),
+            json!({"note": "4411349.0", "city": "c"}),
+        ),
+        ("key,note,city\n1,a,\n", json!({"note": "a"}), json!({"note": "a", "city": null})),
+    ] {
+        let (warnings, rows) = read_in(Mode::Replace, file, &fields, &Cells::default());
+        assert!(rows[0] == usual && warnings.concat().ends_with("give --old-export"), "{rows} {warnings:?}");
+        let stated = Cells { old_export: Some(true), ..Cells::default() };
+        assert_eq!(read_in(Mode::Replace, file, &fields, &stated).1[0], old);
+    }
+    let (fields, values) = (&fields[..1], Map::from_iter([("note".to_owned(), json!("a;-b"))]));
+    let exported = export(Format::Csv, fields, &[("1".to_owned(), values.clone())], true);
+    assert_eq!(read_in(Mode::Replace, exported, fields, &Cells::default()), (Vec::new(), json!([values])));
 }
 
 #[test]
@@ -308,7 +354,7 @@ fn an_exported_null_does_not_become_the_default() {
     let mut fields = fields(&[("name", Kind::Text), ("city", Kind::Text)]);
     fields[1].default = Some(json!("Bern"));
     let values = Map::from_iter([("name".to_owned(), json!("Ann")), ("city".to_owned(), Json::Null)]);
-    let layout = Layout { key: "key", fields: &fields, skips_unknown: false, is_list: false };
+    let layout = Layout { key: "key", fields: &fields, ..Layout::default() };
     let first = |file: &[u8]| import(file, layout, &Cells::default(), None).unwrap().remove(0).unwrap().fields;
     for format in [Format::Csv, Format::Ndjson, Format::Parquet] {
         assert_eq!(first(&export(format, &fields, &[("1".to_owned(), values.clone())], true)), values);
@@ -321,7 +367,7 @@ fn no_formula_follows_a_semicolon() {
     let values = Map::from_iter([("name".to_owned(), json!("a;=1+1;b")), ("tags".to_owned(), json!([";=1"]))]);
     let file =
         export(Format::Csv, &fields(&[("name", Kind::Text), ("tags", Kind::List)]), &[("k".into(), values)], true);
-    assert_eq!(file, b"key,name,tags\nk,\"a;'=1+1;b\",\"[\"\"\\u003b=1\"\"]\"\n");
+    assert_eq!(file, b"key,name,tags\n\"k\",\"a;'=1+1;b\",\"[\"\"\\u003b=1\"\"]\"\n");
 }
 
 #[test]
@@ -470,7 +516,7 @@ proptest! {
             fields.iter().zip(values).map(|(field, value)| (field.name.clone(), json(value))).collect()
         };
         let records: Vec<_> = records.iter().map(|(key, values)| (key.clone(), named(values))).collect();
-        let layout = Layout { key: "key", fields: &fields, skips_unknown: false, is_list: false };
+        let layout = Layout { key: "key", fields: &fields, ..Layout::default() };
         let cells = Cells { no_formula_guard: !is_guarded, ..Cells::default() };
         for format in [Format::Csv, Format::Ndjson, Format::Parquet] {
             let rows = import(&export(format, &fields, &records, is_guarded), layout, &cells, None).unwrap();

@@ -21,6 +21,8 @@ pub(super) struct Widths {
     kinds: Vec<u8>,
     /// Whether a complete row ends with an empty cell.
     writes_empty_cells: bool,
+    /// The first short row that has a line end.
+    first_short: Option<u64>,
 }
 
 impl Outline {
@@ -37,8 +39,9 @@ impl Outline {
 }
 
 impl Widths {
-    pub(super) fn add(&mut self, row: &Outline) {
+    pub(super) fn add(&mut self, row: &Outline, line: u64) {
         if row.is_short {
+            self.first_short = self.first_short.or(row.has_end.then_some(line));
             return;
         }
         self.writes_empty_cells |= row.kinds.last() == Some(&0);
@@ -54,9 +57,9 @@ impl Widths {
             Some("the last row has fewer cells and no line end, as if the file is cut off: complete the row")
         } else if self.writes_empty_cells {
             Some("the row has fewer cells than the others: add a delimiter for each empty cell")
-        } else if self.may_be_shifted(row) {
+        } else if self.is_shifted(row) {
             Some(
-                "the row has fewer cells, and its last one may belong to a later column: add the missing delimiter, or \
+                "the row has fewer cells, and its last one looks like a later column: add the missing delimiter, or \
                   give --short-rows if only last cells are left out",
             )
         } else {
@@ -64,10 +67,16 @@ impl Widths {
         }
     }
 
-    /// Whether the last cell could be that of a later column, by the kinds that complete rows have there.
-    fn may_be_shifted(&self, row: &Outline) -> bool {
+    /// Returns the assumption with which short rows are read.
+    pub(super) fn assumption(&self) -> Option<String> {
+        let line = self.first_short.filter(|_| !self.writes_empty_cells)?;
+        Some(format!("rows with fewer cells than the header, first on line {line}, are taken to lack their last cells"))
+    }
+
+    /// Whether the last cell is of a kind that its own column never has, and a later one has.
+    fn is_shifted(&self, row: &Outline) -> bool {
         let Some((&last, before)) = row.kinds.split_last() else { return false };
-        let Some([own, later @ ..]) = self.kinds.get(before.len()..) else { return true };
-        (*own & last) == 0 || later.iter().any(|kinds| *kinds == 0 || (*kinds & last) != 0)
+        let Some([own, later @ ..]) = self.kinds.get(before.len()..) else { return false };
+        *own != 0 && (*own & last) == 0 && later.iter().any(|kinds| (*kinds & last) != 0)
     }
 }

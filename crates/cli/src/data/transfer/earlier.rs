@@ -1,0 +1,212 @@
+//! The CSV exports of the second and third release. They guard only the beginning of a text, and have no quotes around
+//! cells such as `1067.0`, so they can look like a file that a spreadsheet has damaged. Start at [`recognise`].
+
+use super::convert::{Cell, Cells, KEY, OTHER_KEY, is_total, keeps_nulls, literal, may_have_quotes};
+use super::input::{Input, Opened};
+use super::numbers::{is_round, is_shortened_text};
+use super::texts::{Floats, is_suspect, restored};
+use anyhow::Result;
+use indicatif::ProgressBar;
+use model::{FieldKind, Value};
+use pipeline::sheet::cell::{guarded, unguarded};
+use pipeline::sheet::{self, Row, is_normal, repeats_header};
+use serde_json::Value as Json;
+use store::types::FieldSpec as Field;
+
+const FORMULAS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
+const RELEASES: &str = "the second or third release";
+
+/// The way in which the cells of such an export are read.
+#[derive(Clone, Copy)]
+pub(super) struct OldExport {
+    is_guarded: bool,
+    /// Whether the user has said that the file is one. Only then do empty cells displace the defaults of their fields.
+    pub(super) is_stated: bool,
+}
+
+/// The findings about the rows of a file, all of which those releases could have written.
+#[derive(Default)]
+struct Evidence {
+    /// Whether a cell is one that later releases write otherwise.
+    is_old: bool,
+    /// Whether a cell such as `4.41135E+11` has no quotes, as only the second release and spreadsheets write it.
+    has_shortened: bool,
+    /// The first line that means something else in another file.
+    ambiguous: Option<u64>,
+    /// The first line with an empty cell for which a field has a default.
+    defaulted: Option<u64>,
+    columns: Vec<Column>,
+    last_key: String,
+}
+
+/// The cells of a text column. pandas writes whole numbers with `.0` if one of them is missing.
+#[derive(Clone, Default)]
+struct Column {
+    has_gap: bool,
+    has_float: bool,
+    has_other: bool,
+}
+
+impl OldExport {
+    /// Returns the cell as it was meant. One that no export has is read as in other files.
+    pub(super) fn cell(self, text: String, is_quoted: bool, kind: FieldKind) -> Cell {
+        if text.is_empty() && !is_quoted {
+            Cell::Empty
+        } else if kind == FieldKind::Text {
+            Cell::Exact(self.text(&text).to_owned())
+        } else {
+            exported(&text, kind).map_or(Cell::Written(text), Cell::Json)
+        }
+    }
+
+    fn text(self, cell: &str) -> &str {
+        if self.is_guarded { without_guard(cell) } else { cell }
+    }
+
+    /// Whether those releases write a cell so, in the command line or in the console.
+    fn writes(self, text: &str, is_quoted: bool, kind: FieldKind) -> bool {
+        let needs_quotes = text.contains(['"', ',', ';', '\n', '\r']) || text.trim() != text;
+        let has_value = match kind {
+            FieldKind::Text => !(self.is_guarded && text.starts_with(FORMULAS)),
+            _ => text.is_empty() && !is_quoted || exported(text, kind).is_some(),
+        };
+        has_value && (is_quoted == needs_quotes || is_quoted && (text.is_empty() || may_have_quotes(text)))
+    }
+}
+
+/// Returns whether a file is to be read as such an export, and a warning if that is a guess that changes a value.
+///
+/// It is one if its header and all of its rows have exactly that form, and a cell is written as in no later export.
+pub(super) fn recognise(
+    input: &Input,
+    key: &str,
+    fields: &[Field],
+    options: &Cells,
+) -> Result<(Option<OldExport>, Vec<String>)> {
+    let export = OldExport { is_guarded: !options.no_formula_guard, is_stated: options.old_export == Some(true) };
+    if options.old_export.is_some() || key != KEY {
+        return Ok((export.is_stated.then_some(export), Vec::new()));
+    }
+    let Some((evidence, has_all)) = examine(input, fields, export)? else { return Ok((None, Vec::new())) };
+    let is_from_pandas = evidence.columns.iter().any(|column| column.has_gap && column.has_float && !column.has_other);
+    let is_damaged = is_from_pandas || evidence.has_shortened;
+    let is_export = evidence.is_old && evidence.ambiguous.is_some() && has_all && !is_damaged;
+    let reading = evidence.ambiguous.map(|line| {
+        if is_export {
+            format!(
+                "the file has the form of an export of {RELEASES}, so cells such as those on line {line} are taken as \
+                 they are; if another program has written it, give --old-export=no"
+            )
+        } else {
+            format!("line {line} means something else if the file is an export of {RELEASES}: then give --old-export")
+        }
+    });
+    let nulls = evidence.defaulted.filter(|_| has_all).map(|line| {
+        format!("empty cells such as on line {line} get their defaults; for an export of {RELEASES}, give --old-export")
+    });
+    Ok((is_export.then_some(export), reading.into_iter().chain(nulls).collect()))
+}
+
+/// Whether a text cell of today's export would mean something else in theirs.
+pub(super) fn is_misread(cell: &str) -> bool {
+    unguarded(cell) != without_guard(cell)
+}
+
+/// Reads a file until it differs from such an export. Also returns whether it has all fields that the table had then.
+fn examine(input: &Input, fields: &[Field], export: OldExport) -> Result<Option<(Evidence, bool)>> {
+    let Opened::Text(text) = input.open(&ProgressBar::hidden())? else { return Ok(None) };
+    let opened = sheet::File::open(text, KEY);
+    let Ok(sheet::File::Sheet(sheet)) = opened else { return Ok(None) };
+    let names = sheet.names().to_vec();
+    let columns: Option<Vec<&Field>> =
+        names[1..].iter().map(|name| fields.iter().find(|field| field.name == *name)).collect();
+    // A spreadsheet leaves its traces here: a byte-order mark, another delimiter, quotes, or a carriage return.
+    let is_exact = [KEY, OTHER_KEY].contains(&names[0].as_str()) && input.begins_with(&(names.join(",") + "\n"))?;
+    let Some(columns) = columns.filter(|_| is_exact) else { return Ok(None) };
+    let mut evidence = Evidence { columns: vec![Column::default(); columns.len()], ..Evidence::default() };
+    for row in sheet.verbatim() {
+        if !evidence.add(&row?, &names, &columns, export) {
+            return Ok(None);
+        }
+    }
+    // Fields that were added since come last. A single first field says too little.
+    let has_all = columns.len() >= fields.len().min(2) && columns.iter().zip(fields).all(|(a, b)| a.name == b.name);
+    Ok(Some((evidence, has_all)))
+}
+
+impl Evidence {
+    /// Notes a row. Returns false if those releases cannot have written it.
+    fn add(&mut self, row: &Row, names: &[String], fields: &[&Field], export: OldExport) -> bool {
+        if row.is_open || !row.has_end || row.cells.len() != names.len() {
+            return false;
+        }
+        let (key, is_verbatim) = (&row.cells[0], row.quoted[0]);
+        let is_plain = row.cells.iter().all(|cell| is_normal(cell));
+        let has_key = export.writes(key, is_verbatim, FieldKind::Text) && !(row.is_last && is_total(key))
+            || is_verbatim && (is_total(key) || !is_plain);
+        let is_ascending = *std::mem::replace(&mut self.last_key, export.text(key).to_owned()) < *self.last_key;
+        if !is_verbatim && (!is_plain || repeats_header(names, &row.cells, row.line).unwrap_or(true)) {
+            self.ambiguous.get_or_insert(row.line);
+        }
+        self.add_text(row, 0, export);
+        for (at, field) in (1..).zip(fields) {
+            let (text, is_quoted) = (&row.cells[at], row.quoted[at]);
+            if !export.writes(text, is_quoted, field.kind) {
+                return false;
+            }
+            if text.is_empty() && !is_quoted && keeps_nulls(field) {
+                self.defaulted.get_or_insert(row.line);
+            }
+            if field.kind == FieldKind::Text {
+                self.add_text(row, at, export);
+                self.columns[at - 1].add(text);
+            } else if field.kind == FieldKind::Decimal && is_round(text) {
+                self.note(row, true, true);
+            }
+        }
+        has_key && is_ascending
+    }
+
+    fn add_text(&mut self, row: &Row, at: usize, export: OldExport) {
+        let (text, is_quoted) = (row.cells[at].as_str(), row.quoted[at]);
+        if export.is_guarded {
+            self.note(row, guarded(&unguarded(text)) != text, is_misread(text));
+        }
+        // A comma needs its quotes anyway, so later releases put quotes around the key too.
+        if is_suspect(text) && (!is_quoted || text.contains(',') && !row.quoted[0]) {
+            self.has_shortened |= !is_quoted && text.contains("E+") && is_shortened_text(text);
+            let mut floats = Floats::default();
+            floats.add(text);
+            self.note(row, true, restored(text, floats) != Ok(text));
+        }
+    }
+
+    fn note(&mut self, row: &Row, is_old: bool, is_ambiguous: bool) {
+        self.is_old |= is_old;
+        self.ambiguous = self.ambiguous.or(is_ambiguous.then_some(row.line));
+    }
+}
+
+impl Column {
+    fn add(&mut self, text: &str) {
+        let is_float = text.ends_with(".0") && is_suspect(text);
+        self.has_gap |= text.is_empty();
+        self.has_float |= is_float;
+        self.has_other |= !is_float && !text.is_empty();
+    }
+}
+
+/// Returns the value of a cell that is no text, if it has the one form in which exports write it.
+fn exported(text: &str, kind: FieldKind) -> Option<Json> {
+    let json = literal(kind, text.to_owned()).ok()?;
+    let is_exact = match kind {
+        FieldKind::Float => !is_round(text),
+        FieldKind::List | FieldKind::Map => true,
+        _ => Value::from_json(kind, &json).ok()?.to_text_json() == json,
+    };
+    is_exact.then_some(json)
+}
+
+fn without_guard(cell: &str) -> &str {
+    cell.strip_prefix('\'').filter(|rest| rest.trim_start_matches('\'').starts_with(FORMULAS)).unwrap_or(cell)
+}
