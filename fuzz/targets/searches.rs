@@ -19,7 +19,7 @@ static ARCHIVE: LazyLock<Archive> = LazyLock::new(|| {
 });
 
 fuzz_target!(|text: &str| {
-    let ask = Ask::Sql(text.to_owned());
+    let ask = Ask::Sql(text.to_owned(), Default::default());
     let question =
         Question { tenants: Tenants::one("acme"), audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 50 };
     let limits = Limits { memory_bytes: 16 << 20, time: Duration::from_secs(2) };

@@ -10,6 +10,7 @@ mod caller;
 mod feed;
 mod health;
 mod record;
+mod sql;
 mod table;
 
 pub use audit::*;
@@ -17,4 +18,5 @@ pub use caller::*;
 pub use feed::*;
 pub use health::*;
 pub use record::*;
+pub use sql::*;
 pub use table::*;

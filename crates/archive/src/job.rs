@@ -51,6 +51,8 @@ pub struct About {
     pub tenant: String,
     /// The query, in words.
     pub question: String,
+    /// The dialect, if the query is in SQL.
+    pub dialect: Option<model::sql::Dialect>,
     pub began_ms: u64,
 }
 
@@ -197,7 +199,8 @@ mod tests {
 
     fn about(owner: &str, by: u64) -> About {
         let by = TenantId::new(by);
-        About { owner: owner.into(), by, kind: "search", tenant: "acme".into(), question: "x".into(), began_ms: 0 }
+        let (tenant, question) = ("acme".into(), "x".into());
+        About { owner: owner.into(), by, kind: "search", tenant, question, dialect: None, began_ms: 0 }
     }
 
     fn until_cancelled(progress: &Arc<Progress>) -> Outcome {

@@ -4,6 +4,7 @@ use crate::ArchiveError;
 use crate::archive::{Archive, Tenants};
 use crate::audit::Audit;
 use crate::layout::Span;
+use model::sql::Dialect;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -29,7 +30,7 @@ pub enum Ask {
     /// Terms such as `user:ann severity_id>=3 "session opened"`. The result has the newest matching events.
     Text(String),
     /// One SELECT over the table `events`.
-    Sql(String),
+    Sql(String, Dialect),
     /// Terms, and a length in milliseconds. The result has the number of matching events in each such interval.
     Histogram(String, u64),
 }

@@ -39,6 +39,7 @@ pub struct Cluster {
     is_patient: bool,
     seen: Arc<Mutex<Option<String>>>,
     pub(crate) is_typed: bool,
+    pub(crate) dialect: Option<Arc<str>>,
     pub(crate) kinds: Arc<Known>,
 }
 
@@ -88,6 +89,7 @@ impl Cluster {
             is_patient: true,
             seen: Arc::default(),
             is_typed: false,
+            dialect: None,
             kinds: Arc::default(),
         })
     }
@@ -136,6 +138,12 @@ impl Cluster {
     #[must_use]
     pub fn typed(&self) -> Self {
         Self { is_typed: true, ..self.clone() }
+    }
+
+    /// Returns access whose SQL has this dialect, `postgresql` or `legacy`, in place of the cluster's.
+    #[must_use]
+    pub fn in_dialect(&self, dialect: &str) -> Self {
+        Self { dialect: Some(dialect.into()), ..self.clone() }
     }
 
     /// Begins a session, and returns the access that it gives. `code` is the one-time code, if the user has a second

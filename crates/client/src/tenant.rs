@@ -28,6 +28,8 @@ pub struct Rows {
     pub rows: Vec<Vec<Value>>,
     /// Whether further rows were left out because the result was too large.
     pub truncated: bool,
+    /// The dialect in which the query was read. Earlier releases do not say it.
+    pub dialect: Option<String>,
 }
 
 /// A column of the result of a query.
@@ -116,6 +118,9 @@ impl Cluster {
         recipient: Option<&str>,
     ) -> Result<Rows, Error> {
         let mut body = json!({"sql": sql, "time_zone": time_zone});
+        if let Some(dialect) = &self.dialect {
+            body["dialect"] = dialect.as_ref().into();
+        }
         match finite::to_value(&parameters).map_err(Error::Settings)? {
             // Earlier releases refuse this member.
             Value::Array(values) if values.is_empty() => {}

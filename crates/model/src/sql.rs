@@ -18,10 +18,29 @@ pub const TIMEOUT_STATUS: i32 = 124;
 /// The size limit of a message, in bytes.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
+/// The meaning of the expressions in which releases differ.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Dialect {
+    #[default]
+    Postgresql,
+    /// The right results of the releases up to the third.
+    Legacy,
+}
+
+impl std::str::FromStr for Dialect {
+    type Err = serde::de::value::Error;
+
+    fn from_str(name: &str) -> Result<Self, Self::Err> {
+        Self::deserialize(serde::de::IntoDeserializer::into_deserializer(name))
+    }
+}
+
 /// A query with its limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
     pub sql: String,
+    pub dialect: Dialect,
     /// The values of `$1`, `$2` and so on, each in JSON.
     pub parameters: Vec<String>,
     pub time_zone: String,

@@ -80,7 +80,10 @@ fn main() {
         Ask::Text("user:user-77 operation:login.failed".into()),
         Ask::Text("unmapped.node:eu-2 user:user-77".into()),
         Ask::Text("\"o-4711\"".into()),
-        Ask::Sql("SELECT user_name, count(*) AS n FROM events GROUP BY 1 ORDER BY 2 DESC LIMIT 10".into()),
+        Ask::Sql(
+            "SELECT user_name, count(*) AS n FROM events GROUP BY 1 ORDER BY 2 DESC LIMIT 10".into(),
+            Default::default(),
+        ),
     ] {
         let progress = Arc::new(Progress::default());
         let question = Question {

@@ -30,6 +30,7 @@ use datafusion::functions_aggregate::count::count;
 use datafusion::logical_expr::{Expr, cast, lit};
 use datafusion::prelude::{DataFrame, SessionContext, col};
 use futures::TryStreamExt as _;
+use model::sql::Dialect;
 use scan::EventsTable;
 use serde_json::Value;
 use session::map_error;
@@ -53,7 +54,7 @@ pub fn run(
     progress: &Arc<Progress>,
 ) -> Result<Answer, ArchiveError> {
     let text = match &question.ask {
-        Ask::Text(text) | Ask::Sql(text) | Ask::Histogram(text, _) => text,
+        Ask::Text(text) | Ask::Sql(text, _) | Ask::Histogram(text, _) => text,
     };
     if text.len() > QUESTION_BYTES_MAX {
         return Err(ArchiveError::Question(format!("longer than {QUESTION_BYTES_MAX} bytes")));
@@ -73,7 +74,7 @@ pub fn run(
                 answer.notes = notes.unwrap_or_default();
                 Ok(answer)
             }
-            Ask::Sql(text) => run_sql(snapshot, question, text, limits, progress).await,
+            Ask::Sql(text, dialect) => run_sql(snapshot, question, (text, *dialect), limits, progress).await,
             Ask::Histogram(text, interval_ms) => {
                 let table = EventsTable::new(snapshot, question.span, &question.audit, Arc::clone(progress));
                 let frame = histogram(&session::context(limits)?, table, ask::parse(text)?, *interval_ms);
@@ -89,21 +90,21 @@ pub fn run(
 async fn run_sql(
     snapshot: Snapshot,
     question: &Question,
-    text: &str,
+    (text, dialect): (&str, Dialect),
     limits: Limits,
     progress: &Arc<Progress>,
 ) -> Result<Answer, ArchiveError> {
     let table = EventsTable::new(snapshot, question.span, &question.audit, Arc::clone(progress));
     let (rows_max, mut answer) = (question.rows_max.min(ROWS_MAX), Answer::default());
-    let frame = plan_sql(text, &environment(table, rows_max + 1), session::builder(limits)?).await;
+    let frame = plan_sql(text, &environment(table, dialect, rows_max + 1), session::builder(limits)?).await;
     collect(frame.map_err(|error| map_error(error, limits))?, rows_max, limits, &mut answer, progress).await?;
     Ok(answer)
 }
 
-fn environment(table: EventsTable, rows_max: usize) -> Environment<'static> {
+fn environment(table: EventsTable, dialect: Dialect, rows_max: usize) -> Environment<'static> {
     let tables = [("events".to_owned(), Arc::new(table) as _)].into();
     let zone = "UTC".parse().expect("the zones are built in");
-    Environment { tables, parameters: &[], zone, rows_max, lower_case: &row::BLOOM }
+    Environment { tables, parameters: &[], dialect, zone, rows_max, lower_case: &row::BLOOM }
 }
 
 async fn plan_sql(
@@ -250,9 +251,9 @@ pub fn check(ask: &Ask) -> Result<(), ArchiveError> {
     let limits = Limits::default();
     match ask {
         Ask::Text(text) | Ask::Histogram(text, _) => ask::parse(text).map(|_| ()),
-        Ask::Sql(text) => {
+        Ask::Sql(text, dialect) => {
             let table = EventsTable::new(Snapshot::default(), Span::ALL, &Tenants::All.into(), Arc::default());
-            let checked = sql::parse(text).and_then(|query| sql::check(&query, &environment(table, 0)));
+            let checked = sql::parse(text).and_then(|query| sql::check(&query, &environment(table, *dialect, 0)));
             checked.map_err(|error| map_error(error, limits))
         }
     }

@@ -34,7 +34,7 @@ fn text(archive: &Archive, query: &str) -> Vec<u64> {
 }
 
 fn sql(archive: &Archive, tenant: &str, query: &str) -> Result<archive::question::Answer, ArchiveError> {
-    ask(archive, Tenants::one(tenant), Ask::Sql(query.into()))
+    ask(archive, Tenants::one(tenant), Ask::Sql(query.into(), Default::default()))
 }
 
 #[test]
@@ -184,7 +184,9 @@ fn no_trick_of_sql_reaches_another_tenant() {
         assert!(matches!(answer, Err(ArchiveError::Question(_))), "{query}: {answer:?}");
     }
     assert_eq!(
-        ask(&archive, Tenants::All, Ask::Sql("SELECT count(*) AS n FROM events".into())).unwrap().rows[0]["n"],
+        ask(&archive, Tenants::All, Ask::Sql("SELECT count(*) AS n FROM events".into(), Default::default()))
+            .unwrap()
+            .rows[0]["n"],
         70
     );
 }
@@ -203,7 +205,7 @@ fn the_audit_log_is_found_by_those_only_who_may_read_it() {
         (answer.rows.len(), audit.map(|row| row["tenant"].as_str().unwrap().to_owned()).collect::<Vec<_>>())
     };
     let asks = ["SELECT * FROM events", "SELECT * FROM events WHERE source = 'audit' OR 1 = 1 ORDER BY tenant"];
-    let asks = asks.map(|sql| Ask::Sql(sql.into())).into_iter().chain([Ask::Text(String::new())]);
+    let asks = asks.map(|sql| Ask::Sql(sql.into(), Default::default())).into_iter().chain([Ask::Text(String::new())]);
     for ask in asks.collect::<Vec<_>>() {
         for _ in ["open", "in files"] {
             assert_eq!(found(&Tenants::Only([].into()), ask.clone()), (10, Vec::new()));
@@ -314,7 +316,7 @@ fn memory_time_and_rows_are_bounded() {
     let folder = tempfile::tempdir().unwrap();
     let archive = filled(folder.path(), 3000);
     let ask = |query: &str, limits: Limits, rows_max: usize| {
-        let ask = Ask::Sql(query.into());
+        let ask = Ask::Sql(query.into(), Default::default());
         let question =
             Question { tenants: Tenants::one("acme"), audit: Tenants::All.into(), span: Span::ALL, ask, rows_max };
         run(&archive, &question, limits, &Arc::new(Progress::default()))
@@ -337,7 +339,7 @@ fn a_cancelled_search_ends() {
     let archive = filled(folder.path(), 300);
     let progress = Arc::new(Progress::default());
     progress.cancel();
-    let ask = Ask::Sql("SELECT count(*) FROM events".into());
+    let ask = Ask::Sql("SELECT count(*) FROM events".into(), Default::default());
     let question = Question { tenants: Tenants::All, audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 1 };
     assert!(matches!(run(&archive, &question, Limits::default(), &progress), Err(ArchiveError::Cancelled)));
 }
@@ -349,7 +351,8 @@ fn an_address_that_never_was_is_answered_by_statistics_and_bloom_filters() {
     let progress = Arc::new(Progress::default());
     let conditions =
         ["src_address IN ('10.0.0.77', '10.0.0.78')", "time < '2001-01-01' AND lower(host) = 'a'", "class_uid = 1"];
-    let queries = conditions.map(|condition| Ask::Sql(format!("SELECT * FROM events WHERE {condition}")));
+    let queries =
+        conditions.map(|condition| Ask::Sql(format!("SELECT * FROM events WHERE {condition}"), Default::default()));
     for ask in queries.into_iter().chain([Ask::Text("address:10.0.0.77".into())]) {
         let question =
             Question { tenants: Tenants::All, audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 100 };

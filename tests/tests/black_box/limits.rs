@@ -47,13 +47,14 @@ const LEFT_OUT: [&str; 29] = [
 ];
 /// Parameters that must name something that exists, or that have a grammar of their own. So not every value within
 /// their limits is accepted. The shortest `timeout_ms` suffices for no query.
-const KNOWN: [&str; 35] = [
+const KNOWN: [&str; 36] = [
     "Holdfast-Recipient",
     "action",
     "add_fields",
     "add_indexes",
     "add_unique_indexes",
     "change_fields",
+    "dialect",
     "indexes",
     "unique_indexes",
     "drop_indexes",

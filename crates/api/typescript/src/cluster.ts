@@ -35,6 +35,8 @@ interface SqlOptions extends Abortable {
   /** The values of `$1`, `$2` and so on; an array among them is for `= ANY($1)`. */
   parameters?: readonly (Value | Uint8Array | readonly Value[])[];
   timeZone?: string;
+  /** The default is that of the cluster. */
+  dialect?: "postgresql" | "legacy";
   /** The registered recipient for whom the result leaves: the server checks, inspects and logs the transfer. */
   recipient?: string;
 }
@@ -145,10 +147,11 @@ export class Cluster {
    */
   async sql<Row extends object = Fields>(tenant: string, sql: string, options?: SqlOptions): Promise<Row[]> {
     type Result = { columns: { name: string; kind: string }[]; rows: unknown[][]; truncated: boolean };
-    const given = only(options ?? {}, "parameters", "timeZone", "recipient", "signal");
-    const { parameters = [], timeZone, recipient, signal } = given;
+    const given = only(options ?? {}, "parameters", "timeZone", "dialect", "recipient", "signal");
+    const { parameters = [], timeZone, dialect, recipient, signal } = given;
     if (!Array.isArray(parameters)) throw new TypeError("`parameters` must be an array, with the value of $1 first");
-    const body = { sql, time_zone: timeZone, parameters: parameters.length > 0 ? parameter(parameters) : undefined };
+    const values = parameters.length > 0 ? parameter(parameters) : undefined;
+    const body = { sql, time_zone: timeZone, dialect, parameters: values };
     const headers = recipient === undefined ? undefined : { "holdfast-recipient": recipient };
     const sent = { ...SCAN, body, headers, signal };
     const { columns, rows, truncated } = (await this.send<Result>("POST", `/v1/tenants/${segment(tenant)}/sql`, sent))

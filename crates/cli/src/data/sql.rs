@@ -7,6 +7,7 @@ use clap::Args;
 use holdfast_client::{Method, Request, encode};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use model::sql::Dialect;
 use store::types::{SqlQuery, SqlResult};
 
 #[derive(Args)]
@@ -25,6 +26,9 @@ pub struct Sql {
     /// The time zone in which days begin and times are printed, such as Europe/Berlin. Default: UTC.
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
+    /// The dialect: postgresql, or legacy for the results of the releases up to the third. Default: the cluster's.
+    #[arg(long)]
+    dialect: Option<Dialect>,
     /// The registered recipient, if the result leaves for one.
     #[arg(long, value_name = "ID")]
     recipient: Option<String>,
@@ -32,11 +36,11 @@ pub struct Sql {
     remote: Remote,
 }
 
-pub async fn run(Sql { tenant, query, parameters, zone, recipient, remote }: Sql) -> Result<()> {
+pub async fn run(Sql { tenant, query, parameters, zone, dialect, recipient, remote }: Sql) -> Result<()> {
     let sql = if query == "-" { std::io::read_to_string(std::io::stdin()).context("standard input")? } else { query };
     let shown_zone = zone.as_deref().and_then(|name| TimeZone::get(name).ok());
     let parameters = parameters.into_iter().map(Into::into).collect();
-    let body = SqlQuery { sql, parameters, time_zone: zone, timeout_ms: None };
+    let body = SqlQuery { sql, parameters, time_zone: zone, dialect, timeout_ms: None };
     let path = format!("/v1/tenants/{}/sql?values={}", encode(&tenant), if remote.json { "number" } else { "text" });
     let prepare = |request: Request| {
         recipient.iter().fold(request.json(&body), |request, id| request.header("holdfast-recipient", id))

@@ -34,6 +34,9 @@ pub enum Command {
         /// A SELECT over the table `events`, instead of terms.
         #[arg(long, conflicts_with = "terms")]
         sql: Option<String>,
+        /// The dialect of --sql: postgresql or legacy. Default: the cluster's.
+        #[arg(long, requires = "sql")]
+        dialect: Option<model::sql::Dialect>,
         /// The maximum number of rows.
         #[arg(long, default_value_t = 100)]
         limit: usize,
@@ -108,9 +111,10 @@ impl Scope {
 
 pub async fn run(command: Command) -> Result<()> {
     match command {
-        Command::Search { terms, sql, limit, full, scope, remote } => {
+        Command::Search { terms, sql, dialect, limit, full, scope, remote } => {
             let ((tenant, from_ms, to_ms), query) = (scope.parts(), sql.is_none().then(|| terms.join(" ")));
-            let search = EventSearch { tenant, from_ms, to_ms, query, sql, limit: Some(limit), ..Default::default() };
+            let limit = Some(limit);
+            let search = EventSearch { tenant, from_ms, to_ms, query, sql, dialect, limit, ..Default::default() };
             let client = remote.connect().await?;
             searches::print(&remote, &client, client.post("/v1/events/search", &search).await?, full).await
         }

@@ -25,7 +25,8 @@ impl Control {
         for (key, value) in space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
             control.load_row(&key, &value)?;
         }
-        control.edition = stored_edition(space)?;
+        // The objects of a backup come without the keyspace `meta`, so only their row `E` tells the edition.
+        control.edition = control.edition.max(stored_edition(space)?);
         Ok(control)
     }
 
@@ -42,6 +43,7 @@ impl Control {
     /// Decodes a row and inserts its object, replacing an earlier version.
     pub(super) fn load_row(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         match key.first() {
+            Some(b'E') if key == super::dialect::ROW => self.has_legacy_sql = true,
             Some(b'E') => self.edition = stored(value)?,
             Some(b'p') => self.retention.load_row(value)?,
             Some(b't') => self.insert_tenant(stored(value)?),

@@ -112,6 +112,8 @@ pub struct Control {
     pub topology: Arc<model::Topology>,
     /// Whether the release that created the cluster had healing.
     pub heals_by_default: bool,
+    /// Whether the cluster has come directly from a release with the legacy dialect of SQL.
+    pub(super) has_legacy_sql: bool,
     /// The tables that each region has not got back since it lost its disks.
     pub(super) gaps: BTreeMap<RegionId, Arc<BTreeMap<(TenantId, TableId), Gap>>>,
     /// The ids of the files of recordings whose loss somebody has accepted.

@@ -108,6 +108,7 @@ pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginni
     super::revocations::carry(&mut control, &mut view, latest);
     super::secrets::carry(&control, &mut view, latest);
     super::settings::carry(&mut control, &mut view, latest);
+    super::dialect::carry(&mut view, latest);
     super::register::carry(&mut control, &mut view, latest);
     super::relabel::carry(&mut control, &mut view, latest, beginning.now_ms);
     carry_erasures(&mut control, &mut view, cluster, beginning);

@@ -14,7 +14,7 @@ use model::{GroupId, UserId};
 use std::collections::BTreeMap;
 use storage::{Engine as _, MemoryEngine};
 
-struct Fixed;
+pub(super) struct Fixed;
 impl Entropy for Fixed {
     fn fill(&self, bytes: &mut [u8]) {
         bytes.fill(7);

@@ -72,8 +72,7 @@ impl Running {
         let (region, member) =
             described.node_named(&start.name).ok_or_else(|| StartFailed::Unknown(start.name.clone()))?;
         let gates = Arc::new(Gates::new(region.id, start.topology.clone()));
-        let router =
-            Arc::new(Router { gates: Arc::clone(&gates), zones: Zones::of(&described), topics: Default::default() });
+        let router = Router::new(region.id, Arc::clone(&gates), Zones::of(&described));
         let link = Arc::clone(&start.world.link);
         // After a lost disk, `rejoin` closes the gates, which keep Raft messages from a group until it may get them.
         let disk = std::mem::replace(&mut start.disk, Disk::Kept);
@@ -165,6 +164,7 @@ impl Running {
             stopping: Arc::new(AtomicBool::new(false)),
             auth: Default::default(),
             ledger: Default::default(),
+            sql_dialect: Default::default(),
             clocks,
             log_clock,
         });

@@ -84,6 +84,8 @@ async fn events_of_the_past_are_searched_and_jobs_asked_for() {
         json!({"sql": "a", "interval_ms": 1000}),
         json!({"query": "a".repeat(20_000)}),
         json!({"query": "a", "other": 1}),
+        json!({"query": "a", "dialect": "legacy"}),
+        json!({"sql": "SELECT 1", "dialect": "mysql"}),
     ] {
         assert_eq!(search(body).await.kind(), "invalid");
     }
@@ -102,4 +104,21 @@ async fn events_of_the_past_are_searched_and_jobs_asked_for() {
     let hasty = json!({"sql": "SELECT count(*) FROM events", "wait_ms": 0});
     let running = until(async || Some(search(hasty.clone()).await).filter(|job| job.json()["state"] != "done")).await;
     assert_eq!((running.status.as_u16(), &running.json()["state"]), (202, &json!("running")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_saved_search_keeps_its_dialect_when_the_default_changes() {
+    let client = Client::start("carol").await;
+    let save = async |name: &str, language: &str, dialect: Option<&str>| {
+        let search = json!({"name": name, "language": language, "text": "SELECT 1", "dialect": dialect});
+        assert_eq!(client.post("/v1/events/searches", search).await.status, 200);
+    };
+    save("a", "sql", None).await;
+    client.node.sql_dialect.set(model::sql::Dialect::Legacy).unwrap();
+    save("b", "sql", None).await;
+    save("c", "sql", Some("postgresql")).await;
+    save("d", "words", None).await;
+    let searches = client.get("/v1/events/searches").await.json()["searches"].take();
+    let dialects: Value = searches.as_array().unwrap().iter().map(|search| search["dialect"].clone()).collect();
+    assert_eq!(dialects, json!(["postgresql", "legacy", "postgresql", null]));
 }

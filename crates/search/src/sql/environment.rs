@@ -2,12 +2,14 @@
 
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::catalog::TableProvider;
+use model::sql::Dialect;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(crate) struct Environment<'a> {
     pub(crate) tables: BTreeMap<String, Arc<dyn TableProvider>>,
     pub(crate) parameters: &'a [serde_json::Value],
+    pub(crate) dialect: Dialect,
     pub(crate) zone: Tz,
     /// The number of rows after which the caller stops reading.
     pub(crate) rows_max: usize,

@@ -24,7 +24,7 @@ pub(super) fn names(query: &Query, relation: &Relation, environment: &Environmen
 }
 
 pub(super) fn convert(relation: Relation, environment: &Environment<'_>) -> Result<LogicalPlan> {
-    let scalars = Scalars { zone: environment.zone, is_lenient: false };
+    let scalars = Scalars::of(environment);
     let columns = relation.attributes.into_iter().enumerate();
     let columns = columns.map(|(at, one)| Ok(column(one.term, scalars)?.alias(at.to_string())));
     plan::project(relation.plan, columns.collect::<Result<Vec<_>>>()?)
@@ -43,9 +43,10 @@ fn column(term: Term, scalars: Scalars) -> Result<Expr> {
         (Kind::Interval, _) => Ok(scalars.call("as words", [term])?.expr),
         (Kind::Local, Form::Date) => as_kind(Kind::Date),
         (Kind::Local | Kind::Instant, _) => {
+            let has_offset = !term.style.is_bare;
             let (instant, Scalars { zone, .. }) = scalars.moment(term)?;
             let millis = scalars.cast(instant, Kind::BigInt)?.expr;
-            Ok(cast(millis, DataType::Timestamp(TimeUnit::Millisecond, Some(zone.to_string().into()))))
+            Ok(cast(millis, DataType::Timestamp(TimeUnit::Millisecond, has_offset.then(|| zone.to_string().into()))))
         }
         _ => Ok(term.expr),
     }

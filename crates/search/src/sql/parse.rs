@@ -88,13 +88,22 @@ fn statements(text: &str) -> Result<Vec<Statement>, ParserError> {
 /// Refuses the sequences of which the library would drop a part, or take it for an alias.
 fn check(tokens: &[TokenWithSpan]) -> Result<(), &'static str> {
     use Token::{DoubleColon, LParen, Number, RParen, SingleQuotedString as Text, Word};
-    if tokens.windows(2).any(|pair| matches!((&pair[0].token, &pair[1].token), (Number(..), Word(_)))) {
+    // PostgreSQL reads `1_000` and `0b101` as one number.
+    let goes_on =
+        |digits: &str, rest: &str| rest.starts_with('_') || digits == "0" && rest.starts_with(['b', 'o', 'x']);
+    if tokens
+        .windows(2)
+        .any(|pair| matches!((&pair[0].token, &pair[1].token), (Number(a, _), Word(b)) if goes_on(a, &b.value)))
+    {
         return Err("a number is followed by a letter or _: write only digits, and a space before a name");
     }
-    let tokens: Vec<&Token> =
-        tokens.iter().map(|one| &one.token).filter(|one| !matches!(one, Token::Whitespace(_))).collect();
+    let (tokens, spans): (Vec<&Token>, Vec<_>) = tokens
+        .iter()
+        .filter(|one| !matches!(one.token, Token::Whitespace(_)))
+        .map(|one| (&one.token, one.span))
+        .unzip();
     (0..tokens.len()).try_for_each(|at| match &tokens[at..] {
-        [Text(_) | Token::EscapedStringLiteral(_), Text(_), ..] => {
+        [Text(_) | Token::EscapedStringLiteral(_), Text(_), ..] if spans[at].end.line < spans[at + 1].start.line => {
             Err("a text follows a text: join them with ||, or write a comma or AS between them")
         }
         [Word(name), LParen, Number(..), RParen, Text(_), ..] if name.keyword == INTERVAL => {

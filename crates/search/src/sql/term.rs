@@ -4,11 +4,10 @@ use datafusion::arrow::array::timezone::Tz;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Case, Expr, ident, lit};
-use model::FieldKind;
 
 /// The number of digits that a numeric has after the point: those of a product of two fields.
 pub(crate) const SCALE: u8 = 36;
-/// The key in the metadata of a column of lists or maps. Its value is the name of the field's type.
+/// The key in the metadata of a column of lists or maps.
 pub(crate) const JSON: &str = "json";
 
 /// A type. Among numbers and among points in time, an earlier one converts to a later one.
@@ -85,7 +84,7 @@ impl Kind {
 /// expression's operands, the last one in this list wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Form {
-    /// A text that the caller has passed as a parameter.
+    /// A text or a whole number that the caller has passed as a parameter.
     Parameter,
     /// A timestamp that is whole days after a date.
     Date,
@@ -107,12 +106,17 @@ pub(super) struct Style {
     pub(super) form: Form,
     /// The digits of a numeric after the point, if all its values have the same number.
     pub(super) scale: Option<u8>,
-    /// The zone of whose clock a timestamp is the reading, unless it is that of the query.
+    /// The zone of whose clock a timestamp is the reading, or in which the legacy dialect shows a moment, unless it is
+    /// that of the query.
     pub(super) zone: Option<Tz>,
     /// Whether PostgreSQL has a float in place of this numeric, as for `date_part`.
     pub(super) rounds_to_even: bool,
-    /// The type of the field, if the value is a stored list or map.
-    pub(super) field: Option<FieldKind>,
+    /// Whether the value is a stored list or map.
+    pub(super) is_stored_json: bool,
+    /// Whether the legacy dialect casts this time or difference to nanoseconds, and not to milliseconds.
+    pub(super) has_nanos: bool,
+    /// Whether the legacy dialect writes this time without an offset, in a result about events.
+    pub(super) is_bare: bool,
 }
 
 impl Style {
@@ -127,7 +131,9 @@ impl Style {
             scale: a.scale.zip(b.scale).map(|(a, b)| a.max(b)),
             zone: a.zone.or(b.zone),
             rounds_to_even: a.rounds_to_even || b.rounds_to_even,
-            field: None,
+            is_stored_json: false,
+            has_nanos: a.has_nanos || b.has_nanos,
+            is_bare: a.is_bare && b.is_bare,
         };
         styles.reduce(both).unwrap_or_default()
     }

@@ -137,6 +137,7 @@ fn compare(script: &[&str], refusals: &[&str], mut agreed: impl FnMut(&Query, &A
         let node: Arc<dyn Node> = Arc::new(Tables(tables, Mutex::default()));
         for case in cases {
             let query = Query {
+                dialect: model::sql::Dialect::Postgresql,
                 sql: case.sql.clone(),
                 parameters: case.parameters.iter().map(Json::to_string).collect(),
                 time_zone: case.zone.clone(),
@@ -168,8 +169,9 @@ fn compare(script: &[&str], refusals: &[&str], mut agreed: impl FnMut(&Query, &A
 }
 
 fn binder_source() -> String {
-    let files = std::fs::read_dir("src/sql/bind").unwrap();
-    files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap()).collect()
+    let files = std::fs::read_dir("src/sql/bind").unwrap().map(|file| file.unwrap().path());
+    // PostgreSQL cannot judge the legacy dialect.
+    files.filter(|path| !path.ends_with("legacy.rs")).map(|path| std::fs::read_to_string(path).unwrap()).collect()
 }
 
 /// Returns the syntax and the functions that the binder's source names.

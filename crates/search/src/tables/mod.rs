@@ -53,6 +53,7 @@ pub(crate) async fn plan(
     let environment = sql::Environment {
         tables: names.into_iter().zip(tables).collect(),
         parameters,
+        dialect: query.dialect,
         zone,
         // One more row than wanted shows whether there are more.
         rows_max: query.rows_max + 1,

@@ -3,7 +3,7 @@
 use super::*;
 use model::cells::Rows;
 use model::index::Compare;
-use model::sql::{Batch, Condition, Scan, Schema};
+use model::sql::{Batch, Condition, Dialect, Scan, Schema};
 use model::{FieldId, FieldKind, FieldState, Record, Stamp, Value};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -46,6 +46,7 @@ impl Node for Calls {
 fn query(sql: &str) -> Query {
     let (sql, time_zone, time) = (sql.into(), "Europe/Berlin".into(), Duration::from_secs(1));
     Query {
+        dialect: Dialect::Postgresql,
         sql,
         parameters: Vec::new(),
         time_zone,
@@ -186,9 +187,9 @@ fn syntax_that_would_be_ignored_or_misread_is_refused() {
         ("1_000", "only digits"),
         ("'a'\n'b'", "with ||"),
         ("trim(LEADING '007', '0')", "ltrim"),
-        ("key FROM calls FOR UPDATE", "locks nothing"),
-        ("key FROM calls WITH (NOLOCK)", "not supported"),
-        ("1 FROM calls a GLOBAL JOIN calls b ON true", "GLOBAL"),
+        ("key FROM calls WITH (TABLOCK)", "not supported"),
+        ("1 FROM calls a JOIN calls b", "CROSS JOIN"),
+        ("1 FROM calls a LEFT JOIN calls b WHERE a.key = b.key", "CROSS JOIN"),
         ("key FROM calls ORDER BY 'at'", "sorts nothing"),
         ("key FROM calls FETCH FIRST 1 ROW WITH TIES", "needs ORDER BY"),
         ("median(0.5) WITHIN GROUP (ORDER BY secs) FROM calls", "no WITHIN GROUP"),
@@ -203,10 +204,7 @@ fn syntax_that_would_be_ignored_or_misread_is_refused() {
         (&outer("max((SELECT 1 WHERE c.secs = 5))"), "enclosing query"),
         (&outer("count(c.secs IN (SELECT 5))"), "enclosing query"),
         (&outer("count(1 ORDER BY c.secs)"), "enclosing query"),
-        ("key FROM calls WHERE tags = '{}'", "no list"),
-        ("key FROM calls WHERE tags <@ '{}'", "no list"),
         ("key FROM calls WHERE tags IN ('vip', 'new')", "no list"),
-        ("key FROM calls WHERE tags[1] = '1001'", "no array"),
         ("'abc'::bytea LIKE '_b_'", "takes texts"),
         ("substring('abc'::bytea FROM 2)", "not (bytea"),
         ("x FROM (VALUES (10.5), ('9'), ('inf')) t (x)", "as numeric"),
@@ -241,6 +239,13 @@ fn unusual_forms_have_their_right_values() {
         ("DATE '2026-12-18' - '7'", json!("2026-12-11")),
         ("concat(('[1, 2]'::jsonb)['1'], ('{\"1\": 3}'::jsonb)[1], ('4'::jsonb)[0])", json!("23")),
         ("count(*) FROM calls WHERE tags <> '[]' AND tags[0] = '\"vip\"'", json!(3)),
+        ("count(*) FROM calls WHERE tags[1] IS NULL AND tags <> '{}' AND tags <> '' AND NOT tags <@ '{}'", json!(3)),
+        ("key FROM calls WITH (NOLOCK) WHERE secs = 5 ORDER BY 'any' FOR UPDATE", json!("a")),
+        ("count(*)/2pairs FROM calls a GLOBAL JOIN calls b ON true", json!(4)),
+        ("upper('k'::bytea) || '' 'digits'", json!(r"\X6B")),
+        ("(TIMESTAMP '1999-12-31 23:59:58.5')::timestamp(0)::text", json!("1999-12-31 23:59:58")),
+        ("(TIMESTAMP '2000-01-01 00:00:00.5')::timestamp(0)::text", json!("2000-01-01 00:00:01")),
+        ("'2000-01-01 00:00:00.5'::timestamptz(0)::text", json!("2000-01-01 00:00:00+01")),
         ("CASE (1, NULL::int) WHEN (1, NULL) THEN 1 END", json!(1)),
         ("CASE WHEN n > 0 THEN -n ELSE n END FROM (VALUES (1), (2)) t (n) ORDER BY n LIMIT 1", json!(-2)),
         ("(SELECT -t.n AS n) FROM (VALUES (1), (2)) t (n) ORDER BY n LIMIT 1", json!(-2)),
@@ -249,6 +254,46 @@ fn unusual_forms_have_their_right_values() {
     ];
     for (sql, expected) in forms {
         assert_eq!(rows(&format!("SELECT {sql}")), json!([[expected]]), "{sql}");
+    }
+}
+
+#[test]
+fn the_legacy_dialect_has_the_results_of_the_third_release() {
+    let tokyo = "(at AT TIME ZONE 'Asia/Tokyo')";
+    let forms = [
+        ("sum(secs) / 2", json!(2)),
+        ("avg(secs)::text", json!("5.0")),
+        ("count(key, secs)", json!(1)),
+        ("(secs / 3.0)::bigint + price::int", json!(1235)),
+        ("round(secs / 2.0)", json!(3.0)),
+        ("round(secs) / 2", json!(2)),
+        ("secs / 0.0", json!(null)),
+        ("price::decimal(10, 2) / 7", json!("176.365714")),
+        ("coalesce(price, 0.5)", json!("1234.56")),
+        ("'99999999999999999999'::decimal(30) < 1e20", json!(true)),
+        ("concat(upper('ß'), true, X'61', 7::char, 8::int unsigned)", json!("SStruea78")),
+        ("tags || tags", json!(r#"["vip"]["vip"]"#)),
+        (r"regexp_replace('0044', '^(0|00)(.)', '$2-\1-')", json!("0-0-44")),
+        ("extract(minute FROM at) / 15 * 15", json!(45)),
+        ("date_part('second', at)", json!(59)),
+        ("extract(minute FROM at - DATE '2026-12-17')", json!(1439)),
+        ("(at - DATE '2026-12-17')::text", json!("0 days 23 hours 59 mins 59.999 secs")),
+        ("at::timestamp::text", json!("2026-12-17T23:59:59.999+01:00")),
+        ("(at AT TIME ZONE '-05:00')::text", json!("2026-12-17T17:59:59.999-05:00")),
+        (&format!("{tokyo} = at AND {tokyo} > DATE '2026-12-18'"), json!(true)),
+        (&format!("date_trunc('day', {tokyo})::text"), json!("2026-12-18T00:00:00+09:00")),
+        ("TIMESTAMP '2026-12-18T01:00:00+02:00'", json!(MIDNIGHT_MS)),
+        ("TIMESTAMP '2026-12-18 08:00' AT TIME ZONE 'Asia/Tokyo'", json!(MIDNIGHT_MS)),
+        ("date_bin('1 day', at, '2026-06-01')", json!(MIDNIGHT_MS - 86_400_000)),
+        ("(DATE '2026-12-18' + INTERVAL '1 day')::text", json!("2026-12-19")),
+        ("(SELECT count(*) FROM calls a JOIN calls b)", json!(9)),
+        // Its wrong results stay corrected.
+        ("'sales' SIMILAR TO 's%' AND secs ^ 2 = 25 AND 'sales'::char(3) = 'sal'", json!(true)),
+    ];
+    for (expr, expected) in forms {
+        let sql = format!("SELECT {expr} FROM calls WHERE key = 'a'");
+        let answer = ask(&Query { dialect: Dialect::Legacy, ..query(&sql) }).0;
+        assert_eq!(answer.map(|answer| answer.rows[0][0].to_json()), Ok(expected), "{expr}");
     }
 }
 
@@ -270,6 +315,11 @@ fn a_parameter_finds_the_time_that_was_written_with_it() {
     }
     assert_eq!(keys("at = to_timestamp_millis($1)", json!(MIDNIGHT_MS + 1)), last);
     assert_eq!(keys("at > $1::timestamptz", json!(MIDNIGHT_MS / 1_000)), last);
+    assert_eq!(keys("at < $1::timestamptz AND key = 'c'", json!(253_402_300_799_i64)), last);
+    for ms_in_1975_or_1965 in [157_766_400_000_i64, -157_766_400_000] {
+        let answer = keys("at >= $1::timestamptz", json!(ms_in_1975_or_1965));
+        assert!(matches!(&answer, Err(Failure::Sql(why)) if why.contains("to_timestamp_millis")), "{answer:?}");
+    }
     for condition in ["at >= $1", "at >= $1::timestamptz", "at >= to_timestamp($1)"] {
         let answer = keys(condition, json!(MIDNIGHT_MS));
         assert!(matches!(&answer, Err(Failure::Sql(why)) if why.contains("to_timestamp_millis")), "{answer:?}");

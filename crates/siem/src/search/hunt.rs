@@ -49,7 +49,7 @@ impl Search {
             }
             Err(error) => Outcome::Failed(Arc::new(error)),
         };
-        let id = self.begin_job(&who.session, "hunt", scope, summary, work)?;
+        let id = self.begin_job(&who.session, "hunt", scope, (summary, None), work)?;
         self.first_rows(&gate, who, id, request.wait_ms).await
     }
 

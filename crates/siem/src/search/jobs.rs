@@ -15,6 +15,7 @@ use archive::{ArchiveError, Span, Tenants};
 use identity::{Action, Session};
 use machine::draft::AuditDraft;
 use model::TenantId;
+use model::sql::Dialect;
 use replica::problems::internal;
 use replica::release::Gate;
 use serde_json::Value;
@@ -57,15 +58,19 @@ impl Search {
         if !(1..=question::ROWS_MAX).contains(&rows_max) {
             return Err(Problem::invalid("limit", format!("1 to {}", question::ROWS_MAX)));
         }
+        if request.dialect.is_some() && request.sql.is_none() {
+            return Err(Problem::invalid("dialect", "only with sql"));
+        }
+        let dialect = self.node.dialect(request.dialect);
         let (at, ask) = match (request.query, request.sql, request.interval_ms) {
             (Some(query), None, None) => ("query", Ask::Text(query)),
             (Some(query), None, Some(interval_ms)) => ("query", Ask::Histogram(query, interval_ms)),
-            (None, Some(sql), None) => ("sql", Ask::Sql(sql)),
+            (None, Some(sql), None) => ("sql", Ask::Sql(sql, dialect)),
             _ => return Err(Problem::invalid("query", "either query or sql")),
         };
         let searcher = self.searcher(at, &ask).await?;
-        let (Ask::Text(text) | Ask::Sql(text) | Ask::Histogram(text, _)) = &ask;
-        let text = text.clone();
+        let (Ask::Text(text) | Ask::Sql(text, _) | Ask::Histogram(text, _)) = &ask;
+        let (text, dialect) = (text.clone(), matches!(ask, Ask::Sql(..)).then_some(dialect));
         let gaps = self.gaps_in(span).await?;
         let details = serde_json::json!({at: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
         self.audit_search(who, audit::Action::EventsSearch, (scope.name.as_str(), &scope.tenants), (&details, span))
@@ -83,7 +88,7 @@ impl Search {
             }
             Err(error) => Outcome::Failed(Arc::new(error)),
         };
-        let id = self.begin_job(&who.session, "search", scope, text, work)?;
+        let id = self.begin_job(&who.session, "search", scope, (text, dialect), work)?;
         self.first_rows(&gate, who, id, request.wait_ms).await
     }
 
@@ -274,14 +279,14 @@ impl Search {
         session: &Session,
         kind: &'static str,
         scope: Scope,
-        request: String,
+        (question, dialect): (String, Option<Dialect>),
         work: impl FnOnce(&Arc<Progress>) -> Outcome + Send + 'static,
     ) -> ApiResult<u128> {
         let mut bytes = [0; 16];
         self.node.world.entropy.fill(&mut bytes);
         let id = u128::from_be_bytes(bytes);
         let (began_ms, tenant) = (self.node.world.clock.wall_ms(), scope.name.clone());
-        let about = About { owner: owner(session), by: session.tenant(), kind, tenant, question: request, began_ms };
+        let about = About { owner: owner(session), by: session.tenant(), kind, tenant, question, dialect, began_ms };
         let clock = Arc::clone(&self.node.world.clock);
         let (jobs, mut scopes) = (&self.worker()?.jobs, self.scopes.lock());
         let begun = jobs.begin(id, about, move || clock.wall_ms(), work);
@@ -349,6 +354,7 @@ fn view(id: u128, job: &Job, after: usize, limit: usize) -> JobView {
         state: JobState::Running,
         tenant: job.about.tenant.clone(),
         question: job.about.question.clone(),
+        dialect: job.about.dialect,
         began_ms: job.about.began_ms,
         // Files with late events are read more than once.
         files_done: number(&progress.files_done).min(number(&progress.files_total)),

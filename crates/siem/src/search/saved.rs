@@ -3,7 +3,7 @@
 use super::Search;
 use crate::list::resource;
 use crate::permission::may_store_everywhere;
-use crate::types::{NewSavedSearch, SavedSearch, SavedSearchList};
+use crate::types::{NewSavedSearch, SavedSearch, SavedSearchList, SearchLanguage};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
@@ -22,13 +22,18 @@ impl Search {
     pub async fn saved_searches(&self, who: &Who) -> ApiResult<SavedSearchList> {
         let mut searches = self.own_searches(who).await?;
         self.node.viewed(who, RESOURCE).await?;
+        // Earlier releases stored no dialect, and had no setting for it.
+        for search in searches.iter_mut().filter(|search| search.language == SearchLanguage::Sql) {
+            search.dialect.get_or_insert_with(|| self.node.control().sql_dialect());
+        }
         searches.sort_by_cached_key(|search| search.name.to_lowercase());
         Ok(SavedSearchList { searches })
     }
 
     /// Saves a search, and replaces one with the same name.
     pub async fn save_search(&self, who: &Who, request: NewSavedSearch) -> ApiResult<SavedSearch> {
-        let NewSavedSearch { name, language, text } = request;
+        let NewSavedSearch { name, language, text, dialect } = request;
+        let dialect = (language == SearchLanguage::Sql).then(|| self.node.dialect(dialect));
         let existing = self.own_searches(who).await?;
         may_store_everywhere(&self.node, who.session.tenant(), "saved searches")?;
         if existing.iter().filter(|search| search.name != name).count() >= SEARCHES_MAX {
@@ -37,7 +42,8 @@ impl Search {
         let id = blake3::hash(name.as_bytes()).to_hex()[..32].to_owned();
         let draft = self.node.draft(who, audit::Action::SearchSave);
         let draft = AuditDraft { resource: Some(resource(RESOURCE, &id)), ..draft };
-        let search = SavedSearch { id, name, language, text, by: who.session.account().login.as_str().to_owned() };
+        let by = who.session.account().login.as_str().to_owned();
+        let search = SavedSearch { id, name, language, text, dialect, by };
         self.node.keep_json(SEARCHES, key(&who.session, &search.id), Condition::Nothing, &search, draft).await?;
         Ok(search)
     }

@@ -1,5 +1,7 @@
 //! Searches that the analysts of a tenant keep under a name.
 
+use api::types::SqlDialect;
+use model::sql::Dialect;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -25,6 +27,9 @@ pub struct NewSavedSearch {
     /// The terms or the statement.
     #[schema(max_length = 8192)]
     pub text: String,
+    /// The dialect of a statement. The default is the present one of the cluster.
+    #[schema(value_type = Option<SqlDialect>)]
+    pub dialect: Option<Dialect>,
 }
 
 /// A saved search.
@@ -38,6 +43,9 @@ pub struct SavedSearch {
     pub language: SearchLanguage,
     /// The terms or the statement.
     pub text: String,
+    /// The dialect of a statement, in which it gives the results that it gave when it was saved.
+    #[schema(value_type = Option<SqlDialect>)]
+    pub dialect: Option<Dialect>,
     /// The login of the user who saved it.
     pub by: String,
 }

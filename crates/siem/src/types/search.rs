@@ -1,5 +1,7 @@
 //! Searches and hunts through stored events.
 
+use api::types::SqlDialect;
+use model::sql::Dialect;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -25,6 +27,10 @@ pub struct EventSearch {
     /// A SELECT statement over the table `events`.
     #[schema(max_length = 16384)]
     pub sql: Option<String>,
+    /// The dialect of `sql`. The default is that of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<SqlDialect>)]
+    pub dialect: Option<Dialect>,
     /// Counts the events that match `query` in intervals of this length instead of returning them. The rows have the
     /// `start_ms` and the `count` of each interval with events, oldest first.
     #[serde(default, deserialize_with = "api::number::optional_integer")]
@@ -96,6 +102,9 @@ pub struct JobView {
     pub tenant: String,
     /// The query or the rules.
     pub question: String,
+    /// The dialect in which a query in SQL was read.
+    #[schema(value_type = Option<SqlDialect>)]
+    pub dialect: Option<Dialect>,
     /// The start time, in Unix milliseconds.
     pub began_ms: u64,
     /// The number of files processed.

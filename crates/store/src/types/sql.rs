@@ -1,5 +1,7 @@
 //! Queries in SQL over the tables of a tenant, and exports.
 
+use api::types::SqlDialect;
+use model::sql::Dialect;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -26,6 +28,10 @@ pub struct SqlQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 64, example = "Europe/Berlin")]
     pub time_zone: Option<String>,
+    /// The dialect. The default is that of the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<SqlDialect>)]
+    pub dialect: Option<Dialect>,
     /// The time after which the query is refused, in milliseconds: up to 25,000, default 20,000.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(minimum = 1, maximum = 25000)]
@@ -52,4 +58,7 @@ pub struct SqlResult {
     pub rows: Vec<Vec<Value>>,
     /// Whether further rows were left out because the result was too large.
     pub truncated: bool,
+    /// The dialect in which the query was read. Earlier releases do not say it.
+    #[schema(value_type = Option<SqlDialect>)]
+    pub dialect: Option<Dialect>,
 }

@@ -116,6 +116,8 @@ async fn is_whole(bed: &Bed, expected: &mut Expected) -> Tokens {
             for search in expected.searches.iter().filter(|_| region == "eu") {
                 search.finds(&sam).await;
             }
+            let answer = sam.post("/v1/events/search", serde_json::json!({"sql": "SELECT 1"})).await;
+            assert_eq!(answer.is(200).json()["dialect"], "postgresql");
         }
     }
     verify_audit_logs(bed, &tokens["sam"]);

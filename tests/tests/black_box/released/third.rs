@@ -149,6 +149,8 @@ async fn is_whole(bed: &Bed, expected: &mut Expected) -> Tokens {
             // A region searches only its own events, and these were sent to eu.
             if region == "eu" {
                 expected.search.finds(&sam).await;
+                let answer = sam.post("/v1/events/search", serde_json::json!({"sql": "SELECT 1"})).await;
+                assert_eq!(answer.is(200).json()["dialect"], "legacy");
             }
         }
     }

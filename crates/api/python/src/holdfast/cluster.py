@@ -135,24 +135,28 @@ class AsyncCluster:
         answer = await self.request("POST", f"{_path(tenant)}/transactions", body={"operations": listed})
         return cast("list[OperationResult]", answer.body["results"])
 
-    async def sql(
+    async def sql(  # noqa: PLR0913
         self,
         tenant: str,
         sql: str,
         parameters: Sequence[Values] = (),
         *,
         time_zone: str | None = None,
+        dialect: str | None = None,
         recipient: str | None = None,
     ) -> list[dict[str, Any]]:
         """Run a `SELECT` over a tenant's tables, and return its rows by column name.
 
         `parameters` are the values of `$1`, `$2` and so on; a list among them is for `= ANY($1)`.
+        `dialect` is `postgresql` or `legacy`; the default is that of the cluster.
         With a registered `recipient`, the server checks, inspects and logs the transfer.
         Raise `OverflowError` if the rows are too many, and `ValueError` if two columns have the same name.
         """
         body: dict[str, object] = {"sql": sql, "time_zone": time_zone}
         if values := sql_parameters(parameters):
             body["parameters"] = values
+        if dialect is not None:
+            body["dialect"] = dialect
         path, headers = f"{_path(tenant)}/sql", None if recipient is None else {"holdfast-recipient": recipient}
         result = (await self.request("POST", path, body=body, headers=headers, seconds=SCAN_SECONDS)).body
         if result["truncated"]:

@@ -27,6 +27,7 @@ const CUSTOM = "from … to";
 export function Events({ params }: { params: Params }) {
   const { searchesAllTenants } = useSession();
   const mode = oneOf(["sql", "hunt"], params.mode) ?? "words";
+  const dialect = mode === "sql" ? oneOf(["postgresql", "legacy"], params.dialect) : undefined;
   const { q = mode === "sql" ? SQL_EXAMPLE : "", last = "24 hours", from, to } = params;
   // Submitting the same search again moves "now", and runs it again.
   const [round, setRound] = useState(0);
@@ -41,15 +42,20 @@ export function Events({ params }: { params: Params }) {
   function submit({ last, from, to, ...rest }: Params) {
     const span =
       last === CUSTOM ? { from: parseTime(from) ?? scope.from_ms, to: parseTime(to) ?? scope.to_ms } : { last };
-    go(link("events", { mode, ...rest, ...span }));
+    go(link("events", { mode, dialect, ...rest, ...span }));
     setRound(round + 1);
   }
 
   return (
     <>
       <Heading title="Events">
-        <Tabs label="Kind of search" tabs={MODES} current={mode} to={(mode) => here({ mode, q: null, rule: null })} />
-        {mode !== "hunt" && <Saved language={mode} text={q} />}
+        <Tabs
+          label="Kind of search"
+          tabs={MODES}
+          current={mode}
+          to={(mode) => here({ mode, q: null, rule: null, dialect: null })}
+        />
+        {mode !== "hunt" && <Saved language={mode} text={q} dialect={dialect} />}
       </Heading>
       <Form class="filters" run={submit}>
         {mode === "words" && (
@@ -82,7 +88,7 @@ export function Events({ params }: { params: Params }) {
         <Submit>{mode === "hunt" ? "Hunt" : "Search"}</Submit>
       </Form>
       {mode === "words" && <Results key={key} query={q} scope={scope} />}
-      {mode === "sql" && <SqlResult key={key} sql={q} scope={scope} />}
+      {mode === "sql" && <SqlResult key={key} sql={q} dialect={dialect} scope={scope} />}
       {mode === "hunt" && (q || params.rule) && <Hunt key={key} params={params} scope={scope} />}
     </>
   );

@@ -7,7 +7,7 @@ import { showDialog } from "../../ui/dialog";
 import { Button, Input } from "../../ui/form";
 import { Failure } from "../../ui/parts";
 
-export function Saved({ language, text }: Pick<Schema<"SavedSearch">, "language" | "text">) {
+export function Saved({ language, text, dialect }: Omit<Schema<"NewSavedSearch">, "name">) {
   const { data, error, reload } = useLoad(() => body(api.GET("/v1/events/searches")), []);
   const current = data?.searches.find((search) => search.language === language && search.text === text);
   const save = () =>
@@ -20,7 +20,7 @@ export function Saved({ language, text }: Pick<Schema<"SavedSearch">, "language"
         </>
       ),
       submit: "Save",
-      run: ({ name = "" }) => api.POST("/v1/events/searches", { body: { name, language, text } }).then(reload),
+      run: ({ name = "" }) => api.POST("/v1/events/searches", { body: { name, language, text, dialect } }).then(reload),
     });
   const remove = ({ id, name, by }: Schema<"SavedSearch">) =>
     showDialog({
@@ -35,7 +35,7 @@ export function Saved({ language, text }: Pick<Schema<"SavedSearch">, "language"
       {data?.searches.map((search) => (
         <a
           key={search.id}
-          href={here({ mode: search.language, q: search.text })}
+          href={here({ mode: search.language, q: search.text, dialect: search.dialect ?? null })}
           title={search.text}
           aria-current={search === current}
         >

@@ -1,5 +1,6 @@
 // The result of a search with SQL.
 
+import type { Schema } from "../../api/client";
 import { count, text } from "../../lib/format";
 import { useLoad } from "../../lib/load";
 import { Entity } from "../../ui/entity";
@@ -17,8 +18,8 @@ const KINDS = new Map([
   ["host", "host"],
 ]);
 
-export function SqlResult({ sql, scope }: { sql: string; scope: Scope }) {
-  const load = useLoad((signal) => search({ ...scope, sql }, signal), [sql, scope]);
+export function SqlResult({ sql, dialect, scope }: { sql: string; dialect?: Schema<"SqlDialect">; scope: Scope }) {
+  const load = useLoad((signal) => search({ ...scope, sql, dialect }, signal), [sql, dialect, scope]);
   const cell = (column: string, value: string) =>
     value && KINDS.has(column) ? <Entity entity={`${KINDS.get(column)}:${value}`} /> : value;
   return (
@@ -26,6 +27,7 @@ export function SqlResult({ sql, scope }: { sql: string; scope: Scope }) {
       {(job) => (
         <>
           <Notes job={job} />
+          {job.dialect === "legacy" && <p class="muted">The query was read in the legacy dialect.</p>}
           <Card
             title={`${job.truncated ? "The first " : ""}${count(job.rows.length, "row")}`}
             tools={<span class="muted">{count(job.rows_read, "event")} read</span>}

@@ -123,6 +123,7 @@ function Result({ sql, result }: { sql: string; result: Schema<"SqlResult"> }) {
       {truncated && (
         <p class="notice">The result is too large: its rows after the first {number(rows.length)} are missing.</p>
       )}
+      {result.dialect === "legacy" && <p class="muted">The query was read in the legacy dialect.</p>}
       <Chart result={result} />
       <Card
         title={count(rows.length, "row")}

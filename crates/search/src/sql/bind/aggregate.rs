@@ -2,7 +2,7 @@
 
 use super::call::Call;
 use super::window::order_key;
-use super::{Binder, Pending};
+use super::{Binder, Pending, legacy};
 use crate::sql::decorrelate::outer_columns;
 use crate::sql::distinct_sum;
 use crate::sql::refusal::refuse;
@@ -24,10 +24,18 @@ impl Binder<'_> {
         Ok(match (call.name, call.arguments.as_slice()) {
             ("count", []) => self.count_of(call, &Term::int(1))?,
             ("count", [value]) => self.count_of(call, value)?,
+            ("count", row) if scalars.is_legacy() && !call.is_distinct => {
+                self.count_of(call, &legacy::complete(row))?
+            }
+            ("sum", [value]) if scalars.is_legacy() && value.kind == Kind::BigInt => {
+                scalars.cast(self.sum(call, value)?, Kind::BigInt)?
+            }
             ("sum", [value]) => self.sum(call, value)?,
             ("avg" | "mean", [value]) => {
                 let mut sum = self.sum(call, value)?;
-                if sum.kind <= Kind::Numeric && sum.style.form == Form::Plain {
+                if scalars.is_legacy() && matches!(value.kind, Kind::Int | Kind::BigInt) {
+                    sum = scalars.cast(sum, Kind::Float)?;
+                } else if sum.kind <= Kind::Numeric && sum.style.form == Form::Plain {
                     sum = scalars.cast(sum, Kind::Numeric)?.in_form(Form::Float);
                 }
                 scalars.call("/", [sum, self.count_of(call, value)?])?

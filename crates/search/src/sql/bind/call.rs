@@ -1,6 +1,5 @@
 //! Calls of functions, and those functions that look at nulls or take any number of arguments.
 
-use super::condition::check_shapes;
 use super::{Binder, Pending, simple_name};
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::Scalars;
@@ -114,8 +113,12 @@ impl Binder<'_> {
     }
 
     pub(super) fn scalar(&mut self, name: &str, mut arguments: Vec<Term>) -> Result<Term> {
+        if let Some(term) = self.legacy_call(name, &arguments) {
+            return term;
+        }
         let scalars = self.scalars;
-        let now = Term::new(lit(ScalarValue::TimestampMicrosecond(Some(self.now_ms * 1_000), None)), Kind::Instant);
+        let mut now = Term::new(lit(ScalarValue::TimestampMicrosecond(Some(self.now_ms * 1_000), None)), Kind::Instant);
+        now.style.has_nanos = true;
         let exprs = |terms: &[Term]| terms.iter().map(|one| one.expr.clone()).collect::<Vec<_>>();
         let texts = || arguments.iter().map(|one| as_text(scalars, one)).collect::<Result<Vec<_>>>();
         let default = match (name, arguments.as_slice()) {
@@ -127,6 +130,7 @@ impl Binder<'_> {
             {
                 refuse!("|| does not join lists or maps: write x::text || y for their texts")
             }
+            ("localtimestamp", []) if scalars.is_legacy() => return Ok(now),
             ("localtimestamp", []) => return scalars.cast(now, Kind::Local),
             ("coalesce" | "nvl" | "ifnull", [_, ..]) => {
                 let all = scalars.alike(arguments)?;
@@ -158,9 +162,6 @@ impl Binder<'_> {
                 return Ok(part);
             }
             ("round", [float]) if float.style.rounds_to_even => return scalars.call("round to even", arguments),
-            ("@>" | "<@", [a, b]) if a.as_text().or(b.as_text()).is_some_and(|text| text.trim() == "{}") => {
-                return check_shapes(&arguments).and_then(|()| scalars.call(name, arguments));
-            }
             ("round", [whole]) if matches!(whole.kind, Kind::Int | Kind::BigInt) => {
                 let mut whole = scalars.cast(whole.clone(), Kind::Numeric)?;
                 whole.style.rounds_to_even = true;
@@ -209,10 +210,11 @@ fn needs_zone(pattern: &str) -> bool {
     ["%z", ":z", "%Z", "%s", "%+"].iter().any(|part| pattern.contains(part))
 }
 
-/// `concat` writes booleans as `t` and `f`.
+/// PostgreSQL's `concat` writes booleans as `t` and `f`.
 fn as_text(scalars: Scalars, term: &Term) -> Result<Expr> {
     let text = scalars.cast(term.clone(), Kind::Text)?;
-    Ok(if term.kind == Kind::Bool { scalars.call("left", [text, Term::int(1)])? } else { text }.expr)
+    Ok(if term.kind == Kind::Bool && !scalars.is_legacy() { scalars.call("left", [text, Term::int(1)])? } else { text }
+        .expr)
 }
 
 pub(super) fn arguments(all: &[FunctionArg]) -> Result<Vec<&Sql>> {

@@ -4,11 +4,11 @@ use super::{Binder, Pending, Relation};
 use crate::sql::guard::may_fail;
 use crate::sql::plan;
 use crate::sql::refusal::{refuse, unsupported};
+use crate::sql::scalar::Scalars;
 use crate::sql::term::{Form, Kind, Term, case, same};
 use datafusion::common::Result;
 use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator as Op, Expr as Sql, UnaryOperator, ValueWithSpan};
-use model::FieldKind;
 
 impl Binder<'_> {
     pub(super) fn condition(&mut self, sql: &Sql) -> Result<Expr> {
@@ -63,7 +63,7 @@ impl Binder<'_> {
             }
             Sql::SimilarTo { negated, expr, pattern, escape_char } => {
                 let pattern = self.pattern("similar pattern", pattern, escape_char.as_ref())?;
-                (*negated, self.regex(expr, pattern, false))
+                (*negated, self.regex(self.scalars.postgresql(), expr, pattern, false))
             }
             _ => return Ok(None),
         };
@@ -72,9 +72,11 @@ impl Binder<'_> {
 
     fn binary_predicate(&mut self, left: &Sql, op: &Op, right: &Sql) -> Result<Option<Expr>> {
         let expr = match op {
-            Op::PGRegexMatch | Op::PGRegexNotMatch => self.expr(right).and_then(|right| self.regex(left, right, false)),
+            Op::PGRegexMatch | Op::PGRegexNotMatch => {
+                self.expr(right).and_then(|right| self.regex(self.scalars, left, right, false))
+            }
             Op::PGRegexIMatch | Op::PGRegexNotIMatch => {
-                self.expr(right).and_then(|right| self.regex(left, right, true))
+                self.expr(right).and_then(|right| self.regex(self.scalars, left, right, true))
             }
             Op::PGLikeMatch | Op::PGNotLikeMatch => self.like(Expr::like, [left, right], None),
             Op::PGILikeMatch | Op::PGNotILikeMatch => self.like(Expr::ilike, [left, right], None),
@@ -156,7 +158,7 @@ impl Binder<'_> {
         {
             refuse!("a text is compared with a list or map: write x = ANY ($1) for one of a list, or x::jsonb");
         }
-        check_shapes(&terms)?;
+        check_json(&terms)?;
         self.scalars.comparable(terms)?.into_iter().map(|one| self.scalars.key(one)).collect()
     }
 
@@ -229,7 +231,7 @@ impl Binder<'_> {
 
     fn like(&mut self, test: fn(Expr, Expr) -> Expr, sides: [&Sql; 2], escape: Option<&ValueWithSpan>) -> Result<Expr> {
         let text = self.expr(sides[0])?;
-        if text.kind == Kind::Bytes {
+        if text.kind == Kind::Bytes && !self.scalars.is_legacy() {
             refuse!("LIKE takes texts: x::text has the hexadecimal digits of bytes");
         }
         let both = vec![self.scalars.cast(text, Kind::Text)?, self.pattern("like pattern", sides[1], escape)?];
@@ -237,22 +239,24 @@ impl Binder<'_> {
         Ok(test(both.remove(0).expr, both.remove(0).expr))
     }
 
-    fn regex(&mut self, text: &Sql, pattern: Term, ignores_case: bool) -> Result<Expr> {
+    fn regex(&mut self, scalars: Scalars, text: &Sql, pattern: Term, ignores_case: bool) -> Result<Expr> {
         let text = self.expr(text)?;
         let flags = Term::quoted(if ignores_case || self.is_lower_case(&text) { "i" } else { "" });
-        Ok(self.scalars.call("regexp_like", [text, pattern, flags])?.expr)
+        Ok(scalars.call("regexp_like", [text, pattern, flags])?.expr)
     }
 }
 
-/// Refuses a constant that no value of a list or map can equal, such as the array `'{}'`.
-pub(super) fn check_shapes(terms: &[Term]) -> Result<()> {
-    let (bracket, advice) = match terms.iter().find_map(|one| one.style.field) {
-        Some(FieldKind::List) => ('[', r#"no list: write '[]' or '["a", "b"]', or 'a' = ANY (x) for an element"#),
-        Some(_) => ('{', r#"no map: write '{}' or '{"a": 1}', or x ->> 'name' for a member"#),
-        None => return Ok(()),
-    };
-    let other = terms.iter().filter_map(Term::as_text).find(|text| !text.trim_start().starts_with(bracket));
-    other.map_or(Ok(()), |text| refuse!("'{text:.80}' is {advice}"))
+/// Refuses a constant beside a list or map that is no JSON, such as an element or the array `'{a,b}'`.
+/// The beginning of a list or map, and an empty text, are usual in comparisons.
+fn check_json(terms: &[Term]) -> Result<()> {
+    let is_begun = |text: &str| text.is_empty() || text.starts_with('[') || text.starts_with("{\"");
+    let is_other = |text: &&str| !is_begun(text) && serde_json::from_str::<serde_json::Value>(text).is_err();
+    match terms.iter().filter_map(Term::as_text).find(is_other) {
+        Some(text) if terms.iter().any(|one| one.style.is_stored_json) => {
+            refuse!(r#"'{text:.80}' is no list or map: write '["a", "b"]', or 'a' = ANY (x) for an element"#)
+        }
+        _ => Ok(()),
+    }
 }
 
 fn comparator(op: &Op) -> Option<Operator> {

@@ -1,6 +1,6 @@
 //! Literals, parameters and casts.
 
-use super::Binder;
+use super::{Binder, legacy};
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::{Scalars, written_scale};
 use crate::sql::term::{Form, Kind, SCALE, Term};
@@ -18,16 +18,20 @@ impl<'a> Binder<'a> {
             Value::Number(digits, false) => self.number(digits),
             Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => Ok(Term::quoted(text)),
             Value::DollarQuotedString(ast::DollarQuotedString { value, tag: _ }) => Ok(Term::quoted(value)),
-            Value::HexStringLiteral(digits) => self.scalars.cast(Term::quoted(&format!("\\x{digits}")), Kind::Bytes),
+            Value::HexStringLiteral(digits) => {
+                self.scalars.postgresql().cast(Term::quoted(&format!("\\x{digits}")), Kind::Bytes)
+            }
             Value::Placeholder(name) => self.parameter(name).and_then(|value| self.json(value)),
             _ => Err(unsupported(value, "write a text in single quotes")),
         }
     }
 
-    /// A number with a point is exact, unless it has more digits than a numeric.
+    /// A number with a point is exact, unless it has more digits than a numeric, or the dialect is the legacy one.
     pub(super) fn number(&self, digits: &str) -> Result<Term> {
         if let Ok(whole) = digits.parse() {
             return Ok(Term::int(whole));
+        } else if self.scalars.is_legacy() {
+            return self.scalars.cast(Term::quoted(digits), Kind::Float);
         }
         match self.scalars.cast(Term::quoted(digits), Kind::Numeric) {
             Ok(exact) if written_scale(digits) <= Some(SCALE.into()) => {
@@ -51,6 +55,7 @@ impl<'a> Binder<'a> {
         match value {
             Json::Null => Ok(Term::null(Kind::Unknown)),
             Json::Bool(value) => Ok(Term::bool(lit(*value))),
+            Json::Number(number) if let Some(whole) = number.as_i64() => Ok(Term::int(whole).in_form(Form::Parameter)),
             Json::Number(number) => self.number(&number.to_string()),
             Json::String(text) => Ok(Term::quoted(text).in_form(Form::Parameter)),
             Json::Object(only)
@@ -74,7 +79,9 @@ impl<'a> Binder<'a> {
         let text = match (self.expr_as(value, Kind::Text)?.as_text(), leading_field) {
             (Some(text), None) => text.to_owned(),
             // With any other unit, PostgreSQL would drop the fraction.
-            (Some(count), Some(unit)) if count.parse::<i64>().is_ok() || *unit == ast::DateTimeField::Second => {
+            (Some(count), Some(unit))
+                if count.parse::<i64>().is_ok() || *unit == ast::DateTimeField::Second || self.scalars.is_legacy() =>
+            {
                 format!("{count} {unit}")
             }
             _ => return Err(refused()),
@@ -84,6 +91,9 @@ impl<'a> Binder<'a> {
 }
 
 pub(super) fn cast(scalars: Scalars, term: Term, to: &Type) -> Result<Term> {
+    if let Some(cast) = legacy::cast(scalars, &term, to)? {
+        return Ok(cast);
+    }
     let plain = |kind| scalars.cast(term.clone(), kind);
     let narrow = |bits| scalars.call("with bits", [plain(Kind::Int)?, Term::int(bits)]);
     match to {
@@ -118,9 +128,9 @@ pub(super) fn cast(scalars: Scalars, term: Term, to: &Type) -> Result<Term> {
             let has_zone = matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone);
             let time = plain(if has_zone { Kind::Instant } else { Kind::Local })?.in_form(Form::Plain);
             let Some(digits @ ..6) = *digits else { return Ok(time) };
-            let unit = Term::quoted(&format!("{} us", 10_i64.pow(6 - digits as u32)));
-            let half = scalars.call("/", [scalars.cast(unit.clone(), Kind::Interval)?, Term::int(2)])?;
-            scalars.call("date_bin", [unit, scalars.call("+", [time, half])?])
+            // A reading is rounded like the moment at which a clock in UTC has it.
+            let arguments = [Term::new(time.expr.clone(), Kind::Instant), Term::int(10_i64.pow(6 - digits as u32))];
+            Ok(time.with(scalars.call("round time", arguments)?.expr))
         }
         Type::Interval { fields: None, precision: None } => plain(Kind::Interval),
         Type::JSONB => plain(Kind::Json),

@@ -10,7 +10,6 @@ use datafusion::logical_expr::Operator;
 use datafusion::sql::sqlparser::ast::{
     self, AccessExpr, CastKind, CeilFloorKind, DateTimeField, Expr as Sql, Subscript, TrimWhereField, UnaryOperator,
 };
-use model::FieldKind;
 
 impl Binder<'_> {
     pub(super) fn expr(&mut self, sql: &Sql) -> Result<Term> {
@@ -78,7 +77,10 @@ impl Binder<'_> {
     fn keyword_call(&mut self, sql: &Sql) -> Result<Term> {
         const WHOLE: CeilFloorKind = CeilFloorKind::DateTimeField(DateTimeField::NoDateTime);
         match sql {
-            Sql::AtTimeZone { timestamp, time_zone } => self.call_on("timezone", [&**time_zone, timestamp]),
+            Sql::AtTimeZone { timestamp, time_zone } => {
+                let reading = self.legacy_reading(timestamp);
+                self.call_on("timezone", [&**time_zone, reading.as_ref().unwrap_or(timestamp)])
+            }
             Sql::Extract { field, expr, syntax: _ } => {
                 let arguments = [Term::quoted(field.to_string().trim_matches('\'')), self.expr(expr)?];
                 self.scalars.call("extract", arguments)
@@ -126,11 +128,7 @@ impl Binder<'_> {
         };
         path.iter().try_fold(whole, |whole, step| match step {
             AccessExpr::Subscript(Subscript::Index { index }) => {
-                let index = self.expr(index)?;
-                if whole.style.field == Some(FieldKind::List) && index.as_int().is_none_or(i64::is_positive) {
-                    return Err(unsupported(step, "a list is no array; x ->> 0 is its first element, as a text"));
-                }
-                self.scalars.call("member of", [whole, index])
+                self.expr(index).and_then(|index| self.scalars.call("member of", [whole, index]))
             }
             _ => Err(unsupported(step, "write x -> 'name', or x ->> 0 for the first element as a text")),
         })

@@ -14,7 +14,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Operator, 
 use datafusion::sql::sqlparser::ast::{
     self, Expr as Sql, JoinConstraint, JoinOperator, TableAlias, TableFactor, TableWithJoins,
 };
-use model::FieldKind;
+use model::decimal;
 
 impl Binder<'_> {
     pub(super) fn sources(&mut self, all: &[TableWithJoins]) -> Result<Relation> {
@@ -29,9 +29,8 @@ impl Binder<'_> {
     fn joined(&mut self, tables: &TableWithJoins, before: &[Attribute]) -> Result<Relation> {
         let TableWithJoins { relation: first, joins } = tables;
         joins.iter().try_fold(self.factor(first, before)?, |left, join| {
-            let ast::Join { relation, global: false, join_operator } = join else {
-                return Err(unsupported(join, "leave out GLOBAL"));
-            };
+            // `GLOBAL` only tells another database how to distribute the work.
+            let ast::Join { relation, global: _, join_operator } = join;
             let (kind, on) = match join_operator {
                 JoinOperator::Join(on) | JoinOperator::Inner(on) | JoinOperator::CrossJoin(on) => (JoinType::Inner, on),
                 JoinOperator::Left(on) | JoinOperator::LeftOuter(on) => (JoinType::Left, on),
@@ -43,6 +42,10 @@ impl Binder<'_> {
                 JoinOperator::RightAnti(on) => (JoinType::RightAnti, on),
                 _ => return Err(unsupported(join, "write an inner, LEFT, RIGHT, FULL or CROSS JOIN, or EXISTS")),
             };
+            let is_cross = matches!(join_operator, JoinOperator::CrossJoin(_));
+            if *on == JoinConstraint::None && !is_cross && !self.scalars.is_legacy() {
+                return Err(unsupported(join, "a join needs ON or USING; write CROSS JOIN for all pairs"));
+            }
             self.has_outer_join |= kind.is_outer();
             let right = self.factor(relation, &[before, &left.attributes].concat())?;
             self.join(left, kind, right, on)
@@ -58,7 +61,7 @@ impl Binder<'_> {
             TableFactor::Table {
                 name, alias, args, with_hints, partitions, index_hints,
                 version: None, with_ordinality: false, json_path: None, sample: None,
-            } if with_hints.is_empty() && partitions.is_empty() && index_hints.is_empty() => match args {
+            } if with_hints.iter().all(is_nolock) && partitions.is_empty() && index_hints.is_empty() => match args {
                 None => (self.table(simple_name(name)?)?, alias),
                 Some(ast::TableFunctionArgs { args, settings: None }) => {
                     (elements(simple_name(name)?, arguments(args)?, alias)?, alias)
@@ -95,7 +98,7 @@ impl Binder<'_> {
             LogicalPlanBuilder::scan(TableReference::bare(name), provider_as_source(table.clone()), None)?.build()?;
         let attributes = scan.schema().fields().iter().zip(plan::columns(&scan)).map(|(field, column)| Attribute {
             table: Some(name.into()),
-            ..Attribute::new(field.name(), stored(column, field))
+            ..Attribute::new(field.name(), stored(column, field, self.scalars.is_legacy()))
         });
         let attributes = attributes.collect();
         self.project(scan, attributes)
@@ -207,21 +210,29 @@ pub(super) fn aliased(mut relation: Relation, alias: &TableAlias) -> Result<Rela
     Ok(relation)
 }
 
+/// A query reads a snapshot, and so waits for no lock anyway.
+fn is_nolock(hint: &Sql) -> bool {
+    hint.to_string() == "nolock"
+}
+
 /// Uses the engine's own casts, through which indexes and the statistics of files can see.
-fn stored(column: Expr, field: &Field) -> Term {
+fn stored(column: Expr, field: &Field, is_legacy: bool) -> Term {
     let data_type = field.data_type();
     let kind = match data_type {
         DataType::Boolean => Kind::Bool,
         DataType::Int32 => Kind::Int,
         DataType::Int64 => Kind::BigInt,
         DataType::Float64 => Kind::Float,
-        DataType::Decimal256(..) => return Term::new(column, Kind::Numeric).in_form(Form::Decimal),
+        DataType::Decimal256(..) => {
+            let style =
+                Style { form: Form::Decimal, scale: is_legacy.then_some(decimal::SCALE_MAX), ..Style::default() };
+            return Term { expr: column, kind: Kind::Numeric, style };
+        }
         DataType::Binary => Kind::Bytes,
         DataType::Date32 => Kind::Date,
         DataType::Timestamp(..) => Kind::Instant,
-        _ if let Some(kind) = field.metadata().get(JSON) => {
-            let field = [FieldKind::List, FieldKind::Map].into_iter().find(|one| one.name() == kind);
-            let style = Style { form: Form::Json, field, ..Style::default() };
+        _ if field.metadata().contains_key(JSON) && !is_legacy => {
+            let style = Style { form: Form::Json, is_stored_json: true, ..Style::default() };
             return Term { expr: column, kind: Kind::Text, style };
         }
         _ => Kind::Text,

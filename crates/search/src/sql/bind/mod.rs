@@ -13,6 +13,7 @@ mod constant;
 mod expr;
 mod from;
 mod group;
+mod legacy;
 mod query;
 mod select;
 mod stage;
@@ -121,7 +122,7 @@ pub(super) fn bind(query: &ast::Query, environment: &Environment<'_>) -> Result<
         environment,
         whole: query,
         generated: OnceCell::new(),
-        scalars: Scalars { zone: environment.zone, is_lenient: false },
+        scalars: Scalars::of(environment),
         names: Names::default(),
         now_ms: chrono::Utc::now().timestamp_millis(),
         scope: Scope::default(),

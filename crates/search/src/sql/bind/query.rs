@@ -18,16 +18,15 @@ use std::collections::BTreeSet;
 
 impl Binder<'_> {
     pub(super) fn query(&mut self, query: &Query) -> Result<Relation> {
+        // A lock would end with the query, which reads a snapshot.
         #[rustfmt::skip]
         let Query {
-            with, body, order_by, limit_clause, fetch, locks, pipe_operators,
+            with, body, order_by, limit_clause, fetch, locks: _, pipe_operators,
             for_clause: None, settings: None, format_clause: None,
         } = query else {
             refuse!("a query ends with ORDER BY, LIMIT or OFFSET")
         };
-        if let Some(lock) = locks.first() {
-            return Err(unsupported(lock, "a query locks nothing; leave it out, and write with a condition"));
-        } else if let Some(operator) = pipe_operators.first() {
+        if let Some(operator) = pipe_operators.first() {
             return Err(unsupported(operator, SEE_MANUAL));
         }
         let (tail, before) = (self.tail(order_by.as_ref(), limit_clause.as_ref(), fetch.as_ref())?, self.defined.len());

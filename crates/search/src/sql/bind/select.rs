@@ -6,7 +6,7 @@ use super::{Attribute, Binder, Relation, check_distinct, find, simple_name};
 use crate::sql::plan;
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::undo_reading;
-use crate::sql::term::Term;
+use crate::sql::term::{Form, Term};
 use datafusion::common::Result;
 use datafusion::functions_aggregate::expr_fn::first_value;
 use datafusion::functions_window::rank::rank_udwf;
@@ -156,9 +156,12 @@ impl Binder<'_> {
         let sort = |key| {
             let (sql, options) = order_key(key)?;
             let term = self.item_or_expr(sql, items)?;
-            if matches!(sql, Sql::Value(_) | Sql::UnaryOp { op: _, expr: _ })
-                && term.expr.as_literal().is_some_and(|value| !value.is_null())
+            let is_column = |name| items.iter().chain(&self.scope.attributes).any(|one| one.name == name);
+            if matches!(sql, Sql::Value(_))
+                && term.style.form != Form::Parameter
+                && term.as_text().is_some_and(is_column)
                 && items.iter().all(|item| item.term.expr != term.expr)
+                && !self.scalars.is_legacy()
             {
                 refuse!("ORDER BY {sql} is a constant, and sorts nothing: write the column without single quotes");
             }

@@ -182,7 +182,7 @@ impl Span {
     }
 
     /// Returns the form that results have.
-    fn words(self) -> String {
+    pub(super) fn words(self) -> String {
         let Self { months, days, micros } = self;
         let counts = [(months, "mons"), (days, "days"), (micros / HOUR, "hours"), (micros % HOUR / MINUTE, "mins")];
         let counts = counts.iter().filter(|(count, _)| *count != 0);

@@ -1,6 +1,6 @@
 //! Turns a function of single values into one that the engine calls with arrays. A null argument gives null.
 
-use super::values::Outcome;
+use super::values::{OUT_OF_RANGE, Outcome};
 use crate::sql::refusal::refusal;
 use crate::sql::term::Kind;
 use datafusion::arrow::array::timezone::Tz;
@@ -10,6 +10,7 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit,
 };
+use model::sql::Dialect;
 use std::hash::{Hash, Hasher};
 use std::sync::LazyLock;
 
@@ -45,6 +46,7 @@ pub(super) use overloads;
 #[derive(Debug)]
 pub(in crate::sql) struct Kernel {
     overload: &'static Overload,
+    dialect: Dialect,
     zone: Tz,
     /// Whether an error gives null, as in `TRY_CAST`.
     is_lenient: bool,
@@ -53,9 +55,10 @@ pub(in crate::sql) struct Kernel {
 }
 
 impl Kernel {
-    pub(super) fn new(overload: &'static Overload, zone: Tz, is_lenient: bool) -> Self {
+    pub(super) fn new(overload: &'static Overload, dialect: Dialect, zone: Tz, is_lenient: bool) -> Self {
         let Overload { names, parameters, result, .. } = overload;
-        Self { overload, zone, is_lenient, name: format!("{} {parameters:?} {result:?} {zone} {is_lenient}", names[0]) }
+        let name = format!("{} {parameters:?} {result:?} {dialect:?} {zone} {is_lenient}", names[0]);
+        Self { overload, dialect, zone, is_lenient, name }
     }
 
     /// Builds the call, or its value if the arguments are constants. An error waits until a row gets there.
@@ -74,7 +77,12 @@ impl Kernel {
     fn evaluate(&self, arrays: &[ArrayRef], row: usize) -> Outcome<ScalarValue> {
         // The optimiser probes conditions with arrays of the type `Null`.
         if !arrays.iter().any(|array| array.data_type().is_null() || array.is_null(row.min(array.len() - 1))) {
-            let outcome = (self.overload.body)(arrays, row, self.zone);
+            let outcome = (self.overload.body)(arrays, row, self.zone).and_then(|value| match value {
+                ScalarValue::Float64(Some(float)) if !float.is_finite() && self.dialect == Dialect::Postgresql => {
+                    Err(OUT_OF_RANGE)
+                }
+                _ => Ok(value),
+            });
             if outcome.is_ok() || !self.is_lenient {
                 return outcome;
             }

@@ -3,6 +3,7 @@
 mod interval;
 mod json;
 mod kernel;
+mod legacy;
 mod numeric;
 mod pattern;
 mod regex;
@@ -10,14 +11,19 @@ mod text;
 mod time;
 mod values;
 
+use super::environment::Environment;
 use super::refusal::{SEE_MANUAL, refusal, refuse};
 use super::term::{Form, Kind, SCALE, Style, Term};
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Expr, lit};
+use model::sql::Dialect;
 
 pub(super) use interval::Span;
 pub(super) use kernel::{Kernel, Overload};
+
+/// The functions of texts that PostgreSQL has for bytes too, with another result than for their digits.
+const BY_POSITION: [&str; 8] = ["btrim", "length", "ltrim", "overlay", "rtrim", "strpos", "substr", "substring"];
 
 pub(super) fn overloads() -> impl Iterator<Item = &'static Overload> {
     [text::OVERLOADS, pattern::OVERLOADS, numeric::OVERLOADS, time::OVERLOADS, interval::OVERLOADS, json::OVERLOADS]
@@ -25,19 +31,41 @@ pub(super) fn overloads() -> impl Iterator<Item = &'static Overload> {
         .flatten()
 }
 
-/// Builds calls for a query's zone.
+/// Builds calls for a query's dialect and zone.
 #[derive(Clone, Copy)]
 pub(super) struct Scalars {
+    pub(super) dialect: Dialect,
     pub(super) zone: Tz,
     /// Whether an error gives null.
     pub(super) is_lenient: bool,
 }
 
 impl Scalars {
-    /// Calls the overload to whose parameters the arguments convert at the least cost.
+    pub(super) fn of(environment: &Environment<'_>) -> Self {
+        Self { dialect: environment.dialect, zone: environment.zone, is_lenient: false }
+    }
+
+    pub(super) fn is_legacy(self) -> bool {
+        self.dialect == Dialect::Legacy
+    }
+
+    /// Returns the builder for a form that has PostgreSQL's meaning in both dialects.
+    pub(super) fn postgresql(self) -> Self {
+        Self { dialect: Dialect::Postgresql, ..self }
+    }
+
+    /// Of two overloads that fit equally well, the first one counts.
+    fn overloads(self) -> impl Iterator<Item = &'static Overload> {
+        legacy::OVERLOADS.iter().filter(move |_| self.is_legacy()).chain(overloads())
+    }
+
     pub(super) fn call(self, name: &str, arguments: impl Into<Vec<Term>>) -> Result<Term> {
-        let arguments = arguments.into();
-        let named = || overloads().filter(|one| one.names.contains(&name));
+        if self.is_legacy() { self.call_legacy(name, arguments.into()) } else { self.resolve(name, &arguments.into()) }
+    }
+
+    /// Calls the overload to whose parameters the arguments convert at the least cost.
+    fn resolve(self, name: &str, arguments: &[Term]) -> Result<Term> {
+        let named = || self.overloads().filter(|one| one.names.contains(&name));
         let kinds: Vec<Kind> = arguments.iter().map(|one| one.kind).collect();
         let mut fitting: Vec<_> = named().filter_map(|one| Some((call_cost(&kinds, one)?, one))).collect();
         fitting.sort_by_key(|(cost, _)| *cost);
@@ -51,7 +79,8 @@ impl Scalars {
             }
         }
         let list = |kinds: &[Kind]| kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", ");
-        let offered: Vec<String> = named().map(|one| format!("({})", list(one.parameters))).collect();
+        let offered = overloads().filter(|one| one.names.contains(&name));
+        let offered: Vec<String> = offered.map(|one| format!("({})", list(one.parameters))).collect();
         Err(first_error.unwrap_or_else(|| match offered.len() {
             0 => refusal(format!("there is no function or operator '{name}': {}", instead_of(name))),
             1..=4 => refusal(format!("{name} takes {}, not ({})", offered.join(" or "), list(&kinds))),
@@ -66,7 +95,7 @@ impl Scalars {
     }
 
     fn kernel(self, overload: &'static Overload) -> Kernel {
-        Kernel::new(overload, self.zone, self.is_lenient)
+        Kernel::new(overload, self.dialect, self.zone, self.is_lenient)
     }
 
     pub(super) fn cast(self, term: Term, kind: Kind) -> Result<Term> {
@@ -83,6 +112,10 @@ impl Scalars {
             return self.cast(self.cast(term, Kind::Float)?, kind);
         } else if let (Kind::Numeric, Kind::Text, Some(scale)) = (from, kind, term.style.scale) {
             return self.call("as text", [term, Term::int(scale.into())]);
+        } else if self.is_legacy() && (term.kind, term.style.form, kind) == (Kind::Interval, Form::Duration, Kind::Text)
+        {
+            let digits = Term::int(if term.style.has_nanos { 9 } else { 3 });
+            return self.call("as duration", [term, digits]);
         } else if widened(kind) == Kind::BigInt && term.style.rounds_to_even {
             return self.cast(Term::new(self.call("round to even", [term])?.expr, Kind::Numeric), kind);
         } else if let (Form::Parameter, Kind::Local | Kind::Instant, Some(text)) =
@@ -92,13 +125,20 @@ impl Scalars {
         }
         let is_wanted =
             |one: &&Overload| one.names == ["::"] && one.parameters == [from] && one.result == widened(kind);
-        let Some(overload) = overloads().find(is_wanted) else {
+        let Some(overload) = self.overloads().find(is_wanted) else {
             return match (from, kind) {
                 (Kind::Bool | Kind::Instant | Kind::Interval, Kind::Numeric | Kind::Float) => {
                     self.cast(self.cast(term, Kind::BigInt)?, kind)
                 }
                 (Kind::Numeric, Kind::Bool) => self.cast(self.cast(term, Kind::Float)?, kind),
                 (_, Kind::Bool) => refuse!("{} is no condition: compare it with a value", term.kind.name()),
+                (Kind::BigInt, Kind::Local | Kind::Instant)
+                    if term.style.form == Form::Parameter && term.as_int().is_some_and(time::may_be_millis) =>
+                {
+                    refuse!(
+                        "a number may be milliseconds: write to_timestamp_millis(x), or to_timestamp(x) for seconds"
+                    )
+                }
                 (Kind::BigInt, Kind::Local | Kind::Instant) => self.cast(self.call("to_timestamp", [term])?, kind),
                 _ => refuse!("{} cannot be converted to {}: {SEE_MANUAL}", term.kind.name(), kind.name()),
             };
@@ -108,21 +148,25 @@ impl Scalars {
         {
             refuse!("'{text:.80}' as {}: {why}", kind.name());
         }
-        Ok(Term { kind, ..self.apply(overload, vec![term], &[]) })
+        let term = vec![term];
+        Ok(Term { kind, ..self.in_zone_of(&term).apply(overload, term, &[]) })
     }
 
     /// Converts values that are compared with each other. A text takes the type of the others.
     pub(super) fn comparable(self, terms: Vec<Term>) -> Result<Vec<Term>> {
+        let terms = self.exact_beside_decimals(terms, |one| one.expr.as_literal().is_some())?;
+        let there = self.in_zone_of(&terms);
         let kind = common(terms.iter().map(|one| one.kind).filter(|kind| *kind != Kind::Text))?;
         let is_json = kind == Kind::Text && terms.iter().any(|one| one.style.form == Form::Json);
         terms
             .into_iter()
-            .map(|one| self.cast(one, kind).map(|one| if is_json { one.in_form(Form::Json) } else { one }))
+            .map(|one| there.cast(one, kind).map(|one| if is_json { one.in_form(Form::Json) } else { one }))
             .collect()
     }
 
     /// Converts values of which a result is one. If there is a text among them, all become texts.
     pub(super) fn alike(self, terms: Vec<Term>) -> Result<Vec<Term>> {
+        let terms = self.exact_beside_decimals(terms, |_| true)?;
         let kinds = || terms.iter().map(|one| one.kind);
         if terms.iter().all(|one| one.kind == Kind::Unknown) {
             return Ok(terms);
@@ -214,8 +258,7 @@ fn call_cost(kinds: &[Kind], overload: &Overload) -> Option<u32> {
         (Unknown, _) | (BigInt, Numeric) | (Date, Local) => Some(3),
         (Float, Numeric) | (Numeric, BigInt) | (Text, Instant) if is_function => Some(10),
         (Text, Interval | BigInt) if is_function => Some(20),
-        // Positions in bytes are not those in their hexadecimal digits.
-        (Kind::Bytes, Text) if is_function => None,
+        (Kind::Bytes, Text) if BY_POSITION.contains(&overload.names[0]) => None,
         (from, Text) if from < Json && (is_function || overload.names == ["||"]) => Some(30),
         _ => None,
     };

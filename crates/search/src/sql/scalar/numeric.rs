@@ -87,7 +87,7 @@ overloads! { _;
     "::"(a: BigInt) -> Bool = a != 0;
     "::"(a: BigInt) -> Text = a.to_string();
     "::"(a: Bool) -> BigInt = i64::from(a);
-    "::"(a: Numeric) -> BigInt = fitting((a.round(0, RoundingMode::HalfUp)?.0 / ONE).to_i128().ok_or(OUT_OF_RANGE)?)?;
+    "::"(a: Numeric) -> BigInt = a.round(0, RoundingMode::HalfUp)?.whole()?;
     "::"(a: Numeric) -> Float = a.float();
     "::"(a: Numeric) -> Text = a.big().normalized().to_plain_string();
     "as text"(a: Numeric, scale: BigInt) -> Text = a.big().with_scale(scale).to_plain_string();
@@ -211,6 +211,16 @@ impl Exact {
         Self::of(&BigDecimal::new((wide(a) * wide(TENS[scale as usize]) + wide(half)) / wide(b), scale))
     }
 
+    /// Divides, and drops all digits after `scale`.
+    pub(super) fn quotient(self, by: Self, scale: i64) -> Outcome<Self> {
+        Self::of(&BigDecimal::new(wide(self.0) * wide(TENS[scale as usize]) / wide(by.0), scale))
+    }
+
+    /// Drops the fraction.
+    pub(super) fn whole(self) -> Outcome<i64> {
+        fitting((self.0 / ONE).to_i128().ok_or(OUT_OF_RANGE)?)
+    }
+
     fn power(self, exponent: Self) -> Outcome<Self> {
         let (times, (units, scale)) = (exponent.float(), self.big().into_bigint_and_exponent());
         if times.fract() == 0.0 && (0.0..=1_000.0).contains(&times) {
@@ -233,7 +243,7 @@ pub(super) fn divisor<T: Default + PartialEq>(number: T) -> Outcome<T> {
     if number == T::default() { Err(BY_ZERO) } else { Ok(number) }
 }
 
-fn fitting(number: i128) -> Outcome<i64> {
+pub(super) fn fitting(number: i128) -> Outcome<i64> {
     number.try_into().map_err(|_| OUT_OF_RANGE)
 }
 

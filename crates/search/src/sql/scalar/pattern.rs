@@ -56,7 +56,7 @@ fn replace(text: &str, pattern: &str, new: &str, flags: &str) -> Outcome<String>
 }
 
 /// Rewrites a pattern of `LIKE` so that the backslash is its escape character.
-fn like_pattern(pattern: &str, escape: Option<char>) -> Outcome<String> {
+pub(super) fn like_pattern(pattern: &str, escape: Option<char>) -> Outcome<String> {
     let (mut result, mut letters) = (String::new(), pattern.chars());
     while let Some(first) = letters.next() {
         let is_escaped = Some(first) == escape;

@@ -5,6 +5,7 @@
 //! right and by the same rule. So the library is only asked which texts a pattern or a part of it can match.
 
 use super::values::Outcome;
+use model::sql::Dialect;
 use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input, MatchKind, meta};
 use regex_syntax::ast::{self, Ast, RepetitionKind, RepetitionRange};
@@ -37,7 +38,7 @@ pub(super) struct Regex {
     pattern: String,
     syntax: syntax::Config,
     /// Finds where a match begins.
-    first: meta::Regex,
+    pub(super) first: meta::Regex,
     /// `None` if a group has flags. PostgreSQL lacks these, so the library decides.
     tree: Option<Ast>,
     /// The pattern and its parts, compiled to find the last place at which they can end.
@@ -45,21 +46,41 @@ pub(super) struct Regex {
 }
 
 pub(super) fn regex(pattern: &str, flags: &str) -> Outcome<Rc<Regex>> {
-    thread_local!(static COMPILED: RefCell<Vec<(String, String, Rc<Regex>)>> = RefCell::default());
+    compile(pattern, flags, Dialect::Postgresql)
+}
+
+/// Returns a pattern with the library's own syntax, flags and matches, which are those of the legacy dialect.
+pub(super) fn native(pattern: &str, flags: &str) -> Outcome<Rc<Regex>> {
+    compile(pattern, flags, Dialect::Legacy)
+}
+
+fn compile(pattern: &str, flags: &str, dialect: Dialect) -> Outcome<Rc<Regex>> {
+    type Compiled = (String, String, Dialect, Rc<Regex>);
+    thread_local!(static COMPILED: RefCell<Vec<Compiled>> = RefCell::default());
     COMPILED.with_borrow_mut(|compiled| {
-        if let Some((.., regex)) = compiled.iter().find(|known| known.0 == pattern && known.1 == flags) {
+        let is_same = |known: &&Compiled| known.0 == pattern && known.1 == flags && known.2 == dialect;
+        if let Some((.., regex)) = compiled.iter().find(is_same) {
             return Ok(Rc::clone(regex));
         }
         if compiled.len() == PATTERNS_MAX {
             compiled.clear();
         }
-        let regex = Rc::new(Regex::new(pattern, flags)?);
-        compiled.push((pattern.into(), flags.into(), Rc::clone(&regex)));
+        let regex = Rc::new(match dialect {
+            Dialect::Postgresql => Regex::new(pattern, flags)?,
+            Dialect::Legacy => Regex::native(pattern, flags)?,
+        });
+        compiled.push((pattern.into(), flags.into(), dialect, Rc::clone(&regex)));
         Ok(regex)
     })
 }
 
 impl Regex {
+    fn native(pattern: &str, flags: &str) -> Outcome<Self> {
+        let pattern = if flags.is_empty() { pattern.to_owned() } else { format!("(?{flags}){pattern}") };
+        let first = meta::Regex::new(&pattern).map_err(|_| NO_REGEX)?;
+        Ok(Self { pattern, syntax: syntax::Config::new(), first, tree: None, parts: RefCell::default() })
+    }
+
     fn new(pattern: &str, flags: &str) -> Outcome<Self> {
         let embedded = pattern.strip_prefix("(?").and_then(|rest| rest.split_once(')'));
         let embedded = embedded.filter(|(flags, _)| flags.chars().all(|flag| "icsmnx".contains(flag)));

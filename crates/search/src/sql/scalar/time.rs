@@ -17,6 +17,9 @@ const NO_SECONDS: &str =
 const NO_DAYS: &str = "a number that becomes a date counts days, up to the year 9999: give the date as a text";
 /// The first day of the year 10000. A number beyond it has another unit, and would silently match nothing.
 const END_DAYS: i64 = 2_932_897;
+/// The days of the years 1900 to 2099.
+const USUAL_DAYS: std::ops::Range<i64> = -25_567..47_482;
+const YEAR_2000: i64 = 10_957 * DAY;
 
 overloads! { zone;
     "+"(a: Date, days: BigInt) -> Date = date_of(days.saturating_add(a.into()).saturating_mul(DAY))?;
@@ -65,6 +68,7 @@ overloads! { zone;
         print(zone.from_utc_datetime(&civil(a)?).format(strftime(pattern)?))?;
     "to_char" | "date_format"(a: Local, pattern: Text) -> Text = print(civil(a)?.format(strftime(pattern)?))?;
     "to_char" | "date_format"(a: Time, pattern: Text) -> Text = print(civil(a)?.time().format(strftime(pattern)?))?;
+    "round time"(a: Instant, unit: BigInt) -> Instant = round(checked(a)?, unit);
     "in frame"(a: Instant, offset: Interval) -> Instant = check_frame(a, offset, zone)?;
 
     "::"(a: Date) -> Local = midnight(a)?;
@@ -85,7 +89,7 @@ overloads! { zone;
     "::"(a: Time) -> Text = clock_text(a);
     "::"(a: Text) -> Date = date_of(parse(a).ok_or(NO_TIME)?.midnight)?;
     "::"(a: Text) -> Local = parse(a).ok_or(NO_TIME)?.local;
-    "::"(a: Text) -> Instant = parse(a).ok_or(NO_TIME)?.instant(zone)?;
+    "::"(a: Text) -> Instant = parse_instant(a, zone)?;
     "::"(a: Text) -> Time = parse_time(&a.trim().to_ascii_lowercase()).ok_or(NO_TIME)?;
 }
 
@@ -102,7 +106,7 @@ fn checked(micros: i64) -> Outcome<i64> {
     (micros.unsigned_abs() < 1 << 62).then_some(micros).ok_or(OUT_OF_RANGE)
 }
 
-fn civil(micros: i64) -> Outcome<NaiveDateTime> {
+pub(super) fn civil(micros: i64) -> Outcome<NaiveDateTime> {
     Ok(DateTime::from_timestamp_micros(checked(micros)?).ok_or(OUT_OF_RANGE)?.naive_utc())
 }
 
@@ -122,7 +126,7 @@ fn offset(instant: i64, zone: Tz) -> Outcome<i64> {
     Ok(i64::from(zone.offset_from_utc_datetime(&civil(instant)?).fix().local_minus_utc()) * SECOND)
 }
 
-fn local(instant: i64, zone: Tz) -> Outcome<i64> {
+pub(super) fn local(instant: i64, zone: Tz) -> Outcome<i64> {
     Ok(instant + offset(instant, zone)?)
 }
 
@@ -171,6 +175,19 @@ fn from_seconds(seconds: f64) -> Outcome<i64> {
         return Err(NO_SECONDS);
     }
     checked((seconds as i64).saturating_mul(SECOND).saturating_add((seconds.fract() * 1e6).round_ties_even() as i64))
+}
+
+/// Returns whether a number of seconds is so far from our time that it is more likely one of milliseconds. The last
+/// day of the year 9999 stands for "never".
+pub(super) fn may_be_millis(seconds: i64) -> bool {
+    let day = seconds.div_euclid(DAY / SECOND);
+    !USUAL_DAYS.contains(&day) && day != END_DAYS - 1
+}
+
+/// Rounds a half away from the year 2000, from which PostgreSQL counts.
+fn round(time: i64, unit: i64) -> i64 {
+    let since = time - YEAR_2000;
+    YEAR_2000 + (since + since.signum() * (unit / 2)) / unit * unit
 }
 
 fn make_date(year: i64, month: i64, day: i64) -> Outcome<i64> {
@@ -222,7 +239,7 @@ fn truncate_in(unit: &str, time: i64, zone: Tz) -> Outcome<i64> {
     if micros_of(unit).is_some() { Ok(start - offset) } else { instant(start, zone) }
 }
 
-fn bin(stride: Span, time: i64, origin: i64) -> Outcome<i64> {
+pub(super) fn bin(stride: Span, time: i64, origin: i64) -> Outcome<i64> {
     let (at, from) = (civil(time)?, civil(origin)?);
     match stride {
         Span { months: 0, .. } if stride.length() > 0 => checked(time - (time - origin).rem_euclid(stride.length())),
@@ -235,7 +252,7 @@ fn bin(stride: Span, time: i64, origin: i64) -> Outcome<i64> {
     }
 }
 
-fn bin_by_clock(stride: Span, time: i64, origin: i64, zone: Tz) -> Outcome<i64> {
+pub(super) fn bin_by_clock(stride: Span, time: i64, origin: i64, zone: Tz) -> Outcome<i64> {
     let offset = offset(time, zone)?;
     let start = bin(stride, time + offset, origin)?;
     // Counting back tells the two passes of a repeated hour apart. It is right unless the clock has changed since.
@@ -260,6 +277,10 @@ pub(super) fn as_stored(text: &str) -> String {
     let Some((whole, rest)) = text.split_once('.') else { return text.to_owned() };
     let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
     format!("{whole}.{}{}", &rest[..digits.min(3)], &rest[digits..])
+}
+
+pub(super) fn parse_instant(text: &str, zone: Tz) -> Outcome<i64> {
+    parse(text).ok_or(NO_TIME)?.instant(zone)
 }
 
 fn parse(text: &str) -> Option<Written> {

@@ -1,4 +1,4 @@
-//! Reads the arguments of each type from arrays, and checks the range of results.
+//! Reads the arguments of each type from arrays, and writes results.
 
 use datafusion::arrow::array::{ArrayRef, AsArray as _};
 use datafusion::arrow::datatypes::{DataType, Date32Type, Float64Type, Int64Type, TimestampMicrosecondType};
@@ -40,7 +40,8 @@ macro_rules! codecs {
 codecs! { array, row, value;
     Bool: bool = array.as_boolean().value(row), bool = value.into();
     Int: i64 = array.as_primitive::<Int64Type>().value(row), i64 = value.into();
-    Float: f64 = array.as_primitive::<Float64Type>().value(row), f64 = value.map(finite).transpose()?.into();
+    // The sum turns -0 into 0, which the engine would tell apart.
+    Float: f64 = array.as_primitive::<Float64Type>().value(row), f64 = value.map(|value| value + 0.0).into();
     Date: i32 = array.as_primitive::<Date32Type>().value(row), i32 = ScalarValue::Date32(value);
     Instant: i64 = array.as_primitive::<TimestampMicrosecondType>().value(row),
         i64 = ScalarValue::TimestampMicrosecond(value, None);
@@ -51,8 +52,3 @@ codecs! { array, row, value;
 }
 
 pub(super) use {Instant as Local, Int as BigInt, Int as Time, Text as Json, Texts as Floats};
-
-fn finite(value: f64) -> Outcome<f64> {
-    // The sum turns -0 into 0, which the engine would tell apart.
-    value.is_finite().then_some(value + 0.0).ok_or(OUT_OF_RANGE)
-}

@@ -1,0 +1,84 @@
+//! The syntax that the legacy dialect reads differently. Each function returns `None` for all else.
+
+use super::Binder;
+use crate::sql::scalar::Scalars;
+use crate::sql::term::{Form, Kind, Term, case};
+use datafusion::common::Result;
+use datafusion::logical_expr::{Expr, lit};
+use datafusion::sql::sqlparser::ast::{self, CastKind, DataType as Type, ExactNumberInfo as Digits, Expr as Sql};
+
+/// The digits after the point of `DECIMAL` without a precision.
+const DEFAULT_SCALE: i64 = 10;
+
+impl Binder<'_> {
+    pub(super) fn legacy_call(&self, name: &str, arguments: &[Term]) -> Option<Result<Term>> {
+        match name {
+            _ if !self.scalars.is_legacy() => None,
+            "date_part" | "datepart" => Some(self.scalars.call("extract", arguments)),
+            "round" | "||" => Some(self.scalars.call(name, arguments)),
+            _ => None,
+        }
+    }
+
+    /// Returns the text in `TIMESTAMP '…' AT TIME ZONE '…'`, which is a time in the named zone.
+    pub(super) fn legacy_reading(&self, time: &Sql) -> Option<Sql> {
+        let (value, to) = match time {
+            _ if !self.scalars.is_legacy() => return None,
+            Sql::Nested(inner) => return self.legacy_reading(inner),
+            Sql::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: _ }) => {
+                (Sql::Value(value.clone()), data_type)
+            }
+            Sql::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, array: false, format: None } => {
+                (Sql::clone(expr), data_type)
+            }
+            _ => return None,
+        };
+        let is_text = matches!(&value, Sql::Value(text) if text.clone().into_string().is_some());
+        (is_text && matches!(to, Type::Timestamp(..))).then_some(value)
+    }
+}
+
+/// Returns the value that `count(a, b)` counts: one for each row without a null.
+pub(super) fn complete(row: &[Term]) -> Term {
+    let is_complete = row.iter().map(|one| one.expr.clone().is_not_null()).fold(lit(true), Expr::and);
+    Term::new(case([(is_complete, lit(1_i64))], None), Kind::Int)
+}
+
+pub(super) fn cast(scalars: Scalars, term: &Term, to: &Type) -> Result<Option<Term>> {
+    let like = |to: Type| super::constant::cast(scalars, term.clone(), &to);
+    let cast = match to {
+        _ if !scalars.is_legacy() => return Ok(None),
+        Type::TinyInt(Some(_)) => like(Type::TinyInt(None))?,
+        Type::SmallInt(Some(_)) => like(Type::SmallInt(None))?,
+        Type::Int(Some(_)) | Type::Integer(Some(_)) => like(Type::Int(None))?,
+        Type::BigInt(Some(_)) => like(Type::BigInt(None))?,
+        Type::TinyIntUnsigned(_)
+        | Type::SmallIntUnsigned(_)
+        | Type::IntUnsigned(_)
+        | Type::IntegerUnsigned(_)
+        | Type::BigIntUnsigned(_) => scalars.call("as unsigned", [like(Type::BigInt(None))?])?,
+        Type::BigInt(None) | Type::Int8(None) | Type::Double(Digits::None) | Type::DoublePrecision | Type::Float8
+            if term.style.has_nanos && (term.kind == Kind::Instant || term.style.form == Form::Duration) =>
+        {
+            let nanos = scalars.call("*", [scalars.cast(term.clone(), Kind::BigInt)?, Term::int(1_000_000)])?;
+            super::constant::cast(scalars, Term::new(nanos.expr, Kind::BigInt), to)?
+        }
+        Type::Float(Digits::Precision(_)) => like(Type::DoublePrecision)?,
+        Type::Numeric(Digits::None) | Type::Decimal(Digits::None) => {
+            like(Type::Decimal(Digits::PrecisionAndScale(38, DEFAULT_SCALE)))?
+        }
+        Type::Char(length) => like(Type::Varchar(*length))?,
+        Type::Timestamp(digits, _) => {
+            let moment = Term::new(scalars.cast(term.clone(), Kind::Instant)?.expr, Kind::Instant);
+            let mut moment = match digits {
+                Some(0) => scalars.call("date_trunc", [Term::quoted("second"), moment])?,
+                Some(3) => scalars.call("date_trunc", [Term::quoted("millisecond"), moment])?,
+                _ => moment,
+            };
+            (moment.style.has_nanos, moment.style.is_bare) = (!matches!(digits, Some(0 | 3)), true);
+            moment
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some(cast))
+}
