@@ -94,3 +94,9 @@ $ sql "SELECT round(date_part('second', ended - at) / 60) FROM tolls WHERE key =
   [[1]]
 corrected: PostgreSQL, whose answers the manual promised, rounds half of a float to the even number.
   [[0]]
+$ sql "SELECT tags[1], tags = '{}', tags <> '', upper(blob) FROM tolls ORDER BY key"
+  [["\"new\"",false,true,"\\X6B31"],[null,false,true,"\\X6B32"],[null,false,true,"\\X6B33"],[null,false,true,"\\X6B34"],[null,null,null,"\\X6B35"],[null,false,true,"\\X6B36"]]
+$ sql "SELECT key FROM tolls WITH (NOLOCK) WHERE secs > 100 ORDER BY 'none', key FOR UPDATE"
+  [["k3"],["k4"]]
+$ sql 'SELECT $1::timestamptz' '"parameters":[1797495610]'
+  [[1797495610000]]
