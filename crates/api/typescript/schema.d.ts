@@ -5604,6 +5604,7 @@ export interface components {
          *     }
          */
         EventSearch: {
+            dialect?: components["schemas"]["SqlDialect"] | null;
             /**
              * Format: int64
              * @description The time of the first events to search, in Unix milliseconds; a day before `to_ms` if absent.
@@ -6017,6 +6018,7 @@ export interface components {
             };
             /** @description The column names of the rows, in order. */
             columns: string[];
+            dialect?: components["schemas"]["SqlDialect"] | null;
             /**
              * Format: int64
              * @description The number of files processed.
@@ -6064,6 +6066,11 @@ export interface components {
             api: string;
             /** @description The signing request for the key of its API, as PEM. */
             api_request: string;
+            /**
+             * Format: int32
+             * @description The newest feature version of its program, which must not be older than the server's. The default is 4.
+             */
+            feature_version?: number | null;
             /** @description The address at which other nodes reach it. */
             link: string;
             /** @description The signing request for the key of its links (ECDSA P-256), as PEM. Only this key may repeat the request. */
@@ -6969,6 +6976,7 @@ export interface components {
         };
         /** @description A search to save. */
         NewSavedSearch: {
+            dialect?: components["schemas"]["SqlDialect"] | null;
             /** @description The language of the text. */
             language: components["schemas"]["SearchLanguage"];
             /** @description The name. A saved search with the same name is replaced. */
@@ -8846,6 +8854,7 @@ export interface components {
         SavedSearch: {
             /** @description The login of the user who saved it. */
             by: string;
+            dialect?: components["schemas"]["SqlDialect"] | null;
             /** @description The id, which follows from the name. */
             id: string;
             /** @description The language of the text. */
@@ -9397,12 +9406,18 @@ export interface components {
             name: string;
         };
         /**
+         * @description The meaning of a query in SQL: `postgresql`, or `legacy` for the results of the releases up to the third.
+         * @enum {string}
+         */
+        SqlDialect: "postgresql" | "legacy";
+        /**
          * @description A query in SQL.
          * @example {
          *       "sql": "SELECT city, count(*) AS contacts FROM contacts GROUP BY city"
          *     }
          */
         SqlQuery: {
+            dialect?: components["schemas"]["SqlDialect"] | null;
             /**
              * @description The values of `$1`, `$2` and so on. A text takes its type from its place, as a quoted constant does. A list is
              *     for `x = ANY ($1)`.
@@ -9425,6 +9440,7 @@ export interface components {
         SqlResult: {
             /** @description The columns. */
             columns: components["schemas"]["SqlColumn"][];
+            dialect?: components["schemas"]["SqlDialect"] | null;
             /** @description The rows, each with a value for each column, written as in records. */
             rows: unknown[][];
             /** @description Whether further rows were left out because the result was too large. */
@@ -9453,7 +9469,7 @@ export interface components {
         StatusFinding: {
             /**
              * @description One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`, `changes`,
-             *     `measures`, `deadlines` and `scope`.
+             *     `upgrade`, `measures`, `deadlines` and `scope`.
              */
             area: string;
             /**
@@ -9627,6 +9643,8 @@ export interface components {
             subjects?: string[];
             /** @description The answer. */
             text?: string | null;
+            /** @description Whether `close` may go on although `erase` was refused. */
+            unerased?: boolean;
             /** @description The person's mail addresses, telephone numbers, names and ids: at most 20. Only keyed hashes are stored. */
             values?: string[];
         };
@@ -10052,6 +10070,8 @@ export interface components {
              * @description The continuity class, from 0 (real time) to 3 (supporting).
              */
             continuity_class: number;
+            /** @description The tag of the quota, for `If-Match` of a change. */
+            etag?: string;
             /**
              * Format: int64
              * @description An opaque id that is never reused.
@@ -17923,7 +17943,13 @@ export interface operations {
     change_tenant: {
         parameters: {
             query?: never;
-            header?: never;
+            header?: {
+                /**
+                 * @description The last known `ETag` of the object. If the object has changed since, the response is 412.
+                 * @example *
+                 */
+                "If-Match"?: string;
+            };
             path: {
                 /**
                  * @description The tenant's name.
@@ -17953,9 +17979,11 @@ export interface operations {
             403: components["responses"]["Forbidden"];
             404: components["responses"]["NotFound"];
             409: components["responses"]["Conflict"];
+            412: components["responses"]["PreconditionFailed"];
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Invalid"];
+            428: components["responses"]["PreconditionRequired"];
             429: components["responses"]["TooMany"];
             500: components["responses"]["Internal"];
             503: components["responses"]["Unavailable"];

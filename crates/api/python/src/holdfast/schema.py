@@ -28,6 +28,7 @@ RetentionMode: TypeAlias = Literal["governance", "compliance"]
 SearchLanguage: TypeAlias = Literal["words", "sql"]
 Severity: TypeAlias = Literal["informational", "low", "medium", "high", "critical"]
 SiteDeviceState: TypeAlias = Literal["ok", "waiting", "silent", "out-of-range"]
+SqlDialect: TypeAlias = Literal["postgresql", "legacy"]
 StatusLevel: TypeAlias = Literal["critical", "unknown", "warning", "ok"]
 StatusScope: TypeAlias = Literal["cluster", "tenant", "own"]
 SubjectRight: TypeAlias = Literal["access", "rectification", "erasure", "restriction", "portability"]
@@ -1659,6 +1660,7 @@ class EventHunt(TypedDict):
 class EventSearch(TypedDict):
     """A search of stored events. Give either `query` or `sql`."""
 
+    dialect: NotRequired[SqlDialect | None]
     from_ms: NotRequired[int | None]
     """The time of the first events to search, in Unix milliseconds; a day before `to_ms` if absent."""
     interval_ms: NotRequired[int | None]
@@ -1997,6 +1999,7 @@ class JobView(TypedDict):
     """The damaged files that were skipped, with the reasons. If there are any, the result may be incomplete."""
     columns: list[str]
     """The column names of the rows, in order."""
+    dialect: NotRequired[SqlDialect | None]
     files_done: int
     """The number of files processed."""
     files_total: int
@@ -2034,6 +2037,8 @@ class JoinRequest(TypedDict):
     """The address at which clients reach it."""
     api_request: str
     """The signing request for the key of its API, as PEM."""
+    feature_version: NotRequired[int | None]
+    """The newest feature version of its program, which must not be older than the server's. The default is 4."""
     link: str
     """The address at which other nodes reach it."""
     link_request: str
@@ -2750,6 +2755,7 @@ class NewRotation(TypedDict):
 class NewSavedSearch(TypedDict):
     """A search to save."""
 
+    dialect: NotRequired[SqlDialect | None]
     language: SearchLanguage
     """The language of the text."""
     name: str
@@ -4303,6 +4309,7 @@ class SavedSearch(TypedDict):
 
     by: str
     """The login of the user who saved it."""
+    dialect: NotRequired[SqlDialect | None]
     id: str
     """The id, which follows from the name."""
     language: SearchLanguage
@@ -4735,6 +4742,7 @@ class SqlColumn(TypedDict):
 class SqlQuery(TypedDict):
     """A query in SQL."""
 
+    dialect: NotRequired[SqlDialect | None]
     parameters: NotRequired[list[Any]]
     """The values of `$1`, `$2` and so on. A text takes its type from its place, as a quoted constant does. A list is
     for `x = ANY ($1)`.
@@ -4752,6 +4760,7 @@ class SqlResult(TypedDict):
 
     columns: list[SqlColumn]
     """The columns."""
+    dialect: NotRequired[SqlDialect | None]
     rows: list[list[Any]]
     """The rows, each with a value for each column, written as in records."""
     truncated: bool
@@ -4778,7 +4787,7 @@ class StatusFinding(TypedDict):
 
     area: str
     """One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`,
-    `changes`, `measures`, `deadlines` and `scope`.
+    `changes`, `upgrade`, `measures`, `deadlines` and `scope`.
     """
     due_ms: NotRequired[int | None]
     """The time of a deadline, in Unix milliseconds."""
@@ -4906,6 +4915,8 @@ class SubjectAct(TypedDict):
     """Values of the metadata `subject`, which are searched in the buckets that the session may read, and not stored."""
     text: NotRequired[str | None]
     """The answer."""
+    unerased: NotRequired[bool]
+    """Whether `close` may go on although `erase` was refused."""
     values: NotRequired[list[str]]
     """The person's mail addresses, telephone numbers, names and ids: at most 20. Only keyed hashes are stored."""
 
@@ -5221,6 +5232,8 @@ class TenantView(TypedDict):
     """
     continuity_class: int
     """The continuity class, from 0 (real time) to 3 (supporting)."""
+    etag: NotRequired[str]
+    """The tag of the quota, for `If-Match` of a change."""
     id: int
     """An opaque id that is never reused."""
     name: str
