@@ -1,12 +1,12 @@
 //! The kinds of fields. They give the values of a response the forms that the usual types of Rust read, and show the
 //! slips of a write.
 
-use crate::error::Error;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 use std::collections::HashMap;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -20,22 +20,27 @@ const QUARTER_HOUR_MS: u64 = 900_000;
 
 /// The kinds of a table's fields, by their names.
 #[derive(Debug, Default)]
-pub(crate) struct Kinds(HashMap<String, String>);
+pub(crate) struct Kinds {
+    by_name: HashMap<String, String>,
+    /// Whether a slip was logged, which happens once for each description.
+    has_warned: AtomicBool,
+}
 
 impl Kinds {
     /// Reads the description of a table.
     pub(crate) fn of(table: &Value) -> Self {
         let kind = |field: &Value| Some((field["name"].as_str()?.to_owned(), field["kind"].as_str()?.to_owned()));
-        Self(table["fields"].as_array().into_iter().flatten().filter_map(kind).collect())
+        let by_name = table["fields"].as_array().into_iter().flatten().filter_map(kind).collect();
+        Self { by_name, has_warned: AtomicBool::new(false) }
     }
 
     fn get(&self, name: &str) -> &str {
-        self.0.get(name).map_or("", String::as_str)
+        self.by_name.get(name).map_or("", String::as_str)
     }
 
     /// Returns whether the table has all of these fields.
     pub(crate) fn has(&self, fields: &Map<String, Value>) -> bool {
-        fields.keys().all(|name| self.0.contains_key(name))
+        fields.keys().all(|name| self.by_name.contains_key(name))
     }
 
     /// Returns whether the fields of a response can have these kinds.
@@ -57,16 +62,20 @@ impl Kinds {
         }
     }
 
-    /// Refuses a time in another unit than milliseconds.
-    pub(crate) fn check(&self, fields: &Map<String, Value>) -> Result<(), Error> {
+    /// Returns the advice for a time in another unit than milliseconds.
+    pub(crate) fn slip(&self, fields: &Map<String, Value>) -> Option<String> {
         let mut times = fields.iter().filter(|(name, _)| self.get(name) == "time");
-        let Some((name, value, unit)) = times.find_map(|(name, value)| Some((name, value, unit(value)?))) else {
-            return Ok(());
-        };
-        Err(Error::Settings(format!(
+        let (name, value, unit) = times.find_map(|(name, value)| Some((name, value, unit(value)?)))?;
+        Some(format!(
             "{name} is a field of the kind time: it counts milliseconds, and {value} looks like {unit}; give a text in \
              RFC 3339"
-        )))
+        ))
+    }
+
+    pub(crate) fn warn(&self, slip: &str) {
+        if !self.has_warned.swap(true, Ordering::Relaxed) {
+            tracing::warn!("{slip}");
+        }
     }
 
     /// Turns the lists that serde makes of bytes into base64, where a field has that kind.
@@ -104,7 +113,13 @@ impl Known {
 /// Turns a time into a text in RFC 3339, and bytes into a list. A time beyond the years 0 to 9999 stays a number.
 pub(crate) fn read(kind: &str, value: &mut Value) {
     let converted = match kind {
-        "time" => value.as_i64().and_then(time).map(Value::from),
+        "time" => value.as_i64().and_then(|unix_ms| {
+            let text = time(unix_ms);
+            if text.is_none() {
+                tracing::warn!("a time lies outside the years 0 to 9999, so it stays a number of milliseconds");
+            }
+            text.map(Value::from)
+        }),
         "bytes" => value.as_str().and_then(|text| STANDARD.decode(text).ok()).map(Value::from),
         _ => None,
     };

@@ -135,8 +135,10 @@ async fn a_typed_client_reads_what_it_wrote_and_releases_its_exports() {
     let rows = cluster.sql_with("acme", "SELECT at FROM calls WHERE at = $1", [&call.at], None).await.unwrap().rows;
     assert_eq!(rows, [["2027-01-04T10:00:00.123Z"]]);
     assert_eq!(plain.get("a").await.unwrap().unwrap().fields["at"], 1_799_056_800_123_i64);
-    let seconds = plain.update("a", Update::new().set("at", 1_799_000_001)).await;
+    let seconds = calls.update("a", Update::new().set("at", 1_799_000_001)).await;
     assert!(matches!(&seconds, Err(Error::Settings(why)) if why.contains("looks like seconds")), "{seconds:?}");
+    plain.create("z", json!({"at": 1_799_000_001})).await.unwrap();
+    assert_eq!(plain.get("z").await.unwrap().unwrap().fields["at"], 1_799_000_001);
 
     for batch in 0..4 {
         let put = |number| object! {"op": "put", "table": "calls", "key": format!("k{batch}-{number}"), "fields": call};
@@ -161,7 +163,7 @@ async fn a_typed_client_reads_what_it_wrote_and_releases_its_exports() {
     }
     let unfinished = cluster.send(Request::get(format!("{}/export?limit=1", calls.path()))).await;
     assert!(unfinished.is_ok(), "{unfinished:?}");
-    assert_eq!(calls.export("").collect().await.unwrap().len(), 513);
+    assert_eq!(calls.export("").collect().await.unwrap().len(), 514);
 }
 
 #[tokio::test]

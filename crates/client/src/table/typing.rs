@@ -26,7 +26,8 @@ impl Cluster {
         if !fields.values().any(|value| is_ambiguous(value, self.is_typed)) {
             return Ok(());
         }
-        let kinds = match self.kinds_of(path, |kinds| kinds.has(fields) && kinds.check(fields).is_ok()).await {
+        let suits = |kinds: &Kinds| kinds.has(fields) && !(self.is_typed && kinds.slip(fields).is_some());
+        let kinds = match self.kinds_of(path, suits).await {
             // The refusal of the write says more.
             Err(error) if matches!(error.kind(), Some(Kind::NotFound | Kind::Forbidden)) => return Ok(()),
             kinds => kinds?,
@@ -34,7 +35,13 @@ impl Cluster {
         if self.is_typed {
             kinds.write(fields);
         }
-        kinds.check(fields)
+        match kinds.slip(fields) {
+            Some(slip) if self.is_typed => return Err(Error::Settings(slip)),
+            // The clients of earlier releases wrote it, and a program may read the same number back.
+            Some(slip) => kinds.warn(&slip),
+            None => {}
+        }
+        Ok(())
     }
 
     /// Returns the kinds of a table's fields. Known ones that do not suit may be outdated.
