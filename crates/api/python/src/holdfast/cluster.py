@@ -135,7 +135,7 @@ class AsyncCluster:
         answer = await self.request("POST", f"{_path(tenant)}/transactions", body={"operations": listed})
         return cast("list[OperationResult]", answer.body["results"])
 
-    async def sql(  # noqa: PLR0913
+    async def sql(
         self,
         tenant: str,
         sql: str,
