@@ -25,6 +25,8 @@ interface SqlOptions extends Abortable {
     /** The values of `$1`, `$2` and so on; an array among them is for `= ANY($1)`. */
     parameters?: readonly (Value | Uint8Array | readonly Value[])[];
     timeZone?: string;
+    /** The default is that of the cluster. */
+    dialect?: "postgresql" | "legacy";
     /** The registered recipient for whom the result leaves: the server checks, inspects and logs the transfer. */
     recipient?: string;
 }

@@ -95,11 +95,12 @@ export class Cluster {
      * Throws `RangeError` if they are too many, or if two columns have the same name.
      */
     async sql(tenant, sql, options) {
-        const given = only(options ?? {}, "parameters", "timeZone", "recipient", "signal");
-        const { parameters = [], timeZone, recipient, signal } = given;
+        const given = only(options ?? {}, "parameters", "timeZone", "dialect", "recipient", "signal");
+        const { parameters = [], timeZone, dialect, recipient, signal } = given;
         if (!Array.isArray(parameters))
             throw new TypeError("`parameters` must be an array, with the value of $1 first");
-        const body = { sql, time_zone: timeZone, parameters: parameters.length > 0 ? parameter(parameters) : undefined };
+        const values = parameters.length > 0 ? parameter(parameters) : undefined;
+        const body = { sql, time_zone: timeZone, dialect, parameters: values };
         const headers = recipient === undefined ? undefined : { "holdfast-recipient": recipient };
         const sent = { ...SCAN, body, headers, signal };
         const { columns, rows, truncated } = (await this.send("POST", `/v1/tenants/${segment(tenant)}/sql`, sent))

@@ -248,7 +248,7 @@ function Outcome(props: {
     );
   return (
     <>
-      <Card title="Preview" tools={buttons}>
+      <Card title="Preview" tools={<div class="row">{buttons}</div>}>
         <div role="status">
           {progress ? (
             <p class={isDone && progress.written === total && !progress.lost.size ? "notice good" : "notice"}>
