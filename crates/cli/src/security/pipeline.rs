@@ -4,6 +4,7 @@ use crate::host::root_key::files_of;
 use crate::terminal::prompt::Confirmation;
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand, ValueEnum};
+use model::time::Clock;
 use pipeline::cases::{self, Case};
 use pipeline::dead::{self, DeadLetter, LetterId, Wanted};
 use pipeline::record::Record;
@@ -11,10 +12,12 @@ use pipeline::runtime::dead_letters_folder;
 use pipeline::topology::graph::{self, draw};
 use pipeline::topology::{Finding, Topology};
 use pipeline::transform::exchange::survey;
+use replica::world::SystemClock;
 use serde_json::json;
 use siem::ingest::topology as intake;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Commands for a topology and its dead letters.
 #[derive(Subcommand)]
@@ -164,7 +167,8 @@ fn fail_on_findings(findings: &[Finding]) -> Result<()> {
 fn check(file: &Path, check_secrets: bool, as_json: bool) -> Result<()> {
     let (topology, mut findings) = read(file)?;
     if check_secrets && findings.is_empty() {
-        findings = intake::look(&topology, &file.display().to_string());
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+        findings = topology.look(&file.display().to_string(), &clock);
     }
     let (sources, transforms, sinks) = (topology.sources.len(), topology.transforms.len(), topology.sinks.len());
     if as_json {
