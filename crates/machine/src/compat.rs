@@ -63,6 +63,9 @@ pub mod since {
     pub const MATCHED_TAGS: Edition = Fifth;
 }
 
+/// The last edition with the legacy dialect of SQL.
+pub(crate) const LAST_LEGACY: Edition = Edition::Third;
+
 /// The rules by which the commands in the log of an older release are replayed, as its other replicas have executed them.
 ///
 /// The first release logged all commands. Later ones log only those with too many effects for one entry, so a switch

@@ -69,6 +69,10 @@ async fn queries_answer_as_sqlite_does_with_what_the_caller_may_see_and_within_l
         };
         tokio::join!(compare(&pair[0]), compare(&pair[1]));
     }
+    for (named, dialect, whole) in [(None, "postgresql", 3), (Some("legacy"), "legacy", 2)] {
+        let answer = acme.agent.post(SQL, json!({"sql": "SELECT 2.7::int", "dialect": named})).await.is(200).json();
+        assert_eq!((&answer["dialect"], &answer["rows"]), (&json!(dialect), &json!([[whole]])));
+    }
     hidden_data_stays_hidden(&admin, &acme, &globex).await;
     limits_refuse_clearly(&acme.agent).await;
     an_export_is_of_one_moment(&acme.agent).await;

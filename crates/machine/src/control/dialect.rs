@@ -4,7 +4,7 @@
 //! fourth release wrote no such row, because it changed the dialect.
 
 use super::state::Control;
-use crate::compat::Edition;
+use crate::compat::{Edition, LAST_LEGACY};
 use crate::keys;
 use crate::view::View;
 use model::codec::encode;
@@ -12,7 +12,6 @@ use model::sql::Dialect;
 
 /// The key and the value are those of a feature version to the fourth release, which stops at other rows.
 pub(super) const ROW: &[u8] = b"Esql";
-const LAST_LEGACY: Edition = Edition::Third;
 
 impl Control {
     /// Returns whether the cluster has come directly from the third or an earlier release, and so keeps the defaults

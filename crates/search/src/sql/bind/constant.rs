@@ -91,7 +91,7 @@ impl<'a> Binder<'a> {
 }
 
 pub(super) fn cast(scalars: Scalars, term: Term, to: &Type) -> Result<Term> {
-    if let Some(cast) = legacy::cast(scalars, &term, to)? {
+    if let Some(cast) = legacy::cast(scalars, &term, to, cast)? {
         return Ok(cast);
     }
     let plain = |kind| scalars.cast(term.clone(), kind);

@@ -44,8 +44,14 @@ pub(super) fn complete(row: &[Term]) -> Term {
     Term::new(case([(is_complete, lit(1_i64))], None), Kind::Int)
 }
 
-pub(super) fn cast(scalars: Scalars, term: &Term, to: &Type) -> Result<Option<Term>> {
-    let like = |to: Type| super::constant::cast(scalars, term.clone(), &to);
+/// Builds a cast from others, for which it calls `any_cast`.
+pub(super) fn cast(
+    scalars: Scalars,
+    term: &Term,
+    to: &Type,
+    any_cast: fn(Scalars, Term, &Type) -> Result<Term>,
+) -> Result<Option<Term>> {
+    let like = |to: Type| any_cast(scalars, term.clone(), &to);
     let cast = match to {
         _ if !scalars.is_legacy() => return Ok(None),
         Type::TinyInt(Some(_)) => like(Type::TinyInt(None))?,
@@ -61,7 +67,7 @@ pub(super) fn cast(scalars: Scalars, term: &Term, to: &Type) -> Result<Option<Te
             if term.style.has_nanos && (term.kind == Kind::Instant || term.style.form == Form::Duration) =>
         {
             let nanos = scalars.call("*", [scalars.cast(term.clone(), Kind::BigInt)?, Term::int(1_000_000)])?;
-            super::constant::cast(scalars, Term::new(nanos.expr, Kind::BigInt), to)?
+            any_cast(scalars, Term::new(nanos.expr, Kind::BigInt), to)?
         }
         Type::Float(Digits::Precision(_)) => like(Type::DoublePrecision)?,
         Type::Numeric(Digits::None) | Type::Decimal(Digits::None) => {

@@ -4,6 +4,7 @@ mod interval;
 mod json;
 mod kernel;
 mod legacy;
+mod legacy_calls;
 mod numeric;
 mod pattern;
 mod regex;
