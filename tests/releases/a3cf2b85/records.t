@@ -9,18 +9,18 @@ $ ask $T -X PATCH -d '{"history_days":30,"add_indexes":[["city","fold(title)"],[
 >   jq -c '[.indexes[].fields]'
   [["city","fold(title)"],["score"],["words(title)"],["each(tags)"]]
 $ as ann
-$ ask $T/records/home -X PUT -d '{"fields":{"title":"Änne Müller","city":"Basel","hits":1,"last":1797555600000,"score":1.5,"public":true,"icon":"AAEC"}}'
+$ ask $T/records/front -X PUT -d '{"fields":{"title":"Änne Müller","city":"Basel","hits":1,"last":1797555600000,"score":1.5,"public":true,"icon":"AAEC"}}'
   {"etag":"…","durable":"as_asked"}
-$ ask $T/records/home -X PUT -d '{"fields":{"hits":1}}'
+$ ask $T/records/front -X PUT -d '{"fields":{"hits":1}}'
   428 precondition-required
-$ ask $T/records/home -X PATCH -H 'if-match: *' -d '{"increment":{"hits":2},"set":{"last":5}}'
+$ ask $T/records/front -X PATCH -H 'if-match: *' -d '{"increment":{"hits":2},"set":{"last":5}}'
   {"etag":"…","durable":"as_asked"}
-$ ask $T/records/home -X PATCH -H 'if-match: "1-1"' -d '{"set":{"city":"Bern"}}'
+$ ask $T/records/front -X PATCH -H 'if-match: "1-1"' -d '{"set":{"city":"Bern"}}'
   412 precondition-failed
-$ ask $T/records/home -X PATCH -H 'if-match: *' -d '{"set":{"hits":"many"}}'
+$ ask $T/records/front -X PATCH -H 'if-match: *' -d '{"set":{"hits":"many"}}'
   422 invalid
-$ ask $T/records/home
-  {"key":"home","etag":"…","updated_ms":"…","fields":{"city":"Basel","hits":3,"icon":"AAEC","last":1797555600000,"public":true,"score":1.5,"title":"Änne Müller"}}
+$ ask $T/records/front
+  {"key":"front","etag":"…","updated_ms":"…","fields":{"city":"Basel","hits":3,"icon":"AAEC","last":1797555600000,"public":true,"score":1.5,"title":"Änne Müller"}}
 $ ask /v1/tenants/acme/transactions -d '{"operations":[
 >   {"op":"put","table":"pages","key":"shop/a","fields":{"title":"Anton","city":"Basel","score":-2,"hits":9007199254740993}},
 >   {"op":"put","table":"pages","key":"shop/b","fields":{"title":"Zoë","city":"St. Gallen","score":7}},
@@ -33,39 +33,39 @@ $ ask "$T/records?prefix=shop/"
   {"records":[{"key":"shop/a","etag":"…","updated_ms":"…","fields":{"city":"Basel","hits":9007199254740993,"score":-2.0,"title":"Anton"}},{"key":"shop/b","etag":"…","updated_ms":"…","fields":{"city":"St. Gallen","score":7.0,"title":"Zoë"}},{"key":"shop/c","etag":"…","updated_ms":"…","fields":{"city":null,"title":""}}],"next_page_token":null}
 $ PAGE=$(ask "$T/records?limit=3" | jq -r .next_page_token); ask "$T/records?limit=3&page_token=$PAGE"
   {"records":[{"key":"shop/c","etag":"…","updated_ms":"…","fields":{"city":null,"title":""}}],"next_page_token":null}
-$ for try in 1 2; do ask $T/records/home -X PATCH -H 'if-match: *' -H 'idempotency-key: once' -d '{"increment":{"hits":1}}'; done
+$ for try in 1 2; do ask $T/records/front -X PATCH -H 'if-match: *' -H 'idempotency-key: once' -d '{"increment":{"hits":1}}'; done
   {"etag":"…","durable":"as_asked"}
   {"etag":"…","durable":"as_asked"}
-$ ask $T/records/home | jq .fields.hits
+$ ask $T/records/front | jq .fields.hits
   4
-$ ask $T/records/home -X PATCH -H 'if-match: *' -H 'prefer: return=representation' \
+$ ask $T/records/front -X PATCH -H 'if-match: *' -H 'prefer: return=representation' \
 >   -d '{"set":{"price":12.50,"day":"2026-12-18","tags":["vip",1],"last":"2026-12-18T03:00:00+01:00"}}'
-  {"etag":"…","durable":"as_asked","record":{"key":"home","etag":"…","updated_ms":"…","fields":{"city":"Basel","day":"2026-12-18","hits":4,"icon":"AAEC","last":1797559200000,"price":"12.5","public":true,"score":1.5,"tags":["vip",1],"title":"Änne Müller"}}}
-$ ask "$T/records/home?values=text"
-  {"key":"home","etag":"…","updated_ms":"…","fields":{"city":"Basel","day":"2026-12-18","hits":"4","icon":"AAEC","last":"2026-12-18T02:00:00.000Z","price":"12.5","public":true,"score":1.5,"tags":["vip",1],"title":"Änne Müller"}}
-$ ask $T/records/home -X PATCH -H 'if-match: *' -d '{"set":{"price":"-1"}}'
+  {"etag":"…","durable":"as_asked","record":{"key":"front","etag":"…","updated_ms":"…","fields":{"city":"Basel","day":"2026-12-18","hits":4,"icon":"AAEC","last":1797559200000,"price":"12.5","public":true,"score":1.5,"tags":["vip",1],"title":"Änne Müller"}}}
+$ ask "$T/records/front?values=text"
+  {"key":"front","etag":"…","updated_ms":"…","fields":{"city":"Basel","day":"2026-12-18","hits":"4","icon":"AAEC","last":"2026-12-18T02:00:00.000Z","price":"12.5","public":true,"score":1.5,"tags":["vip",1],"title":"Änne Müller"}}
+$ ask $T/records/front -X PATCH -H 'if-match: *' -d '{"set":{"price":"-1"}}'
   422 invalid
-$ ask $T/records/home/versions | jq -c '[.versions[] | del(.etag)] | .[-2:]'
-  [{"began_ms":"…","record":{"key":"home","etag":"…","updated_ms":"…","fields":{"city":"Basel","hits":3,"icon":"AAEC","last":1797555600000,"public":true,"score":1.5,"title":"Änne Müller"}}},{"began_ms":"…","record":{"key":"home","etag":"…","updated_ms":"…","fields":{"city":"Basel","hits":1,"icon":"AAEC","last":1797555600000,"public":true,"score":1.5,"title":"Änne Müller"}}}]
+$ ask $T/records/front/versions | jq -c '[.versions[] | del(.etag)] | .[-2:]'
+  [{"began_ms":"…","record":{"key":"front","etag":"…","updated_ms":"…","fields":{"city":"Basel","hits":3,"icon":"AAEC","last":1797555600000,"public":true,"score":1.5,"title":"Änne Müller"}}},{"began_ms":"…","record":{"key":"front","etag":"…","updated_ms":"…","fields":{"city":"Basel","hits":1,"icon":"AAEC","last":1797555600000,"public":true,"score":1.5,"title":"Änne Müller"}}}]
 
 $ keys() { ask $T/records -G --data-urlencode "filter=$1" ${2:+--data-urlencode "order=$2"} | sed '/^{/!s/.*/"&"/' | jq -c '[.records[].key]? // .'; }
 $ await '^true' eval "ask $T | jq '[.indexes[].ready] | all'"
 $ keys 'score >= -2 AND score < 7' score
-  ["shop/a","home"]
+  ["shop/a","front"]
 $ keys 'city = null'
   ["shop/c"]
 $ keys 'public = true'
   "422 invalid"
 $ keys 'city = Basel AND fold(title) = "an*"' 'fold(title) desc'
-  ["shop/a","home"]
+  ["shop/a","front"]
 $ keys 'city IN (Basel, "St. Gallen", null) AND NOT score > 1' key
   ["shop/a","shop/c"]
 $ keys 'words(title):"ann mul" OR score = 7' key
-  ["home","shop/b"]
+  ["front","shop/b"]
 $ keys 'tags:"vip"'
-  ["home"]
+  ["front"]
 $ keys 'tags:1'
-  ["home"]
+  ["front"]
 $ ask $T/count -G --data-urlencode 'filter=city = Basel'
   {"count":2}
 $ ask "$T/lookup?fields=title" -d '{"keys":["shop/b","none"]}'
@@ -83,7 +83,7 @@ $ ask $T/changes -H "holdfast-session: $SEEN" | jq -c 'del(.changes[].id)'
   {"changes":[{"key":"shop/b","region":"eu","changed_ms":"…","changed":[],"record":null}],"more":false}
 $ ask "$T/changes?images=true" -G --data-urlencode 'filter=score = 7' -H "holdfast-session: $SEEN" | jq -c 'del(.changes[].id)'
   {"changes":[{"key":"shop/b","region":"eu","changed_ms":"…","changed":[],"record":null,"matches":false,"old":{"key":"shop/b","etag":"…","updated_ms":"…","fields":{"city":"St. Gallen","score":7,"title":"Zoë"}},"new":null,"images_missing":false}],"more":false}
-$ as ada; ask $T/records/home
+$ as ada; ask $T/records/front
   404 not-found
 
 $ routes # may grow
