@@ -6,7 +6,7 @@
 
 mod document;
 
-use crate::rules::{self, Builder, Group, RULES_MAX, RuleSet, Tenancy, View, read_file, read_folder};
+use crate::rules::{Builder, Group, RULES_MAX, RuleSet, Tenancy, View, read_file, read_folder};
 use crate::sigma::{Audience, FILE_SIZE_BYTES_MAX, Pipeline, Reason, RuleError};
 use document::{Document, Pack, Tenant, Tenants};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,42 +27,45 @@ pub const TENANTS_MAX: usize = 10_000;
 /// # Errors
 /// Returns the error with file and line if the `packs.toml` is invalid.
 pub fn load(path: &Path) -> Result<(RuleSet, Vec<RuleError>), RuleError> {
-    load_with(Vec::new(), path)
+    load_with(Vec::new(), Vec::new(), Some(path))
 }
 
-/// Reads rules as [`load`] does, together with a base of named rule files. A file in the folder replaces the base file
-/// of the same name. If there is a `packs.toml`, the base is a separate pack for the platform.
+/// Reads rules as [`load`] does, if there is a path, together with the built-in files and further ones of the user. If
+/// there is a `packs.toml`, those two are a separate pack for the platform.
 ///
 /// # Errors
 /// Returns the error with file and line if the `packs.toml` is invalid.
-pub fn load_with(base: Vec<(String, String)>, path: &Path) -> Result<(RuleSet, Vec<RuleError>), RuleError> {
-    let is_file = path.extension().is_some_and(|extension| extension == "toml");
-    let file = if is_file { path.to_owned() } else { path.join(PACKS_FILE) };
-    if !is_file && !file.exists() {
-        let (own, mut errors) = read_folder(path, false);
-        let is_own = |name: &String| own.iter().any(|(own, _)| own == name);
-        let kept = base.into_iter().filter(|(name, _)| !is_own(name)).collect::<Vec<_>>();
-        let (rules, more) = rules::load_texts(kept.into_iter().chain(own).collect());
-        errors.extend(more);
-        return Ok((rules, errors));
-    }
+pub fn load_with(
+    built_in: Vec<(String, String)>,
+    further: Vec<(String, String)>,
+    path: Option<&Path>,
+) -> Result<(RuleSet, Vec<RuleError>), RuleError> {
+    let mut builder = Builder::default();
+    let Some(file) = path.and_then(packs_file) else {
+        let own;
+        (own, builder.errors) = path.map(|folder| read_folder(folder, false)).unwrap_or_default();
+        builder.add_with_built_in(built_in, [further, own].concat());
+        return Ok(builder.finish(Tenancy::default()));
+    };
     let name: Arc<str> = file.display().to_string().into();
     let error = |reason| RuleError { file: name.clone(), line: 1, reason };
     let text = read_file(&file, PACKS_FILE_BYTES_MAX).map_err(error)?;
     let document = document::read(&name, &text)?;
     let folder = file.parent().unwrap_or(Path::new("")).to_owned();
-    let mut builder = Builder::default();
-    if !base.is_empty() {
-        builder.add(base, &Arc::new(Pipeline::default()), RULES_MAX);
-    }
+    builder.add_with_built_in(built_in, further);
     Loader { name, text: &text, folder, builder }.load(&document)
+}
+
+/// Returns the `packs.toml` that a path means, or `None` for a folder without one.
+fn packs_file(path: &Path) -> Option<PathBuf> {
+    let is_file = path.extension().is_some_and(|extension| extension == "toml");
+    if is_file { Some(path.to_owned()) } else { Some(path.join(PACKS_FILE)).filter(|file| file.exists()) }
 }
 
 /// Returns the files and folders that a `packs.toml` names, whether or not they exist. Returns none if the file is
 /// missing or cannot be read.
 pub fn sources(path: &Path) -> Vec<PathBuf> {
-    let is_file = path.extension().is_some_and(|extension| extension == "toml");
-    let file = if is_file { path.to_owned() } else { path.join(PACKS_FILE) };
+    let Some(file) = packs_file(path) else { return Vec::new() };
     let text = std::fs::read_to_string(&file).ok().filter(|text| text.len() <= PACKS_FILE_BYTES_MAX);
     let Some(Ok(document)) = text.map(|text| document::read(&"".into(), &text)) else { return Vec::new() };
     let packs = document.pack.iter().map(Spanned::get_ref);
@@ -157,6 +160,11 @@ impl Loader<'_> {
         }
         if pack.shadow {
             self.builder.shadow(&group);
+        }
+        if pack.tenants.is_none() && !pack.shadow {
+            // An unchanged copy of a built-in rule raises the same alerts, which count once.
+            self.builder
+                .yield_names(&group, |one, other| one.reference == other.reference && one.severity == other.severity);
         }
         Ok(Loaded { pack, group })
     }

@@ -7,6 +7,7 @@
 
 mod bitmap;
 mod build;
+mod built_in;
 mod files;
 mod fingerprint;
 mod parts;
@@ -15,6 +16,7 @@ mod shard;
 mod tenancy;
 
 pub use build::{load_texts, load_texts_with};
+pub use built_in::{BUILT_IN_PREFIX, Shadowed};
 pub use events::event::TENANT_FIELD;
 pub use files::{load_dir, load_tree};
 pub use parts::Difference;
@@ -111,14 +113,15 @@ pub struct RuleSet {
     pub(crate) tenancy: Tenancy,
     /// All filters, each with the number of rules that it narrows.
     pub(crate) filters: Vec<(Filter, usize)>,
+    shadowed: Vec<Shadowed>,
 }
 
 impl Default for RuleSet {
     fn default() -> Self {
         let names = FieldNames::default();
         let program = Arc::new(Program::compile(&[], &names));
-        let (rules, rule_alerts, correlations, tenancy, filters) = Default::default();
-        Self { names, rules, rule_alerts, correlations, program, tenancy, filters }
+        let (rules, rule_alerts, correlations, tenancy, filters, shadowed) = Default::default();
+        Self { names, rules, rule_alerts, correlations, program, tenancy, filters, shadowed }
     }
 }
 
@@ -132,6 +135,13 @@ impl RuleSet {
             }
         }
         feeds
+    }
+
+    fn header_at(&self, origin: Origin) -> &Header {
+        match origin {
+            Origin::Rule(index) => &self.rules[index].header,
+            Origin::Correlation(index) => &self.correlations[index].header,
+        }
     }
 
     /// Returns the rules on single events.
@@ -162,10 +172,7 @@ impl RuleSet {
     pub fn made_of(&self, id: &str) -> Vec<&Rule> {
         let mut origins: Vec<Origin> = (0..self.rules.len()).map(Origin::Rule).collect();
         origins.extend((0..self.correlations.len()).map(Origin::Correlation));
-        let has_id = |origin: &Origin| match origin {
-            Origin::Rule(index) => *self.rules[*index].header.reference.id == *id,
-            Origin::Correlation(index) => *self.correlations[*index].header.reference.id == *id,
-        };
+        let has_id = |origin: &Origin| *self.header_at(*origin).reference.id == *id;
         let mut stack: Vec<Origin> = origins.into_iter().filter(has_id).collect();
         let mut found = BTreeSet::new();
         while let Some(origin) = stack.pop() {
@@ -286,13 +293,7 @@ fn refuse(
 fn odd_aliases(set: &RuleSet, correlation: &Correlation, origins: &[Origin]) -> Vec<String> {
     let mut odd = Vec::new();
     let used: Vec<String> = correlation.group_by.iter().cloned().chain(correlation.kind.fields()).collect();
-    let keys: Vec<Vec<Arc<str>>> = origins
-        .iter()
-        .map(|origin| match origin {
-            Origin::Rule(rule) => keys_of(&set.rules[*rule].header),
-            Origin::Correlation(other) => keys_of(&set.correlations[*other].header),
-        })
-        .collect();
+    let keys: Vec<Vec<Arc<str>>> = origins.iter().map(|origin| keys_of(set.header_at(*origin))).collect();
     for (alias, fields) in &correlation.aliases {
         if !used.contains(alias) {
             odd.push(format!("nothing uses the alias {alias}"));
@@ -357,10 +358,7 @@ fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Resu
         if feeds.iter().any(|feed| feed.origin == *origin) {
             continue;
         }
-        let own_keys: Vec<Arc<str>> = match origin {
-            Origin::Rule(rule) => keys_of(&set.rules[*rule].header),
-            Origin::Correlation(other) => keys_of(&set.correlations[*other].header),
-        };
+        let own_keys = keys_of(set.header_at(*origin));
         let field = |name: &String| {
             let fields = aliases.get(name);
             let named = fields.and_then(|fields| {
@@ -383,11 +381,7 @@ fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Resu
     let mut hash = Digest::new("holdfast sigma correlation resolved 2");
     hash.part(header.reference.semantic_hash.as_bytes());
     for origin in origins {
-        let part = match origin {
-            Origin::Rule(index) => set.rules[*index].header.reference.semantic_hash,
-            Origin::Correlation(index) => set.correlations[*index].header.reference.semantic_hash,
-        };
-        hash.part(part.as_bytes());
+        hash.part(set.header_at(*origin).reference.semantic_hash.as_bytes());
     }
     // A pipeline may rename fields, which is not visible in the document.
     for feed in &feeds {

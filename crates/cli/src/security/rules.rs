@@ -7,7 +7,7 @@ mod live;
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use detection::normalise::normalise;
-use detection::report::{self, CASES_FILE_BYTES_MAX, FindingKind, Known};
+use detection::report::{self, CASES_FILE_BYTES_MAX, CheckReport, FindingKind, Known};
 use input::{Events, Format, Rules};
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -17,7 +17,8 @@ use std::path::{Path, PathBuf};
 pub enum Command {
     #[command(flatten)]
     Live(live::Command),
-    /// Check rules: list errors, rules that can never fire, and slow rules. Fails if a document is refused.
+    /// Check rules: list errors, rules that can never fire, slow rules, and names that built-in rules have too. Fails if
+    /// a document is refused.
     #[command(after_help = "Examples:\n  \
         holdfast rules check cluster/rules\n  \
         holdfast rules check packs.toml --tenant acme\n  \
@@ -99,8 +100,11 @@ fn check(rules: &Rules, events: Option<&Path>, format: Format) -> Result<()> {
         let events: Vec<_> = raws.iter().filter_map(|raw| normalise(raw).ok()).collect();
         known = known.and_of(&events);
     }
-    let report = report::check(&set, &errors, &known);
+    let report = CheckReport { shadowed: rules.shadowed()?, ..report::check(&set, &errors, &known) };
     if !rules.print_json(&report)? {
+        for shadowed in &report.shadowed {
+            eprintln!("warning: {shadowed}");
+        }
         for error in &report.errors {
             println!("{}:{}: {}", error.file, error.line, error.reason);
         }

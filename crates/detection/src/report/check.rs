@@ -7,7 +7,7 @@ use super::fed;
 use super::known::{is_known, schema_of};
 use super::never::{self, Verdict};
 use crate::program::ProgramSize;
-use crate::rules::RuleSet;
+use crate::rules::{RuleSet, Shadowed};
 use crate::sigma::matcher::{Matcher, Node};
 use crate::sigma::view::FieldId;
 use crate::sigma::{Header, Rule, RuleError};
@@ -26,6 +26,9 @@ pub struct CheckReport {
     pub errors: Vec<Problem>,
     /// The problems of accepted documents.
     pub findings: Vec<Finding>,
+    /// The rules and files that take the place of built-in ones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shadowed: Vec<Shadowed>,
     /// The size of the compiled rules.
     pub program: ProgramSize,
 }
@@ -64,6 +67,7 @@ pub fn check(rules: &RuleSet, errors: &[RuleError], known: &Known) -> CheckRepor
         rules: rules.rules().len(),
         correlations: rules.correlations().len(),
         filters: rules.filters.len(),
+        shadowed: rules.shadowed().to_vec(),
         program: rules.program().size(),
         ..CheckReport::default()
     };

@@ -35,25 +35,27 @@ pub fn load_texts_with(files: Vec<(String, String)>, pipeline: &Pipeline) -> (Ru
 /// The rules and names of a group of files.
 #[derive(Debug)]
 pub(crate) struct Group {
-    taken: Taken,
+    pub(super) taken: Taken,
     pub(crate) rules: Range<usize>,
-    correlations: Range<usize>,
+    pub(super) correlations: Range<usize>,
 }
 
 /// A rule set under construction.
 #[derive(Debug, Default)]
 pub(crate) struct Builder {
-    set: RuleSet,
+    pub(super) set: RuleSet,
     pub(crate) errors: Vec<RuleError>,
+    /// The built-in rules, by their own names.
+    pub(super) built_in: BTreeMap<Arc<str>, Origin>,
     count: usize,
     cost_bytes: usize,
 }
 
 /// The correlations and filters of a group.
 #[derive(Default)]
-struct Others {
-    correlations: Vec<Correlation>,
-    filters: Vec<Filter>,
+pub(super) struct Others {
+    pub(super) correlations: Vec<Correlation>,
+    pub(super) filters: Vec<Filter>,
 }
 
 impl Builder {
@@ -203,7 +205,7 @@ impl Builder {
 
     /// Adds a filter's condition to rules, compiled once for each taxonomy (the log source and pipeline that determine
     /// a rule's field names). Stops at the first error or exceeded limit.
-    fn narrow(&mut self, filter: &Filter, pipeline: &Arc<Pipeline>, indexes: Vec<usize>) {
+    pub(super) fn narrow(&mut self, filter: &Filter, pipeline: &Arc<Pipeline>, indexes: Vec<usize>) {
         let own = Taxonomy { source: filter.source.clone(), pipeline: Arc::clone(pipeline) };
         let mut compiled: Vec<(Taxonomy, Arc<Selection>)> = Vec::new();
         let mut narrowed = 0;
@@ -247,7 +249,7 @@ impl Builder {
     }
 
     /// Parses files and adds their rules within the limits. Returns the correlations and filters, to be linked later.
-    fn read(
+    pub(super) fn read(
         &mut self,
         files: Vec<(String, String)>,
         pipeline: &Arc<Pipeline>,
@@ -301,7 +303,7 @@ impl Builder {
     }
 
     /// Returns the rules that a filter targets. Reports an error for each name that refers to no rule on single events.
-    fn targets(&mut self, filter: &Filter, taken: &Taken, every: impl Iterator<Item = usize>) -> Vec<usize> {
+    pub(super) fn targets(&mut self, filter: &Filter, taken: &Taken, every: impl Iterator<Item = usize>) -> Vec<usize> {
         let mut indexes: Vec<usize> = match &filter.target {
             FilterTarget::Every => every.collect(),
             FilterTarget::Rules(names) => {

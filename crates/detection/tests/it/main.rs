@@ -3,6 +3,7 @@
 
 mod agree;
 mod bounds;
+mod built_in;
 mod delivery;
 mod detect;
 mod explained;

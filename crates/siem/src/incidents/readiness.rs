@@ -27,7 +27,7 @@ impl Incidents {
         let mut silent = self.canaries.lock().await.silent(&self.node, rules.clone(), is_shadowed).await?;
         for mute in active_mutes(&self.node)? {
             let is_muted = |name: &&str| {
-                rules.header(name).is_some_and(|one| mute.subject == Subject::Rule(one.reference.id.clone()))
+                rules.built_in(name).is_some_and(|one| mute.subject == Subject::Rule(one.reference.id.clone()))
             };
             let tenant = mute.tenant.as_ref().and_then(|name| control.tenant_ids.get(&**name).copied());
             silent

@@ -92,7 +92,7 @@ pub(crate) fn required(node: &Node) -> impl Iterator<Item = &'static str> {
 
 fn silent_rules(rules: &Arc<RuleSet>, place: (&str, &str), now_ms: u64) -> Vec<&'static str> {
     let works = |name: &str, bursts: &[Burst]| {
-        rules.header(name).filter(|header| header.runbook.is_some()).is_some_and(|header| {
+        rules.built_in(name).filter(|header| header.runbook.is_some()).is_some_and(|header| {
             let mut effects = [1, TUNING_MAX].into_iter().flat_map(|factor| play(rules, bursts, factor, place, now_ms));
             effects.any(|effect| matches!(effect, Effect::Alert(alert) if alert.rule.id == header.reference.id))
         })

@@ -1,7 +1,7 @@
 //! The sources of a node's detection rules: the pack that comes with Holdfast, a folder, or both.
 
 use detection::packs;
-use detection::rules::{RuleSet, load_texts};
+use detection::rules::{BUILT_IN_PREFIX, RuleSet};
 use detection::sigma::{Header, RuleError};
 use std::path::{Component, Path, PathBuf};
 
@@ -160,7 +160,7 @@ runbooks!(
     "workflow_bypassed",
 );
 
-/// The built-in pack, a folder, or both. A file in the folder replaces the pack's file of the same name.
+/// The built-in pack, a folder, or both. The folder's files and rules win over the pack's of the same name.
 #[derive(Clone, Debug)]
 pub struct RuleSource {
     with_pack: bool,
@@ -194,7 +194,9 @@ impl RuleSource {
     /// Returns the text of a rule's runbook: a file beside the rule, or one that comes with Holdfast.
     pub fn runbook(&self, header: &Header) -> Option<String> {
         let name = header.runbook.as_deref()?;
-        let own = self.folder.as_deref().and_then(|folder| read_beside(folder, &header.file, name));
+        // A runbook of the same name belongs to the rule that has taken the name.
+        let folder = self.folder().filter(|_| !header.reference.id.starts_with(BUILT_IN_PREFIX));
+        let own = folder.and_then(|folder| read_beside(folder, &header.file, name));
         let built_in = || RUNBOOKS.iter().find(|(known, _)| self.with_pack && *known == name);
         own.or_else(|| built_in().map(|(_, text)| (*text).to_owned()))
     }
@@ -202,11 +204,8 @@ impl RuleSource {
     /// Returns the rules, and the errors of those left out. Fails, with file and line, if `packs.toml` is faulty.
     pub fn load(&self) -> Result<(RuleSet, Vec<RuleError>), RuleError> {
         let own = |(name, text): &(&str, &str)| ((*name).to_owned(), (*text).to_owned());
-        let pack = PACK.iter().filter(|_| self.with_pack).map(own).chain(self.exceptions.clone()).collect();
-        match &self.folder {
-            Some(folder) => packs::load_with(pack, folder),
-            None => Ok(load_texts(pack)),
-        }
+        let pack = PACK.iter().filter(|_| self.with_pack).map(own).collect();
+        packs::load_with(pack, self.exceptions.clone(), self.folder())
     }
 }
 

@@ -4,12 +4,13 @@ use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use detection::packs;
-use detection::rules::{RuleSet, load_tree};
+use detection::rules::{RuleSet, Shadowed, load_tree};
 use detection::sigma::{Pipeline, RuleError};
 use detection::source::{ndjson, text};
 use detection::{Position, RawEvent, SourceKind};
 use pipeline::source::{Last, otlp};
 use serde::Serialize;
+use siem::rules::source::RuleSource;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -78,6 +79,14 @@ impl Rules {
             Some(tenant) => Ok((rules.for_tenant(tenant), errors)),
             None => Ok((rules, errors)),
         }
+    }
+
+    /// Returns the rules and files that would take the place of built-in ones on a node.
+    pub fn shadowed(&self) -> Result<Vec<Shadowed>> {
+        let source = RuleSource::new(true, Some(self.folder.clone()));
+        // A node reads subfolders and pipelines only through a `packs.toml`.
+        let source = source.filter(|_| !self.nested && self.pipeline.is_empty());
+        Ok(source.map(|source| source.load()).transpose()?.map_or_else(Vec::new, |(all, _)| all.shadowed().to_vec()))
     }
 
     fn pipeline(&self) -> Result<Pipeline> {
