@@ -3,6 +3,7 @@
 //! `docs/generate.py` copies the comments of the keys into the manual.
 
 use backup::schedule::destination::BackupConfig;
+use detection::sigma::RuleError;
 use encryption::RootSource;
 use iam::accounts::logins::Sessions;
 use model::address::Address;
@@ -11,7 +12,7 @@ use pipeline::exposure::{is_local, is_local_url};
 use pipeline::tls::ClientTls;
 use serde::Deserialize;
 use siem::config::{ArchiveConfig, DetectionConfig};
-use siem::rules::source::RuleSource;
+use siem::rules::snapshot::RuleSnapshot;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -248,6 +249,9 @@ pub struct Api {
     pub origins: Vec<String>,
     /// The proxies that may report a client's address; none by default.
     pub proxies: api::Proxies,
+    /// The dialect of SQL for requests that name none: `postgresql` or `legacy`. The default is `legacy` in a cluster
+    /// that came directly from the third or an earlier release, and `postgresql` in any other.
+    pub sql_dialect: Option<model::sql::Dialect>,
 }
 
 /// The S3 endpoint. It has the certificate and the proxies of the API.
@@ -258,9 +262,9 @@ pub struct S3 {
     pub listen: SocketAddr,
     /// The URL that clients are told. The default is the API's host with the port of `listen`.
     pub url: Option<String>,
-    /// The longest time for which a presigned link works, whatever it declares; at most a week.
-    #[serde(default = "S3::default_link_minutes")]
-    pub link_minutes: u32,
+    /// The longest time for which a presigned link works, whatever it declares; at most a week. The default is 720, and
+    /// 15 in a cluster that came directly from the third or an earlier release.
+    pub link_minutes: Option<u32>,
     /// The time after which a transfer that makes no progress is ended; at most an hour.
     #[serde(default = "S3::default_stall_seconds")]
     pub stall_seconds: u32,
@@ -274,19 +278,14 @@ pub struct S3 {
 impl S3 {
     /// Returns the default settings for an address.
     pub const fn on(listen: SocketAddr) -> Self {
-        let (link_minutes, stall_seconds) = (Self::default_link_minutes(), Self::default_stall_seconds());
         Self {
             listen,
             url: None,
-            link_minutes,
-            stall_seconds,
+            link_minutes: None,
+            stall_seconds: Self::default_stall_seconds(),
             drain_seconds: Self::default_drain_seconds(),
             domains: None,
         }
-    }
-
-    const fn default_link_minutes() -> u32 {
-        720
     }
 
     const fn default_drain_seconds() -> u32 {
@@ -314,8 +313,8 @@ impl S3 {
         if let Some(name) = self.domains.iter().flatten().find(|name| !is_name(name)) {
             return Err(format!("s3.domains: write '{name}' as a name alone, such as s3.example.com"));
         }
-        if !(1..=LINK_MINUTES_MAX).contains(&self.link_minutes) {
-            return Err(format!("s3.link_minutes = {}: between 1 and {LINK_MINUTES_MAX}", self.link_minutes));
+        if let Some(minutes) = self.link_minutes.filter(|minutes| !(1..=LINK_MINUTES_MAX).contains(minutes)) {
+            return Err(format!("s3.link_minutes = {minutes}: between 1 and {LINK_MINUTES_MAX}"));
         }
         if !(1..=STALL_SECONDS_MAX).contains(&self.stall_seconds) {
             return Err(format!("s3.stall_seconds = {}: between 1 and {STALL_SECONDS_MAX}", self.stall_seconds));
@@ -421,9 +420,9 @@ impl Config {
         (self.detection, self.backup) = (DetectionConfig { rules, addresses, ..DetectionConfig::default() }, None);
     }
 
-    /// Returns the source of the detection rules, if there is one.
-    pub fn rule_source(&self) -> Option<RuleSource> {
-        RuleSource::new(self.rule_pack, self.detection.rules.clone())
+    /// Loads the detection rules that this file names. Also returns the errors of those left out.
+    pub(crate) fn rules(&self) -> Result<(RuleSnapshot, Vec<RuleError>), RuleError> {
+        RuleSnapshot::load(self.rule_pack, &self.detection, Vec::new())
     }
 
     /// Reads and checks the configuration file and the cluster's description that it names.

@@ -69,7 +69,7 @@ impl Guard {
         let access = Access { host, operations: names.into_iter().map(Operation::new).collect(), options };
         let [mut verifier, mut parser] = [(); 2].map(|()| {
             let mut builder = S3ServiceBuilder::new(operations.clone());
-            builder.set_host(access.options.clone());
+            builder.set_host(access.clone());
             builder.set_auth(access.clone());
             builder
         });
@@ -146,7 +146,7 @@ impl Guard {
                 .or_else(|failure| failure.0.to_http_response())
                 .ok()
         } else {
-            signature::check(&mut head, self.access.host.wall_ms(), &self.access.options)?;
+            signature::check(&mut head, self.access.host.wall_ms(), self.access.link_minutes(), &self.access.options)?;
             self.service.call(http::Request::from_parts(head, s3s::Body::http_body(exchange.intake.clone()))).await.ok()
         };
         let Some(response) = response else {

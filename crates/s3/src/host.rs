@@ -30,6 +30,10 @@ impl Host for NodeHost {
         self.node.control().tenants.get(&tenant).is_some_and(|own| own.bucket(name).is_some())
     }
 
+    fn has_legacy_defaults(&self) -> bool {
+        self.node.control().has_legacy_defaults()
+    }
+
     fn secret(&self, access_key: &str) -> ApiResult<Option<String>> {
         // A node that is starting must not tell clients that their keys are wrong.
         self.node.session_keys().ok_or_else(replica::problems::starting)?;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The time after its signing for which a link is honoured, however long it declares to be valid.
-    pub link_minutes: u32,
+    /// The time after its signing for which a link is honoured, however long it declares to be valid, if it is set.
+    pub link_minutes: Option<u32>,
     /// The time after which a transfer ends if its client sends or reads nothing.
     pub stall: Duration,
     /// The time that transfers get to finish when the node stops.

@@ -1,19 +1,24 @@
 //! Gives `s3s` the secret of an access key, and makes a session of a request whose signature it has verified.
 
 use super::exchange::Exchange;
+use super::hosts::Style;
 use super::members::Operation;
 use super::relay::Verified;
 use super::{payload, support};
 use crate::error::{Failure, Result};
 use api::ApiResult;
 use api::types::Caller;
-use http::{Extensions, Method};
+use http::{Extensions, Method, Uri};
 use model::TenantId;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{S3Auth, SecretKey};
+use s3s::host::{S3Host, VirtualHost};
 use s3s::{S3ErrorCode as Code, S3Result};
 use std::sync::Arc;
 use std::time::Duration;
+
+const LINK_MINUTES: u32 = 12 * 60;
+const LEGACY_LINK_MINUTES: u32 = 15;
 
 /// The services of a node that the guard needs.
 #[async_trait::async_trait]
@@ -21,6 +26,8 @@ pub trait Host: Send + Sync + 'static {
     fn wall_ms(&self) -> u64;
     fn request_id(&self) -> u128;
     fn has_bucket(&self, tenant: TenantId, name: &str) -> bool;
+    /// Returns whether the cluster keeps the defaults of the third release: short links, and no buckets in host names.
+    fn has_legacy_defaults(&self) -> bool;
     /// Returns the secret of an access key; `None` if there is no such key.
     fn secret(&self, access_key: &str) -> ApiResult<Option<String>>;
     /// Verifies the session of `caller.access_key`, and stores it in the extensions for the handler.
@@ -40,6 +47,15 @@ pub struct Access {
     pub options: crate::Options,
 }
 
+impl S3Host for Access {
+    fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
+        Ok(match self.style(host) {
+            Style::Bucket(bucket) => VirtualHost::new(host).with_bucket(bucket),
+            _ => VirtualHost::new(host),
+        })
+    }
+}
+
 #[async_trait::async_trait]
 impl S3Auth for Access {
     async fn get_secret_key(&self, access_key: &str) -> S3Result<SecretKey> {
@@ -56,18 +72,32 @@ impl S3Access for Access {
 }
 
 impl Access {
+    /// Returns the time after its signing for which a link is honoured.
+    pub fn link_minutes(&self) -> u32 {
+        let default = || if self.host.has_legacy_defaults() { LEGACY_LINK_MINUTES } else { LINK_MINUTES };
+        self.options.link_minutes.unwrap_or_else(default)
+    }
+
+    pub fn style(&self, host: &str) -> Style {
+        if self.host.has_legacy_defaults() && !self.options.has_all_domains {
+            Style::Path
+        } else {
+            self.options.style(host)
+        }
+    }
+
     pub async fn authenticate(
         &self,
         access_key: String,
         is_write: bool,
-        (host, path): (&str, &str),
+        (host, uri): (&str, &Uri),
         extensions: &mut Extensions,
     ) -> Result<()> {
         let (exchange, address) = (Exchange::of(extensions), api::client_address(extensions)?);
         let caller = Caller { request: exchange.id, access_key: Some(access_key), ..Caller::new(address, None) };
         let tenant = self.host.authenticate(caller, is_write, extensions).await?;
         exchange.tenant.get_or_init(|| tenant);
-        self.options.check_host(host, path, |name| self.host.has_bucket(tenant, name))
+        self.options.check_host(self.style(host), uri, |name| self.host.has_bucket(tenant, name))
     }
 
     async fn admit(&self, request: &mut S3AccessContext<'_>) -> Result<()> {
@@ -78,8 +108,7 @@ impl Access {
         exchange.operation.get_or_init(|| operation.map_or("NotImplemented", |operation| operation.name));
         let (host, uri) =
             (crate::headers::text(request.headers(), "host").unwrap_or_default().to_owned(), request.uri().clone());
-        self.authenticate(access_key, !request.method().is_safe(), (&host, uri.path()), request.extensions_mut())
-            .await?;
+        self.authenticate(access_key, !request.method().is_safe(), (&host, &uri), request.extensions_mut()).await?;
         let operation = operation.ok_or_else(|| support::unknown_operation(request.s3_op().name()))?;
         operation.check_query(&uri)?;
         operation.check_headers(request.headers())?;

@@ -29,7 +29,7 @@ impl Access {
     ) -> Result<HttpResponse> {
         let (host, path) =
             (headers::text(&head.headers, "host").unwrap_or_default(), head.uri.path().trim_end_matches('/'));
-        let bucket = match (self.options.style(host), path.strip_prefix('/')) {
+        let bucket = match (self.style(host), path.strip_prefix('/')) {
             (Style::Bucket(bucket), None) => bucket,
             (Style::Path | Style::Unknown(_), Some(bucket)) if !bucket.contains('/') => bucket.into(),
             _ => return Err(Failure::new(Code::MethodNotAllowed, "a form is posted to its bucket")),
@@ -39,7 +39,7 @@ impl Access {
         let mut fields = Fields(data.fields().await?);
         let access_key = self.verify(&fields)?;
         exchange.operation.get_or_init(|| "PostObject");
-        self.authenticate(access_key, true, (host, path), &mut head.extensions).await?;
+        self.authenticate(access_key, true, (host, &head.uri), &mut head.extensions).await?;
         fields.0.insert("bucket".into(), bucket.clone());
         let (least, most) = self.check_policy(&fields)?;
         let headers = fields.headers()?;
@@ -111,11 +111,7 @@ impl Access {
             .map_err(|why| Failure::new(Code::InvalidPolicyDocument, why.to_string()))?;
         let signed_ms =
             signature::parse_date(fields.get("x-amz-date")).ok_or_else(|| denied("x-amz-date is malformed"))?;
-        signature::check_age(
-            signed_ms..time::unix_ms(&policy.expiration),
-            self.host.wall_ms(),
-            self.options.link_minutes,
-        )?;
+        signature::check_age(signed_ms..time::unix_ms(&policy.expiration), self.host.wall_ms(), self.link_minutes())?;
         let (mut covered, mut sizes) = (vec!["policy", "x-amz-signature"], (0, u64::MAX));
         for condition in &policy.conditions {
             let (field, holds) = match condition {

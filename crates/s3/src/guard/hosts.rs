@@ -2,8 +2,11 @@
 
 use crate::error::{Failure, Result};
 use crate::options::Options;
-use s3s::host::{S3Host, VirtualHost};
-use s3s::{S3ErrorCode as Code, S3Result};
+use http::Uri;
+use s3s::S3ErrorCode as Code;
+
+/// The parameters of ListBuckets, besides those that begin with `x-`.
+const OF_LIST_BUCKETS: [&str; 4] = ["prefix", "continuation-token", "max-buckets", "bucket-region"];
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Style {
@@ -27,11 +30,11 @@ impl Options {
         }
     }
 
-    /// Refuses a request to an unknown name if it may be meant for another bucket than the one in its path.
-    pub(super) fn check_host(&self, host: &str, path: &str, is_bucket: impl Fn(&str) -> bool) -> Result<()> {
-        let Style::Unknown(name) = self.style(host) else { return Ok(()) };
-        let mut meant = name.match_indices('.').map(|(at, _)| &name[..at]);
-        if self.has_all_domains || meant.any(|bucket| is_bucket(bucket) && path.split('/').nth(1) != Some(bucket)) {
+    /// Refuses a request to an unknown name that begins with a bucket, if it makes no sense as a path-style one.
+    pub(super) fn check_host(&self, style: Style, uri: &Uri, is_bucket: impl Fn(&str) -> bool) -> Result<()> {
+        let Style::Unknown(name) = style else { return Ok(()) };
+        let may_be_bucket = name.match_indices('.').any(|(at, _)| is_bucket(&name[..at]));
+        if self.has_all_domains || may_be_bucket && !is_path_style(uri, is_bucket) {
             let message =
                 format!("this node cannot tell whether {name} names a bucket: add the endpoint's name to s3.domains");
             return Err(Failure::new(Code::InvalidRequest, message));
@@ -40,12 +43,13 @@ impl Options {
     }
 }
 
-impl S3Host for Options {
-    fn parse_host_header<'a>(&'a self, host: &'a str) -> S3Result<VirtualHost<'a>> {
-        Ok(match self.style(host) {
-            Style::Bucket(bucket) => VirtualHost::new(host).with_bucket(bucket),
-            _ => VirtualHost::new(host),
-        })
+fn is_path_style(uri: &Uri, is_bucket: impl Fn(&str) -> bool) -> bool {
+    let path = uri.path().trim_start_matches('/');
+    match path.split_once('/').unwrap_or((path, "")) {
+        // A client that lists a bucket would take the list of buckets for an empty one.
+        ("", _) => form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
+            .all(|(name, _)| name.starts_with("x-") || name.starts_with("X-") || OF_LIST_BUCKETS.contains(&&*name)),
+        (bucket, name) => name.is_empty() || is_bucket(bucket),
     }
 }
 
@@ -60,9 +64,16 @@ mod tests {
             assert_eq!(options.style(host), Style::Path);
         }
         assert_eq!(options.style("my.calls.eu-1.a.test:1"), Style::Bucket("my.calls".into()));
-        let passes = |options: &Options, host, path| options.check_host(host, path, |name| name == "calls").is_ok();
-        assert!(passes(&options, "b.test", "/calls/x") && passes(&options, "calls.b.test", "/calls/x"));
-        assert!(!passes(&options, "calls.b.test", "/") && !passes(&options, "calls.b.test", "/voicemail/x"));
+        let passes = |options: &Options, host, path| {
+            let is_bucket = |name: &str| ["calls", "voicemail"].contains(&name);
+            options.check_host(options.style(host), &Uri::from_static(path), is_bucket).is_ok()
+        };
+        for path in ["/", "/?x-id=ListBuckets&max-buckets=9", "/calls/x", "/voicemail/x", "/new", "/new/"] {
+            assert!(passes(&options, "calls.b.test", path), "{path}");
+        }
+        for path in ["/?list-type=2", "/?delete", "/2027/x.wav"] {
+            assert!(!passes(&options, "calls.b.test", path) && passes(&options, "b.test", path), "{path}");
+        }
         assert!(!passes(&Options { has_all_domains: true, ..options }, "b.test", "/calls/x"));
     }
 }

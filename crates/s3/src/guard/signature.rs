@@ -18,7 +18,7 @@ pub struct Link;
 struct Query(Vec<(String, String)>);
 
 /// Refuses a request that is not signed with SigV4 for S3, has an unsigned `x-amz-*` header, or is an expired link.
-pub fn check(head: &mut Parts, now_ms: u64, options: &crate::Options) -> Result<()> {
+pub fn check(head: &mut Parts, now_ms: u64, link_minutes: u32, options: &crate::Options) -> Result<()> {
     let query = Query(form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).into_owned().collect());
     let authorizations: Vec<&[u8]> = head.headers.get_all(AUTHORIZATION).iter().map(HeaderValue::as_bytes).collect();
     if query.has("Signature") || authorizations.iter().any(|value| value.starts_with(b"AWS ")) {
@@ -30,7 +30,7 @@ pub fn check(head: &mut Parts, now_ms: u64, options: &crate::Options) -> Result<
             let message = "the request is not signed: get an access key with `holdfast s3-credentials`";
             return Err(Failure::new(Code::AccessDenied, message));
         }
-        ([], true) => check_link(&query, now_ms, options.link_minutes)?,
+        ([], true) => check_link(&query, now_ms, link_minutes)?,
         ([value], false) => signed_headers(value).ok_or_else(|| {
             Failure::new(Code::AuthorizationHeaderMalformed, "Authorization is no AWS4-HMAC-SHA256 signature for s3")
         })?,

@@ -1,5 +1,6 @@
 //! The guard around the real `s3s`, with a node and handlers that only take notes.
 
+use super::hosts::Style;
 use super::intake::{CHUNK_BYTES_MAX, DOCUMENT_BYTES_MAX};
 use super::{Exchange, Guard, Host, Link, Payload};
 use crate::options::Options;
@@ -44,6 +45,9 @@ impl Host for Notes {
     }
     fn has_bucket(&self, _: TenantId, _: &str) -> bool {
         false
+    }
+    fn has_legacy_defaults(&self) -> bool {
+        true
     }
     fn secret(&self, access_key: &str) -> ApiResult<Option<String>> {
         Ok((access_key == "KEY").then(|| "secret".into()))
@@ -96,12 +100,8 @@ impl Bench {
     fn with_budget(bytes: usize) -> Self {
         let (notes, names) =
             (Notes::default(), vec!["PutObject", "CopyObject", "DeleteObjects", "PutBucketLifecycleConfiguration"]);
-        let guard = Guard::new(
-            Arc::new(notes.clone()),
-            notes.clone(),
-            names,
-            Options { link_minutes: 15, stall: STALL, ..Options::default() },
-        );
+        let guard =
+            Guard::new(Arc::new(notes.clone()), notes.clone(), names, Options { stall: STALL, ..Options::default() });
         Self { guard: Arc::new(Guard { budget: Arc::new(Semaphore::new(bytes)), ..guard }), notes }
     }
 
@@ -427,4 +427,13 @@ async fn a_long_copy_keeps_its_client_waiting_and_ends_with_one_document() {
     let (declaration, rest) = document.split_once("?>").unwrap();
     assert_eq!((status, &declaration[..5]), (200, "<?xml"));
     assert!(rest.starts_with("        <Error><Code>SlowDown</Code>"), "{document}");
+}
+
+#[test]
+fn an_upgraded_cluster_keeps_short_links_and_path_style_until_they_are_set() {
+    let mut access = Bench::new().guard.access.clone();
+    access.options.domains = vec!["a.test".into()];
+    assert_eq!((access.link_minutes(), access.style("calls.a.test")), (15, Style::Path));
+    (access.options.link_minutes, access.options.has_all_domains) = (Some(60), true);
+    assert_eq!((access.link_minutes(), access.style("calls.a.test")), (60, Style::Bucket("calls".into())));
 }
