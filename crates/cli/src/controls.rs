@@ -7,6 +7,7 @@ mod readers;
 pub mod registers;
 pub mod releases;
 pub mod reports;
+mod scan;
 pub mod sites;
 mod status;
 pub mod subjects;

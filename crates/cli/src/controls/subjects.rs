@@ -1,13 +1,13 @@
 //! `holdfast subjects`: the requests of data subjects, from their arrival to the answer.
 
-use crate::connection::{Client, Remote, Response};
+use crate::connection::{Client, Remote, Response, kind};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, left, time};
 use anyhow::{Result, ensure};
 use clap::Subcommand;
 use controls::types::{MatchState, SubjectMatch, SubjectSearch};
 use controls::types::{NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList, SubjectRight, SubjectStep};
-use holdfast_client::encode;
+use holdfast_client::{Kind, encode};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use store::types::{MatchPlace, MatchReason};
@@ -46,7 +46,7 @@ pub enum Command {
         id: String,
         /// Mail addresses, telephone numbers, names and ids. Case does not count, nor does a number's spelling.
         values: Vec<String>,
-        /// Only list the matches.
+        /// Only list the matches. Without an open request of yours, read the tables with your own roles instead.
         #[arg(long)]
         dry_run: bool,
     },
@@ -100,6 +100,9 @@ pub enum Command {
         /// The way in which the person was answered.
         #[arg(long)]
         answer: String,
+        /// Close it although its erasure was refused.
+        #[arg(long)]
+        unerased: bool,
     },
 }
 
@@ -125,9 +128,21 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             confirmation.ask(&format!("Erase the records of the request {id} in all regions"))?;
             (id, plain(SubjectStep::Erase))
         }
-        Command::Close { id, answer } => (id, SubjectAct { text: Some(answer), ..plain(SubjectStep::Close) }),
+        Command::Close { id, answer, unerased } => {
+            (id, SubjectAct { text: Some(answer), unerased, ..plain(SubjectStep::Close) })
+        }
     };
-    let (response, request) = send(client, &id, &act).await?;
+    let (response, request) = match send(client, &id, &act).await {
+        Err(error)
+            if act.dry_run
+                && !act.values.is_empty()
+                && matches!(kind(&error), Some(Kind::Forbidden | Kind::NotFound | Kind::Conflict)) =>
+        {
+            eprintln!("holdfast: {error:#}; so this reads only the present records that you may read");
+            return super::scan::run(remote, client, &act.values).await;
+        }
+        sent => sent?,
+    };
     if act.step == SubjectStep::Export {
         println!("{:#}", response.0["exported"]);
         eprintln!("{}", show::lines(request.steps.last()));
@@ -158,7 +173,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 
 fn plain(step: SubjectStep) -> SubjectAct {
     let (records, subjects, values, matches) = Default::default();
-    SubjectAct { step, records, subjects, values, matches, dry_run: false, text: None }
+    SubjectAct { step, records, subjects, values, matches, dry_run: false, unerased: false, text: None }
 }
 
 fn about(step: SubjectStep, names: Vec<String>) -> SubjectAct {

@@ -147,12 +147,19 @@ impl Matches {
         (self.remains, self.unsearched) = (remains, unsearched);
     }
 
+    pub fn undecided(&self) -> usize {
+        self.found.iter().filter(|one| one.state == MatchState::Undecided).count()
+    }
+
+    pub fn require_searched(&self) -> ApiResult<()> {
+        let Some(place) = self.unsearched.first() else { return Ok(()) };
+        Err(Problem::conflict(format!("the search has left out {place}; repeat `holdfast subjects find`")))
+    }
+
     /// Refuses a step whose result would look complete, and not be.
     pub fn require_complete(&self) -> ApiResult<()> {
-        if let Some(place) = self.unsearched.first() {
-            return Err(Problem::conflict(format!("the search has left out {place}; repeat `holdfast subjects find`")));
-        }
-        match self.found.iter().filter(|one| one.state == MatchState::Undecided).count() {
+        self.require_searched()?;
+        match self.undecided() {
             0 => Ok(()),
             count => Err(Problem::conflict(format!(
                 "{count} matches are undecided: `holdfast subjects find` lists them, and `add` or `remove` decides"

@@ -84,6 +84,9 @@ pub struct SubjectAct {
     /// Whether `find` only returns its result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
+    /// Whether `close` may go on although `erase` was refused.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unerased: bool,
     /// The answer.
     #[serde(default)]
     #[schema(max_length = 2048)]

@@ -413,6 +413,7 @@ async fn the_request_of_a_data_subject_names_restricts_and_erases_recordings() {
         values: [].into(),
         matches: [].into(),
         dry_run: false,
+        unerased: false,
     };
     subjects.act(&pbx.agents[0], "ticket", act(SubjectStep::Add)).await.unwrap();
     subjects.act(&admin, "ticket", act(SubjectStep::Restrict)).await.unwrap();

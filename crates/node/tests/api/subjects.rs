@@ -275,3 +275,14 @@ async fn an_added_key_without_a_record_is_pointed_out() {
     let added = opened().await.ok("mia", STEP, json!({"step": "add", "records": {"payroll": ["nope"]}})).await;
     assert_eq!(added["steps"][1], "mia found 2 records (no record has 1 of the added keys: check them)");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_request_whose_erasure_was_refused_is_closed_only_on_purpose() {
+    let globex = with_calls().await;
+    globex.ok("mia", STEP, find()).await;
+    assert_refused(&globex.send("ada", STEP, step("erase")).await, 409, "undecided");
+    let mut close = json!({"step": "close", "text": "told her"});
+    assert_refused(&globex.send("ada", STEP, close.clone()).await, 409, "nothing is erased");
+    close["unerased"] = true.into();
+    assert_eq!(globex.ok("ada", STEP, close).await["steps"][1], "ada was refused the erasure");
+}
