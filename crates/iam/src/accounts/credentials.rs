@@ -1,9 +1,9 @@
 //! Authentication with passwords and one-time codes, and lockout after failures.
 //!
 //! Responses must not reveal which logins exist: an unknown login takes as much time as an existing one and is locked
-//! after as many failures. So a successful login clears none. Each region counts failures in its own rows of a
-//! replicated platform table, which `Node::keep` writes together with an audit log entry. A lockout considers the rows
-//! of all regions.
+//! after as many failures. So a successful login clears failures only if they all came from its own address. Each
+//! region counts failures in its own rows of a replicated platform table, which `Node::keep` writes together with an
+//! audit log entry. A lockout considers the rows of all regions.
 
 use super::Accounts;
 use super::hashing::Slot;
@@ -29,8 +29,11 @@ const FAILED: FieldId = FieldId::new(1);
 const CLEARED: FieldId = FieldId::new(2);
 const LAST_MS: FieldId = FieldId::new(3);
 const SINCE_MS: FieldId = FieldId::new(4);
-/// The hash of the address or unknown login whose failures a shared row has now. Earlier releases wrote none.
+/// The hash of the address or unknown login whose failures a shared row has now. In the row of an account, that of the
+/// address from which its failures came. Earlier releases wrote none.
 const OWNER: FieldId = FieldId::new(5);
+/// The [`OWNER`] of an account's failures from several addresses. No hash is negative.
+const SEVERAL: i64 = -1;
 /// The only field of the table of one-time codes.
 const STEP: FieldId = FieldId::new(1);
 /// The number of rows in which failures of addresses are counted, and also those of unknown logins. Attackers can
@@ -86,17 +89,19 @@ impl Accounts {
         address: IpAddr,
         draft: AuditDraft,
     ) -> ApiResult<Attempt> {
-        let control = self.node.control();
-        // The rows are derived from a secret, so that nobody can find out who shares a row with whom.
-        let secret = control.keys.first().ok_or_else(starting)?.secret.derive("holdfast lockout 1");
+        let secret = self.row_secret()?;
         let lockout = |(key, owner), policy, locked| LockoutKey { key, owner, policy, locked };
         let by_login = match &account {
             Some(account) => lockout((account_key(account.id), None), LockoutPolicy::ACCOUNT, "account locked"),
             None => lockout(shared_row(&secret, "login", login), LockoutPolicy::ACCOUNT, "login locked"),
         };
-        let row = shared_row(&secret, "address", &subscriber(address).to_string());
-        let by_address = lockout(row, LockoutPolicy::ADDRESS, "address locked");
+        let by_address = lockout(address_row(&secret, address), LockoutPolicy::ADDRESS, "address locked");
         Ok(Attempt { account, address, draft, lockouts: [by_login, by_address] })
+    }
+
+    /// Returns the secret from which rows are derived, so that nobody can find out who shares a row with whom.
+    fn row_secret(&self) -> ApiResult<Secret> {
+        Ok(self.node.control().keys.first().ok_or_else(starting)?.secret.derive("holdfast lockout 1"))
     }
 
     /// Returns whether the password is right. Refuses the attempt during a lockout.
@@ -160,8 +165,12 @@ impl Accounts {
         // One failure gets only one entry with its own action: the second entry only records that the address was
         // counted too.
         let counted = tokio::join!(
-            self.count_failure(by_login, draft.clone()),
-            self.count_failure(by_address, AuditDraft { action: audit::Action::LoginCounted, ..draft })
+            self.count_failure(by_login, by_address.owner, draft.clone()),
+            self.count_failure(
+                by_address,
+                by_address.owner,
+                AuditDraft { action: audit::Action::LoginCounted, ..draft }
+            )
         );
         match counted {
             (Ok(()), Ok(())) => Problem::Unauthenticated(cause),
@@ -169,7 +178,7 @@ impl Accounts {
         }
     }
 
-    async fn count_failure(&self, lockout: &LockoutKey, draft: AuditDraft) -> ApiResult<()> {
+    async fn count_failure(&self, lockout: &LockoutKey, address: Option<i64>, draft: AuditDraft) -> ApiResult<()> {
         let key = row_of(&lockout.key, self.node.region.id);
         let (known, owner) = self.count(&key)?.unwrap_or_default();
         let own = if is_of_another(owner, lockout.owner) { known.restarted() } else { known };
@@ -182,24 +191,38 @@ impl Accounts {
         let changed = changes.into_iter().filter(|(_, _, old, new)| old != new);
         let mut set: Vec<_> =
             changed.map(|(field, merge, _, new)| (field, merge, Value::Int(new.cast_signed()))).collect();
-        set.extend(lockout.owner.filter(|new| owner != Some(*new)).map(|new| (OWNER, Merge::Lww, Value::Int(new))));
+        let source = if next.uncleared() == 1 || owner == address { address } else { Some(SEVERAL) };
+        set.extend(
+            lockout.owner.or(source).filter(|new| owner != Some(*new)).map(|new| (OWNER, Merge::Lww, Value::Int(new))),
+        );
         self.node.keep(platform::FAILURES, key, Condition::Nothing, set, vec![(FAILED, 1)], draft).await
     }
 
-    /// Records an unlocking, and clears the account's failures in all regions. Clearing names the number of known
-    /// failures, so that concurrent ones remain.
+    /// Records an unlocking, and clears the account's failures in all regions.
     pub(super) async fn reset_lockout(&self, account: &Account, draft: AuditDraft) -> ApiResult<()> {
-        let key = account_key(account.id);
-        let known = self.failures(&key, None)?;
+        self.clear_failures(account, None, &draft).await?;
+        self.node.record(TenantId::PLATFORM, draft).await
+    }
+
+    /// Clears the account's failures in each region, or only in those where all came `from` an address. Clearing names
+    /// the number of known failures, so that concurrent ones remain.
+    pub(super) async fn clear_failures(
+        &self,
+        account: &Account,
+        from: Option<IpAddr>,
+        cause: &AuditDraft,
+    ) -> ApiResult<()> {
+        let (key, secret) = (account_key(account.id), self.row_secret()?);
+        let known = self.failures(&key, from.and_then(|address| address_row(&secret, address).1))?;
         let uncleared: Vec<_> = known.counts().filter(|(_, count)| count.uncleared() > 0).collect();
         for (region, count) in uncleared {
             let set = vec![(CLEARED, Merge::Max, Value::Int(count.restarted().cleared.cast_signed()))];
-            let draft = AuditDraft { action: audit::Action::LoginCounted, ..draft.clone() };
+            let draft = AuditDraft { action: audit::Action::LoginCounted, ..cause.clone() };
             self.node
                 .keep(platform::FAILURES, row_of(&key, region), Condition::Nothing, set, Vec::new(), draft)
                 .await?;
         }
-        self.node.record(TenantId::PLATFORM, draft).await
+        Ok(())
     }
 
     /// Returns the failures of `owner` that are counted under a key in all regions, as far as they are known here.
@@ -358,8 +381,12 @@ fn shared_row(secret: &Secret, kind: &str, chosen: &str) -> (String, Option<i64>
     (format!("{kind}/{:05x}", u32::from_be_bytes([a, b, c, d]) % SHARED_ROWS), Some(owner.into()))
 }
 
+fn address_row(secret: &Secret, address: IpAddr) -> (String, Option<i64>) {
+    shared_row(secret, "address", &subscriber(address).to_string())
+}
+
 fn is_of_another(stored: Option<i64>, owner: Option<i64>) -> bool {
-    stored.is_some() && stored != owner
+    stored.zip(owner).is_some_and(|(stored, owner)| stored != owner)
 }
 
 /// Returns the key of a region's own row.

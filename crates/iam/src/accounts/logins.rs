@@ -1,6 +1,6 @@
 //! The section `[sessions]` of the configuration, and the relying party and identity providers that are built from it.
 
-use super::provider::{Provider, ProviderConfig};
+use super::provider::{MatchBy, Provider, ProviderConfig};
 use anyhow::{Context as _, ensure};
 use identity::passkey::RelyingParty;
 use replica::auth::confirmation::Honoured;
@@ -26,6 +26,11 @@ impl Logins {
             tracing::warn!("{warning}");
         }
         Ok(Self { party: party(config, api_port)?, providers })
+    }
+
+    /// Returns whether people of a tenant log in by the `externalId` of their accounts.
+    pub(super) fn matches_external_ids(&self, tenant: &str) -> bool {
+        self.providers.values().any(|one| one.config.tenant == tenant && one.config.match_by == MatchBy::ExternalId)
     }
 }
 

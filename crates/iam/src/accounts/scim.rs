@@ -14,7 +14,7 @@ use api::types::Who;
 use identity::password::PasswordHash;
 use identity::scim::User;
 use identity::{Account, Action, Profile};
-use machine::control::{Control, ControlCommand, ControlOutcome, EXTERNAL_ID_TAKEN};
+use machine::control::{Control, ControlCommand, ControlOutcome};
 use model::{TenantId, UserId};
 use replica::audit_log::record::described;
 use replica::problems::{RETRY_AFTER, internal};
@@ -194,9 +194,11 @@ impl Accounts {
         (account, profile): (Account, Profile),
         values: &Value,
     ) -> ApiResult<()> {
-        // The state machine refuses it too, but only after an upgrade, and after asking for a second person.
-        if self.node.control().takes_external_id(&account, &profile) {
-            return Err(Problem::conflict(EXTERNAL_ID_TAKEN));
+        // Directories may send any value, unless people log in by it.
+        let tenant = self.node.tenant_name(account.tenant).unwrap_or_default();
+        let is_login = self.logins.get().is_some_and(|logins| logins.matches_external_ids(&tenant));
+        if is_login && self.node.control().takes_external_id(&account, &profile) {
+            return Err(Problem::conflict("another account has this externalId"));
         }
         let draft = described(self.node.draft(who, action), format!("users/{}", account.login), values);
         let command = ControlCommand::KeepUser { account, profile, draft };

@@ -101,15 +101,17 @@ async fn nobody_learns_from_refusals_which_logins_exist() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_success_clears_no_failures_and_so_reveals_no_login() {
-    let fixture = Fixture::start(Vec::new()).await;
-    let totp = fixture.person("ann").await;
-    for _ in 0..9 {
-        assert_eq!(kind(&fixture.log_in(OFFICE, "ann", WRONG, None).await), "credentials-refused");
+async fn a_success_clears_failures_only_if_all_came_from_its_address() {
+    let (fixture, stranger) = (Fixture::start(Vec::new()).await, IpAddr::from([198, 51, 100, 7]));
+    for (login, first, eleventh) in [("ann", OFFICE, "credentials-refused"), ("bob", stranger, "too-many-requests")] {
+        let totp = fixture.person(login).await;
+        for address in [first].into_iter().chain([OFFICE; 8]) {
+            assert_eq!(kind(&fixture.log_in(address, login, WRONG, None).await), "credentials-refused");
+        }
+        fixture.session(login, &totp).await;
+        assert_eq!(kind(&fixture.log_in(first, login, WRONG, None).await), "credentials-refused");
+        assert_eq!(kind(&fixture.log_in(first, login, WRONG, None).await), eleventh);
     }
-    fixture.session("ann", &totp).await;
-    assert_eq!(kind(&fixture.log_in(OFFICE, "ann", WRONG, None).await), "credentials-refused");
-    assert_eq!(kind(&fixture.log_in(OFFICE, "ann", WRONG, None).await), "too-many-requests");
 }
 
 #[tokio::test(start_paused = true)]

@@ -177,8 +177,16 @@ async fn entra_id_logs_people_in_by_their_object_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_second_account_gets_an_external_id_even_before_logins_use_it() {
+async fn an_external_id_of_two_accounts_logs_nobody_in() {
     let acme = Acme::start().await;
+    expect(201, &acme.directory.post(USERS, json!({"userName": "eve", "externalId": OBJECT_ID})).await);
+    let acme = acme.with_provider(ENTRA).await;
+    expect_refusal(&acme.log_in(of_entra(OBJECT_ID, &["pwd"]), Value::Null, None).await, "several accounts");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_second_account_gets_an_external_id_by_which_people_log_in() {
+    let acme = Acme::start().await.with_provider(ENTRA).await;
     expect(409, &acme.directory.post(USERS, json!({"userName": "eve", "externalId": OBJECT_ID})).await);
     expect(201, &acme.directory.post(USERS, json!({"userName": "eve"})).await);
     let take = json!([{"op": "add", "path": "externalId", "value": OBJECT_ID}]);

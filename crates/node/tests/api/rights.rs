@@ -2,7 +2,9 @@
 
 use crate::fixture::BEGIN_MS;
 use crate::globex::{GIVEN, Globex, accepted, assert_refused, call, new_program, new_user, salary};
-use identity::access::REVIEW_MS;
+use identity::access::{AccessPolicy, REVIEW_MS};
+use machine::control::ControlCommand;
+use machine::draft::AuditDraft;
 use serde_json::Value::Null;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -237,4 +239,22 @@ async fn a_request_that_waits_for_nobody_says_so() {
     let access = accepted(&globex.request("sam", "calls").await);
     let warning = access["warnings"][0].as_str().unwrap();
     assert!(warning.starts_with("nobody can take the next step: it needs a superior"), "{warning}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_custom_role_keeps_a_name_that_became_built_in() {
+    let globex = Globex::start().await;
+    let mut policy = globex.policy().await;
+    policy["roles"]["custodian"] = json!({"like": "reader"});
+    assert_refused(&globex.send("ada", "PUT /v1/access/concept", policy.clone()).await, 422, "already exists");
+
+    // The second release stored such a policy.
+    let node = &globex.client.node;
+    let tenant = node.control().tenant("globex").unwrap().id;
+    let before = AccessPolicy::clone(&node.control().access.concept(tenant));
+    let concept = AccessPolicy { version: before.version + 1, document: policy.to_string(), ..before };
+    let draft = AuditDraft::new(audit::Action::AccessConcept);
+    node.propose_control(&ControlCommand::SetConcept { tenant, concept, draft }).await.unwrap();
+    set_roles(&globex, "calls", json!({"role": "custodian", "tables": ["calls"]})).await;
+    assert_eq!(globex.read("otto", "calls").await, Some(call()));
 }
