@@ -51,16 +51,20 @@ pub fn named(at: &'static str, name: Option<&str>) -> Result<(), Problem> {
     }
 }
 
-/// Refuses a period that can have nothing because its ends are swapped, or are not in milliseconds.
+/// Refuses a period that can have nothing because its ends are not in milliseconds.
 pub fn period(from_ms: Option<u64>, to_ms: Option<u64>) -> Result<(), Problem> {
     let unit =
         |at, seems| Err(Problem::invalid(at, format!("this seems to be in {seems}: give milliseconds, or RFC 3339")));
     match (from_ms, to_ms) {
         (_, Some(to_ms)) if SECONDS.contains(&to_ms) => unit("to_ms", "seconds"),
         (Some(from_ms), _) if MICROSECONDS.contains(&from_ms) => unit("from_ms", "microseconds"),
-        (Some(from_ms), Some(to_ms)) if from_ms > to_ms => Err(Problem::invalid("from_ms", "must be before to_ms")),
         _ => Ok(()),
     }
+}
+
+/// Returns the note for a period that ends before or as it begins. That is no error: a poller's position may be ahead.
+pub fn reversed(from_ms: Option<u64>, to_ms: Option<u64>) -> Option<String> {
+    (from_ms? >= to_ms?).then(|| "from_ms is not before to_ms".to_owned())
 }
 
 /// Refuses a text that cannot be the name of a tenant or table, or a login.

@@ -4,7 +4,7 @@ use super::Processing;
 use crate::types::DeliveryList;
 use api::ApiResult;
 use api::extract::{Query, State};
-use api::list::{bounded, page, period, seal_next};
+use api::list::{bounded, page, period, reversed, seal_next};
 use api::page::Seal;
 use api::response::json;
 use api::types::Who;
@@ -70,6 +70,7 @@ async fn list_deliveries(
     let period_ms = query.from_ms.unwrap_or(to_ms.saturating_sub(PERIOD_MS))..to_ms;
     let filter = (query.tenant.as_deref(), query.recipient.as_deref());
     let mut list = topic.deliveries(&who, filter, period_ms, &page).await?;
+    list.note = list.note.or_else(|| reversed(query.from_ms, query.to_ms));
     seal_next(&seal, &mut list.next_page_token);
     json(StatusCode::OK, &list)
 }

@@ -4,7 +4,7 @@ use super::Auditor;
 use crate::types::{AuditFilter, AuditList, AuditLogs, AuditProof, AuditVerification, LogFile};
 use api::ApiResult;
 use api::extract::{NoQuery, Path, Query, State};
-use api::list::{check_name, named, page, period, seal_next};
+use api::list::{check_name, named, page, period, reversed, seal_next};
 use api::openapi::parameters::{LogDoc, Octets, TileDoc};
 use api::page::Seal;
 use api::problem::Problem;
@@ -108,6 +108,7 @@ async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery
         page,
     };
     let mut list = topic.audit_entries(&who, &filter).await?;
+    list.note = list.note.or_else(|| reversed(filter.from_ms, filter.to_ms));
     seal_next(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }

@@ -45,7 +45,6 @@ async fn a_filter_that_can_match_nothing_is_refused_or_explained() {
         ("alerts?tenant=*", "leave the parameter out for all"),
         ("incidents?tenant=acme,bolt", "one whole name"),
         ("tickets?incident=9c41e07b", "the whole id"),
-        ("deliveries?from_ms=2026-12-18T00:00:00Z&to_ms=2026-12-01T00:00:00Z", "before to_ms"),
     ] {
         assert_refused(&carol.get(&format!("/v1/{query}")).await, 422, advice);
     }
@@ -60,6 +59,9 @@ async fn a_filter_that_can_match_nothing_is_refused_or_explained() {
             Some("an entity is one whole name: search the events for a pattern or a network"),
         ),
         ("alerts?tenant=acme", None),
+        ("alerts?from_ms=8&to_ms=7", Some("from_ms is not before to_ms")),
+        ("audit/entries?from_ms=8&to_ms=8", Some("from_ms is not before to_ms")),
+        ("deliveries?from_ms=2026-12-18T00:00:00Z&to_ms=2026-12-01T00:00:00Z", Some("from_ms is not before to_ms")),
         ("incidents?assignee=me", Some("there is no login 'me' now")),
         ("incidents?assignee=", None),
         ("notices/refused?sink=pagr", Some("there is no sink 'pagr' now")),
@@ -83,5 +85,6 @@ async fn a_note_reveals_no_name_that_the_session_may_not_see() {
             accepted(&auditor.get(&path).await).to_string().replace(name, "NAME")
         };
         assert_eq!(ask(hidden).await, ask(absent).await);
+        assert!(ask(hidden).await.contains("note"));
     }
 }

@@ -4,7 +4,7 @@ use crate::incidents::Incidents;
 use crate::types::{AlertDetail, AlertFilter, AlertList, EventExplanation, Severity};
 use api::ApiResult;
 use api::extract::{NoQuery, Path, Query, State};
-use api::list::{bounded, entity, page, period, seal_next};
+use api::list::{bounded, entity, page, period, reversed, seal_next};
 use api::openapi::parameters::IdDoc;
 use api::page::Seal;
 use api::problem::Problem;
@@ -94,7 +94,9 @@ impl AlertQuery {
 async fn alerts(topic: State<Incidents>, who: Who, Query(query): Query<AlertQuery>) -> ApiResult<Response> {
     let sealed = query.sealed()?;
     let seal = Seal::new(topic.node.page_secret(), &who.session, "alerts", &[Some(&sealed)]);
-    let mut list = topic.alerts(&who, &query.filter(&seal)?).await?;
+    let filter = query.filter(&seal)?;
+    let mut list = topic.alerts(&who, &filter).await?;
+    list.note = list.note.or_else(|| reversed(filter.from_ms, filter.to_ms));
     seal_next(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
