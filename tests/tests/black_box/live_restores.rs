@@ -94,7 +94,7 @@ async fn a_tenant_goes_back_with_its_references_and_its_dropped_tables() {
     owner.get(&format!("{tables}/orders/records/1")).await.is(200);
     order("2", "ben").await.is(422);
     for (suffix, expires_at) in [("-again", json!("until")), ("-kept", json!(null))] {
-        let flag = if expires_at.is_null() { " --keep-expired" } else { "" };
+        let flag = if expires_at.is_null() { "" } else { " --with-expiry" };
         done(&from_eu(&site, &format!("tables acme/orders --at {at} --suffix={suffix}{flag}")));
         assert_eq!(owner.get(&format!("{tables}/orders{suffix}")).await.is(200).json()["expires_at"], expires_at);
     }

@@ -42,8 +42,10 @@ async fn commands_keep_what_they_do_not_name() {
     let site = Site::on(Bed::start("eu", "1").await, &["eu"]).await;
     let as_owner = |line: &str| run(&site.bed, &site.owner, &Vec::from_iter(line.split(' ')));
     let quota = async || site.admin.get("/v1/tenants/acme").await.json()["quota"].take();
-    done(&site.run("tenants change acme --requests 5000 --bytes 90000000"));
-    done(&site.run("tenants change acme --stored-bytes 7 --bytes none"));
+    done(&site.run("tenants change acme --stored-bytes 6"));
+    let replaced = done(&site.run("tenants change acme --requests 5000 --bytes 90000000"));
+    assert!(replaced.contains("removes --stored-bytes 6") && quota().await["stored_bytes"].is_null(), "{replaced}");
+    done(&site.run("tenants change acme --stored-bytes 7 --bytes none --merge"));
     assert_eq!(quota().await, json!({"requests_per_second": 5000, "stored_bytes": 7}));
 
     let file = site.bed.path("acme.toml");
@@ -65,11 +67,24 @@ async fn commands_keep_what_they_do_not_name() {
         fs::write(&file, format!("tenant = 'acme'\n[tables.contacts]\n{fields}\n{setting}\n")).unwrap();
         fails(&as_owner(&format!("apply {file}{}", if setting.is_empty() { " --delete" } else { "" })), advice);
     }
+    let fields = "fields = [{ name = 'name', kind = 'text', max_length = 9 }, { name = 'until', kind = 'time' }]";
+    fs::write(&file, format!("tenant = 'acme'\n[tables.contacts]\n{fields}\n")).unwrap();
+    let applied = done(&as_owner(&format!("apply {file}")));
+    assert!(applied.contains("kept without --delete: tables.contacts.until.required"), "{applied}");
+    assert!(done(&as_owner(&format!("apply {file} --delete --plan"))).contains("- until.merge = "));
     let changed = done(&as_owner("tables change acme/contacts --change-field until:time"));
     assert!(changed.contains("until.merge=max") && changed.contains("until.required"), "{changed}");
 
-    fails(&as_owner("records put acme/contacts name=Ann name=Bea"), "the key is missing before 'name=Ann'");
-    done(&as_owner("records put acme/contacts name=Ann name=Bea --literal-key"));
+    assert!(done(&as_owner("records put acme/contacts name=Ann name=Bea")).contains("missing before 'name=Ann'"));
+    assert!(!done(&as_owner("records put acme/contacts name=Cem name=Bea --literal-key")).contains("missing"));
+    let found = done(&as_owner("subjects find none BEA --dry-run"));
+    assert!(found.contains("contacts/name=Ann\ncontacts/name=Cem"), "{found}");
+    let rows = site.bed.path("rows.csv");
+    append(&rows, "key,name,ctiy\nk,Dee,Bern\n");
+    let imported = as_owner(&format!("records import acme/contacts {rows} --merge --skip-unknown --json"));
+    assert!(done(&imported).contains("left out: ctiy"));
+    assert_eq!(serde_json::from_slice::<serde_json::Value>(&imported.stdout).unwrap()["counts"]["new"], 1);
+    assert!(done(&site.run("retention change changes=80d changes=90d")).contains("'changes' is given twice"));
     let (console, ca) = (format!("{}/console/", site.admin.base()), site.bed.path("ca.pem"));
     fails(&holdfast(&["tenants", "list", "--api", &console, "--ca", &ca, "--token", "t"]), "has a path");
 }

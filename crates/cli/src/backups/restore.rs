@@ -73,9 +73,9 @@ pub enum Command {
         /// Only show what would be restored.
         #[arg(long)]
         dry_run: bool,
-        /// Leave out the setting `expires_at`, to look at records whose time has passed.
+        /// Restore the setting `expires_at` too, which deletes the records whose time has passed.
         #[arg(long)]
-        keep_expired: bool,
+        with_expiry: bool,
         #[command(flatten)]
         remote: Remote,
     },
@@ -126,7 +126,7 @@ pub async fn run(command: &Command) -> Result<()> {
         Command::Handover { recipient, out, backups, opening } => {
             block_in_place(|| hand_over(backups, opening, recipient, out))
         }
-        Command::Tables { tables, suffix, backups, opening, dry_run, keep_expired, remote } => {
+        Command::Tables { tables, suffix, backups, opening, dry_run, with_expiry, remote } => {
             let (tenant, tables) = names(tables)?;
             // Connected first, because a restore may take long.
             let client = match remote.connect().await {
@@ -138,7 +138,7 @@ pub async fn run(command: &Command) -> Result<()> {
                 Err(error) => return Err(error),
             };
             let (_, scratch) = read(client.as_ref(), &tenant, backups, opening).await?;
-            tables::restore(client.as_ref(), &scratch, &tables, suffix, *dry_run, *keep_expired).await
+            tables::restore(client.as_ref(), &scratch, &tables, suffix, *dry_run, *with_expiry).await
         }
         Command::Tenant { tenant, suffix, backups, opening, confirmation, remote } => {
             let client = remote.connect().await?.retrying();

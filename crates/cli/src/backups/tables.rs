@@ -60,12 +60,14 @@ pub(super) async fn restore(
     names: &[String],
     suffix: &str,
     dry_run: bool,
-    keeps_expired: bool,
+    with_expiry: bool,
 ) -> Result<()> {
     let (tenant, mut jobs) = (&scratch.tenant.name, Vec::new());
     // All tables are checked before any is written.
     for table in select_tables(scratch, names)? {
-        jobs.push(Job { keeps_expired, ..Job::new(client, scratch, table, suffix).await? });
+        let job = Job::new(client, scratch, table, suffix).await?;
+        // A table beside the live one is for looking at what has expired too.
+        jobs.push(Job { keeps_expired: !with_expiry && job.name != table.name, ..job });
     }
     for job in jobs {
         let (count, name, of) = (job.fill(client.filter(|_| !dry_run)).await?, &job.name, &job.table.name);
@@ -75,10 +77,9 @@ pub(super) async fn restore(
             }
             None => println!("{tenant}/{of}: {count} records would be in {tenant}/{name}"),
         }
-        if let Some(field) = scratch.describe(job.table).expires_at.filter(|_| !keeps_expired) {
-            eprintln!(
-                "holdfast: {name} deletes records at their {field}, as {of} did; --keep-expired restores without that"
-            );
+        if let Some(field) = scratch.describe(job.table).expires_at.filter(|_| job.keeps_expired) {
+            let command = format!("holdfast tables change {tenant}/{name} --expires-at {field}");
+            eprintln!("holdfast: the records of {name} do not expire until `{command}`");
         }
     }
     Ok(())

@@ -14,6 +14,7 @@ use clap::{Args, Subcommand};
 use holdfast_client::{Kind, Method, Request, encode};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use std::io::IsTerminal as _;
 use store::types::{PutBody, TableView};
 
 #[derive(Subcommand)]
@@ -162,14 +163,36 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         Command::Find { table, filter, order, prefix, limit } => {
             warn_of_pattern(prefix.as_deref());
+            let hint = filter.as_deref().and_then(likely_slip);
             let parameters = [("filter", filter), ("order", order), ("prefix", prefix)];
             let path = query(&format!("{}/records", table.path()), parameters);
-            remote.print(&client.pages(&path, limit, |page: RecordList| page.next_page_token).await?, records)
+            let found = client.pages(&path, limit, |page: RecordList| page.next_page_token).await?;
+            if let Some(hint) = hint
+                && found.read::<RecordList>()?.records.is_empty()
+            {
+                eprintln!("holdfast: {hint}");
+            }
+            remote.print(&found, records)
         }
         Command::Follow(follow) => follow.run(&client).await,
-        Command::Import(import) => import.run(&client.retrying()).await,
+        Command::Import(import) => import.run(&client.retrying(), remote.json).await,
         Command::Export(export) => export.run(&client).await,
     }
+}
+
+/// Returns advice on a filter that is valid, but is written in the way of another language.
+fn likely_slip(filter: &str) -> Option<&'static str> {
+    let packed = filter.replace(' ', "");
+    let has = |parts: &[&str]| parts.iter().any(|part| packed.contains(part));
+    let has_inner_star = filter.split('*').skip(1).any(|after| after.starts_with(char::is_alphanumeric));
+    [
+        (has(&["=[", ":["]), "brackets are part of a value: write `FIELD IN (a, b)`, or `FIELD:a` for a member"),
+        (has(&["<null", ">null", "<=null", ">=null"]), "nothing is above or below null: write `FIELD != null`"),
+        (has(&[":True", ":False"]), "members are compared as they are written in JSON: true and false"),
+        (has_inner_star, "* stands for any text only at the end of a value"),
+    ]
+    .into_iter()
+    .find_map(|(is_found, advice)| is_found.then_some(advice))
 }
 
 impl Change {
@@ -190,16 +213,18 @@ impl Change {
 }
 
 impl Record {
-    /// Refuses a field in the place of the key before it is sent: keys stay in the audit log, also after an erasure.
+    /// Refuses a person's field in the place of the key before it is sent: keys stay in the audit log, also after an
+    /// erasure. Scripts may have such keys, and get a warning.
     fn check_key(&self, table: &TableView, is_literal: bool) -> Result<()> {
         let is_field =
             self.key.split_once('=').is_some_and(|(name, _)| table.fields.iter().any(|one| one.name == name));
-        anyhow::ensure!(
-            is_literal || !is_field,
-            "the key is missing before '{}': give one, or let `holdfast records insert` generate it; if this is the \
-             key, add --literal-key",
-            plain(&self.key)
-        );
+        if is_field && !is_literal {
+            let advice =
+                "give one, or let `holdfast records insert` generate it; if this is the key, add --literal-key";
+            let doubt = format!("the key seems to be missing before '{}': {advice}", plain(&self.key));
+            anyhow::ensure!(!std::io::stdin().is_terminal(), doubt);
+            eprintln!("holdfast: warning: {doubt}");
+        }
         Ok(())
     }
 
@@ -267,4 +292,15 @@ fn records(found: RecordList) -> String {
         table.add_row([one.key.clone()].into_iter().chain(values).map(|cell| plain(&cell)));
     }
     format!("{table}{}", when(found.next_page_token.is_some(), "\nThere may be more: raise --limit."))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn filters_in_the_way_of_other_languages_get_advice() {
+        for filter in [r#"tags:["vip"]"#, "name = [bob]", "secs > null", "tags:True", r#"name = "A*r""#] {
+            assert!(super::likely_slip(filter).is_some(), "{filter}");
+        }
+        assert_eq!(super::likely_slip(r#"name = "A*" AND secs != null AND city = B* OR tags:true"#), None);
+    }
 }

@@ -6,7 +6,7 @@ use crate::terminal::show::{self, cells, time};
 use crate::topology;
 use ::topology::types::TopologyChange;
 use clap::{ArgGroup, Subcommand};
-use holdfast_client::encode;
+use holdfast_client::{Method, encode};
 use node::types::{MissingData, NewRecovery};
 use std::str::FromStr;
 use store::types::{ErasureView, NewTenant, Quota, TenantChanges, TenantList, TenantView};
@@ -30,7 +30,7 @@ pub enum Command {
         #[arg(long, value_name = "CLASS", default_value_t = 0)]
         continuity_class: u8,
     },
-    /// Change limits of a tenant's quota; the others stay. `none` removes one.
+    /// Replace a tenant's quota: a limit that is not given, or is `none`, is removed.
     ///
     /// Rates apply on each node, to all users together; requests beyond them get 429.
     #[command(group(ArgGroup::new("limit").required(true).multiple(true)))]
@@ -46,6 +46,9 @@ pub enum Command {
         /// The bytes of all its recordings, for all nodes together. Further uploads are refused.
         #[arg(long, group = "limit", value_name = "BYTES")]
         stored_bytes: Option<Limit<u64>>,
+        /// Keep the limits that are not given.
+        #[arg(long, conflicts_with = "no_quota")]
+        merge: bool,
         /// Remove all limits.
         #[arg(long, alias = "none", group = "limit", conflicts_with_all = ["requests", "bytes", "stored_bytes"])]
         no_quota: bool,
@@ -103,15 +106,27 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         Command::Create { tenant, region, continuity_class } => {
             client.post("/v1/tenants", &NewTenant { name: tenant, allowed_regions: region, continuity_class }).await?
         }
-        Command::Change { tenant, requests, bytes, stored_bytes, no_quota } => {
+        Command::Change { tenant, requests, bytes, stored_bytes, merge, no_quota } => {
             // The API replaces the whole quota.
-            let old = if no_quota { Quota::default() } else { client.read::<TenantView>(&path(&tenant)).await?.quota };
+            let TenantView { quota, etag, .. } = client.read(&path(&tenant)).await?;
+            let dropped = [
+                ("requests", quota.requests_per_second.map(u64::from).filter(|_| requests.is_none())),
+                ("bytes", quota.bytes_per_second.filter(|_| bytes.is_none())),
+                ("stored-bytes", quota.stored_bytes.filter(|_| stored_bytes.is_none())),
+            ];
+            for (flag, limit) in dropped.into_iter().filter(|_| !merge && !no_quota) {
+                let Some(limit) = limit else { continue };
+                eprintln!(
+                    "holdfast: warning: this removes --{flag} {limit}; --merge keeps the limits that are not given"
+                );
+            }
+            let old = if merge { quota } else { Quota::default() };
             let quota = Some(Quota {
                 requests_per_second: requests.map_or(old.requests_per_second, |limit| limit.0),
                 bytes_per_second: bytes.map_or(old.bytes_per_second, |limit| limit.0),
                 stored_bytes: stored_bytes.map_or(old.stored_bytes, |limit| limit.0),
             });
-            client.patch(&path(&tenant), &TenantChanges { quota }).await?
+            client.if_match(Method::PATCH, &path(&tenant), &TenantChanges { quota }, Some(&etag)).await?
         }
         Command::Move { tenant, regions, options } => {
             return topology::change(remote, &client, TopologyChange::MoveTenant { tenant, regions }, &options).await;

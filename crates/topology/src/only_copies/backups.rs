@@ -34,7 +34,9 @@ impl Inquiry<'_> {
         let name = format!("the audit logs and events of region {}", self.facts.topology.region_name(region));
         match self.region_has(region, |holdings| holdings.has_backups).await {
             Some(true) => self.back_up(region, name, TenantId::PLATFORM, 0).await,
-            Some(false) => self.answer.loses(name, "it has no section [backup]; add one, or export them".into()),
+            Some(false) => self
+                .answer
+                .loses(name, "it has no section [backup]; add one, or export them and then accept the loss".into()),
             None => {}
         }
     }
