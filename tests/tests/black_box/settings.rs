@@ -108,11 +108,12 @@ async fn a_node_with_other_files_is_reported_and_leaves_their_work_to_others_unt
 
     assert!(done(&site.run("cluster nodes")).contains("drained"));
     assert!(done(&site.run("cluster nodes --json")).contains("\"draining\""));
-    for (path, status) in [("/readyz", 503), ("/readyz/pipeline", 503), ("/serving", 200)] {
+    for (path, status) in [("/readyz", 503), ("/serving", 200)] {
         assert_eq!(site.bed.plain("eu-1", path).await.unwrap().0, status, "{path} of a drained node");
     }
     done(&site.run("cluster healing off --yes"));
     site.reports("healing is off").await;
+    site.reports("these safeguards are off: baseline, budgets, grants, retention").await;
 }
 
 #[tokio::test]

@@ -27,10 +27,8 @@ const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first byte that a TLS client sends: the record type `handshake` (RFC 8446, 5.1).
 const TLS_HANDSHAKE: u8 = 22;
 
-/// Whether the node should get requests. A component of the pipeline may fail on all nodes at once, so it does not count.
+/// Whether the node should get requests and events.
 const READY: &[u8] = b"/readyz";
-/// Whether it should get events too.
-const PIPELINE_READY: &[u8] = b"/readyz/pipeline";
 /// Whether it can serve requests, even if it is drained. Kubernetes updates and evicts pods only while the others pass.
 const SERVING: &[u8] = b"/serving";
 
@@ -120,19 +118,18 @@ impl MetricsServer {
                 (None, None) => (UNAVAILABLE, "text/plain", format!("{}\n", self.starting_message())),
             },
             b"/healthz" => ("200 OK", "text/plain", "ok\n".into()),
-            READY | PIPELINE_READY | SERVING => match self.ready(path) {
-                Ok(warnings) => ("200 OK", "text/plain", format!("ready\n{warnings}")),
-                Err(why) => (UNAVAILABLE, "text/plain", format!("{why}\n")),
-            },
+            READY | SERVING => {
+                let refused: String = self.link.mismatches().into_iter().map(|why| why + "\n").collect();
+                match self.ready(path) {
+                    Ok(warnings) => ("200 OK", "text/plain", format!("ready\n{warnings}{refused}")),
+                    Err(why) => (UNAVAILABLE, "text/plain", format!("{why}\n{refused}")),
+                }
+            }
             b"/stoppable" => match self.may_stop().await {
                 Ok(()) => ("200 OK", "text/plain", "stoppable\n".into()),
                 Err(why) => (UNAVAILABLE, "text/plain", format!("{why}\n")),
             },
-            _ => (
-                "404 Not Found",
-                "text/plain",
-                "try /metrics, /healthz, /readyz, /readyz/pipeline, /serving or /stoppable\n".into(),
-            ),
+            _ => ("404 Not Found", "text/plain", "try /metrics, /healthz, /readyz, /serving or /stoppable\n".into()),
         };
         let challenge = if status == UNAUTHORIZED { "WWW-Authenticate: Bearer\r\n" } else { "" };
         let head = format!(
@@ -184,10 +181,11 @@ impl MetricsServer {
     }
 }
 
-/// Returns the lines that follow `ready`, or an error if the path asks for the pipeline and components are `down`.
+/// Returns the lines that follow `ready`, or an error if components are `down`. These may fail on all nodes at
+/// once, which must not take every pod out of service.
 fn warnings(path: &[u8], clock: Option<String>, down: &[Arc<str>]) -> Result<String, String> {
     match (!down.is_empty()).then(|| format!("not running in the pipeline: {}", down.join(", "))) {
-        Some(fault) if path == PIPELINE_READY => Err(fault),
+        Some(fault) if path == READY => Err(fault),
         fault => Ok(clock.into_iter().chain(fault).map(|line| line + "\n").collect()),
     }
 }
@@ -197,12 +195,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_component_keeps_only_senders_of_events_away() {
+    fn a_node_with_a_failed_component_serves_but_is_not_ready() {
         let (down, fault) = (["lake".into()], "not running in the pipeline: lake");
-        for path in [READY, SERVING] {
-            assert_eq!(warnings(path, None, &down), Ok(format!("{fault}\n")));
-        }
-        assert_eq!(warnings(PIPELINE_READY, None, &down), Err(fault.into()));
-        assert_eq!(warnings(PIPELINE_READY, None, &[]), Ok(String::new()));
+        assert_eq!(warnings(SERVING, None, &down), Ok(format!("{fault}\n")));
+        assert_eq!(warnings(READY, None, &down), Err(fault.into()));
+        assert_eq!(warnings(READY, None, &[]), Ok(String::new()));
     }
 }

@@ -12,7 +12,6 @@ use crate::config::{self, Config, Sockets};
 use crate::keys::data_keys;
 use anyhow::{Context, bail};
 use backup::schedule::destination::Destination;
-use detection::rules::RuleSet;
 use detection::sigma::RuleError;
 use encryption::RootKey;
 use iam::accounts::leaked::Leaked;
@@ -23,11 +22,10 @@ use model::entropy::Entropy;
 use model::time::Clock;
 use pipeline::resource::Resource;
 use pipeline::topology::Topology;
-use pipeline::transform::enrich::Addresses;
 use replica::world::{SystemClock, SystemEntropy};
 use siem::detection::reload;
 use siem::ingest::topology;
-use siem::rules::source::RuleSource;
+use siem::rules::snapshot::RuleSnapshot;
 use std::io::ErrorKind;
 use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
@@ -74,8 +72,7 @@ pub struct Prepared {
     pub(crate) api: Arc<ApiCertificate>,
     pub(crate) leaked: Option<Leaked>,
     pub(crate) logins: Logins,
-    pub(crate) source: Option<RuleSource>,
-    pub(crate) rules: RuleSet,
+    pub(crate) rules: RuleSnapshot,
     pub(crate) refused_rules: Vec<RuleError>,
 }
 
@@ -137,15 +134,11 @@ impl Prepared {
         if config.detection.pipeline.is_none() {
             listens(&config, &cluster, &topology::topology(&config.detection)?)?;
         }
-        topology::webhook(&config.detection, &(Arc::new(SystemClock::new()) as Arc<dyn Clock>))?;
         let metrics_token = scrapers::read_token(&config.metrics)?;
-        let source = config.rule_source();
-        let (rules, refused_rules) = match &source {
-            Some(source) => source.load().context("detection.rules")?,
-            None => Default::default(),
-        };
+        let (rules, refused_rules) = config.rules().context("detection.rules")?;
         concerns.extend(refused_rules.iter().map(|error| format!("a rule is skipped: {error}")));
-        if source.is_some() && reload::is_empty(&rules) {
+        concerns.extend(rules.rules.shadowed().iter().map(ToString::to_string));
+        if rules.source.is_some() && reload::is_empty(&rules.rules) {
             concerns.push(reload::NO_RULES.into());
         }
         concerns.extend(config.is_trial().then(|| TRIAL.to_owned()));
@@ -165,7 +158,6 @@ impl Prepared {
             api,
             leaked,
             logins,
-            source,
             rules,
             refused_rules,
         })
@@ -217,15 +209,20 @@ impl Prepared {
     /// Checks the topology with its lists, secrets and certificates. Returns all addresses that the node listens on.
     fn check_pipeline(&mut self) -> anyhow::Result<Vec<Resource>> {
         let config = &self.config;
-        let topology = topology::topology(&config.detection)?;
-        let file = config.detection.pipeline.as_deref().unwrap_or(Path::new("[detection]"));
-        let missing = topology::look(&topology, &file.display().to_string());
-        if !missing.is_empty() {
-            bail!("{}", missing.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"));
-        }
-        config.detection.addresses.as_deref().map(Addresses::open).transpose().context("detection.addresses")?;
+        let topology = topology::check(&config.detection)?;
         let (_, member) = self.cluster.node_named(&config.node).context("the configuration was checked")?;
-        let exposures = exposure::find(config, config.sockets(member), &topology);
+        let sockets = config.sockets(member);
+        for (key, given, described, socket) in [
+            ("link", config.listen.link, &member.link, sockets.link),
+            ("api", config.listen.api, &member.api, sockets.api),
+            ("metrics", config.listen.metrics, &member.metrics, sockets.metrics),
+        ] {
+            if given.or_else(|| described.socket()).is_none() && socket.is_ipv6() {
+                let advice = format!("check the firewall, and set listen.{key}");
+                self.concerns.push(format!("{described} is served on all addresses, also of IPv6: {advice}"));
+            }
+        }
+        let exposures = exposure::find(config, sockets, &topology);
         self.concerns.extend(exposures.iter().map(|exposure| format!("{exposure}; strict mode refuses it")));
         listens(config, &self.cluster, &topology)
     }

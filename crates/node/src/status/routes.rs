@@ -4,7 +4,7 @@ use super::finding::{Finding, Findings, merge};
 use super::machine::{self, Machine};
 use super::{Examiner, region};
 use crate::settings::nodes::ask_all;
-use crate::types::StatusLevel::{self, Unknown, Warning};
+use crate::types::StatusLevel::{self, Critical, Unknown, Warning};
 use crate::types::{StatusFinding, StatusReport, StatusScope};
 use api::ApiResult;
 use api::extract::{NoQuery, State};
@@ -19,13 +19,16 @@ use http::StatusCode;
 use identity::Action;
 use model::TenantId;
 use model::cluster::Region;
+use model::register::safeguard;
 use replica::call::Calls;
+use replica::raft::edition;
 use std::sync::Arc;
 use transport::Peer;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 const DEADLINES: &str = "deadlines";
+const UPGRADE: &str = "upgrade";
 const SILENT: &str = "no response";
 const START: &str = "start the node, or finish the upgrade";
 
@@ -78,8 +81,13 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
 /// Asks all nodes and regions, and adds the findings about the cluster.
 async fn examine(topic: &Examiner, who: &Who, found: &mut Findings) {
     let node = &*topic.node;
-    let (cluster, machines) = (node.cluster(), ask_all(node, &machine::Examine).await);
-    let mut asked = Vec::new();
+    let (machines, mismatches) = join(ask_all(node, &machine::Examine), node.world.link.find_mismatches()).await;
+    mismatches.iter().for_each(|why| found.add(Critical, UPGRADE, why, "see 'Upgrades' in the manual"));
+    let (cluster, awaited, mut asked) = (node.cluster(), edition::awaited(node), Vec::new());
+    if !awaited.is_empty() {
+        let next = "upgrade them; the last node of a region ends that region's way back to the old release";
+        found.add(Warning, UPGRADE, format!("under way; not upgraded yet: {}", awaited.join(", ")), next);
+    }
     for region in &cluster.regions {
         let own = machines.iter().filter(|(of, ..)| *of == region.name);
         asked.push(
@@ -106,7 +114,12 @@ async fn examine(topic: &Examiner, who: &Who, found: &mut Findings) {
             "holdfast cluster healing on",
         );
     }
-    match node.control().settings_version() {
+    let control = node.control();
+    let off = Vec::from_iter(safeguard::SAFE.into_iter().filter(|name| !control.binds(TenantId::PLATFORM, name)));
+    if !off.is_empty() {
+        found.add(StatusLevel::Ok, "safeguards", format!("these safeguards are off: {}", off.join(", ")), "");
+    }
+    match control.settings_version() {
         0 => found.otherwise_well("settings", "the nodes' own files agree in each region"),
         version => found.otherwise_well("settings", format!("all nodes run version {version}")),
     }
