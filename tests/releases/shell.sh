@@ -81,7 +81,7 @@ metrics() {
 # Prints each operation of the API with its parameters.
 routes() {
   ask /v1/openapi.json | jq -c '[.paths | to_entries[] | .key as $path | .value | to_entries[] |
-    {"\(.key) \($path)": ([.value.parameters[]? | select(.in != "path").name] | sort)}] | sort_by(keys)[]'
+    {"\(.key) \($path | sub("[*]"; ""))": ([.value.parameters[]? | select(.in != "path").name] | sort)}] | sort_by(keys)[]'
 }
 
 # Prints the status, some headers and the values of a response of S3, by the variables of `holdfast s3-credentials`:

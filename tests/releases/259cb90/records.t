@@ -53,7 +53,7 @@ $ routes # may grow
   {"get /v1/audit/entries":["action","actor","from_ms","key","limit","log","page_token","table","tenant","to_ms"]}
   {"get /v1/audit/logs":[]}
   {"get /v1/audit/logs/{log}/checkpoint":[]}
-  {"get /v1/audit/logs/{log}/tile/{*path}":[]}
+  {"get /v1/audit/logs/{log}/tile/{path}":[]}
   {"get /v1/audit/verification":[]}
   {"get /v1/cluster/convergence":[]}
   {"get /v1/cluster/status":[]}

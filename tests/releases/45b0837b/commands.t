@@ -53,32 +53,32 @@ $ holdfast users create acme-uma --person 'Uma User' --role reader --json | jq -
   {"login":"acme-uma","person":"Uma User","tenant":"acme","grants":[{"role":"reader","tables":null}],"mfa":false,"disabled":false,"email":null,"sso_name":null,"left":false,"withheld":[],"totp_uri":null}
 $ holdfast users disable acme-uma --json
   {"login":"acme-uma","person":"Uma User","tenant":"acme","grants":[{"role":"reader","tables":null}],"mfa":false,"disabled":true,"password_expires_ms":"…","email":null,"sso_name":null,"left":false,"withheld":[],"totp_uri":null,"password":null}
-$ holdfast tables create acme/notes --field text:text --field seen:int:counter --field at:time --index text --json | jq -c 'del(.id, .indexes[].ready)'
-  {"name":"notes","version":1,"fields":[{"name":"text","kind":"text","merge":"lww"},{"name":"seen","kind":"int","merge":"counter"},{"name":"at","kind":"time","merge":"lww"}],"indexes":[{"fields":["text"],"unique":false}],"strong":false,"history_days":0,"combine_reads":false}
-$ SECRET=$(holdfast service-accounts create acme-job --role agent --table acme/notes --table acme/versioned); echo ${SECRET::13}
+$ holdfast tables create acme/memos --field text:text --field seen:int:counter --field at:time --index text --json | jq -c 'del(.id, .indexes[].ready)'
+  {"name":"memos","version":1,"fields":[{"name":"text","kind":"text","merge":"lww"},{"name":"seen","kind":"int","merge":"counter"},{"name":"at","kind":"time","merge":"lww"}],"indexes":[{"fields":["text"],"unique":false}],"strong":false,"history_days":0,"combine_reads":false}
+$ SECRET=$(holdfast service-accounts create acme-job --role agent --table acme/memos --table acme/versioned); echo ${SECRET::13}
   hfp_acme-job_
 $ HOLDFAST_TOKEN=$SECRET
-$ holdfast records put acme/notes n-1 text='a, b' seen=1 at=2026-12-18T01:00:00Z --json
+$ holdfast records put acme/memos n-1 text='a, b' seen=1 at=2026-12-18T01:00:00Z --json
   {"etag":"…","durable":"as_asked"}
-$ holdfast records put acme/notes n-1 text=again
+$ holdfast records put acme/memos n-1 text=again
   [exit 1]
-$ holdfast records change acme/notes n-1 --increment seen=2 --if 'seen < 5' --json
+$ holdfast records change acme/memos n-1 --increment seen=2 --if 'seen < 5' --json
   {"etag":"…","durable":"as_asked"}
-$ holdfast records get acme/notes n-1 --json
+$ holdfast records get acme/memos n-1 --json
   {"key":"n-1","etag":"…","updated_ms":"…","fields":{"at":1797555600000,"seen":3,"text":"a, b"}}
-$ holdfast records get acme/notes n-2
+$ holdfast records get acme/memos n-2
   [exit 1]
-$ await n-1 holdfast records find acme/notes 'text = "a*"'; holdfast records find acme/notes 'text = "a*"' --json
+$ await n-1 holdfast records find acme/memos 'text = "a*"'; holdfast records find acme/memos 'text = "a*"' --json
   {"records":[{"key":"n-1","etag":"…","updated_ms":"…","fields":{"at":1797555600000,"seen":3,"text":"a, b"}}],"next_page_token":null}
-$ holdfast sql acme 'SELECT text, seen, at FROM notes' --zone Europe/Zurich
+$ holdfast sql acme 'SELECT text, seen, at FROM memos' --zone Europe/Zurich
   ┌─────────────────────────────────────────────┐
   │ text   seen   at                            │
   ╞═════════════════════════════════════════════╡
   │ a, b   3      2026-12-18T02:00:00.000+01:00 │
   └─────────────────────────────────────────────┘
-$ holdfast sql acme 'SELECT text, seen, at FROM notes' --json
+$ holdfast sql acme 'SELECT text, seen, at FROM memos' --json
   {"columns":[{"name":"text","kind":"text"},{"name":"seen","kind":"int"},{"name":"at","kind":"time"}],"rows":[["a, b",3,1797555600000]],"truncated":false}
-$ holdfast records delete acme/notes n-1 --yes >&2
+$ holdfast records delete acme/memos n-1 --yes >&2
 $ holdfast recordings list acme/versioned --versions --json
   {"recordings":[{"id":"8ac78c7e9dbea61273d4a538a02c15f8","version_id":"8ac78c7e9dbea61273d4a538a02c15f8","name":"greeting.wav","size":902,"etag":"1d573ce015df3607b6b5d12a0940be68","content_type":"audio/wav","metadata":{},"lock":{"retention":null,"hold":false},"region":"eu","created_ms":1798607375963,"marker":false,"latest":true,"replaced":false},{"id":"502b94a1d7901f5beb586ee7a1af77c5","version_id":"502b94a1d7901f5beb586ee7a1af77c5","name":"greeting.wav","size":901,"etag":"6f339711461e27104ea69b62e980aa78","content_type":"audio/wav","metadata":{},"lock":{"retention":null,"hold":false},"region":"us","created_ms":1798607375711,"marker":false,"latest":false,"replaced":false},{"id":"219d8c7c579fd421dc6bfb9498952972","version_id":"219d8c7c579fd421dc6bfb9498952972","name":"greeting.wav","size":900,"etag":"77d560f043000172982f4ec559d6c93b","content_type":"audio/wav","metadata":{},"lock":{"retention":null,"hold":false},"region":"eu","created_ms":1798607375433,"marker":false,"latest":false,"replaced":false},{"id":"31cd8ff7b02dd972c6777b37b7caef80","version_id":"31cd8ff7b02dd972c6777b37b7caef80","name":"hidden.wav","size":0,"etag":null,"content_type":null,"metadata":{},"lock":{"retention":null,"hold":false},"region":"eu","created_ms":1798607376378,"marker":true,"latest":true,"replaced":false},{"id":"662876e87a8755e1c074404ef72d96fd","version_id":"662876e87a8755e1c074404ef72d96fd","name":"hidden.wav","size":500,"etag":"b7277985287e2bb499bb3069a657d1fe","content_type":"audio/wav","metadata":{},"lock":{"retention":null,"hold":false},"region":"eu","created_ms":1798607376177,"marker":false,"latest":false,"replaced":false},{"id":"9c73e00f50271d6fbb0ace0ddff60650","version_id":"9c73e00f50271d6fbb0ace0ddff60650","name":"late-us.wav","size":1000,"etag":"a15a6f872154f978cf82ee790cf36988","content_type":"audio/wav","metadata":{},"lock":{"retention":null,"hold":false},"region":"us","created_ms":1798607411710,"marker":false,"latest":true,"replaced":false}],"prefixes":[],"next_page_token":null}
 

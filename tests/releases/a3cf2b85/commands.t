@@ -70,36 +70,36 @@ $ holdfast users create acme-uma --person 'Uma User' --role reader --json | jq -
   {"login":"acme-uma","person":"Uma User","tenant":"acme","grants":[{"role":"reader","tables":null}],"mfa":false,"disabled":false,"email":null,"sso_name":null,"left":false,"withheld":[],"totp_uri":null}
 $ holdfast users disable acme-uma --json
   {"login":"acme-uma","person":"Uma User","tenant":"acme","grants":[{"role":"reader","tables":null}],"mfa":false,"disabled":true,"password_expires_ms":"…","email":null,"sso_name":null,"left":false,"withheld":[],"totp_uri":null,"password":null}
-$ printf 'tenant = "acme"\n[tables.notes]\nindexes = [["text"]]\nfields = [%s]\n' \
->   '{name="text",kind="text"}, {name="seen",kind="int",merge="counter"}, {name="at",kind="time"}' >notes.toml
-$ holdfast apply notes.toml --plan | sed '/^Not in the file/d'
-  + tables.notes
-$ holdfast apply notes.toml --yes >&2; holdfast apply notes.toml --plan | sed '/^Not in the file/d'
+$ printf 'tenant = "acme"\n[tables.memos]\nindexes = [["text"]]\nfields = [%s]\n' \
+>   '{name="text",kind="text"}, {name="seen",kind="int",merge="counter"}, {name="at",kind="time"}' >memos.toml
+$ holdfast apply memos.toml --plan | sed '/^Not in the file/d'
+  + tables.memos
+$ holdfast apply memos.toml --yes >&2; holdfast apply memos.toml --plan | sed '/^Not in the file/d'
   Nothing to change.
-$ SECRET=$(holdfast service-accounts create acme-job --role agent --table acme/notes --table acme/versioned); echo ${SECRET::13}
+$ SECRET=$(holdfast service-accounts create acme-job --role agent --table acme/memos --table acme/versioned); echo ${SECRET::13}
   hfp_acme-job_
 $ HOLDFAST_TOKEN=$SECRET
-$ holdfast records put acme/notes n-1 text='a, b' seen=1 at=2026-12-18T01:00:00Z --json
+$ holdfast records put acme/memos n-1 text='a, b' seen=1 at=2026-12-18T01:00:00Z --json
   {"etag":"…","durable":"as_asked"}
-$ holdfast records put acme/notes n-1 text=again
+$ holdfast records put acme/memos n-1 text=again
   [exit 1]
-$ holdfast records change acme/notes n-1 --increment seen=2 --if 'seen < 5' --json
+$ holdfast records change acme/memos n-1 --increment seen=2 --if 'seen < 5' --json
   {"etag":"…","durable":"as_asked"}
-$ holdfast records get acme/notes n-1 --json
+$ holdfast records get acme/memos n-1 --json
   {"key":"n-1","etag":"…","updated_ms":"…","fields":{"at":1797555600000,"seen":3,"text":"a, b"}}
-$ holdfast records get acme/notes n-2
+$ holdfast records get acme/memos n-2
   [exit 1]
-$ await n-1 holdfast records find acme/notes 'text = "a*"'; holdfast records find acme/notes 'text = "a*"' --json
+$ await n-1 holdfast records find acme/memos 'text = "a*"'; holdfast records find acme/memos 'text = "a*"' --json
   {"records":[{"key":"n-1","etag":"…","updated_ms":"…","fields":{"at":1797555600000,"seen":3,"text":"a, b"}}],"next_page_token":null}
-$ holdfast sql acme 'SELECT text, seen, at FROM notes' --zone Europe/Zurich
+$ holdfast sql acme 'SELECT text, seen, at FROM memos' --zone Europe/Zurich
   ┌─────────────────────────────────────────────┐
   │ text   seen   at                            │
   ╞═════════════════════════════════════════════╡
   │ a, b   3      2026-12-18T02:00:00.000+01:00 │
   └─────────────────────────────────────────────┘
-$ holdfast sql acme 'SELECT text, seen, at FROM notes' --json
+$ holdfast sql acme 'SELECT text, seen, at FROM memos' --json
   {"columns":[{"name":"text","kind":"text"},{"name":"seen","kind":"int"},{"name":"at","kind":"time"}],"rows":[["a, b",3,1797555600000]],"truncated":false}
-$ holdfast records delete acme/notes n-1 --yes >&2
+$ holdfast records delete acme/memos n-1 --yes >&2
 $ holdfast recordings list acme/versioned --versions --json
   {"recordings":[{"id":"df5d536a6f54873c6524f966f9e3da9e","version_id":"df5d536a6f54873c6524f966f9e3da9e","name":"old/a.wav","size":400,"etag":"41f10decebb9603aa20a15e423abc574","content_type":"audio/wav","metadata":{},"lock":{"retention":null,"hold":false},"region":"us","created_ms":1799074528385,"marker":false,"latest":true,"replaced":false},{"id":"4e08cf882126bfd70ca2c87012e7cc7a","version_id":"4e08cf882126bfd70ca2c87012e7cc7a","name":"v.wav","size":400,"etag":"e1841985b034dae5c94b77712ea235eb","content_type":null,"metadata":{},"lock":{"retention":null,"hold":false},"region":"us","created_ms":1799074529752,"marker":false,"latest":true,"replaced":false},{"id":"6918f2a3f9d8f709e66f9bbaeb0d279b","version_id":"6918f2a3f9d8f709e66f9bbaeb0d279b","name":"v.wav","size":400,"etag":"bfe2b869a7324519b04fab81b44dbc34","content_type":"audio/wav","metadata":{},"tags":{"geprüft":"ja"},"lock":{"retention":null,"hold":false},"region":"eu","created_ms":1799074528366,"marker":false,"latest":false,"replaced":false}],"prefixes":[],"next_page_token":null}
 
