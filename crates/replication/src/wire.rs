@@ -36,7 +36,7 @@ pub enum Ask {
         durable: Vectors,
     },
     /// Names the partitions that the receiver wants, before the first pull. The source serves those that its group
-    /// has, and lists each of them in its heads. Only the nodes of an adopted cluster send it.
+    /// has, and lists each of them in its heads. The fourth release omits it until the adoption, and gets all.
     Partitions(BTreeSet<PartitionId>),
 }
 

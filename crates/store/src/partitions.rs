@@ -29,7 +29,7 @@ pub async fn run(node: Arc<Node>) {
 
 /// Waits until the routes of this region are those of the topology.
 pub async fn aligned(node: &Node) {
-    while node.is_adopted() {
+    loop {
         let (change, topology) = (propose::next_change(node, node.home()), node.topology());
         let is_placed = |partition: PartitionId| node.group_of_partition(partition) == topology.group_of(partition);
         if (0..node.shape.partitions).map(PartitionId::new).all(is_placed) {

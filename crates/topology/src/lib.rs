@@ -98,7 +98,7 @@ pub async fn admitted(node: &Node) {
             && !matches!(topology.regions.get(&node.region.id), Some(RegionState::Joining { .. }))
             && groups.filter(is_wanted).all(consensus::Group::is_member)
     };
-    while node.is_adopted() && !is_admitted() {
+    while !is_admitted() {
         tokio::time::sleep(ADMISSION_POLL).await;
     }
 }

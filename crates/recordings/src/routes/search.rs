@@ -3,7 +3,7 @@
 //! Entries stay in the log that got them, so each group that has ever had the tenant is searched, on one of its nodes.
 //! Only the entries that are not in the [index](machine::listens) yet are scanned.
 
-use super::indexed::{BATCH_ENTRIES, SEARCH_TIME_MAX, groups, read_index, regions, serve_heard};
+use super::indexed::{BATCH_ENTRIES, SEARCH_TIME_MAX, read_index, regions, serve_heard};
 use crate::types::{Listen, ListenList};
 use audit::{AuditEvent, Detail, Outcome};
 use blobs::Id;
@@ -113,10 +113,9 @@ pub(super) async fn listens(node: &Node, tenant: &Tenant, version: Id, created_m
 
 async fn ask_regions(node: &Node, tenant: &Tenant, version: Id, from_ms: u64) -> Vec<(String, Found, bool)> {
     let search = |group| Search { tenant: tenant.id, group, version, from_ms };
-    let groups = groups(node, tenant.id);
     let mut asking = Vec::new();
     for region in regions(node, tenant) {
-        asking.push(ask_region(node, region, groups.iter().copied().map(search).collect()));
+        asking.push(ask_region(node, region, node.data.keys().copied().map(search).collect()));
     }
     join_all(asking).await
 }

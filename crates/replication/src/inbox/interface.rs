@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 pub struct Config {
     /// The peer's group that serves the stream.
     pub group: GroupId,
-    /// The partitions to pull, or `None` for all that this group has.
-    pub partitions: Option<BTreeSet<PartitionId>>,
+    /// The partitions to pull.
+    pub partitions: BTreeSet<PartitionId>,
     /// The third regions that are fenced or gone. The peer relays their changes from the start.
     pub absent: BTreeSet<RegionId>,
     /// This region and its current incarnation.
@@ -35,10 +35,16 @@ pub struct Config {
 
 impl Config {
     /// Creates a configuration with the default limits.
-    pub fn new(group: GroupId, home: Origin, peer: RegionId, nodes: Vec<NodeId>) -> Self {
+    pub fn new(
+        group: GroupId,
+        partitions: BTreeSet<PartitionId>,
+        home: Origin,
+        peer: RegionId,
+        nodes: Vec<NodeId>,
+    ) -> Self {
         Self {
             group,
-            partitions: None,
+            partitions,
             absent: BTreeSet::new(),
             home,
             peer,

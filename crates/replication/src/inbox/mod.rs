@@ -217,7 +217,7 @@ impl Inbox {
         if self.stream == Stream::Opening && self.phase == Phase::Pulling {
             self.stream = Stream::Open;
             self.relay.retain(|region| self.sources_down.contains_key(region));
-            effects.extend(self.config.partitions.clone().map(|wanted| Effect::Send(Ask::Partitions(wanted))));
+            effects.push(Effect::Send(Ask::Partitions(self.config.partitions.clone())));
             self.pull(effects);
         }
     }
@@ -296,10 +296,8 @@ impl Inbox {
                 self.give_credit(effects);
             }
             Answer::Heads(heads) => {
-                // The peer ends such a stream whenever a partition moves, which is no reason to back off.
-                if self.config.partitions.is_some() {
-                    self.attempts = 0;
-                }
+                // The peer ends a stream whenever a partition moves, which is no reason to back off.
+                self.attempts = 0;
                 self.goal.get_or_insert_with(|| heads.clone());
                 let known = self.heads.get_or_insert_default();
                 for (partition, vector) in heads {
@@ -324,7 +322,7 @@ impl Inbox {
 
     fn receive(&mut self, change: Change) -> Result<(), Alarm> {
         let (origin, sequence) = (change.header.origin, change.header.sequence);
-        let is_named = self.config.partitions.as_ref().is_none_or(|wanted| wanted.contains(&change.header.partition));
+        let is_named = self.config.partitions.contains(&change.header.partition);
         if change.check().is_err() || !self.wants(origin) || !is_named {
             return Err(Alarm::BadChange { origin, sequence });
         }

@@ -78,7 +78,13 @@ impl Receiver {
         positions.extend(own.map(|position| ((PARTITION, origin(0)), position)));
         let have = own.map(|position| (origin(0), position.sequence)).into_iter().collect();
         let link = |peer: usize| {
-            let mut config = Config::new(GROUP, origin(0), origin(peer).region, vec![NodeId::new(1), NodeId::new(2)]);
+            let mut config = Config::new(
+                GROUP,
+                [PARTITION].into(),
+                origin(0),
+                origin(peer).region,
+                vec![NodeId::new(1), NodeId::new(2)],
+            );
             config.window = WINDOW;
             config.relay_after_ms = 1_000;
             let committed = positions.iter().map(|((partition, origin), position)| (*partition, *origin, *position));
@@ -295,12 +301,12 @@ fn written(count: usize) -> World {
 }
 
 fn inbox() -> (Inbox, Now) {
-    let config = Config::new(GROUP, origin(0), origin(1).region, vec![NodeId::new(1)]);
+    let config = Config::new(GROUP, [PARTITION].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
     let (mut inbox, now, mut effects) = (Inbox::new(config, []), Now { wall_ms: 1_000, monotonic_ms: 1 }, Vec::new());
     inbox.step(now, Input::Tick, &mut effects);
     assert_eq!(effects, vec![Effect::Open(NodeId::new(1))]);
     inbox.step(now, Input::Connected, &mut effects);
-    assert!(matches!(effects[1], Effect::Send(Ask::Pull { .. })));
+    assert!(matches!(effects[2], Effect::Send(Ask::Pull { .. })));
     assert_eq!(inbox.state(), State::Live);
     (inbox, now)
 }
@@ -455,8 +461,8 @@ fn a_stream_has_only_the_partitions_that_were_named() {
     let heads = BTreeMap::from([(PARTITION, [(origin(1), 1)].into_iter().collect::<VersionVector>())]);
     let stored = |_, _, sequence: u64| history.changes[1].get(sequence as usize - 1).cloned();
     for (named, is_sent) in [(PARTITION, true), (other, false)] {
-        let config = Config::new(GROUP, origin(0), origin(1).region, vec![NodeId::new(1)]);
-        let (mut it, now) = (Inbox::new(Config { partitions: Some([named].into()), ..config }, []), Now::default());
+        let config = Config::new(GROUP, [named].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
+        let (mut it, now) = (Inbox::new(config, []), Now::default());
         let mut serve = Serve::new(origin(1).region, origin(0).region);
         effects_of(&mut it, now, Input::Tick);
         for effect in effects_of(&mut it, now, Input::Connected) {
@@ -472,11 +478,11 @@ fn a_stream_has_only_the_partitions_that_were_named() {
 
 #[test]
 fn a_link_has_not_caught_up_without_the_changes_of_a_region_that_is_gone() {
-    let config = Config::new(GROUP, origin(0), origin(1).region, vec![NodeId::new(1)]);
+    let config = Config::new(GROUP, [PARTITION].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
     let (mut it, now) = (Inbox::new(Config { absent: [origin(2).region].into(), ..config }, []), Now::default());
     effects_of(&mut it, now, Input::Tick);
     let effects = effects_of(&mut it, now, Input::Connected);
-    assert!(matches!(&effects[0], Effect::Send(Ask::Pull { relay, .. }) if relay.contains(&origin(2).region)));
+    assert!(matches!(&effects[1], Effect::Send(Ask::Pull { relay, .. }) if relay.contains(&origin(2).region)));
     let heads = BTreeMap::from([(PARTITION, [(origin(2), 4)].into_iter().collect::<VersionVector>())]);
     effects_of(&mut it, now, Input::Answer(Answer::Heads(heads)));
     assert_eq!((it.has_caught_up(), it.lag()), (false, Some(4)));

@@ -154,8 +154,7 @@ pub(crate) async fn fetch(
     (at, backwards): (u64, bool),
     known: u64,
 ) -> io::Result<Turn> {
-    // Until the adoption there is only this node's replica.
-    let Some(group) = group_of(stream).filter(|_| node.is_adopted()) else {
+    let Some(group) = group_of(stream) else {
         return if backwards { turn_back(node, addresses, stream, at) } else { try_turn(node, addresses, stream, at) };
     };
     let indexes = if backwards { 0..at } else { at..u64::MAX };

@@ -176,7 +176,7 @@ pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>>
         _ if control.incomplete(owner, &[node.region.id]).next().is_some() => {
             Err(HomeFailed::Group(ProposeFailed::Moved))
         }
-        Command::Read(_) if node.is_adopted() => read_at_home(node, owner, command, &seen).await,
+        Command::Read(_) => read_at_home(node, owner, command, &seen).await,
         _ => execute(node, command, &seen).await,
     };
     Some(encode(&result.map(|outcome| encode(&outcome))))

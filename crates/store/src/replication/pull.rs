@@ -79,16 +79,11 @@ async fn run(node: Arc<Node>, links: Arc<Links>, group: GroupId, peer: RegionId)
 
 /// Pulls until this node no longer leads the group, or the route changes. Returns `true` only in the latter case.
 async fn lead(node: &Arc<Node>, links: &Arc<Links>, group: GroupId, peer: RegionId, route: &Route) -> bool {
-    let owned = route.streams.first().and_then(|main| main.partitions.clone());
-    let (is_adopted, pending) = (owned.is_some(), Pending::new(owned.unwrap_or_default().into()));
+    let pending = Pending::new(route.streams[0].partitions.clone().into());
     let mut pullers = Vec::new();
     for config in &route.streams {
         let (node, links) = (Arc::clone(node), Arc::clone(links));
         pullers.push(Puller::new(node, links, (group, route.incarnation), config.clone(), Arc::clone(&pending)));
-    }
-    if !is_adopted {
-        pullers[0].lead().await;
-        return false;
     }
     let mut leading = Vec::new();
     for puller in &mut pullers {
@@ -123,24 +118,20 @@ impl Route {
         }
         let known = topology.regions.keys().chain(topology.former_regions.keys());
         let absent: BTreeSet<RegionId> = known.copied().filter(|region| !topology.is_source(*region)).collect();
-        let stream = |from: GroupId, partitions: Option<BTreeSet<PartitionId>>| {
+        let stream = |from: GroupId, partitions: BTreeSet<PartitionId>| {
             // The nodes are tried round robin. Leaders of different groups begin with different nodes.
             let (mut nodes, voters) = (topology.candidates(peer, from, from.get().into()), topology.voters(peer, from));
             // Other nodes have the group only while it moves, and each refusal lengthens the pause.
             if topology.running.is_none() && !voters.is_empty() {
                 nodes.truncate(voters.len());
             }
-            Config { partitions, absent: absent.clone(), ..Config::new(from, node.region.origin(), peer, nodes) }
+            Config { absent: absent.clone(), ..Config::new(from, partitions, node.region.origin(), peer, nodes) }
         };
-        let incarnation = inherit::incarnation(node, peer);
-        if !topology.is_adopted() {
-            return Some(Self { incarnation, streams: vec![stream(group, None)] });
-        }
         let all = (0..node.shape.partitions).map(PartitionId::new);
         let owned: BTreeSet<PartitionId> = all.filter(|one| node.data[&group].machine.owns(*one)).collect();
         let others = elsewhere(&topology, group, &owned);
-        let streams = [(group, owned)].into_iter().chain(others).map(|(from, wanted)| stream(from, Some(wanted)));
-        Some(Self { incarnation, streams: streams.collect() })
+        let streams = [(group, owned)].into_iter().chain(others).map(|(from, wanted)| stream(from, wanted));
+        Some(Self { incarnation: inherit::incarnation(node, peer), streams: streams.collect() })
     }
 
     async fn outdated(&self, node: &Node, group: GroupId, peer: RegionId) {

@@ -56,8 +56,7 @@ pub(super) struct Puller {
     incarnation: u16,
     /// Whether it pulls from the peer's same group. Only that puller publishes the state of the link.
     is_main: bool,
-    /// The partitions that it pulls; `None` until the cluster is adopted.
-    partitions: Option<BTreeSet<PartitionId>>,
+    partitions: BTreeSet<PartitionId>,
     pending: Pending,
     inbox: Inbox,
     /// The committed positions that the inbox has been given.
@@ -88,7 +87,7 @@ impl Puller {
         pending: Pending,
     ) -> Self {
         let (peer, is_main, partitions) = (config.peer, config.group == group, config.partitions.clone());
-        let known = positions(&node, group, partitions.as_ref());
+        let known = positions(&node, group, &partitions);
         let inbox =
             Inbox::new(config, known.iter().map(|((partition, origin), position)| (*partition, *origin, *position)));
         let (events, receiver) = mpsc::channel(INPUTS_MAX);
@@ -121,17 +120,15 @@ impl Puller {
         Now { wall_ms: clock.wall_ms(), monotonic_ms: u64::try_from(clock.monotonic().as_millis()).unwrap_or(u64::MAX) }
     }
 
-    /// Pulls until this node no longer leads the group, the peer has a new incarnation, or the cluster is adopted.
+    /// Pulls until this node no longer leads the group, or the peer has a new incarnation.
     pub(super) async fn lead(&mut self) {
         let data = &self.node.data[&self.group];
         let (mut status, mut applied) = (data.group.changes(), data.machine.changes());
         let mut receiver = self.receiver.take().expect("the receiver is taken once");
         self.step(Input::Tick);
         // The link's view must exist before any of its pullers proposes.
-        if self.partitions.is_some() {
-            self.sync_links();
-        }
-        while self.is_current() {
+        self.sync_links();
+        while inherit::incarnation(&self.node, self.peer) == self.incarnation {
             let pause = match self.inbox.next_deadline() {
                 Some(deadline) => {
                     Duration::from_millis(deadline.saturating_sub(self.now().monotonic_ms)).min(POLL_INTERVAL)
@@ -160,11 +157,6 @@ impl Puller {
             self.sync_links();
             while self.tasks.try_join_next().is_some() {}
         }
-    }
-
-    fn is_current(&self) -> bool {
-        inherit::incarnation(&self.node, self.peer) == self.incarnation
-            && self.node.is_adopted() == self.partitions.is_some()
     }
 
     /// Ends its tasks. Whatever they have proposed is in the queue of the group then.
@@ -210,7 +202,7 @@ impl Puller {
 
     /// Passes the positions that were committed since the last call to the inbox.
     fn feed_committed(&mut self) {
-        let now = positions(&self.node, self.group, self.partitions.as_ref());
+        let now = positions(&self.node, self.group, &self.partitions);
         let moved: Vec<_> = now
             .iter()
             .filter(|(key, position)| self.known.get(*key) != Some(*position))
@@ -270,7 +262,7 @@ impl Puller {
         let own = self.node.region.origin();
         let has = |partition| self.known.get(&(partition, own)).map_or(0, |position| position.sequence);
         // A partition that has moved to another group takes its positions along.
-        let is_owned = |partition| self.partitions.is_none() || self.node.data[&self.group].machine.owns(partition);
+        let is_owned = |partition| self.node.data[&self.group].machine.owns(partition);
         let lacks = self.peer_heads.iter().any(|(partition, head)| has(*partition) < *head && is_owned(*partition));
         // Only a leader with a quorum can tell. After the grace period, setting `forgotten` stops the node.
         if !lacks || !self.node.data[&self.group].group.is_led() {
@@ -444,13 +436,9 @@ async fn receive_all(mut source: Box<dyn FrameSource>, events: &mpsc::Sender<Eve
     }
 }
 
-fn positions(
-    node: &Node,
-    group: GroupId,
-    only: Option<&BTreeSet<PartitionId>>,
-) -> BTreeMap<(PartitionId, Origin), Position> {
+fn positions(node: &Node, group: GroupId, only: &BTreeSet<PartitionId>) -> BTreeMap<(PartitionId, Origin), Position> {
     let mut all = node.data[&group].machine.positions();
-    all.retain(|partition, _| only.is_none_or(|only| only.contains(partition)));
+    all.retain(|partition, _| only.contains(partition));
     let flat = |(partition, origins): (PartitionId, BTreeMap<Origin, Position>)| {
         origins.into_iter().map(move |(origin, position)| ((partition, origin), position))
     };

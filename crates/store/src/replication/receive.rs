@@ -13,7 +13,7 @@ pub(super) async fn checked(
     changes: Vec<Change>,
 ) -> Option<Vec<(Change, bool)>> {
     // Content that is passed over never comes again, so an outdated list of the tenant's regions must not decide that.
-    if node.is_adopted() && passes_over(node, &control, &changes) {
+    if passes_over(node, &control, &changes) {
         node.confirmed_now().await?;
         control = node.control();
     }

@@ -47,13 +47,11 @@ pub async fn serve(node: Arc<Node>, peer: Peer, stream: Box<dyn FrameStream>) {
     }
 }
 
-/// Returns the wanted partitions that a group has; `None` for all, until the cluster is adopted.
-fn served(node: &Node, group: GroupId, serving: &Serve) -> Option<BTreeSet<PartitionId>> {
-    let is_owned = |one: &PartitionId| one.get() < node.shape.partitions && node.data[&group].machine.owns(*one);
-    match serving.partitions() {
-        Some(wanted) => Some(wanted.iter().copied().filter(is_owned).collect()),
-        None => node.is_adopted().then(|| (0..node.shape.partitions).map(PartitionId::new).filter(is_owned).collect()),
-    }
+/// Returns the wanted partitions that a group has.
+fn served(node: &Node, group: GroupId, serving: &Serve) -> BTreeSet<PartitionId> {
+    let is_wanted = |one: &PartitionId| serving.partitions().is_none_or(|wanted| wanted.contains(one));
+    let all = (0..node.shape.partitions).map(PartitionId::new);
+    all.filter(|one| is_wanted(one) && node.data[&group].machine.owns(*one)).collect()
 }
 
 /// The source's end of a stream.
@@ -63,7 +61,7 @@ struct Sending<'a> {
     serving: Serve,
     /// The partitions with which the stream began. It ends when they change: the next pull has the receiver's versions
     /// of new ones.
-    served: Option<BTreeSet<PartitionId>>,
+    served: BTreeSet<PartitionId>,
     acks: mpsc::Sender<Vectors>,
 }
 
@@ -121,7 +119,7 @@ impl Sending<'_> {
                 changed = control.changed() => changed.ok()?,
                 () = std::future::ready(()), if !is_idle => {}
                 () = tokio::time::sleep_until(heads_due), if !are_heads_sent => {}
-                () = tokio::time::sleep(CHECK_INTERVAL), if self.served.is_some() => {}
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
         }
     }
@@ -129,10 +127,7 @@ impl Sending<'_> {
     /// Returns the versions of the served partitions. Those without changes are listed too.
     fn heads(&self) -> Vectors {
         let all = self.node.data[&self.group].machine.vectors();
-        match &self.served {
-            Some(served) => served.iter().map(|one| (*one, all.get(one).cloned().unwrap_or_default())).collect(),
-            None => Vectors::clone(&all),
-        }
+        self.served.iter().map(|one| (*one, all.get(one).cloned().unwrap_or_default())).collect()
     }
 
     fn is_current(&self) -> bool {
@@ -144,7 +139,7 @@ impl Sending<'_> {
 
     async fn acknowledge(&self, durable: Option<Vectors>) -> Option<()> {
         let Some(mut durable) = durable else { return Some(()) };
-        durable.retain(|partition, _| self.served.as_ref().is_none_or(|served| served.contains(partition)));
+        durable.retain(|partition, _| self.served.contains(partition));
         self.acks.send(durable).await.ok()
     }
 }
