@@ -17,7 +17,6 @@ use controls::reports::Reports;
 use controls::sites::Sites;
 use controls::status::Assessor;
 use controls::subjects::Subjects;
-use detection::rollout::RolloutLimits;
 use iam::access::Workflow;
 use iam::accounts::Accounts;
 use iam::audit::Auditor;
@@ -29,7 +28,6 @@ use replica::call::Calls;
 use replica::leases::assign::LeasedTasks;
 use replica::leases::handle::LeasedTask;
 use siem::blocks::Blocks;
-use siem::config::BlocksConfig;
 use siem::detection::Detection;
 use siem::detection::shard::Shard;
 use siem::incidents::Incidents;
@@ -52,11 +50,9 @@ pub struct Settings {
     pub password_cost: identity::password::Cost,
     /// The detection rules, updated when they change.
     pub rules: watch::Receiver<RuleSnapshot>,
-    pub limits: RolloutLimits,
-    pub blocks: BlocksConfig,
     /// The list that locates addresses, if one is configured.
     pub addresses: Option<Arc<Addresses>>,
-    /// The sinks that notifications are sent to.
+    /// The sinks that notifications are sent to, until a pipeline starts.
     pub sinks: Vec<Arc<dyn Sink>>,
     /// The destination of the region's backups, if there is one.
     pub backup: Option<Arc<Destination>>,
@@ -130,6 +126,9 @@ impl Topics {
         Holders { backups, ingestion, incidents, folder }.register(&mut calls);
         crate::settings::nodes::register(&mut calls, &self.settings);
         self.status.register(&mut calls);
+        self.node.clocks.register(&mut calls);
+        self.ingestion.sources.register(&mut calls);
+        crate::cluster::sampler::register(&mut calls, &self.overview);
         crate::cluster::load::register(&mut calls, &self.node);
         crate::cluster::usage::register(&mut calls, &self.overview);
         topology::register(&mut calls, &self.topology);
@@ -185,7 +184,7 @@ impl Topics {
 
             overview,
             rotations: Arc::new(Rotations { node: node() }),
-            blocks: Arc::new(Blocks::new(node(), settings.rules.clone(), settings.blocks.clone())),
+            blocks: Arc::new(Blocks::new(node(), settings.rules.clone())),
             registers: Arc::new(Registers::new(node())),
             prober: Arc::new(Prober::new(node(), Arc::clone(&recordings))),
             sites: Arc::new(Sites::new(node())),
@@ -230,13 +229,12 @@ impl Topics {
 
     /// Returns the tasks that one node of the region runs at a time. A real node has none before it knows its settings.
     pub(crate) fn leased_tasks(&self, settings: Settings) -> Vec<Arc<dyn LeasedTask>> {
-        let Settings { rules, limits, addresses, folder, .. } = settings;
+        let Settings { rules, addresses, folder, .. } = settings;
         if folder.is_some() && self.settings.applied.lock().is_none() {
             return Vec::new();
         }
         let of = self.node.cluster().detection_shards;
-        let shard =
-            |number| Shard { number, of, rules: rules.clone(), limits: limits.clone(), addresses: addresses.clone() };
+        let shard = |number| Shard { number, of, rules: rules.clone(), addresses: addresses.clone() };
         let needs = [
             (Some(Area::Pipeline), self.incidents.tasks()),
             (Some(Area::Rules), (0..of).map(|number| Arc::new(shard(number)) as Arc<dyn LeasedTask>).collect()),

@@ -321,12 +321,10 @@ impl World {
                 session_ms: 3_600_000,
                 password_cost: identity::password::Cost::Cheap,
                 rules: watch::channel(self.shape.rules.clone()).1,
-                limits: detection::rollout::RolloutLimits::default(),
                 addresses: None,
                 sinks: vec![Arc::clone(&self.outside) as _],
                 backup: (self.shape.has_backups && self.shape.without_destination != Some(id))
                     .then(|| destination(&self.vault)),
-                blocks: Default::default(),
                 blobs: Some(Arc::clone(&machine.blobs) as _),
                 folder: None,
             },

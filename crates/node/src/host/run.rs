@@ -30,6 +30,7 @@ use model::cluster::Cluster;
 use model::entropy::Entropy;
 use model::time::Clock;
 use pipeline::gate::Gate;
+use pipeline::transform::enrich::Addresses;
 use replica::auth::confirmation::Confirmation;
 use replica::world::{SystemClock, SystemEntropy, World};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -104,8 +105,6 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     // The engine has locked the data folder by now, so no other node is writing blobs there.
     let blobs = s3_server::open_blobs(&prepared.config, &files)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    // The event pipeline. Its sinks are opened now, and its sources start last.
-    let intake = Intake::load(&prepared.config.detection, (&prepared.config.data, &files), &clock, &gate)?;
     let (_, member) = prepared.cluster.node_named(&prepared.config.node).context("the configuration was checked")?;
     let (own, sockets) = (member.id, prepared.config.sockets(member));
     // All addresses are bound before anything that other nodes could notice, so that a port in use ends the start here.
@@ -132,11 +131,9 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     link.run_bulk_on(s3_threads.clone());
     let world =
         World { clock, entropy, engine, background, detection, link: Arc::clone(&link) as Arc<dyn transport::Link> };
-    let (rules_sender, rules) = watch::channel(RuleSnapshot {
-        source: prepared.source.take().map(Arc::new),
-        ..RuleSnapshot::of(std::mem::take(&mut prepared.rules))
-    });
-    let start = start_parameters(&mut prepared, &known, world, &intake, rules, &files, blobs);
+    let (rules_sender, rules) = watch::channel(std::mem::take(&mut prepared.rules));
+    let (addresses, clock) = (Arc::<Addresses>::default(), Arc::clone(&world.clock));
+    let start = start_parameters(&mut prepared, &known, world, &addresses, rules, &files, blobs);
     let (stop, stopped) = watch::channel(false);
     let until = |mut stopped: watch::Receiver<bool>| async move {
         let _ = stopped.wait_for(|stopped| *stopped).await;
@@ -219,7 +216,10 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     }
     let forecasting =
         reload::keep_forecasting(rules_sender.clone(), rules_sender.subscribe(), Arc::clone(&topics.search));
-    let (follower, intake) = super::settings::Follower::start(&topics, &config, rules_sender, intake).await?;
+    let follower = super::settings::Follower::start(&topics, &config, rules_sender).await;
+    // The event pipeline. Its sinks are opened now, and its sources start last.
+    let intake =
+        Intake::load(&follower.effective.borrow().detection, (&config.data, &files), addresses, &clock, &gate)?;
     renewed.open(intake.topologies());
     tracing::info!(node = %config.node, api = %sockets.api, metrics = %sockets.metrics, link = %sockets.link, "started");
     let mut tasks = JoinSet::new();
@@ -262,6 +262,9 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         intake.topologies(),
     ));
     tasks.spawn(FolderState::delete_secrets(config.data.clone(), Arc::clone(&node)));
+    if let Some(dialect) = config.api.sql_dialect {
+        node.sql_dialect.get_or_init(|| dialect);
+    }
     let origins = api::Origins::parse(&config.api.origins).map_err(anyhow::Error::msg)?;
     let api = api.listen(LISTEN_BACKLOG).with_context(api_context)?;
     let (router, gateway) = crate::http::router(&topics, origins);
@@ -356,7 +359,7 @@ fn start_parameters(
     prepared: &mut Prepared,
     known: &KnownTopology,
     world: World,
-    intake: &Intake,
+    addresses: &Arc<Addresses>,
     rules: watch::Receiver<RuleSnapshot>,
     files: &Files,
     blobs: Option<Arc<dyn blobs::files::Files>>,
@@ -379,10 +382,8 @@ fn start_parameters(
             session_ms: u64::from(config.sessions.lifetime_minutes) * 60_000,
             password_cost: identity::password::Cost::Standard,
             rules,
-            limits: config.detection.rollout.clone(),
-            blocks: config.detection.blocks.clone(),
-            addresses: Some(intake.addresses()),
-            sinks: intake.outbound(),
+            addresses: Some(Arc::clone(addresses)),
+            sinks: Vec::new(),
             backup: prepared.backup.clone(),
             blobs,
             folder: Some(config.data.clone()),

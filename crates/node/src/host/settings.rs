@@ -16,7 +16,7 @@ use replica::Node;
 use replica::leases::handle::certainly;
 use siem::config::DetectionConfig;
 use siem::detection::reload;
-use siem::ingest::intake::{Intake, Reconfigure};
+use siem::ingest::intake::Reconfigure;
 use siem::rules::snapshot::{RuleSnapshot, StoredRules};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,15 +42,11 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// Takes up the settings before any task or source runs. Returns the pipeline to start.
-    pub(super) async fn start(
-        topics: &Arc<Topics>,
-        own: &Config,
-        rules: watch::Sender<RuleSnapshot>,
-        mut intake: Intake,
-    ) -> Result<(Self, Intake)> {
+    /// Takes up the settings before any task or source runs.
+    pub(super) async fn start(topics: &Arc<Topics>, own: &Config, rules: watch::Sender<RuleSnapshot>) -> Self {
         install::clean(own);
         topics.settings.own.get_or_init(|| own.clone());
+        topics.blocks.configure(own.detection.blocks.clone());
         let (effective, (pipeline, latest, in_use, faults)) = (watch::Sender::new(own.clone()), Default::default());
         let mut follower = Self {
             topics: Arc::clone(topics),
@@ -72,10 +68,9 @@ impl Follower {
             follower.effective.send_modify(|config| (config.detection, config.backup) = (detection, None));
             topics.backups.configure(None);
             follower.apply().await;
-            intake = intake.reload(&follower.effective.borrow().detection)?;
         }
         follower.publish();
-        Ok((follower, intake))
+        follower
     }
 
     /// Follows the node's own rules until settings are stored, and then those. Runs until the node stops.
@@ -83,8 +78,8 @@ impl Follower {
         let (node, mut recorded) = (Arc::clone(&self.topics.node), Faults::new());
         let (mut changes, mut reloads) = (node.control.machine.changes(), self.rules.subscribe());
         let mut watching = tokio::task::JoinSet::new();
-        if let Some(source) = self.own.rule_source().filter(|_| self.version == 0) {
-            watching.spawn(reload::watch(source, refused_rules, self.rules.clone(), Arc::clone(&node)));
+        if self.version == 0 {
+            watching.spawn(reload::watch(refused_rules, self.rules.clone(), Arc::clone(&node)));
         }
         self.pipeline = Some(pipeline);
         loop {
@@ -143,13 +138,13 @@ impl Follower {
 
     async fn switch_rules(&self, to: Arc<Installed>) -> Result<()> {
         let folder = to.folder.path().to_owned();
-        let Rules { set, source, config, .. } = spawn_blocking(move || to.rules()).await??;
+        let Rules { snapshot, blocks, .. } = spawn_blocking(move || to.rules()).await??;
         // The node holds the rules, so they must not hold it.
         let (node, own) = (Arc::downgrade(&self.topics.node), self.own.clone());
         let load = Box::new(move |version| earlier_rules(&node.upgrade()?, &own, version));
-        let stored = Some(Arc::new(StoredRules { version: self.version, folder, limits: config.rollout, load }));
-        self.rules.send_replace(RuleSnapshot { source: source.map(Arc::new), stored, ..RuleSnapshot::of(set) });
-        self.topics.blocks.configure(config.blocks);
+        let stored = Some(Arc::new(StoredRules { version: self.version, folder, load }));
+        self.rules.send_replace(RuleSnapshot { stored, ..snapshot });
+        self.topics.blocks.configure(blocks);
         Ok(())
     }
 
@@ -190,10 +185,10 @@ fn write(node: &Arc<Node>, own: &Config, version: u64) -> Result<Installed> {
     Installed::write(node, own, unpack(&node.control().settings.get(&version).context("the version is gone")?.packed)?)
 }
 
-fn earlier_rules(node: &Arc<Node>, own: &Config, version: u64) -> Option<RuleSet> {
+fn earlier_rules(node: &Arc<Node>, own: &Config, version: u64) -> Option<Arc<RuleSet>> {
     match version {
-        0 => own.rule_source()?.load().ok().map(|(set, _)| set),
-        _ => write(node, own, version).ok()?.rules().ok().map(|rules| rules.set),
+        0 => own.rules().ok().map(|(snapshot, _)| snapshot.rules),
+        _ => write(node, own, version).ok()?.rules().ok().map(|rules| rules.snapshot.rules),
     }
 }
 

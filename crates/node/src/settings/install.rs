@@ -10,13 +10,11 @@ use super::references::{Reference, joined, parent, replace_in_text, replace_in_v
 use crate::config::{self, Config};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use backup::schedule::destination::Destination;
-use detection::rules::RuleSet;
-use pipeline::transform::enrich::Addresses;
 use replica::Node;
 use serde::{Deserialize, Serialize};
-use siem::config::DetectionConfig;
+use siem::config::{BlocksConfig, DetectionConfig};
 use siem::ingest::topology;
-use siem::rules::source::RuleSource;
+use siem::rules::snapshot::RuleSnapshot;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -62,9 +60,8 @@ pub(crate) struct Installed {
 }
 
 pub(crate) struct Rules {
-    pub set: RuleSet,
-    pub source: Option<RuleSource>,
-    pub config: DetectionConfig,
+    pub snapshot: RuleSnapshot,
+    pub blocks: BlocksConfig,
     /// The reason to refuse them in a new version. A later release may find errors in a stored one, which still runs.
     invalid: Option<String>,
 }
@@ -110,13 +107,11 @@ impl Installed {
             |name: &str| Path::new(name).starts_with(EXCEPTIONS) && (name.ends_with(".yml") || name.ends_with(".yaml"));
         let exceptions =
             self.files.iter().filter(|(name, _)| is_filter(name)).map(|(name, text)| (name.clone(), text.clone()));
-        let source = RuleSource::new(rule_pack.unwrap_or(true), config.rules.clone())
-            .map(|one| one.with_exceptions(exceptions.collect()));
-        let (set, mut errors) = source.as_ref().map(RuleSource::load).transpose()?.unwrap_or_default();
+        let (snapshot, mut errors) = RuleSnapshot::load(rule_pack.unwrap_or(true), &config, exceptions.collect())?;
         errors.retain(|error| !skip_invalid_rules || is_filter(&error.file));
         let first: Vec<String> = errors.iter().take(ERRORS_SHOWN).map(ToString::to_string).collect();
         let invalid = (!errors.is_empty()).then(|| format!("invalid rules ({}): {}", errors.len(), first.join("; ")));
-        Ok(Rules { set, source, config, invalid })
+        Ok(Rules { snapshot, blocks: config.blocks, invalid })
     }
 
     pub fn pipeline(&self) -> Result<DetectionConfig> {
@@ -128,13 +123,8 @@ impl Installed {
         if config.is_trial() {
             config.make_inert();
         }
-        let detection = config.detection;
-        let file = detection.pipeline.as_deref().unwrap_or(Path::new("[detection]")).display().to_string();
-        let missing = topology::look(&topology::topology(&detection)?, &file);
-        ensure!(missing.is_empty(), "{}", missing.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "));
-        detection.addresses.as_deref().map(Addresses::open).transpose().context("detection.addresses")?;
-        topology::webhook(&detection, &self.node.world.clock)?;
-        Ok(detection)
+        topology::check(&config.detection)?;
+        Ok(config.detection)
     }
 
     pub fn backup(&self) -> Result<Option<Destination>> {

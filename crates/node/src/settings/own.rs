@@ -112,7 +112,7 @@ pub(super) fn parts(config: &Config) -> Result<Parts> {
     for text in parts.values().filter_map(|part| part.files.get("pipeline.toml")) {
         replace_in_text(text, &mut |reference, _| refuse_literal(reference).map(|()| None))?;
     }
-    if config.rule_source().is_some_and(|source| source.load().is_ok_and(|(_, errors)| !errors.is_empty())) {
+    if config.rules().is_ok_and(|(_, errors)| !errors.is_empty()) {
         parts.insert("skip_invalid_rules".into(), Part { value: "true".into(), files: Files::new() });
     }
     Ok(parts)

@@ -112,9 +112,9 @@ impl Fixture {
     pub(crate) async fn with_options(with: FixtureOptions) -> Self {
         let cluster = Arc::new(Cluster::parse(CLUSTER).unwrap());
         let mut start = start_of(&cluster, 1, &MemoryNetwork::new(7), Instant::now(), MemoryEngine::auto_sync());
-        let rules = watch::channel(RuleSnapshot::of(with.rules)).0;
-        let FixtureOptions { limits, addresses, sinks, .. } = with;
-        start.settings = Settings { rules: rules.subscribe(), limits, addresses, sinks, ..start.settings };
+        let rules = watch::channel(RuleSnapshot { limits: with.limits, ..RuleSnapshot::of(with.rules) }).0;
+        let FixtureOptions { addresses, sinks, .. } = with;
+        start.settings = Settings { rules: rules.subscribe(), addresses, sinks, ..start.settings };
         (start.bootstrap, start.defect) = (with.first.map(bootstrap), with.defect.into());
         let running = Running::start(start).await.unwrap();
         Self { node: Arc::clone(&running.node), topics: Arc::clone(&running.topics), rules, running }
@@ -122,7 +122,7 @@ impl Fixture {
 
     /// Publishes other rules, with an empty forecast.
     pub(crate) fn change_rules(&self, text: &str) {
-        self.rules.send_replace(RuleSnapshot { forecast: Some(Arc::default()), ..RuleSnapshot::of(rules_of(text)) });
+        self.rules.send_modify(|now| (now.rules, now.forecast) = (rules_of(text), Some(Arc::default())));
     }
 
     pub(crate) fn now_ms(&self) -> u64 {
@@ -228,13 +228,11 @@ pub(crate) fn start_of(
             session_ms: 86_400_000,
             password_cost: Cost::Cheap,
             rules: watch::channel(RuleSnapshot::of(Arc::default())).1,
-            limits: RolloutLimits::default(),
             addresses: None,
             sinks: Vec::new(),
             backup: None,
             blobs: Some(Arc::new(blobs::files::Memory::new(Arc::new(Virtual(began))))),
             folder: None,
-            blocks: Default::default(),
         },
         journals: Arc::new(MemoryJournals::default()),
         disk: Disk::New,

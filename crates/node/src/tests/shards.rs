@@ -11,7 +11,6 @@ use pipeline::transform::enrich::Addresses;
 use siem::detection::segments::SEGMENT;
 use siem::detection::shard::{task_of, would_raise};
 use siem::ingest::streams::TURN;
-use siem::rules::snapshot::RuleSnapshot;
 use siem::types::{RuleFilter, ShardReport};
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -163,7 +162,7 @@ async fn how_a_shard_does_is_told_with_its_rules_on_trial_and_what_waits() {
         .until(|fixture| report(fixture).is_some_and(|report| report.counts["matches"] == 2 && report.keys == 1))
         .await;
     // New rules without a forecast.
-    fixture.rules.send_replace(RuleSnapshot::of(rules_of(&rules(1))));
+    fixture.rules.send_modify(|now| (now.rules, now.forecast) = (rules_of(&rules(1)), None));
     let on_trial = |fixture: &Fixture| report(fixture).and_then(|report| report.trial);
     fixture.until(|fixture| on_trial(fixture).is_some_and(|trial| trial.new == 1)).await;
     fixture.ingest((0..3).map(|n| knock(&format!("b{n}"), now_ms + 2 + n))).await;
@@ -212,7 +211,7 @@ async fn where_no_archive_is_kept_nothing_is_expected_and_new_rules_come_into_ch
     let (tell, rules_now) = (fixture.rules.clone(), fixture.rules.subscribe());
     let telling =
         tokio::spawn(siem::detection::reload::keep_forecasting(tell, rules_now, Arc::clone(&fixture.topics.search)));
-    fixture.rules.send_replace(RuleSnapshot::of(rules_of(&rules(2))));
+    fixture.rules.send_modify(|now| (now.rules, now.forecast) = (rules_of(&rules(2)), None));
     fixture.until(|fixture| report(fixture).is_some_and(|report| report.phase == "watched")).await;
     telling.abort();
     fixture.stop().await;

@@ -176,13 +176,11 @@ impl Client {
             session_ms: SESSION_MS,
             password_cost: Cost::Cheap,
             rules,
-            limits: Default::default(),
             addresses: None,
             sinks: Vec::new(),
             backup: None,
             blobs: Some(Arc::new(blobs::files::Memory::new(Arc::clone(&clock)))),
             folder: None,
-            blocks: Default::default(),
         };
         let carol = account("carol", TenantId::PLATFORM, &[Role::PlatformAdmin, Role::Soc, Role::Auditor]);
         let start = Start {
@@ -213,7 +211,7 @@ impl Client {
         let archive = siem::search::archiver::open(&node, &Default::default(), &data, &files, false).unwrap();
         topics.search.opened.get_or_init(|| Some(archive));
         let gate = pipeline::gate::Gate::new(pipeline::gate::Passage::Open);
-        let intake = Intake::load(&config, (&data, &files), &clock, &gate).unwrap();
+        let intake = Intake::load(&config, (&data, &files), Arc::default(), &clock, &gate).unwrap();
         let pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await.unwrap();
         let (router, _running) = (router(&topics, &[]), Arc::new((running, pipeline, publisher, folder)));
         Self {

@@ -27,8 +27,8 @@ pub struct Blocks {
 }
 
 impl Blocks {
-    pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>, config: BlocksConfig) -> Self {
-        Self { node, rules, config: Mutex::new(Arc::new(config)) }
+    pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>) -> Self {
+        Self { node, rules, config: Mutex::default() }
     }
 
     /// Replaces the settings. Addresses that they spare leave the lists at once.

@@ -2,7 +2,6 @@
 //! logged. If a new error would remove an existing rule, the whole new set is rejected and the old one stays in use.
 
 use crate::rules::snapshot::{Forecasts, RuleSnapshot};
-use crate::rules::source::RuleSource;
 use crate::search::{Search, archiver};
 use detection::packs;
 use detection::rules::RuleSet;
@@ -91,7 +90,8 @@ fn scan_files(path: &Path) -> Vec<(PathBuf, u64, Option<std::time::SystemTime>)>
 }
 
 /// Publishes changed rules in `rules`, until the node stops. `known` are the errors of the initial load.
-pub async fn watch(source: RuleSource, mut known: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>, node: Arc<Node>) {
+pub async fn watch(mut known: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>, node: Arc<Node>) {
+    let Some(source) = rules.borrow().source.clone() else { return };
     let Some(path) = source.folder().map(Path::to_owned) else { return };
     let Ok(mut hangup) = signal(SignalKind::hangup()) else { return };
     let scan = async || {

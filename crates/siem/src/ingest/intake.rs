@@ -17,7 +17,6 @@ use model::time::Clock;
 use pipeline::gate::Gate;
 use pipeline::last_good::Verdict;
 use pipeline::runtime::{Host, Inlet, Monitor, Pipeline, Sinks, dead_letters_folder};
-use pipeline::sink::Sink;
 use pipeline::source::Source;
 use pipeline::switch::Outlets;
 use pipeline::topology::{AUDIT, DETECTOR, Topology};
@@ -60,23 +59,15 @@ pub struct Intake {
 }
 
 impl Intake {
-    /// Reads the lists and the topology, and opens its sinks. Blocks. Fails only if `config` itself is invalid.
+    /// Reads the lists and the topology, and opens its sinks. Keeps `addresses` at the list of the settings. Blocks.
     pub fn load(
         config: &DetectionConfig,
         (data, files): (&Path, &Files),
+        addresses: Arc<Addresses>,
         clock: &Arc<dyn Clock>,
         gate: &Gate,
     ) -> anyhow::Result<Self> {
-        let loader = Loader::new(config, (data, files), clock, gate)?;
-        Ok(Self::with_loader(Arc::new(loader), topology::folder(data), files.clone()))
-    }
-
-    /// Like [`Self::load`], for settings that replace the first ones before anything runs.
-    pub fn reload(self, config: &DetectionConfig) -> anyhow::Result<Self> {
-        Ok(Self::with_loader(Arc::new(self.loader.with(config)?), self.folder, self.files))
-    }
-
-    fn with_loader(loader: Arc<Loader>, folder: PathBuf, files: Files) -> Self {
+        let loader = Arc::new(Loader::new(config, (data, files), addresses, clock, gate)?);
         let (text, kept, nothing) = (loader.text(), loader.kept_text(), loader.nothing());
         let of_file = text.clone().map_err(anyhow::Error::msg).and_then(|text| {
             check_is_whole(&text, kept.as_deref().unwrap_or_default())?;
@@ -85,17 +76,7 @@ impl Intake {
         let fault = of_file.as_ref().err().map(|error| format!("{error:#}"));
         let loaded = of_file.ok().or_else(|| loader.load(&kept?, &nothing, false).ok()).unwrap_or(nothing);
         let (topologies, loaded) = (watch::Sender::new(loaded.topology.clone()), Arc::new(loaded));
-        Self { loader, folder, files, text, loaded, fault, topologies }
-    }
-
-    /// Returns the list that locates addresses, which follows the settings.
-    pub fn addresses(&self) -> Arc<Addresses> {
-        Arc::clone(&self.loader.addresses)
-    }
-
-    /// Returns the sinks for notifications about alerts and incidents.
-    pub fn outbound(&self) -> Vec<Arc<dyn Sink>> {
-        self.loaded.outbound.clone()
+        Ok(Self { loader, folder: topology::folder(data), files: files.clone(), text, loaded, fault, topologies })
     }
 
     /// Returns a channel with the topology in use.
@@ -324,7 +305,7 @@ impl RunningIntake {
     /// Tells the rest of the node about the topology that runs.
     fn publish(&mut self, loaded: Arc<Loaded>) {
         self.log.follow(&[&loaded.topology]);
-        *self.ingestion.node.ledger.sinks.lock() = Some(self.loader.summaries(&loaded));
+        *self.ingestion.node.ledger.sinks.lock() = Some(loaded.summaries());
         // The node looks at its leased tasks again when the outlets are replaced.
         *self.ingestion.tasks.lock() = loaded.reads_audit.then(|| Arc::clone(&self.audit_reader)).into_iter().collect();
         self.outlets.replace(loaded.outbound.clone());

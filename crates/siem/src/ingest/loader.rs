@@ -37,6 +37,16 @@ pub(super) struct Loaded {
     pub(super) reads_audit: bool,
 }
 
+impl Loaded {
+    /// Returns the type and the recipient of every sink.
+    pub(super) fn summaries(&self) -> Vec<SinkSummary> {
+        let summary = |entry: &SinkEntry| {
+            Some(SinkSummary { kind: entry.config.as_ref()?.kind(), recipient: entry.recipient.clone() })
+        };
+        self.topology.sinks.iter().filter_map(summary).collect()
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct Loader {
     /// The list that locates addresses.
@@ -48,39 +58,34 @@ pub(super) struct Loader {
     pub(super) own_lists: Lists,
     clock: Arc<dyn Clock>,
     copies: LastGood,
-    /// The webhook of `[detection]`, which is not in the topology.
-    webhook: Option<Arc<dyn Sink>>,
 }
 
 impl Loader {
-    /// Fails if the webhook of `[detection]` is invalid.
     pub(super) fn new(
         config: &DetectionConfig,
         (data, files): (&Path, &Files),
+        addresses: Arc<Addresses>,
         clock: &Arc<dyn Clock>,
         gate: &Gate,
     ) -> anyhow::Result<Self> {
         let (egress, copies) =
             (Egress::default(), LastGood::new(topology::folder(data).join("last-good"), files.clone()));
-        let (addresses, own_lists, gate, clock) = (Arc::default(), Lists::default(), gate.clone(), Arc::clone(clock));
-        Self { addresses, config: DetectionConfig::default(), gate, egress, own_lists, clock, copies, webhook: None }
-            .with(config)
+        let (own_lists, gate, clock) = (Lists::default(), gate.clone(), Arc::clone(clock));
+        Self { addresses, config: DetectionConfig::default(), gate, egress, own_lists, clock, copies }.with(config)
     }
 
     /// Returns the loader for other settings, and switches to their list of addresses.
     pub(super) fn with(&self, config: &DetectionConfig) -> anyhow::Result<Self> {
-        let recipient = config.webhook.as_ref().and_then(|webhook| webhook.recipient.clone());
-        let webhook = topology::webhook(config, &self.clock)?.map(|sink| self.egress.check(sink, recipient));
         let own_lists = Lists::kept_in(self.copies.clone());
         let addresses = config.addresses.as_deref().map(|path| Addresses::open_in(path, &own_lists)).transpose()?;
         self.addresses.replace(addresses.unwrap_or_default());
-        Ok(Self { config: config.clone(), own_lists, webhook, ..self.clone() })
+        Ok(Self { config: config.clone(), own_lists, ..self.clone() })
     }
 
     /// Returns the topology without components, and without a text that another could be compared with.
     pub(super) fn nothing(&self) -> Loaded {
         let topology = Topology { lists: Lists::kept_in(self.copies.clone()), ..Topology::default() };
-        Loaded { topology, outbound: self.webhook.iter().cloned().collect(), ..Loaded::default() }
+        Loaded { topology, ..Loaded::default() }
     }
 
     pub(super) fn text(&self) -> Result<String, String> {
@@ -125,7 +130,7 @@ impl Loader {
             };
             sinks.insert(Arc::clone(&entry.name), sink);
         }
-        let outbound = outbound(&topology, &sinks)?.into_iter().chain(self.webhook.clone()).collect();
+        let outbound = outbound(&topology, &sinks)?;
         let reads_audit = !Plan::new(&topology)?.reached_from(AUDIT).is_empty();
         Ok(Loaded { text: text.to_owned(), topology, sinks, outbound, reads_audit })
     }
@@ -134,16 +139,6 @@ impl Loader {
         let sink = config.open(&entry.name, &self.clock).map_err(|error| anyhow!("sink {}: {error}", entry.name))?;
         let sink = self.egress.check(Arc::from(sink), entry.recipient.clone());
         Ok(if exposure::of_sink(config).is_some() { self.gate.guard(sink) } else { sink })
-    }
-
-    /// Returns the type and the recipient of every sink of the node.
-    pub(super) fn summaries(&self, loaded: &Loaded) -> Vec<SinkSummary> {
-        let summary = |entry: &SinkEntry| {
-            Some(SinkSummary { kind: entry.config.as_ref()?.kind(), recipient: entry.recipient.clone() })
-        };
-        let webhook = self.config.webhook.iter();
-        let webhook = webhook.map(|webhook| SinkSummary { kind: "webhook", recipient: webhook.recipient.clone() });
-        loaded.topology.sinks.iter().filter_map(summary).chain(webhook).collect()
     }
 }
 

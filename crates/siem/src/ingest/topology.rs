@@ -2,9 +2,9 @@
 //! which it passes events for detection.
 
 use super::event_log::{Dedup, Taken, append};
-use crate::config::DetectionConfig;
+use crate::config::{DetectionConfig, Webhook};
 use crate::sources::Sources;
-use anyhow::{Context, bail};
+use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use detection::{Event, RawEvent};
 use encryption::Files;
@@ -15,19 +15,15 @@ use model::time::Clock;
 use parking_lot::RwLock;
 use pipeline::dead::{Act, Doing};
 use pipeline::runtime::{Inlet, Monitor, Witness};
-use pipeline::sink::webhook::WebhookConfig;
-use pipeline::sink::{Refused, Sink, SinkConfig, Topic, Wants};
-use pipeline::tls::ClientTls;
+use pipeline::sink::Refused;
 use pipeline::topology::{Finding, Topology};
-use pipeline::transform::enrich::Lists;
+use pipeline::transform::enrich::{Addresses, Lists};
 use replica::Node;
 use replica::world::SystemClock;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The time limit of one attempt to call the webhook, in seconds.
-const WEBHOOK_SECONDS: u64 = 5;
 /// The maximum number of streams whose events are proposed at once.
 const STREAMS_AT_ONCE: usize = 128;
 /// The tenant that owns the pipeline's events by default.
@@ -38,79 +34,73 @@ pub fn folder(data: &Path) -> PathBuf {
     data.join("pipeline")
 }
 
-/// Reads and checks the topology of a configuration. The error lists all faults, one per line.
+/// Reads the topology of a configuration, and tries its secrets and certificates. The error has a line for each fault.
 pub fn topology(config: &DetectionConfig) -> anyhow::Result<Topology> {
-    parse(config, &text(config)?, Lists::default())
+    let topology = parse(config, &text(config)?, Lists::default())?;
+    refuse(config, &topology.look("", &(Arc::new(SystemClock::new()) as Arc<dyn Clock>)))?;
+    Ok(topology)
+}
+
+/// Like [`topology`], and also tries the list of addresses.
+pub fn check(config: &DetectionConfig) -> anyhow::Result<Topology> {
+    let topology = topology(config)?;
+    config.addresses.as_deref().map(Addresses::open).transpose().context("detection.addresses")?;
+    Ok(topology)
 }
 
 /// Returns the text of a configuration's topology.
 pub(super) fn text(config: &DetectionConfig) -> anyhow::Result<String> {
     match &config.pipeline {
         Some(path) => std::fs::read_to_string(path).with_context(|| path.display().to_string()),
-        None => default_topology(config),
+        None => translate_keys(config),
     }
 }
 
 /// Checks a text as the topology of a configuration.
 pub(super) fn parse(config: &DetectionConfig, text: &str, lists: Lists) -> anyhow::Result<Topology> {
-    let path = config.pipeline.as_deref();
-    let name = path.map_or_else(|| "[detection]".to_owned(), |path| path.display().to_string());
-    let folder = path.and_then(Path::parent).unwrap_or(Path::new(".")).to_owned();
-    let (topology, findings) = Topology::read_with(&name, text, folder, lists);
-    if findings.is_empty() {
-        return Ok(topology);
-    }
-    bail!("{}", findings.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
+    let folder = config.pipeline.as_deref().and_then(Path::parent).unwrap_or(Path::new(".")).to_owned();
+    let (topology, findings) = Topology::read_with("", text, folder, lists);
+    refuse(config, &findings).map(|()| topology)
 }
 
-/// Returns the faults of the secrets and certificates that a topology refers to.
-pub fn look(topology: &Topology, file: &str) -> Vec<Finding> {
-    topology.look(file, &(Arc::new(SystemClock::new()) as Arc<dyn Clock>))
-}
-
-/// Builds the topology from the source settings in `[detection]`, for configurations without a topology file.
-fn default_topology(config: &DetectionConfig) -> anyhow::Result<String> {
-    let mut sources = toml::Table::new();
-    let listen = |mode: &str, address: std::net::SocketAddr| {
-        toml::toml! { type = "syslog" }
-            .into_iter()
-            .chain([("mode".to_owned(), mode.into()), ("address".to_owned(), address.to_string().into())])
-            .collect::<toml::Table>()
+/// Fails with the findings, each with the line or the key that the operator has written.
+fn refuse(config: &DetectionConfig, findings: &[Finding]) -> anyhow::Result<()> {
+    let describe = |finding: &Finding| match &config.pipeline {
+        Some(path) => Finding { file: path.to_string_lossy().into(), ..finding.clone() }.to_string(),
+        None => {
+            let key = finding.component.as_deref().unwrap_or_default().replace('-', "_");
+            format!("detection.{key}: {}", finding.problem)
+        }
     };
-    sources.extend(config.syslog_udp.map(|address| ("syslog-udp".to_owned(), listen("udp", address).into())));
-    sources.extend(config.syslog_tcp.map(|address| ("syslog-tcp".to_owned(), listen("tcp", address).into())));
+    ensure!(findings.is_empty(), "{}", findings.iter().map(describe).collect::<Vec<_>>().join("\n"));
+    Ok(())
+}
+
+/// Translates the keys of `[detection]` into a topology. Stored positions and metrics have the components' names.
+fn translate_keys(config: &DetectionConfig) -> anyhow::Result<String> {
+    let (mut sources, mut sinks) = (BTreeMap::new(), BTreeMap::new());
+    for (mode, address) in [("udp", config.syslog_udp), ("tcp", config.syslog_tcp)] {
+        let Some(address) = address.map(|address| address.to_string()) else { continue };
+        sources.insert(format!("syslog-{mode}"), toml::toml! { type = "syslog" mode = mode address = address });
+    }
     if let Some(path) = &config.file {
         let path = path.to_str().context("detection.file: not UTF-8")?;
-        let mut file = toml::toml! { type = "file"
-        format = "syslog" };
-        file.insert("paths".into(), vec![toml::Value::from(path)].into());
-        sources.insert("file".into(), file.into());
+        sources.insert("file".into(), toml::toml! { type = "file" format = "syslog" paths = [path] });
     }
-    let mut root = toml::Table::new();
-    root.insert("sources".into(), sources.into());
-    Ok(toml::to_string(&root)?)
-}
-
-/// Opens the webhook of `[detection]` for incidents, pages and tickets. Fails if its address or secret is invalid.
-pub fn webhook(config: &DetectionConfig, clock: &Arc<dyn Clock>) -> anyhow::Result<Option<Arc<dyn Sink>>> {
-    let Some(webhook) = &config.webhook else { return Ok(None) };
-    let topics = BTreeSet::from([Topic::Incident, Topic::Page, Topic::Ticket]);
-    let described = SinkConfig::Webhook(WebhookConfig {
-        url: webhook.url.clone(),
-        secret: Some(webhook.secret.clone()),
-        url_file: None,
-        format: pipeline::sink::webhook::Format::Holdfast,
-        routing_key: None,
-        headers: std::collections::BTreeMap::new(),
-        proxy: None,
-        proxy_login: None,
-        tls: ClientTls::default(),
-        timeout_seconds: WEBHOOK_SECONDS,
-        quoted_key: false,
-        wants: Wants { topics, ..Wants::default() },
-    });
-    let sink = described.open("webhook", clock).map_err(|error| anyhow::anyhow!("detection.webhook: {error}"))?;
-    Ok(Some(Arc::from(sink)))
+    if let Some(Webhook { url, secret, recipient }) = config.webhook.clone() {
+        let secret = secret.to_str().context("detection.webhook.secret: not UTF-8")?;
+        let mut sink = toml::toml! {
+            type = "webhook"
+            inputs = ["incidents"]
+            url = url
+            secret = secret
+            timeout_seconds = 5
+            wants = { topics = ["incident", "page", "ticket"] }
+        };
+        sink.extend(recipient.map(|name| ("recipient".into(), name.into())));
+        sinks.insert("webhook".into(), sink);
+    }
+    Ok(toml::to_string(&BTreeMap::from([("sources", sources), ("sinks", sinks)]))?)
 }
 
 /// The parts of a running pipeline that API requests use.
@@ -254,7 +244,7 @@ mod tests {
     use super::*;
     use detection::{Position, SourceKind};
     use pipeline::plan::Plan;
-    use pipeline::topology::DETECTOR;
+    use pipeline::topology::{DETECTOR, INCIDENTS};
 
     #[test]
     fn an_event_that_comes_again_is_known_by_its_place_or_else_by_what_it_says() {
@@ -284,5 +274,15 @@ mod tests {
         assert!(names.iter().all(|name| plan.reached_from(name) == [DETECTOR.into()]));
         assert!(topology.is_read_again("eu-1.file@5/1") && !topology.is_read_again("eu-1.syslog-udp@5"));
         assert!(self::topology(&DetectionConfig::default()).unwrap().sources.is_empty());
+    }
+
+    #[test]
+    fn the_webhook_of_the_keys_is_a_sink_for_incidents() {
+        let keys = "webhook = { url = 'https://localhost', secret = 'none', recipient = 'soc' }";
+        let config: DetectionConfig = toml::from_str(keys).unwrap();
+        let parsed = parse(&config, &text(&config).unwrap(), Lists::default()).unwrap();
+        assert_eq!(Plan::new(&parsed).unwrap().reached_from(INCIDENTS), ["webhook".into()]);
+        assert_eq!(parsed.sinks[0].recipient.as_deref(), Some("soc"));
+        assert!(topology(&config).err().unwrap().to_string().starts_with("detection.webhook: "));
     }
 }

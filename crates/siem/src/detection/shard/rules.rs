@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 impl Runner {
     pub(super) fn propose(&mut self, now_ms: u64, own: &Arc<RuleSet>, snapshot: &RuleSnapshot) {
-        if let Some(stored) = &snapshot.stored {
-            self.rollouts.limits = stored.limits.clone();
+        self.rollouts.limits = snapshot.limits.clone();
+        if snapshot.stored.is_some() {
             self.rollouts.begin_with(own);
         }
         self.rollouts.propose(now_ms, Arc::clone(own), snapshot.forecast.as_deref());
