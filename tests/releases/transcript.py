@@ -87,9 +87,11 @@ def answer(output: str, status: int) -> list[str]:
 
 def common(one: list[str], other: list[str], *, may_grow: bool) -> list[str] | None:
     """Return what two answers to one command share, or None if their lengths differ and must not."""
-    if len(one) == len(other):
-        return list(map(common_line, one, other))
-    return [line for line in one if line in other] if may_grow else None
+    paired = list(map(common_line, one, other)) if len(one) == len(other) else None
+    # Nothing is left of a pair if each answer has gained another line.
+    if may_grow and (paired is None or "{}" in paired or ANY in paired):
+        return [line for line in one if line in other]
+    return paired
 
 
 def common_line(one: str, other: str) -> str:

@@ -15,9 +15,8 @@ $ metrics # may grow
   {"holdfast_backup_bytes":["gauge","what"]}
   {"holdfast_backup_failures_total":["counter"]}
   {"holdfast_backup_seconds":["gauge","what"]}
-  {}
-  {}
-  {}
+  {"holdfast_clock_ahead_seconds":["gauge"]}
+  {"holdfast_commands_total":["counter","group","kind"]}
   {"holdfast_data_encrypted":["gauge"]}
   {"holdfast_data_not_encrypted_yet_bytes":["gauge"]}
   {"holdfast_detection_events_total":["counter","shard","what"]}
