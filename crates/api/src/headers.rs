@@ -7,7 +7,7 @@ use crate::problem::Problem;
 use crate::types::{Durability, Etag, Precondition, WriteOptions};
 use axum::extract::FromRequestParts;
 use http::Method;
-use http::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
+use http::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use http::request::Parts;
 use model::limit::IDEMPOTENCY_KEY_BYTES_MAX;
 use utoipa::{IntoParams, ToSchema};
@@ -284,7 +284,14 @@ pub(crate) fn refuse_ignored(method: &Method, route: &str, headers: &HeaderMap) 
         !headers.get_all(IF_MATCH).iter().all(is_any)
             || !headers.get_all(IF_NONE_MATCH).iter().all(|value| is_any(value) && method == Method::POST)
     };
-    if method.is_safe() || !has_condition() || !route.starts_with("/v1/") || reads_conditions(method, route) {
+    if method.is_safe() || !route.starts_with("/v1/") {
+        return Ok(());
+    }
+    // HTTP has If-Match take its place.
+    if headers.contains_key(IF_UNMODIFIED_SINCE) && !headers.contains_key(IF_MATCH) {
+        return Err(Problem::malformed("If-Unmodified-Since is not checked, so nothing was changed: use If-Match"));
+    }
+    if !has_condition() || reads_conditions(method, route) {
         return Ok(());
     }
     Err(Problem::malformed("this route cannot check If-Match or If-None-Match, so nothing was changed: leave it out"))
@@ -297,9 +304,11 @@ fn reads_conditions(method: &Method, route: &str) -> bool {
         | "/v1/tenants/{tenant}/transactions"
         | "/v1/tenants/{tenant}/buckets/{bucket}/recording"
         | "/v1/escalation/policy" => true,
-        "/v1/tenants/{tenant}/tables/{table}" | "/v1/users/{login}" | "/v1/programs/{program}" | "/v1/tickets/{id}" => {
-            method == Method::PATCH
-        }
+        "/v1/tenants/{tenant}"
+        | "/v1/tenants/{tenant}/tables/{table}"
+        | "/v1/users/{login}"
+        | "/v1/programs/{program}"
+        | "/v1/tickets/{id}" => method == Method::PATCH,
         "/v1/registers/{kind}/{id}" => method == Method::PUT,
         _ => route.starts_with("/v1/incidents/{id}/"),
     }

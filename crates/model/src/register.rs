@@ -167,6 +167,11 @@ impl RegisterChange {
 }
 
 impl Entry {
+    /// Returns the entity tag of the content. Closing an entry leaves its version as it is.
+    pub fn etag(&self) -> String {
+        format!("{}{}", self.version, if self.is_open() { "" } else { "-closed" })
+    }
+
     /// Returns a field's value; empty if it has none.
     pub fn field(&self, name: &str) -> &str {
         self.content.fields.get(name).map_or("", String::as_str)

@@ -15,6 +15,7 @@ use api::problem::{Problem, Violation};
 use api::types::{Page, Who};
 use identity::Action;
 use machine::control::Control;
+use machine::control::tag::Tagged;
 use model::TenantId;
 use model::register::{Entry, Key, RegisterChange};
 use std::collections::BTreeMap;
@@ -95,11 +96,12 @@ impl Registers {
         conditions: &Conditions,
     ) -> ApiResult<RegisterEntryView> {
         self.permit_writing(who, kind).await?;
-        self.node.catch_up_for(conditions).await?;
-        let (control, tenant) = (self.node.control(), who.session.tenant());
-        conditions.require(self.find(tenant, kind, id).map(|entry| view::etag(&entry)).as_deref())?;
+        let tenant = who.session.tenant();
+        let expected = self.node.expect_tag(conditions, Tagged::Entry(tenant, (kind.name.clone(), id.into()))).await?;
+        let control = self.node.control();
         let content = content::entry(&self.context(&control, who, tenant), kind, id, input).map_err(invalid)?;
-        self.commit(who, tenant, kind, RegisterChange::Put(content)).await
+        self.change_in(who, tenant, vec![RegisterChange::Put(content)], expected).await?;
+        self.changed(who, tenant, kind, id)
     }
 
     pub(super) async fn close(&self, who: &Who, kind: &Kind, id: &str) -> ApiResult<RegisterEntryView> {
@@ -187,8 +189,13 @@ impl Registers {
         change: RegisterChange,
     ) -> ApiResult<RegisterEntryView> {
         let id = change.key().1.to_owned();
-        self.change_in(who, tenant, vec![change]).await?;
-        let entry = self.find(tenant, kind, &id).ok_or(Problem::not_found("entry"))?;
+        self.change_in(who, tenant, vec![change], None).await?;
+        self.changed(who, tenant, kind, &id)
+    }
+
+    /// Returns an entry as the caller who has changed it may see it.
+    fn changed(&self, who: &Who, tenant: TenantId, kind: &Kind, id: &str) -> ApiResult<RegisterEntryView> {
+        let entry = self.find(tenant, kind, id).ok_or(Problem::not_found("entry"))?;
         let (depth, now_ms) = (Depth::Personal(who.session.user()), self.node.world.clock.wall_ms());
         Ok(view::entry(&self.node.control(), (tenant, kind, &*entry), depth, now_ms))
     }

@@ -39,11 +39,6 @@ pub fn kind(kind: &Kind) -> RegisterKindView {
     }
 }
 
-/// Returns the tag of an entry's content. Closing it leaves its version as it is.
-pub fn etag(entry: &Entry) -> String {
-    format!("{}{}", entry.version, if entry.is_open() { "" } else { "-closed" })
-}
-
 pub fn entry(
     control: &Control,
     (tenant, kind, entry): (TenantId, &Kind, &Entry),
@@ -61,7 +56,7 @@ pub fn entry(
         sample: content.is_sample,
         state: state(kind, entry, now_ms).to_owned(),
         version: entry.version,
-        etag: etag(entry),
+        etag: entry.etag(),
         created_ms: entry.created_ms,
         changed_ms: entry.changed_ms,
         closed_ms: entry.closed_ms,

@@ -402,8 +402,14 @@ fn variants_of_moves_keep_their_numbers() {
         ControlCommand::Topology { update: Box::new(model::Topology::default().into()), draft: draft() },
         ControlCommand::CreateDrillTenant { draft: draft() },
         ControlCommand::PurgeAccesses { tenant: TENANT, draft: draft() },
+        ControlCommand::IfMatch {
+            object: crate::control::tag::Tagged::Quota(TENANT),
+            tag: None,
+            command: Box::new(ControlCommand::Audit(draft())),
+            draft: draft(),
+        },
     ];
-    assert_eq!(commands.map(number), [29, 31, 38]);
+    assert_eq!(commands.map(number), [29, 31, 38, 39]);
 }
 
 #[test]

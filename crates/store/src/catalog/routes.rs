@@ -50,19 +50,20 @@ async fn tenant(topic: State<Catalog>, who: Who, InTenant(tenant): InTenant, _: 
 }
 
 /// Change a tenant
-#[utoipa::path(patch, path = "/v1/tenants/{tenant}", tag = "tenants", request_body = TenantChanges, params(TenantDoc),
-    responses((status = 200, body = TenantView)))]
+#[utoipa::path(patch, path = "/v1/tenants/{tenant}", tag = "tenants", request_body = TenantChanges,
+    params(TenantDoc, SeenHeaderDoc), responses((status = 200, body = TenantView)))]
 async fn change_tenant(
     topic: State<Catalog>,
     who: Who,
     InTenant(tenant): InTenant,
     _: NoQuery,
+    conditions: Conditions,
     request: Json<TenantChanges>,
 ) -> ApiResult<Response> {
     if request.value == TenantChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    json(StatusCode::OK, &topic.change_tenant(&who, &tenant, request.value).await?)
+    json(StatusCode::OK, &topic.change_tenant(&who, &tenant, request.value, &conditions).await?)
 }
 
 /// Create a table

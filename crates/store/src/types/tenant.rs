@@ -63,6 +63,9 @@ pub struct TenantView {
     pub continuity_class: u8,
     /// The limits on the requests of its users.
     pub quota: Quota,
+    /// The tag of the quota, for `If-Match` of a change.
+    #[serde(default)]
+    pub etag: String,
 }
 
 /// A list of tenants.
