@@ -175,37 +175,8 @@ impl Network {
 
     async fn request(&self, body: Body, action: RPCTypes, deadline: Duration) -> Result<Response, Failure> {
         let reply = self.call(&Request { group: self.group, body }, deadline).await;
-        self.decode_reply(reply, action, deadline)
-    }
-
-    fn decode_reply(
-        &self,
-        reply: Result<Bytes, LinkError>,
-        action: RPCTypes,
-        deadline: Duration,
-    ) -> Result<Response, Failure> {
         let bytes = reply.map_err(|error| self.failure(&error, action, deadline))?;
         codec::decode(&bytes).map_err(|error| NetworkError::new(&error).into())
-    }
-
-    /// Sends an append that also requests a lease, the follower's promise to vote for no other node for a time. Falls
-    /// back to a plain append for a follower of an earlier version.
-    async fn append_for_lease(
-        &self,
-        request: AppendEntriesRequest<Types>,
-        order: Option<Order>,
-        deadline: Duration,
-    ) -> Result<Response, Failure> {
-        let outgoing = Request { group: self.group, body: Body::AppendForLease { order, request } };
-        match (self.call(&outgoing, deadline).await, outgoing.body) {
-            (Err(LinkError::Refused(_)), Body::AppendForLease { order, request }) => {
-                // A node that is starting refuses both, so it is marked as old only if the plain append succeeds.
-                let reply = self.request(Body::Append { order, request }, RPCTypes::AppendEntries, deadline).await?;
-                self.lease.refused_by(self.target);
-                Ok(reply)
-            }
-            (reply, _) => self.decode_reply(reply, RPCTypes::AppendEntries, deadline),
-        }
     }
 
     fn failure(&self, error: &LinkError, action: RPCTypes, timeout: Duration) -> Failure {
@@ -227,13 +198,7 @@ impl Network {
         // The follower may apply this commit before the leader does, so read indices must cover it from now on.
         self.commits.announced.fetch_max(request.leader_commit.map_or(0, |commit| commit.index()), Ordering::SeqCst);
         let (term, sent) = (request.vote.leader_id().term, Instant::now());
-        let reply = if self.lease.is_supported_by(self.target) {
-            self.append_for_lease(request, order, deadline).await?
-        } else {
-            self.request(Body::Append { order, request }, RPCTypes::AppendEntries, deadline).await?
-        };
-        match reply {
-            Response::Append(response) => Ok(response),
+        match self.request(Body::AppendForLease { order, request }, RPCTypes::AppendEntries, deadline).await? {
             Response::AppendWithLease { response, lease_ms } => {
                 if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
                     self.lease.grant(self.target, term, sent, lease_ms);

@@ -38,8 +38,7 @@ pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 pub(crate) const SNAPSHOT_IDLE: Duration = Duration::from_secs(60);
 /// Pause before the next append to a member that has lost acknowledged entries.
 pub(crate) const LOST_LOG_PAUSE: Duration = Duration::from_secs(1);
-/// Interval at which the receiver of a snapshot reports that it is still working. Just under the 20 s timeout of the
-/// first release, which cannot decode the report but would soon time out anyway.
+/// Interval at which the receiver of a snapshot reports that it is still working.
 pub(crate) const SNAPSHOT_KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// Size in bytes of the log kept while a snapshot is being sent, because the receiver needs the entries after it.
 pub(crate) const SNAPSHOT_KEEP_BYTES: u64 = 4 << 30;

@@ -25,8 +25,6 @@ const WAITING_MAX: usize = 4_096;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The part of a follower's lease that the leader counts on, in case clocks run at different speeds.
 const COUNTED_PERCENT: u64 = 80;
-/// The time after which a follower of an earlier version is asked for its lease again.
-const LEGACY_RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The lease of this node as the leader.
 pub(crate) struct Lease {
@@ -36,8 +34,6 @@ pub(crate) struct Lease {
     ended_in: AtomicU64,
     /// The term and the end of the last lease that each follower has granted.
     granted: Mutex<BTreeMap<u64, (u64, Instant)>>,
-    /// The followers that run a version without leases, and the time at which each last refused to grant one.
-    legacy: Mutex<BTreeMap<u64, Instant>>,
 }
 
 impl Lease {
@@ -47,7 +43,6 @@ impl Lease {
             longest: Duration::from_millis(options.timing.election_min_ms),
             ended_in: AtomicU64::new(0),
             granted: Mutex::default(),
-            legacy: Mutex::default(),
         }
     }
 
@@ -56,16 +51,6 @@ impl Lease {
         let counted = Duration::from_millis(lease_ms.saturating_mul(COUNTED_PERCENT) / 100);
         let grant = (term, sent + counted.min(self.longest));
         self.granted.lock().entry(follower).and_modify(|known| *known = grant.max(*known)).or_insert(grant);
-    }
-
-    /// Records that a follower accepts only appends that request no lease.
-    pub fn refused_by(&self, follower: u64) {
-        self.legacy.lock().insert(follower, Instant::now());
-    }
-
-    /// Returns whether to request a lease from a follower: true unless it has refused recently.
-    pub fn is_supported_by(&self, follower: u64) -> bool {
-        self.legacy.lock().get(&follower).is_none_or(|found| found.elapsed() >= LEGACY_RETRY_AFTER)
     }
 
     /// Returns whether a majority of the voters (in joint consensus, of both sets) has granted a current lease.
@@ -150,7 +135,6 @@ impl ReadIndexClient {
 
 async fn request_index(link: &dyn Link, group: GroupId, leader: NodeId) -> Option<u64> {
     let request = codec::encode(&Request { group, body: Body::ReadIndex });
-    // A node of an earlier version refuses the request.
     let response = link.call(leader, Service::Raft, request.into(), REQUEST_TIMEOUT).await.ok()?;
     match codec::decode(&response) {
         Ok(Response::ReadIndex(index)) => index,

@@ -22,6 +22,7 @@ pub(crate) struct Request {
 /// The content of a request. The order of the variants is part of the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Body {
+    /// Only the previous release sends it, after a refusal of `AppendForLease`.
     Append {
         order: Option<Order>,
         request: AppendEntriesRequest<Types>,
@@ -31,7 +32,7 @@ pub(crate) enum Body {
     Transfer(TransferLeaderRequest<Types>),
     /// Asks the leader up to which entry a linearizable read must see the log.
     ReadIndex,
-    /// An append that also requests a lease from the follower. Earlier versions refuse it.
+    /// An append that also requests a lease, the follower's promise to vote for no other node for a time.
     AppendForLease {
         order: Option<Order>,
         request: AppendEntriesRequest<Types>,

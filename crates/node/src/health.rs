@@ -3,8 +3,20 @@
 use consensus::GroupStatus;
 use model::{GroupId, RegionId};
 use replica::Node;
+use replica::call::Call;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 use store::replication::links::{LinkView, Links};
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadHealth;
+
+impl Call for ReadHealth {
+    const NAME: &'static str = "health";
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Report;
+}
 
 /// The health of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

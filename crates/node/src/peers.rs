@@ -4,18 +4,17 @@
 //! After this node has lost its disk, [`Gates`] also holds back Raft messages until it has rejoined. Returning `None`
 //! refuses a call; `running()` is `None` until the node has started.
 
-use crate::cluster::sampler;
-use crate::health::Report;
+use crate::health::{ReadHealth, Report};
 use crate::rejoin;
 use crate::rejoin::gates::Gates;
 use crate::topics::Topics;
 use crate::zones::{self, Zones};
 use async_trait::async_trait;
-use backup::schedule::status;
 use bytes::Bytes;
 use controls::reports::witness;
-use model::GroupId;
+use model::{GroupId, RegionId};
 use replica::Node;
+use replica::call::Calls;
 use replica::raft::proposer::Forwarded;
 use siem::search::copy;
 use std::net::IpAddr;
@@ -25,13 +24,34 @@ use transport::{FrameStream, Handler, Peer, Service};
 
 /// The handler of the connections from other nodes.
 pub(crate) struct Router {
-    pub(crate) gates: Arc<Gates>,
+    gates: Arc<Gates>,
     pub(crate) zones: Zones,
     /// Set once the node has started.
     pub(crate) topics: OnceLock<Weak<Topics>>,
+    /// The handlers that need the gates. They respond before the node has started.
+    calls: Calls,
 }
 
 impl Router {
+    pub(crate) fn new(region: RegionId, gates: Arc<Gates>, zones: Zones) -> Arc<Self> {
+        Arc::new_cyclic(|router: &Weak<Self>| {
+            let (router, mut calls) = (Arc::new(router.clone()), Calls::new(region));
+            calls.on(&gates, |gates, peer, request| async move { rejoin::answer(&gates, &peer, request).await });
+            calls.on(&router, |router, _, ReadHealth| async move { Some(router.upgrade()?.report()) });
+            calls.on(&router, |router, peer, request| async move {
+                // A region that is still catching up may not know yet what it has signed.
+                let topics = router.upgrade()?.with_data()?;
+                witness::answer(&topics.node, peer.region, request).await
+            });
+            Self { gates, zones, topics: OnceLock::new(), calls }
+        })
+    }
+
+    /// Returns the topics, once the node has rejoined all data groups.
+    fn with_data(&self) -> Option<Arc<Topics>> {
+        self.running().filter(|topics| topics.node.data.keys().all(|group| !self.gates.has_lost(*group)))
+    }
+
     fn running(&self) -> Option<Arc<Topics>> {
         self.topics.get()?.upgrade()
     }
@@ -53,8 +73,7 @@ impl Router {
 
     /// Returns the health of this node. Until it has rejoined all groups, it counts as starting.
     fn report(&self) -> Report {
-        let has_lost = |node: &Node| node.data.keys().chain([&GroupId::CONTROL]).any(|id| self.gates.has_lost(*id));
-        let rejoined = self.running().filter(|topics| !has_lost(&topics.node));
+        let rejoined = self.with_data().filter(|_| !self.gates.has_lost(GroupId::CONTROL));
         rejoined.map_or_else(Report::starting, |topics| Report::own(&topics.node, &topics.links))
     }
 }
@@ -75,39 +94,16 @@ impl Handler for Router {
                     .filter(|id| self.gates.may_access(peer, *id) && self.gates.accepts(*id, &request))?;
                 self.gates.group(id)?.handle_call(peer, request).await
             }
-            Service::Status if witness::is_request(&request) => {
-                // A region that is still catching up may not know yet what it has signed.
-                let topics = self.running()?;
-                topics.node.data.keys().all(|group| !self.gates.has_lost(*group)).then_some(())?;
-                witness::answer(&topics.node, peer.region, &request).await.map(Bytes::from)
-            }
             Service::Propose => {
                 let forwarded =
                     Forwarded::decode(&request).filter(|forwarded| self.gates.may_access(peer, forwarded.group))?;
                 let (topics, id) = (self.running()?, forwarded.group);
                 Some(topics.node.proposer(id)?.serve_forwarded(&self.gates.group(id)?, forwarded).await)
             }
-            Service::Status => {
-                // Each `answer` returns `None` for another's request: clocks, metrics, backups, sources, then rejoining.
-                let of_node = |topics: Arc<Topics>| {
-                    let response =
-                        topics.node.clocks.answer(&request).or_else(|| sampler::answer(&topics.overview, &request));
-                    let response = response.or_else(|| status::answer(&topics.backups, &request));
-                    // Tenants' sources stay in their region.
-                    let sources = (topics.node.region.id == peer.region).then_some(&topics.ingestion.sources);
-                    let response = response.or_else(|| siem::sources::region::answer(sources?, &request));
-                    response.or_else(|| siem::sources::report::answer(sources?, &request))
-                };
-                match self.running().and_then(of_node) {
-                    Some(response) => Some(response),
-                    None => rejoin::answer(&self.gates, peer, &request, || self.report()).await,
-                }
-            }
             // Commands that another region sends here to be executed.
             Service::Home => {
-                let topics = self.running().filter(|topics| is_other_region(&topics.node, peer))?;
                 // A region that is still catching up would evaluate commands on incomplete data.
-                topics.node.data.keys().all(|group| !self.gates.has_lost(*group)).then_some(())?;
+                let topics = self.with_data().filter(|topics| is_other_region(&topics.node, peer))?;
                 home::answer(&topics.node, peer, &request).await.map(Bytes::from)
             }
             // A snapshot of partitions, for another region that lacks purged changes.
@@ -115,8 +111,11 @@ impl Handler for Router {
                 let topics = self.running().filter(|topics| is_other_region(&topics.node, peer))?;
                 snapshot::answer(&topics.node, &topics.links, peer, &request).await
             }
-            Service::Call | Service::Forward => self.running()?.calls.answer(peer, &request).await,
-            Service::Snapshot | Service::Blob => None,
+            Service::Call | Service::Forward => match self.calls.answer(peer, &request).await {
+                None => self.running()?.calls.answer(peer, &request).await,
+                response => response,
+            },
+            Service::Snapshot | Service::Archive | Service::Blob => None,
         }
     }
 
@@ -139,7 +138,7 @@ impl Handler for Router {
                 }
             }
             // A copy of the archive of events, for a node of this region.
-            Service::Status => {
+            Service::Archive => {
                 if let Some(topics) = self.running().filter(|topics| topics.node.region.id == peer.region) {
                     copy::serve(&topics.search, stream).await;
                 }

@@ -9,6 +9,7 @@ use api::response::json;
 use api::{ApiResult, Problem, Unavailable};
 use axum::response::Response;
 use http::StatusCode;
+use machine::compat::Edition;
 use model::address::Host;
 use model::topology::{CertificateUse, RegionState};
 use model::{RegionId, Topology};
@@ -86,6 +87,15 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
         return Err(Problem::invalid("names", format!("at most {NAMES_MAX}")));
     }
     let mut hosts: Vec<Host> = request.names.iter().map(|name| parse("names", name)).collect::<ApiResult<_>>()?;
+    if !fits(request.feature_version, node.control().edition) {
+        // Only the holder of a token learns more than that it has none.
+        node.confirmed_now().await;
+        if node.topology().tokens.contains_key(&hash(&secret)) {
+            let own = JoinRequest::FEATURE_VERSION;
+            let why = format!("this release is too old or too new: install the cluster's, with feature version {own}");
+            return Err(Problem::conflict(why));
+        }
+    }
     let (id, _) = manager.redeem(&Applicant { secret, key: link_key.fingerprint(), addresses, from }).await?;
 
     let not_yet = || unavailable("the control plane is not available");
@@ -127,4 +137,23 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
 async fn audit_key(node: &Node, region: RegionId, secret: [u8; 32]) -> ApiResult<String> {
     let found = node.call_region(region, node.home_id(), &AuditKey(secret)).await;
     found.ok_or_else(|| unavailable("no node of the region responds, and only they have its audit key"))
+}
+
+/// Returns whether a program may join. The cluster can begin this node's feature version at any moment, so none that is
+/// older may.
+fn fits(feature_version: Option<u8>, cluster: Edition) -> bool {
+    feature_version.is_some_and(|version| (Edition::NEWEST.number()..=cluster.number() + 1).contains(&version))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_this_release_joins_and_the_next_one_after_the_upgrade() {
+        let own = JoinRequest::FEATURE_VERSION;
+        let versions = [None, Some(own - 1), Some(own), Some(own + 1), Some(own + 2)];
+        assert_eq!(versions.map(|one| fits(one, Edition::OLDEST_PEER)), [false, false, true, false, false]);
+        assert_eq!(versions.map(|one| fits(one, Edition::NEWEST)), [false, false, true, true, false]);
+    }
 }

@@ -58,6 +58,7 @@ fn node(authority: &Authority, node: u64, peers: BTreeMap<NodeId, std::net::Sock
     let issued = authority.issue_node(&identity, NOW_MS, &Fixed).expect("issues");
     let link = QuicLink::bind(QuicOptions {
         address: "127.0.0.1:0".parse().expect("an address"),
+        feature_version: 1,
         certificate_pem: issued.certificate_pem,
         key_pem: issued.key_pem,
         roots_pem: authority.certificate_pem().to_owned(),

@@ -5,8 +5,8 @@
 //! stream   = kind service frame*          kind: 1 call, 2 stream; service: the number of `Service`
 //! frame    = length:u32 (big endian) bytes
 //! response = 0 frame | 1 (refused) | 2 length:u32 (the request or the response is too large)
-//! hello    = frame of magic, version, boot:u64, expected node:u64, and for a bulk connection 1
-//! welcome  = frame of magic, version, boot:u64
+//! hello    = frame of magic, version, boot:u64, expected node:u64, and for a bulk connection 1; feature version:u8
+//! welcome  = frame of magic, version, boot:u64; feature version:u8
 //! ```
 
 use crate::link::{FRAME_BYTES_MAX, Service};
@@ -19,7 +19,7 @@ const VERSION: u8 = 1;
 pub(crate) const OPENING_BYTES: usize = 2;
 /// Length of the header of a frame.
 pub(crate) const LENGTH_BYTES: usize = 4;
-/// Maximum size of a hello or welcome frame, including the header.
+/// Maximum size of a hello or a welcome, with all that follows its frame.
 pub(crate) const HELLO_BYTES_MAX: usize = 64;
 /// Maximum size of a frame for which memory is allocated before it arrives.
 const RESERVED_BYTES_MAX: usize = 1024 * 1024;
@@ -57,8 +57,8 @@ impl Opening {
 }
 
 pub(crate) fn service_from_number(number: u8) -> Option<Service> {
-    use Service::{Blob, Call, Forward, Home, Propose, Pull, Raft, Snapshot, Status};
-    let all = [Raft, Snapshot, Propose, Home, Pull, Status, Call, Forward, Blob];
+    use Service::{Archive, Blob, Call, Forward, Home, Propose, Pull, Raft, Snapshot};
+    let all = [Raft, Snapshot, Propose, Home, Pull, Archive, Call, Forward, Blob];
     all.into_iter().find(|service| *service as u8 == number)
 }
 
@@ -165,7 +165,7 @@ fn announced(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
 pub(crate) struct Hello {
     pub boot: u64,
     pub expected: NodeId,
-    /// Whether the connection is for [`Service::Blob`]. Releases without that service refuse it.
+    /// Whether the connection is for [`Service::Blob`].
     pub is_bulk: bool,
 }
 

@@ -25,8 +25,8 @@ pub enum Service {
     Home = 4,
     /// Changes of another region (streams), and snapshots of its partitions (calls).
     Pull = 5,
-    /// Status, hashes and other requests between nodes (calls), and the archive of events (streams).
-    Status = 6,
+    /// The archive of events (streams).
+    Archive = 6,
     /// Requests of topics, each named by its type (calls).
     Call = 7,
     /// Requests of clients, for a node that has their tenant (calls). They may wait long, so they have their own limit.
@@ -77,6 +77,11 @@ pub trait Link: Send + Sync + 'static {
 
     /// Opens a stream of frames in both directions.
     async fn open(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError>;
+
+    /// Connects to all peers, and returns why it refuses some for their release.
+    async fn find_mismatches(&self) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Sets the handler for incoming calls and streams. Called once, before anything can arrive.
     fn serve(&self, handler: Arc<dyn Handler>);

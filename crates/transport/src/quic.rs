@@ -3,6 +3,7 @@
 //! Either node can dial, and calls use the connection in both directions. If two nodes dial each other at the same
 //! time, both connections stay open, and the one dialled by the lower node id is used. A connection counts only after
 //! both sides have sent a hello: with TLS 1.3 a client is connected before the server has checked its certificate.
+//! The hello names the feature version, and only neighbouring ones connect.
 //!
 //! [`Service::Blob`] has a second, *bulk* connection, dialled at its first use. Its windows, limit of streams and
 //! congestion control are its own, so that no number of transfers makes a call wait for them.
@@ -17,6 +18,7 @@ mod dial;
 mod error;
 mod hello;
 mod names;
+mod previous;
 mod serve;
 mod shared;
 mod slot;
@@ -88,6 +90,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct QuicOptions {
     /// The UDP address to listen on.
     pub address: SocketAddr,
+    /// The newest feature version of this program. That of a peer may differ by one.
+    pub feature_version: u8,
     /// The certificate of this node, which contains its identity.
     pub certificate_pem: String,
     pub key_pem: String,
@@ -109,7 +113,7 @@ pub struct QuicStatus {
     pub peers: BTreeMap<NodeId, PeerStatus>,
     /// Number of accepted incoming connections.
     pub accepted: u64,
-    /// Number of refused incoming connections.
+    /// Number of refused connections: incoming ones, and those to nodes of other releases.
     pub refused: u64,
     /// The latest refusals: address and reason.
     pub refusals: Vec<(SocketAddr, String)>,
@@ -140,6 +144,7 @@ impl QuicLink {
             admission: watch::Sender::new(None),
             removed_by: watch::Sender::new(None),
             identity,
+            feature_version: options.feature_version,
             allowed: options.allowed,
             boot: options.entropy.number(),
             entropy: options.entropy,
@@ -223,16 +228,23 @@ impl QuicLink {
 
     /// Dials all peers. Returns once a majority of the nodes is connected, this one included, or all dials have ended.
     pub async fn greet(&self) {
-        let slots: Vec<Arc<Slot>> = self.shared.slots.lock().expect("no holder panics").values().cloned().collect();
-        let (mut lacking, mut dials) = (slots.len().div_ceil(2), JoinSet::new());
-        for slot in slots {
-            let shared = Arc::clone(&self.shared);
-            dials.spawn(async move { dial::connection(&shared, &slot).await.is_ok() });
-        }
+        let mut dials = self.dial_all();
+        let mut lacking = dials.len().div_ceil(2);
         while lacking > 0 {
             let Some(dialled) = dials.join_next().await else { return };
             lacking -= usize::from(dialled.unwrap_or(false));
         }
+    }
+
+    fn dial_all(&self) -> JoinSet<bool> {
+        let slots: Vec<Arc<Slot>> = self.shared.slots.lock().expect("no holder panics").values().cloned().collect();
+        let dial = |shared, slot| async move { dial::connection(&shared, &slot).await.is_ok() };
+        slots.into_iter().map(|slot| dial(Arc::clone(&self.shared), slot)).collect()
+    }
+
+    /// Returns why it has refused peers for their release.
+    pub fn mismatches(&self) -> Vec<String> {
+        self.status().peers.into_values().filter_map(|peer| peer.mismatch).collect()
     }
 
     /// Waits until a dialled peer has refused this node as a removed one, and returns that peer.
@@ -276,7 +288,16 @@ impl Link for QuicLink {
         let end = Instant::now() + deadline;
         let opened = timeout_at(end, self.shared.open(to, service)).await;
         let Ok(Ok(opened)) = opened else { return Err(LinkError::Unreachable(to)) };
+        if service == Service::Call && opened.slot.is_previous() {
+            return previous::call(opened, request, (end, deadline)).await;
+        }
         call::exchange(opened, service, request, (end, deadline)).await
+    }
+
+    async fn find_mismatches(&self) -> Vec<String> {
+        let mut dials = self.dial_all();
+        while dials.join_next().await.is_some() {}
+        self.mismatches()
     }
 
     async fn open(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError> {

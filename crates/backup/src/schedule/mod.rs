@@ -70,6 +70,9 @@ impl Scheduler {
     /// Registers the handlers by which this node writes parts of another node's backups, and takes demands for one.
     pub fn register(self: &Arc<Self>, calls: &mut Calls) {
         self.holder.register(calls);
+        calls.on(self, |topic, _, status::ReadStatus| async move {
+            topic.destination().and_then(|_| status::Status::of(&topic.node).ok())
+        });
         calls.on(self, |topic, _, request| async move {
             demand::answer(&topic.demand, &topic.destination()?.requested, request)
         });

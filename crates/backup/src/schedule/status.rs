@@ -1,27 +1,32 @@
 //! The state of a region's backups and the requests for one, as every node can read them.
 
-use super::Scheduler;
 use crate::Manifest;
 use api::ApiResult;
-use bytes::Bytes;
 use machine::command::Condition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
 use model::NodeId;
-use model::codec::{decode, encode};
+use model::codec::decode;
 use replica::Node;
+use replica::call::Call;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
-use transport::Service;
 
 /// The row with the [`Status`].
 pub(super) const ROW: &[u8] = b"s";
 /// The row with the [`BlobStatus`].
 pub(super) const BLOBS_ROW: &[u8] = b"b";
-/// The request of another node for the [`Status`].
-const REQUEST: &str = "backups";
-const RESPONSE_WAIT: Duration = Duration::from_secs(1);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ReadStatus;
+
+impl Call for ReadStatus {
+    const NAME: &'static str = "backups.status";
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Status;
+}
 
 /// The outcome of the last attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,8 +52,7 @@ impl Status {
 
     /// Asks another node for the status of its region.
     pub async fn ask(node: &Node, other: NodeId) -> Option<Self> {
-        let response = node.world.link.call(other, Service::Status, encode(&REQUEST).into(), RESPONSE_WAIT);
-        decode(&response.await.ok()?).ok()
+        node.call(other, &ReadStatus).await.ok()
     }
 
     pub(super) fn after(manifest: &Manifest) -> Self {
@@ -75,12 +79,6 @@ impl BlobStatus {
     pub fn of(node: &Node) -> Option<Self> {
         decode(&node.home().machine.task_rows(TASK, BLOBS_ROW).ok()?.first()?.1).ok()
     }
-}
-
-/// Responds to [`Status::ask`], if that is the request.
-pub fn answer(topic: &Scheduler, request: &[u8]) -> Option<Bytes> {
-    decode::<String>(request).ok().filter(|request| request == REQUEST && topic.destination().is_some())?;
-    Some(encode(&Status::of(&topic.node).ok()?).into())
 }
 
 /// The times of the last requests for an immediate backup, in milliseconds since 1970; 0 if there was none.

@@ -116,27 +116,3 @@ async fn a_follower_that_restarts_with_shorter_timeouts_keeps_the_lease_that_it_
     world.write_among(&others, "later".into()).await;
     assert_eq!(world.lives[&leader].group.read_index().await, None);
 }
-
-#[tokio::test(start_paused = true)]
-async fn followers_of_earlier_versions_confirm_each_read_and_grant_no_lease() {
-    let mut world = World::new(4);
-    world.earlier = [1, 2, 3].into();
-    world.found(&[1, 2, 3]).await;
-    world.write("first").await;
-    world.assert_equal().await;
-    let leader = world.leader().await;
-    let others: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();
-    for life in world.lives.values() {
-        assert!(life.group.read_index().await.is_some());
-    }
-    cut_off(&world, leader, &others);
-    assert_eq!(world.lives[&leader].group.read_index().await, None);
-    world.network.heal_all();
-    tokio::time::sleep(Duration::from_secs(10)).await;
-    world.earlier.clear();
-    let leader = world.leader().await;
-    restart(&mut world, &[leader % 3 + 1]).await;
-    tokio::time::sleep(Duration::from_secs(10)).await;
-    cut_off(&world, leader, &[leader % 3 + 1, (leader + 1) % 3 + 1]);
-    assert!(world.lives[&leader].group.read_index().await.is_some(), "a majority has the new version");
-}

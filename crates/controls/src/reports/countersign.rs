@@ -10,14 +10,12 @@ use iam::audit::reader::LogReader;
 use machine::control::platform::COUNTERSIGNATURES;
 use model::GroupId;
 use model::cluster::Region;
-use model::codec::decode;
 use model::duration::{HOUR_MS, MINUTE_MS};
 use replica::Node;
 use replica::audit_log::holder::Freshness;
 use replica::problems::starting;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::Service;
 
 /// The name of the observation.
 const OBSERVED: &str = "countersigned";
@@ -26,7 +24,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const DELAY_MS: u64 = 10 * MINUTE_MS;
 /// The age of an entry without a countersignature at which the observation fails.
 const OVERDUE_MS: u64 = HOUR_MS;
-const RESPONSE_WAIT: Duration = Duration::from_secs(3);
 /// The number of requests to one node of a witness, which may have signed a later checkpoint meanwhile.
 const ATTEMPTS_MAX: usize = 3;
 /// The number of entries that are searched for one that needs a countersignature. More of any kind need one.
@@ -141,9 +138,8 @@ pub(super) async fn obtain(node: &Arc<Node>, group: GroupId, witness: &Region) -
         for _ in 0..ATTEMPTS_MAX {
             // Opened after `earlier` is known, so that a replica that lags is not taken for a rollback.
             let log = open_current(node, group).await.ok_or(Failure::Unavailable)?;
-            let request = request(node, group, &log, earlier).await.map_err(|_| Failure::Unavailable)?.to_bytes();
-            let response = node.world.link.call(member.id, Service::Status, request.into(), RESPONSE_WAIT).await;
-            match response.ok().and_then(|response| decode::<Response>(&response).ok()) {
+            let request = request(node, group, &log, earlier).await.map_err(|_| Failure::Unavailable)?;
+            match node.call(member.id, &request).await.ok() {
                 Some(Response::Signed(note)) => return Ok((log, note)),
                 Some(Response::Earlier(size)) => earlier = size,
                 Some(Response::Refused(why)) => return Err(Failure::Refused(why)),

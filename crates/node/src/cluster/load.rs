@@ -1,4 +1,4 @@
-//! The processor time, memory and errors of a node. They have a call of their own, which earlier releases refuse.
+//! The processor time, memory and errors of a node.
 
 use prometheus::core::Collector as _;
 use replica::Node;

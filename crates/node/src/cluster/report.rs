@@ -1,21 +1,17 @@
 //! Health reports of nodes. Every node can request them from all others, and so report the health of the whole cluster.
 
-use crate::health::Report;
-use crate::rejoin::{health_request, report_of};
+use crate::health::{ReadHealth, Report};
 use futures::future::join_all;
 use model::NodeId;
 use replica::Node;
 use std::collections::BTreeMap;
-use std::time::Duration;
-use transport::{LinkError, Service};
-
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+use transport::LinkError;
 
 /// The result of asking another node for its health report.
 #[derive(Clone, Debug)]
 pub enum Probe {
     Reported(Report),
-    /// A response from an older version, which has no reports.
+    /// The node has too many calls to take this one.
     Alive,
     Silent,
 }
@@ -25,9 +21,8 @@ pub async fn probe_all(node: &Node) -> BTreeMap<NodeId, Probe> {
     let cluster = node.cluster();
     let others = cluster.nodes().map(|(_, other)| other.id).filter(|id| *id != node.local.id);
     let calls = others.map(async |id| {
-        let response = node.world.link.call(id, Service::Status, health_request(), RESPONSE_TIMEOUT).await;
-        let probe = match response {
-            Ok(bytes) => report_of(&bytes).map_or(Probe::Alive, Probe::Reported),
+        let probe = match node.call(id, &ReadHealth).await {
+            Ok(report) => Probe::Reported(report),
             Err(LinkError::Refused(_)) => Probe::Alive,
             Err(_) => Probe::Silent,
         };

@@ -12,7 +12,6 @@ mod plan;
 pub(crate) mod region;
 pub(crate) mod restored;
 
-use crate::health::Report;
 use crate::rejoin::plan::Plan;
 use bytes::Bytes;
 use consensus::{ChangeError, Group, GroupStatus, Role};
@@ -21,17 +20,18 @@ use gates::{Gate, Gates};
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use model::cluster::{Cluster, Node as NodeConfig, Region};
-use model::codec::{decode, encode};
+use model::codec::encode;
 use model::{GroupId, NodeId, TenantId};
 use parking_lot::Mutex;
 use plan::MemberStatus;
 use replica::ControlGroup;
+use replica::call::{Call, send};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use transport::{Link, LinkError, Peer, Service};
+use transport::{Link, Peer};
 
 /// The time that one step of a group may take. Sending all data to a node is one step.
 const STEP_WAIT: Duration = Duration::from_secs(300);
@@ -41,14 +41,12 @@ const PAUSE: Duration = Duration::from_millis(500);
 const HEARD_WITHIN: Duration = Duration::from_secs(3);
 /// The time that a group has to elect a leader with the help of an empty log.
 const LEND_WAIT: Duration = Duration::from_secs(30);
-/// A node that refuses to report its state for this long runs an older version that does not know the request.
-const OLDER_AFTER: Duration = Duration::from_secs(10);
 /// The interval at which an unchanged reason for waiting is logged again.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A request to another node. Changes of membership concern only the node that sends it.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Request {
+pub(crate) struct Request {
     group: GroupId,
     step: Step,
 }
@@ -63,29 +61,26 @@ enum Step {
     Look,
     /// Reports the loss of the sender's log to a node that believes it leads a group without a majority.
     Begin,
-    /// Asks for the receiver's health. The group is ignored.
-    Report,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Response {
+pub(crate) enum Response {
     Done,
     NotLeader(Option<NodeId>),
     Failed(String),
     Status(MemberStatus),
-    Reports(Box<Report>),
 }
 
-pub(crate) fn health_request() -> Bytes {
-    encode(&Request { group: GroupId::CONTROL, step: Step::Report }).into()
+impl Call for Request {
+    const NAME: &'static str = "rejoin";
+    const TIMEOUT: Duration = STEP_WAIT;
+    const CROSSES_REGIONS: bool = true;
+    type Response = Response;
 }
 
-/// Decodes the response to this request, or returns `None` if it is not a report.
-pub(crate) fn report_of(response: &[u8]) -> Option<Report> {
-    match decode(response) {
-        Ok(Response::Reports(report)) => Some(*report),
-        _ => None,
-    }
+/// Sends a request that a node answers at once.
+async fn ask(link: &dyn Link, to: NodeId, group: GroupId, step: Step) -> Option<Response> {
+    tokio::time::timeout(STATUS_TIMEOUT, send(link, to, &Request { group, step })).await.ok()?.ok()
 }
 
 /// No node has kept any data from which another could be restored.
@@ -104,8 +99,6 @@ pub struct Rejoin {
     pub link: Arc<dyn Link>,
     /// The gates through which other nodes reach the groups.
     pub gates: Arc<Gates>,
-    /// The time since which each node has refused to report its state.
-    refusing: Mutex<BTreeMap<NodeId, Instant>>,
     /// The groups that have removed this node, each with the leader that did it.
     left: Mutex<BTreeMap<GroupId, NodeId>>,
 }
@@ -122,15 +115,7 @@ impl Rejoin {
         for group in (0..cluster.groups).map(GroupId::new).chain([GroupId::CONTROL]) {
             gates.set(group, Gate::Closed);
         }
-        Self {
-            cluster,
-            region: region.clone(),
-            member: member.clone(),
-            link,
-            gates,
-            refusing: Mutex::default(),
-            left: Mutex::default(),
-        }
+        Self { cluster, region: region.clone(), member: member.clone(), link, gates, left: Mutex::default() }
     }
 
     /// Rejoins the control group, which everything else needs.
@@ -217,12 +202,8 @@ impl Rejoin {
     /// Lends this node's vote, with its empty log, to a group without a majority. Returns whether a leader was elected.
     async fn try_lend(&self, group: &Group, others: &BTreeSet<NodeId>) -> bool {
         // Sent before the gate opens, since a leader from before the loss would take the empty log for damage.
-        let begin = Bytes::from(encode(&Request { group: group.id(), step: Step::Begin }));
-        let calls = others.iter().map(|to| self.link.call(*to, Service::Status, begin.clone(), STATUS_TIMEOUT));
-        let is_refused = |response: Result<Bytes, LinkError>| {
-            response.is_ok_and(|bytes| matches!(decode(&bytes), Ok(Response::Failed(_))))
-        };
-        if join_all(calls).await.into_iter().any(is_refused) {
+        let calls = others.iter().map(|to| ask(&*self.link, *to, group.id(), Step::Begin));
+        if join_all(calls).await.iter().any(|response| matches!(response, Some(Response::Failed(_)))) {
             return false;
         }
         self.gates.set(group.id(), Gate::Lending);
@@ -251,30 +232,11 @@ impl Rejoin {
 
     /// Asks other nodes for their state in a group. Nodes that do not respond are missing in the result.
     async fn poll_states(&self, group: GroupId, others: &BTreeSet<NodeId>) -> BTreeMap<NodeId, MemberStatus> {
-        let request = encode(&Request { group, step: Step::Look });
-        let responses = join_all(others.iter().map(async |to| {
-            let response = self.link.call(*to, Service::Status, request.clone().into(), STATUS_TIMEOUT).await;
-            (*to, response)
-        }));
-        let responses = responses.await;
+        let responses = join_all(others.iter().map(|to| ask(&*self.link, *to, group, Step::Look))).await;
         let is_joining = |id| self.gates.known.get().state_of(id) == Some(model::topology::NodeState::Joining);
-        let (mut refusing, mut reported) = (self.refusing.lock(), BTreeMap::new());
-        for (from, response) in responses {
-            let status = match response.as_deref().map(decode) {
-                Ok(Ok(Response::Status(status))) => status,
-                Err(LinkError::Refused(_)) => {
-                    if refusing.entry(from).or_insert_with(Instant::now).elapsed() < OLDER_AFTER {
-                        continue;
-                    }
-                    // The node runs an older version. Its group is assumed to have a leader, and refuses the next
-                    // request if it has none.
-                    MemberStatus { is_led: true, ..MemberStatus::default() }
-                }
-                _ => {
-                    refusing.remove(&from);
-                    continue;
-                }
-            };
+        let mut reported = BTreeMap::new();
+        for (from, response) in others.iter().copied().zip(responses) {
+            let Some(Response::Status(status)) = response else { continue };
             // A node that waits for its first copy has no more than one that lost its disk. Its region must wait for
             // it all the same, because it would go on in the old incarnation.
             let is_empty = group == GroupId::CONTROL && !status.is_led && status.voters.is_empty() && is_joining(from);
@@ -285,20 +247,18 @@ impl Rejoin {
 
     /// Finds the leader and has it execute a request. Returns the node that has done so, if any.
     async fn send_to_leader(&self, ask: Request, others: &BTreeSet<NodeId>) -> Option<NodeId> {
-        let request = Bytes::from(encode(&ask));
         // Asks the leader named in the last response, or else the next node in turn, for about two rounds.
         let (mut hint, mut candidates) = (None, others.iter().cycle());
         for _ in 0..=2 * others.len() {
             let to = hint.take().or_else(|| candidates.next().copied())?;
-            let response = self.link.call(to, Service::Status, request.clone(), STEP_WAIT).await;
-            match response.ok().and_then(|bytes| decode::<Response>(&bytes).ok()) {
+            match send(&*self.link, to, &ask).await.ok() {
                 Some(Response::Done) => return Some(to),
                 Some(Response::NotLeader(leader)) => hint = leader.filter(|id| *id != self.member.id && *id != to),
                 Some(Response::Failed(reason)) => {
                     tracing::info!(group = ask.group.name(), step = ?ask.step, reason, "the leader refused this step");
                     tokio::time::sleep(PAUSE).await;
                 }
-                Some(Response::Status(_) | Response::Reports(_)) | None => {}
+                Some(Response::Status(_)) | None => {}
             }
         }
         None
@@ -347,8 +307,8 @@ impl WaitLog {
 }
 
 /// Serves a node that requests this node's state or wants to rejoin. A node can change only its own membership.
-pub async fn answer(gates: &Gates, peer: &Peer, request: &[u8], report: impl FnOnce() -> Report) -> Option<Bytes> {
-    let ask: Request = decode(request).ok().filter(|ask: &Request| gates.may_access(peer, ask.group))?;
+pub(crate) async fn answer(gates: &Gates, peer: &Peer, ask: Request) -> Option<Response> {
+    gates.may_access(peer, ask.group).then_some(())?;
     let group = gates.group(ask.group);
     if ask.step == Step::Look {
         let status = group.map(|group| group.status());
@@ -358,18 +318,14 @@ pub async fn answer(gates: &Gates, peer: &Peer, request: &[u8], report: impl FnO
             voters: status.map(|status| status.voters).unwrap_or_default(),
             incarnation: gates.incarnation(),
         };
-        return Some(encode(&Response::Status(own)).into());
-    }
-    if ask.step == Step::Report {
-        return Some(encode(&Response::Reports(Box::new(report()))).into());
+        return Some(Response::Status(own));
     }
     let group = group?;
-    let response = if group.is_leader() {
+    Some(if group.is_leader() {
         change(gates, &group, peer.node, ask.step).await
     } else {
         Response::NotLeader(group.leader())
-    };
-    Some(encode(&response).into())
+    })
 }
 
 /// Returns whether the leader reaches a majority that does not include the given node.
@@ -392,7 +348,7 @@ async fn change(gates: &Gates, group: &Group, node: NodeId, step: Step) -> Respo
         Step::Leave => group.remove_member(node).await,
         Step::Return if shall_vote => group.add_voter(node).await,
         Step::Return => group.add_learner(node).await,
-        Step::Look | Step::Report => return Response::Failed("that changes nothing".into()),
+        Step::Look => return Response::Failed("that changes nothing".into()),
     };
     match changed {
         Ok(()) => Response::Done,

@@ -64,7 +64,7 @@ pub(crate) struct MemberStatus {
     pub(super) is_led: bool,
     /// The voters, as far as the node knows.
     pub(super) voters: BTreeSet<NodeId>,
-    /// The incarnation of the region that the node's data belongs to. Earlier versions do not report it.
+    /// The incarnation of the region that the node's data belongs to.
     pub(super) incarnation: Option<u16>,
 }
 

@@ -1,7 +1,7 @@
 //! Brings a region back with the data of its own backups.
 
 use super::region::NewIncarnation;
-use super::{Rejoin, Request, Response, STATUS_TIMEOUT, Step, propose_until_applied};
+use super::{Rejoin, Response, Step, ask, propose_until_applied};
 use backup::restore::region::Restored;
 use futures::future::join_all;
 use machine::control::ControlCommand;
@@ -9,17 +9,14 @@ use machine::control::erasure::ErasureChange;
 use machine::draft::AuditDraft;
 use model::GroupId;
 use model::cluster::Cluster;
-use model::codec::{decode, encode};
 use replica::ControlGroup;
-use transport::{Link, Service};
+use transport::Link;
 
 /// Returns the name of a node whose control group runs without the node `own`, which then must not start a second one.
 pub async fn other_cluster(cluster: &Cluster, link: &dyn Link, own: &str) -> Option<String> {
-    let (own, request) =
-        (cluster.node_named(own)?.1.id, encode(&Request { group: GroupId::CONTROL, step: Step::Look }));
+    let own = cluster.node_named(own)?.1.id;
     let calls = cluster.nodes().filter(|(_, node)| node.id != own).map(async |(_, node)| {
-        let response = link.call(node.id, Service::Status, request.clone().into(), STATUS_TIMEOUT).await.ok()?;
-        let Response::Status(status) = decode(&response).ok()? else { return None };
+        let Response::Status(status) = ask(link, node.id, GroupId::CONTROL, Step::Look).await? else { return None };
         // The other node has its data, and either leads with a majority or does not list this node as a voter.
         (!status.has_lost && (status.is_led || !status.voters.contains(&own))).then(|| node.name.clone())
     });

@@ -3,6 +3,7 @@
 use super::parameters::StartFailed;
 use crate::rejoin::gates::{Gate, Gates};
 use consensus::{Group, GroupOptions, StartError, Timing};
+use machine::compat::Edition;
 use machine::control::ControlMachine;
 use machine::data::{DataMachine, Observer};
 use machine::keys::KEYSPACES;
@@ -27,6 +28,7 @@ use tokio::task::JoinSet;
 /// The factor for the Raft timing of the control group, which spans regions.
 const CONTROL_TIMING_FACTOR: u64 = 4;
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const MISMATCH_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Opener {
     pub world: World,
@@ -105,6 +107,12 @@ impl Opener {
         let space = self.world.engine.space("control", &KEYSPACES)?;
         let log_writer = AuditLogWriter::new(self.topology.clone(), "control", GroupId::CONTROL);
         let machine = Arc::new(ControlMachine::open(space, founding, log_writer)?);
+        // The first entry of this version closes the way back to an older release than the previous one. So a node that
+        // was upgraded by mistake starts no group while such nodes run, even if it is a majority by itself.
+        let skips_releases = machine.control().edition < Edition::OLDEST_PEER && !machine.control().keys.is_empty();
+        while skips_releases && !self.world.link.find_mismatches().await.is_empty() {
+            tokio::time::sleep(MISMATCH_PAUSE).await;
+        }
         let group = self
             .consensus(GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn consensus::Machine>, self.waits_to_be_added)
             .await?;

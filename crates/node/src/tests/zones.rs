@@ -15,18 +15,14 @@ async fn the_trial_fails_if_another_zone_gets_through() {
     let router = |zone: &str| {
         let mut cluster = Cluster::clone(&machines.cluster);
         zone.clone_into(&mut cluster.regions[0].nodes[0].zone);
-        Router {
-            gates: Arc::new(Gates::new(node.region.id, node.known.clone())),
-            zones: Zones::of(&cluster),
-            topics: Default::default(),
-        }
+        Router::new(node.region.id, Arc::new(Gates::new(node.region.id, node.known.clone())), Zones::of(&cluster))
     };
     let (guarded, open) = (router("data"), router(TRIAL_ZONE));
     assert_eq!(
-        guarded.zones.trial(node, &guarded).await.unwrap(),
+        guarded.zones.trial(node, &*guarded).await.unwrap(),
         "a peer of another zone was refused by all 8 services"
     );
-    assert_eq!(open.zones.trial(node, &open).await.unwrap_err(), "a peer of another zone reached the service Raft");
+    assert_eq!(open.zones.trial(node, &*open).await.unwrap_err(), "a peer of another zone reached the service Raft");
 
     // Released clusters may have given their nodes any zone.
     let is_admitted =

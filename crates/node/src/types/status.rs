@@ -50,7 +50,7 @@ pub struct StatusFinding {
     /// The gravity.
     pub level: StatusLevel,
     /// One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`, `changes`,
-    /// `measures`, `deadlines` and `scope`.
+    /// `upgrade`, `measures`, `deadlines` and `scope`.
     pub area: String,
     /// The regions or nodes; none for the whole cluster.
     pub places: Vec<String>,

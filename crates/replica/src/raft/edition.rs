@@ -7,16 +7,20 @@ use crate::node::Node;
 use machine::compat::Edition;
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
-use model::NodeId;
 use std::sync::Arc;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Returns the names of the nodes for which an upgrade waits: those that have not reported the newest edition.
+pub fn awaited(node: &Node) -> Vec<String> {
+    let (cluster, is_upgrading) = (node.cluster(), node.control().edition < Edition::NEWEST);
+    let others = cluster.nodes().map(|(_, other)| other).filter(|other| is_upgrading && other.id != node.local.id);
+    others.filter(|other| node.clocks.edition([other.id]) < Edition::NEWEST).map(|other| other.name.clone()).collect()
+}
+
 /// Runs until the cluster has the newest edition. Acts only while this node leads the control group.
 pub async fn run(node: Arc<Node>) {
-    let others: Vec<NodeId> =
-        node.cluster().nodes().map(|(_, other)| other.id).filter(|other| *other != node.local.id).collect();
     // The edition from which the next upgrade entry leads: the cluster's, when this task first sees it after setup or
     // after the last such entry. The loop ends at the newest edition, unless this node leads and still owes the entry.
     let mut upgraded_from = None;
@@ -28,11 +32,10 @@ pub async fn run(node: Arc<Node>) {
         }
         // The newest edition that all nodes have reported to `clocks`, which polls them, or else the active one.
         // Another entry may have activated the edition already. This one is written anyway: operators wait for it.
-        let supported = node.clocks.edition(&others).max(control.edition);
+        let supported = node.clocks.edition_in(&node.topology(), None, node.local.id).max(control.edition);
         if node.control.group.is_leader() && upgraded_from.is_some_and(|upgraded_from| supported > upgraded_from) {
             let draft = AuditDraft {
-                // Editions are counted from 1 in public, and from 0 in the enum.
-                resource: Some(format!("editions/{}", supported as u8 + 1)),
+                resource: Some(format!("editions/{}", supported.number())),
                 node: node.local.id,
                 ..AuditDraft::new(audit::Action::ClusterUpgrade)
             };

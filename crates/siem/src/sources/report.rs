@@ -6,28 +6,27 @@ use crate::permission::may_see_alerts;
 use crate::types::{SourceReport, SourceView, UnfedRules};
 use api::ApiResult;
 use api::types::Who;
-use bytes::Bytes;
 use detection::LogSource;
 use detection::report::{Known, unfed};
 use detection::rules::{RuleSet, TENANT_FIELD};
 use detection::sigma::LogSourceFilter;
 use futures::future::join_all;
 use model::NodeId;
-use model::codec::{decode, encode};
+use replica::call::Call;
 use replica::problems::internal;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use transport::Service;
 
-/// The request, with the version of the response. Nodes that do not know it refuse it.
-const REQUEST: &str = "tally of sources 1";
-pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Asks for the counts of a tenant, or of all. The response is a [`Reading`] as JSON.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Tally(pub Option<String>);
 
-/// Responds to the request of another node of the region, or returns `None` if the request is a different one.
-pub fn answer(topic: &Sources, request: &[u8]) -> Option<Bytes> {
-    let (_, tenant) = decode::<(String, Option<String>)>(request).ok().filter(|(text, _)| text == REQUEST)?;
-    serde_json::to_vec(&topic.own(tenant.as_deref())).ok().map(Bytes::from)
+impl Call for Tally {
+    const NAME: &'static str = "sources.tally";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    type Response = Vec<u8>;
 }
 
 impl Sources {
@@ -63,16 +62,7 @@ impl Sources {
     }
 
     async fn reading(&self, of: NodeId, tenant: Option<&str>) -> Option<Reading> {
-        if of == self.node.local.id {
-            return Some(self.own(tenant));
-        }
-        let request = encode(&(REQUEST, tenant));
-        let response = self.node.world.link.call(of, Service::Status, request.into(), RESPONSE_TIMEOUT).await.ok()?;
-        serde_json::from_slice(&response).ok()
-    }
-
-    fn own(&self, tenant: Option<&str>) -> Reading {
-        self.counts.lock().read(self.node.world.clock.wall_ms(), &self.node.local.name, tenant)
+        serde_json::from_slice(&self.node.call(of, &Tally(tenant.map(str::to_owned))).await.ok()?).ok()
     }
 }
 

@@ -22,6 +22,14 @@ pub struct JoinRequest {
     /// Further hosts for the certificate of its API, at most 16.
     #[serde(default)]
     pub names: Vec<String>,
+    /// The newest feature version of its program, which must not be older than the server's. The default is 4.
+    #[serde(default)]
+    pub feature_version: Option<u8>,
+}
+
+impl JoinRequest {
+    /// The feature version of this program.
+    pub const FEATURE_VERSION: u8 = machine::compat::Edition::NEWEST.number();
 }
 
 /// All that a new node needs to start.

@@ -1,15 +1,14 @@
 //! Creates a connection to a node: dials, exchanges the hello, and wakes all waiting callers.
 
 use super::error::Code;
-use super::hello::{reason, refuse};
+use super::hello::{self, reason, refuse};
 use super::names::Found;
 use super::serve::serve_connection;
 use super::shared::{BULK_ID_BYTES, Shared};
 use super::slot::{Established, Route, Slot};
-use crate::frame::{Decoder, HELLO_BYTES_MAX, Hello, length, welcome_decode};
+use crate::frame::{Hello, welcome_decode};
 use crate::identity::{Identity, IdentityError};
 use crate::link::LinkError;
-use bytes::Bytes;
 use model::address::{Address, Host};
 use quinn::Connection;
 use std::io;
@@ -65,13 +64,17 @@ pub(super) async fn connection(shared: &Arc<Shared>, slot: &Arc<Slot>) -> Result
 }
 
 async fn run(shared: Arc<Shared>, slot: Arc<Slot>, address: Address) {
-    match reach(&shared, &slot, &address).await {
-        Ok((identity, established)) => {
-            slot.register(established.clone());
-            serve_connection(shared, slot, identity.peer(), established.connection).await;
+    let error = match reach(&shared, &slot, &address).await {
+        Ok((identity, new)) => match hello::admit(&shared, &slot, &identity.node_name, new.clone()).await {
+            Ok(()) => return serve_connection(shared, slot, identity.peer(), new.connection).await,
+            Err(why) => why,
+        },
+        Err(error) => {
+            slot.set_mismatch(None);
+            error.to_string()
         }
-        Err(error) => slot.failed(error.to_string(), shared.entropy.number()),
-    }
+    };
+    slot.failed(error, shared.entropy.number());
 }
 
 async fn reach(shared: &Shared, slot: &Slot, address: &Address) -> Result<(Identity, Established), DialError> {
@@ -114,7 +117,7 @@ async fn dial(shared: &Shared, slot: &Slot, address: SocketAddr) -> Result<(Iden
         if found == to { Ok(identity) } else { Err(IdentityError::OtherNode { expected: to, found }) }
     });
     let identity = identity.inspect_err(|error| refuse(&connection, &error.to_string()))?;
-    let answer = hello(&connection, Hello { boot: shared.boot, expected: to, is_bulk: slot.is_bulk() }).await;
+    let answer = greet(shared, &connection, Hello { boot: shared.boot, expected: to, is_bulk: slot.is_bulk() }).await;
     // Only a peer that is authenticated by now is believed.
     if let Err(quinn::ConnectionError::ApplicationClosed(close)) = &answer
         && close.reason == IdentityError::Removed(shared.identity.node).to_string()
@@ -122,7 +125,9 @@ async fn dial(shared: &Shared, slot: &Slot, address: SocketAddr) -> Result<(Iden
         shared.removed_by.send_replace(Some(to));
     }
     match answer? {
-        Some(boot) => Ok((identity, Established { connection, boot, dialler: shared.identity.node })),
+        Some((boot, feature_version)) => {
+            Ok((identity, Established { connection, boot, dialler: shared.identity.node, feature_version }))
+        }
         None => {
             connection.close(Code::Malformed.into(), b"malformed hello");
             Err(DialError::Protocol)
@@ -130,28 +135,20 @@ async fn dial(shared: &Shared, slot: &Slot, address: SocketAddr) -> Result<(Iden
     }
 }
 
-/// Exchanges the hello. Returns the id of the other process's start, or `None` if the answer is malformed.
-async fn hello(connection: &Connection, hello: Hello) -> Result<Option<u64>, quinn::ConnectionError> {
-    let (mut send, mut receive) = connection.open_bi().await?;
-    let frame = Bytes::from(hello.encode());
-    let sent = send.write_all(&[length(&frame).as_slice(), &frame].concat()).await;
-    if sent.is_err() || send.finish().is_err() {
-        return connection.close_reason().map_or(Ok(None), Err);
+/// Returns the id of the other process's start and its feature version, or `None` if the welcome is malformed.
+async fn greet(
+    shared: &Shared,
+    connection: &Connection,
+    hello: Hello,
+) -> Result<Option<(u64, Option<u8>)>, quinn::ConnectionError> {
+    let (send, receive) = connection.open_bi().await?;
+    if hello::write(send, hello.encode(), Some(shared.feature_version)).await.is_some()
+        && let Some(welcome) = hello::read(receive, welcome_decode).await
+    {
+        return Ok(Some(welcome));
     }
-    match receive.read_to_end(HELLO_BYTES_MAX).await {
-        Ok(bytes) => Ok(welcome(&bytes)),
-        Err(_) => {
-            // A refusal closes the connection, and the caller needs its reason.
-            connection.close_reason().map_or(Ok(None), Err)
-        }
-    }
-}
-
-fn welcome(bytes: &[u8]) -> Option<u64> {
-    let mut decoder = Decoder::default();
-    decoder.push(bytes);
-    let frame = decoder.frame().ok().flatten().filter(|_| decoder.is_empty())?;
-    welcome_decode(&frame)
+    // A refusal closes the connection, and the caller needs its reason.
+    connection.close_reason().map_or(Ok(None), Err)
 }
 
 #[cfg(test)]

@@ -1,9 +1,17 @@
 //! The parts of a handshake that both ends of a connection need.
 
 use super::error::Code;
-use super::stream;
-use crate::frame::{Decoder, HELLO_BYTES_MAX, Hello, LENGTH_BYTES};
-use quinn::Connection;
+use super::previous;
+use super::shared::Shared;
+use super::slot::{Established, Slot};
+use crate::frame::{HELLO_BYTES_MAX, length};
+use bytes::Bytes;
+use quinn::{Connection, RecvStream, SendStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time that a node of another release gets to read the welcome, and to close the connection itself.
+const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 
 /// Describes why a connection ended, including the reason given by the other side.
 pub(super) fn reason(error: &quinn::ConnectionError) -> String {
@@ -29,12 +37,51 @@ pub(super) fn refuse(connection: &Connection, reason: &str) {
     connection.close(Code::Rejected.into(), reason.as_bytes());
 }
 
-/// Reads the hello of a node that dialled. Returns `None` if it is malformed.
-pub(super) async fn read_hello(receive: &mut quinn::RecvStream) -> Option<Hello> {
-    let mut decoder = Decoder::default();
-    let bounded = |decoder: &mut Decoder| match decoder.announced()? {
-        Some(size_bytes) if size_bytes + LENGTH_BYTES > HELLO_BYTES_MAX => Err(crate::frame::FrameError::Malformed),
-        _ => decoder.frame(),
+/// Sends a hello or a welcome.
+pub(super) async fn write(mut send: SendStream, frame: Vec<u8>, feature_version: Option<u8>) -> Option<()> {
+    let frame = Bytes::from(frame);
+    send.write_all(&[length(&frame).as_slice(), &frame, feature_version.as_slice()].concat()).await.ok()?;
+    send.finish().ok()
+}
+
+/// Reads a hello or a welcome, and the feature version after it. Returns `None` if it is malformed.
+pub(super) async fn read<T>(mut receive: RecvStream, decode: fn(&[u8]) -> Option<T>) -> Option<(T, Option<u8>)> {
+    let bytes = receive.read_to_end(HELLO_BYTES_MAX).await.ok()?;
+    let (size, rest) = bytes.split_first_chunk()?;
+    let (frame, rest) = rest.split_at_checked(u32::from_be_bytes(*size) as usize)?;
+    Some((decode(frame)?, rest.first().copied()))
+}
+
+/// Registers a connection after its hello, unless the releases of both nodes are no neighbours. Nothing that the peer
+/// sends is handled before.
+pub(super) async fn admit(shared: &Shared, slot: &Arc<Slot>, name: &str, new: Established) -> Result<(), String> {
+    let connection = &new.connection;
+    let theirs = match new.feature_version {
+        None => previous::feature_version(slot, connection).await.map_err(|error| error.to_string())?,
+        named => named,
     };
-    Hello::decode(&stream::read(&mut decoder, receive, bounded).await.ok().flatten()?)
+    let Some(why) = mismatch((&shared.identity.node_name, shared.feature_version), name, theirs) else {
+        slot.register(new);
+        return Ok(());
+    };
+    slot.set_mismatch(Some(why.clone()));
+    shared.count_refusal(connection.remote_address(), why.clone());
+    if new.dialler == slot.node() {
+        let _ = tokio::time::timeout(REFUSAL_DELAY, connection.closed()).await;
+    }
+    refuse(connection, &why);
+    Err(why)
+}
+
+/// Returns why two nodes cannot run in one cluster, and the way out.
+fn mismatch(own: (&str, u8), peer: &str, theirs: Option<u8>) -> Option<String> {
+    let way = |new| format!("stop all nodes and upgrade them together, or install the old release on {new} again");
+    let Some(theirs) = theirs else {
+        let way = way(own.0);
+        return Some(format!(
+            "{peer} names no feature version: upgrade it if it lost its disk; if it is too old, {way}"
+        ));
+    };
+    let ((old, low), (new, high)) = if theirs < own.1 { ((peer, theirs), own) } else { (own, (peer, theirs)) };
+    (high - low > 1).then(|| format!("{old} has feature version {low}, too old for the {high} of {new}: {}", way(new)))
 }

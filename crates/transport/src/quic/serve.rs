@@ -3,12 +3,13 @@
 //! A stream that violates the protocol is closed and counted; other streams are not affected.
 
 use super::error::Code;
-use super::hello::{read_hello, reason, refuse};
+use super::hello::{self, reason, refuse};
+use super::previous;
 use super::shared::{BULK_ID_BYTES, Limits, Shared, log_panic};
 use super::slot::{Established, Slot};
 use super::stream::{self, COPY_BYTES_MAX, QuicStream, ReadError, SendHalf};
-use crate::frame::{Decoder, FrameError, LENGTH_BYTES, Opening, Response, length, welcome_encode};
-use crate::identity::IdentityError;
+use crate::frame::{Decoder, FrameError, Hello, LENGTH_BYTES, Opening, Response, length, welcome_encode};
+use crate::identity::{Identity, IdentityError};
 use crate::link::{FRAME_BYTES_MAX, Handler, Peer, Service};
 use bytes::{Bytes, BytesMut};
 use quinn::{Connection, Incoming, RecvStream, SendStream};
@@ -60,8 +61,11 @@ pub(super) async fn accept(shared: Arc<Shared>) {
                 let serving = async move {
                     let welcomed = timeout(HANDSHAKE_TIMEOUT, welcome(&shared, incoming)).await;
                     drop(permit);
-                    if let Ok(Some((slot, peer, connection))) = welcomed {
-                        serve_connection(shared, slot, peer, connection).await;
+                    if let Ok(Some((slot, identity, new))) = welcomed
+                        && hello::admit(&shared, &slot, &identity.node_name, new.clone()).await.is_ok()
+                    {
+                        shared.accepted.fetch_add(1, Ordering::Relaxed);
+                        serve_connection(shared, slot, identity.peer(), new.connection).await;
                     }
                 };
                 tasks.spawn_on(serving, &threads);
@@ -74,8 +78,8 @@ pub(super) async fn accept(shared: Arc<Shared>) {
     }
 }
 
-/// Completes the TLS handshake, checks the peer's identity, responds to its hello, and registers the connection.
-async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Peer, Connection)> {
+/// Completes the TLS handshake, checks the peer's identity, and responds to its hello.
+async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Identity, Established)> {
     let address = incoming.remote_address();
     let connection = match incoming.accept() {
         Ok(connecting) => connecting.await,
@@ -97,10 +101,10 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Peer
         }
     };
     let received = match connection.accept_bi().await {
-        Ok((send, mut receive)) => read_hello(&mut receive).await.map(|hello| (send, hello)),
+        Ok((send, receive)) => hello::read(receive, Hello::decode).await.map(|hello| (send, hello)),
         Err(_) => None,
     };
-    let Some((mut send, hello)) = received else {
+    let Some((send, (hello, feature_version))) = received else {
         match connection.close_reason() {
             // The other side has refused this node.
             Some(error) => shared.count_refusal(address, reason(&error)),
@@ -113,13 +117,10 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Peer
         refused(IdentityError::OtherNode { expected: hello.expected, found }.to_string());
         return None;
     }
-    let frame = Bytes::from(welcome_encode(shared.boot));
-    send.write_all(&[length(&frame).as_slice(), &frame].concat()).await.ok()?;
-    send.finish().ok()?;
-    shared.accepted.fetch_add(1, Ordering::Relaxed);
-    let slot = shared.slot_or_new(identity.node).select(hello.is_bulk);
-    slot.register(Established { connection: connection.clone(), boot: hello.boot, dialler: identity.node });
-    Some((slot, identity.peer(), connection))
+    // A node that names no feature version would take one for a malformed welcome.
+    hello::write(send, welcome_encode(shared.boot), feature_version.and(Some(shared.feature_version))).await?;
+    let (slot, dialler) = (shared.slot_or_new(identity.node).select(hello.is_bulk), identity.node);
+    Some((slot, identity, Established { connection, boot: hello.boot, dialler, feature_version }))
 }
 
 /// Handles the streams of a connection until it ends, then waits for the running handlers.
@@ -247,7 +248,11 @@ async fn handle_call(
     let request = stream::read_unless_silent(&mut decoder, receive, Decoder::frame, limit).await?;
     let request = request.ok_or(FrameError::Malformed)?;
     slot.count_received(request.len());
-    Ok(match handler.call(peer, service, request).await {
+    let response = match service {
+        Service::Archive => previous::answer(request, |request| handler.call(peer, Service::Call, request)).await,
+        _ => handler.call(peer, service, request).await,
+    };
+    Ok(match response {
         Some(response) if response.len() > FRAME_BYTES_MAX => Response::TooLarge { size_bytes: response.len() },
         Some(response) => Response::Done(response),
         None => Response::Refused,

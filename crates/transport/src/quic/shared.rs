@@ -33,6 +33,7 @@ pub(super) struct Shared {
     /// The peer that has refused this node as a removed one.
     pub(super) removed_by: watch::Sender<Option<NodeId>>,
     pub(super) identity: Identity,
+    pub(super) feature_version: u8,
     pub(super) allowed: Arc<dyn Fn(&Peer) -> bool + Send + Sync>,
     pub(super) entropy: Arc<dyn Entropy>,
     /// A random id of this process, by which peers recognise a restart.

@@ -28,6 +28,8 @@ pub(super) struct Established {
     /// The random id of the peer's process. It changes with each restart.
     pub boot: u64,
     pub dialler: NodeId,
+    /// The feature version that the peer has named in the hello.
+    pub feature_version: Option<u8>,
 }
 
 /// `Down` becomes `Dialling` when a caller needs a connection, and `Down` again, with a backoff, if the dial fails. A
@@ -72,6 +74,7 @@ struct State {
     /// Number of consecutive failures.
     failed: u32,
     error: Option<String>,
+    mismatch: Option<String>,
 }
 
 impl Slot {
@@ -83,7 +86,13 @@ impl Slot {
         Arc::new(Self {
             node,
             bulk,
-            state: Mutex::new(State { address, phase: Phase::Down { retry_at: None }, failed: 0, error: None }),
+            state: Mutex::new(State {
+                address,
+                phase: Phase::Down { retry_at: None },
+                failed: 0,
+                error: None,
+                mismatch: None,
+            }),
             changed: Notify::new(),
             connects: AtomicU64::new(0),
             failures: AtomicU64::new(0),
@@ -120,6 +129,15 @@ impl Slot {
         }
     }
 
+    pub(super) fn set_mismatch(&self, why: Option<String>) {
+        self.state.lock().expect("no holder panics").mismatch = why;
+    }
+
+    /// Returns whether the node is connected, and runs the previous release.
+    pub(super) fn is_previous(&self) -> bool {
+        matches!(&self.state.lock().expect("no holder panics").phase, Phase::Up(up) if up.feature_version.is_none())
+    }
+
     pub(super) fn route(&self, may_dial: bool) -> Route {
         let mut state = self.state.lock().expect("no holder panics");
         if let Phase::Up(established) = &state.phase {
@@ -149,7 +167,7 @@ impl Slot {
         let mut state = self.state.lock().expect("no holder panics");
         self.connects.fetch_add(1, Ordering::Relaxed);
         state.failed = 0;
-        state.error = None;
+        (state.error, state.mismatch) = (None, None);
         let keeps_old = match &state.phase {
             Phase::Up(old) if old.connection.close_reason().is_none() => {
                 let same_process = old.boot == new.boot;
@@ -233,6 +251,7 @@ impl Slot {
             connects: self.connects.load(Ordering::Relaxed),
             failures: self.failures.load(Ordering::Relaxed),
             error: state.error.clone(),
+            mismatch: state.mismatch.clone(),
             sent_bytes: self.sent_bytes.load(Ordering::Relaxed) + bulk.sent_bytes,
             received_bytes: self.received_bytes.load(Ordering::Relaxed) + bulk.received_bytes,
             malformed: self.malformed.load(Ordering::Relaxed) + bulk.malformed,
@@ -263,6 +282,8 @@ pub struct PeerStatus {
     pub failures: u64,
     /// The reason of the latest failure or loss of a connection. Cleared when a new connection is made.
     pub error: Option<String>,
+    /// The reason why its release cannot run with this one, until it is connected or stops responding.
+    pub mismatch: Option<String>,
     /// Number of bytes sent in bodies and frames.
     pub sent_bytes: u64,
     /// Number of bytes received in bodies and frames.

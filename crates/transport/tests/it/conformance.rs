@@ -12,7 +12,7 @@ use transport::{FRAME_BYTES_MAX, FrameStream, Handler, Link, LinkError, Peer, Se
 
 pub const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Echoes calls with the caller's identity, refuses `Status`, never answers `Home`, and handles streams by
+/// Echoes calls with the caller's identity, refuses `Forward`, never answers `Home`, and handles streams by
 /// service.
 #[derive(Default)]
 pub struct Echo {
@@ -30,7 +30,7 @@ impl Handler for Echo {
 
     async fn call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
         match service {
-            Service::Status => None,
+            Service::Forward => None,
             Service::Home => std::future::pending().await,
             Service::Propose => Some(Bytes::from(format!("{} {} {}", peer.node, peer.region, peer.zone))),
             _ => Some(request),
@@ -85,7 +85,7 @@ async fn calls(a: &dyn Link, b: &dyn Link) {
     }
     assert_eq!(a.call(two, Service::Propose, Bytes::new(), DEADLINE).await, Ok("n1 r1 protected".into()));
     assert_eq!(b.call(one, Service::Propose, Bytes::new(), DEADLINE).await, Ok("n2 r2 protected".into()));
-    assert_eq!(a.call(two, Service::Status, body(5), DEADLINE).await, Err(LinkError::Refused(two)));
+    assert_eq!(a.call(two, Service::Forward, body(5), DEADLINE).await, Err(LinkError::Refused(two)));
     let short = Duration::from_millis(50);
     assert_eq!(a.call(two, Service::Home, body(5), short).await, Err(LinkError::Timeout(two)));
     let size_bytes = FRAME_BYTES_MAX + 1;

@@ -67,6 +67,7 @@ impl Mesh {
     pub fn options(&self, issued: Issued, peers: &[(u64, SocketAddr)]) -> QuicOptions {
         QuicOptions {
             address: "127.0.0.1:0".parse().expect("an address"),
+            feature_version: 5,
             certificate_pem: issued.certificate_pem,
             key_pem: issued.key_pem,
             roots_pem: self.authority.certificate_pem().to_owned(),

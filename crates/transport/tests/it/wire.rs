@@ -79,6 +79,11 @@ fn framed(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn hello(expected: u64) -> Vec<u8> {
+    [unnamed_hello(expected), vec![5]].concat()
+}
+
+/// The hello of the first four releases.
+fn unnamed_hello(expected: u64) -> Vec<u8> {
     framed(&[b"holdfast".as_slice(), &[1], &77_u64.to_be_bytes(), &expected.to_be_bytes()].concat())
 }
 
@@ -96,14 +101,14 @@ async fn what_is_malformed_closes_its_stream_only_and_is_counted() {
     let server = mesh.server(1, &[]);
     let connection = connect(address(&server), Some(mesh.issue(2)), "holdfast/1").await.expect("connects");
     let welcome = say(&connection, &hello(1)).await.expect("is let in");
-    assert_eq!(welcome.len(), 4 + 8 + 1 + 8);
+    assert_eq!(welcome.len(), 4 + 8 + 1 + 8 + 1);
     let mut held = connection.open_bi().await.expect("opens");
     held.0.write_all(&[1, Service::Raft as u8, 0, 0]).await.expect("writes");
 
     let raft = Service::Raft as u8;
     let call = |body: &[u8]| [&[1, raft], framed(body).as_slice()].concat();
     assert_eq!(say(&connection, &call(b"body")).await, Some([&[0], framed(b"body").as_slice()].concat()));
-    assert_eq!(say(&connection, &[1, Service::Status as u8, 0, 0, 0, 0]).await, Some(vec![1]));
+    assert_eq!(say(&connection, &[1, Service::Archive as u8, 0, 0, 0, 0]).await, Some(vec![1]));
     let too_large = ((FRAME_BYTES_MAX + 1) as u32).to_be_bytes();
     let refused = say(&connection, &[&[1, raft], too_large.as_slice()].concat()).await;
     assert_eq!(refused, Some([&[2], too_large.as_slice()].concat()));
@@ -199,4 +204,66 @@ async fn a_restart_with_the_same_certificate_replaces_the_connection() {
     assert_eq!(server.status().peers[&NodeId::new(2)].connects, 2);
     let gone = server.call(NodeId::new(2), Service::Raft, body(1), Duration::from_millis(50)).await;
     assert!(gone.is_err(), "this peer never answers");
+}
+
+/// Connects as a node of an earlier release, which answers each poll of its clock with these bytes.
+async fn connect_unnamed(mesh: &Mesh, server: &transport::QuicLink, clock: Vec<u8>) -> Connection {
+    let connection = connect(address(server), Some(mesh.issue(2)), "holdfast/1").await.expect("connects");
+    assert_eq!(say(&connection, &unnamed_hello(1)).await.expect("is welcomed").len(), 4 + 8 + 1 + 8);
+    let polled = connection.clone();
+    tokio::spawn(async move {
+        while let Ok((mut send, _request)) = polled.accept_bi().await {
+            let _ = send.write_all(&clock).await;
+        }
+    });
+    connection
+}
+
+fn done(response: &[u8]) -> Vec<u8> {
+    [&[0], framed(response).as_slice()].concat()
+}
+
+#[tokio::test]
+async fn a_node_that_names_no_feature_version_gets_no_response_unless_its_clock_names_the_fourth() {
+    let mesh = Mesh::new();
+    let raft = [&[1, Service::Raft as u8], framed(b"vote").as_slice()].concat();
+    let too_old = [(vec![1], "node2 names no feature version"), (done(&[1, 0, 0, 2]), "node2 has feature version 3")];
+    for (clock, why) in too_old {
+        let server = mesh.server(1, &[]);
+        let connection = connect_unnamed(&mesh, &server, clock).await;
+        assert_eq!(say(&connection, &raft).await, None);
+        let closed = connection.closed().await.to_string();
+        assert!(closed.contains(why) && closed.contains("stop all nodes and upgrade them together"), "{closed}");
+        assert!(server.mismatches()[0].starts_with(why));
+    }
+    let server = mesh.server(1, &[]);
+    let connection = connect_unnamed(&mesh, &server, done(&[1, 0, 0, 3])).await;
+    assert_eq!(say(&connection, &raft).await, Some(done(b"vote")));
+
+    // The server echoes the typed form of an old request, and the peer's health is translated.
+    let old = [&[1, Service::Archive as u8], framed(b"\x01\x0bcountersign\x07").as_slice()].concat();
+    assert!(say(&connection, &old).await.expect("responds").ends_with(b"audit.countersign\0\x01\x07"));
+    let health = server.call(NodeId::new(2), Service::Call, "health\0\x01".into(), Duration::from_secs(20)).await;
+    assert_eq!(*health.expect("responds"), [1, 0, 3]);
+}
+
+#[tokio::test]
+async fn only_neighbouring_feature_versions_connect_and_both_sides_know_why() {
+    let mesh = Mesh::new();
+    for (feature_version, why) in [
+        (3, Some("node2 has feature version 3, too old for the 5 of node1")),
+        (4, None),
+        (6, None),
+        (7, Some("node1 has feature version 5, too old for the 7 of node2")),
+    ] {
+        let server = mesh.server(1, &[]);
+        let options =
+            transport::QuicOptions { feature_version, ..mesh.options(mesh.issue(2), &[(1, address(&server))]) };
+        let client = transport::QuicLink::bind(options).expect("binds");
+        let found = client.find_mismatches().await;
+        assert_eq!(found.first().and_then(|found| found.split(':').next()), why);
+        let response = client.call(NodeId::new(1), Service::Raft, body(1), Duration::from_secs(20)).await;
+        assert_eq!(response.is_ok(), why.is_none());
+        eventually(|| (server.mismatches() == found).then_some(())).await;
+    }
 }

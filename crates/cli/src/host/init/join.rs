@@ -110,6 +110,7 @@ impl Join {
             api: endpoints.api.to_string(),
             metrics: endpoints.metrics.to_string(),
             names: self.host.iter().chain([&endpoints.link.host]).map(ToString::to_string).collect(),
+            feature_version: Some(JoinRequest::FEATURE_VERSION),
         };
         let response = redeem(&token, self.via.as_ref().unwrap_or(&token.address), &request).await;
         // After any other failure, or an earlier attempt, the cluster may have admitted these keys.
@@ -257,6 +258,11 @@ async fn redeem(token: &Token, address: &Address, request: &JoinRequest) -> Resu
         match cluster.send(Request::new(Method::POST, "/v1/join").json(request)).await {
             Ok(answer) => return Ok(answer.json()?),
             Err(Error::OutcomeUnknown(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
+            // Earlier releases do not know that field.
+            Err(error @ Error::Refused(_)) if error.to_string().contains("feature_version") => {
+                return Err(error)
+                    .context("the node that issued the token has an older release: upgrade the cluster first");
+            }
             Err(error @ Error::Refused(_)) => return Err(error).context("the cluster refuses this node"),
             Err(error) => {
                 return Err(error).context("the node that issued the token must respond; --via names its address");

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 use transport::{FrameSink, FrameSource, FrameStream, Handler, Link, LinkError, MemoryNetwork, Peer, Service};
 
 pub const GROUP: GroupId = GroupId::new(3);
-const LAST_RELEASED_QUESTION: u8 = 4;
 
 pub fn node(number: u64) -> NodeId {
     NodeId::new(number)
@@ -35,7 +34,6 @@ type Broken = Arc<parking_lot::Mutex<Vec<String>>>;
 /// Passes incoming calls to the group.
 struct Router {
     group: Group,
-    is_earlier: bool,
     frame_pause: Duration,
     engine: MemoryEngine,
     broken: Broken,
@@ -46,10 +44,6 @@ impl Handler for Router {
     async fn call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
         assert_eq!(service, Service::Raft);
         assert_eq!(group_of(&request), Some(GROUP));
-        // The number of the variant follows the version and the group.
-        if self.is_earlier && request[2] > LAST_RELEASED_QUESTION {
-            return None;
-        }
         let answer = self.group.handle_call(peer, request.clone()).await?;
         self.broken.lock().extend(consensus::broken_promise(&request, &answer, &*self.engine.log()));
         Some(answer)
@@ -94,8 +88,6 @@ pub struct World {
     pub lives: BTreeMap<u64, Life>,
     pub disks: BTreeMap<u64, MemoryEngine>,
     pub options: fn(NodeId) -> GroupOptions,
-    /// The nodes that start like earlier versions, which refuse the question for their lease.
-    pub earlier: BTreeSet<u64>,
     /// The time that nodes which start from now on take for each frame of a snapshot.
     pub frame_pause: Duration,
     broken: Broken,
@@ -110,7 +102,6 @@ impl World {
             lives: BTreeMap::new(),
             disks: BTreeMap::new(),
             options: |node| GroupOptions::new(GROUP, node),
-            earlier: BTreeSet::new(),
             frame_pause: Duration::ZERO,
             broken: Broken::default(),
         }
@@ -142,7 +133,6 @@ impl World {
         let group = Group::start((self.options)(node(number)), engine.log(), link.clone(), journal.clone()).await?;
         link.serve(Arc::new(Router {
             group: group.clone(),
-            is_earlier: self.earlier.contains(&number),
             frame_pause: self.frame_pause,
             engine: engine.clone(),
             broken: self.broken.clone(),

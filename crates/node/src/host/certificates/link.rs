@@ -31,6 +31,7 @@ pub(crate) fn bind_link(
     let (certificate_pem, key_pem, roots_pem) = link_files(config, &topology)?;
     let link = QuicLink::bind(QuicOptions {
         address,
+        feature_version: machine::compat::Edition::NEWEST.number(),
         certificate_pem,
         key_pem,
         roots_pem,
