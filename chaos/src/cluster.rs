@@ -186,12 +186,12 @@ impl Lab {
         }
     }
 
-    /// Waits until a node says that it may be stopped. Those of earlier releases do not know the question.
+    /// Waits until a node says that it may be stopped.
     pub async fn stoppable(&self, name: &str, within: Duration) -> Result<()> {
         let ((_, node), began) = (self.description.node_named(name).context("no such node")?, Instant::now());
         loop {
             let reason = match self.health.get(format!("http://{}/stoppable", node.metrics)).send().await {
-                Ok(response) if matches!(response.status().as_u16(), 200 | 404) => return Ok(()),
+                Ok(response) if response.status().is_success() => return Ok(()),
                 Ok(response) => response.text().await.unwrap_or_default(),
                 Err(error) => error.to_string(),
             };

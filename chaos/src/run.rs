@@ -34,7 +34,7 @@ const USAGE: &str =
     "chaos [--binary PATH] SCENARIO [--short] [--runs N] [--rate N] [--keep] [--reports DIR] [--cluster DIR]
        chaos [--binary PATH] model [--from SEED] [--seconds N] [--plant NAME:CHECK] [--verbose]
        chaos [--binary PATH] takeovers [--kills N] [--keep] [--report FILE]
-       chaos [--binary PATH] upgrade --from PATH [--transfers] [--stoppable] [--same-edition] [--keep]
+       chaos [--binary PATH] upgrade --from PATH [--transfers] [--with-stop] [--keep]
        chaos [--binary PATH] firewall [--keep]
        chaos [--binary PATH] demo [--keep] [--log FILE] [--report FILE]
        chaos list";

@@ -1,8 +1,8 @@
-//! Upgrades: replaces the nodes of a region one by one by another version while clients read, write and send events.
+//! Upgrades: replaces the nodes of a region by another version while clients read, write and send events.
 //!
-//! The region goes back to the old version before its last node is upgraded, which must work. Then the new edition must
-//! begin, and the old version must not serve any more. Clients try another node when theirs is stopped; no request may
-//! fail for good.
+//! The previous release is replaced node by node, and the region goes back before its last node is upgraded. Beside an
+//! older release one node must be refused and go back, before all are stopped and upgraded. Then the new edition must
+//! begin, and the old version must not serve any more. No request may fail for good, except during that stop.
 
 use crate::bank::{Rules, Statement};
 use crate::check::Finding;
@@ -10,15 +10,16 @@ use crate::client::call;
 use crate::cluster::{Lab, READY_WITHIN};
 use crate::doors::{Forcing, House, Judged};
 use crate::drill::{Stage, examine};
-use crate::history::Counts;
+use crate::history::{Counts, Operation};
 use crate::process::POLL;
 use crate::tenancy::Site;
 use crate::workload::Load;
 use crate::{place, probe};
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Parser;
 use holdfast_client::Method;
 use std::path::{Path, PathBuf};
+use std::slice::from_ref;
 use std::time::{Duration, Instant};
 
 /// The number of the drill's only load.
@@ -31,8 +32,10 @@ const PHASE: Duration = Duration::from_secs(3);
 const CONVERGE_WITHIN: Duration = Duration::from_secs(60);
 /// The time until the new edition must have begun, once all nodes run the new version.
 const EDITION_WITHIN: Duration = Duration::from_secs(30);
-/// The time that the old version gets to become ready after that, unless it ends.
+/// The time that a version which must be refused gets to become ready, unless it ends.
 const REFUSED_FOR: Duration = Duration::from_secs(20);
+/// The advice in the refusal of a node that is too old.
+const WAY: &str = "stop all nodes and upgrade them together";
 
 /// Options of the drill.
 #[derive(Parser, Debug)]
@@ -46,12 +49,9 @@ pub struct Upgrade {
     /// Add transactions that move stock and write a unique index. The old program must have both.
     #[arg(long)]
     transfers: bool,
-    /// Ask each node whether it may be stopped. Leaders before the third release do not report their followers.
+    /// The old program is older than the previous release, so all nodes are stopped for the upgrade.
     #[arg(long)]
-    stoppable: bool,
-    /// The old program has the same edition, so the last node too must be able to go back.
-    #[arg(long)]
-    same_edition: bool,
+    with_stop: bool,
     /// Keep the nodes' files and logs even if all is well.
     #[arg(long)]
     keep: bool,
@@ -67,23 +67,15 @@ struct Outcome {
     findings: Vec<Finding>,
 }
 
-impl Outcome {
-    fn is_good(&self) -> bool {
-        let Counts { failed, unknown, .. } = self.counts;
-        failed + unknown == 0
-            && self.transfers.as_ref().is_none_or(|transfers| transfers.unanswered == 0)
-            && self.judged.findings.is_empty()
-            && self.findings.iter().all(Finding::holds)
-    }
-}
-
 /// Runs the drill. Returns whether all was well.
 pub async fn run(binary: &Path, options: &Upgrade) -> Result<bool> {
     let from = place::binary(Some(&options.from))?;
     let directory = place::scratch("upgrade")?;
     let mut house = House::create(&from, &directory, "upgrade").await?;
     let outcome = perform(&mut house, &from, binary, options).await;
-    let is_good = outcome.as_ref().is_ok_and(Outcome::is_good);
+    let is_good = outcome
+        .as_ref()
+        .is_ok_and(|outcome| outcome.judged.findings.is_empty() && outcome.findings.iter().all(Finding::holds));
     if options.keep || !is_good {
         house.lab.keep_files();
         println!("  the nodes' files and logs are kept in {}", directory.display());
@@ -114,38 +106,34 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
         bank.start_transfers();
     }
     tokio::time::sleep(PHASE).await;
+    let (lab, now_us) = (&mut house.lab, || load.origin().elapsed().as_micros() as u64);
+    let (nodes, mut of_upgrade) = (lab.nodes_of("eu"), Vec::new());
+    let (last, first) = nodes.split_last().context("a region without nodes")?;
     // From the third release on, a new cluster records its own edition too.
     let old_editions = editions(&stage.site).await?;
-    let nodes = house.lab.nodes_of("eu");
-    let (last, first) = nodes.split_last().context("a region without nodes")?;
-    let there = first.iter().map(|node| (node, to));
-    let back = first.iter().map(|node| (node, from));
-    for (node, version) in there.clone().chain(back).chain(there) {
-        if options.stoppable {
-            house.lab.stoppable(node, READY_WITHIN).await?;
-        }
-        replace(&mut house.lab, node, version).await?;
-        tokio::time::sleep(PHASE).await;
-    }
-    let mut of_editions = Vec::new();
-    if options.same_edition {
-        replace(&mut house.lab, last, to).await?;
+    if options.with_stop {
+        of_upgrade.push(try_one_node(lab, last, from, to).await?);
     } else {
-        of_editions.push(finish(&mut house.lab, &stage.site, &old_editions, last, to).await?);
+        let there = first.iter().map(|node| (node, to));
+        let back = first.iter().map(|node| (node, from));
+        for (node, version) in there.clone().chain(back).chain(there) {
+            lab.stoppable(node, READY_WITHIN).await?;
+            replace(lab, from_ref(node), version).await?;
+        }
+        let said = status(&stage.site).await?;
+        ensure!(said.as_ref().is_some_and(|text| text.contains(last)), "the status does not name {last}: {said:?}");
     }
+    ensure!(editions(&stage.site).await? == old_editions, "a new edition began while {last} ran the old version");
+    let stopped_us = now_us();
+    replace(lab, if options.with_stop { &nodes } else { from_ref(last) }, to).await?;
+    let outage_us = options.with_stop.then(|| stopped_us..now_us());
+    await_end(&stage.site, &old_editions).await?;
     // Pages of earlier releases can show a part of a transaction.
     if let Some(bank) = &mut bank {
         bank.start_pages();
     }
     tokio::time::sleep(PHASE).await;
-    if options.same_edition {
-        replace(&mut house.lab, last, from).await?;
-        tokio::time::sleep(PHASE).await;
-        replace(&mut house.lab, last, to).await?;
-    } else {
-        of_editions.push(try_going_back(&mut house.lab, last, from, to).await?);
-    }
-    tokio::time::sleep(PHASE).await;
+    of_upgrade.push(try_going_back(lab, last, from, to).await?);
     let history = load.stop().await;
     if let Some(bank) = &mut bank {
         bank.stop().await;
@@ -158,32 +146,57 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
         Some(bank) => Some(bank.judge(&stage.site).await?),
         None => None,
     };
-    findings.extend(transfers.iter().flat_map(|transfers| transfers.findings.clone()).chain(of_editions));
-    let repeated = history.iter().filter(|operation| operation.error.is_some()).count();
-    for operation in history.iter().filter(|operation| !operation.is_ok()).take(3) {
-        println!("  {:?} {:?}: {:?}", operation.outcome, operation.act, operation.error);
+    let is_excused = |one: &&Operation| {
+        outage_us.as_ref().is_some_and(|outage| one.invoked_us < outage.end && one.completed_us >= outage.start)
+    };
+    let mut answered = Finding::new("no request fails while a majority runs");
+    for operation in history.iter().filter(|operation| !is_excused(operation)) {
+        answered.examined += 1;
+        if !operation.is_ok() {
+            answered.violate(|| format!("{:?} {:?}: {:?}", operation.outcome, operation.act, operation.error));
+        }
     }
+    if !options.with_stop && transfers.as_ref().is_some_and(|transfers| transfers.unanswered > 0) {
+        answered.violate(|| "transfers have no answer".to_owned());
+    }
+    findings.extend(transfers.iter().flat_map(|transfers| transfers.findings.clone()).chain(of_upgrade));
+    findings.push(answered);
+    let repeated = history.iter().filter(|operation| operation.error.is_some()).count();
     Ok(Outcome { counts: Counts::of(&history), repeated, judged, transfers, findings })
 }
 
-/// Replaces the last node, and checks that the new edition begins then and not before.
-async fn finish(lab: &mut Lab, site: &Site, old_editions: &[String], last: &str, to: &Path) -> Result<Finding> {
-    let mut finding = Finding { examined: 1, ..Finding::new("the new edition begins with the last node") };
-    let is_new = |edition: &String| !old_editions.contains(edition);
-    if let Some(edition) = editions(site).await?.into_iter().find(is_new) {
-        finding.violate(|| format!("{edition} began while {last} ran the old version"));
+/// Upgrades one node alone, checks that it stays out of the cluster and names the way, and goes back.
+async fn try_one_node(lab: &mut Lab, name: &String, from: &Path, to: &Path) -> Result<Finding> {
+    let mut finding = Finding { examined: 1, ..Finding::new("a node of this version is refused beside the old ones") };
+    install(lab, from_ref(name), to).await?;
+    let Err(why) = lab.ready(REFUSED_FOR).await else { bail!("{name} is ready beside {}", from.display()) };
+    // The error has the response of `/readyz`, and then the end of the log.
+    let why = why.to_string();
+    match why.split_once("its log").filter(|(readyz, log)| readyz.contains(WAY) && log.contains(WAY)) {
+        Some((readyz, _)) => println!("  {name}: {}", readyz.lines().nth(1).unwrap_or_default()),
+        None => finding.violate(|| format!("the way is not named: {why}")),
     }
-    replace(lab, last, to).await?;
+    replace(lab, from_ref(name), from).await?;
+    Ok(finding)
+}
+
+/// Waits until a new edition has begun, and the status has nothing to say of the upgrade.
+async fn await_end(site: &Site, old_editions: &[String]) -> Result<()> {
     let began = Instant::now();
-    while began.elapsed() < EDITION_WITHIN {
-        if let Some(edition) = editions(site).await?.into_iter().find(is_new) {
-            println!("  {edition} began after {:.1} s", began.elapsed().as_secs_f64());
-            return Ok(finding);
+    while status(site).await?.is_some() || editions(site).await? == old_editions {
+        if began.elapsed() > EDITION_WITHIN {
+            bail!("the upgrade is not complete after {EDITION_WITHIN:?}: {:?}", status(site).await?);
         }
         tokio::time::sleep(POLL).await;
     }
-    finding.violate(|| format!("the audit log has no cluster.upgrade after {EDITION_WITHIN:?}"));
-    Ok(finding)
+    Ok(())
+}
+
+/// Returns what the status of the first node says of an upgrade.
+async fn status(site: &Site) -> Result<Option<String>> {
+    let answer = site.client.must(site.front(), &call(Method::GET, "/v1/status", &site.admin.token)).await?;
+    let mut findings = answer.body["findings"].as_array().into_iter().flatten();
+    Ok(findings.find(|one| one["area"] == "upgrade").and_then(|one| one["text"].as_str()).map(str::to_owned))
 }
 
 /// Returns the editions that the audit log says the cluster was upgraded to.
@@ -198,9 +211,7 @@ async fn editions(site: &Site) -> Result<Vec<String>> {
 async fn try_going_back(lab: &mut Lab, name: &str, from: &Path, to: &Path) -> Result<Finding> {
     let mut finding = Finding { examined: 1, ..Finding::new("the old version does not serve in the new edition") };
     let names = [name.to_owned()];
-    lab.node(name)?.stop(STOPPED_WITHIN).await?;
-    lab.node(name)?.install(from)?;
-    lab.restart(&names)?;
+    install(lab, &names, from).await?;
     let mut ready = lab.ready(REFUSED_FOR).await;
     // It may stop only at the first entry that it cannot read.
     if ready.is_ok() {
@@ -214,26 +225,28 @@ async fn try_going_back(lab: &mut Lab, name: &str, from: &Path, to: &Path) -> Re
     if lab.node(name)?.is_started() {
         lab.kill(&names)?;
     }
-    lab.node(name)?.install(to)?;
-    lab.restart(&names)?;
-    lab.ready(READY_WITHIN).await?;
+    replace(lab, &names, to).await?;
     Ok(finding)
 }
 
-/// Stops a node, installs another version, and waits until the node is ready.
-async fn replace(lab: &mut Lab, name: &str, version: &Path) -> Result<()> {
+/// Stops those of the nodes that run, and starts all with another version.
+async fn install(lab: &mut Lab, names: &[String], version: &Path) -> Result<()> {
+    for name in names {
+        let node = lab.node(name)?;
+        if node.is_started() {
+            node.stop(STOPPED_WITHIN).await?;
+        }
+        node.install(version)?;
+    }
+    lab.restart(names)
+}
+
+/// Installs another version, waits until the nodes are ready, and lets the clients work.
+async fn replace(lab: &mut Lab, names: &[String], version: &Path) -> Result<()> {
     let began = Instant::now();
-    let node = lab.node(name)?;
-    node.stop(STOPPED_WITHIN).await?;
-    node.install(version)?;
-    let stopped = began.elapsed();
-    lab.restart(&[name.to_owned()])?;
+    install(lab, names, version).await?;
     lab.ready(READY_WITHIN).await?;
-    println!(
-        "  {name}: stopped after {:.1} s, ready with {} after {:.1} s",
-        stopped.as_secs_f64(),
-        version.display(),
-        began.elapsed().as_secs_f64()
-    );
+    println!("  {}: ready with {} after {:.1} s", names.join(", "), version.display(), began.elapsed().as_secs_f64());
+    tokio::time::sleep(PHASE).await;
     Ok(())
 }
