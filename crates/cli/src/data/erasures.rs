@@ -181,6 +181,7 @@ fn findings(erasure: &ErasureView) -> Vec<String> {
     lines.extend(erasure.absent.iter().map(|record| format!("found no record {}: check the key", show::plain(record))));
     if let Some(result) = &erasure.verification {
         lines.push(match (result.verified_ms, result.remains.is_empty()) {
+            (None, _) if !result.unsearched.is_empty() => "is not verified yet".into(),
             (None, _) => "is not verified yet: it searches again at its end".into(),
             (at_ms, true) => format!("was verified {}: the search found nothing", time(at_ms)),
             (at_ms, false) => format!("was verified {}: the search found only the following", time(at_ms)),

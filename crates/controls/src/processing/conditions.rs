@@ -1,6 +1,7 @@
 //! The conditions on agreements, recipients and the way to them.
 
 use crate::condition::{Condition, Facts, Finding, Test};
+use machine::control::Control;
 use machine::control::transfer::Recipient;
 use model::duration::DAY_MS;
 use model::register::{kind, safeguard};
@@ -48,6 +49,12 @@ pub(crate) const ALL: &[Condition] = &[
         holds: "No tenant's records are processed without an agreement.",
         next: "Register each tenant's agreement, then run `holdfast registers put safeguard agreements`.",
         test: Test::Cluster(|facts| switch(facts, safeguard::AGREEMENTS)),
+    },
+    Condition {
+        name: "swapped-categories",
+        holds: "The categories of each swapped table were written for its own fields.",
+        next: "Classify the table again with `holdfast registers put categories`.",
+        test: Test::Tenant(|facts, tenant| swapped_categories(facts.control, tenant)),
     },
     Condition {
         name: "recipients-required",
@@ -124,6 +131,17 @@ fn agreed_backups(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     Finding::passed("the backups of each region go to an agreed recipient")
 }
 
+/// The third release left an entry with its name in a swap, so that a renamed field fell to the category of `*`.
+fn swapped_categories(control: &Control, tenant: &Tenant) -> Finding {
+    let mut swapped = tenant.tables.iter().filter(|table| control.former_names.contains_key(&(tenant.id, table.id)));
+    let stale = swapped.find_map(|table| {
+        let entry = control.register(tenant.id).get(kind::CATEGORIES, &table.name).filter(|entry| entry.is_open())?;
+        let field = control.unknown_field(tenant.id, table, &entry.content)?;
+        Some(format!("the categories of {} name '{field}', which the table has lacked since a swap", table.name))
+    });
+    stale.map_or_else(|| Finding::passed("no swap has left categories behind"), Finding::failed)
+}
+
 fn switch(facts: &Facts<'_>, name: &str) -> Finding {
     match facts.control.register(TenantId::PLATFORM).get(kind::SAFEGUARD, name) {
         Some(entry) if entry.is_open() => Finding::passed(format!("the safeguard `{name}` is on")),
@@ -169,5 +187,31 @@ fn observed(facts: &Facts<'_>) -> Finding {
     match uses.iter().any(|(one, days)| !one.purpose.is_empty() && days.last + 1 >= facts.now_ms / DAY_MS) {
         true => Finding::passed("the record of processing shows the probes' reads and writes, with purposes"),
         false => Finding::missing("the record of processing shows no read or write of the probes since yesterday"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use model::register::{Content, Entry, Register};
+    use model::{Field, FieldId, FieldKind, Merge, Table, TableId};
+
+    #[test]
+    fn categories_that_a_swap_has_left_with_the_name_are_reported() {
+        let detail = |classified: &str| {
+            let pan = Field { id: FieldId::new(1), name: "pan".into(), kind: FieldKind::Text, merge: Merge::Lww };
+            let calls = Table { id: TableId::new(2), name: "calls".into(), fields: vec![pan], version: 2 };
+            let (id, mut control, mut register) = (TenantId::new(1), Control::default(), Register::default());
+            let fields = [(classified.to_owned(), "payment".to_owned())].into();
+            let content = Content { kind: kind::CATEGORIES.into(), id: "calls".into(), fields, ..Content::default() };
+            register.insert(Entry { content, ..Entry::default() });
+            control.registers.insert(id, register.into());
+            control.former_names.insert((id, calls.id), ["copy".to_owned()].into());
+            let tables = vec![calls];
+            let acme = Tenant { id, name: "acme".into(), allowed_regions: Vec::new(), continuity_class: 0, tables };
+            swapped_categories(&control, &acme).detail
+        };
+        assert_eq!(detail("card"), "the categories of calls name 'card', which the table has lacked since a swap");
+        assert_eq!(detail("pan"), "no swap has left categories behind");
     }
 }

@@ -4,6 +4,7 @@ use crate::fixture::{Client, HOME, until};
 use identity::{Grant, Role};
 use machine::command::Command;
 use machine::control::platform::{BLOCKS, SEARCHES};
+use machine::draft::AuditDraft;
 use machine::keys;
 use serde_json::{Value, json};
 use siem::config::BlocksConfig;
@@ -206,6 +207,22 @@ async fn a_tenant_of_one_region_is_refused_what_would_go_to_all_but_its_alerts_b
         assert!(refused.status == 409 && refused.text().contains("allowed_regions lacks us"), "{}", refused.text());
     }
     assert_eq!(block(&sven, LAST).await, [LAST]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_for_a_person_lists_the_entries_in_which_the_third_release_named_a_blocked_address() {
+    let (network, rules) = (MemoryNetwork::new(7), RuleSnapshot::of(std::sync::Arc::default()));
+    let [alice] = Client::start_grouped(&network, ["eu"], 4, model::Planted::NONE, rules).await;
+    for (tenant, address) in [("acme", BAD), ("acme", LAST), ("globex", BAD)] {
+        let (tenant, resource) = (Some(tenant.into()), Some(format!("blocks/{address}/a1")));
+        let draft = AuditDraft { tenant, resource, ..AuditDraft::new(audit::Action::BlockSet) };
+        alice.node.record(model::TenantId::PLATFORM, draft).await.unwrap();
+    }
+    let opened = alice.post("/v1/subject-requests", json!({"id": "t-1", "right": "erasure", "owner": "alice"})).await;
+    assert!(opened.status.is_success(), "{}", opened.text());
+    let found = alice.post("/v1/subject-requests/t-1", json!({"step": "find", "values": [BAD]})).await.json();
+    let remains = &found["search"]["remains"][0];
+    assert_eq!((&remains["why"], &remains["count"]), (&json!("entries cannot be changed"), &json!(1)), "{found}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,6 +7,7 @@ use crate::defects;
 use crate::retention::Retention;
 use crate::types::MatchPlace;
 use audit::{AuditEvent, Detail};
+use machine::compat::since;
 use machine::control::Control;
 use machine::control::follow_up::{Remains, UNDONE};
 use machine::control::retention::Kept;
@@ -72,6 +73,8 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
     let (group, place, mut cursor) = (node.group_of(owner.id), node.place(owner.id), scan.cursor);
     let mut groups = node.home().machine.former_groups(node.partition_of(owner.id));
     groups.insert(group);
+    // The platform's group has the entries of a tenant's blocks and saved searches.
+    groups.extend((control.edition >= since::PLATFORM_ENTRIES).then(|| node.home_id()));
     let read = match &cursor {
         Cursor::Events(from) => {
             let (found, next) = topic.consumers.search_events(owner, &sought.person, *from).await?;
@@ -206,8 +209,10 @@ impl Page<'_> {
         let of_table =
             resource.strip_prefix("tenants/").and_then(|rest| rest.split_once('/')?.1.strip_prefix("tables/"));
         let record = of_table.and_then(|rest| rest.split_once("/records/"));
-        let names_person = match record {
-            Some((_, key)) => terms::in_text(person, key.trim_end_matches('*')).is_some(),
+        // The third release named a block by its address.
+        let blocked = resource.strip_prefix("blocks/").and_then(|rest| Some(rest.split_once('/')?.0));
+        let names_person = match record.map(|(_, key)| key).or(blocked) {
+            Some(key) => terms::in_text(person, key.trim_end_matches('*')).is_some(),
             None => of_table.is_none() && values.is_some_and(|values| terms::in_document(person, values)),
         };
         if names_person {
