@@ -299,17 +299,17 @@ impl Planner<'_> {
             return Ok(());
         };
         for (name, table) in tables::in_order(wanted) {
-            let Some([mut changes, mut removals]) =
-                known.get(name).map(|old| tables::changes(old, table, self.deletes))
-            else {
+            let Some(old) = known.get(name) else {
                 self.create(&["tables", name], ("POST", &path), &named(name, json!(table)));
                 continue;
             };
+            let table = &tables::with_kept_rules(old, table, |rule| self.may_remove(&format!("tables.{name}.{rule}")))?;
+            let [mut changes, mut removals] = tables::changes(old, table, self.deletes);
             let (keys, path) = (["tables", name], format!("{path}/{name}"));
-            if let Some(loss) = tables::loss(&known[name], table) {
+            if let Some(loss) = tables::loss(old, table) {
                 self.require_delete(&keys, &loss, "tables change")?;
             }
-            if let Some((old, new)) = tables::renamed(&known[name], table).filter(|_| self.deletes) {
+            if let Some((old, new)) = tables::renamed(old, table).filter(|_| self.deletes) {
                 bail!(
                     "{}: {old} would lose its values, and {new} begin empty: run `holdfast tables change {}/{name} \
                      --rename-field {old}={new}`, or if that is meant, first apply the file without --delete",
@@ -323,7 +323,12 @@ impl Planner<'_> {
             // An index may come back as one of the other kind, so it goes in a request of its own.
             self.patch(&keys, &path, removals.remove_entry("drop_indexes").into_iter().collect());
             changes.extend(removals);
+            let has_changed_fields = changes.contains_key("change_fields");
             self.patch(&keys, &path, changes);
+            // With the old definitions in the plan, a colleague's change during the prompt is noticed too.
+            if let Some(step) = self.plan.steps.last_mut().filter(|_| has_changed_fields) {
+                step.lines.extend(tables::field_differences(old, table).iter().map(|line| format!("    {line}")));
+            }
         }
         for (name, _) in tables::in_order(known).into_iter().filter(|(name, _)| !wanted.contains_key(*name)) {
             self.remove(&["tables", name], ("DELETE", &format!("{path}/{name}")), &Null);

@@ -1,7 +1,7 @@
 //! The difference between a table and its description.
 
 use super::file::Table;
-use crate::access::policy::without_null;
+use crate::access::policy::{differences, without_null};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use store::types::FieldSpec;
@@ -14,9 +14,8 @@ pub(super) fn differing(present: &Value, wanted: &Value) -> Map<String, Value> {
 
 /// Returns the members of the request that changes a table: those that remove nothing, and the others.
 pub(super) fn changes(present: &Table, wanted: &Table, deletes: bool) -> [Map<String, Value>; 2] {
-    let named =
-        |table: &Table, field: &FieldSpec| table.fields.iter().find(|one| one.name == field.name).map(with_defaults);
-    let fields = wanted.fields.iter().filter(|field| named(present, field) != Some(with_defaults(field)));
+    let named = |table: &Table, field: &FieldSpec| table.fields.iter().find(|one| one.name == field.name).map(stated);
+    let fields = wanted.fields.iter().filter(|field| named(present, field) != Some(stated(field)));
     let (changed, added): (Vec<_>, Vec<_>) = fields.partition(|field| named(present, field).is_some());
     let retired = present.fields.iter().filter(|field| named(wanted, field).is_none()).map(|field| &field.name);
     let beyond = |all: &Option<Vec<Vec<String>>>, known: &Option<Vec<Vec<String>>>| {
@@ -58,10 +57,38 @@ pub(super) fn renamed<'a>(present: &'a Table, wanted: &'a Table) -> Option<(&'a 
         .find_map(|old| Some((&old.name, &only_in(wanted, present).find(|new| new.kind == old.kind)?.name)))
 }
 
-fn with_defaults(field: &FieldSpec) -> Value {
-    let mut all = json!({"merge": "lww", "required": false});
-    differing(&all, &json!(field)).into_iter().for_each(|(name, value)| all[name] = value);
-    all
+/// Returns the wanted table with those rules of its present fields that it omits, unless `may_remove` lets them go.
+pub(super) fn with_kept_rules(
+    present: &Table,
+    wanted: &Table,
+    mut may_remove: impl FnMut(&str) -> bool,
+) -> serde_json::Result<Table> {
+    let mut kept = json!(wanted);
+    for (index, field) in wanted.fields.iter().enumerate() {
+        // Rules do not carry over to another type.
+        let old = present.fields.iter().find(|old| old.name == field.name && old.kind == field.kind);
+        let (old, new) = (old.map(stated).unwrap_or_default(), stated(field));
+        for (rule, value) in old.into_iter().filter(|(rule, _)| !new.contains_key(rule)) {
+            if !may_remove(&format!("{}.{rule}", field.name)) {
+                kept["fields"][index][rule] = value;
+            }
+        }
+    }
+    serde_json::from_value(kept)
+}
+
+/// Describes how the fields that both tables have differ.
+pub(super) fn field_differences(present: &Table, wanted: &Table) -> Vec<String> {
+    let shared = |one: &Table, other: &Table| {
+        let fields = one.fields.iter().filter(|field| other.fields.iter().any(|known| known.name == field.name));
+        fields.map(|field| (field.name.clone(), Value::from(stated(field)))).collect::<Value>()
+    };
+    differences(&shared(present, wanted), &shared(wanted, present))
+}
+
+/// Returns the members of a field that are not the defaults.
+fn stated(field: &FieldSpec) -> Map<String, Value> {
+    differing(&json!({"merge": "lww", "required": false}), &json!(field))
 }
 
 /// Orders tables so that each follows those that it refers to.
