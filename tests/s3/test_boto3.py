@@ -194,9 +194,11 @@ def test_conditions_are_those_of_http(bucket):
 def test_a_description_that_would_be_dropped_is_refused(bucket):
     s3, copy = bucket.s3, bucket.at("b.wav")
     bucket.put("a.wav", b"sound", Metadata={"subject": "c-1"})
-    for more in [{"Metadata": {"subject": "c-9"}}, {"Tagging": "queue=sales"}]:
+    for more in [{"Metadata": {"subject": "c-9"}}, {"Tagging": "queue=sales"}, {"CacheControl": "no-store"}]:
         with refused("InvalidRequest"):
             s3.copy_object(**copy, CopySource=bucket.at("a.wav"), **more)
+    with refused("InvalidArgument"):
+        s3.put_object(**bucket.at("a.wav"), Body=b"other", IfMatch="")
     s3.copy_object(**copy, CopySource=bucket.at("a.wav"), Metadata={"subject": "c-1"})
     upload = copy | {"UploadId": s3.create_multipart_upload(**copy)["UploadId"]}
     parts = [{"PartNumber": 1, "ETag": s3.upload_part(**upload, PartNumber=1, Body=b"later")["ETag"]}]

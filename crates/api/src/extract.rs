@@ -6,11 +6,12 @@ use crate::limit::{ANONYMOUS_BODY_BYTES_MAX, BODY_BYTES_MAX, PAGE_ITEMS_DEFAULT}
 use crate::peer::NoPeer;
 use crate::problem::Problem;
 use crate::types::{Caller, Precondition, RecordAt, Traffic, Who};
+use axum::body::HttpBody as _;
 use axum::extract::{FromRequest, FromRequestParts, Path as AxumPath, Request};
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::request::Parts;
-use http::{HeaderMap, Uri};
+use http::{HeaderMap, Method, Uri};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use model::limit::{KEY_BYTES_MAX, NAME_BYTES_MAX, PAGE_RECORDS_MAX};
 use serde::de::DeserializeOwned;
@@ -89,6 +90,39 @@ impl<S: Send + Sync> FromRequestParts<S> for NoQuery {
             Some(_) => Err(Problem::invalid("query", "this route takes no query parameters")),
         }
     }
+}
+
+/// The routes of `POST` that read no body. No route of `GET` or `DELETE` reads one.
+const POSTS_WITHOUT_BODY: [&str; 15] = [
+    "/v1/backups",
+    "/v1/bia/drills/access",
+    "/v1/cluster/convergence",
+    "/v1/controls/setup",
+    "/v1/incidents/{id}/acknowledge",
+    "/v1/incidents/{id}/unassign",
+    "/v1/incidents/{id}/unsuppress",
+    "/v1/me/passkeys/options",
+    "/v1/programs/{program}/secret",
+    "/v1/s3-credentials",
+    "/v1/sessions/passkey/options",
+    "/v1/tenants/{tenant}/buckets/{bucket}/recording/links",
+    "/v1/tenants/{tenant}/restore",
+    "/v1/tenants/{tenant}/tables/{table}/restore",
+    "/v1/topology/adoption",
+];
+
+/// Refuses a body that its route would not read, such as the condition of a deletion. Some clients always send `{}` or
+/// `null`, which are too short to have a member.
+pub(crate) fn refuse_unread_body(request: &Request, route: &str) -> Result<(), Problem> {
+    let is_unread = || match *request.method() {
+        Method::GET | Method::DELETE => route.starts_with("/v1/"),
+        Method::POST => POSTS_WITHOUT_BODY.contains(&route),
+        _ => false,
+    };
+    if is_unread() && request.body().size_hint().lower() >= r#"{"a":0}"#.len() as u64 {
+        return Err(Problem::malformed("this route reads no body, so nothing was done: its options go into the query"));
+    }
+    Ok(())
 }
 
 /// Query parameters. `T` refuses unknown ones.

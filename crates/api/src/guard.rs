@@ -3,6 +3,7 @@
 
 use crate::coding::{accepts_gzip, compress};
 use crate::cors::Origins;
+use crate::extract::refuse_unread_body;
 use crate::gateway::{Arrival, Gateway, Slow};
 use crate::headers::{RECIPIENT, RECIPIENT_BYTES_MAX, refuse_ignored};
 use crate::limit::REQUEST_TIME_MAX;
@@ -241,7 +242,9 @@ fn attach_caller(guard: &Guard, request: &mut Request, info: &RequestInfo) -> Re
             }
         };
     };
-    refuse_ignored(request.method(), route_name(info.route.as_ref()), request.headers())?;
+    let route = route_name(info.route.as_ref());
+    refuse_ignored(request.method(), route, request.headers())?;
+    refuse_unread_body(request, route)?;
     let caller = caller(address, request.headers(), info)?;
     request.extensions_mut().insert(Arrival { caller, gateway: Arc::clone(&guard.gateway) });
     request.extensions_mut().insert(info.traffic.clone());

@@ -2,6 +2,7 @@
 
 use crate::fixture::{Client, until};
 use crate::globex::{accepted, assert_refused};
+use identity::{Grant, Role};
 use serde_json::{Value, json};
 
 const TABLES: &str = "/v1/tenants/acme/tables";
@@ -58,10 +59,69 @@ async fn of_two_changes_of_one_version_the_second_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn of_two_simultaneous_changes_one_is_refused() {
+    let alice = Client::start("alice").await;
+    let root = alice.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
+    let policy = |title: &str| json!({"title": title, "fields": {"subject": "workplace"}});
+    let quota = |requests: u32| json!({"quota": {"requests_per_second": requests}});
+    accepted(&alice.json("PUT", "/v1/registers/policy/desk", &[], policy("Desk")).await);
+    let cases = [
+        (&alice, "PUT", "/v1/registers/policy/desk", ["A", "B"].map(policy)),
+        (&root, "PATCH", "/v1/tenants/acme", [1000, 2000].map(quota)),
+    ];
+    for (client, method, path, [first, second]) in cases {
+        let seen = client.get(path).await.json()["etag"].to_string();
+        let headers = [("if-match", seen.as_str())];
+        let (first, second) =
+            tokio::join!(client.json(method, path, &headers, first), client.json(method, path, &headers, second));
+        let mut statuses = [first.status.as_u16(), second.status.as_u16()];
+        statuses.sort_unstable();
+        assert_eq!(statuses, [200, 412], "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_condition_that_would_be_ignored_is_refused() {
     let (alice, calls) = (Client::start("alice").await, format!("{TABLES}/calls"));
     for condition in [("if-match", "\"1-1\""), ("if-none-match", "*")] {
         assert_refused(&alice.send("DELETE", &calls, &[condition], "").await, 400, "cannot check If-Match");
     }
-    accepted(&alice.send("DELETE", &calls, &[("if-match", "*")], "").await);
+    let transaction = json!({"operations": [{"op": "put", "table": "calls", "key": "k", "fields": {}}]});
+    for (condition, advice) in [
+        (("if-match", "\"stale\""), "its operations"),
+        (("if-none-match", "*"), "its operations"),
+        (("if-unmodified-since", "Mon, 01 Jan 2001 00:00:00 GMT"), "use If-Match"),
+    ] {
+        let sent = alice.json("POST", "/v1/tenants/acme/transactions", &[condition], transaction.clone()).await;
+        assert_refused(&sent, 400, advice);
+    }
+    accepted(&alice.send("DELETE", &calls, &[("if-match", "*")], "{}").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_route_without_a_body_refuses_one() {
+    let alice = Client::start("alice").await;
+    let document: Value = serde_json::from_str(include_str!("../../../api/openapi.json")).unwrap();
+    let routes = document["paths"].as_object().unwrap().iter().filter(|(path, _)| path.starts_with("/v1/"));
+    for (path, methods) in routes {
+        for (method, operation) in methods.as_object().unwrap() {
+            let path = path.replace(['{', '}'], "");
+            let sent = alice.json(&method.to_uppercase(), &path, &[], json!({"dry_run": true})).await;
+            let is_refused = sent.text().contains("reads no body");
+            assert_eq!(is_refused, operation["requestBody"].is_null(), "{method} {path}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn adding_a_field_again_replaces_none_of_its_rules() {
+    let (alice, calls) = (Client::start("alice").await, format!("{TABLES}/calls"));
+    let add = async |field: Value| alice.json("PATCH", &calls, &[], json!({"add_fields": [field]})).await;
+    let state = json!({"name": "state", "kind": "text", "enum": ["open"]});
+    for field in [state.clone(), state, json!({"name": "state", "kind": "text"})] {
+        assert!(accepted(&add(field).await).to_string().contains("open"));
+    }
+    for field in [json!({"name": "state", "kind": "text", "max_length": 9}), json!({"name": "state", "kind": "int"})] {
+        assert_refused(&add(field).await, 422, "exists with another definition");
+    }
 }

@@ -26,6 +26,13 @@ pub fn unknown_operation(name: &str) -> Failure {
 impl Operation {
     /// Lets the headers of proxies and browsers pass. A read also ignores those of Amazon that have no class.
     pub fn check_headers(&self, sent: &HeaderMap) -> Result<()> {
+        // A script sends that if its variable is not set, and the change must not go ahead without its condition.
+        let is_blank = |name: &&str| sent.get(*name).is_some_and(http::HeaderValue::is_empty);
+        if let Some(name) = ["if-match", "x-amz-copy-source-if-match"].into_iter().find(is_blank)
+            && !self.is_read()
+        {
+            return Err(Failure::new(Code::InvalidArgument, format!("{name} is empty")));
+        }
         for (name, value) in sent.iter().filter(|(_, value)| !value.is_empty()) {
             match self.headers.class(name.as_str()) {
                 Some(class) => class.check(name.as_str(), &String::from_utf8_lossy(value.as_bytes()))?,

@@ -44,7 +44,9 @@ pub async fn object(
         Some(_) => return Err(Failure::new(Code::InvalidArgument, "x-amz-tagging-directive is COPY or REPLACE")),
     };
     if !replaces {
-        if !metadata::has_user_metadata(&original.metadata, &new.metadata) {
+        if !metadata::has_user_metadata(&original.metadata, &new.metadata)
+            || !metadata::has_headers(&original.metadata, &new.metadata)
+        {
             return source.refuse(endpoint, who, "metadata needs x-amz-metadata-directive").await;
         }
         new.metadata = original.metadata.clone();

@@ -73,6 +73,15 @@ pub fn has_user_metadata(own: &Metadata, given: &Metadata) -> bool {
         && given.user.iter().all(|(name, value)| name == Metadata::SUBJECT || own.user.get(name) == Some(value))
 }
 
+/// Returns whether the standard headers in `given` add nothing to those in `own`. Tools send a guessed `Content-Type`
+/// with each copy, and browsers a `Cache-Control` that is about the request.
+pub fn has_headers(own: &Metadata, given: &Metadata) -> bool {
+    let is_unmeant = |name: &str, value: &str| {
+        name == "content-type" || (name == "cache-control" && ["no-cache", "max-age=0"].contains(&value))
+    };
+    given.headers.iter().all(|(name, value)| is_unmeant(name, value) || own.headers.get(name) == Some(value))
+}
+
 /// Returns whether `given` has no other tags than `own`.
 pub fn has_tags(own: &Metadata, given: &Metadata) -> bool {
     given.tags().is_empty() || given.tags() == own.tags()

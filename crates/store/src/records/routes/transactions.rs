@@ -8,7 +8,7 @@ use crate::types::{
 };
 use api::ApiResult;
 use api::extract::{InTenant, Json, NoQuery, Query, State, check_key, check_new_key};
-use api::headers::{ReadHead, SESSION, TokenHeaderDoc, WriteHeaderDoc, WriteHeaders};
+use api::headers::{Conditions, ReadHead, SESSION, TokenHeaderDoc, WriteHeaderDoc, WriteHeaders};
 use api::list::{page, seal_next};
 use api::openapi::parameters::TenantDoc;
 use api::page::Seal;
@@ -235,8 +235,12 @@ async fn transact(
     InTenant(tenant): InTenant,
     Query(query): Query<TransactionQuery>,
     headers: WriteHeaders,
+    conditions: Conditions,
     body: Json<Transaction>,
 ) -> ApiResult<Response> {
+    if conditions.are_stated() {
+        return Err(Problem::malformed("a transaction has no If-Match or If-None-Match: its operations have theirs"));
+    }
     let count = body.value.operations.len();
     if !(1..=TRANSACTION_OPERATIONS_MAX).contains(&count) {
         let message = format!("1 to {TRANSACTION_OPERATIONS_MAX} operations, not {count}");
