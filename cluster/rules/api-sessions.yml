@@ -106,7 +106,7 @@ level: medium
 title: Secret of a service account expires soon
 name: program_secret_ends
 references: [runbooks/program_secret_ends.md]
-description: An application service stops within a week unless its secret is extended or replaced.
+description: An application service stops within two weeks unless its secret is extended or replaced.
 tags: [attack.impact, attack.t1489, holdfast.shared]
 logsource: {product: holdfast, service: audit}
 detection:

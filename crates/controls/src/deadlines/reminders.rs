@@ -27,6 +27,8 @@ const NOTIFY_INTERVAL: Duration = Duration::from_secs(60);
 const REPEAT_MS: u64 = DAY_MS;
 /// The days before a deadline on which people are notified again.
 const AGAIN_DAYS: [u64; 4] = [14, 7, 1, 0];
+/// The days before its end from which a secret has an entry of its own, on which released rules rely.
+const SECRET_DAYS: u64 = 14;
 /// The number of things that one reminder lists, most urgent first.
 const LISTED_MAX: usize = 100;
 
@@ -72,7 +74,7 @@ pub fn drafts(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
         let (is_urgent, is_ahead, days) =
             (one.is_urgent(now_ms), now_ms < one.due_ms, one.due_ms.abs_diff(now_ms) / DAY_MS);
         match &one.report {
-            Some(Report::Secret(resource)) if is_urgent && is_ahead => {
+            Some(Report::Secret(resource)) if is_ahead && days < SECRET_DAYS => {
                 drafts.push(draft(
                     audit::Action::ProgramExpiring,
                     one.tenant,

@@ -5,14 +5,14 @@
 
 use super::build::{Builder, Group, Taken, load_texts};
 use super::{Origin, RULES_MAX, RuleSet, keys_of, resolve};
-use crate::sigma::{Header, Pipeline};
+use crate::sigma::{Correlation, CorrelationKind, Header, Pipeline};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The prefix with which a name always means the built-in rule.
 pub const BUILT_IN_PREFIX: &str = "builtin.";
-/// Built-in rules, each with one that a later release has split off. A filter for the first still narrows both.
+/// Built-in rules, each with one that a later release has split off. A user's filter or count of the first has both.
 const SPLITS: [(&str, &str); 1] = [("ssh_connection_failed", "ssh_key_refused")];
 
 /// A rule or file of the user that has the name of a built-in one.
@@ -53,7 +53,7 @@ impl Builder {
         let (mut of_pack, mut of_user) = (Taken::new(), Taken::new());
         let pack = self.read(kept, &pipeline, &mut of_pack, RULES_MAX);
         let pack_rules = self.set.rules.len();
-        let user = self.read(own, &pipeline, &mut of_user, RULES_MAX);
+        let mut user = self.read(own, &pipeline, &mut of_user, RULES_MAX);
         let all_rules = self.set.rules.len();
         for filter in &pack.filters {
             let indexes = self.targets(filter, &of_pack, 0..pack_rules);
@@ -68,6 +68,7 @@ impl Builder {
         resolve(&mut self.set, pack.correlations, &mut of_pack, &mut self.errors);
         let pack_correlations = self.set.correlations.len();
         let mut taken = visible(&of_pack, &of_user);
+        user.correlations.iter_mut().for_each(|correlation| count_splits(correlation, &taken));
         resolve(&mut self.set, user.correlations, &mut taken, &mut self.errors);
         changed.into_iter().for_each(|file| self.note_replaced(file, &taken));
         self.built_in = of_pack.into_iter().filter_map(|(name, origin)| Some((name, origin?))).collect();
@@ -130,4 +131,20 @@ fn with_splits(mut indexes: Vec<usize>, of_pack: &Taken) -> Vec<usize> {
         }
     }
     indexes
+}
+
+/// Adds what was split off the rules that a correlation counts, unless it tells its rules apart.
+fn count_splits(correlation: &mut Correlation, names: &Taken) {
+    use CorrelationKind::{Count, EventCount, FirstSeen, Value, ValueCount};
+    let counts =
+        matches!(correlation.kind, EventCount { .. } | ValueCount { .. } | Count { .. } | Value { .. } | FirstSeen);
+    for (whole, part) in SPLITS.into_iter().filter(|_| counts && correlation.aliases.is_empty()) {
+        let uses = |name| {
+            let built_in = names.get(&qualified(name));
+            built_in.is_some() && correlation.rules.iter().any(|rule| names.get(rule.as_str()) == built_in)
+        };
+        if uses(whole) && !uses(part) {
+            correlation.rules.push(qualified(part).to_string());
+        }
+    }
 }

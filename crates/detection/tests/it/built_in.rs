@@ -89,9 +89,11 @@ fn no_built_in_file_needs_another_which_a_user_may_replace() {
 }
 
 #[test]
-fn an_exception_still_covers_what_was_split_off_its_rule() {
+fn an_exception_and_a_count_still_cover_what_was_split_off_its_rule() {
     let ssh = vec![("ssh.yml".to_owned(), std::fs::read_to_string(pack().join("linux-ssh.yml")).unwrap())];
     let exception = filter("ours", "ssh_connection_failed").replace("holdfast", "linux");
-    let (rules, _) = load_with(ssh, vec![("ours.yml".to_owned(), exception)], None).unwrap();
+    let own = [exception, count("failures", "ssh_connection_failed")].join("---\n");
+    let (rules, _) = load_with(ssh, vec![("ours.yml".to_owned(), own)], None).unwrap();
     assert_eq!(rules.filters()[0].1, 2);
+    assert_eq!(rules.made_of("failures").len(), 2);
 }

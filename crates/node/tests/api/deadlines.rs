@@ -245,8 +245,9 @@ async fn only_two_people_extend_a_secret_and_never_one_that_has_ended_or_is_expo
     let effects = globex.ok("olga", &format!("GET /v1/access/proposals/{proposal}"), Null).await["effects"].to_string();
     assert!(effects.contains("let the present secret of billing work") && !effects.contains("show"), "{effects}");
     globex.with_approval("ada", EXTEND, extend.clone()).await;
-    globex.client.skip(84 * DAY_MS).await;
+    globex.client.skip(77 * DAY_MS).await;
     assert!(globex.alarms().contains(&"program.expiring programs/directory".to_owned()));
+    globex.client.skip(7 * DAY_MS).await;
     globex.replace_password("ada").await;
     globex.client.skip(7 * DAY_MS).await;
     assert!(globex.read(&globex.billing, "calls").await.is_some());
