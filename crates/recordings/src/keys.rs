@@ -77,8 +77,9 @@ impl TenantKey {
 /// Returns the key of a blob.
 pub(crate) async fn of_blob(rows: &Rows<'_>, id: Id, blob: &Blob) -> Result<Secret> {
     let key = TenantKey::read(rows, Select::Key(blob.tenant_key.to_string())).await?;
-    // A snapshot from another region brings the keys after the rows.
-    let key = key.ok_or_else(|| Error::unavailable("the key of the recording has not arrived in this region"))?;
+    // A snapshot from another region brings the keys after the rows. The fourth release could expire them.
+    let why = "the key of the recording has not arrived in this region; if that lasts, restore the recording";
+    let key = key.ok_or_else(|| Error::unavailable(why))?;
     let secret = key.open(rows.blob_name(id), blob);
     secret.ok_or_else(|| internal("the key of a recording does not open", &rows.blob_name(id)).into())
 }

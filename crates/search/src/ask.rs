@@ -17,6 +17,7 @@ use datafusion::logical_expr::{Expr, Operator, binary_expr, lit, try_cast};
 use datafusion::prelude::col;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::IpAddr;
 
 /// The maximum number of tokens in a query.
 const TERMS_MAX: usize = 200;
@@ -112,6 +113,23 @@ pub(super) fn widened(text: &str) -> Option<String> {
     };
     let wide: Vec<Token> = tokens.iter().map(widen).collect();
     (wide != tokens).then(|| wide.iter().map(Token::to_string).collect::<Vec<_>>().join(" "))
+}
+
+/// Returns advice on the terms of a query that found nothing, where they are written as in another language.
+pub(super) fn likely_slips(text: &str) -> impl Iterator<Item = String> {
+    let is_network = |text: &str| text.split_once('/').is_some_and(|(start, _)| start.parse::<IpAddr>().is_ok());
+    tokens(text).unwrap_or_default().into_iter().filter_map(move |token| match token {
+        Token::Text { text } if is_network(&text) => Some(format!("a network needs its field: address:{text}")),
+        Token::Field { name, op: Op::Is, value, quoted: false } if value.contains(',') => {
+            let terms: Vec<String> = value.split(',').map(|one| format!("{name}:{one}")).collect();
+            Some(format!("a comma is part of the value: write ({})", terms.join(" or ")))
+        }
+        Token::Field { name, op: Op::Is, value, .. } if name == "status" => {
+            let is_known = ["success", "failure", "unknown", "other"].contains(&value.to_lowercase().as_str());
+            (!is_known && !value.contains(['*', '?'])).then(|| "the usual statuses are success and failure".to_owned())
+        }
+        _ => None,
+    })
 }
 
 /// Whether the term compares a text column, or another field with a non-number, without wildcards or a network.
@@ -416,6 +434,15 @@ mod tests {
             non_column_fields("usr:ann user:ann process.name:x text"),
             ["process.name", "usr"].map(Into::into).into()
         );
+    }
+
+    #[test]
+    fn the_ways_of_other_languages_get_advice() {
+        let advice: Vec<String> =
+            likely_slips("10.0.0.0/8 user:a,b status:failed status:Failure x:\"a,b\" a/b").collect();
+        let endings = ["address:10.0.0.0/8", "(user:a or user:b)", "success and failure"];
+        assert_eq!(advice.len(), endings.len());
+        assert!(advice.iter().zip(endings).all(|(advice, ending)| advice.ends_with(ending)), "{advice:?}");
     }
 
     #[test]

@@ -49,6 +49,7 @@ pub(super) async fn find(
     {
         notes.push(format!("a field must be the whole text, and * stands for any: {wide} finds events"));
     }
+    notes.extend(ask::likely_slips(text).filter(|_| rows.is_empty()));
     Ok(notes)
 }
 

@@ -103,6 +103,7 @@ async fn an_erasure_is_not_verified_while_a_node_is_down() {
     site.admin.patch("/v1/retention", json!({"logs": {"changes": 1}})).await.is(200);
     let recording = json!({"name": "a", "content": "AAAA", "metadata": {"subject": "c-9"}});
     site.owner.post(&format!("{BUCKET}/recordings"), recording).await.is(201);
+    site.owner.post("/v1/tenants/acme/erasures", json!({"subjects": ["c-8,c-9"]})).await.is(422);
     site.bed.stop("eu-3").await;
     let erase = async || Some(site.owner.post("/v1/tenants/acme/erasures", json!({"subjects": ["c-9"]})).await);
     until("the groups have leaders", async || erase().await.filter(|one| one.status != 503)).await.is(202);

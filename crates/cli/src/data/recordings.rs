@@ -33,7 +33,7 @@ pub enum Command {
         /// List all versions and delete markers.
         #[arg(long)]
         versions: bool,
-        /// Only recordings whose metadata `subject` names this person. It reads the whole list.
+        /// Only recordings whose metadata `subject` names this person, or one of `A,B`. It reads the whole list.
         #[arg(long, value_name = "PERSON")]
         subject: Option<String>,
         /// Only the version with this id, as reports of erasures and the audit log name it. It implies --versions.
@@ -138,7 +138,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         Command::List { bucket, prefix, versions, subject, id, limit } => {
             let versions = versions || id.is_some();
-            let search = Search { prefix, versions, subjects: Vec::from_iter(subject), id, limit };
+            let subjects = subject.iter().flat_map(|all| all.split(',')).map(|one| one.trim().to_owned()).collect();
+            let search = Search { prefix, versions, subjects, id, limit };
             let mut found = RecordingList { recordings: Vec::new(), prefixes: Vec::new(), next: None };
             if search.run(&client, &bucket, &mut found.recordings).await? {
                 eprintln!("More than {limit} match: raise --limit.");

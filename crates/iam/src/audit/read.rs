@@ -34,6 +34,10 @@ const READS_WAIT: Duration = Duration::from_secs(1);
 const CHUNK: u64 = 64;
 const HIDDEN_NAMES: &str = "the names of recordings are among the values, which this session may not see: give the id \
                             of a version, as `holdfast recordings list --versions` shows it to a reader of the bucket";
+const HIDDEN_KEYS: &str = "the keys that a query has listed are among the values, which this session may not see";
+const NAMES_OF_RECORDINGS: &str = "a recording's name is compared as it is, without s3://BUCKET or a first slash, and \
+                                   is gone after an erasure: then give the id of its version";
+const LIMITED: &str = "this session sees only the entries of the tables to which its role is limited";
 
 impl Auditor {
     /// Lists entries of the audit log, newest first. `filter.page.after` is the `next` of the previous page.
@@ -53,6 +57,7 @@ impl Auditor {
             return Err(Problem::invalid("log", advice));
         }
         let (rights, named) = (self.entry_rights(who).await?, filter.tenant.clone());
+        let caveat = self.caveat(who, &filter);
         // A page without matches reads thousands of entries. Therefore limit the number of such reads, and run them on
         // blocking threads.
         let permit = Arc::clone(&self.pages).acquire_owned().await;
@@ -65,7 +70,7 @@ impl Auditor {
         };
         let mut page = blocking::run(read).await??;
         release(&gate, &mut page.entries, named).await?;
-        page.note = note.or(page.note).filter(|_| page.entries.is_empty());
+        page.note = note.or(page.note).or(caveat.map(str::to_owned)).filter(|_| page.entries.is_empty());
         Ok(page)
     }
 
@@ -83,6 +88,16 @@ impl Auditor {
         unknown_tenant(filter.tenant.as_deref(), own, |name| control.tenant_ids.contains_key(name))
             .or_else(|| unknown("table or bucket", table, has_table))
             .or_else(|| unknown("login", filter.actor.as_deref(), has_login))
+    }
+
+    /// Returns a reason for which a list can be empty although something has happened.
+    fn caveat(&self, who: &Who, filter: &AuditFilter) -> Option<&'static str> {
+        if !reads_all_tables(&self.node, &who.session) {
+            return Some(LIMITED);
+        }
+        let control = self.node.control();
+        let table = control.tenant(filter.tenant.as_deref()?)?.table_or_bucket(filter.table.as_deref()?)?;
+        (table.is_bucket() && !is_version_id(filter.key.as_deref()?)).then_some(NAMES_OF_RECORDINGS)
     }
 
     /// Lists the audit logs of this region with their sizes and root hashes.
@@ -318,6 +333,9 @@ async fn list(
                 return Err(Problem::invalid("key", HIDDEN_NAMES));
             }
             note = Some(HIDDEN_NAMES);
+        }
+        if matches!(wanted, Values::Listing(_)) && !sight.has_values() {
+            note = Some(HIDDEN_KEYS);
         }
         let (entry, entry_bytes) = entry(log, &leaf, wanted, &sight).await?;
         scanned += entry_bytes / BYTES_PER_SCAN;

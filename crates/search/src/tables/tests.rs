@@ -152,6 +152,13 @@ fn bins_follow_the_clock_when_it_changes() {
 }
 
 #[test]
+fn a_constant_beside_a_folded_text_is_folded_too() {
+    for condition in ["fold(key) = 'Ç'", "fold(key) IN ('Ç', 'X')", "fold(key) LIKE 'Ç%'"] {
+        assert_eq!(rows(&format!("SELECT key FROM calls WHERE {condition}")), json!([["c"]]), "{condition}");
+    }
+}
+
+#[test]
 fn a_refusal_says_what_to_write() {
     let mistakes = [
         ("SELECT to_char(at, 'YYYY-MM-DD') FROM calls", "%Y-%m-%d"),

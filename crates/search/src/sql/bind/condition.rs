@@ -148,9 +148,12 @@ impl Binder<'_> {
 
     /// Returns the values that the engine compares in place of these.
     fn keys(&self, mut terms: Vec<Term>) -> Result<Vec<Term>> {
-        if terms.iter().any(|one| self.is_lower_case(one)) {
+        // A constant in another form could never match.
+        let is_folded = terms.iter().any(is_folded);
+        if is_folded || terms.iter().any(|one| self.is_lower_case(one)) {
+            let convert = if is_folded { model::fold::fold } else { str::to_lowercase };
             for one in &mut terms {
-                *one = one.as_text().map_or_else(|| one.clone(), |text| one.with(lit(text.to_lowercase())));
+                *one = one.as_text().map_or_else(|| one.clone(), |text| one.with(lit(convert(text))));
             }
         }
         if terms.iter().any(|one| one.kind == Kind::Json && one.as_text().is_some())
@@ -244,6 +247,10 @@ impl Binder<'_> {
         let flags = Term::quoted(if ignores_case || self.is_lower_case(&text) { "i" } else { "" });
         Ok(scalars.call("regexp_like", [text, pattern, flags])?.expr)
     }
+}
+
+fn is_folded(term: &Term) -> bool {
+    matches!(&term.expr, Expr::ScalarFunction(call) if call.name().starts_with("fold "))
 }
 
 /// Refuses a constant beside a list or map that is no JSON, such as an element or the array `'{a,b}'`.

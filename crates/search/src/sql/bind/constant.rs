@@ -64,6 +64,9 @@ impl<'a> Binder<'a> {
             {
                 Ok(self.scalars.cast(Term::quoted(digits), Kind::Numeric)?.in_form(Form::Decimal))
             }
+            Json::Array(all) if all.iter().any(|one| one.get("$decimal").is_some()) => {
+                refuse!("a list has no decimals: give a number or a text, as it is stored")
+            }
             Json::Array(_) | Json::Object(_) => self.scalars.cast(Term::quoted(&value.to_string()), Kind::Json),
         }
     }

@@ -95,6 +95,9 @@ pub(super) fn parse(node: &replica::Node, owner: &Tenant, request: NewErasure) -
             None => parser.reject(at, "no such bucket".into()),
         }
     }
+    if request.subjects.iter().any(|one| one.contains(',') || one.trim() != one) {
+        parser.reject("subjects".into(), "no subject has a comma, or spaces around it: give each by itself".into());
+    }
     let subjects = parser.items("subjects", request.subjects, "a subject", NAME_BYTES_MAX);
     if !(1..=RECORDS_MAX).contains(&parser.count) && parser.violations.is_empty() {
         parser.reject("records".into(), format!("1 to {RECORDS_MAX} records at once"));
