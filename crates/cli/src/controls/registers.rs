@@ -184,6 +184,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 /// Returns the stored entry with the changes of the command line, so that no omission drops a refusal.
 fn input(put: Put, stored: Option<RegisterEntryView>) -> Result<RegisterEntryInput> {
     let mut stored = stored.filter(|entry| entry.closed_ms.is_none()).unwrap_or_default();
+    show::warn_of_repeated(put.fields.iter().map(|(name, _)| name.as_str()));
     stored.fields.extend(put.fields);
     let expires_ms = match put.expires.as_deref() {
         None => stored.expires_ms,

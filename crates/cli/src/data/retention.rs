@@ -60,6 +60,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 /// Parses periods such as `changes=2d` and `acme/calls=365d`.
 fn changes(periods: &[String]) -> Result<RetentionChanges> {
     let mut changes = RetentionChanges::default();
+    show::warn_of_repeated(periods.iter().filter_map(|period| period.split('=').next()));
     for period in periods {
         let (name, period) = pair(period).with_context(|| period.clone())?;
         if !name.contains('/') {

@@ -126,6 +126,7 @@ impl One {
 }
 
 fn changes(fields: Vec<(String, String)>) -> BTreeMap<String, Option<String>> {
+    show::warn_of_repeated(fields.iter().map(|(name, _)| name.as_str()));
     fields.into_iter().map(|(name, value)| (name, Some(value).filter(|value| !value.is_empty()))).collect()
 }
 

@@ -4,7 +4,8 @@ use anyhow::{Result, bail, ensure};
 use clap::Args;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use ratatui::crossterm::terminal::{disable_raw_mode, enable_raw_mode};
-use std::io::IsTerminal as _;
+use std::fs::File;
+use std::io::{BufRead, BufReader, IsTerminal as _};
 
 /// The option of commands that cannot be undone.
 #[derive(Args)]
@@ -37,10 +38,18 @@ impl Confirmation {
     /// Like [`Self::ask`], with the whole text of the question.
     pub fn confirm(&self, question: &str) -> Result<()> {
         if self.is_asked() {
-            let answer = line(&format!("{question} [y/N]"))?.to_lowercase();
-            ensure!(answer == "y" || answer == "yes", "cancelled; nothing was changed");
+            confirm_from(std::io::stdin().lock(), question)?;
         }
         Ok(())
+    }
+
+    /// Returns the terminal at which a person gets the question, also if standard input `has_data`.
+    pub fn terminal(&self, has_data: bool) -> Option<Box<dyn BufRead>> {
+        if self.is_asked() {
+            return Some(Box::new(BufReader::new(std::io::stdin())));
+        }
+        let is_asked = has_data && !self.yes && std::io::stderr().is_terminal();
+        Some(Box::new(BufReader::new(is_asked.then(|| File::open("/dev/tty"))?.ok()?)))
     }
 
     /// Returns whether a person gets the question.
@@ -68,6 +77,15 @@ impl Secrets {
         eprintln!();
         typed
     }
+}
+
+/// Asks a question, and fails unless the answer is yes.
+pub fn confirm_from(mut terminal: impl BufRead, question: &str) -> Result<()> {
+    eprint!("{question} [y/N] ");
+    let mut answer = String::new();
+    terminal.read_line(&mut answer)?;
+    ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), "cancelled; nothing was changed");
+    Ok(())
 }
 
 /// Reads a line from standard input, after a prompt on standard error.

@@ -44,6 +44,14 @@ pub fn pair(text: &str) -> anyhow::Result<(String, String)> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
+/// Warns of names that are given twice. Scripts may rely on the last one counting.
+pub fn warn_of_repeated<'a>(names: impl IntoIterator<Item = &'a str>) {
+    let mut seen = std::collections::BTreeSet::new();
+    for name in names.into_iter().filter(|name| !seen.insert(*name)) {
+        eprintln!("holdfast: warning: '{}' is given twice, and the last one counts", plain(name));
+    }
+}
+
 pub fn short(id: &(impl Serialize + ?Sized)) -> String {
     text(id).chars().take(ID_CHARACTERS).collect()
 }
