@@ -146,18 +146,18 @@ fn the_lines_of_the_releases_readmes_build_and_find_the_program() {
 #[test]
 fn an_upgrade_goes_from_each_release_or_from_one() {
     let machine = Machine::new();
-    for release in ["259cb90", "27d2cf5c", "45b0837b"] {
+    for release in ["259cb90", "27d2cf5c", "45b0837b", "a3cf2b85"] {
         let folder = machine.path(&format!("home/.cache/holdfast/released-{release}"));
         fs::create_dir_all(&folder).unwrap();
         fs::copy(machine.path("bin/rustc"), format!("{folder}/holdfast")).unwrap();
     }
     let (code, text) = machine.run(&["upgrade", "--keep"]);
     assert_eq!(code, Some(0), "{text}");
-    assert!(
-        text.contains("259cb90/holdfast --keep") && text.contains("27d2cf5c/holdfast --transfers --keep"),
-        "{text}"
-    );
-    assert!(text.contains("45b0837b/holdfast --transfers --stoppable --keep"), "{text}");
+    for way in
+        ["259cb90/holdfast --with-stop", "45b0837b/holdfast --with-stop --transfers", "a3cf2b85/holdfast --transfers"]
+    {
+        assert!(text.contains(&format!("{way} --keep")), "{text}");
+    }
     let (code, text) = machine.run(&["upgrade", "--keep", "--release", "27d2cf5c"]);
     assert!(code == Some(0) && text.contains("--transfers --keep\n") && !text.contains("259cb90"), "{text}");
     for wrong in [&["upgrade", "--release", "main"][..], &["upgrade", "--release"]] {

@@ -71,7 +71,8 @@ async fn a_legal_hold_refuses_the_erasure_of_a_subject() {
     accepted(&send(&alice.of("carol"), "PATCH /v1/retention", &hold).await);
     assert_refused(&alice.post(STEP, json!({"step": "erase"})).await, 409, "legal hold");
     let lifted = accepted(&alice.post(STEP, json!({"step": "lift"})).await);
-    assert!(!lifted["steps"].to_string().contains("erasure"), "{lifted}");
+    let steps = lifted["steps"].to_string();
+    assert!(steps.contains("was refused the erasure") && !steps.contains("began erasure"), "{steps}");
     assert_eq!(accepted(&alice.get(&format!("{RECORDS}/k")).await)["fields"], json!({"a": 1}));
 }
 

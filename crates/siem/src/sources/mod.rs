@@ -20,7 +20,6 @@ use parking_lot::Mutex;
 use pipeline::runtime::Monitor;
 use pipeline::topology::Topology;
 use replica::Node;
-use replica::call::Calls;
 use std::sync::Arc;
 
 /// The beginning of the names of sources that send to `POST /v1/events`. No name in a topology has a slash.
@@ -39,16 +38,6 @@ pub struct Sources {
 impl Sources {
     pub fn new(node: Arc<Node>, rules: tokio::sync::watch::Receiver<RuleSnapshot>) -> Self {
         Self { node, rules, counts: Mutex::default(), pipeline: Mutex::default() }
-    }
-
-    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
-        calls.on(self, |topic, _, region::TakeNews(shares)| async move {
-            Some(topic.counts.lock().take_news(topic.node.now_ms(), shares))
-        });
-        calls.on(self, |topic, _, report::Tally(tenant)| async move {
-            let reading = topic.counts.lock().read(topic.node.now_ms(), &topic.node.local.name, tenant.as_deref());
-            serde_json::to_vec(&reading).ok()
-        });
     }
 
     /// Reports that the events of a source become dead letters because of their tenant.

@@ -4,6 +4,7 @@
 //! keep what is usual across restarts.
 
 use super::counts::{News, SOURCES_MAX};
+use super::report::Tally;
 use super::rhythm::{Habits, Heard};
 use super::share::Usual;
 use super::watch::record;
@@ -14,7 +15,7 @@ use machine::command::Row;
 use model::NodeId;
 use model::codec::{decode, encode};
 use model::duration::HOUR_MS;
-use replica::call::Call;
+use replica::call::{Call, Calls};
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -53,7 +54,7 @@ pub fn tasks(sources: &Arc<Sources>) -> Vec<Arc<dyn LeasedTask>> {
 
 /// Asks a node for its news, and reminds it of its usual shares, by tenant and source.
 #[derive(Serialize, Deserialize)]
-pub(super) struct TakeNews(pub Vec<(String, String, Usual)>);
+struct TakeNews(Vec<(String, String, Usual)>);
 
 impl Call for TakeNews {
     const NAME: &'static str = "sources.news";
@@ -93,6 +94,16 @@ impl LeasedTask for Sources {
 }
 
 impl Sources {
+    pub fn register(self: &Arc<Self>, calls: &mut Calls) {
+        calls.on(self, |topic, _, TakeNews(shares)| async move {
+            Some(topic.counts.lock().take_news(topic.node.now_ms(), shares))
+        });
+        calls.on(self, |topic, _, Tally(tenant)| async move {
+            let reading = topic.counts.lock().read(topic.node.now_ms(), &topic.node.local.name, tenant.as_deref());
+            serde_json::to_vec(&reading).ok()
+        });
+    }
+
     /// Adds the news of the region's nodes. Returns whether most of them have responded.
     async fn collect(&self, state: &mut State) -> bool {
         let members = self.node.region_nodes();

@@ -77,7 +77,7 @@ struct Request {
     seen: VersionVector,
 }
 
-/// What follows a request. New variants go last.
+/// An option that follows a request. New variants go last.
 #[derive(Serialize, Deserialize)]
 enum RequestOption {
     /// The response ends with a [`Summary`].
