@@ -79,7 +79,8 @@ pub fn has_headers(own: &Metadata, given: &Metadata) -> bool {
     let is_unmeant = |name: &str, value: &str| {
         name == "content-type" || (name == "cache-control" && ["no-cache", "max-age=0"].contains(&value))
     };
-    given.headers.iter().all(|(name, value)| is_unmeant(name, value) || own.headers.get(name) == Some(value))
+    let mut sent = STORED_HEADERS.into_iter().filter_map(|name| Some((name, given.headers.get(name)?)));
+    sent.all(|(name, value)| is_unmeant(name, value) || own.headers.get(name) == Some(value))
 }
 
 /// Returns whether `given` has no other tags than `own`.
