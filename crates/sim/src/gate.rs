@@ -108,26 +108,31 @@ fn catch(trials: Vec<Trial>, seeds: usize) -> anyhow::Result<bool> {
         println!("planted {name}: it needs real processes: ./dev chaos model --plant {name}:{check} --from {from}");
     }
     // Most are caught by their first seed, so those runs go side by side.
-    let mut missed = Vec::new();
+    let (mut missed, mut is_good) = (Vec::new(), true);
     run_all(trials.into_iter().flat_map(|trial| runs(trial).take(1)), |job, output| {
-        missed.extend(job.trial.filter(|_| !is_caught(job, &output)));
+        match judge(job, &output) {
+            Verdict::Caught => {}
+            Verdict::Missed => missed.extend(job.trial),
+            Verdict::FailsAnyway => is_good = false,
+        }
         true
     })?;
-    let mut is_good = true;
     for trial in missed {
-        let (mut caught, mut others) = (false, Vec::new());
+        let (mut verdict, mut others) = (Verdict::Missed, Vec::new());
         run_all(runs(trial).take(seeds).skip(1), |job, output| {
-            caught = is_caught(job, &output);
+            if verdict == Verdict::Missed {
+                verdict = judge(job, &output);
+            }
             others.extend(output.line("VIOLATION ").map(|what| format!("seed {}: {what:.100}", job.seed)));
-            !caught
+            verdict == Verdict::Missed
         })?;
-        if !caught {
+        if verdict == Verdict::Missed {
             println!(
                 "planted {}: NOT caught by '{}' in {seeds} runs; other findings: {others:?}",
                 trial.name, trial.check
             );
         }
-        is_good &= caught;
+        is_good &= verdict == Verdict::Caught;
     }
     Ok(is_good)
 }
@@ -138,22 +143,31 @@ fn runs(trial: Trial) -> impl Iterator<Item = Job> {
     jobs.filter(move |job| trial.suits(&job.options()))
 }
 
-/// Returns whether a run's planted bug was caught by the check that it names, and prints the finding. The same run must
-/// pass without the bug.
-fn is_caught(job: Job, output: &Output) -> bool {
-    let Some(Trial { name, check, .. }) = job.trial else { return false };
-    let Some(what) = output.line(&format!("VIOLATION {check}: ")) else { return false };
-    let mut passes = false;
+#[derive(PartialEq)]
+enum Verdict {
+    Caught,
+    Missed,
+    /// The run fails without the bug too, so it has found a real one.
+    FailsAnyway,
+}
+
+/// Judges a run with a planted bug, and prints the finding. If it fails, the same run must pass without the bug.
+fn judge(job: Job, output: &Output) -> Verdict {
+    let Some(Trial { name, check, .. }) = job.trial.filter(|_| !output.is_good) else { return Verdict::Missed };
     // Only runs of the model are repeated without the bug: the gate runs the other loads without it anyway.
     let baseline = matches!(job.load, Load::Model | Load::Topology(_)).then_some(Job { trial: None, ..job });
+    let mut passes = baseline.is_none();
     let ran = run_all(baseline.into_iter(), |_, output| {
         passes = output.is_good;
         true
     });
-    let is_caught = baseline.is_none() || ran.is_ok() && passes;
-    let verdict = if is_caught { "caught" } else { "NO CATCH, as the run fails without it too," };
-    println!("planted {name}: {verdict} by '{check}' with seed {}: {what:.200}", job.seed);
-    is_caught
+    if ran.is_err() || !passes {
+        println!("planted {name}: FAILED, because seed {} fails without it too", job.seed);
+        return Verdict::FailsAnyway;
+    }
+    let Some(what) = output.line(&format!("VIOLATION {check}: ")) else { return Verdict::Missed };
+    println!("planted {name}: caught by '{check}' with seed {}: {what:.200}", job.seed);
+    Verdict::Caught
 }
 
 /// Runs seeds, some of them twice, the walk and the planted bugs. With `seconds` it is short: fewer seeds, no walk, and
