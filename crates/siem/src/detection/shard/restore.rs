@@ -78,13 +78,13 @@ impl Runner {
                 runner.record_disabled(&memo.detecting - &(&all.detecting() | &own.detecting())).await;
             }
         } else {
-            runner.record_upgrade().await;
+            runner.record_upgrade(all).await;
         }
         Ok((runner, own))
     }
 
     /// Audits rules that have changed with an upgrade. Earlier releases stored no memo, only their identity and number.
-    async fn record_upgrade(&self) {
+    async fn record_upgrade(&self, all: &RuleSet) {
         let before = self.lease.stored(STATUS).await.pop().and_then(|(_, row)| Status::read(&row));
         let Some(before) = before.filter(|before| before.known != Some(self.known)) else { return };
         let (node, now) = (&self.lease.node, Status::default().with_counts(&self.detector));
@@ -93,7 +93,8 @@ impl Runner {
         let draft = draft(node, audit::Action::ConfigUpdate, format!("rules/{}", self.lease.task()));
         certainly(node, &Command::Audit(AuditDraft { values: Some((describe(&before), describe(&now))), ..draft }))
             .await;
-        if now.rules < before.rules || now.correlations < before.correlations {
+        // A built-in rule that has lost its name may have moved to another shard.
+        if all.shadowed().is_empty() && (now.rules < before.rules || now.correlations < before.correlations) {
             self.record_disabled(["*".into()].into()).await;
         }
     }
