@@ -35,7 +35,7 @@ const EDITION_WITHIN: Duration = Duration::from_secs(30);
 /// The time that a version which must be refused gets to become ready, unless it ends.
 const REFUSED_FOR: Duration = Duration::from_secs(20);
 /// The advice in the refusal of a node that is too old.
-const WAY: &str = "stop all nodes and upgrade them together";
+const WAY: &str = "upgrade all older nodes at once";
 
 /// Options of the drill.
 #[derive(Parser, Debug)]

@@ -1,6 +1,6 @@
 //! Compatibility with earlier releases: feature versions ([`Edition`]) and older stored formats.
 //!
-//! A group keeps its edition in its state, and raises it once all its members support the next one. Only the previous
+//! A group keeps its edition in its state, and raises it once all nodes support the next one. Only the previous
 //! release runs beside this version, so only this version's behaviours have a switch, in [`since`].
 
 use crate::command::{Row, Transact};

@@ -51,7 +51,7 @@ fn advice(error: &anyhow::Error) -> (&'static str, Option<&'static str>) {
         }
         Some(Kind::Forbidden) => ("login", Some("use a login with the platform's role platform-admin, soc or auditor")),
         None if error.downcast_ref::<holdfast_client::Error>().is_some() => {
-            ("nodes", Some("check the address, the CA, and that the node runs"))
+            ("nodes", Some("check the address, the CA, and that the node runs; its /readyz says why it waits"))
         }
         _ => ("nodes", None),
     }

@@ -110,8 +110,12 @@ impl Opener {
         // The first entry of this version closes the way back to an older release than the previous one. So a node that
         // was upgraded by mistake starts no group while such nodes run, even if it is a majority by itself.
         let skips_releases = machine.control().edition < Edition::OLDEST_PEER && !machine.control().keys.is_empty();
-        while skips_releases && !self.world.link.find_mismatches().await.is_empty() {
-            tokio::time::sleep(MISMATCH_PAUSE).await;
+        let is_held_up = async || skips_releases && !self.world.link.find_mismatches().await.is_empty();
+        if is_held_up().await {
+            tracing::warn!("waiting for the older nodes to stop; until then, this one can get its old release again");
+            while is_held_up().await {
+                tokio::time::sleep(MISMATCH_PAUSE).await;
+            }
         }
         let group = self
             .consensus(GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn consensus::Machine>, self.waits_to_be_added)

@@ -85,7 +85,7 @@ async fn examine(topic: &Examiner, who: &Who, found: &mut Findings) {
     mismatches.iter().for_each(|why| found.add(Critical, UPGRADE, why, "see 'Upgrades' in the manual"));
     let (cluster, awaited, mut asked) = (node.cluster(), edition::awaited(node), Vec::new());
     if !awaited.is_empty() {
-        let next = "upgrade them; the last node of a region ends that region's way back to the old release";
+        let next = "upgrade them; the last one ends the way back to the old release";
         found.add(Warning, UPGRADE, format!("under way; not upgraded yet: {}", awaited.join(", ")), next);
     }
     for region in &cluster.regions {

@@ -11,7 +11,7 @@ use machine::control::ControlMachine;
 use machine::state::known_topology::KnownTopology;
 use model::NodeId;
 use model::time::Clock;
-use model::{RegionId, Topology};
+use model::Topology;
 use parking_lot::Mutex;
 use replication::stamp::{SKEW_MS_MAX, agreed_ms};
 use serde::{Deserialize, Serialize};
@@ -130,11 +130,9 @@ impl Clocks {
         nodes.into_iter().map(reads).min().unwrap_or(Edition::NEWEST)
     }
 
-    /// Like [`Clocks::edition`], for the other nodes of a region or of the cluster.
-    pub fn edition_in(&self, topology: &Topology, region: Option<RegionId>, local: NodeId) -> Edition {
-        let others =
-            topology.cluster.nodes().filter(|(of, node)| node.id != local && region.is_none_or(|id| id == of.id));
-        self.edition(others.map(|(_, node)| node.id))
+    /// Like [`Clocks::edition`], for all other nodes. No region goes ahead, so the way back ends at one moment.
+    pub fn edition_in(&self, topology: &Topology, local: NodeId) -> Edition {
+        self.edition(topology.cluster.nodes().map(|(_, node)| node.id).filter(|id| *id != local))
     }
 
     /// Waits for the first round of polling, since a leader that has just started may have a wrong clock.

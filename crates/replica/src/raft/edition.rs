@@ -32,7 +32,7 @@ pub async fn run(node: Arc<Node>) {
         }
         // The newest edition that all nodes have reported to `clocks`, which polls them, or else the active one.
         // Another entry may have activated the edition already. This one is written anyway: operators wait for it.
-        let supported = node.clocks.edition_in(&node.topology(), None, node.local.id).max(control.edition);
+        let supported = node.clocks.edition_in(&node.topology(), node.local.id).max(control.edition);
         if node.control.group.is_leader() && upgraded_from.is_some_and(|upgraded_from| supported > upgraded_from) {
             let draft = AuditDraft {
                 resource: Some(format!("editions/{}", supported.number())),

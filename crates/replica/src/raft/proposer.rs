@@ -302,7 +302,7 @@ impl BatchSender {
         }
     }
 
-    /// Returns the edition of the next entry: the newest that all voters have reported, or the cluster's if that is
+    /// Returns the edition of the next entry: the newest that all nodes have reported, or the cluster's if that is
     /// newer. The group must have applied its whole log.
     fn edition(&self) -> Edition {
         let control = self.control.control();
@@ -311,7 +311,7 @@ impl BatchSender {
         if self.region.is_none() && control.keys.is_empty() {
             return Edition::NEWEST;
         }
-        self.known.with(|topology| self.clocks.edition_in(topology, self.region, self.local)).max(control.edition)
+        self.known.with(|topology| self.clocks.edition_in(topology, self.local)).max(control.edition)
     }
 
     /// Executes commands as the leader: all of them, or the first ones if their effects need several entries.

@@ -75,13 +75,10 @@ pub(super) async fn admit(shared: &Shared, slot: &Arc<Slot>, name: &str, new: Es
 
 /// Returns why two nodes cannot run in one cluster, and the way out.
 fn mismatch(own: (&str, u8), peer: &str, theirs: Option<u8>) -> Option<String> {
-    let way = |new| format!("stop all nodes and upgrade them together, or install the old release on {new} again");
+    let way = "upgrade all older nodes at once";
     let Some(theirs) = theirs else {
-        let way = way(own.0);
-        return Some(format!(
-            "{peer} names no feature version: upgrade it if it lost its disk; if it is too old, {way}"
-        ));
+        return Some(format!("{peer} names no feature version, because it is too old or has lost its disk: {way}"));
     };
     let ((old, low), (new, high)) = if theirs < own.1 { ((peer, theirs), own) } else { (own, (peer, theirs)) };
-    (high - low > 1).then(|| format!("{old} has feature version {low}, too old for the {high} of {new}: {}", way(new)))
+    (high - low > 1).then(|| format!("{old} has feature version {low}, too old for the {high} of {new}: {way}"))
 }

@@ -233,7 +233,7 @@ async fn a_node_that_names_no_feature_version_gets_no_response_unless_its_clock_
         let connection = connect_unnamed(&mesh, &server, clock).await;
         assert_eq!(say(&connection, &raft).await, None);
         let closed = connection.closed().await.to_string();
-        assert!(closed.contains(why) && closed.contains("stop all nodes and upgrade them together"), "{closed}");
+        assert!(closed.contains(why) && closed.contains("upgrade all older nodes at once"), "{closed}");
         assert!(server.mismatches()[0].starts_with(why));
     }
     let server = mesh.server(1, &[]);

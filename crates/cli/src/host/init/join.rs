@@ -261,7 +261,7 @@ async fn redeem(token: &Token, address: &Address, request: &JoinRequest) -> Resu
             // Earlier releases do not know that field.
             Err(error @ Error::Refused(_)) if error.to_string().contains("feature_version") => {
                 return Err(error)
-                    .context("the node that issued the token has an older release: upgrade the cluster first");
+                    .context("the node that issued the token has an older release: get a token from an upgraded node");
             }
             Err(error @ Error::Refused(_)) => return Err(error).context("the cluster refuses this node"),
             Err(error) => {
