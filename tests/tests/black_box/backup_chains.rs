@@ -21,7 +21,7 @@ async fn reports(site: &Site, text: &str) {
     until(text, async || fs::read_to_string(site.bed.log("eu-1")).unwrap().contains(text).then_some(())).await;
 }
 
-async fn restores(site: &mut Site, names: &[&str]) {
+pub async fn restores(site: &mut Site, names: &[&str]) {
     destroy(&mut site.bed, "eu-1");
     done(&restore(&site.bed, "eu-1", &[]));
     site.bed.restart("eu-1").await;

@@ -10,6 +10,7 @@ mod alerts;
 mod apply;
 mod audit;
 mod backup_chains;
+mod backup_histories;
 mod backups;
 mod bed;
 mod bundle;

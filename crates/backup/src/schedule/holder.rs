@@ -26,6 +26,10 @@ const ORDER_WAIT: Duration = Duration::from_secs(60);
 /// The time for which one [`Write`] waits for the files.
 const WRITE_WAIT: Duration = Duration::from_secs(2);
 
+/// The member that the JSON of a taken state has if the group lacks the past of the last backup. The previous release
+/// ignores it.
+pub(super) const FORKED: &str = "forked";
+
 /// The numbers of a group's changes, events and audit log entries.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Positions {
@@ -196,7 +200,11 @@ impl Holder {
         let Take { group, ticket, before, is_full } = request;
         let take = move |_| Source::of_group(&node, group, serde_json::from_str(&before)?, is_full);
         let source = to.with(&self.node, take).await?;
-        let taken = (serde_json::to_string(&source.now)?, source.owned.clone());
+        let mut state = serde_json::to_value(&source.now)?;
+        if source.is_forked {
+            state[FORKED] = true.into();
+        }
+        let taken = (state.to_string(), source.owned.clone());
         let ((options, sent_options), (done, written)) = (oneshot::channel(), watch::channel(None));
         let mut task = JoinSet::new();
         task.spawn_on(

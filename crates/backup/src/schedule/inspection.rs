@@ -1,14 +1,16 @@
 //! Compares the present chain of backups with the listing of the destination. Increments on a chain that lacks a file,
-//! or that somebody else has continued, restore nothing.
+//! that somebody else has continued, or that mixes two pasts, restore nothing.
 
 use super::audit_log::record;
 use super::destination::Destination;
+use super::history::{self, Forked, Logs};
 use crate::{Catalog, Manifest, ManifestError};
 use parking_lot::Mutex;
 use replica::Node;
 use replica::observation::REFRESH_MS;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,6 +44,9 @@ struct Expected {
     read: Option<(u64, String)>,
     /// The number of each file's backup, by the hash of its name.
     files: BTreeMap<[u8; 16], u64>,
+    /// The groups whose past the manifests must have, and the size of each audit log in the last one that was compared.
+    logs: Logs,
+    sizes: BTreeMap<String, u64>,
     /// The number of the last backup whose content was read.
     scrubbed: u64,
 }
@@ -103,8 +108,11 @@ impl<'a> Inspector<'a> {
         }
         let (mut expected, manifest) = (std::mem::take(&mut *self.expected.lock()), last.clone());
         let is_observed = self.node.is_observed();
+        expected.logs = history::logs(self.node);
         let compare = move |all: Catalog| {
             let compared = expected.compare(&all, &manifest).and_then(|()| check_successors(&all, &manifest));
+            // A replica that the node deletes must not stay open.
+            expected.logs.clear();
             Ok((compared.and_then(|()| if is_observed { expected.scrub(&all, &manifest) } else { Ok(()) }), expected))
         };
         let (compared, expected) = self.to.with(self.node, compare).await?;
@@ -116,7 +124,7 @@ impl<'a> Inspector<'a> {
     }
 
     /// Raises the alert about the chain of a full backup, once.
-    pub(super) async fn report(&self, full: u64, damage: &ManifestError) -> io::Result<()> {
+    pub(super) async fn report(&self, full: u64, damage: &(impl Display + Sync)) -> io::Result<()> {
         if self.broken.load(Ordering::Relaxed) != full {
             let reason = format!("the chain of backups is broken, and a full backup follows: {damage}");
             report(self.node, reason).await?;
@@ -212,7 +220,7 @@ impl Expected {
 
     fn read_up_to(&mut self, all: &Catalog, last: &Manifest) -> Result<(), ManifestError> {
         if self.full != last.full {
-            *self = Self { full: last.full, ..Self::default() };
+            *self = Self { full: last.full, logs: std::mem::take(&mut self.logs), ..Self::default() };
         }
         let next = self.read.as_ref().map_or(last.full, |(number, _)| number + 1);
         for (number, manifest) in all.manifests(next..=last.number) {
@@ -220,9 +228,24 @@ impl Expected {
             if self.read.as_ref().is_some_and(|(_, digest)| manifest.previous.as_ref() != Some(digest)) {
                 return Err(ManifestError::Gap(name));
             }
+            self.compare_past(&manifest)?;
             let names = manifest.segments().map(|segment| &segment.file).chain([&name]);
             self.files.extend(names.map(|name| (hash(name), number)));
             self.read = Some((number, manifest.digest()));
+        }
+        Ok(())
+    }
+
+    /// Earlier releases have continued chains after a rollback, so any backup of a chain may be of another past.
+    fn compare_past(&mut self, manifest: &Manifest) -> Result<(), ManifestError> {
+        for (name, space) in &self.logs {
+            let Some(state) = manifest.parts.get(name).map(|part| &part.state) else { continue };
+            if self.sizes.insert(name.clone(), state.audit_size) != Some(state.audit_size)
+                && history::has_log_of(&**space, state)? == Some(false)
+            {
+                self.sizes.clear();
+                return Err(ManifestError::Nothing(Forked(manifest.number).to_string()));
+            }
         }
         Ok(())
     }

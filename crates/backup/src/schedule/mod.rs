@@ -6,6 +6,7 @@ mod chains;
 mod copier;
 mod demand;
 pub mod destination;
+mod history;
 mod holder;
 mod inspection;
 pub mod objectives;

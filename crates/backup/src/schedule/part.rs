@@ -9,6 +9,7 @@
 //! A group that this node does not hold has an empty state, which is never written. Runs on a thread for blocking work.
 
 use super::destination::Destination;
+use super::history::has_log_of;
 use crate::blob::list::ListWriter;
 use crate::manifest::{Lists, Part, Partition, State};
 use crate::segment::Segment;
@@ -50,6 +51,8 @@ pub(super) struct Source {
     pub(super) now: State,
     /// The partitions that the group serves; none until the cluster is adopted.
     pub(super) owned: BTreeSet<PartitionId>,
+    /// Whether the group lacks the past that it had in the last backup.
+    pub(super) is_forked: bool,
     /// The number of times that this node had deleted its replica.
     deletions: u64,
 }
@@ -80,16 +83,20 @@ impl Source {
             }
         }
         before.partitions.retain(|partition, _| now.partitions.contains_key(partition));
+        // The replica has caught up since that backup, so a shorter log is no lag.
+        let is_forked = has_log_of(&*space, &before)? != Some(true);
         // Again, because a replica that was deleted meanwhile reads as an empty state, not as an error.
         check_held(node, group, deletions)?;
-        Ok(Self { group, space, before, now, owned, deletions })
+        Ok(Self { group, space, before, now, owned, is_forked, deletions })
     }
 
     pub(super) fn of_control(node: &Node, before: State) -> io::Result<Self> {
         let space = node.control.machine.read_space().frozen()?;
         let objects = hex::encode(rebuild::objects(&*space, |_| Ok(()))?);
         let now = State { objects, ..state_of(&Summary::of(&*space)?) };
-        Ok(Self { group: GroupId::CONTROL, space, before, now, owned: BTreeSet::new(), deletions: 0 })
+        // This replica may lag: a region that is cut off is backed up too.
+        let is_forked = has_log_of(&*space, &before)? == Some(false);
+        Ok(Self { group: GroupId::CONTROL, space, before, now, owned: BTreeSet::new(), is_forked, deletions: 0 })
     }
 
     fn is_control(&self) -> bool {

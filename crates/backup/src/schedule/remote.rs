@@ -1,6 +1,6 @@
 //! Has other nodes of the region back up the groups that this node does not hold. `holder` is the other side.
 
-use super::holder::{CatchUp, Failure, Take, Write};
+use super::holder::{CatchUp, FORKED, Failure, Take, Write};
 use super::part::{PartOptions, Segments, delayed};
 use crate::defects;
 use crate::manifest::State;
@@ -74,17 +74,19 @@ impl Remote {
         }
     }
 
-    /// Has the holder take the state. Returns it with the partitions that the group serves.
+    /// Has the holder take the state. Returns it with the partitions that the group serves, and whether the group lacks
+    /// the past of `before`.
     pub(super) async fn take(
         self,
         node: &Node,
         before: State,
         is_full: bool,
-    ) -> io::Result<(State, BTreeSet<PartitionId>)> {
+    ) -> io::Result<(State, BTreeSet<PartitionId>, bool)> {
         let request = Take { group: self.group, ticket: self.ticket, before: serde_json::to_string(&before)?, is_full };
         let response = node.call(self.holder, &request).await.map_err(|error| self.lost(node, &error))?;
         let (state, owned) = response.map_err(Failure::into_error)?;
-        Ok((serde_json::from_str(&state)?, owned))
+        let is_forked = serde_json::from_str::<serde_json::Value>(&state)?[FORKED] == true;
+        Ok((serde_json::from_str(&state)?, owned, is_forked))
     }
 
     /// Has the holder write the state that it has taken. Waits for as long as it responds.

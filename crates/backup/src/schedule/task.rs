@@ -7,7 +7,9 @@ use super::audit_log::{RECORD_ATTEMPTS, record};
 use super::copier::Copier;
 use super::demand::{Demands, Span};
 use super::destination::Destination;
+use super::history::{self, Forked};
 use super::inspection::{Inspector, check_successors};
+use super::part::delayed;
 use super::plan::{self, Plan};
 use super::remote::{Remote, without_leader};
 use super::status::{self, BlobStatus, Requested, Status, TASK};
@@ -281,7 +283,14 @@ impl BackupTask {
             moment_ms,
             remote,
         };
-        let manifest = self.back_up(node, writer).await?;
+        let full = writer.last.as_ref().map_or(0, |last| last.full);
+        let manifest = match self.back_up(node, writer).await {
+            Err(error) if error.get_ref().is_some_and(|cause| cause.is::<Forked>()) => {
+                inspector.report(full, &error).await?;
+                return Err(delayed(error.to_string()));
+            }
+            written => written?,
+        };
         (progress.covered_ms, progress.made_ms, progress.status) = (now_ms, now_ms, Status::after(&manifest));
         observe(node, &manifest, now_ms);
         demands.note_backup(&open, Span::up_to(&manifest));
@@ -297,9 +306,17 @@ impl BackupTask {
         now_ms: u64,
     ) -> io::Result<()> {
         let known = progress.status.number;
-        let (number, found) = self.to.with(node, move |all| read_last(&all, known).map_err(io::Error::other)).await?;
+        let (number, mut found) =
+            self.to.with(node, move |all| read_last(&all, known).map_err(io::Error::other)).await?;
         if known > 0 && found.as_ref().is_none_or(|found| !write::can_continue(node, found)) {
             self.explain_end(node, inspector, known).await?;
+        }
+        // The region does not remember this backup: its node has stopped just after making it, or it is of another past.
+        if let Some(other) = found.as_ref().filter(|found| found.number > known && write::can_continue(node, found))
+            && !history::has_made(node, other).await?
+        {
+            inspector.report(other.full, &Forked(number)).await?;
+            found = None;
         }
         if let Some(found) = &found {
             progress.covered_ms = found.moment_ms.min(now_ms);

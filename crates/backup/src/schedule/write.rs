@@ -6,6 +6,7 @@
 
 use super::Events;
 use super::destination::Destination;
+use super::history::Forked;
 use super::holder::{Look, Positions};
 use super::part::{CONTROL, PartOptions, PartWriter, Segments, Source, delayed, part_name, summary_of};
 use super::remote::Remote;
@@ -104,6 +105,9 @@ struct Local {
 impl BackupWriter {
     /// Writes the segments, and returns the manifest that is still to be stored. If rows that an increment needs have
     /// been purged, or a partition has moved, the backup is a full one.
+    ///
+    /// # Errors
+    /// Contains [`Forked`] if a group lacks the past of the last backup.
     pub async fn run(self) -> io::Result<Manifest> {
         let first = Arc::new(self);
         match Arc::clone(&first).attempt().await {
@@ -123,10 +127,14 @@ impl BackupWriter {
             taking.push(remote.take(&self.node, self.before(remote.group), self.is_full));
         }
         let taken = try_join_all(taking).await?;
-        states.extend(self.remote.iter().map(|remote| remote.group).zip(taken));
+        let is_forked = taken.iter().any(|(.., is_forked)| *is_forked);
+        states.extend(self.remote.iter().zip(taken).map(|(remote, (state, owned, _))| (remote.group, (state, owned))));
         let (writer, has_archive) = (Arc::clone(&self), self.is_full);
         let local = self.to.with(&self.node, move |_| writer.take(has_archive)).await?;
         states.extend(local.sources.iter().map(|one| (one.group, (one.now.clone(), one.owned.clone()))));
+        if manifest.continues && (is_forked || local.sources.iter().any(|one| one.is_forked)) {
+            return Err(io::Error::other(Forked(self.number)));
+        }
         if self.is_full {
             manifest.taken_ms = self.node.world.clock.wall_ms();
         }
@@ -211,7 +219,8 @@ impl BackupWriter {
         }
         // The control plane comes last, so that it has every table whose records are there.
         let before = state_in(last, GroupId::CONTROL);
-        if self.is_full || before.audit_size != node.control.machine.audit_head().0 {
+        let (size, root) = node.control.machine.audit_head();
+        if self.is_full || before.audit_size != size || before.audit_root != hex::encode(root) {
             sources.push(Source::of_control(node, before)?);
         }
         Ok(Local { sources, archive })
@@ -275,6 +284,7 @@ impl BackupWriter {
         let last = self.last.as_ref().filter(|last| last.timeline == self.node.control().timeline.id());
         source.group == GroupId::CONTROL
             && last.is_some()
+            && !source.is_forked
             && state_in(last, GroupId::CONTROL).audit_size < source.now.audit_size
     }
 
@@ -309,7 +319,7 @@ fn moved(shape: Shape, states: &States) -> io::Result<BTreeMap<u16, u16>> {
     Ok(moved)
 }
 
-/// Returns whether the region still has the state of a backup, with later changes. A restored one may lack some of it.
+/// Returns whether the region has neither been restored nor begun anew since a backup. See also [`super::history`].
 pub(super) fn can_continue(node: &Node, last: &Manifest) -> bool {
     (last.incarnation, last.timeline) == (node.region.incarnation, node.control().timeline.id())
 }

@@ -279,7 +279,10 @@ fn verify(backups: &Backups, opening: &Opening) -> Result<()> {
         None if chain.last.recipients.is_some() && warn_of_absent(&catalog, chain.links[0].number..=number)? => {
             "the files of the records are as they were written; --identity shows whether a restore lacks recordings"
         }
-        None => "all files are there and as they were written; only a restore with --identity proves that they open",
+        None => {
+            "all files are there and as they were written; only a restore with --identity proves that they open, and that they \
+                 continue each other"
+        }
     };
     println!("backup {number}: {outcome}");
     println!("{}", age(&chain.last));
