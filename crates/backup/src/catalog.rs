@@ -1,4 +1,4 @@
-//! The backups of a region in a store: finding, listing and expiring them.
+//! The backups of a region in a store: finding and listing them.
 //!
 //! A store can have millions of files. Backups are numbered without gaps, so one is found with a few requests.
 
@@ -95,7 +95,12 @@ impl Catalog {
     }
 
     /// Returns the last of these backups that is readable and whose point in time is before `at_ms`, by binary search.
-    pub fn last_before(&self, numbers: &RangeInclusive<u64>, at_ms: u64) -> Result<Option<Manifest>, ManifestError> {
+    /// They must be of one [era](crate::eras).
+    pub(crate) fn last_before(
+        &self,
+        numbers: &RangeInclusive<u64>,
+        at_ms: u64,
+    ) -> Result<Option<Manifest>, ManifestError> {
         let (mut from, mut to, mut before) = (*numbers.start(), *numbers.end() + 1, None);
         while from < to {
             let middle = from.midpoint(to);
@@ -105,27 +110,6 @@ impl Catalog {
             }
         }
         Ok(before)
-    }
-
-    /// Returns the first backup that is needed to restore any time since `keep_ms`.
-    pub fn first_needed(&self, numbers: &RangeInclusive<u64>, keep_ms: u64) -> Result<u64, ManifestError> {
-        Ok(self.last_before(numbers, keep_ms)?.map_or(0, |before| before.full).max(*numbers.start()))
-    }
-
-    /// Removes the backups that no point in time since `keep_ms` needs. Returns the number of their files.
-    pub fn expire(&self, keep_ms: u64) -> Result<usize, ManifestError> {
-        let Some(numbers) = self.numbers(0)? else { return Ok(0) };
-        let end = self.prefix(self.first_needed(&numbers, keep_ms)?);
-        let (mut count, mut after) = (0, String::new());
-        loop {
-            let page = self.store.list(&self.folder(), &after)?;
-            let old = &page.names[..page.names.partition_point(|name| *name < end)];
-            let Some(last) = old.last() else { return Ok(count) };
-            // Manifests go first, so that no backup is listed whose segments are gone.
-            let (manifests, segments): (Vec<_>, Vec<_>) = old.iter().cloned().partition(|name| name.ends_with(ENDING));
-            self.store.remove(&manifests).and_then(|()| self.store.remove(&segments))?;
-            (count, after) = (count + old.len(), last.clone());
-        }
     }
 }
 
@@ -147,17 +131,25 @@ pub(crate) mod tests {
 
     /// Stores backups at 10, 20, … ms. Those in `full` are full ones.
     pub(crate) fn written(folder: &std::path::Path, count: u64, full: &[u64]) -> Catalog {
+        let times_ms: Vec<u64> = (1..=count).map(|number| number * 10).collect();
+        dated(folder, &Vec::from_iter(times_ms.chunk_by(|_, next_ms| !full.contains(&(next_ms / 10)))))
+    }
+
+    /// Stores chains of backups with these times.
+    pub(crate) fn dated(folder: &std::path::Path, chains: &[&[u64]]) -> Catalog {
         let (catalog, mut previous) = (catalog(Arc::new(Folder::open(folder).unwrap())), None);
-        for number in 1..=count {
+        let backups = chains.iter().flat_map(|chain| (0..).zip(*chain).map(|(index, ms)| (index, chain[0], *ms)));
+        for (number, (index, full_ms, moment_ms)) in (1..).zip(backups) {
             let manifest = Manifest {
                 version: VERSION,
                 cluster: "c".into(),
                 region: "eu".into(),
                 number,
-                full: full.iter().copied().filter(|full| *full <= number).max().unwrap(),
+                full: number - index,
+                full_ms,
                 previous,
                 continues: number > 1,
-                moment_ms: number * 10,
+                moment_ms,
                 ..Manifest::default()
             };
             manifest.store(&*catalog.store, &key(1)).unwrap();
@@ -199,16 +191,5 @@ pub(crate) mod tests {
             assert_eq!(catalog(Arc::clone(&store) as _).numbers(0).unwrap(), Some(7..=last));
             assert!(store.1.load(Relaxed) < 30, "{last}: {:?} pages", store.1);
         }
-    }
-
-    #[test]
-    fn what_no_kept_point_in_time_needs_expires() {
-        let folder = tempfile::tempdir().unwrap();
-        let catalog = written(folder.path(), 7, &[1, 3, 6]);
-        let first = |at_ms| catalog.chain(Some(at_ms)).map(|chain| chain.links[0].number).ok();
-        let expire = |keep_ms| catalog.expire(keep_ms).unwrap();
-        assert_eq!((expire(5), expire(10), expire(29)), (0, 0, 0));
-        assert_eq!((expire(55), first(55), first(25)), (2, Some(3), None));
-        assert_eq!((expire(1_000), first(65), first(55)), (3, Some(6), None));
     }
 }

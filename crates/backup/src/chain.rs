@@ -8,7 +8,7 @@ use model::{GroupId, PartitionId, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The time by which a restored change may be later than the requested point in time.
-const PRECISION_MS: u64 = 1_000;
+pub(crate) const PRECISION_MS: u64 = 1_000;
 
 /// The backups that lead to a point in time. A week has over 100,000, so only the last manifest is kept whole.
 #[derive(Debug)]
@@ -32,6 +32,7 @@ pub struct Chain {
 pub struct Link {
     pub number: u64,
     pub moment_ms: u64,
+    pub taken_ms: u64,
     /// The steps, by the name of their part.
     pub steps: BTreeMap<String, Step>,
 }
@@ -45,6 +46,8 @@ pub struct Step {
     pub state: [u8; 32],
     /// Whether the segment has all objects of the control plane, which replace the previous ones.
     pub has_objects: bool,
+    /// The size of the audit log after it.
+    pub audit_size: u64,
 }
 
 /// The reason why a point in time cannot be restored.
@@ -119,7 +122,8 @@ impl Catalog {
         let nothing = |what: String| {
             ManifestError::Nothing(format!("{}: region {} has no backup{what}", self.store.location(), self.region))
         };
-        let numbers = self.numbers(0)?.ok_or_else(|| nothing(String::new()))?;
+        let numbers = at_ms.map_or_else(|| Ok(self.numbers(0)?), |at_ms| self.numbers_at(at_ms))?;
+        let numbers = numbers.ok_or_else(|| nothing(String::new()))?;
         let Some(at_ms) = at_ms else { return self.chain_to(*numbers.end(), u64::MAX) };
         match self.last_before(&numbers, at_ms)? {
             Some(before) if before.number == *numbers.end() => {
@@ -228,9 +232,17 @@ fn link(before: Option<&Manifest>, manifest: &Manifest) -> Link {
         let objects = before.and_then(|before| before.parts.get(name)).map(|part| &part.state.objects);
         let segment = if before.is_none() { &part.full_state } else { &part.increment };
         let has_objects = objects != Some(&part.state.objects);
-        (name.clone(), Step { segment: segment.clone(), state: part.state.digest(), has_objects })
+        (
+            name.clone(),
+            Step {
+                segment: segment.clone(),
+                state: part.state.digest(),
+                has_objects,
+                audit_size: part.state.audit_size,
+            },
+        )
     });
-    Link { number: manifest.number, moment_ms: manifest.moment_ms, steps: steps.collect() }
+    Link { number: manifest.number, moment_ms: manifest.moment_ms, taken_ms: manifest.taken_ms, steps: steps.collect() }
 }
 
 #[cfg(test)]

@@ -11,6 +11,8 @@ pub mod catalog;
 pub mod chain;
 pub mod cipher;
 pub mod defects;
+mod eras;
+mod expiry;
 mod forwarding;
 pub mod manifest;
 pub mod rehearsal;

@@ -37,7 +37,8 @@ pub struct Manifest {
     pub previous: Option<String>,
     /// Whether it has all changes since the previous backup. Only a full backup can lack them.
     pub continues: bool,
-    /// The point in time of the stored state, in milliseconds since 1970. Never before that of the previous backup.
+    /// The point in time of the stored state, in milliseconds since 1970.
+    /// Only that of a full backup can be before that of the previous one, after a wrong clock.
     pub moment_ms: u64,
     /// The node that wrote it.
     pub node: String,
@@ -153,6 +154,12 @@ pub enum ManifestError {
         "{0}: the backup before it is missing or was replaced; restore that one to its folder, or use another backup"
     )]
     Gap(String),
+    /// A point in time cannot be told, with the times of the backups around it.
+    #[error(
+        "a clock was wrong, so the backups do not tell which changes were made before this moment: give --at the time of \
+         a backup in `holdfast backups list`, such as {0} or {1}"
+    )]
+    Misdated(String, String),
     /// There is no backup that can be used.
     #[error("{0}")]
     Nothing(String),
@@ -161,7 +168,10 @@ pub enum ManifestError {
 impl ManifestError {
     /// Returns whether the backup itself is missing or damaged, as opposed to a failure to reach the store.
     pub fn is_damage(&self) -> bool {
-        !matches!(self, Self::Io(error) if !crate::segment::is_damage(error))
+        match self {
+            Self::Io(error) => crate::segment::is_damage(error),
+            other => !matches!(other, Self::Misdated(..)),
+        }
     }
 }
 

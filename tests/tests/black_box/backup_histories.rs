@@ -1,10 +1,13 @@
 //! Backups after a region's past has changed: by a rollback of its disk, a wrong clock, or a lost disk.
 
 use crate::backup_chains::restores;
-use crate::backups::{back_up, backed_up, done};
-use crate::bed::holdfast;
+use crate::backups::{back_up, backed_up, done, fails, now};
+use crate::bed::{holdfast, until};
+use crate::certificates::restart_on;
+use crate::live_restores::from_eu;
 use crate::people::record;
 use crate::site::Site;
+use serde_json::json;
 use std::fs;
 use std::process::Command;
 
@@ -48,4 +51,55 @@ async fn a_region_that_was_rolled_back_begins_a_new_chain_and_raises_the_alert()
     assert!(alerts(&site).contains("rolled back"));
     restores(&mut site, &["first", "later-0", "later-7"]).await;
     site.app("eu-1").get(&record("acme", "lost")).await.is(404);
+}
+
+/// Returns the time of the last backup.
+fn last_moment(site: &Site) -> String {
+    let list = done(&holdfast(&["backups", "list", "--config", &site.bed.config("eu-1")]));
+    list.split_whitespace().rfind(|word| word.ends_with('Z')).unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn after_a_start_with_the_clock_ahead_a_moment_is_restored_or_refused() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    let grants = json!([{"role": "tenant-admin"}]);
+    let made = site.owner.post("/v1/programs", json!({"name": "setup", "tenant": "acme", "grants": grants})).await;
+    let setup = site.bed.client("eu-1").with(made.is(201).json()["secret"].as_str().unwrap());
+    site.write("eu-1", "first").await;
+    back_up(&site.bed, &site.admin);
+    restart_on(&mut site.bed, 8).await;
+    site.write("eu-1", "ahead").await;
+    setup
+        .post("/v1/tenants/acme/tables", json!({"name": "notes", "fields": [{"name": "a", "kind": "text"}]}))
+        .await
+        .is(201);
+    let (during, tomorrow) = (now().await, crate::backups::date("tomorrow"));
+    until("a backup is dated in the future", async || (last_moment(&site) > tomorrow).then_some(())).await;
+    fails(&from_eu(&site, &format!("tables acme --dry-run --at {during}")), "a clock was wrong");
+
+    site.bed.kill("eu-1");
+    site.bed.restart("eu-1").await;
+    back_up(&site.bed, &site.admin);
+    site.write("eu-1", "second").await;
+    // This change inherits the stamp from the future.
+    let rename = async |name| site.owner.patch(&record("acme", "ahead"), json!({"set": {"name": name}})).await.is(200);
+    rename("before").await;
+    back_up(&site.bed, &site.admin);
+    let at = now().await;
+    for key in ["first", "second"] {
+        site.owner.ask(reqwest::Method::DELETE, &record("acme", key)).header("if-match", "*").send().await.is(204);
+    }
+    let doubtful = {
+        back_up(&site.bed, &site.admin);
+        rename("after").await;
+        now().await
+    };
+    back_up(&site.bed, &site.admin);
+    for at in [during, doubtful] {
+        fails(&from_eu(&site, &format!("tables acme --dry-run --at {at}")), "a clock was wrong");
+    }
+    let said = done(&from_eu(&site, &format!("tables acme --at {at}")));
+    assert!(said.contains("3 records of contacts") && said.contains("0 records of notes"), "{said}");
+    let restored = site.owner.get("/v1/tenants/acme/tables/contacts-restored/records/ahead").await;
+    assert_eq!(restored.is(200).json()["fields"]["name"], "before");
 }

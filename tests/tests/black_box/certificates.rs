@@ -29,7 +29,7 @@ fn shifted(bed: &Bed, program: impl AsRef<std::ffi::OsStr>) -> Command {
     command
 }
 
-async fn restart_on(bed: &mut Bed, day: u32) {
+pub async fn restart_on(bed: &mut Bed, day: u32) {
     bed.kill("eu-1");
     set_day(bed, day);
     bed.spawn_as(shifted(bed, program()), "eu-1", &[]);

@@ -11,7 +11,7 @@ use std::process::Output;
 
 const TENANT: &str = "/v1/tenants/acme";
 
-fn from_eu(site: &Site, line: &str) -> Output {
+pub fn from_eu(site: &Site, line: &str) -> Output {
     let line =
         format!("restore {line} --config {} --identity {}", site.bed.config("eu-1"), site.bed.path("backup.key"));
     run(&site.bed, &site.owner, &line.split(' ').collect::<Vec<_>>())

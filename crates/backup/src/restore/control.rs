@@ -5,6 +5,7 @@
 //! one backup; one that `has_objects` contains all objects, which replace the previous ones.
 
 use super::{Progress, Source, invalid};
+use crate::chain::Link;
 use crate::manifest::State;
 use crate::schedule::part::{CONTROL, state_of};
 use crate::{Chain, Manifest, defects};
@@ -93,6 +94,7 @@ impl Source {
             }
             if step.has_objects && index < last { histories.observe(index, &**space) } else { Ok(()) }
         })?;
+        let earlier_entries = self.earlier_entries(chain)?;
         let (at_end, mut stopped_at) = (Control::load(&**space, &description(&**space)?)?, None);
         match cut_ms {
             Some(at_ms) if chain.last.keep_days > 0 => {
@@ -107,6 +109,9 @@ impl Source {
                 space.write(batch)?;
             }
             _ => {}
+        }
+        if let Some(covered) = chain.links.iter().rfind(|link| Some(link.moment_ms) <= cut_ms) {
+            keep_earlier(&**space, covered, earlier_entries)?;
         }
         undo::back_to(&**space, cut_ms.unwrap_or(u64::MAX))?;
         histories.observe(last, &**space)?;
@@ -184,6 +189,21 @@ impl Source {
         verify(&**space, before.parts[CONTROL].state.digest())?;
         Ok(is_damaged.then_some(before.parts[CONTROL].state.audit_size))
     }
+}
+
+/// Removes the undo rows of changes from before the point in time, which a wrong clock may have dated after it: those
+/// of the first entries of the audit log, and those in an earlier backup that are dated after that backup.
+fn keep_earlier(space: &dyn StateStore, covered: &Link, entries: u64) -> io::Result<()> {
+    let size = covered.steps.get(CONTROL).map_or(0, |step| step.audit_size);
+    for (key, _) in space.scan(keys::CHANGE, Bound::Unbounded, Bound::Unbounded, true, usize::MAX)? {
+        let entry = key.first_chunk().map_or(0, |number| u64::from_be_bytes(*number));
+        if entry < entries || entry < size && entry_ms(space, entry)? > Some(covered.latest_ms()) {
+            let mut batch = Batch::default();
+            batch.delete_range(keys::CHANGE, [0], keys::number(entry + 1));
+            return space.write(batch);
+        }
+    }
+    Ok(())
 }
 
 fn description(space: &dyn StateStore) -> anyhow::Result<Cluster> {

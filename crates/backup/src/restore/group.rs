@@ -1,6 +1,7 @@
 //! Rebuilds the state of a data group from its segments. An interrupted attempt is resumed from its last [`Mark`].
 
 use super::control::Plane;
+use super::cut::Cut;
 use super::{Progress, Source, invalid};
 use crate::schedule::part::{part_name, state_of};
 use crate::{Chain, Manifest, defects};
@@ -38,18 +39,20 @@ struct Loader<'a> {
     is_full_state: bool,
     /// The mark of an earlier attempt. Its hash is cleared once it has been compared.
     resume: Mark,
+    cut: Option<&'a Cut>,
     count: u64,
     hasher: blake3::Hasher,
     chunk: Batch,
 }
 
 impl<'a> Loader<'a> {
-    fn new(rebuild: &'a mut Rebuild, is_full_state: bool, resume: Mark) -> Self {
-        Self { rebuild, is_full_state, resume, count: 0, hasher: blake3::Hasher::new(), chunk: Batch::default() }
+    fn new(rebuild: &'a mut Rebuild, is_full_state: bool, resume: Mark, cut: Option<&'a Cut>) -> Self {
+        Self { rebuild, is_full_state, resume, cut, count: 0, hasher: blake3::Hasher::new(), chunk: Batch::default() }
     }
 
     fn push(&mut self, batch: &Batch) -> io::Result<()> {
-        self.chunk.append(batch.as_bytes())?;
+        let earlier = self.cut.map(|cut| cut.apply(batch)).transpose()?;
+        self.chunk.append(earlier.as_ref().unwrap_or(batch).as_bytes())?;
         if self.chunk.as_bytes().len() >= CHUNK_BYTES { self.apply_chunk() } else { Ok(()) }
     }
 
@@ -93,6 +96,7 @@ impl Source {
         let (cluster, name) = (&plane.cluster, part_name(group));
         let region = cluster.regions.iter().find(|region| region.name == self.catalog.region);
         let here = Origin::new(region.context("the backup describes another cluster")?.id, chain.last.incarnation);
+        let cut = self.cut(chain, &name, here)?;
         let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.catalog.region.as_str(), group);
         let mut rebuild = Rebuild::new(group, NO_ORIGIN, cluster.partitions, space, log_writer)?;
         rebuild.left.clone_from(&plane.left);
@@ -119,11 +123,12 @@ impl Source {
             }
             // A backup can have changes from shortly after its time, but none from after that of the next one. So
             // only the last two links can have changes that must be cut off.
-            let cut_ms = self.cut_ms(chain).filter(|_| index > 0 && index + 2 >= chain.links.len());
+            let cut = cut.as_ref().filter(|_| index > 0 && index + 2 >= chain.links.len());
             let bridged = chain.bridged.iter().find(|one| one.number == chain.links[index].number);
             if file.is_some() || bridged.is_some() {
-                rebuild.begin(here, cut_ms.map(|at_ms| Hlc::new(at_ms, u16::MAX)));
-                let mut loader = Loader::new(&mut rebuild, index == 0, mark);
+                // The cut has chosen the changes, whatever their stamps.
+                rebuild.begin(here, cut.map(|_| Hlc::from_bits(u64::MAX)));
+                let mut loader = Loader::new(&mut rebuild, index == 0, mark, cut);
                 if let Some(link) = bridged {
                     self.bridge(chain, link, (group, cluster.groups), progress, &mut loader)?;
                 } else if let Some(file) = file {
@@ -132,7 +137,7 @@ impl Source {
                 loader.finish()?;
             }
             // A link that is cut off cannot match its manifest, whose hashes include the later changes.
-            if cut_ms.is_none() && state_of(rebuild.reached()?).digest() != step.state {
+            if cut.is_none() && state_of(rebuild.reached()?).digest() != step.state {
                 return Err(invalid(format!(
                     "group {}: the state that comes out is not the one that was backed up",
                     group.name()
@@ -184,7 +189,7 @@ mod tests {
         let log_writer = AuditLogWriter::new(Arc::new(Cluster::parse(CLUSTER).unwrap()), "eu", group);
         let mut rebuild = Rebuild::new(group, origin, 4, Arc::clone(space), log_writer)?;
         let mark = rebuild.marked()?.map(|mark| decode(&mark).unwrap()).unwrap_or_default();
-        let mut loader = Loader::new(&mut rebuild, true, mark);
+        let mut loader = Loader::new(&mut rebuild, true, mark, None);
         for key in keys {
             let mut batch = Batch::default();
             batch.put(CONFLICT, [*key], b"");

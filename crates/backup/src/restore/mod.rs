@@ -7,6 +7,7 @@
 
 pub mod buckets;
 mod control;
+mod cut;
 mod group;
 mod latest;
 pub mod locks;
@@ -17,9 +18,10 @@ pub mod zone;
 use crate::chain::Step;
 use crate::segment::{self, Segment};
 use crate::store::Download;
-use crate::{Catalog, Chain, Decrypt, SegmentReader};
+use crate::{Catalog, Chain, Decrypt, ManifestError, SegmentReader};
 use anyhow::Context as _;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use storage::Batch;
 
@@ -46,7 +48,7 @@ impl Source {
     /// Like [`Self::chain`], but takes the last backup before a point in time that none covers: regions do not fail at
     /// the same time, and a snapshot leaves a gap.
     pub fn region_chain(&self) -> anyhow::Result<Chain> {
-        let Some((numbers, at_ms)) = self.catalog.numbers(0)?.zip(self.at_ms) else { return self.chain() };
+        let Some((numbers, at_ms)) = self.numbers_at()? else { return self.chain() };
         let ends = |last: &crate::Manifest| {
             last.number == *numbers.end()
                 || self.catalog.manifest(last.number + 1).is_ok_and(|next| !next.continues && next.moment_ms > at_ms)
@@ -59,7 +61,7 @@ impl Source {
 
     /// Fails if the region has served at the point in time, but its backups have only the states before and after it.
     pub fn refuse_gap(&self) -> anyhow::Result<()> {
-        let Some((numbers, at_ms)) = self.catalog.numbers(0)?.zip(self.at_ms) else { return Ok(()) };
+        let Some((numbers, at_ms)) = self.numbers_at()? else { return Ok(()) };
         if let Some(last) = self.catalog.last_before(&numbers, at_ms.saturating_add(1))?
             && last.moment_ms < at_ms
             && let Ok(next) = self.catalog.manifest(last.number + 1)
@@ -69,6 +71,12 @@ impl Source {
             anyhow::bail!("{}; --accept-gap takes the earlier one", self.catalog.uncovered_error(&next));
         }
         Ok(())
+    }
+
+    /// Returns the backups among which the point in time is to be found, with that time.
+    fn numbers_at(&self) -> Result<Option<(RangeInclusive<u64>, u64)>, ManifestError> {
+        let Some(at_ms) = self.at_ms else { return Ok(None) };
+        Ok(self.catalog.numbers_at(at_ms)?.map(|numbers| (numbers, at_ms)))
     }
 
     /// Returns the time after which changes in the chain's increments must be left out, if there is one.

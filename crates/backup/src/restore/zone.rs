@@ -82,10 +82,8 @@ impl Scrub {
         let Some(numbers) = catalog.numbers(0)? else { return Ok(scrub) };
         // Skip expired backups, which may be being removed. Older feature versions state no `keep_days`: check all.
         let last = catalog.last_readable(numbers.clone())?.filter(|last| last.keep_days > 0);
-        // The start of the kept period. A clock that has jumped ahead since the last backup costs a day at most.
-        let keep_ms = last
-            .map_or(0, |last| now_ms.min(last.moment_ms + DAY_MS).saturating_sub(u64::from(last.keep_days) * DAY_MS));
-        for (number, manifest) in catalog.manifests(catalog.first_needed(&numbers, keep_ms)?..=*numbers.end()) {
+        let first = last.map_or(Ok(*numbers.start()), |last| catalog.first_kept(now_ms, last.keep_days))?;
+        for (number, manifest) in catalog.manifests(first..=*numbers.end()) {
             // A backup that continues the previous one must name its digest.
             let follows = |manifest: Manifest| match previous.replace(manifest.digest()) {
                 Some(before) if manifest.continues && manifest.previous.as_ref() != Some(&before) => {

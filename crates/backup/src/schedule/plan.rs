@@ -45,8 +45,7 @@ pub(super) fn interval_start_ms(moment_ms: u64, own_ms: u64, now_ms: u64) -> u64
     [moment_ms, own_ms].into_iter().find(|time_ms| *time_ms <= now_ms).unwrap_or(0)
 }
 
-/// Returns the earliest point in time that is kept. A clock that has jumped ahead since the last backup costs a day at
-/// most.
+/// Returns the earliest point in time whose backups must be there. Expiry may keep earlier ones.
 pub(super) fn keep_ms(last_ms: u64, now_ms: u64, days: impl Into<u64>) -> u64 {
     now_ms.min(last_ms + DAY_MS).saturating_sub(days.into() * DAY_MS)
 }

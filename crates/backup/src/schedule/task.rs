@@ -15,6 +15,7 @@ use super::remote::{Remote, without_leader};
 use super::status::{self, BlobStatus, Requested, Status, TASK};
 use super::write::{self, BackupWriter, Delta};
 use super::{Scheduler, recipient, rehearsals, upkeep};
+use crate::chain::PRECISION_MS;
 use crate::{Catalog, Manifest, ManifestError};
 use async_trait::async_trait;
 use futures::future::try_join_all;
@@ -166,12 +167,12 @@ impl BackupTask {
         }
         // After a failure, pause until `RETRY_AFTER_MS` has passed or somebody requests a backup.
         let is_requested = Requested::of(node).at_ms > progress.failed_ms;
-        if progress.failed_ms == 0 || is_requested || now_ms >= progress.failed_ms + RETRY_AFTER_MS {
+        if progress.failed_ms == 0 || is_requested || now_ms.abs_diff(progress.failed_ms) >= RETRY_AFTER_MS {
             match self.back_up_if_due(node, progress, beside, every_ms, now_ms).await {
                 // Another node has just made a backup, a node lags, or data moves. That is a failure only if it lasts.
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::AlreadyExists)
-                        && now_ms < *progress.waiting_ms.get_or_insert(now_ms) + RETRY_AFTER_MS =>
+                        && now_ms.abs_diff(*progress.waiting_ms.get_or_insert(now_ms)) < RETRY_AFTER_MS =>
                 {
                     tracing::debug!(%error, "a backup is delayed");
                     progress.last = None;
@@ -197,7 +198,7 @@ impl BackupTask {
         let overdue_ms = (every_ms * OVERDUE_INTERVALS).max(OVERDUE_MS_MIN);
         if let Some((_, reason)) = progress.status.failed.clone()
             && now_ms > progress.covered_ms + overdue_ms
-            && now_ms > progress.overdue_recorded_ms + OVERDUE_REPEAT_MS
+            && now_ms.abs_diff(progress.overdue_recorded_ms) > OVERDUE_REPEAT_MS
             // An entry that cannot be written now is written in the next tick.
             && record(node, audit::Action::BackupOverdue, None, Some(reason)).await.is_ok()
         {
@@ -249,7 +250,11 @@ impl BackupTask {
                 // Backups of older feature versions have no `keep_days`, and lack the archive.
                 let is_outdated = last.keep_days == 0;
                 let wants_full = (last.full_ms + 1..=now_ms).contains(&requested.full_ms);
-                let is_full = is_old || is_outdated || wants_full || !write::can_continue(node, last);
+                let is_full = is_old
+                    || is_outdated
+                    || is_ahead(last.moment_ms, now_ms)
+                    || wants_full
+                    || !write::can_continue(node, last);
                 let is_due =
                     kind == Delta::Data && since_ms >= every_ms || kind == Delta::Audit && since_ms >= AUDIT_EVERY_MS;
                 (is_due || is_full || !open.is_empty() || (made_ms + 1..=now_ms).contains(&requested.at_ms), is_full)
@@ -271,8 +276,10 @@ impl BackupTask {
         }
         let mut remote = Remote::all(node).await?;
         let now_ms = catch_up(node, &mut remote).await?;
-        // A clock that went back must not change the order.
-        let moment_ms = now_ms.max(progress.status.moment_ms);
+        // Within a chain, times ascend although the nodes' clocks differ a little. A wrong time begins an era instead.
+        let last_ms = progress.status.moment_ms;
+        let is_full = is_full || is_ahead(last_ms, now_ms);
+        let moment_ms = if is_ahead(last_ms, now_ms) { now_ms } else { now_ms.max(last_ms) };
         let writer = BackupWriter {
             events: self.topic.events.get().cloned().flatten(),
             node: Arc::clone(node),
@@ -292,7 +299,7 @@ impl BackupTask {
             written => written?,
         };
         (progress.covered_ms, progress.made_ms, progress.status) = (now_ms, now_ms, Status::after(&manifest));
-        observe(node, &manifest, now_ms);
+        observe(node, &manifest, last_ms);
         demands.note_backup(&open, Span::up_to(&manifest));
         progress.last = Some((manifest.number, Some(manifest)));
         Ok(())
@@ -364,12 +371,17 @@ impl BackupTask {
     }
 }
 
-/// Updates the metrics after a backup, and warns if its time is after `now_ms`.
-fn observe(node: &Node, manifest: &Manifest, now_ms: u64) {
-    if let ahead_ms @ 1.. = manifest.moment_ms - now_ms {
+/// Returns whether the time of a backup is so far in the future that its clock or this one is wrong.
+const fn is_ahead(moment_ms: u64, now_ms: u64) -> bool {
+    moment_ms > now_ms + PRECISION_MS
+}
+
+/// Updates the metrics after a backup, and warns if the one before has a later time.
+fn observe(node: &Node, manifest: &Manifest, last_ms: u64) {
+    if let ahead_ms @ 1.. = last_ms.saturating_sub(manifest.moment_ms) {
         tracing::warn!(
             ahead_ms,
-            "an earlier backup is dated in the future, so this one gets the same time: check the clocks"
+            "an earlier backup is dated in the future, so a new chain has begun: check the clocks"
         );
     }
     let size = |what| node.metrics.backup_bytes.with_label_values(&[what]);

@@ -89,14 +89,21 @@ impl LeasedTask for Upkeep {
                 tracing::warn!("no backup expires while the data of a tenant is missing");
                 continue;
             }
-            match self.0.with(&node, move |catalog| catalog.expire(keep_ms).map_err(io::Error::other)).await {
+            let keep_days = self.0.config.keep_days;
+            let first =
+                self.0.with(&node, move |all| all.first_kept(now_ms, keep_days).map_err(io::Error::other)).await;
+            let Ok(first) = first.inspect_err(|error| tracing::warn!(%error, "expired backups were not removed"))
+            else {
+                continue;
+            };
+            match self.0.with(&node, move |catalog| catalog.expire(first).map_err(io::Error::other)).await {
                 Ok(0) => {}
                 Ok(files) => tracing::info!(files, "expired backups were removed"),
                 Err(error) => tracing::warn!(%error, "expired backups were not removed"),
             }
             // Also if they were not: the credentials may permit the removal of recordings alone.
             let tag = Tag::of(&self.0.config.recipients);
-            let remove = move |all: Catalog| remove_blobs(&all, keep_ms, cleared, tag).map_err(io::Error::other);
+            let remove = move |all: Catalog| remove_blobs(&all, first, cleared, tag).map_err(io::Error::other);
             match self.0.with(&node, remove).await {
                 Ok(first) => cleared = first,
                 Err(error) => tracing::warn!(%error, "the recordings of expired backups were not removed"),
@@ -115,14 +122,12 @@ fn has_last_copy(node: &Node) -> bool {
     })
 }
 
-/// Removes the blobs that only expired backups name. Returns the first backup that is kept. Reading all lists takes
+/// Removes the blobs that only backups before `first` name, and returns that number. Reading all lists takes
 /// long, so nothing is done while that is the one for which the store was `cleared` before.
-fn remove_blobs(catalog: &Catalog, keep_ms: u64, cleared: u64, tag: Tag) -> Result<u64, ManifestError> {
+fn remove_blobs(catalog: &Catalog, first: u64, cleared: u64, tag: Tag) -> Result<u64, ManifestError> {
     if Folder(catalog).is_empty()? {
         return Ok(cleared);
     }
-    let Some(numbers) = catalog.numbers(0)? else { return Ok(cleared) };
-    let first = catalog.first_needed(&numbers, keep_ms)?;
     if first != cleared
         && let files @ 1.. = inventory::remove_unneeded(catalog, first, tag)?
     {

@@ -17,6 +17,8 @@ use tokio::task::block_in_place;
 
 /// The time for which `create` waits.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The time by which a backup that is there when its request is answered can be later than that request.
+const AHEAD_MS_MAX: u64 = 10_000;
 /// The number of damaged backups that `list` names.
 const FAULTS_SHOWN: usize = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -149,7 +151,11 @@ async fn create(remote: &Remote, is_full: bool) -> Result<()> {
         client.trigger(if is_full { "/v1/backups?full=true" } else { "/v1/backups" }).await?.read()?;
     // A backup that was already running lacks the last writes, so wait for one that covers the time of the request. If
     // the node does not report that time, any later backup counts.
+    // Neither does one from before the request that a wrong clock has dated after it.
+    let is_ahead = |last: &&LastBackup| before.requested_ms.is_some_and(|ms| last.moment_ms > ms + AHEAD_MS_MAX);
+    let misdated = before.last.as_ref().filter(is_ahead).map(|last| last.number);
     let is_new = |last: &LastBackup| match before.requested_ms {
+        _ if Some(last.number) == misdated => false,
         Some(requested_ms) => requested_ms <= if is_full { last.full_ms } else { last.moment_ms },
         None => before.last.as_ref().is_none_or(|earlier| last.number > earlier.number),
     };

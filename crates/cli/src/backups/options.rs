@@ -162,9 +162,14 @@ pub(super) fn read_identities(path: &Path) -> Result<Arc<Identities>> {
 }
 
 impl Backups {
-    /// Refuses a time in a gap, unless that is accepted. The time of a handover was checked when that was made.
-    pub(super) fn check_gap(&self, source: &Source) -> Result<()> {
-        if self.accept_gap || self.at.is_none() { Ok(()) } else { source.refuse_gap() }
+    /// Refuses a time before a backup from the future, and one in a gap unless that is accepted. The time of a handover
+    /// was checked when that was made.
+    pub(super) fn check_time(&self, source: &Source) -> Result<()> {
+        if self.at.is_none() {
+            return Ok(());
+        }
+        source.refuse_future(show::now_ms())?;
+        if self.accept_gap { Ok(()) } else { source.refuse_gap() }
     }
 
     /// Returns the configuration that was given, with the cluster's description.

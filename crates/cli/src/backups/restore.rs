@@ -169,7 +169,7 @@ async fn read(
 ) -> Result<(Source, Scratch)> {
     let has_private_key = block_in_place(|| opening.check_place(backups))?;
     let source = block_in_place(|| opening.source(backups))?;
-    block_in_place(|| backups.check_gap(&source))?;
+    block_in_place(|| backups.check_time(&source))?;
     if let Some(client) = client {
         anyhow::ensure!(!(has_private_key && is_strict(client, tenant).await), "{STRICT_MODE}");
         tables::require_roles(client, tenant).await?;
@@ -206,7 +206,7 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool, is_trial:
     let (config, cluster) = backups.config()?.context("--config: name the node whose region is restored")?;
     let has_private_key = opening.check_place(backups)?;
     let source = opening.source(backups)?;
-    backups.check_gap(&source)?;
+    backups.check_time(&source)?;
     let chain = source.region_chain()?;
     let (job, bar) = (
         Job { source: &source, chain: &chain, config: &config, cluster: &cluster, has_private_key, is_trial },
@@ -264,7 +264,7 @@ fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) 
         at_ms: backups.at,
         defect: model::Planted::NONE,
     };
-    backups.check_gap(&source)?;
+    backups.check_time(&source)?;
     let chain = source.region_chain()?;
     let bar = bar("testing", chain.size_bytes())?;
     // The test restore also collects the key of each file that it opens; `identities.hand_over` exports those.

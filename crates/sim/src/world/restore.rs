@@ -29,8 +29,19 @@ impl World {
 
     /// Returns whether the backups of all regions claim to cover a point in time.
     pub fn is_covered(&self, at_ms: Option<u64>) -> bool {
-        let mut chains = self.cluster.regions.iter().map(|region| self.source(region, at_ms).catalog.chain(at_ms));
-        !chains.any(|chain| chain.is_err_and(|broken| matches!(broken.cause, ManifestError::Nothing(_))))
+        !self.objections(at_ms).any(|cause| matches!(cause, ManifestError::Nothing(_) | ManifestError::Misdated(..)))
+    }
+
+    /// Returns whether the backups of a region refuse a point in time because of a wrong clock.
+    pub fn is_misdated(&self, at_ms: u64) -> bool {
+        self.objections(Some(at_ms)).any(|cause| matches!(cause, ManifestError::Misdated(..)))
+    }
+
+    fn objections(&self, at_ms: Option<u64>) -> impl Iterator<Item = ManifestError> {
+        self.cluster.regions.iter().filter_map(move |region| {
+            let source = self.source(region, at_ms);
+            Some(source.catalog.chain(at_ms).and_then(|chain| source.check_times(&chain, region.id)).err()?.cause)
+        })
     }
 
     /// Restores each region to a disk of its own.

@@ -87,14 +87,16 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     disturb(world, &mut nemesis).await;
     check(world, &dana, &points[1].1).await?;
     paula.back_up().await?;
-    let (at_ms, others) =
-        points.iter().find(|(at_ms, _)| world.is_covered(Some(*at_ms))).ok_or("backups: no point is covered")?;
-    world.restore(Some(*at_ms)).await?;
+    let point = points.iter().find(|(at_ms, _)| world.is_covered(Some(*at_ms)));
+    if point.is_none() && !points.iter().any(|(at_ms, _)| world.is_misdated(*at_ms)) {
+        return Err("backups: no point is covered".into());
+    }
+    world.restore(point.map(|(at_ms, _)| *at_ms)).await?;
     dana.log_in().await?;
     paula.log_in().await?;
     paula.must(0, "PATCH", "/v1/retention", retention).await?;
     // A region whose backups a wrong clock has dated returns to an earlier state, which may lack his data.
-    check(world, &dana, &if is_misdated { BTreeSet::new() } else { others.clone() }).await
+    check(world, &dana, &point.filter(|_| !is_misdated).map(|(_, others)| others.clone()).unwrap_or_default()).await
 }
 
 /// Moves the tenant to another group, or out of a region and back, which leaves its audit entries behind.

@@ -1,0 +1,118 @@
+//! Finds a point in time among backups of which a wrong clock has dated some.
+//!
+//! A backup has the time of its region's clock. If that is before the time of the backup before, one of the two is
+//! wrong, and a full backup begins a new *era*. Times ascend within an era, but eras overlap.
+
+use crate::{Catalog, ManifestError, time};
+use std::ops::RangeInclusive;
+
+/// Consecutive backups with ascending times.
+pub(crate) struct Era {
+    pub(crate) numbers: RangeInclusive<u64>,
+    pub(crate) from_ms: u64,
+    pub(crate) until_ms: u64,
+}
+
+impl Catalog {
+    /// Returns the eras, the oldest first. It reads the ends of each chain.
+    pub(crate) fn eras(&self) -> Result<Vec<Era>, ManifestError> {
+        let Some(numbers) = self.numbers(0)? else { return Ok(Vec::new()) };
+        let (mut eras, start, mut end) = (Vec::<Era>::new(), *numbers.start(), *numbers.end());
+        while let Some(last) = self.last_readable(start..=end)? {
+            let from_ms = self.last_readable(last.full..=last.full)?.map_or(last.full_ms, |full| full.moment_ms);
+            match eras.last_mut().filter(|later| last.moment_ms <= later.from_ms) {
+                Some(later) => (later.numbers, later.from_ms) = (last.full..=*later.numbers.end(), from_ms),
+                None => eras.push(Era { numbers: last.full..=end, from_ms, until_ms: last.moment_ms }),
+            }
+            end = last.full.saturating_sub(1);
+        }
+        // Unreadable backups at the start belong to the oldest era.
+        let oldest = eras.pop().unwrap_or(Era { numbers, from_ms: 0, until_ms: 0 });
+        eras.push(Era { numbers: start..=*oldest.numbers.end(), ..oldest });
+        eras.reverse();
+        Ok(eras)
+    }
+
+    /// Returns the backups among which a point in time is to be found, or `None` if there are none at all.
+    ///
+    /// # Errors
+    /// Is [`ManifestError::Misdated`] if the times of the backups do not tell. The time of a backup always does.
+    pub(crate) fn numbers_at(&self, at_ms: u64) -> Result<Option<RangeInclusive<u64>>, ManifestError> {
+        let (eras, mut doubt) = (self.eras()?, None);
+        let [_, .., newest] = &eras[..] else { return Ok(eras.first().map(|era| era.numbers.clone())) };
+        let mut found = None;
+        for (index, era) in eras.iter().enumerate().rev() {
+            let Some(before) = self.last_before(&era.numbers, at_ms.saturating_add(1))? else { continue };
+            if before.moment_ms == at_ms {
+                return Ok(Some(era.numbers.clone()));
+            }
+            if at_ms < era.until_ms {
+                let next = self.last_readable(before.number..=before.number + 1)?;
+                let around = (before.moment_ms, next.map_or(before.moment_ms, |next| next.moment_ms));
+                match self.is_undisputed(&eras, index, around)? {
+                    true => found = found.or(Some(era)),
+                    false => doubt = doubt.or(Some(around)),
+                }
+            }
+        }
+        match (found.or((at_ms > newest.until_ms).then_some(newest)), doubt) {
+            (None, Some(around)) => Err(misdated(around)),
+            (era, _) => Ok(Some(era.unwrap_or(&eras[0]).numbers.clone())),
+        }
+    }
+
+    /// Returns whether no other era disputes the time between two consecutive backups of one. An era disputes what it
+    /// overlaps, unless its clock has jumped over all of this era up to there.
+    fn is_undisputed(&self, eras: &[Era], index: usize, (from_ms, to_ms): (u64, u64)) -> Result<bool, ManifestError> {
+        let has_backup = |other: &Era, first_ms: u64, last_ms: u64| {
+            let last = self.last_before(&other.numbers, last_ms.saturating_add(1))?;
+            Ok::<_, ManifestError>(last.is_some_and(|last| last.moment_ms >= first_ms))
+        };
+        let own = &eras[index];
+        for earlier in eras[..index].iter().filter(|earlier| from_ms < earlier.until_ms) {
+            if to_ms >= earlier.until_ms || has_backup(earlier, own.from_ms, to_ms)? {
+                return Ok(false);
+            }
+        }
+        for later in eras[index + 1..].iter().filter(|later| to_ms > later.from_ms) {
+            if from_ms <= later.from_ms || has_backup(later, from_ms, own.until_ms)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Returns the refusal of a point in time between the times of two backups.
+pub(crate) fn misdated((before_ms, after_ms): (u64, u64)) -> ManifestError {
+    ManifestError::Misdated(time(before_ms), time(after_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::tests::dated;
+
+    /// Returns the last backup of the chain for each point in time, or 0 if that is refused because of a clock.
+    fn found<const N: usize>(chains: &[&[u64]], times_ms: [u64; N]) -> [u64; N] {
+        let folder = tempfile::tempdir().unwrap();
+        let catalog = dated(folder.path(), chains);
+        times_ms.map(|at_ms| match catalog.chain(Some(at_ms)) {
+            Ok(chain) => chain.last.number,
+            Err(broken) if matches!(broken.cause, ManifestError::Misdated(..)) => 0,
+            Err(broken) => panic!("{at_ms}: {broken}"),
+        })
+    }
+
+    // Invariant (backups): A wrong clock costs only the points in time that it has passed through or dated.
+    #[test]
+    fn a_clock_that_was_ahead_or_behind_spoils_neither_earlier_nor_later_backups() {
+        let ahead: &[&[u64]] = &[&[10, 20, 500, 510], &[30, 40, 50, 490, 505, 520, 530]];
+        assert_eq!(found(ahead, [15, 20, 30, 35, 45, 525]), [2, 2, 5, 6, 7, 11]);
+        assert_eq!(found(ahead, [25, 495, 502, 507, 515]), [0; 5]);
+        assert_eq!(found(ahead, [500, 505, 510]), [3, 9, 4], "each backup can be named");
+        let behind: &[&[u64]] = &[&[100, 110, 120], &[10, 20, 130, 140]];
+        assert_eq!(found(behind, [105, 115, 120, 135]), [2, 3, 3, 7]);
+        assert_eq!(found(behind, [125]), [0]);
+    }
+}
