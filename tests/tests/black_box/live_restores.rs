@@ -269,3 +269,13 @@ async fn a_restore_under_change_control_says_what_each_approval_is_for() {
     }
     done(&from_eu(&site, &line));
 }
+
+#[tokio::test]
+async fn the_restore_of_a_tenant_names_a_region_that_is_away() {
+    let mut site = Site::on(backed_up("eu,us,ap", "1").await, &["eu", "us"]).await;
+    site.write("eu-1", "anna").await;
+    back_up(&site.bed, &site.admin);
+    site.bed.stop("us-1").await;
+    let said = done(&from_eu(&site, "tenant acme --yes"));
+    assert!(said.contains("region us is away") && said.contains("keep it") && !said.contains("delete it"), "{said}");
+}

@@ -143,7 +143,9 @@ pub async fn run(command: &Command) -> Result<()> {
         Command::Tenant { tenant, suffix, backups, opening, confirmation, remote } => {
             let client = remote.connect().await?.retrying();
             let (source, scratch) = read(Some(&client), tenant, backups, opening).await?;
-            confirmation.require(&format!("Put the tables of {tenant} back to that moment?"))?;
+            confirmation.require(&format!(
+                "Put the tables of {tenant} back to that moment? Later writes are then only in the replaced tables."
+            ))?;
             tenant::restore(&client, &source, &scratch, suffix.clone()).await
         }
         Command::Recordings { bucket: name, selection, backups, opening, remote } => {

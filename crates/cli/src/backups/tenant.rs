@@ -8,6 +8,7 @@ use backup::restore::Source;
 use backup::restore::scratch::Scratch;
 use node::types::{MissingData, NewRecovery};
 use serde_json::json;
+use std::collections::BTreeSet;
 use store::types::TableView;
 
 const REPLACED: &str = "-replaced-";
@@ -47,6 +48,7 @@ pub(super) async fn restore(client: &Client, source: &Source, scratch: &Scratch,
             beside.finish(client, false).await?;
         }
     }
+    let mut away = BTreeSet::new();
     for (placed, beside, exists) in &jobs {
         let Some(beside) = beside else { continue };
         if !exists {
@@ -55,8 +57,22 @@ pub(super) async fn restore(client: &Client, source: &Source, scratch: &Scratch,
             let fields: Vec<_> = fields.map(|field| json!({"name": field.name, "kind": "text"})).collect();
             client.post(&path("tables"), &json!({"name": placed.name, "fields": fields})).await?;
         }
-        client.patch(&path(&format!("tables/{}", placed.name)), &json!({"swap_with": beside.name})).await?;
+        let swapped =
+            client.patch(&path(&format!("tables/{}", placed.name)), &json!({"swap_with": beside.name})).await?;
+        away.extend(swapped.read::<TableView>()?.pending_regions);
     }
+    for region in &away {
+        eprintln!(
+            "holdfast: warning: region {region} is away, and has not confirmed the restore. Until it is back, its \
+             clients write to the replaced tables, and the restored ones lack these writes"
+        );
+    }
+    let advice = match away.is_empty() {
+        true => "delete it when it is not needed".to_owned(),
+        false => {
+            format!("keep it, and copy the writes of {} from it after their return", Vec::from_iter(away).join(", "))
+        }
+    };
     let report = async |tables: Vec<String>| match tables.is_empty() {
         true => client.read::<MissingData>(&path("missing")).await,
         false => {
@@ -75,7 +91,7 @@ pub(super) async fn restore(client: &Client, source: &Source, scratch: &Scratch,
     for (name, existed) in replaced {
         let (table, is_empty) = (path(&format!("tables/{name}")), lost.contains(&name) || !existed);
         if !(is_empty && client.delete(&table).await.is_ok()) && client.find::<TableView>(&table).await?.is_some() {
-            println!("{}/{name} is the replaced table: delete it when it is not needed", tenant.name);
+            println!("{}/{name} is the replaced table: {advice}", tenant.name);
         }
     }
     ensure!(
