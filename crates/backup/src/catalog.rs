@@ -94,6 +94,17 @@ impl Catalog {
         found.find(|found| !found.as_ref().is_err_and(ManifestError::is_damage)).transpose()
     }
 
+    /// Returns the last readable backup of each chain, the newest first.
+    pub(crate) fn chain_ends(&self) -> Result<Vec<Manifest>, ManifestError> {
+        let Some(numbers) = self.numbers(0)? else { return Ok(Vec::new()) };
+        let (mut ends, mut end) = (Vec::new(), *numbers.end());
+        while let Some(last) = self.last_readable(*numbers.start()..=end)? {
+            end = last.full.saturating_sub(1);
+            ends.push(last);
+        }
+        Ok(ends)
+    }
+
     /// Returns the last of these backups that is readable and whose point in time is before `at_ms`, by binary search.
     /// They must be of one [era](crate::eras).
     pub(crate) fn last_before(

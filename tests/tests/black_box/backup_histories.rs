@@ -2,10 +2,12 @@
 
 use crate::backup_chains::restores;
 use crate::backups::{back_up, backed_up, done, fails, now};
-use crate::bed::{holdfast, until};
+use crate::bed::{holdfast, said, until};
 use crate::certificates::restart_on;
 use crate::live_restores::from_eu;
 use crate::people::record;
+use crate::restores::{destroy, restore};
+use crate::settings::append;
 use crate::site::Site;
 use serde_json::json;
 use std::fs;
@@ -102,4 +104,36 @@ async fn after_a_start_with_the_clock_ahead_a_moment_is_restored_or_refused() {
     assert!(said.contains("3 records of contacts") && said.contains("0 records of notes"), "{said}");
     let restored = site.owner.get("/v1/tenants/acme/tables/contacts-restored/records/ahead").await;
     assert_eq!(restored.is(200).json()["fields"]["name"], "before");
+}
+
+#[tokio::test]
+async fn the_advice_after_a_lost_disk_brings_the_audit_log_back() {
+    let mut site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
+    site.write("eu-1", "anna").await;
+    let number = back_up(&site.bed, &site.admin)["number"].as_u64().unwrap();
+    let has_entry = |site: &Site| done(&site.run("audit list --json")).contains("contacts/anna");
+    assert!(has_entry(&site));
+    destroy(&mut site.bed, "eu-1");
+    site.bed.spawn("eu-1", &["--rejoin"]);
+    site.bed.ready("eu-1").await;
+    let warning = async |site: &Site, of: u64| {
+        let text = format!("to {of} have an audit log");
+        until(&text, async || Some(said(&site.run("backups status"))).filter(|said| said.contains(&text))).await
+    };
+    let advice = warning(&site, number).await;
+    assert!(!has_entry(&site) && said(&site.run("cluster status")).contains("holdfast restore region"));
+    let between = back_up(&site.bed, &site.admin)["number"].as_u64().unwrap();
+
+    destroy(&mut site.bed, "eu-1");
+    done(&restore(&site.bed, "eu-1", &["--at", advice.split_once("--at ").unwrap().1.split_once('`').unwrap().0]));
+    site.bed.spawn("eu-1", &["--rejoin"]);
+    site.bed.ready("eu-1").await;
+    site.has("eu-1", "anna").await;
+    // The first log is no longer reported as lost, but the short one in between is.
+    warning(&site, between).await;
+    assert!(has_entry(&site));
+    site.bed.stop("eu-1").await;
+    append(&site.bed.config("eu-1"), &format!("release_through = {between}\n"));
+    site.bed.restart("eu-1").await;
+    until("the warning ends", async || (!done(&site.run("backups status")).contains("audit log")).then_some(())).await;
 }

@@ -4,10 +4,11 @@
 //! Each group's audit log is a Merkle tree of what happened to it, and each manifest has the tree's size and root.
 
 use super::part::{delayed, part_name};
-use crate::Manifest;
 use crate::manifest::State;
+use crate::{Catalog, Manifest, ManifestError};
 use audit::merkle::Hash;
 use audit::proof::{self, ProofError, Span};
+use machine::control::timeline::Restore;
 use machine::keys;
 use replica::Node;
 use replica::wait::{aside, is_current};
@@ -62,6 +63,52 @@ pub(super) async fn has_made(node: &Node, backup: &Manifest) -> io::Result<bool>
         return Err(delayed("this node may lack the audit log entry of the last backup"));
     }
     search().await
+}
+
+/// The past of a region, as one of its nodes knows it.
+pub(super) struct Past {
+    logs: Logs,
+    home: String,
+    restores: Vec<Restore>,
+}
+
+impl Past {
+    pub(super) fn of(node: &Node) -> Self {
+        Self { logs: logs(node), home: part_name(node.home_id()), restores: node.control().timeline.restores.clone() }
+    }
+
+    /// Returns the ends of the chains after the backup `released` whose audit logs the region lacks, the newest first.
+    pub(super) fn lost(&self, all: &Catalog, released: u64) -> Result<Vec<Manifest>, ManifestError> {
+        let mut lost = Vec::new();
+        for last in all.chain_ends()?.into_iter().skip(1).filter(|last| last.number > released) {
+            if self.lacks(&last)? && !self.has_discarded(all, &last)? {
+                lost.push(last);
+            }
+        }
+        Ok(lost)
+    }
+
+    fn lacks(&self, backup: &Manifest) -> io::Result<bool> {
+        for (name, space) in &self.logs {
+            let Some(part) = backup.parts.get(name) else { continue };
+            // Another replica than the home group's may be on its way to or from this node.
+            if !has_log_of(&**space, &part.state)?.unwrap_or(*name != self.home) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns whether somebody has restored the region to a time before this backup, and so has chosen to lose it.
+    fn has_discarded(&self, all: &Catalog, last: &Manifest) -> Result<bool, ManifestError> {
+        let restore = self.restores.iter().find(|restore| restore.from == last.timeline);
+        let Some((at_ms, numbers)) = restore.and_then(|restore| restore.at_ms).zip(all.numbers(0)?) else {
+            return Ok(false);
+        };
+        // The cluster may have been restored without this region.
+        let before = all.last_before(&(*numbers.start()..=last.number), at_ms)?;
+        Ok(!before.map_or(Ok(false), |before| self.lacks(&before))?)
+    }
 }
 
 /// Returns whether the values of an audit log entry from the index `first` on contain a text.

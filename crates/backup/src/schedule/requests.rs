@@ -58,7 +58,12 @@ impl Scheduler {
             site: config.site.clone(),
             environment: config.environment.map(|environment| format!("{environment:?}").to_lowercase()),
             lock_days: lock.and_then(|lock| Some(lock.ok()??.days)),
-            concerns: to.present_concerns(&self.node).into_iter().chain(lock_concern).collect(),
+            concerns: to
+                .present_concerns(&self.node)
+                .into_iter()
+                .chain(lock_concern)
+                .chain(upkeep::lost(&self.node))
+                .collect(),
             signer,
             every_seconds: plan.every.as_secs(),
             full_every_days: config.full_every_days,

@@ -1,19 +1,22 @@
 //! Removes expired backups and checks the destination's object lock. Expiry can take long, so it runs separately.
 
 use super::destination::Destination;
+use super::history::Past;
 use super::inspection::inspect_earlier;
 use super::plan;
 use super::status::Status;
 use crate::blob::file::{Folder, Tag};
 use crate::blob::inventory;
 use crate::store::Lock;
-use crate::{Catalog, ManifestError};
+use crate::{Catalog, Manifest, ManifestError, time};
 use async_trait::async_trait;
 use model::codec::{decode, encode};
 use model::duration::DAY_MS;
 use replica::Node;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use replica::world::World;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +25,8 @@ use tokio::runtime::Handle;
 const TASK: &str = "backup/upkeep";
 /// The row with the [`Checked`].
 const ROW: &[u8] = b"l";
+/// The row with the warning of [`lost`].
+const LOST_ROW: &[u8] = b"k";
 /// The interval at which the task looks for a new full backup.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval at which the lock is read for the measures.
@@ -35,6 +40,11 @@ type Checked = Result<Option<(u32, bool)>, String>;
 pub fn lock(node: &Node) -> Option<Result<Option<Lock>, String>> {
     let checked: Checked = decode(&node.home().machine.task_rows(TASK, ROW).ok()?.first()?.1).ok()?;
     Some(checked.map(|lock| lock.map(|(days, is_compliance)| Lock { days, is_compliance })))
+}
+
+/// Returns a warning if backups have the only copy of an audit log.
+pub(super) fn lost(node: &Node) -> Option<String> {
+    stored(node, LOST_ROW)
 }
 
 pub(super) struct Upkeep(pub(super) Arc<Destination>);
@@ -85,31 +95,69 @@ impl LeasedTask for Upkeep {
                 let since_ms = if day == inspected.0 { full_ms.max(keep_ms) } else { keep_ms };
                 inspect_earlier(&node, &self.0, since_ms, &mut reported).await;
             }
+            let (past, released) = (Past::of(&node), self.0.config.release_through);
+            let lost = match self.0.with(&node, move |all| past.lost(&all, released).map_err(io::Error::other)).await {
+                Ok(lost) => lost,
+                Err(error) => {
+                    tracing::warn!(%error, "expired backups were not removed");
+                    continue;
+                }
+            };
+            if store(&mut lease, LOST_ROW, lost.last().map(describe_lost)).await.is_err() {
+                return LeaseLost;
+            }
             if has_last_copy(&node) {
                 tracing::warn!("no backup expires while the data of a tenant is missing");
-                continue;
-            }
-            let keep_days = self.0.config.keep_days;
-            let first =
-                self.0.with(&node, move |all| all.first_kept(now_ms, keep_days).map_err(io::Error::other)).await;
-            let Ok(first) = first.inspect_err(|error| tracing::warn!(%error, "expired backups were not removed"))
-            else {
-                continue;
-            };
-            match self.0.with(&node, move |catalog| catalog.expire(first).map_err(io::Error::other)).await {
-                Ok(0) => {}
-                Ok(files) => tracing::info!(files, "expired backups were removed"),
-                Err(error) => tracing::warn!(%error, "expired backups were not removed"),
-            }
-            // Also if they were not: the credentials may permit the removal of recordings alone.
-            let tag = Tag::of(&self.0.config.recipients);
-            let remove = move |all: Catalog| remove_blobs(&all, first, cleared, tag).map_err(io::Error::other);
-            match self.0.with(&node, remove).await {
-                Ok(first) => cleared = first,
-                Err(error) => tracing::warn!(%error, "the recordings of expired backups were not removed"),
+            } else if let Err(error) = self.expire(&node, lost.last(), now_ms, &mut cleared).await {
+                tracing::warn!(%error, "expired backups were not removed");
             }
         }
     }
+}
+
+impl Upkeep {
+    /// Removes the expired backups before the chain that is `held`, and the recordings of all expired ones.
+    async fn expire(&self, node: &Node, held: Option<&Manifest>, now_ms: u64, cleared: &mut u64) -> io::Result<()> {
+        let keep_days = self.0.config.keep_days;
+        let first = self.0.with(node, move |all| all.first_kept(now_ms, keep_days).map_err(io::Error::other)).await?;
+        let end = held.map_or(first, |held| held.full.min(first));
+        let removed = self.0.with(node, move |all| all.expire(end).map_err(io::Error::other)).await;
+        // Also if they were not: the credentials may permit the removal of recordings alone.
+        let (tag, before) = (Tag::of(&self.0.config.recipients), *cleared);
+        match self.0.with(node, move |all| remove_blobs(&all, first, before, tag).map_err(io::Error::other)).await {
+            Ok(first) => *cleared = first,
+            Err(error) => tracing::warn!(%error, "the recordings of expired backups were not removed"),
+        }
+        if let files @ 1.. = removed? {
+            tracing::info!(files, "expired backups were removed");
+        }
+        Ok(())
+    }
+}
+
+fn stored<T: DeserializeOwned + Default>(node: &Node, row: &[u8]) -> T {
+    let rows = node.home().machine.task_rows(TASK, row).unwrap_or_default();
+    rows.first().and_then(|(_, value)| decode(value).ok()).unwrap_or_default()
+}
+
+/// Stores a row if it has changed.
+async fn store<T>(lease: &mut LeaseHandle, row: &[u8], value: T) -> Result<(), LeaseLost>
+where
+    T: Serialize + DeserializeOwned + Default + PartialEq,
+{
+    if stored::<T>(&lease.node, row) == value {
+        return Ok(());
+    }
+    lease.report(vec![(row.to_vec(), Some(encode(&value)))], Vec::new()).await.map(drop).map_err(|_| LeaseLost)
+}
+
+fn describe_lost(last: &Manifest) -> String {
+    let (Manifest { number, full, .. }, at) = (last, time(last.moment_ms));
+    format!(
+        "backups {full} to {number} have an audit log and events that the region has lost, so they and later ones do \
+         not expire: `holdfast restore region --at {at}` goes back to them; or copy them elsewhere, and set \
+         backup.release_through = {number}"
+    )
 }
 
 /// Returns whether these backups may be all that is left of a tenant.

@@ -29,7 +29,10 @@ pub(super) fn reasons(node: &Node, counts: impl Fn(RegionId) -> bool) -> Vec<(St
         let (name, more) = (&owner.name, if tables.len() > NAMED_MAX { " and others" } else { "" });
         let regions = regions.iter().map(|region| node.region_name(*region)).collect::<Vec<_>>().join(" and ");
         let remedy = match tables.iter().any(|table| control.is_missing(owner, table.id)) {
-            true => format!("no other region has it, so run `holdfast restore tenant {name}`"),
+            true => format!(
+                "no other region has it, so run `holdfast restore region` as `holdfast backups status` says, which brings \
+                 the audit log and events back too, or `holdfast restore tenant {name}`"
+            ),
             false => "start all its regions".to_owned(),
         };
         let why = format!(
