@@ -137,3 +137,17 @@ async fn the_advice_after_a_lost_disk_brings_the_audit_log_back() {
     site.bed.restart("eu-1").await;
     until("the warning ends", async || (!done(&site.run("backups status")).contains("audit log")).then_some(())).await;
 }
+
+#[tokio::test]
+async fn a_restart_does_not_pass_for_a_backup() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    let moment_ms = back_up(&site.bed, &site.admin)["moment_ms"].as_f64().unwrap();
+    site.bed.stop("eu-1").await;
+    fs::remove_dir_all(site.bed.path("backups")).unwrap();
+    site.bed.restart("eu-1").await;
+    let covered = until("the metric is there", async || {
+        let metrics = site.bed.plain("eu-1", "/metrics").await?.1;
+        metrics.lines().find(|line| line.contains("covered_until\""))?.rsplit(' ').next()?.parse::<f64>().ok()
+    });
+    assert_eq!((covered.await * 1_000.0).round(), moment_ms);
+}

@@ -127,7 +127,10 @@ impl BackupTask {
         let Companions { copier, inspector, demands } = beside;
         let node = Arc::clone(&lease.node);
         let (status, mut blobs) = (Status::of(&node).unwrap_or_default(), BlobStatus::of(&node));
-        let mut progress = Progress { covered_ms: node.world.clock.wall_ms(), status, ..Progress::default() };
+        // A restart covers nothing. Only a region that has never tried gets time for its first backup.
+        let (now_ms, is_new) = (node.world.clock.wall_ms(), status == Status::default());
+        let covered_ms = if is_new { now_ms } else { status.moment_ms.min(now_ms) };
+        let mut progress = Progress { covered_ms, status, ..Progress::default() };
         loop {
             let (before, mut rows) = (progress.status.clone(), Vec::new());
             if self.topic.events.get().is_some() {
