@@ -107,6 +107,18 @@ impl Store for BucketStore {
         self.0.versions(name).unwrap_or_default()
     }
 
+    fn list_versioned(&self, folder: &str, after: &str) -> io::Result<Page> {
+        match self.0.list_versioned(folder, after) {
+            // Not all servers and credentials list versions.
+            Err(error) if error.kind() != ErrorKind::TimedOut => Ok(Page::default()),
+            listed => listed,
+        }
+    }
+
+    fn retain(&self, name: &str, until_ms: u64, lock: Lock) -> io::Result<()> {
+        self.0.retain(name, until_ms, lock)
+    }
+
     fn lock(&self) -> io::Result<Option<Lock>> {
         self.0.lock()
     }

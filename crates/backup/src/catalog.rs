@@ -3,7 +3,7 @@
 //! A store can have millions of files. Backups are numbered without gaps, so one is found with a few requests.
 
 use crate::manifest::{ENDING, Manifest, ManifestError};
-use crate::store::{Store, parallel_map};
+use crate::store::{Page, Store, parallel_map};
 use keyring::VerifyingKey;
 use std::io;
 use std::ops::RangeInclusive;
@@ -13,6 +13,9 @@ use std::sync::Arc;
 const AT_ONCE: u64 = 256;
 /// The initial step of the exponential search for the last backup. A page of names has about this many backups.
 const STEP: u64 = 256;
+
+/// A way to list a folder after a name.
+type List = fn(&dyn Store, &str, &str) -> io::Result<Page>;
 
 #[derive(Clone)]
 pub struct Catalog {
@@ -55,14 +58,14 @@ impl Catalog {
     }
 
     /// Lists from the backup `from` on. Returns the first page's lowest and highest number, and whether more follow.
-    fn page(&self, from: u64) -> io::Result<Option<(u64, u64, bool)>> {
+    fn page(&self, list: List, from: u64) -> io::Result<Option<(u64, u64, bool)>> {
         let (folder, mut after) = (self.folder(), self.prefix(from));
         let number = |name: &String| {
             let number = name.strip_suffix(ENDING)?.rsplit('/').next()?.parse().ok()?;
             (self.name(number) == *name).then_some(number)
         };
         loop {
-            let mut page = self.store.list(&folder, &after)?;
+            let mut page = list(&*self.store, &folder, &after)?;
             let numbers = || page.names.iter().filter_map(number);
             if let Some((first, last)) = numbers().min().zip(numbers().max()) {
                 return Ok(Some((first, last, page.has_more)));
@@ -72,14 +75,24 @@ impl Catalog {
         }
     }
 
-    /// Returns the numbers of the backups from `from` on, readable or not, or `None` if there are none.
+    /// Returns the numbers of the backups from `from` on, readable or not, or `None` if there are none. Those behind a
+    /// bucket's delete markers count: an intruder may have hidden them, and their numbers must not be used again.
     pub fn numbers(&self, from: u64) -> io::Result<Option<RangeInclusive<u64>>> {
-        let Some((first, mut last, mut has_more)) = self.page(from)? else { return Ok(None) };
+        let lists: [List; 2] = [
+            |store, folder, after| store.list(folder, after),
+            |store, folder, after| store.list_versioned(folder, after),
+        ];
+        let both = [self.search(lists[0], from)?, self.search(lists[1], from)?].into_iter().flatten();
+        Ok(both.reduce(|one, other| *one.start().min(other.start())..=*one.end().max(other.end())))
+    }
+
+    fn search(&self, list: List, from: u64) -> io::Result<Option<RangeInclusive<u64>>> {
+        let Some((first, mut last, mut has_more)) = self.page(list, from)? else { return Ok(None) };
         // Exponential search, then bisection: `last` exists, and no backup from `beyond` on does.
         let (mut step, mut beyond) = (STEP, u64::MAX);
         while has_more && last + 1 < beyond {
             let probe = (last + step).min(last.midpoint(beyond));
-            match self.page(probe)? {
+            match self.page(list, probe)? {
                 Some((_, found, more)) => (last, has_more, step) = (found, more, step * 2),
                 None => beyond = probe,
             }

@@ -27,6 +27,14 @@ pub trait Store: Send + Sync {
     fn versions(&self, _name: &str) -> Vec<String> {
         Vec::new()
     }
+    /// Like [`Self::list`], with the files that a deletion has only hidden; none if the store does not tell.
+    fn list_versioned(&self, _folder: &str, _after: &str) -> io::Result<Page> {
+        Ok(Page::default())
+    }
+    /// Locks a file until at least this time, in the mode of `lock`. It is no error if the file is not there.
+    fn retain(&self, _name: &str, _until_ms: u64, _lock: Lock) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Returns the lock that new files get.
     fn lock(&self) -> io::Result<Option<Lock>> {
         Ok(None)

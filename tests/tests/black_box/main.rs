@@ -41,6 +41,7 @@ mod kubernetes;
 mod leavers;
 mod limits;
 mod live_restores;
+mod locked_buckets;
 mod log_reviews;
 mod machines;
 mod only_copies;

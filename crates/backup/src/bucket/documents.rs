@@ -1,13 +1,16 @@
-//! The S3 requests that `object_store` lacks: the versions of a file, and the bucket's object lock.
+//! The S3 requests that `object_store` lacks: the versions of files, and object locks.
 
 use super::access::{FIRST_PAUSE, RETRIES};
 use super::client::Shared;
-use crate::store::Lock;
+use crate::store::{Lock, Page};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use http::StatusCode;
+use http::{Method, Response, StatusCode};
+use md5::{Digest as _, Md5};
 use object_store::aws::AwsAuthorizer;
-use object_store::client::HttpRequestBody;
 use serde::Deserialize;
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 
 /// A response of `ListObjectVersions`, the newest first.
@@ -22,6 +25,14 @@ struct Versions {
     next_key_marker: String,
     #[serde(default)]
     next_version_id_marker: String,
+}
+
+impl Versions {
+    /// Returns the beginning of the query for the next page.
+    fn next(&self) -> String {
+        let [key, version] = [&self.next_key_marker, &self.next_version_id_marker].map(|text| encoded(text));
+        format!("key-marker={key}&version-id-marker={version}&")
+    }
 }
 
 #[derive(Deserialize)]
@@ -59,12 +70,10 @@ impl Shared {
         let key = format!("{}{name}", self.prefix);
         let (mut earlier, mut from) = (Vec::new(), String::new());
         while let Some(page) = self.document::<Versions>(&format!("{from}prefix={}&versions=", encoded(&key)))? {
+            let next = page.next();
             let own = page.versions.into_iter().filter(|version| version.key == key && !version.is_latest);
             earlier.extend(own.map(|version| version.version_id));
             // The original version is listed last, however often the file was overwritten, so all pages are read.
-            let [key_marker, version_marker] =
-                [&page.next_key_marker, &page.next_version_id_marker].map(|text| encoded(text));
-            let next = format!("key-marker={key_marker}&version-id-marker={version_marker}&");
             if !page.is_truncated || next == from {
                 break;
             }
@@ -72,6 +81,23 @@ impl Shared {
         }
         earlier.reverse();
         Ok(earlier)
+    }
+
+    /// Returns the first files of a folder after a name that have a version, current or not.
+    pub(super) fn list_versioned(&self, folder: &str, after: &str) -> io::Result<Page> {
+        let [prefix, marker] = [&format!("{folder}/"), after].map(|name| encoded(&format!("{}{name}", self.prefix)));
+        let mut from = format!("key-marker={marker}&");
+        while let Some(page) = self.document::<Versions>(&format!("{from}prefix={prefix}&versions="))? {
+            let names = page.versions.iter().filter_map(|version| version.key.strip_prefix(&self.prefix));
+            let names: BTreeSet<String> = names.filter(|name| *name > after).map(str::to_owned).collect();
+            // A page may have nothing but delete markers.
+            let has_more = page.is_truncated && page.next() != from;
+            if !names.is_empty() || !has_more {
+                return Ok(Page { names: names.into_iter().collect(), has_more });
+            }
+            from = page.next();
+        }
+        Ok(Page::default())
     }
 
     pub(super) fn lock(&self) -> io::Result<Option<Lock>> {
@@ -82,20 +108,48 @@ impl Shared {
         }))
     }
 
-    /// Requests an XML document about the bucket, with retries. Returns `None` if there is no such document.
-    fn document<T: serde::de::DeserializeOwned>(&self, query: &str) -> io::Result<Option<T>> {
-        let (status, body) = self.run("", async {
-            for retry in 0..RETRIES {
-                match self.attempt(query).await {
-                    Ok((status, body)) if !matches!(status.as_u16(), 408 | 429 | 500 | 502..=504) => {
-                        return Ok((status, body));
-                    }
-                    _ => tokio::time::sleep(FIRST_PAUSE * (1 << retry)).await,
-                }
+    /// Extends the lock of a file, unless it is long and strict enough.
+    pub(super) fn retain(&self, name: &str, until_ms: u64, lock: Lock) -> io::Result<()> {
+        let path: String =
+            format!("{}{name}", self.prefix).split('/').map(|part| format!("/{}", encoded(part))).collect();
+        let found = self.send(name, (Method::HEAD, &path), "")?;
+        match found.status() {
+            StatusCode::OK => {}
+            StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => return Ok(()),
+            status => return Err(self.explain(name, &format!("status code {status}"))),
+        }
+        let header = |name: &str| found.headers().get(name).and_then(|value| value.to_str().ok());
+        let date = header("x-amz-object-lock-retain-until-date").and_then(|date| date.parse::<jiff::Timestamp>().ok());
+        let locked_ms = date.and_then(|date| u64::try_from(date.as_millisecond()).ok()).unwrap_or(0);
+        let is_compliance = header("x-amz-object-lock-mode") == Some("COMPLIANCE");
+        if locked_ms >= until_ms && is_compliance >= lock.is_compliance {
+            return Ok(());
+        }
+        let mode = if is_compliance || lock.is_compliance { "COMPLIANCE" } else { "GOVERNANCE" };
+        // Servers keep whole seconds.
+        let until = crate::time(until_ms.max(locked_ms).next_multiple_of(1_000));
+        let body = format!(
+            "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{mode}</Mode>\
+             <RetainUntilDate>{until}</RetainUntilDate></Retention>"
+        );
+        let set = self.send(name, (Method::PUT, &format!("{path}?retention=")), &body)?;
+        match set.status() {
+            StatusCode::OK => Ok(()),
+            StatusCode::FORBIDDEN => Err(self.error(
+                name,
+                ErrorKind::PermissionDenied,
+                "the credentials need s3:GetObjectRetention and s3:PutObjectRetention",
+            )),
+            status => {
+                Err(self.explain(name, &format!("status code {status}: {}", String::from_utf8_lossy(set.body()))))
             }
-            self.attempt(query).await
-        })?;
-        let text = String::from_utf8_lossy(&body);
+        }
+    }
+
+    /// Requests an XML document about the bucket. Returns `None` if there is no such document.
+    fn document<T: serde::de::DeserializeOwned>(&self, query: &str) -> io::Result<Option<T>> {
+        let response = self.send("", (Method::GET, &format!("?{query}")), "")?;
+        let (status, text) = (response.status(), String::from_utf8_lossy(response.body()));
         match status.as_u16() {
             200 => quick_xml::de::from_str(&text).map(Some).map_err(|error| self.error("", ErrorKind::Other, error)),
             404 | 501 if !text.contains("NoSuchBucket") => Ok(None),
@@ -103,14 +157,33 @@ impl Shared {
         }
     }
 
-    async fn attempt(&self, query: &str) -> object_store::Result<(StatusCode, Bytes)> {
+    /// Sends a request, with retries. `name` is the file that errors mention.
+    fn send(&self, name: &str, line: (Method, &str), body: &str) -> io::Result<Response<Bytes>> {
+        self.run(name, async {
+            for retry in 0..RETRIES {
+                match self.attempt(&line, body).await {
+                    Ok(response) if !matches!(response.status().as_u16(), 408 | 429 | 500 | 502..=504) => {
+                        return Ok(response);
+                    }
+                    _ => tokio::time::sleep(FIRST_PAUSE * (1 << retry)).await,
+                }
+            }
+            self.attempt(&line, body).await
+        })
+    }
+
+    async fn attempt(&self, (method, target): &(Method, &str), body: &str) -> object_store::Result<Response<Bytes>> {
         let generic = |source| object_store::Error::Generic { store: "S3", source };
-        let request = http::Request::get(format!("{}?{query}", self.url)).body(HttpRequestBody::empty());
-        let mut request = request.map_err(|error| generic(error.into()))?;
+        let mut request = http::Request::builder().method(method).uri(format!("{}{target}", self.url));
+        if !body.is_empty() {
+            request =
+                request.header("content-length", body.len()).header("content-md5", BASE64.encode(Md5::digest(body)));
+        }
+        let mut request = request.body(body.to_owned().into()).map_err(|error| generic(error.into()))?;
         let credential = self.s3.credentials().get_credential().await?;
         AwsAuthorizer::new(&credential, "s3", &self.region).try_authorize(&mut request, None)?;
-        let response = self.http.execute(request).await.map_err(|error| generic(error.into()))?;
-        Ok((response.status(), response.into_body().bytes().await.map_err(|error| generic(error.into()))?))
+        let (head, body) = self.http.execute(request).await.map_err(|error| generic(error.into()))?.into_parts();
+        Ok(Response::from_parts(head, body.bytes().await.map_err(|error| generic(error.into()))?))
     }
 }
 

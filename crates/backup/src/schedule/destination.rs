@@ -158,10 +158,14 @@ impl BackupConfig {
         concerns.into_iter().filter(|(is_so, _)| *is_so).map(|(_, concern)| concern.to_owned()).collect()
     }
 
+    /// Returns the number of days for which a backup is needed: the oldest point in time needs the full one before it.
+    pub(super) const fn needed_days(&self) -> u32 {
+        self.keep_days.saturating_add(self.full_every_days)
+    }
+
     /// Returns why an intruder with the nodes' credentials could destroy backups that are still needed, if so.
-    pub fn lock_concern(&self, lock: Option<Lock>) -> Option<String> {
-        // The oldest point in time needs the full backup before it.
-        let needed = self.keep_days.saturating_add(self.full_every_days);
+    pub(super) fn lock_concern(&self, lock: Option<Lock>) -> Option<String> {
+        let needed = self.needed_days();
         match lock {
             None => Some(format!("backups can be deleted: use a bucket with an object lock of {needed} days")),
             Some(Lock { days, .. }) if days < needed => {

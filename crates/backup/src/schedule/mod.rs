@@ -9,6 +9,7 @@ pub mod destination;
 mod history;
 mod holder;
 mod inspection;
+mod locks;
 pub mod objectives;
 pub mod part;
 mod plan;

@@ -49,7 +49,7 @@ impl Scheduler {
         let status = Status::of(&self.node).map_err(unreadable)?;
         let test_restores = to.zone.map(|_| rehearsals::last_success(&self.node)).transpose().map_err(unreadable)?;
         let lock_concern = lock.clone().and_then(|lock| match lock {
-            Ok(lock) => config.lock_concern(lock),
+            Ok(lock) => upkeep::lock_concern(&self.node, config, lock),
             Err(why) => Some(format!("the object lock cannot be read: {why}")),
         });
         Ok(Backups {

@@ -1,8 +1,9 @@
-//! Removes expired backups and checks the destination's object lock. Expiry can take long, so it runs separately.
+//! Removes expired backups, and checks and extends object locks. Both can take long, so they run separately.
 
-use super::destination::Destination;
+use super::destination::{BackupConfig, Destination};
 use super::history::Past;
 use super::inspection::inspect_earlier;
+use super::locks::Extended;
 use super::plan;
 use super::status::Status;
 use crate::blob::file::{Folder, Tag};
@@ -25,6 +26,8 @@ use tokio::runtime::Handle;
 const TASK: &str = "backup/upkeep";
 /// The row with the [`Checked`].
 const ROW: &[u8] = b"l";
+/// The row with the [`Extended`].
+const EXTENDED_ROW: &[u8] = b"e";
 /// The row with the warning of [`lost`].
 const LOST_ROW: &[u8] = b"k";
 /// The interval at which the task looks for a new full backup.
@@ -40,6 +43,13 @@ type Checked = Result<Option<(u32, bool)>, String>;
 pub fn lock(node: &Node) -> Option<Result<Option<Lock>, String>> {
     let checked: Checked = decode(&node.home().machine.task_rows(TASK, ROW).ok()?.first()?.1).ok()?;
     Some(checked.map(|lock| lock.map(|(days, is_compliance)| Lock { days, is_compliance })))
+}
+
+/// Returns why somebody could delete a backup that is needed, from a destination with this default lock.
+pub fn lock_concern(node: &Node, config: &BackupConfig, lock: Option<Lock>) -> Option<String> {
+    config
+        .lock_concern(lock)
+        .or_else(|| stored::<Extended>(node, EXTENDED_ROW).concern(config, node.world.clock.wall_ms()))
 }
 
 /// Returns a warning if backups have the only copy of an audit log.
@@ -111,11 +121,32 @@ impl LeasedTask for Upkeep {
             } else if let Err(error) = self.expire(&node, lost.last(), now_ms, &mut cleared).await {
                 tracing::warn!(%error, "expired backups were not removed");
             }
+            if let Some(extended) = self.extend(&node, lost, now_ms).await
+                && store(&mut lease, EXTENDED_ROW, extended).await.is_err()
+            {
+                return LeaseLost;
+            }
         }
     }
 }
 
 impl Upkeep {
+    /// Extends the locks of files, unless the bucket's own is absent or was chosen shorter than they are needed.
+    async fn extend(&self, node: &Node, lost: Vec<Manifest>, now_ms: u64) -> Option<Extended> {
+        let config = self.0.config.clone();
+        let lock = lock(node)?.ok()?.filter(|lock| lock.days >= config.needed_days())?;
+        let (mut known, is_last_copy) = (stored::<Extended>(node, EXTENDED_ROW), has_last_copy(node));
+        let is_held = move |last: &Manifest| is_last_copy || lost.contains(last);
+        let before = known.clone();
+        let extend =
+            move |all: Catalog| before.extend(&all, (&config, lock), is_held, now_ms).map_err(io::Error::other);
+        Some(self.0.with(node, extend).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "the object locks of files were not extended");
+            known.failure = Some(error.to_string());
+            known
+        }))
+    }
+
     /// Removes the expired backups before the chain that is `held`, and the recordings of all expired ones.
     async fn expire(&self, node: &Node, held: Option<&Manifest>, now_ms: u64, cleared: &mut u64) -> io::Result<()> {
         let keep_days = self.0.config.keep_days;

@@ -49,13 +49,27 @@ fn a_manifest_is_read_from_its_older_version() {
 }
 
 #[test]
-fn a_hidden_manifest_at_either_end_is_not_listed_but_read_by_its_number() {
+fn hidden_manifests_are_found_at_either_end_and_when_all_are_hidden() {
     let catalog = backups("ends");
-    for number in [1, 4] {
-        SERVER.s3(&format!("DELETE /ends/of/main/{}", catalog.name(number)), b"");
+    for number in [1, 4, 2, 3] {
+        // More delete markers than a page has.
+        for _ in 0..=PAGE {
+            SERVER.s3(&format!("DELETE /ends/of/main/{}", catalog.name(number)), b"");
+        }
+        assert_eq!((catalog.numbers(0).unwrap(), chain(&catalog)), (Some(1..=4), vec![1, 2, 3, 4]));
     }
-    assert_eq!((catalog.numbers(0).unwrap(), chain(&catalog)), (Some(2..=3), vec![1, 2, 3]));
-    assert_eq!(catalog.chain_to(4, u64::MAX).unwrap().last.number, 4);
+    assert_eq!((catalog.numbers(3).unwrap(), catalog.numbers(5).unwrap()), (Some(3..=4), None));
+}
+
+#[test]
+fn a_lock_is_extended_but_never_shortened() {
+    let (store, proxy) = bucket("extended", COMPLIANCE);
+    crate::write(&store, "c/file", b"x").unwrap();
+    let (lock, now_ms) = (store.lock().unwrap().unwrap(), jiff::Timestamp::now().as_millisecond().unsigned_abs());
+    for (name, days, changes) in [("c/file", 29, 0), ("c/file", 40, 1), ("c/file", 40, 1), ("c/absent", 40, 1)] {
+        store.retain(name, now_ms + days * model::duration::DAY_MS, lock).unwrap();
+        assert_eq!(proxy.seen(("PUT", "?retention")).len(), changes, "{name} {days}");
+    }
 }
 
 fn write(store: &dyn Store, file: &str, content: &[u8]) -> Segment {

@@ -145,7 +145,8 @@ fn destination(node: &Node, to: &Destination) -> Found {
 
 fn lock(node: &Node, to: &Destination) -> Found {
     let lock = backup::schedule::upkeep::lock(node).and_then(Result::ok).ok_or("the object lock has not been read")?;
-    to.config.lock_concern(lock).map_or_else(|| Ok("nobody can delete a backup while it is needed".into()), Err)
+    backup::schedule::upkeep::lock_concern(node, &to.config, lock)
+        .map_or_else(|| Ok("nobody can delete a backup while it is needed".into()), Err)
 }
 
 fn zone_site(to: &Destination, report: Rehearsal) -> Found {
