@@ -279,3 +279,19 @@ async fn the_restore_of_a_tenant_names_a_region_that_is_away() {
     let said = done(&from_eu(&site, "tenant acme --yes"));
     assert!(said.contains("region us is away") && said.contains("keep it") && !said.contains("delete it"), "{said}");
 }
+
+#[tokio::test]
+async fn restored_recordings_that_will_expire_again_are_named() {
+    let site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    site.write("eu-1", "old").await;
+    back_up(&site.bed, &site.admin);
+    let at = now().await;
+    done(&site.run("retention change acme/calls=2s --yes"));
+    until("the recording has expired", async || site.recordings("eu-1").is_empty().then_some(())).await;
+    // The hold keeps it from expiring again while it is being restored.
+    let hold = json!({"holds": [{"tenant": "acme", "reason": "file 7"}]});
+    site.admin.patch("/v1/retention", hold).await.is(200);
+    back_up(&site.bed, &site.admin);
+    let said = done(&from_eu(&site, &format!("recordings acme/calls --at {at}")));
+    assert!(said.contains("old is older than the retention period") && said.contains("1 of them are purged"), "{said}");
+}

@@ -116,7 +116,7 @@ pub struct Scratch {
     pub moment_ms: u64,
     pub locks: super::locks::Locks,
     control: Control,
-    /// The control plane of the last backup, for its erasures.
+    /// The control plane of the last backup, for its erasures and retention periods.
     latest: Control,
     rebuild: Rebuild,
     recipients: Option<Tag>,
@@ -186,6 +186,11 @@ impl Scratch {
     /// Returns the retention period that the platform has set for a bucket.
     pub fn retention_ms(&self, bucket: &Table) -> Option<u64> {
         self.control.retention.tables.get(&(self.tenant.id, bucket.id)).copied()
+    }
+
+    /// Returns that period as of the last backup.
+    pub fn last_retention_ms(&self, bucket: &Table) -> Option<u64> {
+        self.latest.retention.tables.get(&(self.tenant.id, bucket.id)).copied()
     }
 
     /// Gives a version the lock that it got later, as far as that is tighter.

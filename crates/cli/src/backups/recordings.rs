@@ -1,7 +1,7 @@
 //! Brings the recordings of a backup back into a running cluster: versions that are gone, and files that are lost.
 
 use crate::connection::Client;
-use crate::terminal::show::plain;
+use crate::terminal::show::{now_ms, plain};
 use anyhow::{Context as _, Result};
 use backup::restore::Source;
 use backup::restore::scratch::Scratch;
@@ -154,6 +154,10 @@ impl Job<'_> {
         model::bucket::check_name(self.target()).map_err(|reason| anyhow::anyhow!("--into: {reason}"))?;
         let (newest, buffers) = (self.newest()?, Semaphore::new(BUFFERS_MIB as usize));
         let has_rules = self.create().await?;
+        // Another bucket has a period of its own.
+        let period_ms = self.scratch.last_retention_ms(self.bucket).filter(|_| self.target() == self.bucket.name);
+        let is_expired = |version: &Version| period_ms.is_some_and(|ms| version.created_ms + ms < now_ms());
+        let mut expired = 0;
         let (mut counts, mut after) = (BTreeMap::<RestoreState, u64>::new(), None);
         loop {
             let (versions, next) = self.page(after)?;
@@ -172,6 +176,10 @@ impl Job<'_> {
                         "holdfast: {} was overwritten: it needs `restore recordings --into`",
                         plain(&step.version.name)
                     );
+                }
+                if state == RestoreState::Restored && !step.is_replaced && is_expired(&step.version) {
+                    expired += 1;
+                    eprintln!("holdfast: {} is older than the retention period", plain(&step.version.name));
                 }
                 *counts.entry(state).or_default() += u64::from(!step.is_replaced);
             }
@@ -193,6 +201,13 @@ impl Job<'_> {
             .map(|(state, text)| format!(", {} {text}", count(*state)));
         let (tenant, restored) = (&self.scratch.tenant.name, count(RestoreState::Restored));
         println!("{tenant}/{}: {restored} versions restored{}", self.target(), others.collect::<String>());
+        if expired > 0 {
+            eprintln!(
+                "holdfast: warning: {expired} of them are purged again within an hour, unless they are locked or held, \
+                 or the period was lengthened after the last backup: lengthen it with `holdfast retention change` and run \
+                 this again, or restore --into another bucket"
+            );
+        }
         Ok(has_rules && count(RestoreState::Incomplete) == 0)
     }
 
