@@ -13,6 +13,8 @@ use std::sync::Arc;
 const AT_ONCE: u64 = 256;
 /// The initial step of the exponential search for the last backup. A page of names has about this many backups.
 const STEP: u64 = 256;
+/// The number of keys that are tried for a manifest. Backups of earlier ones count as not signed.
+const SIGNERS_MAX: usize = 16;
 
 /// A way to list a folder after a name.
 type List = fn(&dyn Store, &str, &str) -> io::Result<Page>;
@@ -40,9 +42,18 @@ impl Catalog {
         self.prefix(number) + ENDING
     }
 
-    /// Reads a manifest and verifies its signature.
+    /// Reads a manifest and verifies its signature, by the region's key or one that it has replaced since.
     pub fn manifest(&self, number: u64) -> Result<Manifest, ManifestError> {
-        Manifest::read(&*self.store, &self.name(number), &self.signer)
+        let (name, mut signer) = (self.name(number), self.signer);
+        for _ in 0..SIGNERS_MAX {
+            match Manifest::read(&*self.store, &name, &signer) {
+                Err(ManifestError::NotSigned(_)) => {}
+                read => return read,
+            }
+            let Some(note) = self.succession(&signer)?.filter(|note| number <= note.through) else { break };
+            signer = note.former;
+        }
+        Err(ManifestError::NotSigned(name))
     }
 
     /// Reads manifests in order, many at once.

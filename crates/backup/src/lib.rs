@@ -21,6 +21,7 @@ pub mod schedule;
 pub mod segment;
 mod signed;
 pub mod store;
+mod succession;
 pub mod types;
 
 pub use bucket::{Access, BucketStore, Credentials};

@@ -133,7 +133,7 @@ async fn a_region_whose_backups_end_earlier_is_restored_with_the_others() {
 }
 
 /// Returns the text of a manifest with other content.
-fn sign_again(site: &Site, text: &str, json: &str) -> String {
+pub fn sign_again(site: &Site, text: &str, json: &str) -> String {
     let region = json.parse::<serde_json::Value>().unwrap()["region"].as_str().unwrap().to_owned();
     let seed = fs::read_to_string(site.bed.path(&format!("nodes/{region}-1/audit.key"))).unwrap();
     let key = Ed25519KeyPair::from_seed_unchecked(&BASE64_STANDARD.decode(seed.trim()).unwrap()).unwrap();
@@ -148,7 +148,7 @@ fn time(ms: u64) -> String {
 }
 
 /// Returns the manifests of a region, each with its text and path.
-fn manifests(site: &Site, region: &str) -> Vec<(serde_json::Value, String, PathBuf)> {
+pub fn manifests(site: &Site, region: &str) -> Vec<(serde_json::Value, String, PathBuf)> {
     let paths = stored(site).into_iter().filter(|path| path.extension() == Some("manifest".as_ref()));
     let read = |path| {
         let text = fs::read_to_string(&path).unwrap();

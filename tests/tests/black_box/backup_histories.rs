@@ -1,6 +1,6 @@
 //! Backups after a region's past has changed: by a rollback of its disk, a wrong clock, or a lost disk.
 
-use crate::backup_chains::restores;
+use crate::backup_chains::{manifests, restores, sign_again};
 use crate::backups::{back_up, backed_up, done, fails, now};
 use crate::bed::{holdfast, said, until};
 use crate::certificates::restart_on;
@@ -150,4 +150,30 @@ async fn a_restart_does_not_pass_for_a_backup() {
         metrics.lines().find(|line| line.contains("covered_until\""))?.rsplit(' ').next()?.parse::<f64>().ok()
     });
     assert_eq!((covered.await * 1_000.0).round(), moment_ms);
+}
+
+#[tokio::test]
+async fn after_the_signing_key_is_replaced_earlier_backups_verify_and_the_former_key_signs_no_more() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    site.write("eu-1", "first").await;
+    back_up(&site.bed, &site.admin);
+    let (at, config) = (last_moment(&site), site.bed.config("eu-1"));
+    let former = site.admin.get("/v1/backups").await.json()["signer"].as_str().unwrap().to_owned();
+    site.bed.stop("eu-1").await;
+    fs::write(site.bed.path("nodes/eu-1/signing.key"), "A".repeat(43) + "=\n").unwrap();
+    append(&config, "signing_key = 'signing.key'\n");
+    site.bed.restart("eu-1").await;
+    site.write("eu-1", "second").await;
+    back_up(&site.bed, &site.admin);
+    assert!(!done(&site.run("backups status")).contains(&former) && !alerts(&site).contains("broken"));
+    let verify = |more: &[&str]| holdfast(&[&["backups", "verify", "--config", &config], more].concat());
+    done(&verify(&["--at", &at]));
+    fails(&verify(&["--signer", &former]), "not signed by the key of its region");
+    restores(&mut site, &["first", "second"]).await;
+
+    // The thief signs the last backup, as if it were forged.
+    site.bed.kill("eu-1");
+    let (_, text, path) = manifests(&site, "eu").pop().unwrap();
+    fs::write(path, sign_again(&site, &text, text.lines().next().unwrap())).unwrap();
+    fails(&verify(&[]), "not signed by the key of its region");
 }

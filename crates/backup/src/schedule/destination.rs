@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::join;
 use futures::stream::BoxStream;
-use keyring::VerifyingKey;
+use keyring::{SigningKey, VerifyingKey};
 use model::TenantId;
 use model::address::Host;
 use model::cluster::Environment;
@@ -21,6 +21,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::{Notify, mpsc};
+use zeroize::Zeroizing;
 
 /// The business impact analysis that comes with Holdfast.
 pub const CONTINUITY: &str = include_str!("../../../../cluster/bia.toml");
@@ -45,6 +46,8 @@ pub struct BackupConfig {
     pub recipients: Vec<String>,
     /// The public key that the backup zone signs its reports with, as `holdfast backups test` prints it.
     pub zone: Option<String>,
+    /// The file with the key that signs the backups in place of `keys.audit`: 32 random bytes in base64.
+    pub signing_key: Option<PathBuf>,
     /// A business impact analysis whose classes the schedule follows where they are stricter than the applied ones.
     pub continuity: Option<PathBuf>,
     /// The number of days between two full backups.
@@ -118,7 +121,7 @@ impl BackupConfig {
             self.to = folder.join(&self.to).display().to_string();
         }
         self.bucket.iter_mut().for_each(|bucket| bucket.resolve(folder));
-        self.continuity.iter_mut().for_each(|path| *path = folder.join(&*path));
+        self.continuity.iter_mut().chain(&mut self.signing_key).for_each(|path| *path = folder.join(&*path));
     }
 
     fn access(&self) -> io::Result<Option<Access>> {
@@ -187,6 +190,11 @@ const fn keep_days() -> u32 {
     35
 }
 
+fn read_key(path: &Path) -> anyhow::Result<SigningKey> {
+    let read = || anyhow::Ok(SigningKey::from_base64(Zeroizing::new(std::fs::read_to_string(path)?).trim())?);
+    read().with_context(|| format!("backup.signing_key: {}", path.display()))
+}
+
 /// A checked configuration.
 pub struct Destination {
     /// The version of the stored settings that has brought it; 0 for the node's own file.
@@ -196,6 +204,8 @@ pub struct Destination {
     pub cipher: Arc<dyn Encrypt>,
     /// The key of the backup zone, if one reports its test restores.
     pub zone: Option<VerifyingKey>,
+    /// The key in `signing_key`.
+    pub(super) own_key: Option<Arc<SigningKey>>,
     pub bia: Bia,
     /// The warnings that follow from the configuration.
     pub concerns: Vec<String>,
@@ -209,6 +219,11 @@ pub struct Destination {
 }
 
 impl Destination {
+    /// Returns the key that signs the backups.
+    pub fn signing_key(&self, node: &Node) -> Arc<SigningKey> {
+        Arc::clone(self.own_key.as_ref().unwrap_or(&node.audit_key))
+    }
+
     /// Returns the warnings about the folder to which the region writes now. Mounts and links change while a node runs.
     pub fn present_concerns(&self, node: &Node) -> Vec<String> {
         let to = format!("{}/{}/{}", self.config.to, node.cluster().name, node.region.name);
@@ -220,7 +235,9 @@ impl Destination {
 
     /// Returns whether both have the same settings, wherever the file of their analysis is.
     pub fn is_same(&self, other: &Self) -> bool {
+        let signer = |to: &Self| to.own_key.as_ref().map(|key| key.verifying_key());
         self.bia == other.bia
+            && signer(self) == signer(other)
             && self.config == BackupConfig { continuity: self.config.continuity.clone(), ..other.config.clone() }
     }
 
@@ -265,6 +282,7 @@ impl Destination {
             config: config.clone(),
             cipher,
             zone,
+            own_key: config.signing_key.as_deref().map(read_key).transpose()?.map(Arc::new),
             bia,
             concerns,
             data: data.to_owned(),
@@ -283,6 +301,7 @@ impl Destination {
             config,
             cipher,
             zone: None,
+            own_key: None,
             bia,
             concerns: Vec::new(),
             data: PathBuf::new(),
@@ -315,7 +334,7 @@ impl Destination {
             return Err(io::Error::other("strict mode refuses backup.bucket.endpoint without TLS: write https://…"));
         }
         let (cluster, region) = (node.cluster().name.clone(), node.region.name.clone());
-        let (to, signer) = (Arc::clone(self), node.audit_key.verifying_key());
+        let (to, signer) = (Arc::clone(self), self.signing_key(node).verifying_key());
         let work = move || work(Catalog { store: to.store()?, cluster, region, signer });
         match self.simulated {
             Some(_) => work(),

@@ -64,7 +64,7 @@ impl Scheduler {
                 .chain(lock_concern)
                 .chain(upkeep::lost(&self.node))
                 .collect(),
-            signer,
+            signer: to.signing_key(&self.node).verifying_key().to_base64(),
             every_seconds: plan.every.as_secs(),
             full_every_days: config.full_every_days,
             keep_days: config.keep_days,

@@ -1,6 +1,7 @@
 //! The state of a region's backups and the requests for one, as every node can read them.
 
 use crate::Manifest;
+use crate::succession::Succession;
 use api::ApiResult;
 use machine::command::Condition;
 use machine::control::platform;
@@ -17,6 +18,12 @@ use std::time::Duration;
 pub(super) const ROW: &[u8] = b"s";
 /// The row with the [`BlobStatus`].
 pub(super) const BLOBS_ROW: &[u8] = b"b";
+/// The row with the [`Succession`] of the present signing key.
+pub(super) const SUCCESSION_ROW: &[u8] = b"k";
+
+pub(super) fn succession(node: &Node) -> Option<Succession> {
+    decode(&node.home().machine.task_rows(TASK, SUCCESSION_ROW).ok()?.first()?.1).ok()
+}
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct ReadStatus;

@@ -16,9 +16,11 @@ use super::status::{self, BlobStatus, Requested, Status, TASK};
 use super::write::{self, BackupWriter, Delta};
 use super::{Scheduler, recipient, rehearsals, upkeep};
 use crate::chain::PRECISION_MS;
+use crate::succession::Succession;
 use crate::{Catalog, Manifest, ManifestError};
 use async_trait::async_trait;
 use futures::future::try_join_all;
+use keyring::{SigningKey, VerifyingKey};
 use model::codec::encode;
 use model::duration::DAY_MS;
 use replica::Node;
@@ -86,6 +88,8 @@ struct Progress {
     overdue_recorded_ms: u64,
     recipient_checked_ms: u64,
     status: Status,
+    /// The region remembers it, so that a lost note is written again with the same limit.
+    succession: Option<Succession>,
 }
 
 #[async_trait]
@@ -130,14 +134,19 @@ impl BackupTask {
         // A restart covers nothing. Only a region that has never tried gets time for its first backup.
         let (now_ms, is_new) = (node.world.clock.wall_ms(), status == Status::default());
         let covered_ms = if is_new { now_ms } else { status.moment_ms.min(now_ms) };
-        let mut progress = Progress { covered_ms, status, ..Progress::default() };
+        let mut progress =
+            Progress { covered_ms, status, succession: status::succession(&node), ..Progress::default() };
         loop {
             let (before, mut rows) = (progress.status.clone(), Vec::new());
+            let succession = progress.succession;
             if self.topic.events.get().is_some() {
                 self.tick(&node, &mut progress, beside).await;
             }
             if progress.status != before {
                 rows.push((status::ROW.to_vec(), Some(encode(&progress.status))));
+            }
+            if let Some(new) = progress.succession.filter(|new| Some(*new) != succession) {
+                rows.push((status::SUCCESSION_ROW.to_vec(), Some(encode(&new))));
             }
             if let Some((_, Some(last))) = &progress.last {
                 copier.observe(last);
@@ -316,6 +325,11 @@ impl BackupTask {
         now_ms: u64,
     ) -> io::Result<()> {
         let known = progress.status.number;
+        if let Some(key) = self.to.own_key.clone() {
+            let (noted, first) = (progress.succession, node.audit_key.verifying_key());
+            progress.succession =
+                Some(self.to.with(node, move |all| succeed(&all, &key, noted, (first, known))).await?);
+        }
         let (number, mut found) =
             self.to.with(node, move |all| read_last(&all, known).map_err(io::Error::other)).await?;
         if known > 0 && found.as_ref().is_none_or(|found| !write::can_continue(node, found)) {
@@ -367,7 +381,7 @@ impl BackupTask {
                 return Err(error);
             }
         }
-        let key = Arc::clone(&node.audit_key);
+        let key = self.to.signing_key(node);
         let manifest = self.to.with(node, move |all| manifest.store(&*all.store, &key).map(|()| manifest)).await?;
         tracing::info!(number, full, bytes, "the region was backed up");
         Ok(manifest)
@@ -406,6 +420,24 @@ fn read_last(all: &Catalog, known: u64) -> Result<(u64, Option<Manifest>), Manif
         }
         found => Ok((*numbers.end(), Some(found?))),
     }
+}
+
+/// Returns the note of the present key, and stores it unless it is there. It follows the key that was `noted` last, or
+/// else the `first` one, and vouches for the backups that the region remembers.
+fn succeed(
+    all: &Catalog,
+    key: &SigningKey,
+    noted: Option<Succession>,
+    (first, known): (VerifyingKey, u64),
+) -> io::Result<Succession> {
+    if let Some(stored) = all.succession(&all.signer)? {
+        return Ok(stored);
+    }
+    // A restored region remembers none.
+    let through = if known > 0 { known } else { all.numbers(0)?.map_or(0, |numbers| *numbers.end()) };
+    let new = Succession { signer: all.signer, former: noted.map_or(first, |noted| noted.signer), through };
+    let note = noted.filter(|noted| noted.signer == all.signer).unwrap_or(new);
+    all.succeed(&note, key).map(|()| note)
 }
 
 /// Separates damage from a failure to reach the store.

@@ -24,7 +24,7 @@ pub(super) const STRICT_MODE: &str = "strict mode keeps the private key of the b
 pub struct Backups {
     /// The configuration of a node (node.toml), which names the backups of its region. On another machine give --location,
     /// --region and --signer instead.
-    #[arg(long, conflicts_with_all = ["region", "signer"])]
+    #[arg(long, conflicts_with = "region")]
     config: Option<PathBuf>,
     /// The location of the backups: a folder, or s3://BUCKET/PREFIX.
     #[arg(long = "location", alias = "from", value_name = "LOCATION", required_unless_present = "config")]
@@ -53,7 +53,7 @@ pub struct Backups {
     /// The cluster and the region, such as main/eu.
     #[arg(long, value_name = "CLUSTER/REGION", required_unless_present = "config")]
     region: Option<String>,
-    /// The public key that the region signs with, as `holdfast backups status` shows it.
+    /// The public key that the region signs with, as `holdfast backups status` shows it. It overrides --config.
     #[arg(long, value_name = "KEY", required_unless_present = "config")]
     signer: Option<String>,
     /// The point in time, such as 2026-03-02T09:00:00Z, instead of the last one.
@@ -201,16 +201,22 @@ impl Backups {
         let (store, cluster, region, signer) = match self.config()? {
             Some((config, cluster)) => {
                 let (region, _) = cluster.node_named(&config.node).context("the configuration was checked")?;
-                let store = match (&self.from, &node::settings::with_stored_backup(config.clone())?.backup) {
+                let section = node::settings::with_stored_backup(config.clone())?.backup;
+                let store = match (&self.from, &section) {
                     (Some(from), _) => self.store(from)?,
                     (None, own) => own
                         .as_ref()
                         .context("node.toml has no [backup], nor has the node's disk stored settings: give --location")?
                         .store()?,
                 };
-                let key = SigningKey::from_base64(config::read(&config.keys.audit)?.trim())
-                    .with_context(|| config.keys.audit.display().to_string())?;
-                (store, cluster.name.clone(), region.name.clone(), key.verifying_key())
+                let path = section.and_then(|section| section.signing_key).unwrap_or(config.keys.audit);
+                let signer = match &self.signer {
+                    Some(given) => VerifyingKey::from_base64(given).context("--signer")?,
+                    None => SigningKey::from_base64(config::read(&path)?.trim())
+                        .with_context(|| path.display().to_string())?
+                        .verifying_key(),
+                };
+                (store, cluster.name.clone(), region.name.clone(), signer)
             }
             None => {
                 let region = self.region.as_deref().and_then(|region| region.split_once('/'));

@@ -164,7 +164,7 @@ impl Follower {
             destination.as_ref().zip(backups.destination()).filter(|(new, old)| new.config.to != old.config.to)
         {
             let (node, to) = (&self.topics.node, new.config.to.clone());
-            let key = Arc::clone(&node.audit_key);
+            let key = old.signing_key(node);
             let noted =
                 tokio::time::timeout(RETRY_INTERVAL, old.with(node, move |all| all.forward_to(&to, &key))).await;
             if !matches!(noted, Ok(Ok(()))) {

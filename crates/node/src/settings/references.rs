@@ -8,7 +8,8 @@ use toml::de::{DeTable, DeValue};
 use toml::{Spanned, Value};
 
 /// The keys that name a secret or a certificate.
-const SECRET_KEYS: [&str; 18] = [
+const SECRET_KEYS: [&str; 19] = [
+    "signing_key",
     "authority",
     "authorization",
     "ca",

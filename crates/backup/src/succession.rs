@@ -1,0 +1,70 @@
+//! The note with which a new signing key vouches for the backups that the former key has signed. Readers then need
+//! only the new key, and a thief of the former one cannot add backups.
+
+use crate::Catalog;
+use crate::signed::{self, Refused};
+use keyring::{SigningKey, VerifyingKey};
+use serde::{Deserialize, Serialize};
+use std::io;
+
+const PURPOSE: &[u8] = b"holdfast backup signers 1\n";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Succession {
+    pub(crate) signer: VerifyingKey,
+    pub(crate) former: VerifyingKey,
+    /// The number of the last backup for which the former key counts.
+    pub(crate) through: u64,
+}
+
+impl Catalog {
+    fn succession_name(&self, signer: &VerifyingKey) -> String {
+        format!("{}.signers/{}", self.folder(), hex::encode(signer.as_bytes()))
+    }
+
+    /// Returns the note of a key, if it has replaced another.
+    pub(crate) fn succession(&self, signer: &VerifyingKey) -> io::Result<Option<Succession>> {
+        let parse = |json: &str| serde_json::from_str(json).ok();
+        match signed::read(&*self.store, &self.succession_name(signer), (PURPOSE, signer), parse) {
+            Err(Refused::Io(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            read => Ok(read.ok()),
+        }
+    }
+
+    /// Stores the note of a key. It is no error if another node was first.
+    pub(crate) fn succeed(&self, note: &Succession, key: &SigningKey) -> io::Result<()> {
+        match signed::write(
+            &*self.store,
+            &self.succession_name(&note.signer),
+            PURPOSE,
+            &serde_json::to_string(note)?,
+            key,
+        ) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            written => written,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Manifest;
+    use crate::catalog::tests::{key, written};
+
+    // Invariant (backups): A replaced key counts only for the backups from before its replacement.
+    #[test]
+    fn each_key_counts_up_to_its_replacement() {
+        let folder = tempfile::tempdir().unwrap();
+        let first = written(folder.path(), 2, &[1]);
+        let public = |byte| key(byte).verifying_key();
+        for (byte, through) in [(2, 2), (3, 4)] {
+            first.succeed(&Succession { signer: public(byte), former: public(byte - 1), through }, &key(byte)).unwrap();
+        }
+        for (number, byte) in [(3, 2), (4, 1), (5, 2), (6, 3)] {
+            Manifest { number, ..first.manifest(1).unwrap() }.store(&*first.store, &key(byte)).unwrap();
+        }
+        let catalog = Catalog { signer: public(3), ..first };
+        assert_eq!(Vec::from_iter((1..=6).filter(|number| catalog.manifest(*number).is_ok())), [1, 2, 3, 6]);
+    }
+}
