@@ -9,7 +9,7 @@ use crate::people::record;
 use crate::restores::{destroy, restore};
 use crate::settings::append;
 use crate::site::Site;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::fs;
 use std::process::Command;
 
@@ -176,4 +176,54 @@ async fn after_the_signing_key_is_replaced_earlier_backups_verify_and_the_former
     let (_, text, path) = manifests(&site, "eu").pop().unwrap();
     fs::write(path, sign_again(&site, &text, text.lines().next().unwrap())).unwrap();
     fails(&verify(&[]), "not signed by the key of its region");
+}
+
+/// Changes the manifests from a number on as an earlier release would have written them, and signs them again.
+fn rewrite(site: &Site, first: u64, change: impl Fn(&Value, &str) -> String) {
+    let mut digests = [String::new(), String::new()];
+    for (manifest, text, path) in manifests(site, "eu").iter().filter(|(one, ..)| one["number"].as_u64() >= Some(first))
+    {
+        let json = text.lines().next().unwrap();
+        let changed = change(manifest, json).replace(&digests[0], &digests[1]);
+        fs::write(path, sign_again(site, text, &changed)).unwrap();
+        digests = [json, &changed].map(|json| blake3::hash(json.as_bytes()).to_string());
+    }
+}
+
+#[tokio::test]
+async fn misdated_and_forked_chains_of_earlier_releases_are_found() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    let first = back_up(&site.bed, &site.admin)["number"].as_u64().unwrap();
+    site.write("eu-1", "ahead").await;
+    back_up(&site.bed, &site.admin);
+    site.write("eu-1", "corrected").await;
+    let at = now().await;
+    let last_ms = back_up(&site.bed, &site.admin)["moment_ms"].as_u64().unwrap();
+    site.bed.stop("eu-1").await;
+
+    // They repeated the time of a backup from the future. This one is too near for the command's clock to tell.
+    rewrite(&site, first + 1, |manifest, json| {
+        json.replace(
+            &format!(r#""moment_ms":{}"#, manifest["moment_ms"]),
+            &format!(r#""moment_ms":{}"#, last_ms + 5_000),
+        )
+    });
+    fails(&restore(&site.bed, "eu-1", &["--dry-run", "--at", &at]), "a clock was wrong");
+    done(&restore(&site.bed, "eu-1", &["--dry-run", "--at", &last_moment(&site)]));
+
+    // They continued a backup of another past.
+    rewrite(&site, first + 1, |manifest, json| {
+        let parts = manifest["parts"].as_object().unwrap().iter();
+        let parts =
+            parts.filter(|(name, _)| manifest["number"] == first + 1 && *name != "control").map(|(_, part)| part);
+        parts.fold(json.to_owned(), |json, part| {
+            json.replace(part["state"]["audit_root"].as_str().unwrap(), &"0".repeat(64))
+        })
+    });
+    fails(&restore(&site.bed, "eu-1", &["--dry-run"]), "not the one that was backed up");
+    until("the time of the last backup has come", async || (now().await > last_moment(&site)).then_some(())).await;
+    site.bed.restart("eu-1").await;
+    back_up(&site.bed, &site.admin);
+    assert!(alerts(&site).contains(&format!("backup {} has changes that the region lacks", first + 1)));
+    restores(&mut site, &["ahead", "corrected"]).await;
 }

@@ -56,7 +56,8 @@ pub struct BackupConfig {
     /// The number of days that can be restored.
     #[serde(default = "keep_days")]
     pub keep_days: u32,
-    /// The number of the last backup that may expire although it has an audit log that the region has lost.
+    /// The number of the last backup that may expire although it has an audit log that the region has lost; none by
+    /// default.
     #[serde(default)]
     pub release_through: u64,
 }
