@@ -9,14 +9,15 @@ use keyring::{SealKey, Secret};
 
 /// Seals positions in one list, which is identified by user, route and parameters.
 pub struct Seal {
-    key: SealKey,
+    /// The first one seals, and each opens.
+    secrets: Vec<Secret>,
     context: Vec<u8>,
 }
 
 impl Seal {
     /// Creates a seal for the list of `route` with `parameters`, whose order matters. If the format of a list's
     /// positions changes, add a version number to its `route`, so that no release misreads the tokens of another.
-    pub fn new(secret: [u8; 32], session: &Session, route: &str, parameters: &[Option<&str>]) -> Self {
+    pub fn new(secrets: Vec<Secret>, session: &Session, route: &str, parameters: &[Option<&str>]) -> Self {
         let mut context = session.user().get().to_be_bytes().to_vec();
         for part in std::iter::once(&Some(route)).chain(parameters) {
             context.push(u8::from(part.is_some()));
@@ -24,12 +25,13 @@ impl Seal {
             context.extend((part.len() as u64).to_be_bytes());
             context.extend(part.as_bytes());
         }
-        Self { key: SealKey::new(&Secret::from_bytes(secret)), context }
+        Self { secrets, context }
     }
 
     /// Returns the token of a position. The same position gives the same token: no randomness is involved.
     pub fn seal(&self, position: &str) -> String {
-        URL_SAFE_NO_PAD.encode(self.key.seal_derived(position.as_bytes(), &self.context))
+        let key = SealKey::new(self.secrets.first().expect("a cluster with sessions has a session key"));
+        URL_SAFE_NO_PAD.encode(key.seal_derived(position.as_bytes(), &self.context))
     }
 
     /// Returns the position in a token. Refuses tokens of other lists.
@@ -40,7 +42,8 @@ impl Seal {
             return Err(refused());
         }
         let sealed = URL_SAFE_NO_PAD.decode(token).map_err(|_| refused())?;
-        let position = self.key.open(&sealed, &self.context).map_err(|_| refused())?;
+        let open = |secret| SealKey::new(secret).open(&sealed, &self.context).ok();
+        let position = self.secrets.iter().find_map(open).ok_or_else(refused)?;
         String::from_utf8(position).map(Some).map_err(|_| refused())
     }
 }

@@ -39,6 +39,8 @@ pub mod since {
     pub const EXTENDED_SECRETS: Edition = Fifth;
     /// The control plane stores what the offline authority has signed for clients.
     pub const SIGNATURES: Edition = Fifth;
+    /// Page tokens are sealed under the session key that signs, and not under the oldest one.
+    pub const ROTATED_PAGE_TOKENS: Edition = Fifth;
     /// The id of a person's access key hides the session's address.
     pub const HIDDEN_ADDRESSES: Edition = Fifth;
     /// Ended accesses and the platform's spent records are purged, and lapsed requests count against no limit.

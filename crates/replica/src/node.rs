@@ -261,10 +261,15 @@ impl Node {
         SigningKey::from_seed(self.audit_key.seed().derive(&format!("holdfast audit key 1 {salt}")))
     }
 
-    /// The secret that seals page tokens: the same on every node of the cluster, used for nothing else.
-    pub fn page_secret(&self) -> [u8; 32] {
-        // The oldest session key is the same on every node.
+    /// Returns a secret for page tokens from each session key that has not ended. The first one seals.
+    pub fn page_secrets(&self) -> Vec<keyring::Secret> {
         let control = self.control();
-        control.keys.first().map_or([0; 32], |key| key.secret.derive("holdfast page token 1").as_bytes().to_owned())
+        let mut keys = Vec::from_iter(&control.keys);
+        if control.edition >= machine::compat::since::ROTATED_PAGE_TOKENS {
+            keys.reverse();
+        }
+        // Another node may seal with the announced key already.
+        keys.extend(control.secrets.announced.as_ref().map(|(key, _)| key));
+        keys.into_iter().map(|key| key.secret.derive("holdfast page token 1")).collect()
     }
 }

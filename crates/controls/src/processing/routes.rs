@@ -64,7 +64,7 @@ async fn list_deliveries(
     period(query.from_ms, query.to_ms)?;
     let (from, to) = (query.from_ms.map(|ms| ms.to_string()), query.to_ms.map(|ms| ms.to_string()));
     let parameters = [&query.tenant, &query.recipient, &from, &to].map(Option::as_deref);
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "deliveries", &parameters);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "deliveries", &parameters);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let to_ms = query.to_ms.unwrap_or_else(|| topic.node.world.clock.wall_ms() + 1);
     let period_ms = query.from_ms.unwrap_or(to_ms.saturating_sub(PERIOD_MS))..to_ms;

@@ -122,7 +122,7 @@ async fn register_kinds(_: Who, _: NoQuery) -> ApiResult<Response> {
 #[utoipa::path(get, path = "/v1/registers/due", tag = "controls", params(ListQuery),
     responses((status = 200, body = RegisterDueList)))]
 async fn register_due(topic: State<Registers>, who: Who, Query(query): Query<ListQuery>) -> ApiResult<Response> {
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "registers/due", &[]);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "registers/due", &[]);
     let page = query.page(&seal)?;
     let mut list = topic.due(&who, &page).await?;
     seal_next(&seal, &mut list.next_page_token);
@@ -142,7 +142,7 @@ async fn register_entries(
 ) -> ApiResult<Response> {
     let (kind, tenant, has_closed) = (find(&at.kind)?, query.tenant.as_deref(), query.closed.unwrap_or(false));
     let parameters = [Some(kind.name.as_str()), tenant, has_closed.then_some("closed")];
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "registers", &parameters);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "registers", &parameters);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let mut list = topic.list(&who, kind, (tenant, has_closed), &page).await?;
     seal_next(&seal, &mut list.next_page_token);

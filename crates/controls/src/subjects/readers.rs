@@ -82,7 +82,7 @@ impl Subjects {
         }
         // Earlier pages say nothing about records that were added since.
         let parameters = [Some(id), Some(&request.version.to_string())];
-        let seal = Seal::new(node.page_secret(), &who.session, "readers", &parameters);
+        let seal = Seal::new(node.page_secrets(), &who.session, "readers", &parameters);
         let mut page = SubjectReaders::default();
         let positions = match seal.open(page_token)? {
             Some(text) => serde_json::from_str(&text).map_err(|_| Problem::invalid("page_token", "invalid token"))?,

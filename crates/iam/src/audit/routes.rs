@@ -87,7 +87,7 @@ async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery
     if parameters.iter().flatten().any(|value| value.len() > NAME_BYTES_MAX.max(KEY_BYTES_MAX)) {
         return Err(Problem::invalid("query", format!("a parameter has more than {KEY_BYTES_MAX} bytes")));
     }
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "audit", &parameters);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "audit", &parameters);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let (tenant, table) = tenant_and_table(query.tenant, query.table)?;
     query.action.as_deref().map_or(Ok(()), check_action)?;

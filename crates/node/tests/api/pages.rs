@@ -88,3 +88,32 @@ async fn places_the_core_names_come_back_to_it_sealed() {
     assert!(!token.as_bytes().windows(32).any(|part| part.iter().all(u8::is_ascii_hexdigit)), "{token}");
     assert_eq!(eu.of("bob").get(&format!("{conflicts}?page_token={token}")).await.kind(), "invalid");
 }
+
+#[tokio::test(start_paused = true)]
+async fn tokens_move_to_a_new_session_key_and_only_those_of_an_ended_key_are_refused() {
+    use machine::control::ControlCommand;
+    use machine::control::secrets::{Order, SecretChange};
+    let client = Client::start("alice").await;
+    for key in ["a", "b"] {
+        assert_eq!(client.put(&format!("{RECORDS}/{key}"), &[]).await.status, 201);
+    }
+    let change = async |change| {
+        let draft = machine::draft::AuditDraft::new(audit::Action::SessionKeyRotate);
+        let order = Order { change, effects: Vec::new() };
+        client.node.submit(&ControlCommand::Secrets { order: Box::new(order), draft }).await.unwrap();
+    };
+    let token = async || {
+        let page = client.of("alice").get(&format!("{RECORDS}?limit=1")).await.json();
+        page["next_page_token"].as_str().unwrap().to_owned()
+    };
+    let next = async |token: &str| client.of("alice").get(&format!("{RECORDS}?page_token={token}")).await.status;
+
+    let (old, id) = (token().await, client.node.control().next_session_key());
+    change(SecretChange::AnnounceSessionKey(identity::SessionKey::generate(id, &*client.node.world.entropy))).await;
+    assert_eq!(token().await, old);
+    change(SecretChange::UseSessionKey(id)).await;
+    let new = token().await;
+    assert_eq!([next(&old).await, next(&new).await], [200, 200]);
+    change(SecretChange::EndOlderSessions(id)).await;
+    assert_eq!([next(&old).await, next(&new).await], [422, 200]);
+}

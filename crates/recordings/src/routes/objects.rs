@@ -145,7 +145,7 @@ async fn list_recordings(
     let has_versions = query.versions == Some(true);
     let route = if has_versions { "recordings/versions" } else { "recordings" };
     let parameters = [Some(at.bucket.as_str()), Some(prefix.as_str()), delimiter.as_deref()];
-    let seal = Seal::new(topic.node.page_secret(), &who.session, route, &parameters);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, route, &parameters);
     let wanted = page(&seal, query.limit, query.page_token.as_deref())?;
     // A position is `ID:NAME`, without an id unless the page ended among the versions of a name.
     let position = wanted.after.as_deref().and_then(|position| position.split_once(':'));

@@ -38,7 +38,7 @@ async fn detection(topic: State<Detection>, who: Who, _: NoQuery) -> ApiResult<R
 #[utoipa::path(get, path = "/v1/detection/rules", tag = "detection", params(ListQuery),
     responses((status = 200, body = RuleList)))]
 async fn rules(topic: State<Detection>, who: Who, Query(query): Query<ListQuery>) -> ApiResult<Response> {
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "detection/rules", &[]);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "detection/rules", &[]);
     let filter = RuleFilter { page: query.page(&seal)? };
     let mut list = topic.rules(&who, &filter).await?;
     seal_next(&seal, &mut list.next);
@@ -59,7 +59,7 @@ async fn rule(topic: State<Detection>, who: Who, Path(id): Path<String>, _: NoQu
 #[utoipa::path(get, path = "/v1/detection/exceptions", tag = "detection", params(ListQuery),
     responses((status = 200, body = RuleExceptionList)))]
 async fn rule_exceptions(topic: State<Detection>, who: Who, Query(query): Query<ListQuery>) -> ApiResult<Response> {
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "detection/exceptions", &[]);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "detection/exceptions", &[]);
     let page = query.page(&seal)?;
     let mut list = topic.exceptions(&who, &page).await?;
     seal_next(&seal, &mut list.next);

@@ -70,7 +70,7 @@ async fn dead_letters(topic: State<Ingestion>, who: Who, Query(query): Query<Dea
     named("component", query.component.as_deref())?;
     named("code", query.code.as_deref())?;
     let about = [query.component.as_deref(), query.code.as_deref()];
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "pipeline/dead-letters", &about);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "pipeline/dead-letters", &about);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let filter = DeadLetterFilter { component: query.component, code: query.code, page };
     let mut list = topic.dead_letters(&who, &filter).await?;

@@ -93,7 +93,7 @@ impl AlertQuery {
     responses((status = 200, body = AlertList)))]
 async fn alerts(topic: State<Incidents>, who: Who, Query(query): Query<AlertQuery>) -> ApiResult<Response> {
     let sealed = query.sealed()?;
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "alerts", &[Some(&sealed)]);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "alerts", &[Some(&sealed)]);
     let filter = query.filter(&seal)?;
     let mut list = topic.alerts(&who, &filter).await?;
     list.note = list.note.or_else(|| reversed(filter.from_ms, filter.to_ms));

@@ -138,7 +138,7 @@ async fn incidents(
     let texts = [&query.status, &query.assignee, &query.tenant, &query.entity, &query.text];
     let words = [&severity, &priority, &sort, &alike];
     let parameters: Vec<Option<&str>> = texts.into_iter().chain(words).map(Option::as_deref).collect();
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "incidents", &parameters);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "incidents", &parameters);
     let mut list = topic.incidents(&who, &query.filter(&seal)?).await?;
     seal_next(&seal, &mut list.next);
     tagged(&list, None, &head.conditions)

@@ -46,7 +46,7 @@ pub(crate) struct RefusedQuery {
     responses((status = 200, body = RefusedList)))]
 async fn refused(topic: State<Incidents>, who: Who, Query(query): Query<RefusedQuery>) -> ApiResult<Response> {
     bounded([("sink", &query.sink)])?;
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "notices/refused", &[query.sink.as_deref()]);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "notices/refused", &[query.sink.as_deref()]);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let filter = RefusedFilter { sink: query.sink, page };
     let mut list = topic.refused_notices(&who, &filter).await?;

@@ -55,7 +55,7 @@ async fn tickets(topic: State<Incidents>, who: Who, Query(query): Query<TicketQu
     bounded([("incident", &query.incident), ("queue", &query.queue)])?;
     let state = query.state.map(|state| format!("{state:?}"));
     let parameters = [query.incident.as_deref(), query.queue.as_deref(), state.as_deref()];
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "tickets", &parameters);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "tickets", &parameters);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let filter = TicketFilter { incident: query.incident, queue: query.queue, state: query.state, page };
     let mut list = topic.tickets(&who, &filter).await?;

@@ -52,7 +52,7 @@ async fn duplicates(
     Query(query): Query<DuplicatesQuery>,
 ) -> ApiResult<Response> {
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), Some(&query.fields)];
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "duplicates/2", &parameters);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "duplicates/2", &parameters);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let fields: Vec<String> = query.fields.split(',').map(str::to_owned).collect();
     let mut list = topic.duplicates(&who, &at.tenant, &at.table, &fields, &page).await?;

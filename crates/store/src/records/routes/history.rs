@@ -65,7 +65,7 @@ async fn record_versions(
 ) -> ApiResult<Response> {
     let options = read_options(None, None, query.values, head.token)?;
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), Some(&at.key)];
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "versions/2", &parameters);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "versions/2", &parameters);
     let page = Page { after: seal.open(query.page_token.as_deref())?, limit: page_limit(query.limit)? };
     let read = topic.versions(&who, &at, &page, &options).await?;
     let next_page_token = read.value.next.map(|after| seal.seal(&after));

@@ -122,7 +122,7 @@ async fn query_records(
     let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), query.from.as_deref(), query.to.as_deref()];
     let others = [query.prefix.as_deref(), query.fields.as_deref(), query.filter.as_deref(), query.order.as_deref()];
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "records/2", &[parameters, others].concat());
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "records/2", &[parameters, others].concat());
     let range = KeyRange {
         after: seal.open(query.page_token.as_deref())?,
         limit: page_limit(query.limit)?,

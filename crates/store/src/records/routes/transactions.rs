@@ -297,7 +297,7 @@ async fn conflicts(
     InTenant(tenant): InTenant,
     Query(query): Query<ConflictQuery>,
 ) -> ApiResult<Response> {
-    let seal = Seal::new(topic.node.page_secret(), &who.session, "conflicts/2", &[Some(&tenant)]);
+    let seal = Seal::new(topic.node.page_secrets(), &who.session, "conflicts/2", &[Some(&tenant)]);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
     let values = query.values.unwrap_or_default();
     let mut list = topic.conflicts(&who, &tenant, &page, values).await?;
