@@ -8,7 +8,7 @@ mod memory;
 #[cfg(test)]
 mod tests;
 
-pub use counted::Counted;
+pub use counted::{Counted, Drift};
 pub use disk::Disk;
 pub use memory::Memory;
 
@@ -26,6 +26,8 @@ pub trait Files: Send + Sync + 'static {
     fn remove(&self, name: BlobName) -> io::Result<()>;
     /// Returns the files of a slot, by name.
     fn list(&self, slot: u8) -> io::Result<Vec<Entry>>;
+    /// Returns a value that changes when a file of the slot comes or goes. Its cost does not grow with their number.
+    fn stamp(&self, slot: u8) -> io::Result<u128>;
     /// Returns the room that is left for blobs, in bytes.
     fn room(&self) -> io::Result<u64>;
 }

@@ -52,7 +52,7 @@ impl Recordings {
         let counted = files.map(Counted::new);
         let files = counted.clone().map(|files| Arc::new(files) as Arc<dyn Files>);
         let copies = Arc::new(copies::Copies::new(Arc::clone(&node), files));
-        let repair = Arc::new(repair::Repair::new(Arc::clone(&node), Arc::clone(&copies)));
+        let repair = Arc::new(repair::Repair::new(Arc::clone(&node), Arc::clone(&copies), counted.clone()));
         Self {
             quotas: Arc::new(quota::Quotas::new(Arc::clone(&node), counted)),
             node,

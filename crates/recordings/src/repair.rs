@@ -4,6 +4,7 @@
 //! - From rows to files: the `leader` of a tenant's group follows its changes and makes passes over its rows. `mend`
 //!   has each `holder` fetch what it lacks, the `queue` keeps what must be tried again, and `chores` tell of deletions.
 //! - From files to rows: each node's `sweep` asks for the `fate` of its files, and its `scrub` checks their hashes.
+//!   Its `stock` asks for a pass when files have come or gone behind its back.
 
 mod chores;
 mod fate;
@@ -14,14 +15,17 @@ mod placement;
 mod queue;
 mod replicate;
 mod scrub;
+mod stock;
 mod sweep;
 
 pub use replica::backlog::Arrears;
+pub use stock::OwnFiles;
 
 use crate::copies::Copies;
 use crate::row::{Blob, Row};
 use crate::rows::Rows;
 use blobs::BlobName;
+use blobs::files::Counted;
 use chores::{Chores, Tidy};
 use holder::Holder;
 use leader::Leader;
@@ -38,11 +42,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use stock::Stock;
 use sweep::Sweeper;
 use tokio::time::Instant;
 use transport::Peer;
 
-/// The interval at which the metrics are set, and the files of one slot are counted.
+/// The interval at which the stock is checked, the metrics are set, and the files of one slot are counted.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 const SAMPLE_FILES: usize = 20_000;
 const REJOIN_POLL: Duration = Duration::from_millis(500);
@@ -56,15 +61,16 @@ pub struct Repair {
     chores: Arc<Chores>,
     leader: Leader,
     sweeper: Sweeper,
+    stock: Stock,
 }
 
 impl Repair {
-    pub fn new(node: Arc<Node>, copies: Arc<Copies>) -> Self {
+    pub fn new(node: Arc<Node>, copies: Arc<Copies>, files: Option<Counted>) -> Self {
         let holder = Arc::new(Holder::new(Arc::clone(&node), copies));
         let (mender, chores) = (Arc::new(Mender::new(Arc::clone(&node))), Arc::new(Chores::new(Arc::clone(&node))));
         let leader = Leader::new(Arc::clone(&mender), Arc::clone(&chores));
         let sweeper = Sweeper::new(Arc::clone(&holder), Arc::clone(&mender));
-        Self { node, holder, mender, chores, leader, sweeper }
+        Self { node, holder, mender, chores, leader, sweeper, stock: Stock::new(files) }
     }
 
     /// Registers the handlers of other nodes' requests.
@@ -104,6 +110,12 @@ impl Repair {
         let Some(files) = self.holder.copies.files().cloned() else { return false };
         let has_any = move || (0..=u8::MAX).any(|slot| files.list(slot).is_ok_and(|all| !all.is_empty()));
         replica::wait::aside(has_any).await.unwrap_or(false)
+    }
+
+    /// Returns the state of this node's files, or `None` if it has no reason to have any.
+    pub fn own_files(&self) -> Option<OwnFiles> {
+        let has_bucket = !backlog::buckets(&self.node.control(), self.node.region.id).is_empty();
+        (has_bucket || self.holder.is_running()).then(|| self.stock.report(self.holder.damaged_count()))
     }
 
     /// Waits for a bounded time until `wanted` other regions have a version's row and a majority of all its blobs.
@@ -242,6 +254,9 @@ impl Repair {
     async fn measure(&self) {
         let (metrics, mut slot) = (&self.node.metrics, 0_u8);
         loop {
+            if self.stock.check().await {
+                self.chores.announce_restart();
+            }
             tokio::time::sleep(self.node.world.until_beat(MEASURE_INTERVAL)).await;
             slot = slot.wrapping_add(1);
             let (stock, room) = (self.sweeper.count(slot).await, self.holder.room().await);

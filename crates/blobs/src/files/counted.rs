@@ -1,4 +1,6 @@
 //! Counts the bytes of each tenant's files. A listing sets the counts of its slot, and changes keep them up to date.
+//!
+//! So a listing that differs from the counts shows that something else has changed the files.
 
 use super::{Entry, File, Files, NewFile};
 use crate::BlobName;
@@ -8,36 +10,71 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// The bytes in a slot, once it was listed. The lock is held while its files change.
-type Counts = Mutex<Option<BTreeMap<TenantId, u64>>>;
+/// The bytes of the files that came or went without this store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Drift {
+    pub lost_bytes: u64,
+    pub gained_bytes: u64,
+}
+
+#[derive(Default)]
+struct Slot {
+    /// The bytes of each tenant, once the slot was listed.
+    counts: Option<BTreeMap<TenantId, u64>>,
+    /// The stamp that goes with the counts, unless something else has changed the slot.
+    stamp: Option<u128>,
+    /// The differences that listings have found, and [`Counted::drift`] has not returned.
+    drift: Drift,
+}
 
 #[derive(Clone)]
 pub struct Counted {
     files: Arc<dyn Files>,
-    slots: Arc<[Counts; 256]>,
+    /// A slot's lock is held while its files change.
+    slots: Arc<[Mutex<Slot>; 256]>,
 }
 
 impl Counted {
     pub fn new(files: Arc<dyn Files>) -> Self {
-        Self { files, slots: Arc::new(std::array::from_fn(|_| Mutex::new(None))) }
+        Self { files, slots: Arc::new(std::array::from_fn(|_| Mutex::default())) }
     }
 
     /// Returns a tenant's bytes in each slot.
     pub fn bytes(&self, tenant: TenantId) -> io::Result<Vec<u64>> {
-        let count = |(slot, counts): (u8, &Counts)| {
-            if counts.lock().is_none() {
-                self.list(slot)?;
+        let count = |(number, slot): (u8, &Mutex<Slot>)| {
+            if slot.lock().counts.is_none() {
+                self.list(number)?;
             }
-            Ok(counts.lock().as_ref().and_then(|all| all.get(&tenant).copied()).unwrap_or(0))
+            Ok(slot.lock().counts.as_ref().and_then(|all| all.get(&tenant).copied()).unwrap_or(0))
         };
         (0..=u8::MAX).zip(&*self.slots).map(count).collect()
     }
 
+    /// Returns the drift since the last call. It lists only the slots whose stamps have changed unexpectedly, so a file
+    /// that was shortened, or went just as this store changed its slot, shows only after the next listing.
+    pub fn drift(&self) -> io::Result<Drift> {
+        for (number, slot) in (0..=u8::MAX).zip(&*self.slots) {
+            let slot = slot.lock();
+            if slot.stamp != Some(self.files.stamp(number)?) {
+                drop(slot);
+                self.list(number)?;
+            }
+        }
+        let mut sum = Drift::default();
+        for drift in self.slots.iter().map(|slot| std::mem::take(&mut slot.lock().drift)) {
+            sum.lost_bytes += drift.lost_bytes;
+            sum.gained_bytes += drift.gained_bytes;
+        }
+        Ok(sum)
+    }
+
     fn replace(&self, name: BlobName, size: u64, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let mut counts = self.slots[usize::from(name.slot())].lock();
+        let (mut slot, stamp) = (self.slots[usize::from(name.slot())].lock(), || self.files.stamp(name.slot()).ok());
+        let was_known = slot.stamp.take().is_some_and(|known| Some(known) == stamp());
         let before = self.files.open(name).ok().flatten().map_or(0, |file| file.size());
-        change().inspect_err(|_| *counts = None)?;
-        if let Some(bytes) = counts.as_mut().map(|all| all.entry(name.tenant).or_default()) {
+        change().inspect_err(|_| slot.counts = None)?;
+        slot.stamp = was_known.then(stamp).flatten();
+        if let Some(bytes) = slot.counts.as_mut().map(|all| all.entry(name.tenant).or_default()) {
             *bytes = bytes.saturating_sub(before) + size;
         }
         Ok(())
@@ -57,16 +94,29 @@ impl Files for Counted {
         self.replace(name, 0, || self.files.remove(name))
     }
 
-    fn list(&self, slot: u8) -> io::Result<Vec<Entry>> {
-        let mut counts = self.slots[usize::from(slot)].lock();
-        let (entries, counts) = (self.files.list(slot)?, counts.insert(BTreeMap::new()));
+    fn list(&self, number: u8) -> io::Result<Vec<Entry>> {
+        let mut slot = self.slots[usize::from(number)].lock();
+        let (stamp, entries, mut counts) = (self.files.stamp(number)?, self.files.list(number)?, BTreeMap::new());
         entries.iter().for_each(|entry| *counts.entry(entry.name.tenant).or_default() += entry.size);
+        if let Some(expected) = slot.counts.take() {
+            slot.drift.lost_bytes += surplus(&expected, &counts);
+            slot.drift.gained_bytes += surplus(&counts, &expected);
+        }
+        (slot.counts, slot.stamp) = (Some(counts), Some(stamp));
         Ok(entries)
+    }
+
+    fn stamp(&self, slot: u8) -> io::Result<u128> {
+        self.files.stamp(slot)
     }
 
     fn room(&self) -> io::Result<u64> {
         self.files.room()
     }
+}
+
+fn surplus(counts: &BTreeMap<TenantId, u64>, other: &BTreeMap<TenantId, u64>) -> u64 {
+    counts.iter().map(|(tenant, bytes)| bytes.saturating_sub(other.get(tenant).copied().unwrap_or(0))).sum()
 }
 
 struct Counting {

@@ -10,7 +10,7 @@ use rustix::fs::{Advice, fadvise, statvfs};
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
 use std::num::NonZeroU64;
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -86,6 +86,12 @@ impl Files for Disk {
         }
         entries.sort_unstable_by_key(|entry| entry.name);
         Ok(entries)
+    }
+
+    fn stamp(&self, slot: u8) -> io::Result<u128> {
+        // Unlike the time of modification, this one cannot be set, as a copy that keeps times would.
+        let changed = |folder: fs::Metadata| (folder.ctime() as u128) << 64 | folder.ctime_nsec() as u128;
+        Ok(found(fs::metadata(self.0.slot(slot)))?.map_or(0, changed))
     }
 
     fn room(&self) -> io::Result<u64> {

@@ -22,6 +22,8 @@ pub struct Memory {
 #[derive(Default)]
 struct State {
     files: BTreeMap<BlobName, Stored>,
+    /// The number of commits and removals in each slot.
+    changes: BTreeMap<u8, u128>,
     capacity: u64,
     /// The bytes that open files have announced or written.
     promised: u64,
@@ -95,7 +97,9 @@ impl Files for Memory {
     }
 
     fn remove(&self, name: BlobName) -> io::Result<()> {
-        self.state.lock().files.remove(&name);
+        let mut state = self.state.lock();
+        state.files.remove(&name);
+        *state.changes.entry(name.slot()).or_default() += 1;
         Ok(())
     }
 
@@ -104,6 +108,10 @@ impl Files for Memory {
         let entry =
             |(name, file): (&BlobName, &Stored)| Entry { name: *name, size: file.size(), written_ms: file.written_ms };
         Ok(state.files.iter().filter(|(name, _)| name.slot() == slot).map(entry).collect())
+    }
+
+    fn stamp(&self, slot: u8) -> io::Result<u128> {
+        Ok(self.state.lock().changes.get(&slot).copied().unwrap_or(0))
     }
 
     fn room(&self) -> io::Result<u64> {
@@ -150,6 +158,7 @@ impl NewFile for Temporary {
         let mut state = self.memory.state.lock();
         self.check(&state)?;
         state.files.insert(self.name, Stored { bytes, written_ms, is_synced: syncs });
+        *state.changes.entry(self.name.slot()).or_default() += 1;
         Ok(())
     }
 }

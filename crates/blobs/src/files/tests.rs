@@ -1,6 +1,6 @@
 //! The tests that both stores must pass, and those of their crashes.
 
-use super::{Disk, Files, Memory};
+use super::{Counted, Disk, Drift, Files, Memory};
 use crate::{BlobName, Id};
 use model::time::Clock;
 use model::{TableId, TenantId};
@@ -104,4 +104,21 @@ fn memory_passes_the_suite_and_a_crash_keeps_only_synced_files() {
     assert!(open.commit(true).is_err());
     memory.damage(name(1, 1));
     assert_eq!((memory.contents(), memory.room().unwrap()), (vec![(name(1, 1), b"acc".to_vec())], 12));
+}
+
+#[test]
+fn only_changes_behind_the_store_are_drift_and_its_own_next_change_does_not_hide_them() {
+    let memory = Memory::new(Arc::new(Stopped));
+    put(&memory, name(1, 1), b"one", true);
+    let counted = Counted::new(Arc::new(memory.clone()));
+    assert_eq!(counted.drift().unwrap(), Drift::default());
+    put(&counted, name(1, 2), b"second", true);
+    counted.remove(name(1, 1)).unwrap();
+    assert_eq!(counted.drift().unwrap(), Drift::default());
+
+    memory.remove(name(1, 2)).unwrap();
+    put(&counted, name(1, 3), b"a later one", true);
+    put(&memory, name(2, 1), b"back", true);
+    assert_eq!(counted.drift().unwrap(), Drift { lost_bytes: 6, gained_bytes: 4 });
+    assert_eq!(counted.drift().unwrap(), Drift::default());
 }

@@ -1,0 +1,74 @@
+//! Notices within seconds that files of this node have vanished, or were put back, at a cost that does not grow with
+//! their number.
+
+use blobs::files::{Counted, Drift};
+use parking_lot::Mutex;
+use replica::wait::aside;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time for which a check counts.
+const FRESH: Duration = Duration::from_secs(60);
+/// The time for which a loss is reported, even if it is repaired.
+const REPORTED: Duration = Duration::from_secs(3_600);
+
+/// The state of this node's own files.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OwnFiles {
+    /// The reason why no recent check vouches for them.
+    pub unchecked: Option<String>,
+    /// The size of those that have vanished lately.
+    pub lost_bytes: u64,
+    /// The number of damaged ones that are not replaced yet.
+    pub damaged: u64,
+}
+
+pub(super) struct Stock {
+    /// `None` on a node that keeps no files.
+    files: Option<Counted>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The end of the last check, or its error.
+    checked: Option<Result<Instant, String>>,
+    /// The time of the last loss, and the bytes of all that are reported with it.
+    lost: Option<(Instant, u64)>,
+}
+
+impl State {
+    fn lost_bytes(&self) -> u64 {
+        self.lost.filter(|(at, _)| at.elapsed() < REPORTED).map_or(0, |(_, bytes)| bytes)
+    }
+}
+
+impl Stock {
+    pub(super) fn new(files: Option<Counted>) -> Self {
+        Self { files, state: Mutex::default() }
+    }
+
+    /// Returns whether something else has changed the files since the last check.
+    pub(super) async fn check(&self) -> bool {
+        let files = self.files.clone();
+        let look = move || files.map_or(Ok(Drift::default()), |files| files.drift().map_err(|error| error.to_string()));
+        let found = aside(look).await.unwrap_or_else(|problem| Err(problem.to_string()));
+        let (drift, mut state) = (found.clone().unwrap_or_default(), self.state.lock());
+        state.checked = Some(found.map(|_| Instant::now()));
+        if drift.lost_bytes > 0 {
+            tracing::error!(bytes = drift.lost_bytes, "files of recordings have vanished from this node's disk");
+            state.lost = Some((Instant::now(), state.lost_bytes() + drift.lost_bytes));
+        }
+        drift != Drift::default()
+    }
+
+    pub(super) fn report(&self, damaged: u64) -> OwnFiles {
+        let state = self.state.lock();
+        let unchecked = match &state.checked {
+            Some(Ok(at)) if at.elapsed() < FRESH => None,
+            Some(Err(error)) => Some(format!("cannot be listed: {error}")),
+            _ => Some("are not checked yet".to_owned()),
+        };
+        OwnFiles { unchecked, lost_bytes: state.lost_bytes(), damaged }
+    }
+}
