@@ -13,8 +13,12 @@ use model::cluster::{Node as NodeConfig, PROTECTED_ZONE, Region};
 use model::schema::check_name;
 use model::topology::{Change, JoinToken, Member, NodeState, RegionState};
 use model::{GroupId, NodeId, RegionId, TenantId, Topology};
+use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
+use transport::Peer;
 
 const TOKEN_LIFETIME_MS: u64 = 3_600_000;
 const TOKENS_MAX: usize = 100;
@@ -23,11 +27,41 @@ const REGIONS_MAX: usize = 16;
 
 const UNKNOWN_TOKEN: &str = "the token is not of this cluster, or has expired: ask for a new one";
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
     pub link: Address,
     pub api: Address,
     pub metrics: Address,
+}
+
+impl Addresses {
+    pub fn of(node: &NodeConfig) -> Self {
+        Self { link: node.link.clone(), api: node.api.clone(), metrics: node.metrics.clone() }
+    }
+}
+
+/// Asks a node for the addresses that it has started with. One of the previous release refuses, like one that is down.
+#[derive(Serialize, Deserialize)]
+struct OwnAddresses;
+
+impl Call for OwnAddresses {
+    const NAME: &'static str = "topology.addresses";
+    const CROSSES_REGIONS: bool = true;
+    type Response = Addresses;
+}
+
+pub(crate) fn register_calls(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _: Peer, OwnAddresses| async move { Some(Addresses::of(&node.local)) });
+}
+
+/// Gives nodes their addresses. Fails if two would share one.
+fn readdress(next: &mut Topology, moved: &[(NodeId, Addresses)]) -> ApiResult<()> {
+    for node in next.cluster.regions.iter_mut().flat_map(|region| &mut region.nodes) {
+        if let Some((_, new)) = moved.iter().find(|(id, _)| *id == node.id) {
+            Addresses { link: node.link, api: node.api, metrics: node.metrics } = new.clone();
+        }
+    }
+    next.cluster.check().map_err(|error| Problem::conflict(error.to_string()))
 }
 
 /// A node that presents a token.
@@ -216,22 +250,31 @@ impl Manager {
         Err(problem)
     }
 
-    /// Commits this node's addresses, if the topology has others.
+    /// Commits this node's addresses, if the topology has others. Nodes that have exchanged theirs change together.
     pub async fn announce(&self, addresses: &Addresses) -> ApiResult<()> {
-        let (id, Addresses { link, api, metrics }) = (self.node.local.id, addresses.clone());
-        let topology = self.node.topology();
-        let Some((_, known)) = topology.cluster.node(id).filter(|_| topology.is_adopted()) else { return Ok(()) };
-        let own = NodeConfig { link, api, metrics, ..known.clone() };
-        if own == *known {
+        let (own, topology) = (&self.node.local, self.node.topology());
+        let Some((_, known)) = topology.cluster.node(own.id).filter(|_| topology.is_adopted()) else { return Ok(()) };
+        if Addresses::of(known) == *addresses {
             return Ok(());
         }
-        let text = format!("link {}, api {}, metrics {}", own.link, own.api, own.metrics);
+        let mut moved = vec![(own.id, addresses.clone())];
+        if readdress(&mut topology.next(), &moved).is_err() {
+            // Only a node itself gives an address up, so a mistake in this node's file takes nothing from another.
+            let mut asked = Vec::new();
+            for (_, other) in topology.cluster.nodes().filter(|(_, other)| other.id != own.id) {
+                asked.push(async move {
+                    let new = self.node.call(other.id, &OwnAddresses).await.ok()?;
+                    (new != Addresses::of(other)).then_some((other.id, new))
+                });
+            }
+            moved.extend(futures::future::join_all(asked).await.into_iter().flatten());
+        }
+        let describe = |(id, Addresses { link, api, metrics }): &(NodeId, Addresses)| {
+            let whose = if *id == own.id { String::new() } else { format!("{}: ", topology.node_name(*id)) };
+            format!("{whose}link {link}, api {api}, metrics {metrics}")
+        };
+        let text = Vec::from_iter(moved.iter().map(describe)).join("; ");
         let draft = self.system_draft(audit::Action::NodeAddress, format!("nodes/{}", own.name), &text);
-        self.update(Vec::new(), draft, |next| {
-            let all = next.cluster.regions.iter_mut().flat_map(|region| &mut region.nodes);
-            all.filter(|node| node.id == id).for_each(|node| node.clone_from(&own));
-            next.cluster.check().map_err(|error| Problem::conflict(error.to_string()))
-        })
-        .await
+        self.update(Vec::new(), draft, |next| readdress(next, &moved)).await
     }
 }

@@ -64,6 +64,7 @@ pub fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     coordinator::register(calls, manager);
     copied::register(calls, &manager.node);
     heal::register(calls, manager);
+    join::register_calls(calls, &manager.node);
     leave::register(calls, manager);
     regions::register(calls, manager);
     trust::register(calls, manager);

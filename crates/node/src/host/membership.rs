@@ -29,8 +29,8 @@ pub(super) fn spawn(tasks: &mut JoinSet<()>, manager: &Arc<Manager>, link: &Arc<
 
 /// Keeps this node's addresses in the topology.
 async fn announce(manager: Arc<Manager>) {
-    let (own, mut changes) = (manager.node.local.clone(), manager.node.known.changes());
-    let (addresses, mut logged) = (Addresses { link: own.link, api: own.api, metrics: own.metrics }, String::new());
+    let mut changes = manager.node.known.changes();
+    let (addresses, mut logged) = (Addresses::of(&manager.node.local), String::new());
     loop {
         let Err(problem) = manager.announce(&addresses).await.map_err(|problem| problem.to_string()) else {
             let _ = changes.changed().await;
