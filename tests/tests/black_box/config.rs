@@ -1,6 +1,8 @@
 //! Configuration errors: each is reported with file, line and reason, before anything is changed.
 
 use crate::bed::{Bed, holdfast, program, said};
+use crate::settings::append;
+use crate::site::edit;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -70,6 +72,22 @@ fn a_folder_without_rules_is_told() {
     std::fs::write(&path, format!("{node}\n[detection]\nrules = \"{rules}\"\n")).unwrap();
     let output = holdfast(&["check-config", &bed.config("eu-1")]);
     assert!(said(&output).contains("there are no rules") && output.status.success(), "{}", said(&output));
+}
+
+#[test]
+fn defaults_and_values_that_few_intend_are_accepted_with_a_warning() {
+    let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
+    let (path, warnings) = (bed.config("eu-1"), ["nothing is detected", "ends after 720", "partitions is not given"]);
+    let found = || {
+        let output = holdfast(&["check-config", &path]);
+        assert!(output.status.success(), "{}", said(&output));
+        warnings.map(|warning| said(&output).contains(warning))
+    };
+    assert_eq!(found(), [false; 3]);
+    edit(&bed.path("cluster.toml"), "partitions = 64\n", "");
+    edit(&path, "rule_pack = true\n", "");
+    append(&path, "\n[sessions]\nlifetime_minutes = 1440\n");
+    assert_eq!(found(), [true; 3]);
 }
 
 #[test]

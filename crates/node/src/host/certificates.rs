@@ -13,7 +13,7 @@ mod renewal;
 mod server;
 mod watch;
 
-pub(crate) use checks::{concerns, finding, is_signed};
+pub(crate) use checks::{concerns, finding, is_signed, name_concern};
 pub(crate) use link::{bind_link, follow, link_files};
 pub(crate) use server::ApiCertificate;
 pub(crate) use watch::Certificates;

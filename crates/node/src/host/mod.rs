@@ -16,6 +16,7 @@ mod membership;
 mod metrics_server;
 mod monitor;
 mod observer;
+pub(crate) mod passkey_domain;
 mod pipeline_metrics;
 pub mod prepared;
 mod program;

@@ -18,6 +18,7 @@ use iam::accounts::leaked::Leaked;
 use iam::accounts::logins::Logins;
 use keyring::SigningKey;
 use model::cluster::Cluster;
+use model::duration::MINUTE_MS;
 use model::entropy::Entropy;
 use model::time::Clock;
 use pipeline::resource::Resource;
@@ -36,6 +37,9 @@ use transport::{Identity, QuicLink};
 /// The warning of a node without a root key.
 const NOT_ENCRYPTED: &str =
     "the data is not encrypted: anyone with access to this node's disk can read it; set a root key in keys.root";
+
+const NOTHING_DETECTED: &str =
+    "nothing is detected unless the cluster stores its settings: set rule_pack = true, or detection.rules";
 
 /// The warning of a node that has an S3 endpoint and no root key.
 const NO_RECORDINGS: &str = "this node takes no uploads and keeps no recordings: set a root key in keys.root";
@@ -130,6 +134,7 @@ impl Prepared {
         let backup = config.backup.as_ref().map(destination).transpose()?.map(Arc::new);
         concerns.extend(backup.iter().flat_map(|backup| backup.concerns.clone()));
         let api = ApiCertificate::read(&config)?;
+        concerns.extend(certificates::name_concern(&config, &stored.topology, &api, &member.api.host));
         // A topology in a file of its own never prevents a start. The one that keys of `[detection]` make does.
         if config.detection.pipeline.is_none() {
             listens(&config, &cluster, &topology::topology(&config.detection)?)?;
@@ -141,6 +146,7 @@ impl Prepared {
         if rules.source.is_some() && reload::is_empty(&rules.rules) {
             concerns.push(reload::NO_RULES.into());
         }
+        concerns.extend(surprises(&config, &cluster, &folder_state.mode)?);
         concerns.extend(config.is_trial().then(|| TRIAL.to_owned()));
         concerns.extend(folder_state.ignored_flag.map(str::to_owned));
         Ok(Self {
@@ -226,6 +232,28 @@ impl Prepared {
         self.concerns.extend(exposures.iter().map(|exposure| format!("{exposure}; strict mode refuses it")));
         listens(config, &self.cluster, &topology)
     }
+}
+
+/// Returns the warnings about values and defaults that earlier releases accepted, and that few people intend.
+fn surprises(config: &Config, cluster: &Cluster, mode: &StartMode) -> anyhow::Result<Vec<String>> {
+    let mut found = Vec::from_iter(super::passkey_domain::concern(&config.data, &config.sessions.passkey_domain));
+    if !config.rule_pack && config.detection.rules.is_none() && crate::settings::ignored_keys(config)?.is_empty() {
+        found.push(NOTHING_DETECTED.to_owned());
+    }
+    let (minutes, minutes_max) = (config.sessions.lifetime_minutes, identity::session::LIFETIME_MS_MAX / MINUTE_MS);
+    if u64::from(minutes) > minutes_max {
+        found.push(format!("sessions.lifetime_minutes = {minutes}: every session ends after {minutes_max} minutes"));
+    }
+    if matches!(mode, StartMode::New | StartMode::Unexplained) {
+        let given: toml::Table = toml::from_str(&config::read(&config.cluster)?)?;
+        for (key, value) in [("partitions", cluster.partitions), ("groups", cluster.groups)] {
+            if !given.contains_key(key) {
+                let path = config.cluster.display();
+                found.push(format!("{path}: {key} is not given, so the first start fixes it at {value}"));
+            }
+        }
+    }
+    Ok(found)
 }
 
 fn entropy() -> Arc<dyn Entropy> {

@@ -286,6 +286,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         until(stopped.clone()),
     ));
     tasks.spawn(observer.run());
+    let domain = config.sessions.passkey_domain.clone();
+    tasks.spawn(super::passkey_domain::note(Arc::clone(&node), config.data.clone(), domain));
     tasks.spawn(replica::auth::session::confirm(Arc::clone(&node)));
     tasks.spawn(uses::run(Arc::clone(&node)));
     tasks.spawn(iam::accounts::open_sessions::run(Arc::clone(&node)));

@@ -103,3 +103,20 @@ async fn a_passkey_is_a_second_factor_that_no_lockout_stops() {
     assert_eq!(kind(&fixture.node.authenticate(fixture.who.caller.clone()).await), "session-revoked");
     assert_eq!(kind(&by_passkey().await), "credentials-refused");
 }
+
+#[tokio::test(start_paused = true)]
+async fn another_domain_gets_a_warning_once_there_is_a_passkey() {
+    use crate::host::passkey_domain::{concern, note};
+    let (fixture, data) = (Fixture::start(Vec::new()).await, tempfile::tempdir().unwrap());
+    let run = async |domain: &str| {
+        let noting = note(std::sync::Arc::clone(&fixture.node), data.path().into(), domain.into());
+        let _ = tokio::time::timeout(Duration::from_secs(1), noting).await;
+    };
+    run("example.org").await;
+    assert_eq!(concern(data.path(), "localhost"), None);
+    fixture.enrol(&fixture.who).await.unwrap();
+    run("localhost").await;
+    run("example.org").await;
+    assert_eq!(concern(data.path(), "localhost"), None);
+    assert!(concern(data.path(), "example.org").unwrap().contains("made for 'localhost'"));
+}

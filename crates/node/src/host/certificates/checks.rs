@@ -1,6 +1,6 @@
 //! Judges this node's certificates: their validity, their authority, and their names.
 
-use super::expiry::{Renewer, expiries};
+use super::expiry::{Renewer, expiries, unnamed};
 use super::files::Files;
 use super::server::ApiCertificate;
 use crate::config::Config;
@@ -31,6 +31,12 @@ pub(crate) fn concerns(config: &Config, topology: &Topology, now_ms: u64) -> Vec
         (mode & 0o007 != 0).then(|| format!("{}: everybody may read this key: chmod 600", path.display()))
     });
     expiring.chain(open).collect()
+}
+
+/// Returns the warning about a certificate of the API that does not name the node's address.
+pub(crate) fn name_concern(config: &Config, topology: &Topology, api: &ApiCertificate, host: &Host) -> Option<String> {
+    let (_, text, next) = unnamed(&Files::of(config), &topology.trust, host).filter(|_| !api.names(host))?;
+    Some(format!("{}: {text}: {next}", config.tls.api_certificate.display()))
 }
 
 /// Finds out whether clients and other nodes can verify this node.

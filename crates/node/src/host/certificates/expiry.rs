@@ -4,6 +4,7 @@
 
 use super::files::{Files, name, signed_by};
 use crate::types::StatusLevel::{self, Critical, Warning};
+use model::address::Host;
 use model::duration::DAY_MS;
 use model::topology::{CertificateUse, Fingerprint, Root, SignedBy, Trust};
 use rustls::pki_types::CertificateDer;
@@ -73,6 +74,18 @@ pub(super) fn expiries(files: &Files, trust: &Trust, is_cross_signed: bool) -> [
         authority = Expiry { renewer: Renewer::Everybody, next: REPLACE_AUTHORITY.into(), ..authority };
     }
     [own(CertificateUse::Link), own(CertificateUse::Api), authority]
+}
+
+/// Returns the finding about a certificate of the API that does not name `host`, unless the node mends that itself.
+pub(super) fn unnamed(files: &Files, trust: &Trust, host: &Host) -> Option<Concern> {
+    let (of, pem) = (CertificateUse::Api, files.certificate(CertificateUse::Api).ok()?);
+    let next = match signed_by(&pem, of, &files.configured_roots(), trust) {
+        SignedBy::Online(_) => return None,
+        SignedBy::Offline if trust.online.is_empty() => format!("holdfast cluster adopt, and then {SIGN}"),
+        SignedBy::Offline => SIGN.into(),
+        SignedBy::Retired | SignedBy::Foreign => "get one with this name from its CA".into(),
+    };
+    Some((Warning, format!("the api certificate does not name {host}, so clients refuse the node there"), next))
 }
 
 /// Returns the expiries of the pipeline's files, except those for which `is_renewed` holds.
@@ -212,7 +225,6 @@ impl Unsigned {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::address::Host;
     use model::topology::AuthorityRotation;
     use replica::world::SystemEntropy;
     use transport::Authority;

@@ -182,7 +182,12 @@ impl Renewal {
                 let can_be_named = ServerName::try_from(own.api.host.to_string()).is_ok();
                 let has_moved = can_be_named && !self.api.names(&own.api.host);
                 let lacks_cross = cross.is_some_and(|cross| !old.certificate_pem.ends_with(cross));
-                is_due || matches!(signed_by, SignedBy::Online(_)) && (has_moved || lacks_cross)
+                match signed_by {
+                    SignedBy::Online(_) => is_due || has_moved || lacks_cross,
+                    // With the cross-signature, the clients of the offline authority accept the new certificate too.
+                    SignedBy::Offline => is_due || has_moved && cross.is_some(),
+                    SignedBy::Retired | SignedBy::Foreign => is_due,
+                }
             }
         };
         // The key of a new authority may arrive later than the topology.

@@ -155,7 +155,10 @@ impl Certificates {
         // The status must not ask for what has just been done.
         self.round();
         let ((all, unsigned), now_ms) = (self.expiries(), self.node().world.clock.wall_ms());
-        all.iter().filter_map(|one| one.concern(now_ms)).chain(unsigned.map(|one| one.concern(now_ms))).collect()
+        let (host, known) = (&self.node().local.api.host, self.node().topology());
+        let unnamed = (!self.api.names(host)).then(|| expiry::unnamed(&self.files, &known.trust, host)).flatten();
+        let ending = all.iter().filter_map(|one| one.concern(now_ms));
+        ending.chain(unsigned.map(|one| one.concern(now_ms))).chain(unnamed).collect()
     }
 
     /// Without a leader nothing can be recorded. The next round tries again.

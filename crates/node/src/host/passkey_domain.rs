@@ -1,0 +1,34 @@
+//! Remembers the domain for which the cluster's passkeys were made, which they do not say themselves.
+
+use encryption::key_file::replace_secret;
+use replica::Node;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+const FILE: &str = "passkey-domain";
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Returns the warning about a configuration with another domain.
+pub(crate) fn concern(data: &Path, domain: &str) -> Option<String> {
+    let path = data.join(FILE);
+    let known = std::fs::read_to_string(&path).ok().filter(|known| known != domain)?;
+    Some(format!(
+        "sessions.passkey_domain = '{domain}': the passkeys that were made for '{known}' do not work: set it back, or \
+         delete {} and have people enrol new ones",
+        path.display()
+    ))
+}
+
+/// Notes the domain once there is a passkey, unless one is noted.
+pub(crate) async fn note(node: Arc<Node>, data: PathBuf, domain: String) {
+    let path = data.join(FILE);
+    while !path.exists() {
+        if node.control().profiles.values().any(|profile| !profile.passkeys.is_empty())
+            && let Err(error) = replace_secret(&path, &domain)
+        {
+            tracing::warn!(%error, "the domain of the passkeys cannot be noted");
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
