@@ -9468,8 +9468,8 @@ export interface components {
         /** @description The state of one area in some places. */
         StatusFinding: {
             /**
-             * @description One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`, `changes`,
-             *     `upgrade`, `measures`, `deadlines` and `scope`.
+             * @description One of `nodes`, `replication`, `copies`, `files`, `healing`, `backups`, `pipeline`, `paging`, `detection`,
+             *     `settings`, `certificates`, `disks`, `changes`, `upgrade`, `measures`, `deadlines` and `scope`.
              */
             area: string;
             /**

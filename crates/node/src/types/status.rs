@@ -49,8 +49,8 @@ pub enum StatusLevel {
 pub struct StatusFinding {
     /// The gravity.
     pub level: StatusLevel,
-    /// One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`, `changes`,
-    /// `upgrade`, `measures`, `deadlines` and `scope`.
+    /// One of `nodes`, `replication`, `copies`, `files`, `healing`, `backups`, `pipeline`, `paging`, `detection`,
+    /// `settings`, `certificates`, `disks`, `changes`, `upgrade`, `measures`, `deadlines` and `scope`.
     pub area: String,
     /// The regions or nodes; none for the whole cluster.
     pub places: Vec<String>,

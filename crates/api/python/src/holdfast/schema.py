@@ -4786,8 +4786,8 @@ class StatusFinding(TypedDict):
     """The state of one area in some places."""
 
     area: str
-    """One of `nodes`, `replication`, `backups`, `paging`, `detection`, `settings`, `certificates`, `disks`,
-    `changes`, `upgrade`, `measures`, `deadlines` and `scope`.
+    """One of `nodes`, `replication`, `copies`, `files`, `healing`, `backups`, `pipeline`, `paging`, `detection`,
+    `settings`, `certificates`, `disks`, `changes`, `upgrade`, `measures`, `deadlines` and `scope`.
     """
     due_ms: NotRequired[int | None]
     """The time of a deadline, in Unix milliseconds."""
