@@ -247,3 +247,61 @@ tests:
           - exp_labels: {severity: warning, job: holdfast, instance: eu-1, region: eu}
             exp_annotations:
               summary: "Node eu-1 has room for only 500B more of recordings"
+
+  - name: a region without a backup zone
+    interval: 1m
+    input_series:
+      - {series: 'up{job="holdfast", instance="eu-1", region="eu"}', values: '1x65'}
+      - {series: 'up{job="holdfast", instance="us-1", region="us"}', values: '1x65'}
+      - {series: 'holdfast_backup_seconds{job="holdfast", instance="us-1", region="us", what="restored_at"}', values: '0x65'}
+    alert_rule_test:
+      - eval_time: 62m
+        alertname: HoldfastRestoreUnproven
+        exp_alerts:
+          - exp_labels: {severity: warning, region: eu}
+            exp_annotations:
+              summary: "No backup of region eu was restored for a test in eight days: look at `holdfast backups test`"
+
+  - name: the status in a rolling restart, and conditions that last
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_status{instance="eu-1", area="nodes", place="eu-2"}', values: '3x3 stale'}
+      - {series: 'holdfast_status{instance="eu-1", area="nodes", place="eu-3"}', values: '_x4 3x3 stale'}
+      - {series: 'holdfast_status{instance="eu-1", area="copies", place="eu"}', values: '1x7 0x12'}
+      - {series: 'holdfast_status{instance="eu-1", area="pipeline", place="eu-1"}', values: '1 2 1 2 1 2 1 2 1 2 3x10'}
+    alert_rule_test:
+      - {eval_time: 7m, alertname: HoldfastStatusCritical}
+      - eval_time: 16m
+        alertname: HoldfastStatusCritical
+        exp_alerts:
+          - exp_labels: {severity: critical, area: pipeline, place: eu-1}
+            exp_annotations: {summary: "eu-1: pipeline is critical: `holdfast status` says why"}
+      - eval_time: 16m
+        alertname: HoldfastStatusNotOk
+        exp_alerts:
+          - exp_labels: {severity: warning, area: pipeline, place: eu-1}
+            exp_annotations: {summary: "eu-1: pipeline needs attention, or cannot be checked: `holdfast status` says why"}
+
+  - name: a node that healing has drained, a region that nobody checks, and one that is being upgraded
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_status{instance="eu-1", area="healing", place="eu-4"}', values: '1x20'}
+      - {series: 'holdfast_status{instance="eu-1", area="nodes", place="eu-4"}', values: '3x20'}
+      - {series: 'holdfast_status_checked{instance="eu-1", region="eu"}', values: '1x20'}
+      - {series: 'holdfast_status_checked{instance="eu-2", region="eu"}', values: '0x20'}
+      - {series: 'holdfast_status_checked{instance="us-1", region="us"}', values: '0x20'}
+      - {series: 'holdfast_raft_leading{instance="us-1", region="us", group="0"}', values: '1x20'}
+      - {series: 'holdfast_status_checked{instance="ap-1", region="ap"}', values: '0x20'}
+      - {series: 'holdfast_raft_leading{instance="ap-2", region="ap", group="0"}', values: '1x20'}
+    alert_rule_test:
+      - {eval_time: 16m, alertname: HoldfastStatusNotOk}
+      - eval_time: 1m
+        alertname: HoldfastNodeDrainedByHealing
+        exp_alerts:
+          - exp_labels: {severity: warning, place: eu-4}
+            exp_annotations: {summary: "Healing has drained node eu-4, because it did not respond: see `holdfast cluster nodes`"}
+      - eval_time: 6m
+        alertname: HoldfastStatusUnchecked
+        exp_alerts:
+          - exp_labels: {severity: warning, region: us}
+            exp_annotations: {summary: "No node of region us checks the status, so its alerts may be missing"}

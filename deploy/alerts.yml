@@ -10,6 +10,37 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Node {{ $labels.instance }} of region {{ $labels.region }} does not answer"
+      - alert: HoldfastStatusCritical
+        # The restart of a node is over sooner.
+        expr: max by (area, place) (holdfast_status) == 3
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.place }}: {{ $labels.area }} is critical: `holdfast status` says why"
+      - alert: HoldfastStatusNotOk
+        # One alert for all levels, so that a condition that alternates between them raises it too.
+        # All areas of a node that is down are unknown, and it has the alert above.
+        expr: |
+          max by (area, place) (holdfast_status) > 0
+            unless on (place) holdfast_status{area="nodes"} == 3
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.place }}: {{ $labels.area }} needs attention, or cannot be checked: `holdfast status` says why"
+      - alert: HoldfastStatusUnchecked
+        # A leader of the previous release has no such metric.
+        expr: |
+          max by (region) (holdfast_status_checked) == 0
+            unless on (region) (holdfast_raft_leading == 1 unless on (instance) holdfast_status_checked)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No node of region {{ $labels.region }} checks the status, so its alerts may be missing"
+      - alert: HoldfastNodeDrainedByHealing
+        expr: max by (place) (holdfast_status{area="healing"}) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "Healing has drained node {{ $labels.place }}, because it did not respond: see `holdfast cluster nodes`"
       - alert: HoldfastGroupWithoutLeader
         # A leader that has lost its majority still says that it leads; nodes of earlier versions say nothing else.
         expr: |
@@ -70,7 +101,10 @@ groups:
         annotations:
           summary: "What region {{ $labels.region }} wrote in the last {{ $value | humanizeDuration }} is in no backup: `holdfast backups status` says why"
       - alert: HoldfastRestoreUnproven
-        expr: time() - max by (region) (holdfast_backup_seconds{what="restored_at"}) > 8 * 86400
+        # A region without a backup zone has no such series.
+        expr: |
+          time() - max by (region) (holdfast_backup_seconds{what="restored_at"}) > 8 * 86400
+            or max by (region) (up{job="holdfast"}) == 1 unless on (region) holdfast_backup_seconds{what="restored_at"}
         for: 1h
         labels: {severity: warning}
         annotations:

@@ -161,6 +161,8 @@ class Judge:
     def no_prometheus_alerts(self, before):
         """Evaluate the shipped alerts on two scrapes. None may hold, so their times to wait do not matter."""
         after, rules = self.scrape(), (self.cluster.folder / "alerts.yml").read_text()
+        # These may be half a minute old, and `status_is_well` has the same conditions.
+        after = {name: value for name, value in after.items() if not name.startswith("holdfast_status{")}
         series = [{"series": name, "values": f"{before.get(name, '_')} {value}"} for name, value in after.items()]
         # The time of promtool begins in 1970.
         frozen = re.sub(r"(?m)^ +for: .*\n", "", rules.replace("time()", str(clock.now())))

@@ -72,6 +72,7 @@ mod settings;
 mod site;
 mod slow_links;
 mod sql;
+mod status;
 mod strict;
 mod tables;
 mod telephony;

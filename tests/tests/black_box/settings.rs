@@ -155,7 +155,7 @@ async fn a_pipeline_is_checked_by_all_nodes_and_one_that_lacks_its_secret_says_s
     let report: Value = serde_json::from_slice(&site.run("status --json").stdout).unwrap();
     let about_us: Vec<_> =
         items(&report["findings"]).iter().filter(|one| one["places"].to_string().contains("us")).collect();
-    assert!(about_us.len() == 7 && about_us.iter().all(|one| one["level"] == "unknown"), "{report:#}");
+    assert!(about_us.len() == 10 && about_us.iter().all(|one| one["level"] == "unknown"), "{report:#}");
     assert_eq!(report["level"], "critical");
     site.bed.kill("eu-1");
     assert_eq!(site.run("status").status.code(), Some(3));

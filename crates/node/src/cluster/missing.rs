@@ -19,7 +19,7 @@ const FILES_MAX: usize = 10_000;
 const NAMED_MAX: usize = 5;
 
 /// Returns each tenant of which one of these regions lacks data, with the reason.
-pub(super) fn reasons(node: &Node, counts: impl Fn(RegionId) -> bool) -> Vec<(String, String)> {
+pub(crate) fn reasons(node: &Node, counts: impl Fn(RegionId) -> bool) -> Vec<(String, String)> {
     let control = node.control();
     let reason = |owner: &Arc<Tenant>| {
         let mut regions = owner.allowed_regions.clone();

@@ -4,7 +4,7 @@ mod availability;
 pub(crate) mod groups;
 pub mod history;
 pub(crate) mod load;
-mod missing;
+pub(crate) mod missing;
 pub(crate) mod reading;
 mod recordings;
 mod region_links;

@@ -306,6 +306,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     node.metrics.start_seconds.set(node.world.clock.wall_ms() as f64 / 1_000.0);
     tasks.spawn(super::listeners::run(Arc::clone(&node), sockets, intake.topologies(), Arc::clone(&topics.backups)));
     let mut pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await?;
+    let dead_letters = ::pipeline::runtime::dead_letters_folder(&config.data.join("pipeline"));
+    tasks.spawn(Arc::clone(&topics.status).watch(pipeline.monitor(), dead_letters));
     folders::try_record(&config.data);
     tasks.spawn(folders::keep_recorded(config.data.clone()));
     server.open(Arc::clone(&topics.overview), PipelineMetrics::new(pipeline.monitor(), Arc::clone(&topics.ingestion)));

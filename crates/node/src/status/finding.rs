@@ -30,11 +30,18 @@ impl Findings {
         self.all.push(Finding { level, area: area.into(), places, text: text.to_string(), next });
     }
 
+    /// Adds a finding for each of these areas that has none, so that no area is well for lack of a check.
+    pub fn otherwise(&mut self, level: StatusLevel, areas: &[&str], text: &str, next: &str) {
+        for area in areas {
+            if self.all.iter().all(|one| one.area != *area) {
+                self.add(level, area, text, next);
+            }
+        }
+    }
+
     /// Says that an area is well, unless it has a finding.
     pub fn otherwise_well(&mut self, area: &str, text: impl ToString) {
-        if self.all.iter().all(|one| one.area != area) {
-            self.add(StatusLevel::Ok, area, text, "");
-        }
+        self.otherwise(StatusLevel::Ok, &[area], &text.to_string(), "");
     }
 }
 

@@ -1,4 +1,4 @@
-//! The findings about one node: its certificates, its disk and its settings.
+//! The findings about one node: its certificates, its disk, its files, its pipeline and its settings.
 
 use super::Examiner;
 use super::finding::{Finding, Findings};
@@ -9,8 +9,11 @@ use replica::call::Call;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use topology::join::Addresses;
 
-pub(super) const AREAS: [&str; 3] = ["certificates", "disks", "settings"];
+pub(super) const AREAS: [&str; 5] = ["certificates", "disks", "files", "pipeline", "settings"];
+/// Those that a node of the previous release does not report.
+pub(super) const NEW_AREAS: [&str; 2] = ["files", "pipeline"];
 /// The free percent of a disk below which it is critical, and gets a warning.
 const PERCENT_MIN: [u64; 2] = [5, 15];
 
@@ -56,6 +59,17 @@ impl Examiner {
                 "enlarge the disk, or see holdfast cluster nodes and holdfast retention show",
             ),
             Some(_) => found.otherwise_well("disks", format!("{} % or more are free", PERCENT_MIN[1])),
+        }
+        self.files(&mut found);
+        super::pipeline::examine(self.pipeline.get().cloned(), &node.world.background, &mut found).await;
+        if node
+            .topology()
+            .cluster
+            .node(node.local.id)
+            .is_some_and(|(_, known)| Addresses::of(known) != Addresses::of(&node.local))
+        {
+            let next = "start the node that had them with its new ones, or read this node's log";
+            found.add(Warning, "settings", "the cluster does not have the addresses in its cluster.toml yet", next);
         }
         for why in applied.faults.values() {
             found.add(

@@ -1,11 +1,15 @@
 //! The state of the whole cluster at a glance. Each node examines its machine, and one of each region the region.
 //!
-//! An area is well only in the places that have said so.
+//! An area is well only in the places that have said so. `routes` and `watch` show the same findings, to people
+//! and to Prometheus.
 
+mod copies;
 mod finding;
 mod machine;
+mod pipeline;
 mod region;
 pub mod routes;
+mod watch;
 
 use crate::cluster::Overview;
 use crate::settings::StoredSettings;
@@ -28,6 +32,8 @@ pub struct Examiner {
     assessor: Arc<Assessor>,
     /// Unset where the node has no certificates.
     pub(crate) certificates: std::sync::OnceLock<CertificateConcerns>,
+    /// Unset until the node's pipeline runs.
+    pipeline: std::sync::OnceLock<Arc<pipeline::Flow>>,
 }
 
 impl Examiner {
@@ -46,6 +52,7 @@ impl Examiner {
             incidents: Arc::clone(incidents),
             assessor: Arc::clone(assessor),
             certificates: std::sync::OnceLock::new(),
+            pipeline: std::sync::OnceLock::new(),
         }
     }
 }

@@ -3,14 +3,14 @@
 use super::Examiner;
 use super::finding::{Finding, Findings};
 use crate::types::StatusLevel::{Critical, Unknown, Warning};
-use crate::types::Stuck;
+use crate::types::{ClusterStatus, Stuck};
 use api::ApiResult;
 use model::duration::{DAY_MS, MINUTE_MS};
 use replica::call::Call;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-pub(super) const AREAS: [&str; 4] = ["replication", "backups", "paging", "detection"];
+pub(super) const AREAS: [&str; 5] = ["replication", "copies", "backups", "paging", "detection"];
 /// The time for which a notification or an event may wait.
 const WAITING_MS_MAX: u64 = MINUTE_MS;
 const DESTINATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,7 +29,13 @@ impl Call for Examine {
 impl Examiner {
     pub(super) async fn region(&self) -> Vec<Finding> {
         let found = &mut Findings::about(Some(&self.node.region.name));
-        let mut results = vec![self.replication(found).await];
+        let mut results = match self.overview.whole_status().await {
+            Ok(status) => {
+                let copies = self.copies(found, &status).await;
+                vec![Ok(Self::replication(found, status)), Ok(copies)]
+            }
+            Err(problem) => vec![Err(problem.clone()), Err(problem)],
+        };
         // Without a leader, this node's copy of the region's state may be of any age.
         if self.node.home().group.is_led() {
             results.extend([self.backups(found).await, self.paging(found), self.detection(found).await]);
@@ -44,8 +50,8 @@ impl Examiner {
         std::mem::take(&mut found.all)
     }
 
-    async fn replication(&self, found: &mut Findings) -> ApiResult<&'static str> {
-        let (status, mut everywhere) = (self.overview.whole_status().await?, Findings::about(None));
+    fn replication(found: &mut Findings, status: ClusterStatus) -> &'static str {
+        let mut everywhere = Findings::about(None);
         for Stuck { what, why, .. } in status.stuck {
             let (text, next) = (format!("{what}: {why}"), "holdfast cluster status");
             match what.split(' ').next() {
@@ -67,7 +73,7 @@ impl Examiner {
             );
         }
         found.all.append(&mut everywhere.all);
-        Ok("all groups have leaders, and all links are live")
+        "all groups have leaders, and all links are live"
     }
 
     async fn backups(&self, found: &mut Findings) -> ApiResult<&'static str> {

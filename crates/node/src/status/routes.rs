@@ -13,8 +13,8 @@ use api::types::Who;
 use axum::response::Response;
 use controls::deadlines::view::{self as deadlines, Line};
 use controls::status::routes::own_assessment;
-use controls::types::MeasureState;
-use futures::future::{join, join_all};
+use controls::types::{Assessment, MeasureState};
+use futures::future::{join, join_all, join3};
 use http::StatusCode;
 use identity::Action;
 use model::TenantId;
@@ -31,6 +31,9 @@ const DEADLINES: &str = "deadlines";
 const UPGRADE: &str = "upgrade";
 const SILENT: &str = "no response";
 const START: &str = "start the node, or finish the upgrade";
+/// An area that a response lacks is a warning like the upgrade itself, so that the exit code stays that of an upgrade.
+const UNCHECKED: &str = "the previous release does not check this";
+const FINISH: &str = "finish the upgrade";
 
 pub fn router() -> OpenApiRouter<Arc<Examiner>> {
     OpenApiRouter::new().routes(routes!(status_report))
@@ -48,7 +51,9 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
         node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, "status").await?;
         scope = StatusScope::Cluster;
         // A region without a quorum cannot audit the read, and its state is needed most then.
-        let ((), lines) = join(examine(&topic, &who, &mut found), deadlines::lines(node, &who)).await;
+        let (assessment, lines) = (own_assessment(&topic.assessor, &who), deadlines::lines(node, &who));
+        let ((), assessment, lines) = join3(examine(&topic, &mut found), assessment, lines).await;
+        measures(&mut found, assessment);
         lines
             .inspect_err(|problem| found.add(Unknown, DEADLINES, problem, "holdfast cluster status"))
             .unwrap_or_default()
@@ -79,7 +84,7 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
 }
 
 /// Asks all nodes and regions, and adds the findings about the cluster.
-async fn examine(topic: &Examiner, who: &Who, found: &mut Findings) {
+async fn examine(topic: &Examiner, found: &mut Findings) {
     let node = &*topic.node;
     let (machines, mismatches) = join(ask_all(node, &machine::Examine), node.world.link.find_mismatches()).await;
     mismatches.iter().for_each(|why| found.add(Critical, UPGRADE, why, "see 'Upgrades' in the manual"));
@@ -94,12 +99,17 @@ async fn examine(topic: &Examiner, who: &Who, found: &mut Findings) {
             topic.ask_region(region, own.filter_map(|(_, name, one)| Some((name.as_str(), one.as_ref()?))).collect()),
         );
     }
-    let (regions, assessment) = join(join_all(asked), own_assessment(&topic.assessor, who)).await;
-    found.all.extend(regions.into_iter().flatten());
+    found.all.extend(join_all(asked).await.into_iter().flatten());
     for (_, name, machine) in &machines {
-        let mut silent = Findings::about(Some(name));
-        machine::AREAS.iter().for_each(|area| silent.add(Unknown, area, SILENT, START));
-        found.all.extend(machine.as_ref().map_or(silent.all, |one| one.findings.clone()));
+        let mut own = Findings::about(Some(name));
+        match machine {
+            Some(machine) => {
+                own.all.clone_from(&machine.findings);
+                own.otherwise(Warning, &machine::NEW_AREAS, UNCHECKED, FINISH);
+            }
+            None => own.otherwise(Unknown, &machine::AREAS, SILENT, START),
+        }
+        found.all.append(&mut own.all);
     }
     let all_respond = machines.iter().all(|(.., one)| one.is_some());
     if all_respond {
@@ -124,6 +134,10 @@ async fn examine(topic: &Examiner, who: &Who, found: &mut Findings) {
         version => found.otherwise_well("settings", format!("all nodes run version {version}")),
     }
     topic.changes(found);
+    topic.healing(found);
+}
+
+fn measures(found: &mut Findings, assessment: ApiResult<Assessment>) {
     let next = "holdfast controls status";
     match assessment {
         Ok(all) => match [MeasureState::Failed, MeasureState::NoEvidence, MeasureState::Waiting]
@@ -144,6 +158,13 @@ impl Examiner {
         calls.on(self, |topic, _: Peer, region::Examine| async move { Some(topic.region().await) });
     }
 
+    /// Returns the findings about the cluster, apart from the measures and deadlines, which depend on a login.
+    pub async fn findings(&self) -> Vec<StatusFinding> {
+        let mut found = Findings::about(None);
+        examine(self, &mut found).await;
+        merge(found.all)
+    }
+
     async fn ask_region(&self, region: &Region, nodes: Vec<(&str, &Machine)>) -> Vec<Finding> {
         let mut found = Findings::about(Some(&region.name));
         // A node that lacks some settings would report its region as lacking them.
@@ -152,8 +173,9 @@ impl Examiner {
             && let Ok(findings) = self.node.call(best.id, &region::Examine).await
         {
             found.all = findings;
+            found.otherwise(Warning, &region::AREAS, UNCHECKED, FINISH);
         } else {
-            region::AREAS.iter().for_each(|area| found.add(Unknown, area, SILENT, START));
+            found.otherwise(Unknown, &region::AREAS, SILENT, START);
         }
         machine::compare(&mut found, &nodes, self.node.control().settings_version());
         found.all

@@ -26,6 +26,9 @@ pub struct Metrics {
     /// 1 if this node leads the group and reaches a majority of it.
     pub led: IntGaugeVec,
     pub leader_changes: IntCounterVec,
+    /// The worst level of each area and place in `holdfast status`; set on the leader of the home group.
+    pub status: IntGaugeVec,
+    pub status_checked: Gauge,
     pub held_groups: Gauge,
     pub topology_epoch: Gauge,
     pub change_running: Gauge,
@@ -140,6 +143,12 @@ impl Metrics {
                 "How often this node became the leader of the group.",
                 &["group"],
             ),
+            status: int_gauge(
+                "holdfast_status",
+                "The conditions of `holdfast status`: 0 ok, 1 warning, 2 unknown, 3 critical.",
+                &["area", "place"],
+            ),
+            status_checked: single("holdfast_status_checked", "1 where holdfast_status is of a recent check."),
             held_groups: single("holdfast_held_groups", "Data groups of which this node has a replica."),
             topology_epoch: single("holdfast_topology_epoch", "Version of the topology; 0 until the adoption."),
             change_running: single("holdfast_topology_change_running", "1 while a change of the topology runs."),
@@ -325,6 +334,8 @@ impl Metrics {
             Box::new(self.leading.clone()),
             Box::new(self.led.clone()),
             Box::new(self.leader_changes.clone()),
+            Box::new(self.status.clone()),
+            Box::new(self.status_checked.clone()),
             Box::new(self.held_groups.clone()),
             Box::new(self.topology_epoch.clone()),
             Box::new(self.change_running.clone()),

@@ -52,6 +52,7 @@ async fn the_status_of_a_node_that_fails_twice_follows_its_state() {
         site.finish();
         site.bed.kill("eu-4");
         reports(&site, "was drained as dead", true).await;
+        reports(&site, "WARNING  healing      eu-4: has drained it", true).await;
         // A drained node is not ready.
         site.bed.spawn("eu-4", &[]);
         reports(&site, "was drained as dead", false).await;

@@ -1,0 +1,101 @@
+//! The findings about the copies of data: in a region, on one node, and those that healing rebuilds.
+
+use super::Examiner;
+use super::finding::Findings;
+use crate::cluster::missing;
+use crate::types::ClusterStatus;
+use crate::types::StatusLevel::{self, Critical, Unknown, Warning};
+use model::GroupId;
+use model::topology::{COPIES, HEALER, NodeState};
+use recordings::repair::OwnFiles;
+use replica::backlog::{self, Backlog, Scope};
+
+const NODES: &str = "holdfast cluster nodes";
+
+impl Examiner {
+    /// Examines the region's copies. Returns the text for the case that all is well.
+    pub(super) async fn copies(&self, found: &mut Findings, status: &ClusterStatus) -> &'static str {
+        let (node, topology) = (&self.node, self.node.topology());
+        let recordings = format!("recordings in region {}", status.region);
+        if status.stuck.iter().any(|one| one.what == recordings)
+            || !missing::reasons(node, |region| region == node.region.id).is_empty()
+        {
+            found.add(Critical, "copies", "some data is missing, or lacks copies", "see the findings of replication");
+        }
+        // A drained node is never ready, and votes all the same.
+        let runs = |id, name: &String| {
+            let is_draining = topology.state_of(id) == Some(NodeState::Draining);
+            status.nodes.iter().any(|one| one.node == *name && one.answers && (one.not_ready.is_none() || is_draining))
+        };
+        let members = node.region_nodes();
+        let running = Vec::from_iter(members.iter().filter(|one| runs(one.id, &one.name)));
+        let groups = Vec::from_iter(status.groups.iter().filter(|one| one.group != GroupId::CONTROL.name()));
+        // A region of one node has nothing to lose but itself, and is a choice.
+        let is_single = members.len() == 1;
+        let exposed = groups.iter().filter(|group| {
+            running.iter().filter(|one| group.voters.contains(&one.name)).count() <= group.voters.len() / 2 + 1
+        });
+        if groups.len() < node.data.keys().count() {
+            found.add(Unknown, "copies", "some groups do not respond", "holdfast cluster status");
+        } else if !is_single && exposed.count() > 0 {
+            let next = match members.len() < COPIES {
+                true => "add a third node: holdfast cluster add-node",
+                false => "start or replace the missing nodes: holdfast cluster nodes",
+            };
+            found.add(Warning, "copies", "the region stops if it loses another node", next);
+        }
+        let control = node.control();
+        let mut tenants = backlog::tenants(&control, node.region.id);
+        // A region that is being filled is not relied on yet.
+        tenants.retain(|id| control.tenants.get(id).is_some_and(|tenant| tenant.allows(node.region.id)));
+        if !tenants.is_empty() {
+            let request = Backlog { epoch: 0, scope: Scope::All };
+            let all = request.ask(node, running.iter().map(|one| one.id).collect()).await;
+            if tenants.iter().any(|id| all.get(id).is_none_or(|arrears| arrears.is_partial)) {
+                found.add(Unknown, "copies", "the recordings are not compared with their files yet", "holdfast status");
+            }
+        }
+        match is_single {
+            true => "no data is missing; the region has one node, and so one copy",
+            false => "no data is missing, and the region can lose a node",
+        }
+    }
+
+    /// Examines this node's files of recordings and of events.
+    pub(super) fn files(&self, found: &mut Findings) {
+        let (mut add, check) = (|level, text: String, next| found.add(level, "files", text, next), "check the disk");
+        let OwnFiles { unchecked, lost_bytes, damaged } =
+            self.overview.recordings.repair.own_files().unwrap_or_default();
+        if let Some(why) = unchecked {
+            add(Unknown, format!("its recordings {why}"), "holdfast status");
+        }
+        if lost_bytes > 0 {
+            let text = format!("{lost_bytes} bytes of recordings have vanished from its disk lately");
+            add(Warning, text, "find out what deletes them; the node fetches them again from other copies");
+        }
+        if damaged > 0 {
+            add(Warning, format!("{damaged} of its files of recordings are damaged"), check);
+        }
+        let archive = self.overview.backups.events.get().and_then(Option::as_ref);
+        if let Some(broken @ 1..) = archive.map(|events| events.archive.broken().len()) {
+            add(Warning, format!("{broken} files of its archive of events are damaged"), check);
+        }
+        found.otherwise_well("files", "no recording has vanished, and no file was found damaged");
+    }
+
+    pub(super) fn healing(&self, found: &mut Findings) {
+        let topology = self.node.topology();
+        for (_, one) in topology.cluster.nodes().filter(|(_, one)| topology.is_evacuated(one.id)) {
+            let mut drained = Findings::about(Some(&one.name));
+            drained.add(Warning, "healing", "has drained it, because it did not respond", NODES);
+            found.all.append(&mut drained.all);
+        }
+        if let Some(running) = topology.running.as_ref().filter(|running| running.by == HEALER) {
+            found.add(StatusLevel::Ok, "healing", format!("is at work: {}", running.title), "");
+        }
+        if !self.node.control.group.is_led() {
+            found.add(Unknown, "healing", "the control group has no leader", "holdfast cluster status");
+        }
+        found.otherwise_well("healing", "has drained no node");
+    }
+}
