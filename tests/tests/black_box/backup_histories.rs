@@ -2,8 +2,8 @@
 
 use crate::backup_chains::{manifests, restores, sign_again};
 use crate::backups::{back_up, backed_up, done, fails, now};
-use crate::bed::{holdfast, said, until};
-use crate::certificates::restart_on;
+use crate::bed::{holdfast, program, said, until};
+use crate::certificates::shifted;
 use crate::live_restores::from_eu;
 use crate::people::record;
 use crate::restores::{destroy, restore};
@@ -64,19 +64,19 @@ fn last_moment(site: &Site) -> String {
 #[tokio::test]
 async fn after_a_start_with_the_clock_ahead_a_moment_is_restored_or_refused() {
     let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
-    let grants = json!([{"role": "tenant-admin"}]);
-    let made = site.owner.post("/v1/programs", json!({"name": "setup", "tenant": "acme", "grants": grants})).await;
-    let setup = site.bed.client("eu-1").with(made.is(201).json()["secret"].as_str().unwrap());
     site.write("eu-1", "first").await;
     back_up(&site.bed, &site.admin);
-    restart_on(&mut site.bed, 8).await;
+    site.bed.kill("eu-1");
+    fs::write(site.bed.path("clock"), "+10m").unwrap();
+    site.bed.spawn_as(shifted(&site.bed, program()), "eu-1", &[]);
+    site.bed.ready("eu-1").await;
     site.write("eu-1", "ahead").await;
-    setup
+    site.owner
         .post("/v1/tenants/acme/tables", json!({"name": "notes", "fields": [{"name": "a", "kind": "text"}]}))
         .await
         .is(201);
-    let (during, tomorrow) = (now().await, crate::backups::date("tomorrow"));
-    until("a backup is dated in the future", async || (last_moment(&site) > tomorrow).then_some(())).await;
+    let during = now().await;
+    back_up(&site.bed, &site.admin);
     fails(&from_eu(&site, &format!("tables acme --dry-run --at {during}")), "a clock was wrong");
 
     site.bed.kill("eu-1");
@@ -110,9 +110,13 @@ async fn after_a_start_with_the_clock_ahead_a_moment_is_restored_or_refused() {
 async fn the_advice_after_a_lost_disk_brings_the_audit_log_back() {
     let mut site = Site::on(backed_up("eu,us", "1").await, &["eu"]).await;
     site.write("eu-1", "anna").await;
+    back_up(&site.bed, &site.admin);
+    let entries = async |site: &Site| site.admin.get("/v1/audit/entries?action=backup.create").await.is(200).json();
+    let first = entries(&site).await["entries"][0]["event"].clone();
+    // The last backup lacks its own entry.
     let number = back_up(&site.bed, &site.admin)["number"].as_u64().unwrap();
-    let has_entry = |site: &Site| done(&site.run("audit list --json")).contains("contacts/anna");
-    assert!(has_entry(&site));
+    let has_entry =
+        async |site: &Site| entries(site).await["entries"].as_array().unwrap().iter().any(|one| one["event"] == first);
     destroy(&mut site.bed, "eu-1");
     site.bed.spawn("eu-1", &["--rejoin"]);
     site.bed.ready("eu-1").await;
@@ -121,7 +125,7 @@ async fn the_advice_after_a_lost_disk_brings_the_audit_log_back() {
         until(&text, async || Some(said(&site.run("backups status"))).filter(|said| said.contains(&text))).await
     };
     let advice = warning(&site, number).await;
-    assert!(!has_entry(&site) && said(&site.run("cluster status")).contains("holdfast restore region"));
+    assert!(!has_entry(&site).await && said(&site.run("cluster status")).contains("holdfast restore region"));
     let between = back_up(&site.bed, &site.admin)["number"].as_u64().unwrap();
 
     destroy(&mut site.bed, "eu-1");
@@ -131,7 +135,7 @@ async fn the_advice_after_a_lost_disk_brings_the_audit_log_back() {
     site.has("eu-1", "anna").await;
     // The first log is no longer reported as lost, but the short one in between is.
     warning(&site, between).await;
-    assert!(has_entry(&site));
+    assert!(has_entry(&site).await);
     site.bed.stop("eu-1").await;
     append(&site.bed.config("eu-1"), &format!("release_through = {between}\n"));
     site.bed.restart("eu-1").await;

@@ -20,7 +20,7 @@ fn set_day(bed: &Bed, day: u32) {
 }
 
 /// Preloads libfaketime itself, because its wrapper would outlive a kill.
-fn shifted(bed: &Bed, program: impl AsRef<std::ffi::OsStr>) -> Command {
+pub fn shifted(bed: &Bed, program: impl AsRef<std::ffi::OsStr>) -> Command {
     let library = faketime().args(["-f", "+0", "printenv", "LD_PRELOAD"]).output().expect("faketime is installed");
     let mut command = Command::new(program);
     command.env("LD_PRELOAD", done(&library).trim()).env_remove("FAKETIME").env_remove("FAKETIME_SHARED");
@@ -29,7 +29,7 @@ fn shifted(bed: &Bed, program: impl AsRef<std::ffi::OsStr>) -> Command {
     command
 }
 
-pub async fn restart_on(bed: &mut Bed, day: u32) {
+async fn restart_on(bed: &mut Bed, day: u32) {
     bed.kill("eu-1");
     set_day(bed, day);
     bed.spawn_as(shifted(bed, program()), "eu-1", &[]);
