@@ -100,6 +100,8 @@ async fn after_a_start_with_the_clock_ahead_a_moment_is_restored_or_refused() {
     for at in [during, doubtful] {
         fails(&from_eu(&site, &format!("tables acme --dry-run --at {at}")), "a clock was wrong");
     }
+    let (config, key) = (site.bed.config("eu-1"), site.bed.path("backup.key"));
+    done(&holdfast(&["backups", "verify", "--config", &config, "--identity", &key, "--at", &at]));
     let said = done(&from_eu(&site, &format!("tables acme --at {at}")));
     assert!(said.contains("3 records of contacts") && said.contains("0 records of notes"), "{said}");
     let restored = site.owner.get("/v1/tenants/acme/tables/contacts-restored/records/ahead").await;
@@ -212,8 +214,10 @@ async fn misdated_and_forked_chains_of_earlier_releases_are_found() {
             &format!(r#""moment_ms":{}"#, last_ms + 5_000),
         )
     });
-    fails(&restore(&site.bed, "eu-1", &["--dry-run", "--at", &at]), "a clock was wrong");
-    done(&restore(&site.bed, "eu-1", &["--dry-run", "--at", &last_moment(&site)]));
+    let (config, key) = (site.bed.config("eu-1"), site.bed.path("backup.key"));
+    let verify = |at: &str| holdfast(&["backups", "verify", "--config", &config, "--identity", &key, "--at", at]);
+    fails(&verify(&at), "a clock was wrong");
+    done(&verify(&last_moment(&site)));
 
     // They continued a backup of another past.
     rewrite(&site, first + 1, |manifest, json| {
@@ -224,7 +228,7 @@ async fn misdated_and_forked_chains_of_earlier_releases_are_found() {
             json.replace(part["state"]["audit_root"].as_str().unwrap(), &"0".repeat(64))
         })
     });
-    fails(&restore(&site.bed, "eu-1", &["--dry-run"]), "not the one that was backed up");
+    fails(&holdfast(&["backups", "verify", "--config", &config, "--identity", &key]), "not the one that was backed up");
     until("the time of the last backup has come", async || (now().await > last_moment(&site)).then_some(())).await;
     site.bed.restart("eu-1").await;
     back_up(&site.bed, &site.admin);

@@ -10,10 +10,11 @@ use crate::schedule::part::CONTROL;
 use crate::segment::{Segment, is_damage};
 use crate::{Chain, Manifest, ManifestError, invalid};
 use audit::AuditEvent;
+use machine::control::platform::{BACKUPS, OBSERVATIONS};
 use machine::keys;
 use model::codec::decode;
 use model::duration::MINUTE_MS;
-use model::{Origin, PartitionId, RegionId, VersionVector};
+use model::{Origin, PartitionId, RegionId, TenantId, VersionVector};
 use replication::Change;
 use std::collections::BTreeMap;
 use std::io;
@@ -102,6 +103,13 @@ fn change_in((keyspace, _, value): Write<'_>) -> io::Result<Option<Change>> {
     value.value().filter(|_| keyspace == keys::CHANGE).map(decode).transpose().map_err(invalid)
 }
 
+/// Returns whether a change only notes a request for a backup or a check. The region keeps writing these records, so
+/// they inherit a stamp from the future for as long as it lasts.
+fn is_routine(change: &Change) -> bool {
+    change.header.tenant == TenantId::PLATFORM
+        && change.body().is_some_and(|body| body.ops.iter().all(|op| [BACKUPS, OBSERVATIONS].contains(&op.table)))
+}
+
 /// Returns the index and the time of the audit log entry in a row.
 fn entry_in((keyspace, key, value): Write<'_>) -> Option<(u64, u64)> {
     let event = AuditEvent::decode(value.value().filter(|_| keyspace == keys::AUDIT_LEAF)?).ok()?;
@@ -118,7 +126,7 @@ impl Source {
             .parts
             .keys()
             .filter(|name| *name != CONTROL)
-            .try_for_each(|name| self.cut(chain, name, here).map(drop))
+            .try_for_each(|name| self.cut(chain, name, here, None).map(drop))
     }
 
     /// Fails if the first backup after the point in time is dated in the future, and so may be from before it.
@@ -135,17 +143,29 @@ impl Source {
     }
 
     /// Returns the cut through the changes of a data group's part; none for the last point in time.
-    pub(super) fn cut(&self, chain: &Chain, name: &str, here: Origin) -> Result<Option<Cut>, Broken> {
+    pub(super) fn cut(
+        &self,
+        chain: &Chain,
+        name: &str,
+        here: Origin,
+        only: Option<TenantId>,
+    ) -> Result<Option<Cut>, Broken> {
         let Some(at_ms) = self.cut_ms(chain) else { return Ok(None) };
         let mut orders = BTreeMap::<PartitionId, Order>::new();
         // After a move, a partition's changes are in the part of its new group.
         let is_needed = |part: &str| part == name || part != CONTROL && !chain.bridged.is_empty();
         self.last_rows(chain, is_needed, |[before, link], row| {
-            let Some(Change { header, .. }) = change_in(row)? else { return Ok(()) };
+            let Some(change) = change_in(row)? else { return Ok(()) };
+            let header = &change.header;
             let (stamp_ms, is_covered) = (header.hlc.wall_ms(), link.moment_ms <= at_ms);
             // Changes of other regions may arrive late.
             let is_behind = !is_covered && header.origin == here && stamp_ms + SLACK_MS < before.moment_ms;
             let times = Times { stamp_ms, is_wrong: is_behind || stamp_ms > link.latest_ms(), is_covered };
+            // Such a change is left out, unless a later one needs it.
+            if times.is_wrong && !is_covered && (only.is_some_and(|only| only != header.tenant) || is_routine(&change))
+            {
+                return Ok(());
+            }
             orders.entry(header.partition).or_default().add(
                 (header.origin, header.sequence, &header.deps),
                 times,

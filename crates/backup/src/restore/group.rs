@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use machine::backups::rebuild::Rebuild;
 use machine::state::log_writer::AuditLogWriter;
 use model::codec::{decode, encode};
-use model::{GroupId, Hlc, Origin, RegionId};
+use model::{GroupId, Hlc, Origin, RegionId, TenantId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -86,17 +86,18 @@ impl<'a> Loader<'a> {
 
 impl Source {
     /// Rebuilds a data group's state in a store that is empty, or has an interrupted attempt with the same backups.
+    /// With `only`, other tenants may lack changes that a wrong clock has stamped.
     pub(super) fn data(
         &self,
         (chain, plane): (&Chain, &Plane),
-        group: GroupId,
+        (group, only): (GroupId, Option<TenantId>),
         space: Arc<dyn StateStore>,
         progress: Progress<'_>,
     ) -> anyhow::Result<Rebuild> {
         let (cluster, name) = (&plane.cluster, part_name(group));
         let region = cluster.regions.iter().find(|region| region.name == self.catalog.region);
         let here = Origin::new(region.context("the backup describes another cluster")?.id, chain.last.incarnation);
-        let cut = self.cut(chain, &name, here)?;
+        let cut = self.cut(chain, &name, here, only)?;
         let log_writer = AuditLogWriter::new(Arc::clone(cluster), self.catalog.region.as_str(), group);
         let mut rebuild = Rebuild::new(group, NO_ORIGIN, cluster.partitions, space, log_writer)?;
         rebuild.left.clone_from(&plane.left);

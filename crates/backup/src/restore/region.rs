@@ -131,7 +131,7 @@ pub fn rebuild(
     let begun = timeline::begin(&space, cluster, &beginning)?;
     for group in begun.topology.group_ids() {
         let space = target.engine.space(&part_name(group), &KEYSPACES)?;
-        drop(source.data((chain, &plane), group, Arc::clone(&space), progress)?);
+        drop(source.data((chain, &plane), (group, None), Arc::clone(&space), progress)?);
         space.flush()?;
     }
     if let Some(archive) = target.archive.as_ref().filter(|archive| archive.is_new()) {

@@ -145,7 +145,7 @@ impl Scratch {
         let tenant = find(source, &plane, tenant)?;
         let group = chain.group_of(plane.cluster.partition(tenant.id), plane.cluster.groups);
         let space = temporary.engine.space(&part_name(group), &KEYSPACES)?;
-        let rebuild = source.data((&chain, &plane), group, space, progress)?;
+        let rebuild = source.data((&chain, &plane), (group, Some(tenant.id)), space, progress)?;
         let tables = tenant.tables.iter().map(|table| (tenant.id, table.id)).collect();
         let locks = source.later_locks(&chain, &plane, tables, &temporary.engine)?;
         let moment_ms = source.at_ms.unwrap_or(u64::MAX).min(chain.last.moment_ms);

@@ -1,13 +1,9 @@
 //! Tells whether the region still has the past that a backup has. Counters cannot: after a rollback to a snapshot of
 //! its disks, a region uses the same numbers for other changes.
-//!
-//! Each group's audit log is a Merkle tree of what happened to it, and each manifest has the tree's size and root.
 
 use super::part::{delayed, part_name};
-use crate::manifest::State;
+use super::prefix::has_log_of;
 use crate::{Catalog, Manifest, ManifestError};
-use audit::merkle::Hash;
-use audit::proof::{self, ProofError, Span};
 use machine::control::timeline::Restore;
 use machine::keys;
 use replica::Node;
@@ -32,20 +28,6 @@ pub(super) type Logs = Vec<(String, Arc<dyn StateStore>)>;
 pub(super) fn logs(node: &Node) -> Logs {
     let held = node.data.iter().filter(|(group, _)| node.holds(**group));
     held.map(|(group, data)| (part_name(*group), data.machine.read_space())).collect()
-}
-
-/// Returns whether a group's audit log begins with that of a backup; `None` if it is shorter.
-pub(super) fn has_log_of(space: &dyn StateStore, state: &State) -> io::Result<Option<bool>> {
-    let read = |Span { level, first, count }| {
-        let [from, to] = [first, first + u64::from(count)].map(|index| audit::Node { level, index }.to_key());
-        let rows = space.scan(keys::AUDIT_NODE, Bound::Included(&from), Bound::Excluded(&to), false, count.into())?;
-        Ok(rows.iter().filter_map(|(_, hash)| Hash::from_slice(hash)).collect())
-    };
-    match proof::root(state.audit_size, read) {
-        Ok(root) => Ok(Some(state.audit_size == 0 || hex::encode(root.as_bytes()) == state.audit_root)),
-        Err(ProofError::Read(error)) => Err(error),
-        Err(ProofError::Missing(_) | ProofError::OutOfRange) => Ok(None),
-    }
 }
 
 /// Returns whether the region's audit log has the digest of a backup, which gets there before the manifest is stored.
@@ -128,33 +110,5 @@ fn has_value(space: &dyn StateStore, mut first: u64, text: &[u8]) -> io::Result<
         }
         let Some(last) = rows.last().and_then(|(key, _)| key.first_chunk()) else { return Ok(false) };
         first = u64::from_be_bytes(*last) + 1;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use audit::merkle::{Frontier, leaf_hash};
-    use storage::{Batch, Engine as _, MemoryEngine};
-
-    /// Returns a log whose entries differ from the index `fork` on, and its state.
-    fn log(size: u64, fork: u64) -> (Arc<dyn StateStore>, State) {
-        let space = MemoryEngine::new().space("data", &keys::KEYSPACES).unwrap();
-        let (mut tree, mut batch) = (Frontier::new(), Batch::default());
-        for index in 0..size {
-            let leaf = leaf_hash(&[u8::from(index >= fork)]);
-            tree.append(leaf, |node, hash| batch.put(keys::AUDIT_NODE, node.to_key(), hash.as_bytes()));
-        }
-        space.write(batch).unwrap();
-        (space, State { audit_size: size, audit_root: hex::encode(tree.root().as_bytes()), ..State::default() })
-    }
-
-    #[test]
-    fn a_log_that_has_overtaken_another_past_does_not_continue_it() {
-        let backed_up = log(300, 290).1;
-        let has = |size, fork| has_log_of(&*log(size, fork).0, &backed_up).unwrap();
-        assert_eq!([has(300, 290), has(700, 290)], [Some(true); 2]);
-        assert_eq!([has(300, 291), has(700, 289)], [Some(false); 2]);
-        assert_eq!([has(299, 290), has(0, 0)], [None; 2]);
     }
 }

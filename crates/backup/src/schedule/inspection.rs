@@ -4,6 +4,7 @@
 use super::audit_log::record;
 use super::destination::Destination;
 use super::history::{self, Forked, Logs};
+use super::prefix::has_log_of;
 use crate::{Catalog, Manifest, ManifestError};
 use parking_lot::Mutex;
 use replica::Node;
@@ -241,7 +242,7 @@ impl Expected {
         for (name, space) in &self.logs {
             let Some(state) = manifest.parts.get(name).map(|part| &part.state) else { continue };
             if self.sizes.insert(name.clone(), state.audit_size) != Some(state.audit_size)
-                && history::has_log_of(&**space, state)? == Some(false)
+                && has_log_of(&**space, state)? == Some(false)
             {
                 self.sizes.clear();
                 return Err(ManifestError::Nothing(Forked(manifest.number).to_string()));

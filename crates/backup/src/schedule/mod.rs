@@ -13,6 +13,7 @@ mod locks;
 pub mod objectives;
 pub mod part;
 mod plan;
+mod prefix;
 pub mod recipient;
 mod rehearsals;
 mod remote;

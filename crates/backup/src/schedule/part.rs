@@ -9,7 +9,7 @@
 //! A group that this node does not hold has an empty state, which is never written. Runs on a thread for blocking work.
 
 use super::destination::Destination;
-use super::history::has_log_of;
+use super::prefix::has_log_of;
 use crate::blob::list::ListWriter;
 use crate::manifest::{Lists, Part, Partition, State};
 use crate::segment::Segment;
