@@ -297,6 +297,16 @@ impl Group {
         self.shared.pulse.borrow().role == Role::Stopped && !self.shared.is_restarting.load(Ordering::SeqCst)
     }
 
+    /// Returns how a leader has contradicted what this replica has committed. The group stops on this node then.
+    pub fn contradiction(&self) -> Option<String> {
+        self.instance().witness.contradiction.get().cloned()
+    }
+
+    /// Returns whether a leader has found that this replica had lost acknowledged entries. It sends them again.
+    pub fn has_forgotten(&self) -> bool {
+        self.instance().witness.forgotten.is_missing_in(None)
+    }
+
     pub fn status(&self) -> GroupStatus {
         let inner = self.instance();
         let metrics = inner.raft.metrics().borrow_watched().clone();
@@ -335,7 +345,8 @@ impl Group {
                 .running_state
                 .err()
                 .filter(|fault| !matches!(fault, Fatal::Stopped))
-                .map(|fault| fault.to_string()),
+                .map(|fault| fault.to_string())
+                .or_else(|| self.contradiction()),
         }
     }
 
@@ -361,15 +372,6 @@ impl Group {
         inner.raft.trigger().transfer_leader(to.get()).await.map_err(|_| ChangeError::Stopped)
     }
 
-    /// Allows a member to rejoin with an empty log after losing its disk: the leader then sends it everything instead
-    /// of reporting damage. Valid once, and only for a group that has no majority without this member. In any other
-    /// group, remove the member and add it again. Works on the leader only.
-    pub async fn begin_again_with(&self, node: NodeId) -> Result<(), ChangeError> {
-        let inner = self.instance();
-        let allowed = inner.raft.trigger().allow_next_revert(&node.get(), true).await;
-        allowed.map_err(|_| ChangeError::Stopped)?.map_err(|error| ChangeError::Refused { reason: error.to_string() })
-    }
-
     /// Answers a call of [`transport::Service::Raft`] for this group. Returns `None` to refuse it.
     pub async fn handle_call(&self, peer: &Peer, request: Bytes) -> Option<Bytes> {
         let inner = self.instance();
@@ -377,7 +379,8 @@ impl Group {
         if !inner.joining.admits(&request) {
             return None;
         }
-        serve::respond(&inner.raft, self.id(), &inner.inbound, &inner.voting, peer, &request, read_index).await
+        let guards = (&*inner.voting, &inner.witness);
+        serve::respond(&inner.raft, self.id(), &inner.inbound, guards, peer, &request, read_index).await
     }
 
     /// Serves a stream of [`transport::Service::Snapshot`] whose first frame named this group.

@@ -16,6 +16,7 @@ use crate::state::{Raft, StateMachine};
 use crate::status::{Pulse, pulse};
 use crate::upkeep::{Upkeep, maintain};
 use crate::voting::Voting;
+use crate::witness::Witness;
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -38,6 +39,7 @@ pub(crate) struct Instance {
     pub lease: Arc<Lease>,
     /// Delays votes and campaigns after a start, until a lease granted before it has expired.
     pub voting: Arc<Voting>,
+    pub witness: Witness,
     pub read_index_client: ReadIndexClient,
     pub commits: Arc<Commits>,
     pub shipping: Arc<Shipping>,
@@ -71,6 +73,8 @@ impl Instance {
         let factory =
             Factory::new(&options, Arc::clone(&machine), Arc::clone(&link), Arc::clone(&gate), Arc::clone(&shipping));
         let (commits, lease) = (Arc::clone(&factory.commits), Arc::clone(&factory.lease));
+        let is_whole = joining.has_joined() && !options.has_lost_log;
+        let witness = Witness::new(store.clone(), state.applied(), is_whole, Arc::clone(&factory.forgotten));
         let voting = Arc::new(Voting::new(&options, last_at_start.is_some(), store.lease_ms()?));
         let raft = Raft::new(options.node.get(), Arc::new(config), factory, store.clone(), state).await;
         let raft = raft.map_err(|error| StartError::Refused { group, reason: error.to_string() })?;
@@ -118,6 +122,7 @@ impl Instance {
             inbound,
             lease,
             voting,
+            witness,
             read_index_client,
             commits,
             shipping,

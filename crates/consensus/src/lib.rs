@@ -33,6 +33,7 @@ mod types;
 mod upkeep;
 mod voting;
 mod wire;
+mod witness;
 
 pub use error::{ChangeError, ProposeError, StartError};
 pub use group::{Applied, Group};

@@ -105,6 +105,12 @@ impl LogStore {
         self.shared.tail.lock().last.as_ref().map(LogId::index)
     }
 
+    /// Returns the durable vote, and the last entry that is known to be committed, in that term or before.
+    pub fn vote_and_committed(&self) -> (Option<Vote>, Option<LogId>) {
+        let tail = self.shared.tail.lock();
+        (tail.vote, tail.committed.max(tail.purged))
+    }
+
     /// Returns the number of bytes appended since the last reset.
     pub fn appended_bytes(&self) -> u64 {
         self.shared.appended_bytes.load(Ordering::Relaxed)

@@ -8,14 +8,14 @@ use crate::load::{Commits, MergedAppend, merge, results};
 use crate::log::size_of_entry;
 use crate::machine::Machine;
 use crate::options::{
-    APPENDS_IN_FLIGHT_MAX, GroupOptions, LARGE_APPEND_BYTES, LOST_LOG_PAUSE, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IDLE,
-    SNAPSHOT_STEP_BYTES,
+    APPENDS_IN_FLIGHT_MAX, GroupOptions, LARGE_APPEND_BYTES, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IDLE, SNAPSHOT_STEP_BYTES,
 };
 use crate::read_index::Lease;
 use crate::shipment::{Shipment, blocking, files_of};
 use crate::throttle::throttled;
 use crate::types::{Snapshot, Types, Vote};
 use crate::wire::{Body, FileChunk, Offer, Order, Receipt, Request, Response};
+use crate::witness::Forgotten;
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
 use model::{GroupId, NodeId, codec};
@@ -29,7 +29,7 @@ use openraft::raft::{
 use openraft::{OptionalSend, RPCTypes};
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use storage::Checkpoint;
 use tokio::sync::{Semaphore, watch};
@@ -59,6 +59,7 @@ pub(crate) struct Factory {
     shipping: Arc<Shipping>,
     pub commits: Arc<Commits>,
     pub lease: Arc<Lease>,
+    pub forgotten: Arc<Forgotten>,
 }
 
 impl Factory {
@@ -82,6 +83,7 @@ impl Factory {
             shipping,
             commits: Arc::default(),
             lease: Arc::new(Lease::new(options)),
+            forgotten: Arc::default(),
         }
     }
 
@@ -98,7 +100,7 @@ impl Factory {
             shipping: Arc::clone(&self.shipping),
             commits: Arc::clone(&self.commits),
             lease: Arc::clone(&self.lease),
-            conflicts: AtomicU32::new(0),
+            forgotten: Arc::clone(&self.forgotten),
             turn: Semaphore::new(1),
             defect: self.defect,
         }
@@ -131,8 +133,7 @@ pub(crate) struct Network {
     shipping: Arc<Shipping>,
     commits: Arc<Commits>,
     lease: Arc<Lease>,
-    /// Number of consecutive appends that conflicted with the follower's log.
-    conflicts: AtomicU32,
+    forgotten: Arc<Forgotten>,
     /// Held by a large append until it is answered. Those after it wait in their order.
     turn: Semaphore,
     defect: model::Planted,
@@ -174,6 +175,9 @@ impl Network {
     }
 
     async fn request(&self, body: Body, action: RPCTypes, deadline: Duration) -> Result<Response, Failure> {
+        if matches!(&body, Body::Vote(own) | Body::PreVote(own) if self.forgotten.is_missing_in(own.last_log_id)) {
+            return Err(Unreachable::from_string("this candidate lacks entries that it has acknowledged").into());
+        }
         let reply = self.call(&Request { group: self.group, body }, deadline).await;
         let bytes = reply.map_err(|error| self.failure(&error, action, deadline))?;
         codec::decode(&bytes).map_err(|error| NetworkError::new(&error).into())
@@ -226,19 +230,11 @@ impl Network {
             let _turn = is_large.then_some(self.turn.acquire().await);
             self.append(request, order, deadline).await?
         };
-        if matches!(response, AppendEntriesResponse::Conflict) {
-            // Only the first append of a series can conflict. A later one arrived before its predecessor, and openraft
-            // would treat it as a follower that lost its log.
-            if order.is_some_and(|order| order.place > 0) || previous.is_none() {
-                return Err(NetworkError::from_string("an append overtook its predecessor").into());
-            }
-            // A binary search finds the point where two logs diverge in at most 64 steps. A follower that needs more
-            // has lost acknowledged entries, and appends to it fail until it rejoins.
-            if self.conflicts.fetch_add(1, Ordering::Relaxed) >= u64::BITS {
-                tokio::time::sleep(LOST_LOG_PAUSE).await;
-            }
-        } else {
-            self.conflicts.store(0, Ordering::Relaxed);
+        // Only the first append of a series can conflict. A later one arrived before its predecessor, and openraft would
+        // treat it as a follower that lost its log.
+        let may_conflict = order.is_none_or(|order| order.place == 0) && previous.is_some();
+        if matches!(response, AppendEntriesResponse::Conflict) && !may_conflict {
+            return Err(NetworkError::from_string("an append overtook its predecessor").into());
         }
         Ok(response.into_stream_result(previous, last))
     }

@@ -36,8 +36,6 @@ pub(crate) const SNAPSHOT_NAME_BYTES_MAX: usize = 255;
 pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 /// Timeout of sender and receiver for the next frame of a snapshot.
 pub(crate) const SNAPSHOT_IDLE: Duration = Duration::from_secs(60);
-/// Pause before the next append to a member that has lost acknowledged entries.
-pub(crate) const LOST_LOG_PAUSE: Duration = Duration::from_secs(1);
 /// Interval at which the receiver of a snapshot reports that it is still working.
 pub(crate) const SNAPSHOT_KEEP_ALIVE: Duration = Duration::from_secs(15);
 /// Size in bytes of the log kept while a snapshot is being sent, because the receiver needs the entries after it.
@@ -130,6 +128,8 @@ impl GroupOptions {
             // Switched on by `Voting::begin_campaigns`.
             enable_elect: false,
             enable_pre_vote: Some(true),
+            // A member whose disk was rolled back gets the lost entries again. Until then it is a danger to the group.
+            allow_log_reversion: Some(true),
             // Retries an unreachable follower at least every half second.
             backoff: "50ms 100ms 200ms ...500ms".to_owned(),
             ..Config::default()

@@ -9,6 +9,7 @@ use crate::state::Raft;
 use crate::types::{Snapshot, Types, Vote};
 use crate::voting::Voting;
 use crate::wire::{Body, FileChunk, Offer, Order, Receipt, Request, Response};
+use crate::witness::Witness;
 use bytes::Bytes;
 use futures::poll;
 use model::{GroupId, NodeId, codec};
@@ -91,7 +92,7 @@ pub(crate) async fn respond(
     raft: &Raft,
     group: GroupId,
     inbound: &Inbound,
-    voting: &Voting,
+    (voting, witness): (&Voting, &Witness),
     peer: &Peer,
     request: &[u8],
     read_index: impl Future<Output = Option<u64>>,
@@ -103,9 +104,12 @@ pub(crate) async fn respond(
     let reply = match request.body {
         // After a start, votes are refused until any lease (a promise not to vote) from before it has expired.
         Body::Vote(_) | Body::PreVote(_) if !voting.is_open() => return None,
-        Body::Append { order, request } => Response::Append(handle_append(raft, inbound, peer, order, request).await?),
+        Body::Vote(request) | Body::PreVote(request) if !witness.admits_candidate(request.last_log_id) => return None,
+        Body::Append { order, request } => {
+            Response::Append(handle_append(raft, inbound, witness, peer, order, request).await?)
+        }
         Body::AppendForLease { order, request } => {
-            let response = handle_append(raft, inbound, peer, order, request).await?;
+            let response = handle_append(raft, inbound, witness, peer, order, request).await?;
             Response::AppendWithLease { response, lease_ms: voting.lease_ms() }
         }
         Body::Vote(request) => Response::Vote(raft.vote(request).await.ok()?),
@@ -152,12 +156,22 @@ fn vote_is_of(vote: &Vote, peer: &Peer) -> bool {
 async fn handle_append(
     raft: &Raft,
     inbound: &Inbound,
+    witness: &Witness,
     peer: &Peer,
     order: Option<Order>,
     request: AppendEntriesRequest<Types>,
 ) -> Option<AppendEntriesResponse<Types>> {
-    let committed = request.leader_commit.map_or(0, |commit| commit.index());
+    if !witness.admits(&request) {
+        // Fails only if the group has stopped already.
+        let _ = raft.shutdown().await;
+        return None;
+    }
+    let (committed, previous) = (request.leader_commit.map_or(0, |commit| commit.index()), request.prev_log_id);
     let response = append(raft, inbound, peer, order, request).await?;
+    // A heartbeat, which has no order, follows the last entry that this node has acknowledged.
+    if order.is_none() && matches!(response, AppendEntriesResponse::Conflict) {
+        witness.note_forgotten(previous);
+    }
     // Counts as contact with the leader even if the entries conflict, unless there is a newer leader.
     if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
         *inbound.last_contact.lock() = Some(Instant::now());

@@ -201,7 +201,7 @@ impl Rejoin {
 
     /// Lends this node's vote, with its empty log, to a group without a majority. Returns whether a leader was elected.
     async fn try_lend(&self, group: &Group, others: &BTreeSet<NodeId>) -> bool {
-        // Sent before the gate opens, since a leader from before the loss would take the empty log for damage.
+        // Sent before the gate opens, since a leader of the previous release would take the empty log for damage.
         let calls = others.iter().map(|to| ask(&*self.link, *to, group.id(), Step::Begin));
         if join_all(calls).await.iter().any(|response| matches!(response, Some(Response::Failed(_)))) {
             return false;
@@ -340,7 +340,7 @@ async fn change(gates: &Gates, group: &Group, node: NodeId, step: Step) -> Respo
     let shall_vote = gates.known.get().voters(gates.region, group.id()).contains(&node);
     let changed = match step {
         Step::Begin if status.is_led => return Response::Failed("the group has a majority".into()),
-        Step::Begin => group.begin_again_with(node).await,
+        Step::Begin => Ok(()),
         // Without a majority, the change could be neither completed nor undone.
         Step::Leave if !has_majority_without(&status, node) => {
             return Response::Failed("the group has no majority without this node".into());

@@ -1,0 +1,110 @@
+//! Checks that leaders and candidates continue the past of this replica.
+//!
+//! Raft assumes that no disk loses what it has synced, and openraft takes a leader's word for all committed entries. A
+//! disk that is rolled back to a snapshot breaks that assumption. A member that has only forgotten entries gets them
+//! again. If a majority has forgotten committed ones, the replicas that have them must not follow its leader.
+
+use crate::log::LogStore;
+use crate::types::{LogId, Types};
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+use std::cmp::Ordering;
+use std::sync::{Arc, OnceLock};
+
+/// The last entry that this replica had acknowledged to a leader, and has lost since.
+#[derive(Default)]
+pub(crate) struct Forgotten(Mutex<Option<LogId>>);
+
+impl Forgotten {
+    /// Returns whether a log that ends with `last` lacks that entry. This node then helps it to no majority.
+    pub fn is_missing_in(&self, last: Option<LogId>) -> bool {
+        *self.0.lock() > last
+    }
+}
+
+pub(crate) struct Witness {
+    store: LogStore,
+    /// The stored commit position may be older.
+    applied_at_start: Option<LogId>,
+    /// Whether the replica has started as a member with its log, so that it should have all that it has acknowledged.
+    is_whole: bool,
+    pub forgotten: Arc<Forgotten>,
+    /// The first contradiction that was found.
+    pub contradiction: OnceLock<String>,
+}
+
+impl Witness {
+    pub fn new(store: LogStore, applied_at_start: Option<LogId>, is_whole: bool, forgotten: Arc<Forgotten>) -> Self {
+        Self { store, applied_at_start, is_whole, forgotten, contradiction: OnceLock::new() }
+    }
+
+    /// Returns whether an append may be handled. After the first one that contradicts this replica, none may.
+    pub fn admits(&self, request: &AppendEntriesRequest<Types>) -> bool {
+        if let Some(why) = self.contradiction_in(request) {
+            self.contradiction.get_or_init(|| why);
+        }
+        self.contradiction.get().is_none()
+    }
+
+    fn contradiction_in(&self, request: &AppendEntriesRequest<Types>) -> Option<String> {
+        let ((vote, committed), leader) = (self.store.vote_and_committed(), request.vote.leader_id());
+        let vote = vote?;
+        // A deposed leader may lack what was committed after it.
+        if leader.term < vote.leader_id().term {
+            return None;
+        }
+        if leader.term == vote.leader_id().term && vote.is_committed() && leader != vote.leader_id() {
+            return Some(format!("term {} has had two leaders", leader.term));
+        }
+        let committed = committed.max(self.applied_at_start)?;
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        let mut named = request.prev_log_id.into_iter().chain(request.leader_commit).chain(entries);
+        named.any(|other| !can_share_log(committed, other)).then(|| {
+            format!("its leader lacks entry {} of term {}, which is committed here", committed.index(), term(committed))
+        })
+    }
+
+    /// Returns whether a candidate whose log ends with `last` may ask for this node's vote.
+    pub fn admits_candidate(&self, last: Option<LogId>) -> bool {
+        let committed = self.store.vote_and_committed().1.max(self.applied_at_start);
+        // Raft prefers the later term, even in a log that is too short to have the committed entries.
+        let is_of_other_past = committed.zip(last).is_some_and(|(own, last)| last > own && !can_share_log(own, last));
+        !is_of_other_past && !self.forgotten.is_missing_in(last)
+    }
+
+    /// Notes that this replica lacks an entry which a leader knows it to have acknowledged.
+    pub fn note_forgotten(&self, acknowledged: Option<LogId>) {
+        let mut known = self.forgotten.0.lock();
+        *known = acknowledged.filter(|_| self.is_whole).max(*known);
+    }
+}
+
+fn term(id: LogId) -> u64 {
+    id.committed_leader_id().term
+}
+
+/// Returns whether one log can have both entries. Its terms never fall.
+fn can_share_log(one: LogId, other: LogId) -> bool {
+    match one.index().cmp(&other.index()) {
+        Ordering::Less => term(one) <= term(other),
+        Ordering::Equal => term(one) == term(other),
+        Ordering::Greater => term(one) >= term(other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use storage::{Engine as _, MemoryEngine};
+
+    #[test]
+    fn no_vote_goes_to_a_candidate_without_what_this_replica_has_applied_or_acknowledged() {
+        let id = |term, index| Some(LogId::new_term_index(term, index));
+        let store = LogStore::open(model::GroupId::new(0), MemoryEngine::auto_sync().log()).unwrap();
+        let witness = Witness::new(store, id(2, 10), true, Arc::default());
+        let admits = |all: [(u64, u64); 4]| all.map(|(term, index)| witness.admits_candidate(id(term, index)));
+        assert_eq!(admits([(2, 10), (3, 9), (3, 10), (3, 11)]), [true, false, false, true]);
+        witness.note_forgotten(id(2, 20));
+        assert_eq!(admits([(2, 10), (2, 19), (2, 20), (3, 11)]), [false, false, true, true]);
+    }
+}
