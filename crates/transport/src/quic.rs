@@ -25,6 +25,7 @@ mod slot;
 mod stream;
 mod tls;
 mod trial;
+mod twin;
 
 pub use admission::Admission;
 pub use error::QuicError;

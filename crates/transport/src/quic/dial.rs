@@ -21,7 +21,7 @@ use tokio::time::timeout;
 /// Timeout of dialling, including the hello, but not the look-up of a name.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Sent in the handshake but not checked, because a node's name is in its certificate.
-const SERVER_NAME: &str = "node.holdfast";
+pub(super) const SERVER_NAME: &str = "node.holdfast";
 
 /// An error of connecting to a node.
 #[derive(Debug, thiserror::Error)]
@@ -93,7 +93,7 @@ async fn reach(shared: &Shared, slot: &Slot, address: &Address) -> Result<(Ident
 }
 
 /// Returns the address of a name that a socket at `local` dials.
-fn choose(found: impl Iterator<Item = SocketAddr>, local: SocketAddr) -> Option<SocketAddr> {
+pub(super) fn choose(found: impl Iterator<Item = SocketAddr>, local: SocketAddr) -> Option<SocketAddr> {
     // An IPv4 socket cannot send to IPv6 addresses.
     let usable = found.filter(|found| found.is_ipv4() || local.is_ipv6());
     // Connecting a UDP socket sends nothing.

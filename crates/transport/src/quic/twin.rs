@@ -1,0 +1,44 @@
+//! The search for a second process of this node, such as the original of a cloned machine.
+
+use super::QuicLink;
+use super::dial::{SERVER_NAME, choose};
+use super::error::Code;
+use crate::identity::IdentityError;
+use model::address::{Address, Host};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// The time after which nothing counts as running at the address. Each start at a new address waits so long.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl QuicLink {
+    /// Returns whether another process responds with this node's certificate at an address. Call it before
+    /// [`crate::Link::serve`]: it refuses all connections meanwhile, so that the link does not find itself.
+    pub async fn has_twin_at(&self, address: &Address) -> bool {
+        let refusing = async {
+            while let Some(incoming) = self.shared.endpoint.accept().await {
+                incoming.refuse();
+            }
+        };
+        tokio::select! {
+            biased;
+            found = tokio::time::timeout(SEARCH_TIMEOUT, self.is_own_node_at(address)) => found == Ok(Some(true)),
+            () = refusing => false,
+        }
+    }
+
+    async fn is_own_node_at(&self, address: &Address) -> Option<bool> {
+        let shared = &self.shared;
+        let ip = match &address.host {
+            Host::Ip(ip) => *ip,
+            Host::Name(name) => {
+                choose(shared.names.find(name).await.addresses.into_iter(), shared.endpoint.local_addr().ok()?)?.ip()
+            }
+        };
+        let (client, to) = (quinn::ClientConfig::clone(&shared.client.load()), SocketAddr::new(ip, address.port));
+        let connection = shared.endpoint.connect_with(client, to, SERVER_NAME).ok()?.await.ok()?;
+        let identity = shared.authenticate(&connection);
+        connection.close(Code::Closing.into(), b"looking for a second process of this node");
+        Some(matches!(identity, Err(IdentityError::OtherNode { found, .. }) if found == shared.identity.node))
+    }
+}
