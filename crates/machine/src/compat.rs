@@ -31,6 +31,8 @@ pub enum Edition {
 pub mod since {
     use super::Edition::{self, Fifth};
 
+    /// A region tells another one the hashes of the last changes that it has from it.
+    pub const COMPARED_HISTORIES: Edition = Fifth;
     /// The position in a stream of events has a time, and is purged once the stream has been silent for long.
     pub const PURGED_POSITIONS: Edition = Fifth;
     /// The audit log entry of a role names its proposal, or the set-up while there is no data.

@@ -116,6 +116,8 @@ pub struct DataMachine {
     pub(super) last_change: AtomicU64,
     /// See [`DataMachine::erased_bytes`].
     pub(super) erased_bytes: AtomicU64,
+    /// The states at the last marks, by their index in the log: see [`crate::checksum`].
+    pub(super) marks: Mutex<BTreeMap<u64, Arc<dyn StateStore>>>,
     defect: Planted,
     pub(super) sizes: Sizes,
 }
@@ -181,6 +183,7 @@ impl DataMachine {
             applying: AtomicU64::new(0),
             last_change: AtomicU64::new(0),
             erased_bytes: AtomicU64::new(0),
+            marks: Mutex::default(),
             defect: Planted::NONE,
             sizes: Sizes::default(),
         })

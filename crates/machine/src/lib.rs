@@ -17,6 +17,7 @@
 //! store. Throughout the crate, `space` is that state store, and `edition` the group's feature version ([`compat`]).
 
 pub mod backups;
+pub mod checksum;
 pub mod command;
 pub mod compat;
 pub mod control;

@@ -137,13 +137,15 @@ impl Machine for DataMachine {
         let mut results = Vec::with_capacity(commands.len());
         for (committed, done) in commands.iter().zip(0..) {
             let effects = Effects::decode(committed.command)?;
-            // Flush before executing commands, which read from the store. Flush large batches too: effects may be far
+            let is_mark = effects.as_ref() == Some(&Effects::mark());
+            // Flush before commands and marks, which read from the store. Flush large batches too: effects may be far
             // larger than their compressed entries.
-            if (effects.is_none() && !batch.is_empty()) || batch.as_bytes().len() >= BATCH_BYTES {
+            if ((effects.is_none() || is_mark) && !batch.is_empty()) || batch.as_bytes().len() >= BATCH_BYTES {
                 batch.put(keys::META, keys::META_POSITION, position(done));
                 self.write(std::mem::take(&mut batch))?;
             }
             results.push(match effects {
+                Some(_) if is_mark => self.keep_mark(committed.index).map(|()| Bytes::from_static(OUTDATED))?,
                 Some(effects) => {
                     Bytes::from_static(self.append_effects(&effects, committed.index, &mut state, &mut batch)?)
                 }
@@ -173,6 +175,7 @@ impl Machine for DataMachine {
         let mut state = self.state.lock();
         state.basis = Basis::Unknown;
         self.last_change.store(0, SeqCst);
+        self.drop_marks(u64::MAX);
         self.load_applied()?;
         drop(state);
         self.assigned.send_modify(|count| *count += 1);

@@ -39,6 +39,12 @@ pub struct Effects<'a> {
 }
 
 impl<'a> Effects<'a> {
+    /// Returns the entry at which replicas are [compared](crate::checksum). It follows no entry, so it changes nothing
+    /// in any release.
+    pub const fn mark() -> Self {
+        Self { base: u64::MAX, wall_ms: 0, nonce: [0; 16], writes: Cow::Borrowed(&[]) }
+    }
+
     /// Encodes the effects for the log.
     pub fn encode(&self) -> Vec<u8> {
         self.encode_as(EFFECTS, &self.writes)

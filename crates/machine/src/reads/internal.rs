@@ -8,7 +8,7 @@ use crate::keys;
 use crate::reads::reader::Reader;
 use crate::view::stored;
 use model::{Hlc, Origin, PartitionId, TenantId, VersionVector};
-use replication::{Change, Conflict, convergence};
+use replication::{Change, Conflict, Position, convergence};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Bound;
@@ -22,7 +22,34 @@ const TASK_ROWS_AT_ONCE: usize = 4_096;
 /// caller skips, such as those of other tenants.
 const CHANGES_BYTES: usize = 4 * PAGE_BYTES;
 
+/// The relation of a replica to a position that another region has reached, from the best to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Continuation {
+    /// It has the change at that position, or has purged it.
+    Continues,
+    /// It has fewer changes.
+    Lacks,
+    /// It has another change with that number, or other ones before it.
+    Forks,
+}
+
 impl DataMachine {
+    /// Compares the changes of `origin` in `partition` with another region's position, by their hash chains.
+    pub fn continuation(&self, partition: PartitionId, origin: Origin, other: Position) -> io::Result<Continuation> {
+        let reader = self.reader(partition)?;
+        let own = reader.positions.get(&origin).copied().unwrap_or_default();
+        if own.sequence < other.sequence {
+            return Ok(Continuation::Lacks);
+        }
+        let chain = if own.sequence == other.sequence {
+            Some(own.chain)
+        } else {
+            let row = reader.space.get(keys::CHANGE, &keys::change(partition, origin, other.sequence))?;
+            row.as_deref().map(stored::<Change>).transpose()?.map(|change| change.chain)
+        };
+        Ok(if chain.is_none_or(|chain| chain == other.chain) { Continuation::Continues } else { Continuation::Forks })
+    }
+
     /// Returns at most `limit` changes of `origin` in `partition` after the sequence number `after`.
     pub fn changes_after(
         &self,
