@@ -111,6 +111,8 @@ impl Topics {
         replica::caller::register(&mut calls, &self.node);
         replica::audit_log::holder::register(&mut calls, &self.node);
         crate::cluster::groups::register(&mut calls, &self.node);
+        crate::cluster::replicas::register(&mut calls, &self.overview);
+        store::replication::lineage::register(&mut calls, &self.node);
         store::retention::erasure::register(&mut calls, &self.retention);
         store::retention::lagging::register(&mut calls, &self.node);
         self.recordings.register(&mut calls);
@@ -157,6 +159,7 @@ impl Topics {
             recordings: Arc::clone(&recordings),
             history: Default::default(),
             slow: Default::default(),
+            differences: Default::default(),
         };
         let (records, processing) = (Arc::new(Records::new(node())), Arc::new(Processing::new(node())));
         records.locate_engine_with(archive::searcher::program);

@@ -56,6 +56,9 @@ impl Node {
                 format!("group {group} is catching up, and is at entry {applied}"),
             );
         }
+        if self.held().any(|data| !self.past.is_clear(data.group.id())) {
+            return not_ready(Unavailable::Starting, "its past is not confirmed by the other regions yet".into());
+        }
         Ok(self.health_view())
     }
 

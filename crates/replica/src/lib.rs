@@ -24,6 +24,7 @@ pub mod ledger;
 pub mod locate;
 pub mod node;
 pub mod observation;
+pub mod past;
 pub mod placement;
 pub mod platform;
 pub mod problems;

@@ -7,6 +7,7 @@ use crate::call::Calls;
 use crate::groups::Groups;
 use crate::ledger::Ledger;
 use crate::locate::Locator;
+use crate::past::{Divergence, Past};
 use crate::problems::{failed, failed_in_control};
 use crate::raft::batch::ProposeFailed;
 use crate::raft::clocks::Clocks;
@@ -111,6 +112,7 @@ pub struct Node {
     pub ledger: Ledger,
     pub write_delay: crate::write_delay::WriteDelay,
     pub clocks: Arc<Clocks>,
+    pub past: Arc<Past>,
     /// The log clock: the time according to the entries of the region's log.
     pub log_clock: Arc<LogClock>,
     /// The setting `api.sql_dialect`, if the node has it.
@@ -121,6 +123,13 @@ impl Node {
     /// Returns the control plane's state on this node.
     pub fn control(&self) -> Arc<Control> {
         self.control.machine.control()
+    }
+
+    /// Returns the reason why this node must not serve its data any more, if there is one.
+    pub fn divergence(&self) -> Option<Divergence> {
+        let mut groups = self.data.values().map(|data| &data.group).chain([&self.control.group]);
+        let contradicted = groups.find_map(|group| Some(Divergence::Log(group.id().name(), group.contradiction()?)));
+        self.past.divergence().or(contradicted)
     }
 
     /// Returns the dialect of a query in SQL: the one that it names, or else the default.

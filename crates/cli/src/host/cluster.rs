@@ -13,7 +13,7 @@ use node::types::ClusterStatus;
 pub enum Command {
     /// Show nodes, Raft groups and links between regions, and what is stuck and why. Fails if something is stuck.
     Status,
-    /// Check that all regions hold the same data. Fails if they do not, or if a region does not respond.
+    /// Check that all regions and replicas hold the same data. Fails if they do not, or if a region does not respond.
     Compare {
         /// The time to wait for changes in transit.
         #[arg(long, value_name = "SECONDS", default_value_t = 10)]

@@ -1,9 +1,10 @@
-//! `holdfast cluster compare`: polls the version vector and convergence hash of each partition in each region.
+//! `holdfast cluster compare`: polls the version vector and convergence hash of each partition in each region, and has
+//! each region compare its replicas.
 
 use crate::connection::{Client, Remote};
 use anyhow::bail;
 use futures::future::join_all;
-use node::types::{Convergence, Endpoints, PartitionHash as Partition, RegionEndpoints};
+use node::types::{Convergence, Endpoints, PartitionHash as Partition, RegionEndpoints, ReplicaComparison};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -31,11 +32,12 @@ pub(super) async fn run(remote: &Remote, within_seconds: u64, checks_files: bool
     for region in endpoints.regions.iter().filter(|_| checks_files) {
         client.at(&region.api.join(","))?.trigger("/v1/cluster/convergence").await?;
     }
+    let replicas = compare_replicas(&client, &endpoints.regions).await;
     let until = Instant::now() + Duration::from_secs(within_seconds);
     let mut equal: BTreeSet<u16> = BTreeSet::new();
     let mut complete: BTreeSet<String> = BTreeSet::new();
     loop {
-        let regions = join_all(endpoints.regions.iter().map(|region| fetch(&client, region))).await;
+        let regions = join_all(endpoints.regions.iter().map(|region| fetch(&client, region, ""))).await;
         let found: Vec<Convergence> = regions.into_iter().collect::<anyhow::Result<_>>()?;
         let regions = found.iter().map(|one| (one.region.clone(), one.partitions.clone())).collect();
         let judged = judge(&regions);
@@ -50,20 +52,37 @@ pub(super) async fn run(remote: &Remote, within_seconds: u64, checks_files: bool
         let lacking: Vec<String> = incomplete
             .flat_map(|one| one.lacking.iter().map(|reason| format!("region {}: {reason}", one.region)))
             .collect();
-        let has_diverged = unequal.values().any(|judgement| matches!(judgement, Judgement::Different(_)));
+        let has_diverged = !replicas.different.is_empty()
+            || unequal.values().any(|judgement| matches!(judgement, Judgement::Different(_)));
         // Waiting helps only regions that lag: different data after the same changes is final.
         if unequal.is_empty() && lacking.is_empty() || has_diverged || Instant::now() >= until {
-            return report(remote.json, regions.len(), equal.len(), &unequal, &lacking);
+            return report(remote.json, regions.len(), equal.len(), &unequal, &lacking, &replicas);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
+/// Has each region compare its replicas. A node of an earlier release refuses that.
+async fn compare_replicas(client: &Client, regions: &[RegionEndpoints]) -> ReplicaComparison {
+    let responses = join_all(regions.iter().map(|region| fetch(client, region, "?replicas=true"))).await;
+    let mut all = ReplicaComparison::default();
+    for (region, response) in regions.iter().zip(responses) {
+        let about = |line: String| format!("region {}: {line}", region.name);
+        let Some(replicas) = response.ok().and_then(|found| found.replicas) else {
+            all.unchecked.push(about("no node has compared its replicas".into()));
+            continue;
+        };
+        all.different.extend(replicas.different.into_iter().map(about));
+        all.unchecked.extend(replicas.unchecked.into_iter().map(about));
+    }
+    all
+}
+
 /// Returns the partitions of a region, from the first of its nodes that answers.
-async fn fetch(client: &Client, region: &RegionEndpoints) -> anyhow::Result<Convergence> {
+async fn fetch(client: &Client, region: &RegionEndpoints, query: &str) -> anyhow::Result<Convergence> {
     let mut failed = anyhow::anyhow!("it has no nodes");
     for api in &region.api {
-        match client.at(api)?.read::<Convergence>("/v1/cluster/convergence").await {
+        match client.at(api)?.read::<Convergence>(&format!("/v1/cluster/convergence{query}")).await {
             Ok(found) => return Ok(found),
             Err(error) => failed = error,
         }
@@ -111,8 +130,9 @@ fn report(
     equal: usize,
     unequal: &BTreeMap<u16, Judgement>,
     lacking: &[String],
+    replicas: &ReplicaComparison,
 ) -> anyhow::Result<()> {
-    let is_equal = unequal.is_empty() && lacking.is_empty();
+    let is_equal = unequal.is_empty() && lacking.is_empty() && replicas.different.is_empty();
     if json {
         let described = unequal.iter().map(|(id, judgement)| {
             let (state, of) = match judgement {
@@ -123,14 +143,14 @@ fn report(
             serde_json::json!({"partition": id, "state": state, "regions": of})
         });
         let not_equal: Vec<_> = described.collect();
-        println!(
-            "{:#}",
-            serde_json::json!({"equal": is_equal, "partitions_equal": equal, "not_equal": not_equal, "lacking": lacking})
-        );
+        let result = serde_json::json!({
+            "equal": is_equal, "partitions_equal": equal, "not_equal": not_equal, "lacking": lacking, "replicas": replicas
+        });
+        println!("{result:#}");
     } else if is_equal {
         println!("Equal: {regions} regions hold the same in {equal} partitions.");
     } else {
-        lacking.iter().for_each(|line| println!("{}", crate::terminal::show::plain(line)));
+        replicas.different.iter().chain(lacking).for_each(|line| println!("{}", crate::terminal::show::plain(line)));
         for (id, judgement) in unequal.iter().take(SHOWN_MAX) {
             match judgement {
                 Judgement::Equal => {}
@@ -146,6 +166,10 @@ fn report(
             }
         }
     }
+    for line in replicas.unchecked.iter().filter(|_| !json) {
+        eprintln!("Not compared: {}", crate::terminal::show::plain(line));
+    }
+    anyhow::ensure!(replicas.different.is_empty(), "not equal: see 'Snapshots and clones' in the manual");
     if unequal.is_empty() {
         anyhow::ensure!(is_equal, "not equal: data is missing");
         return Ok(());

@@ -4,12 +4,12 @@ use clap::Args;
 use node::config::Config;
 use node::host::data_folder::{self, StartFlags};
 use node::host::prepared::Prepared;
-use node::host::{self, leaving, telemetry};
+use node::host::{self, diverged, leaving, telemetry};
 use pipeline::gate::{Gate, Passage};
 use std::path::{Path, PathBuf};
 
-/// The exit status of a node that was removed (`EX_CONFIG`). The unit of systemd does not restart it then.
-const REMOVED: i32 = 78;
+/// The exit status of a node that was removed or has diverged (`EX_CONFIG`). The unit of systemd does not restart it.
+const BARRED: i32 = 78;
 
 /// The configuration of a node.
 #[derive(Args)]
@@ -75,9 +75,10 @@ impl Start {
     pub fn run(&self) -> anyhow::Result<()> {
         let flags = StartFlags { first: self.first, rejoin: self.rejoin, secrets: self.bootstrap.as_deref() };
         let ended = run(&self.node.config, flags, |_| {});
-        if let Some(removed) = ended.as_ref().err().and_then(|error| error.downcast_ref::<leaving::Removed>()) {
-            eprintln!("holdfast: {removed}");
-            std::process::exit(REMOVED);
+        let is_barred = |error: &&anyhow::Error| error.is::<leaving::Removed>() || error.is::<diverged::Diverged>();
+        if let Some(reason) = ended.as_ref().err().filter(is_barred) {
+            eprintln!("holdfast: {reason:#}");
+            std::process::exit(BARRED);
         }
         ended
     }

@@ -8,6 +8,7 @@ pub(crate) mod missing;
 pub(crate) mod reading;
 mod recordings;
 mod region_links;
+pub(crate) mod replicas;
 pub(crate) mod report;
 pub(crate) mod routes;
 pub(crate) mod sampler;
@@ -18,12 +19,14 @@ pub(crate) mod usage;
 use crate::types::SlowRequest;
 use backup::schedule::Scheduler;
 use history::History;
+use model::GroupId;
 use parking_lot::Mutex;
 use replica::Node;
 use siem::ingest::Ingestion;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use store::replication::links::Links;
+use tokio::time::Instant;
 
 /// The handlers of requests about the cluster.
 pub struct Overview {
@@ -36,4 +39,6 @@ pub struct Overview {
     pub(crate) history: Mutex<History>,
     /// This node's last slow requests, newest first.
     pub(crate) slow: Mutex<VecDeque<SlowRequest>>,
+    /// The last difference between the replicas of each group, with the time at which it was found.
+    pub(crate) differences: Mutex<BTreeMap<GroupId, (String, Instant)>>,
 }

@@ -81,12 +81,26 @@ async fn cluster_usage(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResul
     json(StatusCode::OK, &topic.usage(&who).await?)
 }
 
+/// The parameters of the convergence hashes.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct ConvergenceQuery {
+    /// Whether to compare the replicas of each group of this region too, which takes up to 8 seconds.
+    replicas: Option<bool>,
+}
+
 /// Get the hash and version vector of each partition
 ///
 /// Regions with equal vectors must have equal hashes.
-#[utoipa::path(get, path = "/v1/cluster/convergence", tag = "cluster", responses((status = 200, body = Convergence)))]
-async fn convergence(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.convergence(&who).await?)
+#[utoipa::path(get, path = "/v1/cluster/convergence", tag = "cluster", params(ConvergenceQuery),
+    responses((status = 200, body = Convergence)))]
+async fn convergence(topic: State<Overview>, who: Who, Query(query): Query<ConvergenceQuery>) -> ApiResult<Response> {
+    let mut found = topic.convergence(&who).await?;
+    if query.replicas == Some(true) {
+        found.replicas = Some(topic.compare_replicas().await);
+    }
+    json(StatusCode::OK, &found)
 }
 
 /// Look for the files of all recordings of this region again

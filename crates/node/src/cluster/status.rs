@@ -65,7 +65,7 @@ impl Overview {
         let mut lacking = super::recordings::lacking(&self.node).await;
         let missing = super::missing::reasons(&self.node, |region| region == self.node.region.id);
         lacking.extend(missing.into_iter().map(|(what, why)| format!("{what}: {why}")));
-        Ok(Convergence { region: self.node.region.name.clone(), partitions, lacking })
+        Ok(Convergence { region: self.node.region.name.clone(), partitions, lacking, replicas: None })
     }
 
     /// Queries all nodes and combines their reports. A [`Probe`] is a node's report, a response without one, or
@@ -88,6 +88,7 @@ impl Overview {
         stuck.extend(self.stuck_change().await);
         stuck.extend(self.stuck_nodes(&peers));
         stuck.extend(self.stuck_members(&peers));
+        stuck.extend(self.stuck_replicas());
         stuck.extend(self.stuck_exposures()?.into_iter().chain(self.stuck_pipeline()));
         stuck.extend(self.stuck_backups(&peers).await);
         stuck.extend(backlogs.stuck(&self.node, EXPOSED_MS_MAX));

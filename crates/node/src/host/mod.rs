@@ -3,6 +3,7 @@
 mod census;
 mod certificates;
 pub mod data_folder;
+pub mod diverged;
 pub(crate) mod exposure;
 mod files;
 pub(crate) mod folders;

@@ -89,6 +89,7 @@ impl Prepared {
     pub fn read(mut config: Config, mut cluster: Cluster, flags: StartFlags<'_>) -> anyhow::Result<Self> {
         leaving::refuse(&config)?;
         super::struck_off::refuse(&config)?;
+        super::diverged::refuse(&config)?;
         let folder_state = FolderState::inspect(&config, &cluster, flags)?;
         if config.is_trial() {
             config.make_inert();

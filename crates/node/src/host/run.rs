@@ -10,7 +10,8 @@ use super::prepared::{Prepared, open_error};
 use super::scrapers::Scrapers;
 use super::tasks::{self, Signals};
 use super::{
-    certificates, exposure, folders, leaving, membership, monitor, restore, s3_server, stored_topology, struck_off,
+    certificates, diverged, exposure, folders, leaving, membership, monitor, restore, s3_server, stored_topology,
+    struck_off,
 };
 use crate::bootstrap;
 use crate::config::Config;
@@ -117,6 +118,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         .with_context(|| format!("the metrics' address {}", sockets.metrics))?;
     let known = KnownTopology::new(prepared.stored.topology.clone());
     let link = certificates::bind_link(&prepared.config, &known, sockets.link, &clock)?;
+    diverged::refuse_clone(&prepared.config, &link, &known.get(), own).await?;
     // The tasks that keep this node in touch with its peers. They run while it starts, and while it leaves.
     let mut upkeep = prepared.stored.clone().follow(&prepared.config, &known, &link);
     let is_joining = prepared.folder_state.mode == StartMode::New && known.get().is_adopted();
@@ -176,6 +178,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         () = signals.next() => return Ok(()),
         () = leaving::told(&node) => true,
         error = struck_off::told(&link, &config) => return Err(error),
+        why = diverged::found(&node) => return Err(diverged::conclude(&node, &config, why).await),
         // Waits until a node that is new, lost its disk or was restored has its data and its groups.
         () = running.finish_rejoin() => false,
         never = membership::explain_joining(&node, &server), if is_joining => match never {},
@@ -192,8 +195,9 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
             return Ok(());
         }
         error = struck_off::told(&link, &config) => return Err(error),
-        // Waits a few seconds at most until the entries in this node's logs are applied.
-        _ = futures::future::join(tasks::recover(&node), struck_off::ask(&node, &link)) => {}
+        why = diverged::found(&node) => return Err(diverged::conclude(&node, &config, why).await),
+        // Waits a few seconds at most until the entries in this node's logs are applied, and its peers have had a say.
+        _ = futures::future::join3(tasks::recover(&node), tasks::compare_past(&node), struck_off::ask(&node, &link)) => {}
     }
     if let Err(refusal) = super::program::admit(&node, &config.data).await {
         running.stop().await;
@@ -317,6 +321,11 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         () = leaving::told(&node) => true,
         error = struck_off::told(&link, &config) => return Err(error),
         Some(Ok(refusal)) = admission.join_next() => return Err(refusal),
+        why = diverged::found(&node) => {
+            serving.abort_all();
+            transfers.abort_all();
+            return Err(diverged::conclude(&node, &config, why).await);
+        }
         // Acknowledged writes are safe on other nodes. This one must acknowledge no more, so it stops at once.
         fault = tasks::fault(&node, &topics.links) => bail!("{fault}; this node stops"),
         () = pipeline.keep_current(hangup, new_settings) => false,

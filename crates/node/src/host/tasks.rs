@@ -29,6 +29,12 @@ pub async fn recover(node: &Node) {
     }
 }
 
+/// Waits until this node's past is compared with the other regions. A replica that lags and has no quorum cannot tell,
+/// so the wait ends after [`RECOVERY_WAIT`]; its group takes no writes until it can.
+pub(crate) async fn compare_past(node: &Node) {
+    let _ = tokio::time::timeout(RECOVERY_WAIT, node.past.compared()).await;
+}
+
 /// Stores the notifications about access and deadlines that the current sinks want. Runs until the node stops.
 pub(crate) async fn notify(node: Arc<Node>, sinks: Outlets) {
     let mut changes = sinks.changes();
@@ -115,7 +121,7 @@ pub async fn fault(node: &Node, links: &Links) -> String {
             let region = &node.region.name;
             return format!(
                 "region {other} has changes that region {region} wrote and has lost: its disks are new, or were put back \
-                 as they were long ago. Move the data folder of each node of {region} away, and start them with --rejoin"
+                 as they were long ago. See 'Snapshots and clones' in the manual"
             );
         }
         if let Some(group) = groups.iter().find(|group| group.has_stopped()) {

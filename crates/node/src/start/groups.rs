@@ -15,6 +15,7 @@ use model::{GroupId, NodeId};
 use replica::audit_log::journal::Journals;
 use replica::audit_log::pending::PendingReads;
 use replica::locate::Locator;
+use replica::past::Past;
 use replica::raft::clocks::Clocks;
 use replica::raft::proposer::{BatchSender, Proposer};
 use replica::wait::aside;
@@ -40,6 +41,7 @@ pub(super) struct Opener {
     pub region: Region,
     pub local: NodeId,
     pub clocks: Arc<Clocks>,
+    pub past: Arc<Past>,
     pub locator: Arc<Locator>,
     pub observer: Arc<dyn Observer>,
     pub gates: Arc<Gates>,
@@ -96,6 +98,7 @@ impl Opener {
             known: self.topology.clone(),
             locator: Arc::clone(&self.locator),
             clocks: Arc::clone(&self.clocks),
+            past: Arc::clone(&self.past),
             world: self.world.clone(),
             defect: self.defect,
         };

@@ -8,6 +8,7 @@ mod parameters;
 pub use parameters::{Disk, Keep, Start, StartFailed};
 
 use crate::bootstrap;
+use crate::cluster::replicas;
 use crate::peers::Router;
 use crate::rejoin::gates::{Gate, Gates};
 use crate::rejoin::{Rejoin, region};
@@ -39,7 +40,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 use store::catalog::{copy_task, index_task};
-use store::replication::{pull, silence};
+use store::replication::{lineage, pull, silence};
 use store::retention::{self, erasure};
 use tokio::task::JoinSet;
 
@@ -108,6 +109,7 @@ impl Running {
             region,
             local: member.id,
             clocks: Arc::clone(&clocks),
+            past: Arc::default(),
             locator: Arc::clone(&locator),
             observer: watcher,
             gates: Arc::clone(&gates),
@@ -166,6 +168,7 @@ impl Running {
             ledger: Default::default(),
             sql_dialect: Default::default(),
             clocks,
+            past: Arc::clone(&groups.past),
             log_clock,
         });
         let topics = Topics::new(&node, &start.settings);
@@ -181,11 +184,14 @@ impl Running {
         Ok(running)
     }
 
-    /// Starts the tasks that run during recovery too: pulling from other regions, auditing reads, and cluster setup.
+    /// Starts the tasks that run during recovery too: pulls, comparisons, auditing reads, and cluster setup.
     fn spawn_links(&mut self, bootstrap: Option<(SessionKey, Account)>) {
         let node = &self.node;
         self.tasks.spawn(pull::run_all(Arc::clone(node), Arc::clone(&self.topics.links)));
         self.tasks.spawn(topology::run(Arc::clone(&self.topics.topology)));
+        self.tasks.spawn(lineage::compare_at_start(Arc::clone(node)));
+        let own = Arc::clone(node);
+        self.tasks.spawn(async move { own.data.run_each(|group| replicas::run(Arc::clone(&own), group)).await });
         let reader = Arc::clone(node);
         self.tasks.spawn(async move { reader.data.run_each(|group| reads::run(Arc::clone(&reader), group)).await });
         if let Some((key, account)) = bootstrap {

@@ -171,6 +171,18 @@ pub struct Convergence {
     /// The reasons why the region is not known to have all files of its recordings.
     #[serde(default)]
     pub lacking: Vec<String>,
+    /// The comparison of the region's replicas, if it was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<ReplicaComparison>,
+}
+
+/// The result of comparing the replicas of a region. They are equal if both lists are empty.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ReplicaComparison {
+    /// The groups whose replicas differ, each with its nodes.
+    pub different: Vec<String>,
+    /// The groups that were not compared in full, each with the reason.
+    pub unchecked: Vec<String>,
 }
 
 /// The hash of a partition's contents.

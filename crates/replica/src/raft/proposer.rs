@@ -7,6 +7,7 @@ use super::batch::{BATCH_COMMANDS_MAX, Batch, COMMAND_BYTES_MAX, Executed, Pendi
 use super::clocks::Clocks;
 use super::queue::{Lane, Receiver, Refused, Sender, queue};
 use crate::locate::Locator;
+use crate::past::Past;
 use crate::world::World;
 use bytes::Bytes;
 use consensus::{Group, ProposeError};
@@ -156,6 +157,7 @@ pub struct BatchSender {
     pub locator: Arc<Locator>,
     /// The agreed time, and the entry formats that other nodes can read.
     pub clocks: Arc<Clocks>,
+    pub past: Arc<Past>,
     pub world: World,
     /// **For tests only.** A bug that a test plants.
     pub defect: model::Planted,
@@ -317,6 +319,9 @@ impl BatchSender {
     /// Executes commands as the leader: all of them, or the first ones if their effects need several entries.
     async fn propose_here(&self, commands: Vec<Bytes>) -> Response {
         self.clocks.asked().await;
+        if !self.past.is_clear(self.id) {
+            tokio::time::timeout(LEADER_WAIT, self.past.cleared(self.id)).await.map_err(|_| ProposeFailed::NoLeader)?;
+        }
         for _ in 0..CONGESTION_PAUSES_MAX {
             if !self.machine.is_congested() {
                 break;

@@ -4,6 +4,7 @@
 pub mod fence;
 pub mod home;
 mod inherit;
+pub mod lineage;
 pub mod links;
 mod moved;
 pub mod pull;

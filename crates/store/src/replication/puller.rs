@@ -257,7 +257,7 @@ impl Puller {
 
     /// Detects that this region's disks were lost or restored from an old copy: another region then has more of this
     /// region's changes than the region itself. New changes would reuse sequence numbers, and other regions would
-    /// ignore them without notice.
+    /// ignore them without notice. [`super::lineage`] finds that sooner, unless the peer runs the previous release.
     fn detect_loss(&mut self) {
         let own = self.node.region.origin();
         let has = |partition| self.known.get(&(partition, own)).map_or(0, |position| position.sequence);

@@ -1,8 +1,8 @@
 //! Serves another region's pull: sends the missing changes within the receiver's credit, and stores acknowledgements.
 
-use super::residency;
+use super::{lineage, residency};
 use machine::command::Command;
-use model::{GroupId, PartitionId, RegionId};
+use model::{GroupId, PartitionId};
 use replica::Node;
 use replication::serve::{Next, Serve, Supply};
 use replication::wire::{Answer, Ask, Vectors};
@@ -38,8 +38,9 @@ pub async fn serve(node: Arc<Node>, peer: Peer, stream: Box<dyn FrameStream>) {
         return;
     }
     let (acks, acknowledged) = mpsc::channel(ACKS_MAX);
-    let storing = store_acks(Arc::clone(&node), group, peer.region, acknowledged);
-    let sending = Sending { node: &node, group, served: served(&node, group, &serving), serving, acks };
+    let served = served(&node, group, &serving);
+    let storing = store_acks(&node, group, &peer, &served, acknowledged);
+    let sending = Sending { node: &node, group, served: served.clone(), serving, acks };
     tokio::select! {
         biased;
         _ = sending.run(sink, source, durable) => {}
@@ -189,13 +190,26 @@ fn next(node: &Node, group: GroupId, serving: &mut Serve, heads: &Vectors) -> Op
 }
 
 /// Stores acknowledgements in the group's log, so that the whole region has them. Makes one proposal at a time.
-async fn store_acks(node: Arc<Node>, group: GroupId, region: RegionId, mut acknowledged: mpsc::Receiver<Vectors>) {
+async fn store_acks(
+    node: &Node,
+    group: GroupId,
+    peer: &Peer,
+    served: &BTreeSet<PartitionId>,
+    mut acknowledged: mpsc::Receiver<Vectors>,
+) {
+    let (region, mut is_continued) = (peer.region, false);
     while let Some(mut vectors) = acknowledged.recv().await {
         loop {
             while let Ok(more) = acknowledged.try_recv() {
                 for (partition, vector) in more {
                     vectors.entry(partition).or_default().join(&vector);
                 }
+            }
+            // After a rollback of this region, the peer's numbers stand for other changes than they do here.
+            is_continued = is_continued || lineage::is_continued(node, group, peer, served).await;
+            if !is_continued {
+                tokio::time::sleep(RETRY_PAUSE).await;
+                continue;
             }
             let known = node.data[&group].machine.progress();
             if let Some(known) = known.get(&region) {

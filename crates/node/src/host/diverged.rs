@@ -1,0 +1,90 @@
+//! The end of a node whose data has another past than the cluster's, and of a second process of a running node.
+//!
+//! The data stays: it may have writes that no other node has. A marker keeps the node from starting again, because it
+//! would serve that data whenever it cannot reach those that know better.
+
+use crate::config::Config;
+use encryption::key_file;
+use machine::control::ControlCommand;
+use machine::draft::AuditDraft;
+use model::{NodeId, Topology};
+use replica::Node;
+use replica::past::Divergence;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use transport::QuicLink;
+
+const MARKER: &str = "diverged";
+const RUNBOOK: &str = "see 'Snapshots and clones' in the manual";
+/// The interval at which groups that were added are watched too.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The time that a stopping node gives the control group to record the reason.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The refusal of such a node to run. A service manager must not restart it.
+#[derive(Debug, thiserror::Error)]
+#[error("{why}. This node must not serve, and keeps its data with the file {}: {RUNBOOK}", .marker.display())]
+pub struct Diverged {
+    why: String,
+    marker: PathBuf,
+}
+
+/// Fails if an earlier start has found a divergence.
+pub(super) fn refuse(config: &Config) -> anyhow::Result<()> {
+    let marker = config.data.join(MARKER);
+    if !marker.exists() {
+        return Ok(());
+    }
+    let why = std::fs::read_to_string(&marker).unwrap_or_default().trim().to_owned();
+    Err(Diverged { why, marker }.into())
+}
+
+/// Fails if this node runs already, at the address at which the cluster has last known it.
+pub(super) async fn refuse_clone(
+    config: &Config,
+    link: &QuicLink,
+    known: &Topology,
+    own: NodeId,
+) -> anyhow::Result<()> {
+    // A trial connects to nobody.
+    let Some((_, member)) = known.cluster.node(own).filter(|_| !config.is_trial()) else { return Ok(()) };
+    let (name, address) = (&member.name, &member.link);
+    anyhow::ensure!(!link.has_twin_at(address).await, "node {name} runs already at {address}: {RUNBOOK}");
+    Ok(())
+}
+
+/// Waits until this node must not serve any more.
+pub(super) async fn found(node: &Node) -> Divergence {
+    loop {
+        let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
+        let mut changes: Vec<_> = groups.map(consensus::Group::changes).collect();
+        if let Some(divergence) = node.divergence() {
+            return divergence;
+        }
+        let any = futures::future::select_all(changes.iter_mut().map(|changes| Box::pin(changes.changed())));
+        tokio::select! {
+            biased;
+            () = node.past.diverged() => {}
+            (Ok(()), ..) = any => {}
+            () = tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)) => {}
+        }
+    }
+}
+
+/// Writes the marker, and the audit entry if the control group takes it. Returns the error to end with.
+pub(super) async fn conclude(node: &Node, config: &Config, divergence: Divergence) -> anyhow::Error {
+    node.stopping.store(true, Ordering::Release);
+    let (why, marker) = (divergence.to_string(), config.data.join(MARKER));
+    if let Err(error) = key_file::replace_secret(&marker, format!("{why}\n")) {
+        tracing::error!(%error, "the marker of the divergence cannot be written");
+    }
+    let draft = AuditDraft {
+        resource: Some(format!("nodes/{}", node.local.name)),
+        values: Some((None, Some(serde_json::Value::from(format!("stops: {why}")).to_string()))),
+        node: node.local.id,
+        ..AuditDraft::new(audit::Action::ClusterMember)
+    };
+    let _ = tokio::time::timeout(RECORD_TIMEOUT, node.propose_control(&ControlCommand::Audit(draft))).await;
+    Diverged { why, marker }.into()
+}

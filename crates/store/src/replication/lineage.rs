@@ -1,0 +1,151 @@
+//! Proves that this region continues the changes that other regions have from it.
+//!
+//! A region whose disks were rolled back to a snapshot gives its new changes numbers that it has used before. So it
+//! compares hash chains, not numbers: when a node starts, and before it believes the acknowledgements on a stream.
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use machine::compat::since;
+use machine::reads::internal::Continuation;
+use model::{GroupId, NodeId, Origin, PartitionId, RegionId};
+use replica::call::{Call, Calls};
+use replica::past::Divergence;
+use replica::{DataGroup, Node};
+use replication::Position;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+use transport::{LinkError, Peer};
+
+/// The time for which a starting node waits for the other regions. After it the node serves as one that is cut off.
+const START_WAIT: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Asks a node for the last changes that it has of the sender's region in these partitions.
+#[derive(Serialize, Deserialize)]
+struct ReadHeads(BTreeSet<PartitionId>);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Heads {
+    positions: Vec<(PartitionId, Origin, Position)>,
+    /// The partitions whose replicas on that node are level with a leader.
+    current: Vec<PartitionId>,
+}
+
+impl Call for ReadHeads {
+    const NAME: &'static str = "replication.heads";
+    const TIMEOUT: Duration = START_WAIT;
+    const CROSSES_REGIONS: bool = true;
+    type Response = Heads;
+}
+
+pub fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, peer: Peer, ReadHeads(wanted)| async move {
+        let mut heads = Heads::default();
+        for data in node.held() {
+            for (partition, origins) in data.machine.positions().into_iter().filter(|(id, _)| wanted.contains(id)) {
+                let theirs = origins.into_iter().filter(|(origin, _)| origin.region == peer.region);
+                heads.positions.extend(theirs.map(|(origin, position)| (partition, origin, position)));
+            }
+            if data.group.is_led() && data.group.has_caught_up() {
+                heads.current.extend(wanted.iter().filter(|partition| data.machine.owns(**partition)));
+            }
+        }
+        Some(heads)
+    });
+}
+
+/// Compares this node's groups with the regions that respond in time, and lets each take writes once it has passed.
+pub async fn compare_at_start(node: Arc<Node>) {
+    let (topology, deadline) = (node.topology(), Instant::now() + START_WAIT);
+    let regions = topology.cluster.regions.iter().map(|region| region.id);
+    let others = regions.filter(|id| *id != node.region.id && topology.is_serving(*id));
+    let heard = join_all(others.map(|region| ask_region(&node, region, deadline))).await;
+    let mut doubted: BTreeSet<GroupId> = node.data.keys().copied().collect();
+    // A replica without a quorum stays in doubt: it may only lag.
+    while !doubted.is_empty() && node.divergence().is_none() {
+        let proofs = doubted.iter().map(|group| continues_all(&node, *group, &heard));
+        let mut proofs = join_all(proofs).await.into_iter();
+        doubted.retain(|_| proofs.next() != Some(true));
+        node.past.doubt(doubted.clone());
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Asks all nodes of a region, until a current replica of each partition has responded.
+async fn ask_region(node: &Node, region: RegionId, deadline: Instant) -> (RegionId, Heads) {
+    let request = ReadHeads((0..node.shape.partitions).map(PartitionId::new).collect());
+    let ask = |to: NodeId, pause: Duration| {
+        let request = &request;
+        async move {
+            tokio::time::sleep(pause).await;
+            (to, node.call(to, request).await.unwrap_or_default())
+        }
+    };
+    let nodes = node.topology().nodes_in(region);
+    let mut calls: FuturesUnordered<_> = nodes.into_iter().map(|to| ask(to, Duration::ZERO)).collect();
+    let (mut all, mut open) = (Heads::default(), request.0.clone());
+    while !open.is_empty()
+        && let Ok(Some((from, heads))) = timeout_at(deadline, calls.next()).await
+    {
+        heads.current.iter().for_each(|partition| _ = open.remove(partition));
+        all.positions.extend(heads.positions);
+        calls.push(ask(from, RETRY_PAUSE));
+    }
+    (region, all)
+}
+
+async fn continues_all(node: &Node, group: GroupId, heard: &[(RegionId, Heads)]) -> bool {
+    for (region, heads) in heard {
+        if !continues(node, group, *region, heads).await {
+            return false;
+        }
+    }
+    true
+}
+
+/// Returns whether a group is known to continue all that a peer has of its changes in these partitions.
+pub(super) async fn is_continued(node: &Node, group: GroupId, peer: &Peer, partitions: &BTreeSet<PartitionId>) -> bool {
+    match node.call(peer.node, &ReadHeads(partitions.clone())).await {
+        Ok(heads) => continues(node, group, peer.region, &heads).await,
+        Err(error) => matches!(error, LinkError::Refused(_)) && node.control().edition < since::COMPARED_HISTORIES,
+    }
+}
+
+/// Returns whether a group is known to continue the heads of another region. Ends this node's writes if it does not.
+async fn continues(node: &Node, group: GroupId, region: RegionId, heads: &Heads) -> bool {
+    let compare = || node.read_held(group, |data| compare(node, data, heads)).unwrap_or(Continuation::Continues);
+    let mut result = compare();
+    // The heads were committed here before they were read, so a replica that has caught up since must have them.
+    if result == Continuation::Lacks {
+        if !replica::wait::is_current(&node.data[&group].group).await {
+            return false;
+        }
+        result = compare();
+    }
+    let continues = result == Continuation::Continues;
+    if !continues {
+        node.past.diverge(Divergence::Region(node.region_name(region)));
+    }
+    continues
+}
+
+/// Returns the worst result for the partitions of a replica.
+fn compare(node: &Node, data: &DataGroup, heads: &Heads) -> Continuation {
+    let own = node.region.origin();
+    let owned = heads.positions.iter().filter(|(partition, ..)| data.machine.owns(*partition));
+    let results = owned.filter_map(|(partition, origin, position)| {
+        // The region has begun anew since this data was written.
+        if origin.incarnation > own.incarnation {
+            return Some(Continuation::Forks);
+        }
+        // A partition that has just moved away cannot be read.
+        let result = data.machine.continuation(*partition, *origin, *position).ok()?;
+        // Changes of earlier incarnations are pulled like those of another region.
+        (*origin == own || result == Continuation::Forks).then_some(result)
+    });
+    results.max().unwrap_or(Continuation::Continues)
+}
