@@ -64,6 +64,7 @@ mod reload;
 mod renew;
 mod restores;
 mod retention;
+mod rollbacks;
 mod runbooks;
 mod rust_client;
 mod senders;
