@@ -87,6 +87,9 @@ async fn a_region_that_has_forgotten_its_own_changes_is_found_out() {
     machines.kill(2).await;
     // Simulates `--first` on a disk that is not new, or a disk restored from an old copy.
     machines.begin(2, MemoryEngine::auto_sync(), Disk::New).await.unwrap();
+    let found = until("the hashes are compared", async || machines.node(2).divergence()).await;
+    assert_eq!((found, machines.node(1).divergence()), (replica::past::Divergence::Region("r1".into()), None));
+    // Beside the previous release, only the numbers tell.
     let knows = until("it is noticed", async || machines.topics(2).links.forgotten.get().cloned()).await;
     assert_eq!(knows, "r1");
     assert!(machines.topics(1).links.forgotten.get().is_none());

@@ -26,6 +26,8 @@ pub(super) struct Machines {
     pub(super) network: MemoryNetwork,
     began: Instant,
     pub(super) lives: BTreeMap<u64, Life>,
+    /// The bug that is planted in nodes that start from now on.
+    pub(super) defect: model::Planted,
 }
 
 pub(super) struct Life {
@@ -51,11 +53,14 @@ fn described(regions: &[u64]) -> Cluster {
 }
 
 impl Machines {
+    fn new(regions: &[u64]) -> Self {
+        let (cluster, network) = (Arc::new(described(regions)), MemoryNetwork::new(3));
+        Self { cluster, network, began: Instant::now(), lives: BTreeMap::new(), defect: model::Planted::NONE }
+    }
+
     /// Starts the regions, without tenants.
     pub(super) async fn empty(regions: &[u64]) -> Self {
-        let cluster = Arc::new(described(regions));
-        let mut machines =
-            Self { cluster, network: MemoryNetwork::new(3), began: Instant::now(), lives: BTreeMap::new() };
+        let mut machines = Self::new(regions);
         let all = machines.cluster.nodes().map(|(_, node)| node.id.get()).collect::<Vec<_>>();
         for id in all {
             machines.begin(id, MemoryEngine::auto_sync(), Disk::New).await.unwrap();
@@ -91,7 +96,7 @@ impl Machines {
     fn prepared(&self, id: u64, disk: MemoryEngine, begins: Disk) -> Start {
         let first = matches!(begins, Disk::New).then(|| account("ada", TenantId::PLATFORM, &[Role::Soc]));
         let start = start_of(&self.cluster, id, &self.network, self.began, disk);
-        Start { disk: begins, bootstrap: first.map(bootstrap), ..start }
+        Start { disk: begins, bootstrap: first.map(bootstrap), defect: self.defect, ..start }
     }
 
     pub(super) async fn begin(&mut self, id: u64, disk: MemoryEngine, begins: Disk) -> Result<(), StartFailed> {
@@ -203,9 +208,7 @@ impl Machines {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_cluster_has_the_newest_edition_before_its_last_node_runs() {
-    let cluster = Arc::new(described(&[3]));
-    let mut machines =
-        Machines { cluster, network: MemoryNetwork::new(3), began: Instant::now(), lives: BTreeMap::new() };
+    let mut machines = Machines::new(&[3]);
     for id in [1, 2] {
         machines.begin(id, MemoryEngine::auto_sync(), Disk::New).await.unwrap();
     }

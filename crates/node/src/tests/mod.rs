@@ -18,6 +18,7 @@ mod past;
 mod receivers;
 mod recordings;
 mod recovery_point;
+mod replicas;
 mod retention;
 mod sessions;
 mod set_up;
