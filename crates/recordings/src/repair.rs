@@ -254,7 +254,12 @@ impl Repair {
     async fn measure(&self) {
         let (metrics, mut slot) = (&self.node.metrics, 0_u8);
         loop {
-            if self.stock.check().await {
+            let has_drifted = self.stock.check().await;
+            if has_drifted {
+                // A damaged copy may have been replaced.
+                self.holder.has_suspect.notify_one();
+            }
+            if self.holder.take_recovered() || has_drifted {
                 self.chores.announce_restart();
             }
             tokio::time::sleep(self.node.world.until_beat(MEASURE_INTERVAL)).await;

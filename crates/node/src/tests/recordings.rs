@@ -259,6 +259,41 @@ async fn replaced_and_deleted_recordings_leave_no_file_and_no_route_for_records_
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_accepted_loss_of_a_file_ends_when_it_is_back_intact_and_a_second_loss_is_reported() {
+    let pbx = Exchange::start(2, BucketSettings::default()).await;
+    pbx.put(named("call"), b"hello").await;
+    pbx.has_files(1).await;
+    sleep(MINUTE).await;
+    let (name, bytes) = pbx.files[0].contents().remove(0);
+    let absent = async || {
+        sleep(2 * MINUTE).await;
+        [pbx.topic(0).repair.arrears().await.absent, pbx.topic(1).repair.arrears().await.absent]
+    };
+    let lose = || pbx.files.iter().for_each(|files| files.remove(name).unwrap());
+    let put_back = |bytes: &[u8]| {
+        let mut file = pbx.files[0].create(name, None).unwrap();
+        file.write(bytes).and_then(|()| file.commit(true)).unwrap();
+    };
+    let is_given_up = || pbx.node(0).control().is_given_up(name.tenant, name.id.0);
+    lose();
+    assert_eq!(absent().await, [1, 1]);
+    assert_eq!(pbx.topic(0).repair.own_files().unwrap().lost_bytes, bytes.len() as u64);
+
+    let (tenant, tables, files) = (name.tenant, BTreeSet::new(), [name.id.0].into());
+    let change = machine::control::gaps::GapChange::Closed { tenant, tables, files, effects: Vec::new() };
+    pbx.control(ControlCommand::Gaps { change, draft: draft() }).await;
+    assert_eq!(absent().await, [0, 0]);
+    put_back(&bytes[1..]);
+    assert!(absent().await == [0, 0] && is_given_up(), "a damaged file is not back");
+    put_back(&bytes);
+    assert!(absent().await == [0, 0] && !is_given_up());
+    assert_eq!(pbx.files[1].contents(), [(name, bytes)], "the other region needs it again");
+    lose();
+    assert_eq!(absent().await, [1, 1]);
+    pbx.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_has_missed_a_purge_removes_the_file_after_tombstones_of_tables_have_expired() {
     let pbx = Exchange::start(1, BucketSettings::default()).await;
     pbx.retain(RetentionChange::Time(Kept::Deletions, 1_000)).await;

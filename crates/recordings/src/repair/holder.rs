@@ -97,6 +97,8 @@ struct State {
     /// The fetched files whose rows must be read again: a deletion may have overtaken the fetch.
     fetched: BTreeSet<BlobName>,
     damaged: BTreeSet<BlobName>,
+    /// Whether one of them was found intact without a fetch, because somebody has put a good copy in its place.
+    has_recovered: bool,
     /// The files whose rows are deleted, and that downloads still read.
     pinned: BTreeSet<BlobName>,
     /// The copies to check or replace, each with whether the audit log has yet to get its damage.
@@ -272,7 +274,7 @@ impl Holder {
         let is_intact = self.copies.verify(name, blob).await.unwrap_or(Some(false));
         let mut state = self.state.lock();
         if is_intact != Some(false) {
-            state.damaged.remove(&name);
+            state.has_recovered |= state.damaged.remove(&name) && is_intact.is_some();
         } else if state.damaged.len() < NAMES_MAX && state.damaged.insert(name) {
             tracing::error!(%name, "a copy of a recording is damaged");
             self.count("damaged");
@@ -280,6 +282,10 @@ impl Holder {
             self.has_suspect.notify_one();
         }
         is_intact
+    }
+
+    pub(super) fn take_recovered(&self) -> bool {
+        std::mem::take(&mut self.state.lock().has_recovered)
     }
 
     pub(super) fn suspect(&self, name: BlobName) {

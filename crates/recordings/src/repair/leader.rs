@@ -11,7 +11,9 @@ use blobs::place::holders;
 use blobs::{BlobName, Id};
 use futures::FutureExt as _;
 use machine::command::Select;
-use machine::control::Control;
+use machine::control::gaps::GapChange;
+use machine::control::{Control, ControlCommand};
+use machine::draft::AuditDraft;
 use machine::regions::residence::{Fill, Role};
 use model::{GroupId, PartitionId, RegionId, TenantId, VersionVector};
 use parking_lot::Mutex;
@@ -55,6 +57,8 @@ struct State {
     /// The partitions with buckets that this node leads, with the changes that it has followed.
     partitions: BTreeMap<PartitionId, (Source, VersionVector)>,
     queue: Queue,
+    /// The blobs that are left out because their loss is accepted, and the version of the control plane that says so.
+    given_up: (BTreeSet<BlobName>, u64),
 }
 
 pub(super) struct Leader {
@@ -104,7 +108,8 @@ impl Leader {
         self.step().ok()?;
         let (node, mut state) = (&self.node, self.state.lock());
         let control = node.control();
-        state.queue.forget_absent(|name| control.is_given_up(name.tenant, name.id.0));
+        let forgotten = state.queue.forget_absent(|name| control.is_given_up(name.tenant, name.id.0));
+        state.given_up.0.extend(forgotten);
         let mut all = state.queue.arrears(scope);
         all.retain(|tenant, _| node.data_of(*tenant).group.is_led());
         if let Scope::Tenant(tenant, changes) = scope {
@@ -179,6 +184,14 @@ impl Leader {
             (state.epoch, state.placement) = (Some(control.topology.epoch), placement);
             state.queue.hurry();
             self.may_attempt.notify_one();
+        }
+        if std::mem::replace(&mut state.given_up.1, control.version) != control.version {
+            // A file that has come back in another region is needed in this one too.
+            let back = state.given_up.0.extract_if(.., |name| !control.is_given_up(name.tenant, name.id.0));
+            let tenants = BTreeSet::from_iter(back.map(|name| name.tenant));
+            if !tenants.is_empty() {
+                state.queue.void(|tenant| tenants.contains(&tenant));
+            }
         }
         let (mut buckets, mut partitions) = (BTreeMap::new(), BTreeSet::new());
         for (tenant, bucket) in backlog::buckets(&control, node.region.id) {
@@ -362,6 +375,7 @@ impl Leader {
             }
             let mut needs: Vec<Need> = entries.iter().map(|entry| entry.need.clone()).collect();
             self.mender.persist(&mut needs).await;
+            self.end_acceptances(&mut needs).await?;
             self.relieve_stand_ins(&needs);
             let left = self.left(entries, needs);
             if !left.is_empty() {
@@ -375,12 +389,39 @@ impl Leader {
         }
     }
 
+    /// Ends the accepted loss of each blob that is back and intact, so that a second loss is reported.
+    async fn end_acceptances(&self, needs: &mut [Need]) -> io::Result<()> {
+        let (node, control) = (&self.node, self.node.control());
+        let is_back = |need: &&mut Need| !need.found.is_absent && control.is_given_up(need.name.tenant, need.name.id.0);
+        for need in needs.iter_mut().filter(is_back) {
+            // A node that has restarted no longer knows that its copy is damaged.
+            self.mender.verify(std::slice::from_ref(need)).await;
+            self.mender.persist(std::slice::from_mut(need)).await;
+            let Some(tenant) = node.tenant_name(need.name.tenant).filter(|_| need.found.has_majority) else { continue };
+            let draft = AuditDraft {
+                resource: Some(format!("tenants/{tenant}/missing")),
+                tenant: Some(tenant),
+                values: Some((None, Some(serde_json::json!({"found": need.name.id.to_string()}).to_string()))),
+                node: node.local.id,
+                ..AuditDraft::new(audit::Action::TenantRecover)
+            };
+            let change = GapChange::Found { tenant: need.name.tenant, file: need.name.id.0 };
+            let ended = node.submit(&ControlCommand::Gaps { change, draft }).await;
+            ended.map_err(|problem| io::Error::other(format!("an accepted loss cannot be ended: {problem}")))?;
+        }
+        Ok(())
+    }
+
     /// Returns the entries of a page that are not done. Only they are worth reading the regions of their uploads.
     fn left(&self, entries: Vec<Entry>, needs: Vec<Need>) -> Vec<Entry> {
         let is_given_up =
             |need: &Need| need.found.is_absent && self.node.control().is_given_up(need.name.tenant, need.name.id.0);
         let (mut left, mut regions) = (Vec::new(), BTreeMap::new());
-        for (entry, need) in entries.into_iter().zip(needs).filter(|(_, need)| !need.is_done() && !is_given_up(need)) {
+        for (entry, need) in entries.into_iter().zip(needs).filter(|(_, need)| !need.is_done()) {
+            if is_given_up(&need) {
+                self.state.lock().given_up.0.insert(need.name);
+                continue;
+            }
             let owner = BlobName { id: entry.recording, ..need.name };
             let region = *regions.entry(owner).or_insert_with(|| self.region_of(owner).unwrap_or(entry.region));
             left.push(Entry { need, region, ..entry });

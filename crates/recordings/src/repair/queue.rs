@@ -194,8 +194,10 @@ impl Queue {
         self.entries.remove(&name);
     }
 
-    pub(super) fn forget_absent(&mut self, is_given_up: impl Fn(&BlobName) -> bool) {
-        self.entries.retain(|name, entry| !(entry.need.found.is_absent && is_given_up(name)));
+    /// Returns the names of the blobs that it has removed.
+    pub(super) fn forget_absent(&mut self, is_given_up: impl Fn(&BlobName) -> bool) -> Vec<BlobName> {
+        let removed = self.entries.extract_if(.., |name, entry| entry.need.found.is_absent && is_given_up(name));
+        removed.map(|(name, _)| name).collect()
     }
 
     fn spill(&mut self, entry: &Entry) {
