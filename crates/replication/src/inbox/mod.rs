@@ -26,6 +26,8 @@ pub const BATCH_WEIGHT: u64 = 1024 * 1024;
 pub const LIVE_LAG_MAX: u64 = 1_000;
 /// Maximum delay in milliseconds of acknowledgements for this region's own changes. Others are acknowledged at once.
 const OWN_ACK_DELAY_MS: u64 = 500;
+/// Milliseconds for which a change from the future counts against the peer's clock, which may have been corrected since.
+const QUARANTINE_MS: u64 = 30_000;
 
 /// The connection: `Closed` → `Opening` once the retry is due → `Open` once connected; `Closed` again on any failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,8 +79,8 @@ pub struct Inbox {
     /// The third regions whose links are down, and since when; `relay` has those whose changes the peer must relay.
     sources_down: BTreeMap<RegionId, u64>,
     relay: BTreeSet<RegionId>,
-    /// The latest future time stamp from the peer, until that time has passed.
-    ahead: Option<Hlc>,
+    /// The latest future time stamp from the peer, with the monotonic time at which the last such change came.
+    ahead: Option<(Hlc, u64)>,
 }
 
 impl Inbox {
@@ -448,7 +450,7 @@ impl Inbox {
     /// one writes with later stamps, and a region that has not would lose to it no matter how long it were held back.
     fn check_clock_skew(&mut self, now: Now, changes: &[Change], effects: &mut Vec<Effect>) {
         let is_ahead = |hlc: Hlc| stamp::is_from_the_future(hlc, now.wall_ms, self.config.skew_ms_max);
-        self.ahead = self.ahead.filter(|hlc| is_ahead(*hlc));
+        self.ahead = self.ahead.filter(|(hlc, came)| is_ahead(*hlc) && now.monotonic_ms < came + QUARANTINE_MS);
         let headers = changes.iter().map(|change| &change.header);
         let Some(latest) = headers.filter(|header| is_ahead(header.hlc)).max_by_key(|header| header.hlc) else {
             return;
@@ -458,6 +460,6 @@ impl Inbox {
             let (origin, sequence) = (latest.origin, latest.sequence);
             effects.push(Effect::Alarm(Alarm::FromTheFuture { origin, sequence, ahead_ms }));
         }
-        self.ahead = self.ahead.max(Some(latest.hlc));
+        self.ahead = Some((self.ahead.map_or(latest.hlc, |(hlc, _)| hlc.max(latest.hlc)), now.monotonic_ms));
     }
 }

@@ -353,6 +353,17 @@ fn a_change_from_the_future_is_told_and_holds_nothing_up() {
 }
 
 #[test]
+fn a_quarantine_ends_when_no_more_changes_come_from_the_future() {
+    let write = Step::Write { at: 1, wall: 400 * 86_400_000, key: 0, what: vec![What::Set(0, 1)] };
+    let (mut it, now) = inbox();
+    effects_of(&mut it, now, Input::Answer(Answer::Changes(history(&[write]).changes[1].clone())));
+    effects_of(&mut it, now, Input::Settled { batch: 1 });
+    assert_eq!(it.state(), State::ClockQuarantine);
+    effects_of(&mut it, Now { wall_ms: now.wall_ms + 30_000, monotonic_ms: now.monotonic_ms + 30_000 }, Input::Tick);
+    assert_ne!(it.state(), State::ClockQuarantine);
+}
+
+#[test]
 fn what_is_committed_is_acknowledged_and_its_credit_returned() {
     let change = written(1).changes[1][0].clone();
     let (mut it, now) = inbox();
