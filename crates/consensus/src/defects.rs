@@ -10,3 +10,5 @@ pub const EARLY_VOTES: Defect = Defect::named("early-votes");
 pub const COMMIT_FORGOTTEN: Defect = Defect::named("commit-forgotten");
 /// An append has the same time whatever its size, so a follower behind a slow link never catches up.
 pub const DEADLINE_ON_SIZE: Defect = Defect::named("deadline-on-size");
+/// A replica that starts votes without asking how long the other logs are, although its disk may be rolled back.
+pub const VOTERS_UNASKED: Defect = Defect::named("voters-unasked");

@@ -304,7 +304,7 @@ impl Group {
 
     /// Returns whether a leader has found that this replica had lost acknowledged entries. It sends them again.
     pub fn has_forgotten(&self) -> bool {
-        self.instance().witness.forgotten.is_missing_in(None)
+        self.instance().witness.forgotten.is_certain()
     }
 
     pub fn status(&self) -> GroupStatus {

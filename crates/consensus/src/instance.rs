@@ -94,6 +94,9 @@ impl Instance {
                 futures::join!(voting.store_lease(&store), campaigning);
             }
         });
+        if is_whole && last_at_start.is_some() && !options.defect.has(defects::VOTERS_UNASKED) {
+            tasks.spawn(Arc::clone(&witness.forgotten).ask_voters(raft.clone(), Arc::clone(&link), group));
+        }
         let upkeep = Upkeep {
             inbound: Arc::clone(&inbound),
             options: options.clone(),

@@ -105,6 +105,10 @@ impl LogStore {
         self.shared.tail.lock().last.as_ref().map(LogId::index)
     }
 
+    pub fn last_id(&self) -> Option<LogId> {
+        self.shared.tail.lock().last
+    }
+
     /// Returns the durable vote, and the last entry that is known to be committed, in that term or before.
     pub fn vote_and_committed(&self) -> (Option<Vote>, Option<LogId>) {
         let tail = self.shared.tail.lock();

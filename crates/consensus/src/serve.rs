@@ -121,6 +121,7 @@ pub(crate) async fn respond(
             Response::Transfer(raft.handle_transfer_leader(request).await.ok()?)
         }
         Body::ReadIndex => Response::ReadIndex(read_index.await),
+        Body::LastEntry => Response::LastEntry(witness.last_entry()),
     };
     Some(codec::encode(&reply).into())
 }
@@ -144,7 +145,7 @@ fn is_valid_from(body: &Body, peer: &Peer) -> bool {
         }
         Body::Vote(request) | Body::PreVote(request) => &request.vote,
         Body::Transfer(request) => request.from_leader(),
-        Body::ReadIndex => return true,
+        Body::ReadIndex | Body::LastEntry => return true,
     };
     vote_is_of(vote, peer)
 }

@@ -2,7 +2,7 @@
 //!
 //! A request starts with its group, so that a node can route it without decoding the rest.
 
-use crate::types::{SnapshotMeta, Types, Vote};
+use crate::types::{LogId, SnapshotMeta, Types, Vote};
 use bytes::Bytes;
 use model::{GroupId, NodeId, codec};
 use openraft::raft::{
@@ -37,6 +37,8 @@ pub(crate) enum Body {
         order: Option<Order>,
         request: AppendEntriesRequest<Types>,
     },
+    /// Asks for the last entry of the log. The previous release refuses it.
+    LastEntry,
 }
 
 /// The position of an append among the pipelined ones.
@@ -63,6 +65,7 @@ pub(crate) enum Response {
         response: AppendEntriesResponse<Types>,
         lease_ms: u64,
     },
+    LastEntry(Option<LogId>),
 }
 
 /// The first frame of a snapshot. The receiver replies `Want`, gets those files as [`FileChunk`]s, and replies `Done`.

@@ -5,20 +5,70 @@
 //! again. If a majority has forgotten committed ones, the replicas that have them must not follow its leader.
 
 use crate::log::LogStore;
+use crate::state::Raft;
 use crate::types::{LogId, Types};
+use crate::wire::{Body, Request, Response};
+use futures::future::join_all;
+use model::{GroupId, NodeId, codec};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use std::cmp::Ordering;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::time::Instant;
+use transport::{Link, Service};
 
-/// The last entry that this replica had acknowledged to a leader, and has lost since.
+/// The time after a start in which a replica prefers the longest log that it has heard of. That log's node may die.
+const START_WAIT: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The entries that this replica may have acknowledged, and lost since.
 #[derive(Default)]
-pub(crate) struct Forgotten(Mutex<Option<LogId>>);
+pub(crate) struct Forgotten {
+    /// The last one of which a leader knows that.
+    certain: Mutex<Option<LogId>>,
+    /// The last one that another voter had at this replica's start, and until when it counts.
+    possible: Mutex<Option<(LogId, Instant)>>,
+}
 
 impl Forgotten {
-    /// Returns whether a log that ends with `last` lacks that entry. This node then helps it to no majority.
+    pub fn is_certain(&self) -> bool {
+        self.certain.lock().is_some()
+    }
+
+    /// Returns whether a log that ends with `last` lacks such an entry. This node then helps it to no majority.
     pub fn is_missing_in(&self, last: Option<LogId>) -> bool {
-        *self.0.lock() > last
+        let possible = self.possible.lock().filter(|(_, until)| Instant::now() < *until);
+        possible.map(|(id, _)| id).max(*self.certain.lock()) > last
+    }
+
+    /// Asks the other voters for their last entries. Without a leader, nothing else tells a replica that it is behind
+    /// its own past, and it would elect a node that lacks the same entries.
+    pub async fn ask_voters(self: Arc<Self>, raft: Raft, link: Arc<dyn Link>, group: GroupId) {
+        let (until, request) = (Instant::now() + START_WAIT, codec::encode(&Request { group, body: Body::LastEntry }));
+        let (this, link, request) = (&*self, &*link, &request);
+        let ask = |voter: u64| async move {
+            loop {
+                let response = link.call(NodeId::new(voter), Service::Raft, request.clone().into(), START_WAIT).await;
+                if let Some(Response::LastEntry(last)) = response.ok().and_then(|bytes| codec::decode(&bytes).ok()) {
+                    let mut possible = this.possible.lock();
+                    *possible = last.map(|id| (id, until)).max(*possible);
+                    return;
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        let asking = async {
+            let mut metrics = raft.metrics();
+            while metrics.borrow_watched().membership_config.voter_ids().next().is_none() {
+                metrics.changed().await.ok()?;
+            }
+            let known = metrics.borrow_watched().clone();
+            let others: Vec<u64> = known.membership_config.voter_ids().filter(|id| *id != known.id).collect();
+            Some(join_all(others.into_iter().map(ask)).await)
+        };
+        let _ = tokio::time::timeout_at(until, asking).await;
     }
 }
 
@@ -36,6 +86,10 @@ pub(crate) struct Witness {
 impl Witness {
     pub fn new(store: LogStore, applied_at_start: Option<LogId>, is_whole: bool, forgotten: Arc<Forgotten>) -> Self {
         Self { store, applied_at_start, is_whole, forgotten, contradiction: OnceLock::new() }
+    }
+
+    pub fn last_entry(&self) -> Option<LogId> {
+        self.store.last_id()
     }
 
     /// Returns whether an append may be handled. After the first one that contradicts this replica, none may.
@@ -74,7 +128,7 @@ impl Witness {
 
     /// Notes that this replica lacks an entry which a leader knows it to have acknowledged.
     pub fn note_forgotten(&self, acknowledged: Option<LogId>) {
-        let mut known = self.forgotten.0.lock();
+        let mut known = self.forgotten.certain.lock();
         *known = acknowledged.filter(|_| self.is_whole).max(*known);
     }
 }
