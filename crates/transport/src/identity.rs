@@ -65,6 +65,9 @@ pub enum IdentityError {
     /// The node was in the cluster once. It recognises this text, so the text must never change.
     #[error("{0} was removed from this cluster")]
     Removed(NodeId),
+    /// Another process with the node's certificate is connected. The newcomer recognises this text.
+    #[error("{0} runs already")]
+    Running(NodeId),
     /// The node is refused with any certificate.
     #[error("the key of {0} is revoked")]
     Revoked(NodeId),

@@ -144,6 +144,7 @@ impl QuicLink {
             client: ArcSwap::from_pointee(client_configuration(client)),
             admission: watch::Sender::new(None),
             removed_by: watch::Sender::new(None),
+            twin_known_to: watch::Sender::new(None),
             identity,
             feature_version: options.feature_version,
             allowed: options.allowed,
@@ -250,14 +251,12 @@ impl QuicLink {
 
     /// Waits until a dialled peer has refused this node as a removed one, and returns that peer.
     pub async fn removed_by(&self) -> NodeId {
-        let mut changes = self.shared.removed_by.subscribe();
-        loop {
-            let told = *changes.borrow_and_update();
-            if let Some(peer) = told {
-                return peer;
-            }
-            let _ = changes.changed().await;
-        }
+        until_set(&self.shared.removed_by).await
+    }
+
+    /// Waits until a dialled peer has refused this process as the second one of its node, and returns that peer.
+    pub async fn twin_known_to(&self) -> NodeId {
+        until_set(&self.shared.twin_known_to).await
     }
 
     pub fn status(&self) -> QuicStatus {
@@ -270,6 +269,17 @@ impl QuicLink {
             refusals: shared.refusals.lock().expect("no holder panics").iter().cloned().collect(),
             overloaded: shared.overloaded.load(Ordering::Relaxed),
         }
+    }
+}
+
+async fn until_set(peer: &watch::Sender<Option<NodeId>>) -> NodeId {
+    let mut changes = peer.subscribe();
+    loop {
+        let told = *changes.borrow_and_update();
+        if let Some(peer) = told {
+            return peer;
+        }
+        let _ = changes.changed().await;
     }
 }
 

@@ -119,10 +119,12 @@ async fn dial(shared: &Shared, slot: &Slot, address: SocketAddr) -> Result<(Iden
     let identity = identity.inspect_err(|error| refuse(&connection, &error.to_string()))?;
     let answer = greet(shared, &connection, Hello { boot: shared.boot, expected: to, is_bulk: slot.is_bulk() }).await;
     // Only a peer that is authenticated by now is believed.
-    if let Err(quinn::ConnectionError::ApplicationClosed(close)) = &answer
-        && close.reason == IdentityError::Removed(shared.identity.node).to_string()
-    {
-        shared.removed_by.send_replace(Some(to));
+    if let Err(quinn::ConnectionError::ApplicationClosed(close)) = &answer {
+        if close.reason == IdentityError::Removed(shared.identity.node).to_string() {
+            shared.removed_by.send_replace(Some(to));
+        } else if close.reason == IdentityError::Running(shared.identity.node).to_string() {
+            shared.twin_known_to.send_replace(Some(to));
+        }
     }
     match answer? {
         Some((boot, feature_version)) => {

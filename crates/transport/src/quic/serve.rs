@@ -8,6 +8,7 @@ use super::previous;
 use super::shared::{BULK_ID_BYTES, Limits, Shared, log_panic};
 use super::slot::{Established, Slot};
 use super::stream::{self, COPY_BYTES_MAX, QuicStream, ReadError, SendHalf};
+use super::twin;
 use crate::frame::{Decoder, FrameError, Hello, LENGTH_BYTES, Opening, Response, length, welcome_encode};
 use crate::identity::{Identity, IdentityError};
 use crate::link::{FRAME_BYTES_MAX, Handler, Peer, Service};
@@ -115,6 +116,10 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Iden
     let found = shared.identity.node;
     if hello.expected != found {
         refused(IdentityError::OtherNode { expected: hello.expected, found }.to_string());
+        return None;
+    }
+    if twin::is_connected(shared.slot_or_new(identity.node), hello.boot, address).await {
+        refused(IdentityError::Running(identity.node).to_string());
         return None;
     }
     // A node that names no feature version would take one for a malformed welcome.

@@ -32,6 +32,8 @@ pub(super) struct Shared {
     pub(super) admission: watch::Sender<Option<Admission>>,
     /// The peer that has refused this node as a removed one.
     pub(super) removed_by: watch::Sender<Option<NodeId>>,
+    /// The peer that has refused this process because it is connected to another one of this node.
+    pub(super) twin_known_to: watch::Sender<Option<NodeId>>,
     pub(super) identity: Identity,
     pub(super) feature_version: u8,
     pub(super) allowed: Arc<dyn Fn(&Peer) -> bool + Send + Sync>,

@@ -138,6 +138,14 @@ impl Slot {
         matches!(&self.state.lock().expect("no holder panics").phase, Phase::Up(up) if up.feature_version.is_none())
     }
 
+    /// Returns the connection, if it is to another process than the one with this id.
+    pub(super) fn connection_unless(&self, boot: u64) -> Option<Connection> {
+        match &self.state.lock().expect("no holder panics").phase {
+            Phase::Up(up) if up.boot != boot => Some(up.connection.clone()),
+            _ => None,
+        }
+    }
+
     pub(super) fn route(&self, may_dial: bool) -> Route {
         let mut state = self.state.lock().expect("no holder panics");
         if let Phase::Up(established) = &state.phase {
