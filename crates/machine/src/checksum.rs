@@ -3,8 +3,9 @@
 //! The leader appends a [mark](crate::log::entry::Effects::mark) to the log. Each replica keeps a snapshot of its state
 //! at that entry, and hashes one slice of it on request. Slices are small, so that no snapshot stays open for long.
 
+use crate::control::ControlMachine;
 use crate::data::DataMachine;
-use crate::keys;
+use crate::{defects, keys};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::Bound;
@@ -66,11 +67,29 @@ impl DataMachine {
     /// Hashes a slice of the state at a mark, and releases that state. Returns `None` if it is not kept. Blocks.
     pub fn checksum(&self, mark: u64, from: Cursor) -> io::Result<Option<Checksum>> {
         let snapshot = self.marks.lock().remove(&mark);
-        snapshot.map(|snapshot| hash_slice(&*snapshot, from)).transpose()
+        snapshot.map(|snapshot| hash_slice(&*snapshot, from, self.has(defects::VALUES_UNHASHED))).transpose()
     }
 }
 
-fn hash_slice(space: &dyn StateStore, mut at: Cursor) -> io::Result<Checksum> {
+impl ControlMachine {
+    /// Returns the applied position, and the hash of all objects at that position. Blocks.
+    pub fn checksum(&self) -> io::Result<(Option<Vec<u8>>, [u8; 32])> {
+        let (space, mut hasher) = (self.read_space().snapshot()?, blake3::Hasher::new());
+        // They are all in memory anyway.
+        for (key, value) in space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
+            hash_row(&mut hasher, &key, &value);
+        }
+        Ok((space.get(keys::META, keys::META_POSITION)?, hasher.finalize().into()))
+    }
+}
+
+fn hash_row(hasher: &mut blake3::Hasher, key: &[u8], value: &[u8]) {
+    for part in [key, value] {
+        hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
+    }
+}
+
+fn hash_slice(space: &dyn StateStore, mut at: Cursor, skips_values: bool) -> io::Result<Checksum> {
     let (mut hasher, mut size_bytes) = (blake3::Hasher::new(), 0);
     while let Some(keyspace) = COMPARED.get(at.keyspaces) {
         let from = at.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -79,11 +98,8 @@ fn hash_slice(space: &dyn StateStore, mut at: Cursor) -> io::Result<Checksum> {
             at = Cursor { keyspaces: at.keyspaces + 1, after: None };
         }
         for (key, value) in rows {
-            hasher.update(&[keyspace.0]);
-            for part in [&key, &value] {
-                hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
-                size_bytes += part.len();
-            }
+            hash_row(hasher.update(&[keyspace.0]), &key, if skips_values { &[] } else { &value });
+            size_bytes += key.len() + value.len();
             at.after = Some(key);
             if size_bytes >= SLICE_BYTES {
                 return Ok(Checksum { digest: hasher.finalize().into(), next: Some(at) });
@@ -105,8 +121,9 @@ mod tests {
             batch.put(keyspace, [key], [u8::from(changed == Some((keyspace, key))); 100]);
         }
         space.write(batch).unwrap();
-        let first = hash_slice(&*space, Cursor::default()).unwrap();
-        let all = std::iter::successors(Some(first), |last| Some(hash_slice(&*space, last.next.clone()?).unwrap()));
+        let first = hash_slice(&*space, Cursor::default(), false).unwrap();
+        let all =
+            std::iter::successors(Some(first), |last| Some(hash_slice(&*space, last.next.clone()?, false).unwrap()));
         all.map(|slice| slice.digest).collect()
     }
 

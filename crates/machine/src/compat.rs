@@ -33,6 +33,8 @@ pub mod since {
 
     /// A region tells another one the hashes of the last changes that it has from it.
     pub const COMPARED_HISTORIES: Edition = Fifth;
+    /// A put removes a field again whose removal a snapshot has brought before its change.
+    pub const REPEATED_REMOVALS: Edition = Fifth;
     /// The position in a stream of events has a time, and is purged once the stream has been silent for long.
     pub const PURGED_POSITIONS: Edition = Fifth;
     /// The audit log entry of a role names its proposal, or the set-up while there is no data.

@@ -4,9 +4,9 @@
 
 use crate::command::{Lease, PAGE_BYTES};
 use crate::data::DataMachine;
-use crate::keys;
 use crate::reads::reader::Reader;
 use crate::view::stored;
+use crate::{defects, keys};
 use model::{Hlc, Origin, PartitionId, TenantId, VersionVector};
 use replication::{Change, Conflict, Position, convergence};
 use std::collections::{BTreeMap, VecDeque};
@@ -36,18 +36,22 @@ pub enum Continuation {
 impl DataMachine {
     /// Compares the changes of `origin` in `partition` with another region's position, by their hash chains.
     pub fn continuation(&self, partition: PartitionId, origin: Origin, other: Position) -> io::Result<Continuation> {
+        Ok(match self.position_at(partition, origin, other.sequence)? {
+            Some(own) if own.sequence < other.sequence => Continuation::Lacks,
+            Some(own) if own != other && !self.has(defects::CHAINS_UNCOMPARED) => Continuation::Forks,
+            _ => Continuation::Continues,
+        })
+    }
+
+    /// Returns the position after a change, or the last one if this replica has fewer; `None` if the change is purged.
+    pub fn position_at(&self, partition: PartitionId, origin: Origin, sequence: u64) -> io::Result<Option<Position>> {
         let reader = self.reader(partition)?;
-        let own = reader.positions.get(&origin).copied().unwrap_or_default();
-        if own.sequence < other.sequence {
-            return Ok(Continuation::Lacks);
+        let last = reader.positions.get(&origin).copied().unwrap_or_default();
+        if last.sequence <= sequence {
+            return Ok(Some(last));
         }
-        let chain = if own.sequence == other.sequence {
-            Some(own.chain)
-        } else {
-            let row = reader.space.get(keys::CHANGE, &keys::change(partition, origin, other.sequence))?;
-            row.as_deref().map(stored::<Change>).transpose()?.map(|change| change.chain)
-        };
-        Ok(if chain.is_none_or(|chain| chain == other.chain) { Continuation::Continues } else { Continuation::Forks })
+        let row = reader.space.get(keys::CHANGE, &keys::change(partition, origin, sequence))?;
+        Ok(row.as_deref().map(stored::<Change>).transpose()?.map(|change| Position { sequence, chain: change.chain }))
     }
 
     /// Returns at most `limit` changes of `origin` in `partition` after the sequence number `after`.

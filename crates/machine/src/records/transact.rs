@@ -11,7 +11,7 @@ use crate::command::{
     Condition, Deferral, IDEMPOTENCY_KEPT_MS, Idempotency, IdempotencyRow, KnownTable, OperationChange, Outcome,
     RecordOperation, Refusal, Transact, Written,
 };
-use crate::compat::replay;
+use crate::compat::{replay, since};
 use crate::data::Step;
 use crate::draft::AuditDraft;
 use crate::log::entry::BATCH_BYTES;
@@ -128,6 +128,10 @@ impl Step<'_> {
         // `claims` collects the values for unique indexes, and `wants` the stock to request from other regions.
         let (mut plan, mut claims, mut wants) = (Plan::default(), Vec::new(), Vec::new());
         let mut rewritten_bytes = 0;
+        let (partition, has_rule) =
+            (transact.tenant.partition(self.machine.partitions), self.edition >= since::REPEATED_REMOVALS);
+        let applied = self.state.values.vector(partition);
+        let is_ahead = |stamp: Stamp| has_rule && applied.get(stamp.origin) < stamp.sequence;
         for (index, operation) in (0u32..).zip(&transact.operations) {
             let row = self.view.get(keys::DATA, &keys::record(transact.tenant, operation.table, &operation.key))?;
             let old: Option<Record> = row.as_deref().map(stored).transpose()?;
@@ -147,7 +151,7 @@ impl Step<'_> {
             if let Some(refusal) = check_precondition(index, operation, table, existing) {
                 return refused(refusal);
             }
-            let op = match to_op(operation, table, &self.counters(known.as_deref(), table, rules)) {
+            let op = match to_op(operation, table, &self.counters(known.as_deref(), table, rules), &is_ahead) {
                 Ok(op) => op,
                 Err(Limit::Range(field)) => return refused(Refusal::OutOfRange(index, field)),
                 // A lack of stock is final only if the other regions were just asked, and are not known to have enough.
@@ -333,8 +337,14 @@ fn seen_version(operation: &RecordOperation, record: &Record) -> Stamp {
     version_seen(operation.seen.as_ref(), record)
 }
 
-/// Converts a client's operation to its replicated form; `None` if it only checks a precondition.
-fn to_op(operation: &RecordOperation, table: &KnownTable, counters: &Counters<'_>) -> Result<Option<Op>, Limit> {
+/// Converts a client's operation to its replicated form; `None` if it only checks a precondition. `is_ahead` tells the
+/// writes that a snapshot has brought before their changes.
+fn to_op(
+    operation: &RecordOperation,
+    table: &KnownTable,
+    counters: &Counters<'_>,
+    is_ahead: &dyn Fn(Stamp) -> bool,
+) -> Result<Option<Op>, Limit> {
     let assign = |(id, merge, value): &(FieldId, Merge, Value)| {
         let write = match (merge, value) {
             (Merge::Counter, Value::Int(number)) => counters.set(*id, *number),
@@ -357,7 +367,8 @@ fn to_op(operation: &RecordOperation, table: &KnownTable, counters: &Counters<'_
             // A put replaces the record: visible fields that it omits are removed.
             for (id, state) in counters.old.into_iter().flat_map(Record::visible) {
                 let known = operation.seen.as_ref().is_none_or(|seen| seen.contains(&id));
-                if known && !writes.contains_key(&id) && state.value() != nothing {
+                // A removal that is ahead is no dependency of this change, so another region may get the change first.
+                if known && !writes.contains_key(&id) && (state.value() != nothing || is_ahead(state.stamp())) {
                     writes.insert(id, clear(id, state, &nothing, counters)?);
                 }
             }

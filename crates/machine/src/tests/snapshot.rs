@@ -203,6 +203,25 @@ fn a_conflict_is_listed_once_whether_its_winner_came_before_a_snapshot_or_during
 }
 
 #[test]
+fn a_put_during_a_snapshot_replaces_the_record_in_a_region_that_lacks_the_snapshot() {
+    let [mut source, mut writer, mut third] = [1, 2, 3].map(Fixture::new);
+    let put_only = |field| OperationChange::Put(vec![(field, Merge::Lww, text("x"))]);
+    let [second, last] = [7, 8].map(FieldId::new);
+    write(&mut source, ["k".to_owned()], &put_only(NAME));
+    exchange(&mut source, &mut writer);
+    third.one(source.exchange());
+    write(&mut source, ["k".to_owned()], &put_only(second));
+    let mut is_written = false;
+    send(&mut source, &mut writer, |_, writer| {
+        if writer.value(TENANT, "k", second).is_some() && !std::mem::replace(&mut is_written, true) {
+            write(writer, ["k".to_owned()], &put_only(last));
+        }
+    });
+    third.one(writer.exchange());
+    assert_eq!([NAME, last].map(|field| third.value(TENANT, "k", field)), [Some(Value::ABSENT), Some(text("x"))]);
+}
+
+#[test]
 fn a_request_that_took_effect_elsewhere_is_known_after_a_snapshot() {
     let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
     let mut add =
