@@ -12,6 +12,7 @@ use model::limit::PAGE_RECORDS_MAX;
 use model::{Record, Stamp, TableId, Tenant, TenantId, VersionVector, bucket};
 use replica::call::{Call, Calls};
 use replica::problems::{failed, internal};
+use replica::raft::batch::ProposeFailed;
 use replica::wait::{SEEN_WAIT, reach, until};
 use replica::{DataGroup, Node};
 use replication::Op;
@@ -22,6 +23,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use store::replication::{fence, home};
+use tokio::time::Instant;
 use transport::Peer;
 
 /// The number of times that a handler decides anew because other writers were first.
@@ -69,6 +71,12 @@ pub struct Write {
     pub is_strong: bool,
 }
 
+/// The reason for a refusal that passes. Nodes of all releases send this text.
+const MOVING: &str = "the tenant is moving to other nodes";
+/// The time for which a request waits for a partition that moves. The API cannot repeat it, because an upload streams.
+const MOVE_WAIT: Duration = Duration::from_secs(5);
+const MOVE_PAUSE: Duration = Duration::from_millis(20);
+
 /// Reads rows on a node that has the tenant.
 #[derive(Serialize, Deserialize)]
 struct Query {
@@ -98,7 +106,6 @@ async fn read_index(data: &DataGroup) -> Option<u64> {
 impl Query {
     /// With `is_current`, this node is known to have all that the region had acknowledged when the request began.
     async fn run(&self, node: &Node, is_current: bool) -> Result<Vec<Found>, String> {
-        const MOVING: &str = "the tenant is moving to other nodes";
         let (data, place) = (node.data_of(self.tenant), node.place(self.tenant));
         if !node.serves(self.tenant) {
             return Err(MOVING.into());
@@ -172,15 +179,21 @@ impl<'a> Rows<'a> {
     /// Reads records of any table of the tenant, once this region has the changes `seen`.
     pub async fn query(&self, table: TableId, selects: Vec<Select>, seen: VersionVector) -> Result<Vec<Found>> {
         let (node, query) = (self.node, Query { tenant: self.tenant.id, table, selects, seen });
-        let found = if node.serves(query.tenant) {
-            let found = query.run(node, self.is_current.load(Ordering::Relaxed)).await;
-            self.is_current.store(found.is_ok(), Ordering::Relaxed);
-            found
-        } else {
-            let response = node.call_other_holder(node.group_of(query.tenant), &query).await;
-            response.unwrap_or_else(|_| Err("no node that has the tenant can be reached".into()))
-        };
-        found.map_err(Error::unavailable)
+        let deadline = Instant::now() + MOVE_WAIT;
+        loop {
+            let found = if node.serves(query.tenant) {
+                let found = query.run(node, self.is_current.load(Ordering::Relaxed)).await;
+                self.is_current.store(found.is_ok(), Ordering::Relaxed);
+                found
+            } else {
+                let response = node.call_other_holder(node.group_of(query.tenant), &query).await;
+                response.unwrap_or_else(|_| Err("no node that has the tenant can be reached".into()))
+            };
+            if found.as_ref().err().is_none_or(|why| why != MOVING) || Instant::now() >= deadline {
+                return found.map_err(Error::unavailable);
+            }
+            tokio::time::sleep(MOVE_PAUSE).await;
+        }
     }
 
     /// Waits until this region has the changes `seen`, and returns all that it has.
@@ -238,7 +251,13 @@ impl<'a> Rows<'a> {
         let residence = home::known_residence(self.node, &self.tenant, is_strong).filter(|_| is_allowed);
         let (tenant, table, residence) = (self.tenant.id, self.table, residence.ok_or_else(moving)?);
         let command = Command::Guarded(Guarded { tenant, table, residence, guards, ops, drafts });
-        let outcome = self.node.propose(self.node.group_of(tenant), &command).await;
+        let deadline = Instant::now() + MOVE_WAIT;
+        let outcome = loop {
+            match self.node.propose(self.node.group_of(tenant), &command).await {
+                Err(ProposeFailed::Moved) if Instant::now() < deadline => tokio::time::sleep(MOVE_PAUSE).await,
+                outcome => break outcome,
+            }
+        };
         self.is_current.store(false, Ordering::Relaxed);
         match outcome.map_err(failed)? {
             Outcome::Written(written) => Ok(Some(written.vector)),

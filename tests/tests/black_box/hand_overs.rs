@@ -4,10 +4,13 @@ use crate::backups::{back_up, backed_up, date, done, files, now};
 use crate::bed::{Bed, until};
 use crate::people::record;
 use crate::restores::{destroy, restore, start};
-use crate::site::Site;
+use crate::site::{BUCKET, Site};
 use serde_json::json;
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::task::JoinSet;
 
 #[tokio::test]
 async fn a_moment_between_moves_to_added_groups_is_restored() {
@@ -30,6 +33,28 @@ async fn a_moment_between_moves_to_added_groups_is_restored() {
     site.has("eu-1", "between").await;
     site.app("eu-1").get(&record("acme", "after")).await.is(404);
     site.write("eu-1", "anew").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn uploads_wait_for_a_partition_that_moves() {
+    let site = Site::on(Bed::start("eu", "1").await, &["eu"]).await;
+    site.write("eu-1", "first").await;
+    done(&site.run("cluster add-groups --total 4 --yes"));
+    let (is_moving, mut uploaders) = (Arc::new(AtomicBool::new(true)), JoinSet::new());
+    for uploader in 0..3 {
+        let (app, is_moving) = (site.app("eu-1"), Arc::clone(&is_moving));
+        uploaders.spawn(async move {
+            for number in (0..).take_while(|_| is_moving.load(Ordering::Relaxed)) {
+                let recording = json!({"name": format!("{uploader}-{number}"), "content": "UklG"});
+                app.post(&format!("{BUCKET}/recordings"), recording).await.is(201);
+            }
+        });
+    }
+    for group in [2, 3, 2] {
+        done(&site.run(&format!("cluster move-partition acme --group {group} --yes")));
+    }
+    is_moving.store(false, Ordering::Relaxed);
+    uploaders.join_all().await;
 }
 
 /// Returns the time up to which a restore can have changes: later than `at` only if a full backup was being taken.
