@@ -10,6 +10,7 @@ use api::problem::Problem;
 use model::{Origin, RegionId, VersionVector};
 use replica::Node;
 use replica::auth::authorize::Target;
+use std::fmt;
 
 /// Separates the parts of a consistency token: signed ones, which have no point, and those of a position.
 pub(super) const SEPARATOR: char = '~';
@@ -70,24 +71,74 @@ pub(super) struct Position {
     pub(super) partial: Option<(Origin, u64, u16)>,
     /// The visibility with which it has read them; `None` in a token that is not from this table's lists or feed.
     pub(super) visibility: Option<Visibility>,
+    /// The proof of the token, until this region has got far enough to check it.
+    pub(super) proof: Option<Proof>,
+}
+
+/// The last change that a consumer has from the region that issued its token, with the beginning of that change's hash.
+/// A region that was rolled back gives the same number to another change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Proof {
+    origin: Origin,
+    sequence: u64,
+    hash: u64,
+}
+
+impl Proof {
+    fn of(origin: Origin, position: replication::Position) -> Self {
+        let hash = position.chain.bytes().first_chunk().copied().map_or(0, u64::from_be_bytes);
+        Self { origin, sequence: position.sequence, hash }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let [region, incarnation, sequence, hash] = Vec::from_iter(text.split('.')).try_into().ok()?;
+        let origin = Origin::new(RegionId::new(region.parse().ok()?), incarnation.parse().ok()?);
+        Some(Self { origin, sequence: sequence.parse().ok()?, hash: u64::from_str_radix(hash, 16).ok()? })
+    }
+}
+
+impl fmt::Display for Proof {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}.{:x}", self.origin.region.get(), self.origin.incarnation, self.sequence, self.hash)
+    }
 }
 
 impl Position {
     pub(super) const fn new(seen: VersionVector, visibility: Visibility) -> Self {
-        Self { seen, partial: None, visibility: Some(visibility) }
+        Self { seen, partial: None, visibility: Some(visibility), proof: None }
     }
 }
 
 impl Records {
     /// Returns a consistency token that is also a position in this table's change feed: `TOKEN~NAME.ID`, then any
-    /// partial change, then `~VISIBILITY`. The suffix is not signed: it selects among what the session may read.
+    /// partial change, then `~VISIBILITY~PROOF`. The suffix is not signed: it selects among what the session may read.
     pub(super) fn sign_position(&self, target: &Target, position: Position) -> ApiResult<String> {
-        let Position { seen, partial, visibility } = position;
+        let Position { seen, partial, visibility, proof } = position;
+        let own = self.node.region.origin();
+        let proof = proof.or_else(|| self.proof_at(target, own, seen.get(own)));
         let token = self.sign(target.tenant.id, seen)?;
         let rest = partial.map(|(of, sequence, op)| format!(".{}.{}.{sequence}.{op}", of.region.get(), of.incarnation));
         let (name, id) = (&target.table.name, target.table.id.get());
-        let visibility = visibility.map(|visibility| format!("{SEPARATOR}{visibility}")).unwrap_or_default();
+        let proof = proof.map(|proof| format!("{SEPARATOR}{proof}")).unwrap_or_default();
+        let visibility = visibility.map(|visibility| format!("{SEPARATOR}{visibility}{proof}")).unwrap_or_default();
         Ok(format!("{token}{SEPARATOR}{name}.{id}{}{visibility}", rest.unwrap_or_default()))
+    }
+
+    /// Returns the proof of a change, or of the last one if this node has fewer; `None` if the change is purged.
+    fn proof_at(&self, target: &Target, origin: Origin, sequence: u64) -> Option<Proof> {
+        let (data, partition) = (self.node.data_of(target.tenant.id), self.node.partition_of(target.tenant.id));
+        Some(Proof::of(origin, data.machine.position_at(partition, origin, sequence).ok()??))
+    }
+
+    /// Checks and drops the proof of a position, once this node has the change with its number.
+    pub(super) fn check_proof(&self, target: &Target, at: &mut Position) -> ApiResult<()> {
+        let Some(theirs) = at.proof else { return Ok(()) };
+        match self.proof_at(target, theirs.origin, theirs.sequence) {
+            Some(own) if own.sequence < theirs.sequence => {}
+            Some(own) if own != theirs => return Err(Problem::ChangesGone),
+            _ => at.proof = None,
+        }
+        Ok(())
     }
 
     /// Returns the position in any consistency token. Fails if the token is for an earlier table of this name.
@@ -100,8 +151,10 @@ impl Records {
         };
         let changed = || Problem::invalid("Holdfast-Session", "its end was changed");
         let visibility = parts.next().map(|text| Visibility::parse(text).ok_or_else(changed)).transpose()?;
+        // Tokens of earlier releases have none, and another token may follow.
+        let proof = parts.next().and_then(Proof::parse);
         match parse_numbers(numbers).ok_or_else(changed)? {
-            (id, partial) if id == target.table.id.get() => Ok(Position { seen, partial, visibility }),
+            (id, partial) if id == target.table.id.get() => Ok(Position { seen, partial, visibility, proof }),
             _ => Err(Problem::ChangesGone),
         }
     }
@@ -135,7 +188,7 @@ mod tests {
 
         #[test]
         fn arbitrary_text_never_panics(text in "[ 0-9.aé]{0,24}") {
-            let _ = (parse_numbers(&text), parse_index_position(&text), Visibility::parse(&text));
+            let _ = (parse_numbers(&text), parse_index_position(&text), Visibility::parse(&text), Proof::parse(&text));
         }
     }
 }

@@ -115,6 +115,8 @@ impl Records {
                 continue;
             }
             let Step { changes, at: mut next, rest, .. } = step?;
+            // After the step, so that no change of another past can have got into it unnoticed.
+            self.check_proof(&reading.target, &mut next)?;
             looks_different |= self.renew_visibility(&mut next, &reading, follow)?;
             // An empty response needs the wait to be over, and the log to be scanned up to where it was at the start
             // (or for `SCAN_WAIT`). A change with an unknown field is waited for instead, and ends in an error.

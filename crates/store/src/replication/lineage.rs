@@ -33,6 +33,8 @@ struct Heads {
     positions: Vec<(PartitionId, Origin, Position)>,
     /// The partitions whose replicas on that node are level with a leader.
     current: Vec<PartitionId>,
+    /// The number of that region's changes which the sender's region has confirmed to have.
+    confirmed: Vec<(PartitionId, Origin, u64)>,
 }
 
 impl Call for ReadHeads {
@@ -50,6 +52,9 @@ pub fn register(calls: &mut Calls, node: &Arc<Node>) {
                 let theirs = origins.into_iter().filter(|(origin, _)| origin.region == peer.region);
                 heads.positions.extend(theirs.map(|(origin, position)| (partition, origin, position)));
             }
+            let (origin, progress) = (node.region.origin(), data.machine.progress().remove(&peer.region));
+            let confirmed = progress.into_iter().flatten().filter(|(id, _)| wanted.contains(id));
+            heads.confirmed.extend(confirmed.map(|(partition, vector)| (partition, origin, vector.get(origin))));
             if data.group.is_led() && data.group.has_caught_up() {
                 heads.current.extend(wanted.iter().filter(|partition| data.machine.owns(**partition)));
             }
@@ -93,6 +98,7 @@ async fn ask_region(node: &Node, region: RegionId, deadline: Instant) -> (Region
     {
         heads.current.iter().for_each(|partition| _ = open.remove(partition));
         all.positions.extend(heads.positions);
+        all.confirmed.extend(heads.confirmed);
         calls.push(ask(from, RETRY_PAUSE));
     }
     (region, all)
@@ -147,5 +153,15 @@ fn compare(node: &Node, data: &DataGroup, heads: &Heads) -> Continuation {
         // Changes of earlier incarnations are pulled like those of another region.
         (*origin == own || result == Continuation::Forks).then_some(result)
     });
-    results.max().unwrap_or(Continuation::Continues)
+    // A region that has written nothing since its snapshot may have forgotten others' changes, and its fences with them.
+    // One that has begun anew may lack what it had confirmed before.
+    let lacks = |(partition, origin, sequence): &(PartitionId, Origin, u64)| {
+        own.incarnation == 0
+            && data.machine.owns(*partition)
+            && data.machine.vector(*partition).get(*origin) < *sequence
+    };
+    results
+        .chain(heads.confirmed.iter().any(lacks).then_some(Continuation::Lacks))
+        .max()
+        .unwrap_or(Continuation::Continues)
 }

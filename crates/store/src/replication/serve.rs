@@ -39,7 +39,12 @@ pub async fn serve(node: Arc<Node>, peer: Peer, stream: Box<dyn FrameStream>) {
     }
     let (acks, acknowledged) = mpsc::channel(ACKS_MAX);
     let served = served(&node, group, &serving);
-    let storing = store_acks(&node, group, &peer, &served, acknowledged);
+    // The peer may have none of the changes that a rollback has undone in one partition, and would take the new ones.
+    let is_continued = lineage::is_continued(&node, group, &peer, &served).await;
+    if node.divergence().is_some() {
+        return;
+    }
+    let storing = store_acks(&node, group, &peer, &served, is_continued, acknowledged);
     let sending = Sending { node: &node, group, served: served.clone(), serving, acks };
     tokio::select! {
         biased;
@@ -195,9 +200,10 @@ async fn store_acks(
     group: GroupId,
     peer: &Peer,
     served: &BTreeSet<PartitionId>,
+    mut is_continued: bool,
     mut acknowledged: mpsc::Receiver<Vectors>,
 ) {
-    let (region, mut is_continued) = (peer.region, false);
+    let region = peer.region;
     while let Some(mut vectors) = acknowledged.recv().await {
         loop {
             while let Ok(more) = acknowledged.try_recv() {
