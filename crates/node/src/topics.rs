@@ -160,6 +160,7 @@ impl Topics {
             history: Default::default(),
             slow: Default::default(),
             differences: Default::default(),
+            confirmed: Default::default(),
         };
         let (records, processing) = (Arc::new(Records::new(node())), Arc::new(Processing::new(node())));
         records.locate_engine_with(archive::searcher::program);

@@ -12,3 +12,7 @@ pub const FACTOR_IGNORED: Defect = Defect::named("factor-ignored");
 pub const FIELDS_IGNORED: Defect = Defect::named("fields-ignored");
 /// Entries of the audit log lack their session's user.
 pub const ACTOR_UNRECORDED: Defect = Defect::named("actor-unrecorded");
+/// A node that starts does not look at the last backup, although its region may be rolled back.
+pub const BACKUPS_UNCOMPARED: Defect = Defect::named("backups-uncompared");
+/// The status takes regions for equal if their links are live.
+pub const REGIONS_UNCOMPARED: Defect = Defect::named("regions-uncompared");

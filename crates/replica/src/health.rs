@@ -57,7 +57,7 @@ impl Node {
             );
         }
         if self.held().any(|data| !self.past.is_clear(data.group.id())) {
-            return not_ready(Unavailable::Starting, "its past is not confirmed by the other regions yet".into());
+            return not_ready(Unavailable::Starting, "its past is not compared with the others' yet".into());
         }
         Ok(self.health_view())
     }

@@ -1,7 +1,7 @@
 //! The knowledge of whether this node continues the past that the other nodes know.
 //!
 //! A disk may have been rolled back to a snapshot. So a group takes no writes from this node until it has been compared
-//! with the other regions, and never again once a comparison has failed.
+//! with the other regions and the last backup, and never again once a comparison has failed.
 
 use model::GroupId;
 use std::collections::BTreeSet;
@@ -10,8 +10,12 @@ use tokio::sync::watch;
 /// The proof that this node's data has another past than the cluster's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Divergence {
-    #[error("region {0} has changes of this region that are missing or different here: this region was rolled back")]
+    #[error(
+        "region {0} knows changes that this region had, and that are missing or different now: this region was rolled back"
+    )]
     Region(String),
+    #[error("backup {0} has changes that are missing or different here: this region was rolled back")]
+    Backup(u64),
     #[error("group {0} goes on without writes that this node has, because other nodes were rolled back: {1}")]
     Log(String, String),
     #[error("this node's replica of group {0} differs from those of the majority")]
@@ -25,13 +29,14 @@ pub struct Past(watch::Sender<State>);
 struct State {
     /// The data groups that are not compared yet; all of them until the other regions have been asked.
     doubted: Option<BTreeSet<GroupId>>,
+    awaits_backups: bool,
     divergence: Option<Divergence>,
 }
 
 impl State {
     fn is_clear(&self, group: GroupId) -> bool {
         let is_compared = self.doubted.as_ref().is_some_and(|doubted| !doubted.contains(&group));
-        group == GroupId::CONTROL || is_compared && self.divergence.is_none()
+        group == GroupId::CONTROL || is_compared && !self.awaits_backups && self.divergence.is_none()
     }
 }
 
@@ -46,7 +51,7 @@ impl Past {
         let _ = self.0.subscribe().wait_for(|state| state.is_clear(group)).await;
     }
 
-    /// Waits until all groups are compared.
+    /// Waits until all groups are compared with the other regions.
     pub async fn compared(&self) {
         let _ = self.0.subscribe().wait_for(|state| state.doubted.as_ref().is_some_and(BTreeSet::is_empty)).await;
     }
@@ -63,6 +68,11 @@ impl Past {
     /// Names the groups that are not compared yet.
     pub fn doubt(&self, groups: BTreeSet<GroupId>) {
         self.0.send_modify(|state| state.doubted = Some(groups));
+    }
+
+    /// Says whether the comparison with the last backup is still to come.
+    pub fn await_backups(&self, is_to_come: bool) {
+        self.0.send_modify(|state| state.awaits_backups = is_to_come);
     }
 
     /// Ends this node's writes for good. The first reason stays.

@@ -1,6 +1,6 @@
 //! Machines that are put back to a snapshot, or cloned. The tests follow `docs/operate/snapshots.md`.
 
-use crate::backups::{done, fails};
+use crate::backups::{back_up, backed_up, done, fails};
 use crate::bed::{Bed, holdfast, until};
 use crate::people::record;
 use crate::site::{Site, edit};
@@ -21,6 +21,7 @@ fn copy(from: &str, to: &str) {
 /// Copies the data folder of a node, which then follows in all groups that have other voters.
 async fn snapshot(bed: &mut Bed, node: &str) {
     bed.stop(node).await;
+    let _ = fs::remove_dir_all(bed.path("snapshot"));
     copy(&data(bed, node), &bed.path("snapshot"));
     bed.restart(node).await;
 }
@@ -122,6 +123,42 @@ async fn a_region_that_has_overtaken_its_old_numbers_stops_at_the_first_contact_
     is_equal(&site).await;
 }
 
+// Invariant (durability): The only region stops behind its last backup, and no feed continues on its new past.
+#[tokio::test]
+async fn the_only_region_stops_behind_its_last_backup_until_the_operator_accepts_that() {
+    let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
+    let changes = "/v1/tenants/acme/tables/contacts/changes?wait=0";
+    let follow = async |site: &Site, position: &str| {
+        site.owner.ask(reqwest::Method::GET, changes).header("holdfast-session", position).send().await
+    };
+    let early = site.owner.get(changes).await.is(200).header("holdfast-session").to_owned();
+    snapshot(&mut site.bed, "eu-1").await;
+    write(&site, "eu-1", "lost", 3).await;
+    let late = follow(&site, &early).await.is(200).header("holdfast-session").to_owned();
+    back_up(&site.bed, &site.admin);
+    roll_back(&mut site.bed, "eu-1");
+    site.bed.spawn("eu-1", &[]);
+    stops(&mut site.bed, "eu-1", "has changes that are missing or different here").await;
+
+    let marker = data(&site.bed, "eu-1") + "/diverged";
+    fs::rename(&marker, marker.clone() + ".accepted").unwrap();
+    site.bed.restart("eu-1").await;
+    let waited = follow(&site, &late).await.is(200).header("holdfast-session").to_owned();
+    write(&site, "eu-1", "new", 5).await;
+    for position in [late, waited] {
+        follow(&site, &position).await.is(410);
+    }
+    assert_eq!(follow(&site, &early).await.is(200).json()["changes"].as_array().unwrap().len(), 5);
+
+    // The acceptance covers no later rollback.
+    snapshot(&mut site.bed, "eu-1").await;
+    write(&site, "eu-1", "lost again", 1).await;
+    back_up(&site.bed, &site.admin);
+    roll_back(&mut site.bed, "eu-1");
+    site.bed.spawn("eu-1", &[]);
+    stops(&mut site.bed, "eu-1", "has changes that are missing or different here").await;
+}
+
 #[tokio::test]
 async fn a_rolled_back_follower_catches_up_by_itself() {
     let mut site = Site::on(Bed::start("eu", "3").await, &["eu"]).await;
@@ -170,19 +207,40 @@ async fn a_node_with_writes_that_its_majority_has_forgotten_stops() {
     is_equal(&site).await;
 }
 
+/// Copies a node that is stopped. Another address of this machine stands for the clone's.
+fn clone(bed: &Bed, node: &str) {
+    copy(&bed.path(&format!("nodes/{node}")), &bed.path("nodes/clone"));
+    let config = bed.config("clone");
+    edit(&config, "listen = \"127.0.0.1", "listen = \"127.0.0.2");
+    let (_, node) = bed.cluster.node_named(node).unwrap();
+    let sockets = [("link", &node.link), ("api", &node.api), ("metrics", &node.metrics)];
+    let listen = sockets.map(|(name, address)| format!("{name} = \"127.0.0.2:{}\"\n", address.port)).concat();
+    fs::write(&config, fs::read_to_string(&config).unwrap() + "\n[listen]\n" + &listen).unwrap();
+}
+
+#[tokio::test]
+async fn an_original_does_not_start_beside_its_clone() {
+    let mut bed = Bed::start("eu", "3").await;
+    bed.stop("eu-1").await;
+    clone(&bed, "eu-1");
+    bed.spawn("clone", &[]);
+    let log = |bed: &Bed, node| fs::read_to_string(bed.log(node)).unwrap();
+    until("the clone has started", async || log(&bed, "clone").contains("started").then_some(())).await;
+    bed.spawn("eu-1", &[]);
+    assert!(!until("the original ends", async || bed.ended("eu-1")).await.success());
+    assert!(log(&bed, "eu-1").contains("node eu-1 runs already and is connected to"), "{}", log(&bed, "eu-1"));
+    assert!(bed.ended("clone").is_none());
+    // The peers still have their connections to the dead clone.
+    bed.kill("clone");
+    bed.restart("eu-1").await;
+}
+
 #[tokio::test]
 async fn a_clone_does_not_start_beside_its_original() {
     let mut bed = Bed::start("eu", "1").await;
     bed.stop("eu-1").await;
-    copy(&bed.path("nodes/eu-1"), &bed.path("nodes/clone"));
+    clone(&bed, "eu-1");
     bed.restart("eu-1").await;
-    // Another address of this machine stands for the clone's.
-    let config = bed.config("clone");
-    edit(&config, "listen = \"127.0.0.1", "listen = \"127.0.0.2");
-    let (_, node) = bed.cluster.node_named("eu-1").unwrap();
-    let sockets = [("link", &node.link), ("api", &node.api), ("metrics", &node.metrics)];
-    let listen = sockets.map(|(name, address)| format!("{name} = \"127.0.0.2:{}\"\n", address.port)).concat();
-    fs::write(&config, fs::read_to_string(&config).unwrap() + "\n[listen]\n" + &listen).unwrap();
     bed.spawn("clone", &[]);
     assert!(!until("the clone ends", async || bed.ended("clone")).await.success());
     let log = fs::read_to_string(bed.log("clone")).unwrap();

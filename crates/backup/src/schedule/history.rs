@@ -1,21 +1,29 @@
 //! Tells whether the region still has the past that a backup has. Counters cannot: after a rollback to a snapshot of
 //! its disks, a region uses the same numbers for other changes.
 
+use super::Scheduler;
 use super::part::{delayed, part_name};
 use super::prefix::has_log_of;
+use super::status::Status;
+use super::write::can_continue;
 use crate::{Catalog, Manifest, ManifestError};
 use machine::control::timeline::Restore;
 use machine::keys;
+use model::GroupId;
 use replica::Node;
 use replica::wait::{aside, is_current};
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 use storage::StateStore;
 
 /// The number of values of audit log entries that are read at once, and their size in bytes.
 const SCAN_ROWS: usize = 4_096;
 const SCAN_BYTES: usize = 1 << 20;
+/// The time for which a starting node waits for the last manifest.
+const START_WAIT: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The error for a backup of another past, with its number.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +53,34 @@ pub(super) async fn has_made(node: &Node, backup: &Manifest) -> io::Result<bool>
         return Err(delayed("this node may lack the audit log entry of the last backup"));
     }
     search().await
+}
+
+impl Scheduler {
+    /// Returns the number of the last backup if it has a past that the region lacks. Waits for a quorum where this node
+    /// may only lag. A destination that does not respond in time tells nothing.
+    pub async fn foreign_backup(&self) -> Option<u64> {
+        let (node, to) = (&*self.node, self.holder.to.lock().clone()?);
+        let known = Status::of(node).map_or(0, |status| status.number);
+        let read = to.with(node, move |all| {
+            let numbers = all.numbers(known).ok().flatten();
+            Ok(numbers.and_then(|numbers| all.manifest(*numbers.end()).ok()))
+        });
+        let last = tokio::time::timeout(START_WAIT, read).await.ok()?.ok()??;
+        let lacks = |group: GroupId| {
+            let part = last.parts.get(&part_name(group)).filter(|_| node.holds(group) && can_continue(node, &last));
+            let space = node.data[&group].machine.read_space();
+            part.is_some_and(|part| has_log_of(&*space, &part.state).is_ok_and(|has| has != Some(true)))
+        };
+        for group in Vec::from_iter(node.data.keys().copied()) {
+            while lacks(group) && !is_current(&node.data[&group].group).await {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            if lacks(group) {
+                return Some(last.number);
+            }
+        }
+        None
+    }
 }
 
 /// The past of a region, as one of its nodes knows it.

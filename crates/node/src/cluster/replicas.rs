@@ -25,11 +25,13 @@ use transport::Peer;
 /// The pause between two slices of the regular comparison.
 const SLICE_PAUSE: Duration = Duration::from_secs(10);
 /// The pause before a group is compared from its beginning.
-const PASS_PAUSE: Duration = Duration::from_secs(180);
+const PASS_PAUSE: Duration = Duration::from_secs(60);
 /// The time after which a comparison for an operator begins no further slice.
 const REQUESTED_MAX: Duration = Duration::from_secs(2);
 /// The time for which the status reports a difference. The regular comparison finds it again sooner.
 const REPORTED_FOR: Duration = Duration::from_secs(300);
+/// The time for which a slice that was equal on all members vouches for them.
+const CONFIRMED_FOR: Duration = Duration::from_secs(120);
 /// A member that has been silent for longer is not asked, in milliseconds.
 const HEARD_WITHIN_MS: u64 = 3_000;
 
@@ -72,6 +74,16 @@ impl Call for Compare {
     type Response = Outcome;
 }
 
+/// Asks the leader of a group whether it has compared its replicas lately. If not, it compares the first slice.
+#[derive(Serialize, Deserialize)]
+struct Confirm(GroupId);
+
+impl Call for Confirm {
+    const NAME: &'static str = "replicas.confirm";
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    type Response = Outcome;
+}
+
 /// The result of comparing one or more slices.
 #[derive(Default, Serialize, Deserialize)]
 struct Outcome {
@@ -97,6 +109,12 @@ pub(crate) fn register(calls: &mut Calls, overview: &Arc<Overview>) {
         }
         Some(())
     });
+    calls.on(overview, |overview, _: Peer, Confirm(group)| async move {
+        if overview.confirmed.lock().get(&group).is_some_and(|at| at.elapsed() < CONFIRMED_FOR) {
+            return Some(Outcome::default());
+        }
+        overview.compare_and_note(group, Cursor::default()).await
+    });
     calls.on(&overview.node, |node, _: Peer, Compare(group)| async move {
         let (began, mut all) = (Instant::now(), compare_slice(&node, group, Cursor::default()).await?);
         while let Some(from) = all.next.clone().filter(|_| all.difference.is_none() && began.elapsed() < REQUESTED_MAX)
@@ -109,8 +127,8 @@ pub(crate) fn register(calls: &mut Calls, overview: &Arc<Overview>) {
 }
 
 /// Compares the replicas of a group while this node leads it. Runs until the node stops.
-pub(crate) async fn run(node: Arc<Node>, group: GroupId) {
-    let data = &node.data[&group];
+pub(crate) async fn run(overview: Arc<Overview>, group: GroupId) {
+    let (node, data) = (&*overview.node, &overview.node.data[&group]);
     let (mut from, mut due, mut is_recorded) = (Cursor::default(), Instant::now() + PASS_PAUSE, false);
     loop {
         let applied = data.group.applied().unwrap_or(0);
@@ -118,12 +136,12 @@ pub(crate) async fn run(node: Arc<Node>, group: GroupId) {
         // Nobody asks for a mark that was replayed after a restart, or whose leader has died.
         data.machine.drop_marks(applied);
         if data.group.has_forgotten() && !is_recorded {
-            is_recorded = record_refill(&node, group).await;
+            is_recorded = record_refill(node, group).await;
         }
         if Instant::now() < due {
             continue;
         }
-        match compare_slice(&node, group, from.clone()).await {
+        match overview.compare_and_note(group, from.clone()).await {
             Some(Outcome { next: Some(next), .. }) => from = next,
             Some(_) => (from, due) = (Cursor::default(), Instant::now() + PASS_PAUSE),
             None => {}
@@ -194,10 +212,25 @@ fn names<'a>(node: &Node, ids: impl IntoIterator<Item = &'a NodeId>) -> String {
 }
 
 impl Overview {
+    async fn compare_and_note(&self, group: GroupId, from: Cursor) -> Option<Outcome> {
+        let outcome = compare_slice(&self.node, group, from).await?;
+        if outcome.difference.is_none() && outcome.silent.is_empty() {
+            self.confirmed.lock().insert(group, Instant::now());
+        }
+        Some(outcome)
+    }
+
+    /// Returns whether the replicas on these nodes were compared in the last minutes, and compares them if not.
+    pub(crate) async fn are_replicas_compared(&self, running: &BTreeSet<NodeId>) -> bool {
+        let node = &*self.node;
+        let outcomes = join_all(node.data.keys().map(|group| ask_leader(node, *group, Confirm(*group)))).await;
+        outcomes.iter().all(|outcome| outcome.as_ref().is_some_and(|outcome| outcome.silent.is_disjoint(running)))
+    }
+
     /// Has the leaders of this region compare their replicas, for a few seconds at most.
     pub(crate) async fn compare_replicas(&self) -> ReplicaComparison {
         let (node, mut all) = (&*self.node, ReplicaComparison::default());
-        let outcomes = join_all(node.data.keys().map(|group| ask_leader(node, *group))).await;
+        let outcomes = join_all(node.data.keys().map(|group| ask_leader(node, *group, Compare(*group)))).await;
         for (group, outcome) in node.data.keys().zip(outcomes) {
             let about = |text: &str| format!("group {}: {text}", group.name());
             let Some(Outcome { difference, silent, next }) = outcome else {
@@ -217,7 +250,7 @@ impl Overview {
     }
 
     /// Reports the groups whose replicas have differed in the last minutes.
-    pub(super) fn stuck_replicas(&self) -> Vec<Stuck> {
+    pub(crate) fn stuck_replicas(&self) -> Vec<Stuck> {
         let differences = self.differences.lock();
         let recent = differences.iter().filter(|(_, (_, at))| at.elapsed() < REPORTED_FOR);
         let stuck = recent.map(|(group, (why, at))| Stuck {
@@ -229,10 +262,10 @@ impl Overview {
     }
 }
 
-async fn ask_leader(node: &Node, group: GroupId) -> Option<Outcome> {
+async fn ask_leader(node: &Node, group: GroupId, request: impl Call<Response = Outcome>) -> Option<Outcome> {
     let leader = match node.read_held(group, |data| data.group.leader()) {
         Some(known) => known?,
         None => node.locator.find(group).await?.node,
     };
-    node.call(leader, &Compare(group)).await.ok()
+    node.call(leader, &request).await.ok()
 }

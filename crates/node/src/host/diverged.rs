@@ -49,9 +49,15 @@ pub(super) async fn refuse_clone(
 ) -> anyhow::Result<()> {
     // A trial connects to nobody.
     let Some((_, member)) = known.cluster.node(own).filter(|_| !config.is_trial()) else { return Ok(()) };
-    let (name, address) = (&member.name, &member.link);
-    anyhow::ensure!(!link.has_twin_at(address).await, "node {name} runs already at {address}: {RUNBOOK}");
-    Ok(())
+    if link.has_twin_at(&member.link).await {
+        Err(runs_already(config, &format!("at {}", member.link)))
+    } else {
+        Ok(())
+    }
+}
+
+pub(super) fn runs_already(config: &Config, place: &str) -> anyhow::Error {
+    anyhow::anyhow!("node {} runs already {place}: {RUNBOOK}", config.node)
 }
 
 /// Waits until this node must not serve any more.

@@ -33,4 +33,4 @@ pub mod telemetry;
 pub mod user_recovery;
 
 pub use run::{Threads, run};
-pub use tasks::{recover, signal};
+pub use tasks::{compare_past, recover, signal};

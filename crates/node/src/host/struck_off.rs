@@ -30,9 +30,13 @@ pub(super) async fn ask(node: &Node, link: &QuicLink) {
     }
 }
 
-/// Waits until a peer says that this node was removed, and writes the marker. Returns the error to end with.
+/// Waits until a peer refuses this node as removed, or as running already. Returns the error to end with.
 pub(super) async fn told(link: &QuicLink, config: &Config) -> anyhow::Error {
-    let peer = link.removed_by().await;
+    let peer = tokio::select! {
+        biased;
+        peer = link.removed_by() => peer,
+        peer = link.twin_known_to() => return super::diverged::runs_already(config, &format!("and is connected to {peer}")),
+    };
     if let Err(error) = key_file::replace_secret(&config.data.join(MARKER), format!("told by {peer}\n")) {
         tracing::error!(%error, "the marker of the removal cannot be written");
     }

@@ -18,6 +18,8 @@ const MERGE_INTERVAL: Duration = Duration::from_secs(60);
 const MERGE_PAUSE_FACTOR: u32 = 3;
 /// The time that a start waits until the state contains everything that the node's logs had.
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
+/// The time that a start waits for the control plane. On an old disk, revoked rights would be valid again.
+const CONTROL_WAIT: Duration = Duration::from_secs(2);
 
 /// Waits until this node's state contains everything that its logs had. After [`RECOVERY_WAIT`] the node serves what it
 /// has, because without a quorum the wait would not end.
@@ -29,10 +31,19 @@ pub async fn recover(node: &Node) {
     }
 }
 
-/// Waits until this node's past is compared with the other regions. A replica that lags and has no quorum cannot tell,
-/// so the wait ends after [`RECOVERY_WAIT`]; its group takes no writes until it can.
-pub(crate) async fn compare_past(node: &Node) {
-    let _ = tokio::time::timeout(RECOVERY_WAIT, node.past.compared()).await;
+/// Waits until this node's past is compared with the other regions, and its control plane is the present one. A replica
+/// that lags and has no quorum cannot tell, so the wait is bounded; its group takes no writes until it can.
+pub async fn compare_past(node: &Node) {
+    let current = async {
+        while !node.control().keys.is_empty() && !replica::wait::is_current(&node.control.group).await {
+            tokio::time::sleep(CONTROL_WAIT / 50).await;
+        }
+    };
+    let _ = tokio::join!(
+        biased;
+        tokio::time::timeout(RECOVERY_WAIT, node.past.compared()),
+        tokio::time::timeout(CONTROL_WAIT, current)
+    );
 }
 
 /// Stores the notifications about access and deadlines that the current sinks want. Runs until the node stops.

@@ -3,6 +3,7 @@
 //! Nothing here depends on RocksDB or QUIC, so the simulator starts the same node in its own environment.
 
 mod groups;
+mod last_backup;
 mod parameters;
 
 pub use parameters::{Disk, Keep, Start, StartFailed};
@@ -118,6 +119,8 @@ impl Running {
             is_alone: false,
             tasks: JoinSet::new(),
         };
+        let may_be_rolled_back = matches!(disk, Disk::Kept) && !start.defect.has(replica::defects::BACKUPS_UNCOMPARED);
+        groups.past.await_backups(may_be_rolled_back);
         let control = groups.control().await?;
         gates.add(control.group.clone());
         tasks.spawn(Arc::clone(&clocks).run(
@@ -176,6 +179,9 @@ impl Running {
         topics.prober.connect(move || weak.upgrade().map(|topics| crate::http::router(&topics, Default::default()).0));
         tasks.spawn(groups.follow(Arc::clone(&node)));
         tasks.spawn(router.observe_zones(Arc::clone(&node)));
+        if may_be_rolled_back {
+            tasks.spawn(last_backup::compare(Arc::clone(&topics), start.settings.folder.clone()));
+        }
         let mut running = Self { node, topics, gates, tasks, recovery, settings: Some(start.settings) };
         running.spawn_links(bootstrap);
         if matches!(running.recovery, Recovery::Complete) {
@@ -190,8 +196,8 @@ impl Running {
         self.tasks.spawn(pull::run_all(Arc::clone(node), Arc::clone(&self.topics.links)));
         self.tasks.spawn(topology::run(Arc::clone(&self.topics.topology)));
         self.tasks.spawn(lineage::compare_at_start(Arc::clone(node)));
-        let own = Arc::clone(node);
-        self.tasks.spawn(async move { own.data.run_each(|group| replicas::run(Arc::clone(&own), group)).await });
+        let own = Arc::clone(&self.topics.overview);
+        self.tasks.spawn(async move { own.node.data.run_each(|group| replicas::run(Arc::clone(&own), group)).await });
         let reader = Arc::clone(node);
         self.tasks.spawn(async move { reader.data.run_each(|group| reads::run(Arc::clone(&reader), group)).await });
         if let Some((key, account)) = bootstrap {

@@ -5,6 +5,7 @@ use super::finding::Findings;
 use crate::cluster::missing;
 use crate::types::ClusterStatus;
 use crate::types::StatusLevel::{self, Critical, Unknown, Warning};
+use machine::compat::since;
 use model::GroupId;
 use model::topology::{COPIES, HEALER, NodeState};
 use recordings::repair::OwnFiles;
@@ -45,6 +46,15 @@ impl Examiner {
             found.add(Warning, "copies", "the region stops if it loses another node", next);
         }
         let control = node.control();
+        if control.edition >= since::COMPARED_HISTORIES
+            && groups.iter().all(|group| group.leader.is_some())
+            && !self.overview.are_replicas_compared(&running.iter().map(|one| one.id).collect()).await
+        {
+            found.add(Unknown, "copies", "the replicas have not been compared lately", "holdfast cluster compare");
+        }
+        for one in self.overview.stuck_replicas() {
+            found.add(Critical, "copies", format!("the replicas of {} differ", one.what), "holdfast cluster compare");
+        }
         let mut tenants = backlog::tenants(&control, node.region.id);
         // A region that is being filled is not relied on yet.
         tenants.retain(|id| control.tenants.get(id).is_some_and(|tenant| tenant.allows(node.region.id)));

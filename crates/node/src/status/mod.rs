@@ -3,6 +3,7 @@
 //! An area is well only in the places that have said so. `routes` and `watch` show the same findings, to people
 //! and to Prometheus.
 
+mod agreement;
 mod copies;
 mod finding;
 mod machine;

@@ -5,12 +5,19 @@ use super::finding::{Finding, Findings};
 use crate::types::StatusLevel::{Critical, Unknown, Warning};
 use crate::types::{ClusterStatus, Stuck};
 use api::ApiResult;
+use backup::schedule::status::TASK;
+use machine::compat::since;
 use model::duration::{DAY_MS, MINUTE_MS};
+use replica::Node;
 use replica::call::Call;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 pub(super) const AREAS: [&str; 5] = ["replication", "copies", "backups", "paging", "detection"];
+/// The number of those that are about data.
+const DATA_AREAS: usize = 2;
+/// The time by which a backup may be late, beyond three intervals.
+const BACKUP_DELAY_MS_MAX: u64 = 5 * MINUTE_MS;
 /// The time for which a notification or an event may wait.
 const WAITING_MS_MAX: u64 = MINUTE_MS;
 const DESTINATION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,28 +33,64 @@ impl Call for Examine {
     type Response = Vec<Finding>;
 }
 
+/// Asks the node that makes the backups how far they have got. A task that hangs reports no failure.
+#[derive(Serialize, Deserialize)]
+pub(super) struct ReadCoverage;
+
+impl Call for ReadCoverage {
+    const NAME: &'static str = "status.coverage";
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    type Response = [u64; 2];
+}
+
+/// Returns the time up to which everything is backed up, and the interval of backups, in milliseconds.
+pub(super) fn coverage(node: &Node) -> [u64; 2] {
+    ["covered_until", "interval"]
+        .map(|what| (node.metrics.backup_seconds.with_label_values(&[what]).get() * 1e3) as u64)
+}
+
 impl Examiner {
+    /// Returns whether the backups are far behind their schedule; `None` if their node does not say.
+    async fn are_backups_late(&self, last_ms: u64) -> Option<bool> {
+        let node = &*self.node;
+        let is_late = |ms: u64| ms + BACKUP_DELAY_MS_MAX < node.now_ms();
+        if !is_late(last_ms) || node.control().edition < since::COMPARED_HISTORIES {
+            return Some(false);
+        }
+        let holder = node.home().machine.leases().ok()?.get(TASK)?.holder;
+        let [covered_ms, interval_ms] = node.call(holder, &ReadCoverage).await.ok()?;
+        Some(is_late(covered_ms.max(last_ms) + 3 * interval_ms))
+    }
+
     pub(super) async fn region(&self) -> Vec<Finding> {
         let found = &mut Findings::about(Some(&self.node.region.name));
-        let mut results = match self.overview.whole_status().await {
-            Ok(status) => {
-                let copies = self.copies(found, &status).await;
-                vec![Ok(Self::replication(found, status)), Ok(copies)]
-            }
-            Err(problem) => vec![Err(problem.clone()), Err(problem)],
-        };
+        self.data(found).await;
         // Without a leader, this node's copy of the region's state may be of any age.
         if self.node.home().group.is_led() {
-            results.extend([self.backups(found).await, self.paging(found), self.detection(found).await]);
-        }
-        for (at, area) in AREAS.into_iter().enumerate() {
-            match results.get(at) {
-                Some(Ok(well)) => found.otherwise_well(area, well),
-                Some(Err(problem)) => found.add(Unknown, area, problem, "holdfast cluster status"),
-                None => found.add(Unknown, area, "the region has no leader", "holdfast cluster status"),
+            let results = [self.backups(found).await, self.paging(found), self.detection(found).await];
+            for (area, result) in AREAS[DATA_AREAS..].iter().zip(results) {
+                match result {
+                    Ok(well) => found.otherwise_well(area, well),
+                    Err(problem) => found.add(Unknown, area, problem, "holdfast cluster status"),
+                }
             }
         }
+        found.otherwise(Unknown, &AREAS, "the region has no leader", "holdfast cluster status");
         std::mem::take(&mut found.all)
+    }
+
+    pub(super) async fn data(&self, found: &mut Findings) {
+        match self.overview.whole_status().await {
+            Ok(status) => {
+                let well = self.copies(found, &status).await;
+                found.otherwise_well("copies", well);
+                let well = Self::replication(found, status);
+                found.otherwise_well("replication", well);
+            }
+            Err(problem) => {
+                found.otherwise(Unknown, &AREAS[..DATA_AREAS], &problem.to_string(), "holdfast cluster status");
+            }
+        }
     }
 
     fn replication(found: &mut Findings, status: ClusterStatus) -> &'static str {
@@ -97,6 +140,13 @@ impl Examiner {
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => add(Critical, &format!("the last backup cannot be read: {error}"), next),
                 Err(_) => add(Unknown, "their destination does not respond", next),
+            }
+        }
+        if let Some(last) = backups.last.as_ref().filter(|_| backups.failed.is_none()) {
+            match self.are_backups_late(last.moment_ms).await {
+                Some(false) => {}
+                Some(true) => add(Warning, "the next backup is overdue", next),
+                None => add(Unknown, "the node that makes them does not respond", next),
             }
         }
         backups.concerns.iter().for_each(|concern| add(Warning, concern, next));

@@ -2,7 +2,7 @@
 
 use super::finding::{Finding, Findings, merge};
 use super::machine::{self, Machine};
-use super::{Examiner, region};
+use super::{Examiner, agreement, region};
 use crate::settings::nodes::ask_all;
 use crate::types::StatusLevel::{self, Critical, Unknown, Warning};
 use crate::types::{StatusFinding, StatusReport, StatusScope};
@@ -14,7 +14,7 @@ use axum::response::Response;
 use controls::deadlines::view::{self as deadlines, Line};
 use controls::status::routes::own_assessment;
 use controls::types::{Assessment, MeasureState};
-use futures::future::{join, join_all, join3};
+use futures::future::{join_all, join3};
 use http::StatusCode;
 use identity::Action;
 use model::TenantId;
@@ -86,7 +86,8 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
 /// Asks all nodes and regions, and adds the findings about the cluster.
 async fn examine(topic: &Examiner, found: &mut Findings) {
     let node = &*topic.node;
-    let (machines, mismatches) = join(ask_all(node, &machine::Examine), node.world.link.find_mismatches()).await;
+    let (machines, mismatches) = (ask_all(node, &machine::Examine), node.world.link.find_mismatches());
+    let (machines, mismatches, ()) = join3(machines, mismatches, agreement::examine(node, found)).await;
     mismatches.iter().for_each(|why| found.add(Critical, UPGRADE, why, "see 'Upgrades' in the manual"));
     let (cluster, awaited, mut asked) = (node.cluster(), edition::awaited(node), Vec::new());
     if !awaited.is_empty() {
@@ -156,12 +157,23 @@ impl Examiner {
     pub(crate) fn register(self: &Arc<Self>, calls: &mut Calls) {
         calls.on(self, |topic, _: Peer, machine::Examine| async move { topic.machine().await });
         calls.on(self, |topic, _: Peer, region::Examine| async move { Some(topic.region().await) });
+        calls.on(&self.node, |node, _: Peer, agreement::ReadHashes| agreement::hashes(node));
+        calls.on(&self.node, |node, _: Peer, region::ReadCoverage| async move { Some(region::coverage(&node)) });
     }
 
     /// Returns the findings about the cluster, apart from the measures and deadlines, which depend on a login.
     pub async fn findings(&self) -> Vec<StatusFinding> {
         let mut found = Findings::about(None);
         examine(self, &mut found).await;
+        merge(found.all)
+    }
+
+    /// Returns the part of the findings that is about the data of this node and its region, and needs no real machine.
+    pub async fn data_findings(&self) -> Vec<StatusFinding> {
+        let mut found = Findings::about(None);
+        self.data(&mut found).await;
+        self.files(&mut found);
+        agreement::examine(&self.node, &mut found).await;
         merge(found.all)
     }
 

@@ -1,0 +1,30 @@
+//! Compares a starting node with its region's last backup, the only witness of a rollback in a cluster of one region.
+
+use crate::topics::Topics;
+use replica::past::Divergence;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The marker of a divergence, as the operator renames it to go on with the older state.
+const ACCEPTED: &str = "diverged.accepted";
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Lets the node take writes unless the last backup has a past that the region lacks.
+pub(super) async fn compare(topics: Arc<Topics>, folder: Option<PathBuf>) {
+    let (node, settings) = (&topics.node, &topics.settings);
+    // Stored settings may name another destination than the node's own file.
+    while !settings.is_simulated && node.control().settings_version() > 0 && settings.applied.lock().is_none() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    if let Some(divergence) = topics.backups.foreign_backup().await.map(Divergence::Backup) {
+        // The text names the backup, so an acceptance does not cover a later rollback.
+        let accepted = folder.and_then(|folder| std::fs::read_to_string(folder.join(ACCEPTED)).ok());
+        if accepted.is_some_and(|text| text.trim() == divergence.to_string()) {
+            tracing::warn!("{divergence}, and the operator has accepted that");
+        } else {
+            node.past.diverge(divergence);
+        }
+    }
+    node.past.await_backups(false);
+}
