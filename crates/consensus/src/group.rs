@@ -307,6 +307,11 @@ impl Group {
         self.instance().witness.forgotten.is_certain()
     }
 
+    /// Returns whether this replica still lacks entries that another voter had at its start.
+    pub fn is_behind_voters(&self) -> bool {
+        self.instance().witness.is_behind_voters()
+    }
+
     pub fn status(&self) -> GroupStatus {
         let inner = self.instance();
         let metrics = inner.raft.metrics().borrow_watched().clone();

@@ -92,6 +92,11 @@ impl Witness {
         self.store.last_id()
     }
 
+    /// Returns whether this replica still lacks entries that another voter had at its start.
+    pub fn is_behind_voters(&self) -> bool {
+        self.forgotten.possible.lock().map(|(id, _)| id) > self.last_entry()
+    }
+
     /// Returns whether an append may be handled. After the first one that contradicts this replica, none may.
     pub fn admits(&self, request: &AppendEntriesRequest<Types>) -> bool {
         if let Some(why) = self.contradiction_in(request) {

@@ -20,6 +20,7 @@ const MERGE_PAUSE_FACTOR: u32 = 3;
 const RECOVERY_WAIT: Duration = Duration::from_secs(5);
 /// The time that a start waits for the control plane. On an old disk, revoked rights would be valid again.
 const CONTROL_WAIT: Duration = Duration::from_secs(2);
+const ELECTION_WAIT: Duration = Duration::from_secs(8);
 
 /// Waits until this node's state contains everything that its logs had. After [`RECOVERY_WAIT`] the node serves what it
 /// has, because without a quorum the wait would not end.
@@ -34,16 +35,20 @@ pub async fn recover(node: &Node) {
 /// Waits until this node's past is compared with the other regions, and its control plane is the present one. A replica
 /// that lags and has no quorum cannot tell, so the wait is bounded; its group takes no writes until it can.
 pub async fn compare_past(node: &Node) {
+    let (group, until) = (&node.control.group, tokio::time::Instant::now() + CONTROL_WAIT);
     let current = async {
-        while !node.control().keys.is_empty() && !replica::wait::is_current(&node.control.group).await {
+        while !node.control().keys.is_empty() && !replica::wait::is_current(group).await {
             tokio::time::sleep(CONTROL_WAIT / 50).await;
         }
     };
-    let _ = tokio::join!(
-        biased;
-        tokio::time::timeout(RECOVERY_WAIT, node.past.compared()),
-        tokio::time::timeout(CONTROL_WAIT, current)
-    );
+    let control = async {
+        let mut current = std::pin::pin!(current);
+        // An election takes longer, and is worth the wait if this copy is known to be old.
+        if tokio::time::timeout_at(until, &mut current).await.is_err() && group.is_behind_voters() {
+            let _ = tokio::time::timeout(ELECTION_WAIT, current).await;
+        }
+    };
+    let _ = tokio::join!(biased; tokio::time::timeout(RECOVERY_WAIT, node.past.compared()), control);
 }
 
 /// Stores the notifications about access and deadlines that the current sinks want. Runs until the node stops.
