@@ -38,6 +38,8 @@ pub struct NodeProcess {
     pub environment: Vec<(&'static str, String)>,
     /// The network namespace that it runs in, if not in this program's.
     pub namespace: Option<String>,
+    /// A folder whose files it sees in place of those with the same names in `/etc`.
+    pub etc: Option<PathBuf>,
 }
 
 impl NodeProcess {
@@ -54,6 +56,7 @@ impl NodeProcess {
             arguments: Vec::new(),
             environment: Vec::new(),
             namespace: None,
+            etc: None,
         }
     }
 
@@ -68,6 +71,11 @@ impl NodeProcess {
             // `ip` replaces itself by the program, so the child is the node.
             command = Command::new("ip");
             command.args(["netns", "exec"]).arg(namespace).arg(&self.binary);
+        }
+        if let Some(folder) = &self.etc {
+            let script = r#"for file in "$0"/*; do mount --bind "$file" "/etc/${file##*/}" || exit; done; exec "$@""#;
+            command = Command::new("unshare");
+            command.args(["--mount", "sh", "-c", script]).arg(folder).arg(&self.binary);
         }
         command.arg("start").arg("--config").arg(&self.config).args(&self.arguments).envs(self.environment.clone());
         match birth {
@@ -139,6 +147,13 @@ impl NodeProcess {
             bail!("{} runs: its disk cannot be taken away", self.name);
         }
         std::fs::remove_dir_all(&self.data).with_context(|| format!("{}: cannot be removed", self.data.display()))
+    }
+
+    /// Returns the exit code if the process has ended, which is then no error.
+    pub fn ended(&mut self) -> Option<i32> {
+        let status = self.child.as_mut()?.try_wait().ok()??;
+        self.child = None;
+        Some(status.code().unwrap_or(-1))
     }
 
     /// Whether the process runs or is stopped. Returns an error with the end of the log if it ended without being

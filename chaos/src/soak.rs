@@ -6,6 +6,7 @@
 mod collector;
 mod endpoints;
 mod fleet;
+mod mishaps;
 mod nemesis;
 mod site;
 
@@ -16,7 +17,7 @@ use endpoints::Endpoints;
 use fleet::Fleet;
 use nemesis::Nemesis;
 use reference::topology::{Course, OPERATIONS};
-use reference::{Administrator, Feature, MIXED_FROM, Random, Report, Settings, Swarm, Workload};
+use reference::{Administrator, Feature, MIXED_FROM, PASTS, Random, Report, Settings, Swarm, Workload};
 use site::Site;
 use std::path::Path;
 use std::sync::Arc;
@@ -34,8 +35,8 @@ const TRIAL_SEEDS: usize = 8;
 /// The options.
 #[derive(clap::Args, Debug)]
 pub struct Soak {
-    /// The first seed. Those from 2000001 on have queries, SQL and conditional writes. Those from 3000001 on draw from
-    /// all features, change the topology, and restore the cluster.
+    /// The first seed. Those from 800001 on have rollbacks, clones and wrong clocks. Those from 2000001 on have queries,
+    /// SQL and conditional writes. Those from 3000001 on draw from all features, change the topology, and restore the cluster.
     #[arg(long, default_value_t = 1)]
     from: u64,
     /// Begin further seeds until this time is over.
@@ -86,6 +87,9 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
     if seed >= MIXED_FROM {
         return Box::pin(mixed(binary, options, seed, plant)).await;
     }
+    if PASTS.contains(&seed) {
+        return Box::pin(with_mishaps(binary, options, seed)).await;
+    }
     let (began, nodes) =
         (Instant::now(), if Random::new(seed, 0x40de).percent(50) && plant.is_none() { "3" } else { "1" });
     let directory = place::scratch(&format!("model-{seed}"))?;
@@ -109,6 +113,40 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
     let played = play(&mut lab, &mut nemesis, &endpoints, swarm).await;
     let kind = format!("3 x {nodes} nodes, {}", nemesis.describe());
     conclude(played, (seed, began, &kind), plant.is_none().then_some((&mut lab, &endpoints)))
+}
+
+async fn with_mishaps(binary: &Path, options: &Soak, seed: u64) -> Result<Report> {
+    let (began, mut random, (regions, nodes, all)) = (Instant::now(), Random::new(seed, 0x40de), mishaps::plan(seed));
+    let directory = place::scratch(&format!("model-{seed}"))?;
+    let lab = Lab::init(binary, &directory, &["--name", "model", "--regions", regions, "--nodes", nodes])?;
+    let endpoints = Arc::new(Endpoints::of(&lab, options.verbose)?);
+    let mut site = Site::new(lab, Arc::clone(&endpoints), binary, None).await?;
+    mishaps::use_names(&mut site)?;
+    let swarm = Swarm::new(seed).for_changes().without(Feature::Large).with(Feature::Backups);
+    let played = async {
+        let mut workload = start(&mut site.lab, &endpoints, swarm, Duration::from_millis(150)).await?;
+        for mishap in all {
+            tokio::time::sleep(random.millis(1_000, 3_000)).await;
+            mishaps::inject(&mut site, &workload, &mut random, mishap).await.with_context(|| format!("{mishap:?}"))?;
+        }
+        restore(&mut site, &mut workload).await?;
+        site.lab.check().context("stop")?;
+        Ok(workload.report())
+    };
+    let played = played.await;
+    conclude(played, (seed, began, &format!("{nodes} in {regions}, {all:?}")), Some((&mut site.lab, &endpoints)))
+}
+
+/// Checks a cluster at rest, destroys it, and checks what its backups restore.
+async fn restore(site: &mut Site, workload: &mut Workload) -> Result<()> {
+    if workload.rest().await.violations.is_empty() {
+        workload.back_up().await;
+    }
+    if !workload.has_failed() {
+        let at_ms = site.restore(workload.restore_points()[0]).await.context("backups")?;
+        workload.restored(at_ms).await;
+    }
+    Ok(())
 }
 
 async fn mixed(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> Result<Report> {

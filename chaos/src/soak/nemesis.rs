@@ -5,7 +5,6 @@ use crate::network::Cut;
 use anyhow::{Context as _, Result};
 use reference::{Cluster, Random, Workload};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// The most by which a wall clock is wrong, after drifting for some minutes.
@@ -50,11 +49,18 @@ pub struct Nemesis {
     counts: BTreeMap<Fault, u64>,
 }
 
-/// Finds the library that lets a process's wall clock drift.
-fn faketime() -> Result<PathBuf> {
+/// Returns the environment of a process whose wall clock is wrong, in the notation of libfaketime.
+pub fn wrong_clock(error: String) -> Result<Vec<(&'static str, String)>> {
     let folders = std::fs::read_dir("/usr/lib")?.flatten();
     let mut libraries = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
-    libraries.find(|library| library.exists()).context("clocks cannot drift: install the package libfaketime")
+    let library =
+        libraries.find(|one| one.exists()).context("clocks cannot be wrong: install the package libfaketime")?;
+    Ok(vec![
+        ("LD_PRELOAD", library.display().to_string()),
+        ("FAKETIME", error),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+        ("NO_FAKE_STAT", "1".into()),
+    ])
 }
 
 impl Nemesis {
@@ -70,12 +76,7 @@ impl Nemesis {
         if nemesis.faults.pop_if(|last| *last == Fault::Drift).is_some() {
             for node in nemesis.nodes() {
                 let [off, gain] = [400.0, 3.0].map(|most| (nemesis.random.below(2_001) as f64 - 1e3) * most / 1e6);
-                lab.node(&node)?.environment = vec![
-                    ("LD_PRELOAD", faketime()?.display().to_string()),
-                    ("FAKETIME", format!("{off:+.3} x{:.5}", 1.0 + gain)),
-                    ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
-                    ("NO_FAKE_STAT", "1".into()),
-                ];
+                lab.node(&node)?.environment = wrong_clock(format!("{off:+.3} x{:.5}", 1.0 + gain))?;
                 *nemesis.counts.entry(Fault::Drift).or_default() += 1;
             }
         }

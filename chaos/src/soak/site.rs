@@ -14,7 +14,9 @@ pub struct Site {
     pub lab: Lab,
     pub collector: Collector,
     pub endpoints: Arc<Endpoints>,
-    binary: PathBuf,
+    pub binary: PathBuf,
+    /// Whether a node has started with a clock that was far off.
+    pub had_wrong_clock: bool,
     plant: Option<String>,
     recipient: String,
 }
@@ -31,7 +33,7 @@ impl Site {
         fs::create_dir(lab.directory().join("backups"))?;
         fs::write(lab.directory().join("bundle.pem"), lab.authority()?)?;
         let (binary, plant, collector) = (binary.canonicalize()?, plant.map(str::to_owned), Collector::start().await?);
-        let mut site = Self { lab, collector, endpoints, binary, plant, recipient };
+        let mut site = Self { lab, collector, endpoints, binary, had_wrong_clock: false, plant, recipient };
         site.names().iter().try_for_each(|name| site.configure(name))?;
         Ok(site)
     }
@@ -42,6 +44,12 @@ impl Site {
 
     pub fn path(&self, node: &str, file: &str) -> PathBuf {
         self.lab.directory().join("nodes").join(node).join(file)
+    }
+
+    /// Changes the description in the files of all nodes.
+    pub fn describe(&mut self, change: impl Fn(&str) -> String) -> Result<()> {
+        let text = fs::read_to_string(self.lab.directory().join("cluster.toml"))?;
+        self.lab.describe(&self.binary, &change(&text))
     }
 
     /// Returns the nodes whose processes run. One that has left the cluster has ended by itself.
@@ -135,9 +143,12 @@ impl Site {
         self.holdfast(&format!("restore tenant {tenant} --yes {} {session}", self.backups_of(region))).await.map(drop)
     }
 
-    /// Returns whether a restore was refused because of a full backup that no earlier chain leads to.
-    async fn is_outrun_after_gap(&self, region: &str, error: &anyhow::Error) -> Result<bool> {
+    /// Returns whether a restore was refused because of a wrong clock, or of a full backup that no earlier chain leads to.
+    async fn is_rightly_refused(&self, region: &str, error: &anyhow::Error) -> Result<bool> {
         let said = format!("{error:#}");
+        if said.contains("a clock was wrong") {
+            return Ok(self.had_wrong_clock);
+        }
         let Some((before, _)) = said.split_once(" was being taken then") else { return Ok(false) };
         let number: u64 = before.rsplit(' ').next().unwrap_or_default().parse()?;
         let line = format!("backups list --json --config nodes/{}/node.toml", self.lab.nodes_of(region)[0]);
@@ -164,7 +175,7 @@ impl Site {
                 let line =
                     format!("restore region {} {}", self.backups_of(&region.name), at.as_deref().unwrap_or_default());
                 let said = match self.holdfast(&line).await {
-                    Err(error) if self.is_outrun_after_gap(&region.name, &error).await? => {
+                    Err(error) if self.is_rightly_refused(&region.name, &error).await? => {
                         has_gap = true;
                         break;
                     }
