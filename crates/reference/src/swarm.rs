@@ -2,6 +2,7 @@
 //! (Groce and others, Swarm Testing, 2012).
 
 use crate::Random;
+use std::ops::Range;
 use std::time::Duration;
 
 /// A part of the workload.
@@ -65,6 +66,9 @@ pub enum Feature {
     Protections,
 }
 
+/// The seeds in which machines are rolled back to snapshots, cloned, or started with a wrong clock.
+pub const PASTS: Range<u64> = 800_001..PROTECTIONS_FROM;
+
 /// The first seed with [`Feature::Protections`]. They end where those with recordings begin.
 pub const PROTECTIONS_FROM: u64 = 900_001;
 /// The features that those seeds may have too: the ones that reach beyond a tenant.
@@ -123,11 +127,11 @@ pub enum Focus {
 }
 
 impl Focus {
-    /// The first seed with a focus. Three in ten have one from here up to those with protections.
+    /// The first seed with a focus. Three in ten have one from here up to [`PASTS`].
     pub const FROM: u64 = 1_001;
 
     pub fn of(seed: u64) -> Option<Self> {
-        let turn = (Self::FROM..PROTECTIONS_FROM).contains(&seed).then(|| (seed - Self::FROM) % 10)?;
+        let turn = (Self::FROM..PASTS.start).contains(&seed).then(|| (seed - Self::FROM) % 10)?;
         [Self::Tables, Self::Snapshots, Self::Leavers].get(turn as usize).copied()
     }
 
@@ -177,6 +181,10 @@ impl Swarm {
         } else if seed >= PROTECTIONS_FROM {
             features.retain(|feature| BESIDE_PROTECTIONS.contains(feature));
             features.push(Feature::Protections);
+        } else if PASTS.contains(&seed) {
+            features.retain(|feature| *feature != Feature::Backups);
+            features.extend(random.percent(50).then_some(Feature::Backups));
+            features.extend(random.percent(25).then_some(Feature::Recordings));
         }
         let (features, discarded) = Focus::of(seed).map_or((features, discarded), |focus| (focus.features(), 3));
         Self { seed, features, discarded: Duration::from_secs(discarded), lifetime: Duration::from_secs(lifetime) }

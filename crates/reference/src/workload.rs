@@ -36,7 +36,7 @@ mod write;
 pub use run::{Report, Settings};
 
 use crate::topology::{Course, Machines};
-use crate::{Administrator, Cluster, Feature, PROTECTIONS_FROM, Random, Swarm};
+use crate::{Administrator, Cluster, Feature, PASTS, PROTECTIONS_FROM, Random, Swarm};
 use client::Client;
 use operator::Operator;
 use parking_lot::Mutex;
@@ -173,9 +173,21 @@ impl Workload {
         *run.sizes.lock() = operator.sizes;
     }
 
-    /// Records that a region loses all its disks now. Writes that no other region has may be lost with them.
+    /// Records that a region loses all its disks now, or goes back to a snapshot of them. Writes that no other region has
+    /// may be lost. After a rollback the region also shows its earlier tables while it is cut off.
     pub fn lose(&self, region: usize) {
-        self.run.tenants.iter().for_each(|tenant| tenant.model.lock().lose(region));
+        for tenant in &self.run.tenants {
+            let mut model = tenant.model.lock();
+            model.lose(region);
+            for table in model.tables.iter_mut().filter(|_| PASTS.contains(&self.run.swarm.seed)) {
+                table.versions.retain(|node, _| node.region != region);
+            }
+        }
+    }
+
+    /// Names the region that serves on a snapshot of its disks, without contact to the others.
+    pub fn fork(&self, region: Option<usize>) {
+        self.run.tenants.iter().for_each(|tenant| tenant.model.lock().forked = region);
     }
 
     pub fn has_failed(&self) -> bool {

@@ -12,6 +12,7 @@ pub mod recordings;
 pub mod records;
 pub mod residency;
 pub mod state;
+pub mod status;
 
 use crate::world::World;
 use evidence::{Evidence, Findings};

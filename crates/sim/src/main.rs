@@ -28,7 +28,7 @@ const TIMED_SEEDS_MAX: u64 = 100_000;
 #[derive(Parser)]
 #[command(version, about)]
 struct Arguments {
-    /// Runs this seed. Seeds from 1000001 on have recordings, those from 2000001 on queries and conditional writes.
+    /// Runs this seed. Seeds from 800001 on have rollbacks, from 1000001 on recordings, from 2000001 on queries.
     #[arg(long)]
     seed: Option<u64>,
     /// Counts the entries of change logs, audit logs and the event log, instead of running the reference model.

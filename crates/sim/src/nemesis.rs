@@ -4,13 +4,14 @@
 //! Each `step` injects one fault. Later steps restart crashed nodes (`restarts`) and repair the network (`heal_at`);
 //! `heal` ends all faults. `Sever`, `LostDisk` and `LostRegion` occur at most once in a run without a [`Focus`].
 
+mod pasts;
 pub mod storm;
 
 use crate::random::Random;
-use crate::world::World;
+use crate::world::{Image, World};
 use model::{GroupId, NodeId};
 use reference::topology::region_name;
-use reference::{Focus, QUERIES_FROM, RECORDINGS_FROM};
+use reference::{Focus, PASTS, QUERIES_FROM, RECORDINGS_FROM, Workload};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -52,6 +53,11 @@ pub enum Fault {
     Hunt,
     /// A copy of a recording changes on the disk.
     Damage,
+    /// A node goes back to a snapshot of its disk.
+    RolledBackNode,
+    RolledBackRegion,
+    /// A node starts with its clock minutes or days off.
+    WrongStart,
 }
 
 /// The faults that any seed may have, with the percentage of seeds that have it.
@@ -95,6 +101,11 @@ pub struct Nemesis {
     /// The region of the next fault.
     target: Option<usize>,
     focus: Option<Focus>,
+    /// The faults of [`pasts`] that are still to come.
+    pasts: Vec<Fault>,
+    /// The snapshots of the machines, and the number of each region's last backup at that time.
+    images: BTreeMap<NodeId, Image>,
+    backups: Vec<u64>,
 }
 
 impl Nemesis {
@@ -117,7 +128,19 @@ impl Nemesis {
         }
         let has_recordings = (RECORDINGS_FROM..QUERIES_FROM).contains(&seed);
         faults.extend((has_recordings && random.percent(50)).then_some(Fault::Damage));
+        let mut pasts = Vec::new();
+        if PASTS.contains(&seed) {
+            // A snapshot from before a lost disk would be of a region that has begun anew since.
+            faults.retain(|fault| !matches!(fault, Fault::LostDisk | Fault::LostRegion));
+            let certain = random.index(pasts::FAULTS.len());
+            pasts.extend(
+                (0..).zip(pasts::FAULTS).filter(|(at, _)| *at == certain || random.percent(25)).map(|(_, one)| one),
+            );
+        }
         Self {
+            pasts,
+            images: BTreeMap::new(),
+            backups: Vec::new(),
             random,
             faults,
             pace_ms,
@@ -147,12 +170,12 @@ impl Nemesis {
     }
 
     pub fn has(&self, fault: Fault) -> bool {
-        self.faults.contains(&fault)
+        self.faults.contains(&fault) || self.pasts.contains(&fault)
     }
 
-    /// Returns whether a long cut is under way.
-    pub const fn is_severing(&self) -> bool {
-        self.severed.is_some() && self.focus.is_none()
+    /// Returns whether a long cut is under way, or a fault of the past is still to come.
+    pub const fn has_more(&self) -> bool {
+        self.severed.is_some() && self.focus.is_none() || !self.pasts.is_empty()
     }
 
     /// Returns the most by which the time on which nodes agree can differ from the true one.
@@ -161,7 +184,7 @@ impl Nemesis {
     }
 
     pub fn describe(&self) -> String {
-        format!("faults {:?}, one each {} ms", self.faults, self.pace_ms)
+        format!("faults {:?}, one each {} ms", [&self.faults[..], &self.pasts].concat(), self.pace_ms)
     }
 
     /// Gives each clock an initial error of at most 200 ms if clocks may jump in this run.
@@ -174,9 +197,9 @@ impl Nemesis {
         }
     }
 
-    /// Waits for a random pause, restarts the nodes that are due, and injects one fault. `on_loss` is called with a
-    /// region that loses all its disks.
-    pub async fn step(&mut self, world: &mut World, on_loss: &dyn Fn(usize)) {
+    /// Waits for a random pause, restarts the nodes that are due, and injects one fault. The reference model is told
+    /// of losses.
+    pub async fn step(&mut self, world: &mut World, model: Option<&Workload>) {
         let pause = self.random.millis(self.pace_ms / 2, self.pace_ms * 2);
         let until = Instant::now() + pause;
         while let Some(((at, node), ())) = self.restarts.pop_first() {
@@ -195,19 +218,23 @@ impl Nemesis {
             (self.heal_at, self.weakened) = (None, None);
             self.heal_network(world);
         }
+        if !self.pasts.is_empty() && self.random.percent(30) {
+            let fault = self.pasts[self.random.index(self.pasts.len())];
+            return Box::pin(self.change_past(world, fault, model)).await;
+        }
         let fault = match self.has(Fault::Sever) && self.random.percent(30) {
             // It lasts so long that it has to begin early.
             true => Fault::Sever,
             false => self.random.pick(&self.faults).copied().unwrap_or(Fault::Bounce),
         };
         match fault {
-            Fault::LostDisk | Fault::LostRegion => self.lose_disks(world, fault, on_loss).await,
+            Fault::LostDisk | Fault::LostRegion => self.lose_disks(world, fault, model).await,
             _ => self.inject(world, fault).await,
         }
     }
 
     /// Destroys the disk of a node or the disks of a region. All other faults end first.
-    async fn lose_disks(&mut self, world: &mut World, fault: Fault, on_loss: &dyn Fn(usize)) {
+    async fn lose_disks(&mut self, world: &mut World, fault: Fault, model: Option<&Workload>) {
         self.faults.retain(|other| *other != fault);
         self.heal(world).await;
         let node = self.pick_node(world);
@@ -217,7 +244,7 @@ impl Nemesis {
         if lost == all {
             world.network.partition(&all, &others(world, &all));
             tokio::time::sleep(self.random.millis(0, 1_000)).await;
-            on_loss(region);
+            model.inspect(|model| model.lose(region));
         }
         world.trace.log(format!("{lost:?} lose their disks"));
         for node in &lost {

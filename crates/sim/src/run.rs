@@ -9,7 +9,7 @@ mod scale;
 mod settle;
 mod subjects;
 
-use crate::check::events;
+use crate::check::{events, status};
 use crate::logging;
 use crate::trace::Trace;
 use crate::world::{World, groups_of};
@@ -74,13 +74,18 @@ async fn perform(options: Options) -> Report {
     };
     outcome.unwrap_or_else(|finding| trace.finding(finding));
     let alerts = world.any_node().map(|node| events::stored(&node)).unwrap_or_default();
+    let kills = world.crashes.len() as u64;
+    if trace.findings().is_empty() && !matches!(options.load, Load::Scale { .. }) {
+        let checked = Box::pin(status::follows_the_truth(&mut world, options.seed)).await;
+        checked.unwrap_or_else(|finding| trace.finding(finding));
+    }
     let (hash, events) = trace.digest();
     Report {
         seed: options.seed,
         findings: trace.findings(),
         trace: hash,
         events,
-        kills: world.crashes.len() as u64,
+        kills,
         alerts: alerts.len(),
         rules: alerts.into_values().map(|alert| alert.rule).collect(),
         virtual_ms: trace.now_us() / 1_000,

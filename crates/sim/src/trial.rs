@@ -7,7 +7,7 @@ use crate::run::options::{Load, Options};
 use crate::scenario::{Scenario, Script};
 use model::Defect;
 use reference::topology::{Course, Loss, Round, Sequel};
-use reference::{Feature, PROTECTIONS_FROM, QUERIES_FROM, Swarm};
+use reference::{Feature, PASTS, PROTECTIONS_FROM, QUERIES_FROM, Swarm};
 
 /// A planted bug with the check that must catch it. Anything else that fails, a crash or a hang included, is no catch.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +75,11 @@ const fn recording(defect: Defect, check: &'static str, from: u64) -> Trial {
     model(Plant::Inside(defect), check, &[Feature::Recordings]).at(from)
 }
 
+/// A bug in the comparison of pasts.
+const fn past(defect: Defect, check: &'static str, faults: &'static [Fault], from: u64) -> Trial {
+    model(Plant::Inside(defect), check, &[]).under(faults).at(from)
+}
+
 /// Every planted bug.
 pub const TRIALS: &[Trial] = {
     use Feature::*;
@@ -127,6 +132,14 @@ pub const TRIALS: &[Trial] = {
         model(Inside(store::defects::EXTENSION_IGNORED), "records", &[DueTimes]).under(&[Fault::Sever]).at(2_000_272),
         model(Inside(machine::defects::MERGED_TWICE), "pages", &[Queries]).at(QUERIES_FROM),
         model(Plant::RestrictionForgotten, "protections", &[Protections, Backups]).at(PROTECTIONS_FROM),
+        past(machine::defects::CHAINS_UNCOMPARED, "pasts", &[Fault::RolledBackRegion], PASTS.start),
+        Trial {
+            features: &[Backups],
+            ..past(replica::defects::BACKUPS_UNCOMPARED, "pasts", &[Fault::RolledBackRegion], 800_019)
+        },
+        past(consensus::defects::VOTERS_UNASKED, "stop", &[Fault::RolledBackNode], 800_017).in_raft(),
+        model(Inside(machine::defects::VALUES_UNHASHED), "status", &[]).in_raft().at(9),
+        model(Inside(replica::defects::REGIONS_UNCOMPARED), "status", &[]).at(10),
         subject(store::defects::PAST_UNSEARCHED, "subject"),
         subject(store::defects::REFERENCES_UNFOLLOWED, "subject"),
         subject(store::defects::ERASURE_ABANDONED, "subject"),

@@ -5,7 +5,10 @@
 
 mod elastic;
 mod files;
+mod images;
 mod restore;
+
+pub use images::Image;
 
 use crate::backups::Vault;
 use crate::clock::SimulatedClock;
@@ -350,7 +353,10 @@ impl World {
             tasks.spawn(logging::on(id, Arc::clone(&topics.settings).exchange_offers()));
         }
         let opening = async move {
-            node::host::recover(&topics.node).await;
+            tokio::join!(biased; node::host::recover(&topics.node), node::host::compare_past(&topics.node));
+            if topics.node.divergence().is_some() {
+                return;
+            }
             // A node refuses relayed requests until it has its router.
             let router = match is_elastic {
                 true => OnceLock::from(node::http::router(&topics, api::Origins::default()).0),
@@ -471,6 +477,7 @@ impl World {
         self.processes.values().find_map(|process| {
             let node = &process.node;
             let group = groups_of(node).into_iter().find_map(|group| group.status().fault);
+            let group = group.or(node.divergence().map(|why| why.to_string()));
             process.engine.failed().or(group).map(|why| format!("stop: {} stopped by itself: {why}", node.local.name))
         })
     }

@@ -59,6 +59,8 @@ pub struct Model {
     pub may_be_held: bool,
     /// The number of restores and of lost regions. Consistency tokens from before may name changes that are lost.
     pub losses: u64,
+    /// The region that serves on a snapshot of its disks. Its writes will be lost, so nothing is learned from it.
+    pub forked: Option<usize>,
     /// Whether a region has lost its disks, and with them its versions and its audit log.
     pub has_lost_past: bool,
     /// The number of times that a change of the tenant's regions has begun or ended. It is odd during one.

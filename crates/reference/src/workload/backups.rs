@@ -56,7 +56,9 @@ impl Client {
             tokio::time::sleep(run.settings.skew).await;
             let windows = from.into_iter().zip(run.catalogs()).map(|(from, to)| Window { from, to }).collect();
             // A point that ends after the run would overlap with the writes of the final checks.
-            run.points.lock().extend((!run.is_over()).then_some(Point { unix_ms, windows }));
+            // A cluster that is restored to a time with two pasts stops again.
+            let is_usable = !run.is_over() && self.model().forked.is_none();
+            run.points.lock().extend(is_usable.then_some(Point { unix_ms, windows }));
         }
     }
 

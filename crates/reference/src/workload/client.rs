@@ -44,7 +44,8 @@ pub struct Baseline {
     settled: Option<u64>,
     /// The presence of the tenant and of the table.
     presence: [Presence; 2],
-    losses: u64,
+    /// `None` if a region may respond whose past is another one.
+    losses: Option<u64>,
     moves: u64,
 }
 
@@ -70,7 +71,7 @@ impl Baseline {
 
     /// Returns whether no region was lost meanwhile.
     pub fn is_lossless(&self, model: &Model) -> bool {
-        model.losses == self.losses
+        Some(model.losses) == self.losses
     }
 
     /// Returns whether the tenant had the same regions and the same home all the time.
@@ -162,6 +163,7 @@ impl Client {
 
     /// Notes the state before a request that must see what a region has acknowledged, and the session's writes.
     pub fn baseline(&mut self, node: Node, table: usize, region: Option<usize>) -> Baseline {
+        let home = self.tenant().home();
         let model = self.run.tenants[self.tenant].model.lock();
         // After a restore or the loss of a region, the session's token may name changes that no longer exist.
         if std::mem::replace(&mut self.losses, model.losses) != model.losses {
@@ -174,7 +176,8 @@ impl Client {
         let (settled, presence) = (model.tables[table].settled(node), [model.presence, model.tables[table].presence]);
         // The node that has shown a changed table may not be the one that serves the next relayed request.
         let settled = settled.filter(|_| !self.run.is_elastic() || model.tables[table].changed_from == 0);
-        Baseline { node, table, region, applied, seen, settled, presence, losses: model.losses, moves: model.moves }
+        let losses = model.forked.is_none_or(|forked| forked != node.region && forked != home).then_some(model.losses);
+        Baseline { node, table, region, applied, seen, settled, presence, losses, moves: model.moves }
     }
 
     /// Returns the baseline of a request that an unknown region has served, and that must see only the session's

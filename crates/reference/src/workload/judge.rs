@@ -34,8 +34,10 @@ impl Client {
         // A node is settled if it had the table's current schema throughout. It must then show no retired field.
         let is_settled = baseline.is_settled(&model);
         let retired = fields.keys().find(|field| is_settled && table.name_of(field).is_none()).copied();
-        // Judge absent fields too. An unsettled node may lack the `extra` fields, which come and go.
-        for field in table.names().map(stem).filter(|field| is_settled || !field.starts_with("extra")) {
+        // Judge absent fields too. An unsettled node may lack the `extra` fields, which come and go, and a `score` that
+        // was written under its next merge rule.
+        let is_known = |field: &&str| is_settled || !field.starts_with("extra") && *field != "score";
+        for field in table.names().map(stem).filter(is_known) {
             fields.entry(field).or_default();
         }
         let is_erased =

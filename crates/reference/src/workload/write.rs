@@ -232,7 +232,8 @@ impl Client {
             let may_be_strong = table.role != Role::Stock && table.constraint != Constraint::Absent;
             may_be_strong && (!is_in_place || !is_at_home && !one.is_constrained)
         };
-        if sending.operations.iter().any(may_be_elsewhere) {
+        // A region that was rolled back may have forgotten that a table is strong.
+        if sending.operations.iter().any(may_be_elsewhere) || model.forked == Some(baseline.node.region) {
             baseline = self.anywhere(baseline);
             (model.writes[sending.id].region, model.writes[sending.id].saw) = (None, baseline.seen.clone());
         }

@@ -41,6 +41,20 @@ pub async fn unsettled(world: &World) -> Option<String> {
     None
 }
 
+/// Returns whether a row names a file that no machine has, and whose loss nobody has accepted.
+pub fn has_lost_file(world: &World) -> bool {
+    let present: BTreeSet<BlobName> = world.all().into_iter().flat_map(|id| world.blobs_of(id)).collect();
+    world.nodes().any(|node| {
+        let is_lost = |name: &BlobName| !present.contains(name) && !node.control().is_given_up(name.tenant, name.id.0);
+        live(&node).iter().any(|(name, _)| is_lost(name))
+    })
+}
+
+/// Returns the files that the rows on a node name.
+pub fn named_files(world: &World, id: NodeId) -> Vec<BlobName> {
+    world.nodes().filter(|node| node.local.id == id).flat_map(|node| live(&node)).map(|(name, _)| name).collect()
+}
+
 fn is_forbidden(node: &Node, tenant: TenantId) -> bool {
     node.control().tenants.get(&tenant).is_some_and(|tenant| !tenant.allows(node.region.id))
 }

@@ -95,7 +95,7 @@ async fn inject(options: Options, nemesis: &mut Nemesis, world: &mut World) -> R
     };
     let (end, mut check_at) = (Instant::now() + time, Instant::now());
     while Instant::now() < end && (world.crashes.len() as u64) < kills && world.trace.findings().is_empty() {
-        nemesis.step(world, &|_| {}).await;
+        nemesis.step(world, None).await;
         if Instant::now() >= check_at {
             check_at = Instant::now() + CHECK_EVERY;
             let mut findings = Findings::from_iter(world.fault());

@@ -116,10 +116,9 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
 /// Injects faults for a time, repairs everything, and has the workload check the cluster.
 async fn disturb(world: &mut World, nemesis: &mut Nemesis, workload: &mut Workload, time: Duration) {
     let end = Instant::now() + time;
-    // Go on past `end` while a region is in a long cut. Stop at the first violation of the model or of a check.
-    while (Instant::now() < end || nemesis.is_severing()) && !workload.has_failed() && world.trace.findings().is_empty()
-    {
-        nemesis.step(world, &|region| workload.lose(region)).await;
+    // Go on past `end` until the long faults are over. Stop at the first violation of the model or of a check.
+    while (Instant::now() < end || nemesis.has_more()) && !workload.has_failed() && world.trace.findings().is_empty() {
+        nemesis.step(world, Some(workload)).await;
         let mut findings = Findings::from_iter(world.fault());
         state::equal_vectors_mean_equal_digests(world, &mut findings);
         findings.into_iter().take(1).for_each(|finding| world.trace.finding(finding));

@@ -27,6 +27,12 @@ impl World {
         }
     }
 
+    /// Returns the number of a region's last backup; 0 without any.
+    pub fn last_backup(&self, region: usize) -> u64 {
+        let numbers = self.source(&self.cluster.regions[region], None).catalog.numbers(0);
+        numbers.ok().flatten().map_or(0, |numbers| *numbers.end())
+    }
+
     /// Returns whether the backups of all regions claim to cover a point in time.
     pub fn is_covered(&self, at_ms: Option<u64>) -> bool {
         !self.objections(at_ms).any(|cause| matches!(cause, ManifestError::Nothing(_) | ManifestError::Misdated(..)))

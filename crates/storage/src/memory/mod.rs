@@ -99,6 +99,13 @@ impl MemoryEngine {
         Self::with(next)
     }
 
+    /// Returns a new engine with the durable data, like a snapshot of a running machine's disk.
+    pub fn image(&self) -> Self {
+        let state = self.core.state.lock();
+        let spaces = state.spaces.iter().map(|(name, space)| (name.clone(), space.restored())).collect();
+        Self::with(State { log: state::LogState::restored(state.log.durable.clone()), spaces, ..State::default() })
+    }
+
     /// Makes later syncs and flushes report success without making anything durable, or stops doing so. This is a
     /// planted bug, which the simulator's checks must catch. The next real sync also covers the omitted writes.
     pub fn lie(&self, fakes_syncs: bool) {

@@ -157,6 +157,7 @@ fn compare(node: &Node, data: &DataGroup, heads: &Heads) -> Continuation {
     // One that has begun anew may lack what it had confirmed before.
     let lacks = |(partition, origin, sequence): &(PartitionId, Origin, u64)| {
         own.incarnation == 0
+            && !data.machine.has(machine::defects::CHAINS_UNCOMPARED)
             && data.machine.owns(*partition)
             && data.machine.vector(*partition).get(*origin) < *sequence
     };

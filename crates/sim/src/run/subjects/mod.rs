@@ -125,7 +125,7 @@ async fn relocate(paula: &Desk, regions: &[String], random: &mut Random) -> Resu
 async fn disturb(world: &mut World, nemesis: &mut Nemesis) {
     let end = Instant::now() + FAULT_TIME;
     while Instant::now() < end {
-        nemesis.step(world, &|_| {}).await;
+        nemesis.step(world, None).await;
     }
     nemesis.heal(world).await;
 }

@@ -1,0 +1,157 @@
+//! The last check of every run: the status is not OK for five minutes while data is lost, short of copies or different.
+//!
+//! The faults of a run end sooner than that, so the check does a lasting harm of its own.
+
+use super::evidence::rows;
+use super::recordings;
+use crate::random::Random;
+use crate::world::World;
+use machine::keys;
+use model::{NodeId, PartitionId};
+use node::types::StatusLevel;
+use replica::Node;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::{Batch, StateStore};
+use tokio::time::Instant;
+
+const ALARM_WITHIN: Duration = Duration::from_secs(300);
+/// The time that a healthy cluster has until its status is OK.
+const CALM_WITHIN: Duration = Duration::from_secs(60);
+const PAUSE_MAX: Duration = Duration::from_secs(16);
+
+/// Returns whether a harm is still there. One that the cluster mends in time needs no report.
+type Lasts = Box<dyn Fn(&World) -> bool>;
+
+// Invariant (durability): The status is not OK while data is lost, short of copies or different.
+pub async fn follows_the_truth(world: &mut World, seed: u64) -> Result<(), String> {
+    if recordings::has_lost_file(world) {
+        return await_alarm(world, "a recording has no file anywhere", &recordings::has_lost_file).await;
+    }
+    let (until, mut pause) = (Instant::now() + CALM_WITHIN, Duration::from_millis(500));
+    while let Some(alarm) = alarm(world).await {
+        // A changed topology may have a region of two nodes, and a damaged file waits for its next reader.
+        if world.monitor.is_some() || !world.damaged.is_empty() {
+            return Ok(());
+        }
+        if Instant::now() >= until {
+            return Err(format!("alarm: a healthy cluster reports that {alarm}"));
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
+    let (harm, lasts) = do_harm(world, &mut Random::new(seed, 0x57a7)).await;
+    await_alarm(world, &harm, &*lasts).await
+}
+
+async fn await_alarm(world: &mut World, harm: &str, lasts: &dyn Fn(&World) -> bool) -> Result<(), String> {
+    world.trace.log(format!("{harm}; the status must say so"));
+    let (until, mut pause) = (Instant::now() + ALARM_WITHIN, Duration::from_millis(500));
+    while lasts(world) {
+        world.stop_diverged().await;
+        if let Some(alarm) = alarm(world).await {
+            world.trace.log(format!("it says: {alarm}"));
+            break;
+        }
+        if Instant::now() + pause >= until {
+            return Err(format!("status: it stays OK although {harm}"));
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
+    Ok(())
+}
+
+/// Returns a finding about data that is not OK. No response at all is one too.
+async fn alarm(world: &World) -> Option<String> {
+    let handles = Vec::from_iter(world.handles.lock().values().cloned());
+    for handle in &handles {
+        let mut findings = handle.topics.status.data_findings().await.into_iter();
+        if let Some(one) = findings.find(|one| one.level != StatusLevel::Ok) {
+            return Some(format!("{} on {}: {}", one.area, handle.topics.node.local.name, one.text));
+        }
+    }
+    handles.is_empty().then(|| "no node responds".into())
+}
+
+/// Does one of the harms that the cluster allows, and describes it.
+async fn do_harm(world: &mut World, random: &mut Random) -> (String, Lasts) {
+    let all = Vec::from_iter(world.nodes());
+    let node = Arc::clone(&all[random.index(all.len())]);
+    let (id, region) = (node.local.id, world.of_region(world.region_of(node.local.id)));
+    let drawn = match random.below(10) {
+        // Rarer than the others, because it takes minutes to find.
+        0..2 => damage_follower(&all),
+        2..5 => damage_region(world, &node),
+        5..8 => delete_files(world, id),
+        _ => None,
+    };
+    drop((all, node));
+    if let Some(drawn) = drawn {
+        return drawn;
+    }
+    let outside = Vec::from_iter(world.all().into_iter().filter(|other| !region.contains(other)));
+    if !outside.is_empty() && random.percent(50) {
+        world.network.partition(&region, &outside);
+        return (format!("the region of {id} is cut off"), Box::new(|_| true));
+    }
+    world.crash(id, 0).await;
+    (format!("{id} is down"), Box::new(|_| true))
+}
+
+fn damage_follower(all: &[Arc<Node>]) -> Option<(String, Lasts)> {
+    let mut replicas = all.iter().flat_map(|node| node.held().map(move |data| (node, data)));
+    replicas.find_map(|(node, data)| {
+        let space = Some(data.machine.read_space()).filter(|_| !data.group.is_leader())?;
+        let (key, _) = rows(&*space, keys::BUCKET).pop()?;
+        let lasts = flip(&[space], key)?;
+        Some((format!("{} has another row than its leader", node.local.name), lasts))
+    })
+}
+
+/// Changes a hash of a partition that all regions have in full, on all replicas of one region.
+fn damage_region(world: &World, node: &Node) -> Option<(String, Lasts)> {
+    let control = node.control();
+    let is_whole = |partition: PartitionId| {
+        let mut own = control.tenants.values().filter(|tenant| node.partition_of(tenant.id) == partition);
+        own.all(|tenant| {
+            world.nodes().all(|other| tenant.allows(other.region.id))
+                && !control.topology.residences.contains_key(&tenant.id)
+        })
+    };
+    let data = node.held().next().filter(|_| world.regions().len() > 1)?;
+    let of = |key: &[u8]| key.first_chunk().copied().map(u16::from_be_bytes).map(PartitionId::new);
+    let mut hashes = rows(&*data.machine.read_space(), keys::BUCKET).into_iter();
+    let (key, _) = hashes.rfind(|(key, _)| of(key).is_some_and(|id| is_whole(id) && data.machine.owns(id)))?;
+    let near = world.nodes().filter(|other| other.region.id == node.region.id && other.holds(data.group.id()));
+    let spaces = Vec::from_iter(near.map(|other| other.data[&data.group.id()].machine.read_space()));
+    Some((format!("region {} has other records than the rest", node.region.name), flip(&spaces, key)?))
+}
+
+/// Flips a bit in a convergence hash, which is valid with any bytes.
+fn flip(spaces: &[Arc<dyn StateStore>], key: Vec<u8>) -> Option<Lasts> {
+    let first = Arc::clone(spaces.first()?);
+    let mut value = first.get(keys::BUCKET, &key).ok()??;
+    *value.last_mut()? ^= 1;
+    for space in spaces {
+        let mut batch = Batch::default();
+        batch.put(keys::BUCKET, &key, &value);
+        space.write(batch).ok()?;
+    }
+    // The disk of a node that has stopped cannot be read.
+    Some(Box::new(move |_| first.get(keys::BUCKET, &key).map_or(true, |now| now.as_ref() == Some(&value))))
+}
+
+fn delete_files(world: &World, id: NodeId) -> Option<(String, Lasts)> {
+    let (mut before, named) = (world.blobs_of(id), recordings::named_files(world, id));
+    before.retain(|name| named.contains(name));
+    if before.is_empty() {
+        return None;
+    }
+    world.delete_files(id);
+    let lasts = move |world: &World| {
+        let present = world.blobs_of(id);
+        recordings::named_files(world, id).iter().any(|name| before.contains(name) && !present.contains(name))
+    };
+    Some((format!("{id} has lost its files of recordings"), Box::new(lasts)))
+}
