@@ -7,7 +7,7 @@ use crate::run::options::{Load, Options};
 use crate::scenario::{Scenario, Script};
 use model::Defect;
 use reference::topology::{Course, Loss, Round, Sequel};
-use reference::{Feature, PASTS, PROTECTIONS_FROM, QUERIES_FROM, Swarm};
+use reference::{Feature, PROTECTIONS_FROM, QUERIES_FROM, Swarm};
 
 /// A planted bug with the check that must catch it. Anything else that fails, a crash or a hang included, is no catch.
 #[derive(Clone, Copy, Debug)]
@@ -132,7 +132,7 @@ pub const TRIALS: &[Trial] = {
         model(Inside(store::defects::EXTENSION_IGNORED), "records", &[DueTimes]).under(&[Fault::Sever]).at(2_000_272),
         model(Inside(machine::defects::MERGED_TWICE), "pages", &[Queries]).at(QUERIES_FROM),
         model(Plant::RestrictionForgotten, "protections", &[Protections, Backups]).at(PROTECTIONS_FROM),
-        past(machine::defects::CHAINS_UNCOMPARED, "pasts", &[Fault::RolledBackRegion], PASTS.start),
+        past(machine::defects::CHAINS_UNCOMPARED, "pasts", &[Fault::RolledBackRegion], 800_108),
         Trial {
             features: &[Backups],
             ..past(replica::defects::BACKUPS_UNCOMPARED, "pasts", &[Fault::RolledBackRegion], 800_019)
