@@ -32,6 +32,9 @@ pub struct Config {
     /// The absolute path of the file.
     #[serde(skip)]
     pub(crate) path: PathBuf,
+    /// Whether the node was started only to read data whose past is not the cluster's.
+    #[serde(skip)]
+    pub(crate) is_rescue: bool,
     /// This node's name in `cluster.toml`.
     pub node: String,
     /// The path of `cluster.toml`.
@@ -412,6 +415,11 @@ impl Config {
             metrics: or_described(self.listen.metrics, &member.metrics),
             s3: self.s3.as_ref().map(|s3| usable(s3.listen)),
         }
+    }
+
+    /// Returns whether this node must not write backups, read sources or notify anybody.
+    pub(crate) fn is_inert(&self) -> bool {
+        self.is_rescue || self.is_trial()
     }
 
     /// Takes out everything by which a trial would act as its original, whose keys it has.

@@ -207,7 +207,12 @@ fn main() -> anyhow::Result<ExitCode> {
 
 fn host(options: &Host) -> anyhow::Result<()> {
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    let flags = StartFlags { first: options.first, rejoin: options.rejoin, secrets: options.bootstrap.as_deref() };
+    let flags = StartFlags {
+        first: options.first,
+        rejoin: options.rejoin,
+        rescue: false,
+        secrets: options.bootstrap.as_deref(),
+    };
     cli::start::run(&options.config, flags, |prepared| prepared.defect = options.plant.plant.defect().into())
 }
 

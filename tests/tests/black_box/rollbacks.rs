@@ -140,6 +140,12 @@ async fn the_only_region_stops_behind_its_last_backup_until_the_operator_accepts
     site.bed.spawn("eu-1", &[]);
     stops(&mut site.bed, "eu-1", "has changes that are missing or different here").await;
 
+    // A rescue serves the old state, and leaves the marker and the backups as they are.
+    site.bed.spawn("eu-1", &["--rescue"]);
+    site.bed.ready("eu-1").await;
+    assert!(!site.admin.ask(reqwest::Method::POST, "/v1/backups").send().await.status.is_success());
+    site.bed.stop("eu-1").await;
+
     let marker = data(&site.bed, "eu-1") + "/diverged";
     fs::rename(&marker, marker.clone() + ".accepted").unwrap();
     site.bed.restart("eu-1").await;

@@ -115,7 +115,8 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
         let gate = Gate::new(Passage::Undecided);
         telemetry::start(&config.telemetry, &config.node, &gate)?;
         let secrets = folder.join("bootstrap.toml");
-        let flags = StartFlags { first: is_new, rejoin: false, secrets: is_new.then_some(secrets.as_path()) };
+        let flags =
+            StartFlags { first: is_new, rejoin: false, rescue: false, secrets: is_new.then_some(secrets.as_path()) };
         let prepared = Prepared::read(config, cluster, flags)?;
         let mut node = std::pin::pin!(host::run(prepared, gate, runtimes.threads()));
         let set_up = async {

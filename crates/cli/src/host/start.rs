@@ -41,6 +41,9 @@ pub(crate) struct Start {
     /// This node lost its disk. It fetches all data from the other nodes before it counts as a member again.
     #[arg(long, conflicts_with = "first")]
     rejoin: bool,
+    /// Serve data whose past is not the cluster's, without backups, sources or notifications. Cut the node off first.
+    #[arg(long, conflicts_with = "rejoin")]
+    rescue: bool,
     /// The secrets of a new cluster, from `holdfast init`.
     #[arg(long, value_name = "FILE", requires = "first")]
     bootstrap: Option<PathBuf>,
@@ -73,7 +76,12 @@ impl Format {
 
 impl Start {
     pub fn run(&self) -> anyhow::Result<()> {
-        let flags = StartFlags { first: self.first, rejoin: self.rejoin, secrets: self.bootstrap.as_deref() };
+        let flags = StartFlags {
+            first: self.first,
+            rejoin: self.rejoin,
+            rescue: self.rescue,
+            secrets: self.bootstrap.as_deref(),
+        };
         let ended = run(&self.node.config, flags, |_| {});
         let is_barred = |error: &&anyhow::Error| error.is::<leaving::Removed>() || error.is::<diverged::Diverged>();
         if let Some(reason) = ended.as_ref().err().filter(is_barred) {

@@ -36,6 +36,8 @@ pub struct StartFlags<'a> {
     pub first: bool,
     /// `--rejoin`: the disk was lost.
     pub rejoin: bool,
+    /// `--rescue`: the node is cut off, and serves data whose past is not the cluster's.
+    pub rescue: bool,
     /// `--bootstrap`: the file with the secrets of a new cluster.
     pub secrets: Option<&'a Path>,
 }

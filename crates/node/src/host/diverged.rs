@@ -33,7 +33,7 @@ pub struct Diverged {
 /// Fails if an earlier start has found a divergence.
 pub(super) fn refuse(config: &Config) -> anyhow::Result<()> {
     let marker = config.data.join(MARKER);
-    if !marker.exists() {
+    if config.is_rescue || !marker.exists() {
         return Ok(());
     }
     let why = std::fs::read_to_string(&marker).unwrap_or_default().trim().to_owned();

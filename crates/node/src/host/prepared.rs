@@ -87,11 +87,12 @@ impl Prepared {
     /// # Errors
     /// The first problem that would prevent the start, with its file.
     pub fn read(mut config: Config, mut cluster: Cluster, flags: StartFlags<'_>) -> anyhow::Result<Self> {
+        config.is_rescue = flags.rescue;
         leaving::refuse(&config)?;
         super::struck_off::refuse(&config)?;
         super::diverged::refuse(&config)?;
         let folder_state = FolderState::inspect(&config, &cluster, flags)?;
-        if config.is_trial() {
+        if config.is_inert() {
             config.make_inert();
         }
         // The incarnation counts how often the region started over. The data folder's label overrides the description.

@@ -35,7 +35,9 @@ pub(super) async fn told(link: &QuicLink, config: &Config) -> anyhow::Error {
     let peer = tokio::select! {
         biased;
         peer = link.removed_by() => peer,
-        peer = link.twin_known_to() => return super::diverged::runs_already(config, &format!("and is connected to {peer}")),
+        peer = link.twin_known_to() => {
+            return super::diverged::runs_already(config, &format!("and is connected to the node with the id {}", peer.get()));
+        }
     };
     if let Err(error) = key_file::replace_secret(&config.data.join(MARKER), format!("told by {peer}\n")) {
         tracing::error!(%error, "the marker of the removal cannot be written");

@@ -120,7 +120,7 @@ impl Installed {
         let mut config =
             Config { detection: DetectionConfig { dead_letters_bytes_max, ..detection }, ..self.own.clone() };
         config.check().map_err(anyhow::Error::msg)?;
-        if config.is_trial() {
+        if config.is_inert() {
             config.make_inert();
         }
         topology::check(&config.detection)?;
@@ -131,7 +131,7 @@ impl Installed {
         let Section { backup, .. } = toml::from_str(&self.section(Area::Backup)?)?;
         let (region, environment) = (&self.node.region.name, self.node.cluster().environment);
         backup
-            .filter(|_| !self.own.is_trial())
+            .filter(|_| !self.own.is_inert())
             .map(|config| Destination::new(&config, region, environment, &self.own.data))
             .transpose()
     }

@@ -90,7 +90,7 @@ impl Examiner {
         if let Some(broken @ 1..) = archive.map(|events| events.archive.broken().len()) {
             add(Warning, format!("{broken} files of its archive of events are damaged"), check);
         }
-        found.otherwise_well("files", "no recording has vanished, and no file was found damaged");
+        found.otherwise_well("files", "this process has seen no recording vanish lately, and found no damaged file");
     }
 
     pub(super) fn healing(&self, found: &mut Findings) {

@@ -111,7 +111,7 @@ pub(super) async fn examine(flow: Option<Arc<Flow>>, background: &Handle, found:
         Ok(count) => found.add(Warning, AREA, format!("{count} events are dead letters"), next),
         Err(error) => found.add(Unknown, AREA, format!("the dead letters cannot be read: {error}"), next),
     }
-    found.otherwise_well(AREA, "no event is dropped, held up or a dead letter");
+    found.otherwise_well(AREA, "no event is held up or a dead letter, and this process has dropped none lately");
 }
 
 #[cfg(test)]
