@@ -1,6 +1,6 @@
 //! Copies the blobs that backups name into the destination. It runs beside the backups, which never wait for it.
 //!
-//! One loop follows the increments. Another compares the chain with the store, hourly, under a new lease and after each
+//! One loop follows the increments. Another compares the chain with the store, regularly, under a new lease and after each
 //! full or requested backup, and tries the missing blobs again. So nothing but a [`BlobStatus`] is remembered, and a
 //! file that was lost or is for former recipients is written again. Two nodes that copy the same blob do no harm.
 
@@ -36,7 +36,9 @@ const BLOBS_AT_ONCE: usize = 8;
 const BACKUPS_AT_ONCE: u64 = 64;
 /// The number of missing blobs that are remembered; another comparison finds the others. Purged ones count up to it.
 const REMEMBERED_MAX: usize = 100_000;
-const COMPARE_INTERVAL: Duration = Duration::from_secs(3_600);
+/// The pause between two comparisons: this many times as long as the last one took, within these bounds.
+const COMPARE_FACTOR: u32 = 100;
+const COMPARE_INTERVAL: RangeInclusive<Duration> = Duration::from_secs(120)..=Duration::from_secs(3_600);
 /// The bounds of the pause between two attempts, which doubles.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -196,14 +198,13 @@ impl<'a> Copier<'a> {
     }
 
     async fn settle(&self) -> Infallible {
-        let (mut pause, mut due) = (PAUSE_MIN, Instant::now() + COMPARE_INTERVAL);
+        let (mut pause, mut due) = (PAUSE_MIN, Instant::now() + *COMPARE_INTERVAL.start());
         loop {
             while self.state.lock().is_settled() {
                 pause = PAUSE_MIN;
                 if self.state.lock().chain.last == 0 {
                     self.unsettled.notified().await;
                 } else if tokio::time::timeout_at(due, self.unsettled.notified()).await.is_err() {
-                    due = Instant::now() + COMPARE_INTERVAL;
                     self.compare_again();
                 }
             }
@@ -213,9 +214,14 @@ impl<'a> Copier<'a> {
             };
             if is_compared {
                 self.copy_all(missing).await;
-            } else if let Err(error) = self.compare(chain, missing).await {
-                self.note_failure(&error);
-                self.state.lock().has_forgotten = true;
+            } else {
+                let began = Instant::now();
+                if let Err(error) = self.compare(chain, missing).await {
+                    self.note_failure(&error);
+                    self.state.lock().has_forgotten = true;
+                }
+                let interval = COMPARE_FACTOR * began.elapsed();
+                due = Instant::now() + interval.clamp(*COMPARE_INTERVAL.start(), *COMPARE_INTERVAL.end());
             }
             if !self.state.lock().is_settled() {
                 let _ = tokio::time::timeout(pause, self.outdated.notified()).await;

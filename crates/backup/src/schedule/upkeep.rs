@@ -186,8 +186,8 @@ fn describe_lost(last: &Manifest) -> String {
     let (Manifest { number, full, .. }, at) = (last, time(last.moment_ms));
     format!(
         "backups {full} to {number} have an audit log and events that the region has lost, so they and later ones do \
-         not expire: `holdfast restore region --at {at}` goes back to them; or copy them elsewhere, and set \
-         backup.release_through = {number}"
+         not expire: `holdfast restore region --at {at}` goes back to them, unless they were made after a rollback; or \
+         copy them elsewhere, and set backup.release_through = {number}"
     )
 }
 

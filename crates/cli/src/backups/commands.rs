@@ -1,17 +1,15 @@
 //! `holdfast backups`: shows the schedule of backups, and creates, lists, verifies, describes and tests them.
 
-use super::options::{Backups, Opening, advance, age, bar};
+use super::options::{Backups, Opening, advance, age, bar, warn_of_absent};
 use super::zone;
 use crate::connection::{Remote, Response};
 use crate::terminal::show::{self, cells, plain, span, time};
 use anyhow::{Context as _, Result, bail, ensure};
-use backup::blob::inventory;
 use backup::restore::scratch;
 use backup::types::{LastBackup, RecordingBackups};
 use backup::{Catalog, Manifest, ManifestError};
 use clap::Subcommand;
 use serde_json::json;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 use tokio::task::block_in_place;
 
@@ -238,20 +236,6 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
         faults.len()
     );
     Ok(())
-}
-
-/// Warns if the store lacks files of recordings that a full backup and its increments name. Returns whether it does.
-fn warn_of_absent(catalog: &Catalog, numbers: RangeInclusive<u64>) -> Result<bool> {
-    let count = inventory::count_absent(catalog, numbers.clone())?;
-    if count > 0 {
-        eprintln!(
-            "warning: files of recordings that backups {} to {} name, and that are missing: {count}; they are not \
-             copied yet, or were deleted before that: see `holdfast backups status`",
-            numbers.start(),
-            numbers.end()
-        );
-    }
-    Ok(count > 0)
 }
 
 fn describe(backups: &Backups, opening: &Opening) -> Result<()> {

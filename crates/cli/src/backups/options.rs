@@ -235,3 +235,17 @@ impl Backups {
         Ok(catalog)
     }
 }
+
+/// Warns if the store lacks files of recordings that a full backup and its increments name. Returns whether it does.
+pub(super) fn warn_of_absent(catalog: &backup::Catalog, numbers: std::ops::RangeInclusive<u64>) -> Result<bool> {
+    let count = backup::blob::inventory::count_absent(catalog, numbers.clone())?;
+    if count > 0 {
+        eprintln!(
+            "warning: files of recordings that backups {} to {} name, and that are missing: {count}; they are not \
+             copied yet, or were deleted before that: see `holdfast backups status`",
+            numbers.start(),
+            numbers.end()
+        );
+    }
+    Ok(count > 0)
+}

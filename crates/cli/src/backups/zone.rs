@@ -1,6 +1,6 @@
 //! The backup zone: test restores in rounds, by `holdfast backups test` or by a node with `zone = "backup"`.
 
-use super::options::{Backups, Opening, age, read_identities};
+use super::options::{Backups, Opening, age, read_identities, warn_of_absent};
 use crate::terminal::show;
 use anyhow::{Context as _, Result, bail, ensure};
 use backup::rehearsal::{Outcome, Place, machine};
@@ -168,7 +168,11 @@ fn test_restore(source: &Source, scratch: &Path, key: &SigningKey, site: Option<
     match backup::restore::zone::rehearse(source, scratch, key, place, &SystemClock::new())?.outcome {
         Outcome::Restored { number, files, restore_ms, .. } => {
             let seconds = restore_ms as f64 / 1_000.0;
-            let age = age(&source.catalog.manifest(number)?);
+            let last = source.catalog.manifest(number)?;
+            if last.recipients.is_some() {
+                warn_of_absent(&source.catalog, last.full..=number)?;
+            }
+            let age = age(&last);
             println!("{region}: {files} files were checked, and backup {number} was restored in {seconds:.1} s; {age}");
             Ok(())
         }
