@@ -257,6 +257,8 @@ impl Run {
             425 | 429 | 503 => Outcome::Unavailable,
             // A region that is cut off for long refuses the sessions of others.
             401 if is("session-expired") => Outcome::Unavailable,
+            // A clock that is a year ahead has let all passwords expire.
+            403 if is("must-change-password") && crate::PASTS.contains(&self.swarm.seed) => Outcome::Unavailable,
             // The node knows other regions of the tenant than the client does.
             403 if says("data is not in region") => Outcome::Unavailable,
             422 if says("other regions only") => Outcome::Unavailable,

@@ -133,8 +133,10 @@ impl Records {
     /// Checks and drops the proof of a position, once this node has the change with its number.
     pub(super) fn check_proof(&self, target: &Target, at: &mut Position) -> ApiResult<()> {
         let Some(theirs) = at.proof else { return Ok(()) };
+        // A region that has begun anew makes no further changes under its earlier numbers.
+        let is_over = target.control.incarnations.get(&theirs.origin.region) > Some(&theirs.origin.incarnation);
         match self.proof_at(target, theirs.origin, theirs.sequence) {
-            Some(own) if own.sequence < theirs.sequence => {}
+            Some(own) if own.sequence < theirs.sequence && !is_over => {}
             Some(own) if own != theirs => return Err(Problem::ChangesGone),
             _ => at.proof = None,
         }
