@@ -206,6 +206,7 @@ impl<S: Source> Verifier<'_, S> {
             match self.source.detail(index)? {
                 None => self.report.details_erased += 1,
                 Some(detail) if DetailDigest::of(&detail) == digest => self.report.details_proven += 1,
+                Some(detail) if crate::Detail::is_shortened(&detail, &event.action) => self.report.details_erased += 1,
                 Some(_) => self.report.add(Finding::DetailForged { index }),
             }
         }

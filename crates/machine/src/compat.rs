@@ -67,6 +67,14 @@ pub mod since {
     pub const COMPARISONS: Edition = Fifth;
     /// The control plane compares the tag of a quota or of an entry of a register as it applies the change.
     pub const MATCHED_TAGS: Edition = Fifth;
+    /// The records of a copy or a restore keep their age, and its table the retention period.
+    pub const KEPT_AGES: Edition = Fifth;
+    /// A legal hold keeps the versions of its tenant's records, and not the change log of its partition.
+    pub const HELD_VERSIONS: Edition = Fifth;
+    /// An erasure removes its keys from the lists in the audit log, and not those lists.
+    pub const SHORTENED_LISTS: Edition = Fifth;
+    /// A new cluster keeps its audit log for three years.
+    pub const BOUNDED_AUDIT_LOG: Edition = Fifth;
 }
 
 /// The last edition with the legacy dialect of SQL.

@@ -7,7 +7,7 @@ mod deletion;
 pub mod images;
 
 use crate::command::PAGE_BYTES;
-use crate::compat::replay;
+use crate::compat::{replay, since};
 use crate::data::{Began, Step};
 use crate::defects;
 use crate::keys;
@@ -50,10 +50,19 @@ impl Step<'_> {
         let end = keys::version(&prefix, Hlc::ZERO);
         let newest = self.view.scan(keys::HISTORY, Bound::Included(&prefix), Bound::Included(&end), 1)?;
         let mut last = newest.first().map(|(row, _)| keys::began(row));
-        let before = last.or(old.map(|old| old.version().hlc)).unwrap_or_default();
+        let mut before = last.or(old.map(|old| old.version().hlc)).unwrap_or_default();
         // Skip changes that readers cannot see, such as stock moving between regions.
         if has_positions && old.is_some_and(|old| visible_state(old).eq(visible_state(new))) {
             return Ok(Some(Began { old: before, new: before }));
+        }
+        // The table may have kept no versions for a while, as between two legal holds.
+        if let (Some(old), Some((_, kept)), Some(began)) = (old, newest.first(), last)
+            && old.version().hlc > began
+            && self.edition >= since::HELD_VERSIONS
+            && !visible_state(&stored(kept)?).eq(visible_state(old))
+        {
+            before = old.version().hlc;
+            last = None;
         }
         if let Some(old) = old.filter(|_| last.is_none()) {
             self.view.put(keys::HISTORY, keys::version(&prefix, *last.insert(before)), encode(old));

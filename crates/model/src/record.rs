@@ -86,6 +86,9 @@ pub struct Record {
 }
 
 impl Record {
+    /// The field with the time at which a copied record was last written in its source. Tables count theirs from 1.
+    pub const WRITTEN: FieldId = FieldId::new(0);
+
     /// Returns the visible fields: those written after the latest deletion.
     pub fn visible(&self) -> impl Iterator<Item = (FieldId, &FieldState)> {
         self.fields
@@ -101,5 +104,15 @@ impl Record {
     pub fn version(&self) -> Stamp {
         let fields = self.fields.values().map(FieldState::stamp).max();
         fields.max(self.tombstone).unwrap_or_default()
+    }
+    /// Returns the time from which retention counts: that of the latest change, unless it has only copied the record.
+    pub fn written(&self) -> Hlc {
+        let version = self.version();
+        match self.fields.get(&Self::WRITTEN) {
+            Some(FieldState::Register { value: Value::Time(ms), stamp }) if *stamp == version => {
+                Hlc::new(u64::try_from(*ms).unwrap_or(0).min(version.hlc.wall_ms()), 0)
+            }
+            _ => version.hlc,
+        }
     }
 }

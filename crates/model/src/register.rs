@@ -29,6 +29,8 @@ pub mod kind {
     pub const DEVICE: &str = "device";
     /// A measure that does not apply, or whose risk is accepted; the id is the measure's.
     pub const EXCEPTION: &str = "exception";
+    /// The fields of a table that identify people; the id is the table.
+    pub const IDENTIFIERS: &str = "identifiers";
     /// A continuity and recovery plan.
     pub const PLAN: &str = "plan";
     pub const POLICY: &str = "policy";

@@ -2,8 +2,10 @@
 //!
 //! A salt of 128 random bits prevents outsiders from guessing erased values by their digest.
 
+use super::action::Action;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
+use std::collections::BTreeSet;
 
 /// The SHA-256 digest of an encoded [`Detail`]. In text it is lower-case hexadecimal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +46,38 @@ impl Detail {
     /// Returns the digest of the encoded detail. [`DetailDigest::of`] avoids encoding it again.
     pub fn digest(&self) -> DetailDigest {
         DetailDigest::of(&self.encode())
+    }
+}
+
+/// The beginning of the old value of a list from which erasures have removed keys. Their numbers follow.
+const SHORTENED: &str = "without the keys of erasures";
+
+impl Detail {
+    /// Returns the records that a read has listed, without those of an erasure; `None` if no others are left.
+    ///
+    /// The digest no longer proves such a list. It has no salt, with which the removed keys could be guessed.
+    pub fn shortened(&self, erasure: u64, is_erased: impl Fn(&str) -> bool) -> Option<Self> {
+        let listed = self.new.as_ref()?.as_array()?.iter().map(|item| item.as_str()?.rsplit_once('@').zip(Some(item)));
+        let listed = listed.collect::<Option<Vec<_>>>()?;
+        let left =
+            Vec::from_iter(listed.into_iter().filter(|((key, _), _)| !is_erased(key)).map(|(_, item)| item.clone()));
+        let mut erasures = BTreeSet::from_iter(self.erasures());
+        erasures.insert(erasure);
+        let old = erasures.iter().fold(SHORTENED.to_owned(), |text, number| format!("{text} {number}"));
+        (!left.is_empty()).then(|| Self { old: Some(old.into()), new: Some(left.into()), salt: Salt([0; 16]) })
+    }
+
+    /// Returns the erasures that have shortened this list.
+    pub fn erasures(&self) -> impl Iterator<Item = u64> {
+        let numbers = self.old.as_ref().and_then(|old| old.as_str()?.strip_prefix(SHORTENED));
+        numbers.unwrap_or_default().split(' ').filter_map(|number| number.parse().ok())
+    }
+
+    /// Returns whether stored bytes are a [shortened](Self::shortened) list of the entry with this action.
+    pub fn is_shortened(bytes: &[u8], action: &Action) -> bool {
+        let old = bytes.strip_prefix(br#"{"old":""#);
+        matches!(action, Action::RecordQuery | Action::RecordingList | Action::RecordCheck)
+            && old.is_some_and(|old| old.starts_with(SHORTENED.as_bytes()))
     }
 }
 

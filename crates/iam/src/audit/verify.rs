@@ -109,8 +109,10 @@ async fn step(log: &LogReader, frontier: &mut Frontier) -> io::Result<()> {
     let details = details(log, first, first + leaves.len() as u64).await?;
     for (index, leaf) in (first..).zip(leaves) {
         let event = AuditEvent::decode(&leaf).map_err(|error| io::Error::other(format!("entry {index}: {error}")))?;
-        let digest = details.get(&index);
-        if digest.is_some() && digest != event.detail_digest.as_ref() {
+        if let Some((digest, start)) = details.get(&index)
+            && Some(*digest) != event.detail_digest
+            && !audit::Detail::is_shortened(start, &event.action)
+        {
             return Err(io::Error::other(format!("entry {index}: old and new values do not fit the digest")));
         }
         frontier.append(leaf_hash(&leaf), |_, _| {});
@@ -118,14 +120,17 @@ async fn step(log: &LogReader, frontier: &mut Frontier) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the digests of the stored old and new values of entries, by index. Reads the values a few at a time, because
-/// they are large.
-async fn details(log: &LogReader, mut first: u64, end: u64) -> io::Result<BTreeMap<u64, DetailDigest>> {
+/// Returns the digests and the first bytes of the stored old and new values of entries, by index. Reads the values a few
+/// at a time, because they are large.
+async fn details(log: &LogReader, mut first: u64, end: u64) -> io::Result<BTreeMap<u64, (DetailDigest, Vec<u8>)>> {
     let mut digests = BTreeMap::new();
     while first < end {
         let Scanned { rows, is_full } = log.scan(Scan::forwards(Part::Details, first..end, BATCH_ENTRIES), end).await?;
         first = rows.last().filter(|_| is_full).map_or(end, |(index, _)| index + 1);
-        digests.extend(rows.iter().map(|(index, detail)| (*index, DetailDigest::of(detail))));
+        digests.extend(
+            rows.iter()
+                .map(|(index, detail)| (*index, (DetailDigest::of(detail), detail[..detail.len().min(64)].to_vec()))),
+        );
     }
     Ok(digests)
 }

@@ -126,4 +126,6 @@ pub enum EraseCommand {
     Rows(Vec<(u8, Vec<u8>)>),
     /// Removes everything that belongs to a tenant, except for its records.
     Tenant(TenantId),
+    /// Replaces the lists of keys that audit entries have as their values, by index. Since feature version 5.
+    Lists(Vec<(u64, Vec<u8>)>),
 }

@@ -1,8 +1,9 @@
 //! Bootstrapping the cluster, and new incarnations of regions that lost their disks.
 
-use super::state::{Control, ControlOutcome};
+use super::retention::{self, RetentionChange};
+use super::state::{Control, ControlOutcome, Kept};
 use super::user;
-use crate::compat::{Edition, replay};
+use crate::compat::{Edition, replay, since};
 use crate::keys;
 use crate::view::View;
 use identity::{Account, SessionKey};
@@ -26,6 +27,9 @@ pub(super) fn bootstrap(
     if edition >= replay::FOURTH {
         view.put(keys::DATA, b"H", encode(&()));
         control.heals_by_default = true;
+    }
+    if edition >= since::BOUNDED_AUDIT_LOG {
+        retention::change(control, view, vec![RetentionChange::Time(Kept::AuditLog, Kept::AuditLog.least_ms())]);
     }
     user::create(control, view, account, since)
 }

@@ -47,6 +47,13 @@ impl Control {
         Categories { table, retired: details.map_or(&[], |details| &details.retired), entry, past }
     }
 
+    /// Returns the present or last names of the fields of a table that were renamed from a name.
+    pub fn renamed_from<'a>(&'a self, tenant: TenantId, table: &'a Table, name: &str) -> Vec<&'a str> {
+        let known = self.categories(tenant, table);
+        let had_name = |field: &Field| known.past.names.get(name).is_some_and(|ids| ids.contains(&field.id));
+        known.all().filter(|(field, _)| had_name(field)).map(|(field, _)| field.name.as_str()).collect()
+    }
+
     pub(super) fn categories_named(&self, tenant: TenantId, table: &str) -> Option<&Content> {
         self.register(tenant).get(kind::CATEGORIES, table).filter(|entry| entry.is_open()).map(|entry| &entry.content)
     }

@@ -2,7 +2,7 @@
 
 use super::state::{Control, ControlOutcome, Source, TableDetails, put_tenant};
 use super::table::{is_taken, next_id, put_details};
-use super::{relabel, source};
+use super::{relabel, retention, source};
 use crate::compat::since;
 use crate::view::View;
 use model::{Table, TableId, Tenant, TenantId};
@@ -76,7 +76,7 @@ pub(super) fn begin(
 /// Makes a completed copy visible as a table of its tenant.
 pub(super) fn finish(control: &mut Control, view: &mut View, tenant: TenantId, table: TableId) -> ControlOutcome {
     let details = control.details(tenant, table).map(|details| TableDetails::clone(&details)).unwrap_or_default();
-    let (Some(owner), Some((copy, _))) = (control.tenants.get(&tenant), details.copying.clone()) else {
+    let (Some(owner), Some((copy, from))) = (control.tenants.get(&tenant), details.copying.clone()) else {
         return ControlOutcome::Missing;
     };
     let mut owner = Tenant::clone(owner);
@@ -84,5 +84,6 @@ pub(super) fn finish(control: &mut Control, view: &mut View, tenant: TenantId, t
     owner.tables.sort_by_key(|table| table.id);
     put_tenant(control, view, owner);
     put_details(control, view, tenant, table, TableDetails { copying: None, ..details });
+    retention::inherit(control, view, tenant, from, table);
     ControlOutcome::Table(copy)
 }

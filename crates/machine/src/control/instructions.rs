@@ -90,6 +90,19 @@ impl Control {
         })
     }
 
+    /// Returns whether a role with which an account reads a table has a purpose that may use all these categories.
+    pub fn may_use(&self, account: &Account, table: TableId, categories: &[&str], now_ms: u64) -> bool {
+        let is_fit = |role: &Held<'_>| {
+            let reads = role.grant.role.includes(Role::Reader) && !role.grant.omits(Action::RecordRead);
+            let is_instructed = |allowed: BTreeSet<&str>| categories.iter().all(|one| allowed.contains(one));
+            reads
+                && role.withheld.is_none()
+                && role.grant.cover(table) != identity::role::Cover::None
+                && self.allowed(account, role, now_ms).is_ok_and(is_instructed)
+        };
+        !self.needs_instructions(account.tenant) || self.roles(account, now_ms).iter().any(is_fit)
+    }
+
     /// Returns whether a table has fields beyond these categories, and all of those are unclassified.
     fn lacks_categories(&self, tenant: TenantId, table: &Table, allowed: &BTreeSet<&str>) -> bool {
         let categories = table.fields.iter().map(|field| self.category(tenant, table.id, field.id));

@@ -2,7 +2,7 @@
 
 use super::state::{Control, Cut, Discarded, Erasure, Source};
 use super::table;
-use crate::compat::stored_edition;
+use crate::compat::{Edition, stored_edition};
 use crate::keys;
 use crate::view::stored;
 use identity::Profile;
@@ -36,8 +36,12 @@ impl Control {
         for (_, row) in space.scan(keys::DATA, Bound::Included(b"d"), Bound::Excluded(b"e"), false, usize::MAX)? {
             table::load_details(&mut control, &row)?;
         }
+        for (_, row) in space.scan(keys::DATA, Bound::Included(b"ph"), Bound::Excluded(b"pi"), false, usize::MAX)? {
+            control.retention.load_row(&row)?;
+        }
+        control.edition = Edition::NEWEST;
         let complete = control.table_details.iter().filter(|(_, details)| details.copying.is_none());
-        Ok(complete.map(|(table, details)| (*table, details.history_days)).collect())
+        Ok(complete.map(|(of, _)| (*of, control.version_days(of.0, of.1))).collect())
     }
 
     /// Decodes a row and inserts its object, replacing an earlier version.

@@ -3,6 +3,7 @@
 pub use super::state::{Kept, Retention};
 
 use super::state::{Control, ControlOutcome};
+use crate::compat::since;
 use crate::keys;
 use crate::view::{View, stored};
 use model::codec::encode;
@@ -50,7 +51,7 @@ impl Kept {
             Self::Events => 8 * DAY_MS,
             Self::Conflicts => 90 * DAY_MS,
             Self::DroppedTables | Self::DeletedTenants => 30 * DAY_MS,
-            // For ever, unless somebody decides otherwise.
+            // Earlier releases promised that. A new cluster stores three years.
             Self::AuditLog => 36_500 * DAY_MS,
             Self::Deletions => HOUR_MS,
         }
@@ -82,6 +83,11 @@ impl Retention {
     /// Returns the time for which a kind of data is kept, in milliseconds.
     pub fn time_ms(&self, kept: Kept) -> u64 {
         self.times.get(&kept).copied().unwrap_or_else(|| kept.default_ms())
+    }
+
+    /// Returns whether somebody has decided on the time for a kind of data.
+    pub fn is_set(&self, kept: Kept) -> bool {
+        self.times.contains_key(&kept)
     }
 
     fn set(&mut self, change: RetentionChange) {
@@ -119,14 +125,42 @@ impl Control {
         // It covers only a customer's own tables: neither the platform's, nor the hidden one with the recordings' keys.
         let agreement = self.agreement(tenant).filter(|_| tenant != TenantId::PLATFORM)?;
         let table = self.all_tables(tenant).find(|one| one.id == table)?;
-        let is_kept = agreement.list("kept_tables").any(|name| name == table.name);
+        // A copy has the ages of its source, and would lose records before it takes that one's place.
+        let source = |id: &TableId| self.sources.get(&(tenant, *id)).map(|of| of.table).filter(|of| of < id);
+        let is_kept = std::iter::successors(Some(table.id), source).any(|id| {
+            self.all_tables(tenant)
+                .any(|one| one.id == id && agreement.list("kept_tables").any(|name| name == one.name))
+        });
         agreed_period(agreement.field("retention")).filter(|_| !is_kept)
+    }
+
+    /// Returns the time for which the audit log keeps the old and new values of a tenant's records, in milliseconds.
+    pub fn audit_values_ms(&self, tenant: TenantId) -> u64 {
+        let agreed = self.agreement(tenant).and_then(|agreement| agreed_period(agreement.field("audit_values")));
+        agreed.unwrap_or(u64::MAX).min(self.retention.time_ms(Kept::AuditLog))
+    }
+
+    /// Returns the days for which a table keeps versions. Under a legal hold all keep some, and none is purged.
+    pub fn version_days(&self, tenant: TenantId, table: TableId) -> u16 {
+        let details = self.table_details.get(&(tenant, table));
+        let is_held = self.retention.holds.contains_key(&tenant)
+            && self.edition >= since::HELD_VERSIONS
+            && tenant != TenantId::PLATFORM
+            && details.is_none_or(|details| details.bucket.is_none());
+        details.map_or(0, |details| details.history_days).max(is_held.into())
     }
 }
 
 /// Parses a period of an agreement. One of less than a day is none: `6m` was meant as months.
 pub fn agreed_period(text: &str) -> Option<u64> {
     model::duration::parse(text).ok().filter(|ms| *ms >= DAY_MS)
+}
+
+/// Gives a copied or restored table the period of its source.
+pub(super) fn inherit(control: &mut Control, view: &mut View, tenant: TenantId, from: TableId, to: TableId) {
+    let period_ms = control.retention.tables.get(&(tenant, from)).filter(|_| control.edition >= since::KEPT_AGES);
+    let changes = Vec::from_iter(period_ms.map(|ms| RetentionChange::Table(tenant, to, Some(*ms))));
+    change(control, view, changes);
 }
 
 /// Makes all changes or none. Each setting has one row, which holds its latest change.

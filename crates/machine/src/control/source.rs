@@ -67,6 +67,7 @@ pub(super) fn make_restored(
     if let ControlOutcome::Table(table) = &outcome {
         put(control, view, (tenant, table.id), source);
         relabel::derived(control, view, tenant, table, source);
+        retention::inherit(control, view, tenant, source.table, table.id);
     }
     outcome
 }

@@ -3,6 +3,7 @@
 //! The reasons are shown to the tenant, so they never name another one.
 
 use super::state::Control;
+use identity::Account;
 use model::TenantId;
 use model::register::{Entry, Register, kind, safeguard};
 
@@ -38,6 +39,12 @@ impl Control {
             let register = self.register(owner);
             Some(Recipient { entry: register.get(kind::RECIPIENT, id).map(|entry| &**entry)?, register })
         })
+    }
+
+    /// Returns the recipient to which an account belongs, also once its entry has ended.
+    pub fn recipient_of(&self, account: &Account) -> Option<&str> {
+        let application = self.register(account.tenant).get(kind::APPLICATION, account.login.as_str())?;
+        Some(application.field("recipient")).filter(|id| !id.is_empty())
     }
 
     /// Returns the recipient of a sink or backup. The platform runs those, so no tenant's entry replaces its own.

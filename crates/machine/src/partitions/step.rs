@@ -62,6 +62,7 @@ impl Step<'_> {
                     rows.iter().all(|(keyspace, key)| self.owns_row(Keyspace(*keyspace), key))
                 }
                 PurgeCommand::Needs { .. }
+                | PurgeCommand::Erase(EraseCommand::Lists(_))
                 | PurgeCommand::Events(_)
                 | PurgeCommand::Requests(_)
                 | PurgeCommand::Versions(_)

@@ -10,7 +10,7 @@ pub use crate::state::derived::Copying;
 use crate::command::{
     Condition, CopyCommand, Deferral, OperationChange, Outcome, PAGE_BYTES, RecordOperation, Transact,
 };
-use crate::compat::replay;
+use crate::compat::{replay, since};
 use crate::data::{DataMachine, Step};
 use crate::defects;
 use crate::keys;
@@ -124,18 +124,25 @@ impl Step<'_> {
         records.extend(saved.records);
         records.retain(|key, _| is_covered(key));
         let (mut operations, mut size_bytes, mut count) = (Vec::new(), 0, copying.count);
+        let keeps_ages = self.edition >= since::KEPT_AGES;
         for (key, record) in &records {
             let Some(record) = record.as_ref().filter(|record| record.exists()) else { continue };
             count += 1;
+            let mut fields = 0;
             for (field, state) in seen(record, &command.evolved).visible() {
                 let Some((merge, name)) = command.fields.get(&field) else { continue };
                 let value = state.value();
-                size_bytes += value.size_bytes();
-                add_value(&mut operations, command, copying.to, key, (field, *merge, value), name);
-                if size_bytes >= TRANSACTION_BYTES {
+                (size_bytes, fields) = (size_bytes + value.size_bytes(), fields + 1);
+                add_value(&mut operations, command, copying.to, key, (field, *merge, value), Some(name));
+                // The age needs room for one more field.
+                if size_bytes >= TRANSACTION_BYTES || keeps_ages && fields == limit::FIELDS_MAX {
                     self.write_copies(command, std::mem::take(&mut operations))?;
                     size_bytes = 0;
                 }
+            }
+            if keeps_ages && fields > 0 {
+                let age = (Record::WRITTEN, Merge::Lww, Value::Time(record.written().wall_ms().cast_signed()));
+                add_value(&mut operations, command, copying.to, key, age, None);
             }
         }
         self.write_copies(command, operations)?;
@@ -168,7 +175,7 @@ fn add_value(
     table: TableId,
     key: &str,
     (field, merge, value): (FieldId, Merge, Value),
-    name: &str,
+    name: Option<&String>,
 ) {
     if operations.last().is_none_or(|last| last.key != key) {
         let change = OperationChange::Upsert { set: Vec::new(), increment: Vec::new() };
@@ -177,7 +184,7 @@ fn add_value(
         operations.push(RecordOperation { table, key, condition, seen: None, change, resource, names });
     }
     let operation = operations.last_mut().expect("one was just added");
-    operation.names.insert(field, name.to_owned());
+    operation.names.extend(name.map(|name| (field, name.clone())));
     let OperationChange::Upsert { set, increment } = &mut operation.change else { unreachable!("it was made above") };
     match (merge, value) {
         (Merge::Counter, Value::Int(number)) => increment.push((field, number)),

@@ -366,7 +366,7 @@ fn to_op(
             let mut writes: BTreeMap<FieldId, FieldWrite> = values.map(assign).collect::<Result<_, _>>()?;
             // A put replaces the record: visible fields that it omits are removed.
             for (id, state) in counters.old.into_iter().flat_map(Record::visible) {
-                let known = operation.seen.as_ref().is_none_or(|seen| seen.contains(&id));
+                let known = id != Record::WRITTEN && operation.seen.as_ref().is_none_or(|seen| seen.contains(&id));
                 // A removal that is ahead is no dependency of this change, so another region may get the change first.
                 if known && !writes.contains_key(&id) && (state.value() != nothing || is_ahead(state.stamp())) {
                     writes.insert(id, clear(id, state, &nothing, counters)?);
@@ -409,17 +409,18 @@ pub(super) fn draft_of(base: &AuditDraft, operation: &RecordOperation, touched: 
         OperationChange::Check => audit::Action::RecordView,
     };
     let name = |field: FieldId| operation.names.get(&field).cloned().unwrap_or_else(|| field.to_string());
+    let touched =
+        || touched.iter().filter(|one| one.field != Record::WRITTEN || operation.names.contains_key(&one.field));
     let side = |pick: fn(&FieldChange) -> &Option<Value>| {
-        let values: serde_json::Map<String, serde_json::Value> = touched
-            .iter()
+        let values: serde_json::Map<String, serde_json::Value> = touched()
             .filter_map(|change| Some((name(change.field), pick(change).as_ref().filter(|value| !value.is_absent())?)))
             .map(|(name, value)| (name, value.to_json()))
             .collect();
         (!values.is_empty()).then(|| serde_json::Value::Object(values).to_string())
     };
     // A changed field can have several slots in a record.
-    let mut fields: Vec<String> = Vec::with_capacity(touched.len());
-    for name in touched.iter().map(|change| name(change.field)) {
+    let mut fields: Vec<String> = Vec::new();
+    for name in touched().map(|change| name(change.field)) {
         if !fields.contains(&name) {
             fields.push(name);
         }

@@ -39,6 +39,16 @@ impl Step<'_> {
                 let removable = rows.into_iter().filter(|(keyspace, _)| REMOVABLE.contains(&Keyspace(*keyspace)));
                 removable.for_each(|(keyspace, key)| self.view.delete(Keyspace(keyspace), key));
             }
+            EraseCommand::Lists(lists) => {
+                for (index, list) in lists {
+                    let (key, next) = (keys::number(index), keys::number(index + 1));
+                    if self.view.get(keys::AUDIT_DETAIL, &key)?.is_some() {
+                        // A put alone would leave the row in its chunk.
+                        self.view.delete_range(keys::AUDIT_DETAIL, key.into(), next.into());
+                        self.view.put(keys::AUDIT_DETAIL, key, list);
+                    }
+                }
+            }
             EraseCommand::Tenant(tenant) => {
                 ranges(tenant).into_iter().for_each(|(keyspace, from, to)| self.view.delete_range(keyspace, from, to));
                 self.state.derived.retain(|(of, _), _| *of != tenant);

@@ -21,7 +21,7 @@ impl Step<'_> {
         let Expired { tenant, table, schema_version, keys, before, draft } = expired;
         let mut ops = Vec::new();
         for key in keys {
-            let old = self.load(tenant, table, &key)?.filter(|old| old.exists() && old.version().hlc < before);
+            let old = self.load(tenant, table, &key)?.filter(|old| old.exists() && old.written() < before);
             ops.extend(old.map(|old| Op { table, key, kind: purge_up_to(&old, old.version(), None) }));
         }
         self.purge(tenant, schema_version, &ops, &draft)

@@ -89,6 +89,6 @@ impl Fences {
         }
         // A legal hold or a longer retention period may have ended the expiry without lifting its fence.
         let before = self.expiry.min(known.expires_before);
-        old.filter(|old| before > Hlc::ZERO && old.exists() && old.version().hlc < before).map(|_| Deferral::Expiring)
+        old.filter(|old| before > Hlc::ZERO && old.exists() && old.written() < before).map(|_| Deferral::Expiring)
     }
 }

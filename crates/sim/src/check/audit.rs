@@ -42,8 +42,10 @@ pub fn logs_verify(world: &World, may_be_erased: &dyn Fn(&AuditEvent) -> bool, f
             let details: BTreeMap<Vec<u8>, Vec<u8>> = rows(&*log.space, keys::AUDIT_DETAIL).into_iter().collect();
             for (key, leaf) in &leaves {
                 frontier.append(leaf_hash(leaf), |_, _| {});
-                let digest = details.get(key).map(|detail| audit::event::DetailDigest::of(detail));
                 let event = AuditEvent::decode(leaf).ok();
+                let is_whole =
+                    |bytes: &&Vec<u8>| event.as_ref().is_none_or(|of| !audit::Detail::is_shortened(bytes, &of.action));
+                let digest = details.get(key).filter(is_whole).map(|detail| audit::event::DetailDigest::of(detail));
                 let is_erased = event.as_ref().is_some_and(may_be_erased);
                 // A missing detail is allowed only if its values may have been erased.
                 if digest != event.and_then(|event| event.detail_digest) && !(digest.is_none() && is_erased) {
