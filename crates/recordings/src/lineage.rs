@@ -1,6 +1,7 @@
-//! The protections that a copy inherits: the subjects of its sources, and their ids, by which a restriction covers it.
+//! The protections that a copy inherits: the subjects and the age of its sources, and their ids, by which their
+//! restrictions and categories cover it.
 
-use crate::row::{Metadata, Version};
+use crate::row::{Body, Metadata, Version};
 use machine::control::Control;
 use machine::control::register::restriction_id;
 use machine::control::restriction::parse_id;
@@ -9,6 +10,8 @@ use model::{TableId, TenantId};
 
 /// The stored header that lists a copy's sources, the nearest first. No request sets it, and no response shows it.
 pub(crate) const SOURCES: &str = "holdfast-sources";
+/// The stored header with the time at which the oldest source was uploaded. It is as hidden as [`SOURCES`].
+pub(crate) const UPLOADED: &str = "holdfast-uploaded";
 /// The number of sources that a copy remembers.
 const SOURCES_MAX: usize = 64;
 
@@ -21,6 +24,12 @@ impl Metadata {
         let mut all = distinct([nearest.as_str()].into_iter().chain(self.sources()).chain(original.sources()));
         all.truncate(SOURCES_MAX);
         self.headers.insert(SOURCES.into(), all.join(","));
+        let uploaded_ms = source.uploaded_ms().min(self.uploaded_ms().unwrap_or(u64::MAX));
+        self.headers.insert(UPLOADED.into(), uploaded_ms.to_string());
+    }
+
+    fn uploaded_ms(&self) -> Option<u64> {
+        self.headers.get(UPLOADED)?.parse().ok()
     }
 
     pub(crate) fn add_subjects(&mut self, added: &[impl AsRef<str>]) {
@@ -37,6 +46,19 @@ impl Metadata {
 }
 
 impl Version {
+    /// Returns the time from which the bucket's retention period counts: that at which its bytes first came.
+    pub fn uploaded_ms(&self) -> u64 {
+        self.content().and_then(|content| content.metadata.uploaded_ms()).unwrap_or(self.created_ms)
+    }
+
+    /// Marks a version that is restored into another bucket than this one as a copy.
+    pub fn leave(&mut self, bucket: TableId) {
+        let source = self.clone();
+        if let Body::Content(content) = &mut self.body {
+            content.metadata.inherit(bucket, &source);
+        }
+    }
+
     /// Returns the buckets and ids of this version, and of those that it was copied from.
     pub fn lineage(&self, bucket: TableId) -> impl Iterator<Item = (TableId, String)> {
         let sources = self.content().into_iter().flat_map(|content| content.metadata.sources()).filter_map(parse_id);

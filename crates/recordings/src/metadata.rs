@@ -25,7 +25,9 @@ pub(crate) fn check_metadata(metadata: &Metadata) -> Result<()> {
     let given = metadata
         .headers
         .iter()
-        .filter(|(name, _)| *name != lineage::SOURCES && !name.starts_with(crate::tags::PREFIX))
+        .filter(|(name, _)| {
+            ![lineage::SOURCES, lineage::UPLOADED].contains(&name.as_str()) && !name.starts_with(crate::tags::PREFIX)
+        })
         .chain(&metadata.user);
     if given.map(|(name, value)| name.len() + value.len()).sum::<usize>() > METADATA_BYTES_MAX {
         return Err(Error::MetadataTooLarge);

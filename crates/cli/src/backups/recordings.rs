@@ -156,12 +156,15 @@ impl Job<'_> {
         let has_rules = self.create().await?;
         // Another bucket has a period of its own.
         let period_ms = self.scratch.last_retention_ms(self.bucket).filter(|_| self.target() == self.bucket.name);
-        let is_expired = |version: &Version| period_ms.is_some_and(|ms| version.created_ms + ms < now_ms());
+        let is_expired = |version: &Version| period_ms.is_some_and(|ms| version.uploaded_ms() + ms < now_ms());
         let mut expired = 0;
         let (mut counts, mut after) = (BTreeMap::<RestoreState, u64>::new(), None);
         loop {
             let (versions, next) = self.page(after)?;
-            let steps = versions.into_iter().map(|version| {
+            let steps = versions.into_iter().map(|mut version| {
+                if self.target() != self.bucket.name {
+                    version.leave(self.bucket.id);
+                }
                 let is_replaced =
                     version.body == Body::Deletion || version.is_null && newest[&version.name] > version.order;
                 RestoreStep { version, is_replaced, part: None }

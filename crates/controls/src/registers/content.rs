@@ -23,7 +23,9 @@ pub fn stored_id(kind: &Kind, id: &str) -> String {
     let id = id.trim();
     match kind.name.as_str() {
         kind::EXCEPTION => crate::catalogue::measure(id).map_or_else(|| id.to_owned(), |measure| measure.id.clone()),
-        kind::AGREEMENT | kind::APPLICATION | kind::CATEGORIES | kind::SAFEGUARD => id.to_lowercase(),
+        kind::AGREEMENT | kind::APPLICATION | kind::CATEGORIES | kind::IDENTIFIERS | kind::SAFEGUARD => {
+            id.to_lowercase()
+        }
         _ => id.to_owned(),
     }
 }

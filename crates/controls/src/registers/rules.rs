@@ -24,6 +24,12 @@ pub fn apply(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<()
         kind::APPLICATION if ctx.account(&content.id).is_none() => {
             Err(wrong("id", format!("{} is not the login of an account of the tenant", quoted(&content.id))))
         }
+        kind::APPLICATION => match content.fields.get("recipient") {
+            Some(id) if ctx.control.recipient(ctx.tenant, id).is_none() => {
+                Err(wrong("recipient", format!("{} is not a registered recipient", quoted(id))))
+            }
+            _ => Ok(()),
+        },
         kind::BUDGET
             if ctx.account(&content.id).is_none()
                 && !ctx.control.access.concept(ctx.tenant).groups.contains_key(&content.id) =>
@@ -35,6 +41,7 @@ pub fn apply(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<()
         }
         kind::CATEGORIES => categories(ctx, content),
         kind::EXCEPTION => exception(ctx, content),
+        kind::IDENTIFIERS => identifiers(ctx, content),
         kind::RECIPIENT => recipient(content),
         kind::RELEASE => Err(wrong("kind", "a release needs its reports: use `holdfast releases`")),
         kind::SAFEGUARD => safeguard(ctx, content),
@@ -65,6 +72,9 @@ fn agreement(ctx: &Context<'_>, content: &mut Content) -> Result<(), Violation> 
         && let Some(name) = ["retention", "event_retention"].into_iter().find(is_words)
     {
         return Err(wrong(name, "data is deleted after this period: write it in days, such as 365d"));
+    }
+    if is_words(&"audit_values") {
+        return Err(wrong("audit_values", "values are deleted after this period: write it in days, such as 365d"));
     }
     // A misspelt name would have the table purged.
     let is_table = |name: &str| ctx.control.all_tables(ctx.tenant).any(|table| table.name == name);
@@ -101,6 +111,15 @@ fn limits(content: &Content) -> Result<String, String> {
         limits.push(format!("{purpose}: {}", items(&named).collect::<Vec<_>>().join(", ")));
     }
     Ok(limits.join("; "))
+}
+
+fn identifiers(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
+    let table = ctx.control.tenants.get(&ctx.tenant).and_then(|tenant| tenant.table(&content.id));
+    let table = table.ok_or_else(|| wrong("id", format!("{} is not a table of the tenant", quoted(&content.id))))?;
+    match items(field(content, "fields")).find(|name| table.field(name).is_none()) {
+        Some(name) => Err(wrong("fields", format!("{} is not a field of the table {}", quoted(name), table.name))),
+        None => Ok(()),
+    }
 }
 
 fn categories(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {

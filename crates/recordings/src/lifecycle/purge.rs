@@ -217,7 +217,7 @@ pub(super) fn reasons(rows: &Rows<'_>, versions: &[Stored], now_ms: u64) -> Vec<
         let (name, created_ms) = (&version.name, Some(version.created_ms));
         let is_expired = is_over(successor_ms, limits.time_ms(name, |rule| rule.noncurrent_days))
             || is_over(created_ms, limits.time_ms(name, |rule| rule.expire_days))
-            || is_over(created_ms, period_ms);
+            || is_over(Some(version.uploaded_ms()), period_ms);
         successor_ms = created_ms;
         match version.body {
             _ if is_replaced => Some(REPLACED),

@@ -53,6 +53,10 @@ impl Recordings {
                 (target.resource("*"), Problem::forbidden("the grant covers no field of the bucket"));
             return Err(self.node.deny(who, resource, "no field", problem).await.into());
         }
+        if action == Action::RecordRead {
+            let category = target.control.category(tenant.id, target.table.id, bucket::FIELD);
+            self.node.admit_recordings(who, &tenant, &[category]).await?;
+        }
         self.describe(&target.tenant, &target.table, action).ok_or(Error::NoSuchBucket)
     }
 

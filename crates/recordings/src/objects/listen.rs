@@ -7,14 +7,18 @@ use crate::metadata::check_name;
 use crate::row::{Blob, Body, Kind, Layout, NULL, Part, Row, Version};
 use crate::rows::{Rows, Stored};
 use crate::{Recordings, defects, keys};
+use api::Problem;
 use api::types::Who;
 use blobs::{BlobName, Id};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use identity::Action;
+use machine::control::instructions::UNCLASSIFIED;
 use machine::draft::AuditDraft;
+use replica::ledger::Amount;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,9 +108,7 @@ impl Recordings {
         via: &'static str,
     ) -> Result<Download> {
         let rows = self.rows(bucket, Action::RecordRead)?;
-        if let Some(table) = bucket.tenant.tables.iter().find(|table| table.id == bucket.id && via != "copy") {
-            self.node.spend_budget(who, (&bucket.tenant, table), &Default::default(), 1).await?;
-        }
+        Box::pin(self.release(who, bucket, version, range.end.saturating_sub(range.start), via == "copy")).await?;
         let values = json!({"recording": {"name": version.name, "from": range.start, "to": range.end, "via": via}});
         let mut draft = self.draft(who, audit::Action::RecordingListen, &rows, &version.id.to_string());
         draft.values = Some((None, Some(values.to_string())));
@@ -121,6 +123,37 @@ impl Recordings {
         recorded?;
         let (first, download) = begun?;
         Ok(stream::iter(first.map(Ok)).chain(download).boxed())
+    }
+
+    /// Applies the categories of a version and its sources, and charges the bytes to the recipient or the budget.
+    async fn release(&self, who: &Who, bucket: &Bucket, version: &Version, bytes: u64, is_copy: bool) -> Result<()> {
+        let (node, control, tenant) = (&self.node, self.node.control(), &*bucket.tenant);
+        let category = |id| control.category(tenant.id, id, model::bucket::FIELD);
+        let inherited = version.lineage(bucket.id).map(|(id, _)| category(id)).filter(|one| *one != UNCLASSIFIED);
+        let categories = Vec::from_iter(BTreeSet::from_iter(inherited.chain([category(bucket.id)])));
+        if categories.len() > 1 {
+            let stored = control.account(who.session.user());
+            if !stored
+                .is_some_and(|account| control.may_use(account, bucket.id, &categories, node.world.clock.wall_ms()))
+            {
+                let detail = format!(
+                    "this is a copy with the categories {}, which your purpose may not use",
+                    categories.join(", ")
+                );
+                let resource = self.rows(bucket, Action::RecordRead)?.resource(&version.id.to_string());
+                return Err(node.deny(who, resource, "not-instructed", Problem::NotInstructed { detail }).await.into());
+            }
+            node.admit_recordings(who, tenant, &categories).await?;
+        }
+        match tenant.tables.iter().find(|table| table.id == bucket.id && !is_copy) {
+            Some(_) if node.recipient(who).is_some() => {
+                let categories = categories.into_iter().map(str::to_owned).collect();
+                let amount = Amount { categories, records: 1, bytes, ..Amount::default() };
+                Ok(node.deliver_recording(who, tenant, &bucket.name, amount).await?)
+            }
+            Some(table) => Ok(node.spend_budget(who, (tenant, table), &Default::default(), 1).await?),
+            None => Ok(()),
+        }
     }
 
     /// Pins the files and reads the rows of all parts first, so that the download survives a purge of its version.

@@ -96,7 +96,9 @@ pub(super) fn checked<'a>(name: &'a str, version: Option<&'a str>) -> ApiResult<
 pub(super) async fn enter(topic: &Recordings, who: &Who, tenant: &str) -> ApiResult<Arc<Tenant>> {
     // An export promises that values are inspected and masked, which is impossible for sound.
     if who.caller.recipient.is_some() {
-        return Err(Problem::malformed("Holdfast-Recipient does not apply to recordings: leave it out"));
+        return Err(Problem::malformed(
+            "Holdfast-Recipient does not apply to recordings: give the recipient a service account",
+        ));
     }
     topic.node.own_tenant(who, tenant).await
 }

@@ -1,7 +1,7 @@
-//! Exports: reads whose header `Holdfast-Recipient` says that the records leave for somebody else.
+//! Exports: reads whose records leave for somebody else, as the header `Holdfast-Recipient` or the account says.
 //!
 //! The transfer is checked for the categories of the fields, the values are inspected, and the export is in the audit
-//! log before the response. A read without the header is charged to its budget.
+//! log before the response. Any other read is charged to its budget.
 
 use crate::audit_log::record::described;
 use crate::auth::authorize::Target;
@@ -34,6 +34,47 @@ pub trait Exported: Serialize + Send + Sync {
 }
 
 impl Node {
+    /// Returns the recipient for which a request reads. An account that belongs to one reads for no other.
+    pub fn recipient(&self, who: &Who) -> Option<String> {
+        self.control().recipient_of(who.session.account()).or(who.caller.recipient.as_deref()).map(str::to_owned)
+    }
+
+    /// Audits a read after the last step that can refuse it, and passes that step's result on.
+    pub async fn audit_release(
+        &self,
+        target: &Target,
+        draft: Option<AuditDraft>,
+        result: ApiResult<()>,
+    ) -> ApiResult<()> {
+        let Some(draft) = draft else { return result };
+        if result.is_ok() {
+            return self.record_read(target.tenant.id, target.table.id, draft).await;
+        }
+        let refused = AuditDraft { refused: Some("not released".into()), values: None, ..draft };
+        Box::pin(self.record(target.tenant.id, refused)).await.and(result)
+    }
+
+    /// Refuses recordings of these categories unless the request's recipient may have them, if it has one.
+    pub async fn admit_recordings(&self, who: &Who, tenant: &Tenant, categories: &[&str]) -> ApiResult<()> {
+        let Some(named) = self.recipient(who) else { return Ok(()) };
+        let refusal = self.control().check_transfer(tenant.id, &named, categories, self.world.clock.wall_ms()).err();
+        match refusal {
+            Some(detail) => Err(Box::pin(self.refuse_export(who, tenant, &named, detail)).await),
+            None => Ok(()),
+        }
+    }
+
+    /// Audits and counts the delivery of a recording to a recipient that was admitted.
+    pub async fn deliver_recording(&self, who: &Who, tenant: &Tenant, bucket: &str, amount: Amount) -> ApiResult<()> {
+        let (control, named) = (self.control(), self.recipient(who).unwrap_or_default());
+        let purpose = control.recipient(tenant.id, &named).map(|found| found.purpose());
+        let values = serde_json::json!({"purpose": purpose, "tables": [bucket], "amount": amount});
+        let draft = described(self.draft(who, audit::Action::TransferExport), resource(tenant, &named), &values);
+        self.record(tenant.id, draft).await?;
+        self.count_delivery(tenant.id, EXPORT, Some(&named), amount);
+        Ok(())
+    }
+
     /// Releases a list of a table's records: as an export, or else within the budget and masked for people.
     pub async fn export_table<T: Exported>(
         &self,
@@ -47,7 +88,7 @@ impl Node {
     }
 
     fn mask_list<T: Exported>(&self, who: &Who, tenant: &Tenant, items: &mut [T]) {
-        if who.caller.recipient.is_none() && self.masks_lists(who, tenant) {
+        if self.masks_lists(who, tenant) && self.recipient(who).is_none() {
             let mut inspection = Inspection::except([]);
             items.iter_mut().for_each(|item| _ = item.mask(&mut inspection));
         }
@@ -61,7 +102,7 @@ impl Node {
         fields: &[Field],
         items: &mut [T],
     ) -> ApiResult<()> {
-        if who.caller.recipient.is_none() {
+        if self.recipient(who).is_none() {
             if !self.has_budgets(target.tenant.id) {
                 return Ok(());
             }
@@ -94,7 +135,8 @@ impl Node {
         fields: BTreeSet<(String, String)>,
         items: &mut [T],
     ) -> ApiResult<()> {
-        let Some(named) = who.caller.recipient.as_deref() else {
+        let own = self.recipient(who);
+        let Some(named) = own.as_deref() else {
             self.mask_list(who, tenant, items);
             return Ok(());
         };
@@ -108,6 +150,9 @@ impl Node {
         let categories = Vec::from_iter(categories);
         let recipient = Some(named).filter(|named| *named != NO_RECIPIENT);
         let checked = match recipient {
+            _ if who.caller.recipient.as_deref().is_some_and(|asked| asked != named && asked != NO_RECIPIENT) => {
+                Err(format!("this account belongs to the recipient '{named}', and reads for no other"))
+            }
             Some(id) => control.check_transfer(tenant.id, id, &categories, now_ms).map(Some),
             None if control.needs_instructions(tenant.id) => Err(UNNAMED.to_owned()),
             None => Ok(None),
@@ -150,7 +195,7 @@ impl Node {
         let is_person = || control.profile(who.session.user()).program.is_none();
         let login = who.session.account().login.as_str();
         let is_searching = || control.register(tenant.id).open("request").any(|one| one.content.owner == login);
-        if who.caller.recipient.is_some() || !control.needs_instructions(tenant.id) || !is_person() || is_searching() {
+        if self.recipient(who).is_some() || !control.needs_instructions(tenant.id) || !is_person() || is_searching() {
             return Ok(());
         }
         let detail = format!("more than one page without a filter or prefix is an export; {UNNAMED}");

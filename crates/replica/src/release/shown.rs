@@ -41,7 +41,7 @@ impl Shown {
             let Some(tenant) = control.tenant_ids.get(tenant).and_then(|id| control.tenants.get(id)) else { continue };
             let found =
                 tenant.table_or_bucket(table).or_else(|| control.all_tables(tenant.id).find(|one| one.name == *table));
-            if let Some(table) = found.filter(|_| gate.who.caller.recipient.is_none()) {
+            if let Some(table) = found.filter(|_| gate.node.recipient(gate.who).is_none()) {
                 gate.node.spend_budget(gate.who, (tenant, table), fields, records.len() as u64).await?;
             }
         }

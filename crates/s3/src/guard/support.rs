@@ -33,6 +33,12 @@ impl Operation {
         {
             return Err(Failure::new(Code::InvalidArgument, format!("{name} is empty")));
         }
+        if sent.contains_key(api::headers::RECIPIENT) {
+            return Err(refusal(
+                "Holdfast-Recipient",
+                "a recipient reads recordings with a service account of its own",
+            ));
+        }
         for (name, value) in sent.iter().filter(|(_, value)| !value.is_empty()) {
             match self.headers.class(name.as_str()) {
                 Some(class) => class.check(name.as_str(), &String::from_utf8_lossy(value.as_bytes()))?,
