@@ -4827,6 +4827,8 @@ export interface components {
             changed: number;
             /** @description The indexes of the operations that create their record. */
             created: number[];
+            /** @description Those of them that have the key of an erased record, or a value that identifies an erased person. */
+            erased?: number[];
             /** @description The number of values that are removed or reset because their operation has no value for them, by table and field. */
             lost: {
                 [key: string]: {
@@ -5003,6 +5005,7 @@ export interface components {
             partitions: components["schemas"]["PartitionHash"][];
             /** @description The region that responded. */
             region: string;
+            replicas?: components["schemas"]["ReplicaComparison"] | null;
         };
         /** @description A newly created user. */
         CreatedUser: components["schemas"]["UserView"] & {
@@ -7427,6 +7430,12 @@ export interface components {
                 [key: string]: unknown;
             };
             table: string;
+            /**
+             * Format: int64
+             * @description For restores: the time from which the record's retention counts, in Unix milliseconds. It needs the right to
+             *     manage tables.
+             */
+            written_ms?: number | null;
         };
         /** @description The status of the responding node's pipeline. */
         PipelineStatus: {
@@ -7734,6 +7743,12 @@ export interface components {
             /** @description Whether to create or replace the record, whichever is needed. */
             overwrite?: boolean;
             table: string;
+            /**
+             * Format: int64
+             * @description For restores: the time from which the record's retention counts, in Unix milliseconds. It needs the right to
+             *     manage tables.
+             */
+            written_ms?: number | null;
         };
         /**
          * @description The limits on the requests of a tenant's users. Each node counts for itself. Requests beyond them are refused with
@@ -8506,6 +8521,13 @@ export interface components {
             since: number;
             /** @description The id in the rule. */
             written: string;
+        };
+        /** @description The result of comparing the replicas of a region. They are equal if both lists are empty. */
+        ReplicaComparison: {
+            /** @description The groups whose replicas differ, each with its nodes. */
+            different: string[];
+            /** @description The groups that were not compared in full, each with the reason. */
+            unchecked: string[];
         };
         /** @description The progress of a version's restore. */
         RestoreProgress: {
@@ -12557,7 +12579,10 @@ export interface operations {
     };
     convergence: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description Whether to compare the replicas of each group of this region too, which takes up to 8 seconds. */
+                replicas?: boolean;
+            };
             header?: never;
             path?: never;
             cookie?: never;

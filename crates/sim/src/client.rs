@@ -136,6 +136,7 @@ impl ClientPool {
                     key: op.key.clone(),
                     precondition: anything(),
                     change: Some(change),
+                    written_ms: None,
                 });
                 let done = topics.records.transact(&who, tenant, operations.into(), &write).await?;
                 return Ok(Done { replayed: done.replayed, ..Done::default() });

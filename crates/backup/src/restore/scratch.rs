@@ -10,6 +10,7 @@ use crate::Chain;
 use crate::blob::file::Tag;
 use crate::schedule::part::{CONTROL, part_name};
 use ::store::retention::erasure::follow_up::covering;
+use ::store::retention::search::Identifiers;
 use ::store::retention::search::terms::{self, Degree};
 use anyhow::{Context as _, bail};
 use archive::Archive;
@@ -171,9 +172,15 @@ impl Scratch {
 
     /// Returns whether a record has a value of a person whom a later erasure has searched for.
     pub fn is_forgotten(&self, table: &Table, key: &str, record: &Record) -> bool {
-        let values = || record.visible().filter(|(_, state)| !matches!(state, FieldState::Counter { .. }));
-        covering(&self.latest, self.tenant.id, table.id, key, record.version().hlc.wall_ms()).any(|person| {
-            let degrees = values().map(|(_, state)| terms::in_value(person, &state.value()));
+        let mut persons = covering(&self.latest, self.tenant.id, table.id, key, record.written().wall_ms()).peekable();
+        let Some(identifiers) = persons.peek().map(|_| Identifiers::of(&self.latest, self.tenant.id, table.id)) else {
+            return false;
+        };
+        let values = record.visible().filter(|(_, state)| !matches!(state, FieldState::Counter { .. }));
+        let values = values.map(|(id, state)| (table.field_by_id(id).map_or("", |field| &field.name), state.value()));
+        let values = Vec::from_iter(values.filter(|(name, value)| identifiers.has(name, value)));
+        persons.any(|person| {
+            let degrees = values.iter().map(|(_, value)| terms::in_value(person, value));
             degrees.chain([terms::in_text(person, key)]).any(|degree| degree == Some(Degree::Whole))
         })
     }
@@ -183,7 +190,7 @@ impl Scratch {
         Some((details.bucket?, (*details.limits).clone()))
     }
 
-    /// Returns the retention period that the platform has set for a bucket.
+    /// Returns the retention period that the platform has set for a table or a bucket.
     pub fn retention_ms(&self, bucket: &Table) -> Option<u64> {
         self.control.retention.tables.get(&(self.tenant.id, bucket.id)).copied()
     }

@@ -76,6 +76,9 @@ pub enum Command {
         /// Restore the setting `expires_at` too, which deletes the records whose time has passed.
         #[arg(long)]
         with_expiry: bool,
+        /// Let the retention period of each record begin now, and not at its last write.
+        #[arg(long)]
+        renew: bool,
         #[command(flatten)]
         remote: Remote,
     },
@@ -126,7 +129,7 @@ pub async fn run(command: &Command) -> Result<()> {
         Command::Handover { recipient, out, backups, opening } => {
             block_in_place(|| hand_over(backups, opening, recipient, out))
         }
-        Command::Tables { tables, suffix, backups, opening, dry_run, with_expiry, remote } => {
+        Command::Tables { tables, suffix, backups, opening, dry_run, with_expiry, renew, remote } => {
             let (tenant, tables) = names(tables)?;
             // Connected first, because a restore may take long.
             let client = match remote.connect().await {
@@ -138,7 +141,7 @@ pub async fn run(command: &Command) -> Result<()> {
                 Err(error) => return Err(error),
             };
             let (_, scratch) = read(client.as_ref(), &tenant, backups, opening).await?;
-            tables::restore(client.as_ref(), &scratch, &tables, suffix, *dry_run, *with_expiry).await
+            tables::restore(client.as_ref(), &scratch, &tables, suffix, *dry_run, (*with_expiry, *renew)).await
         }
         Command::Tenant { tenant, suffix, backups, opening, confirmation, remote } => {
             let client = remote.connect().await?.retrying();

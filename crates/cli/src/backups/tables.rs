@@ -6,11 +6,13 @@
 use super::options::bar;
 use crate::connection::Client;
 use crate::connection::kind;
+use crate::terminal::show::now_ms;
 use anyhow::{Context as _, Result, bail};
 use backup::restore::Source;
 use backup::restore::scratch::Scratch;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use holdfast_client::Kind;
+use model::limit::FIELDS_MAX;
 use model::{Record, Table};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -60,14 +62,14 @@ pub(super) async fn restore(
     names: &[String],
     suffix: &str,
     dry_run: bool,
-    with_expiry: bool,
+    (with_expiry, renews): (bool, bool),
 ) -> Result<()> {
     let (tenant, mut jobs) = (&scratch.tenant.name, Vec::new());
     // All tables are checked before any is written.
     for table in select_tables(scratch, names)? {
         let job = Job::new(client, scratch, table, suffix).await?;
         // A table beside the live one is for looking at what has expired too.
-        jobs.push(Job { keeps_expired: !with_expiry && job.name != table.name, ..job });
+        jobs.push(Job { keeps_expired: !with_expiry && job.name != table.name, renews, ..job });
     }
     for job in jobs {
         let (count, name, of) = (job.fill(client.filter(|_| !dry_run)).await?, &job.name, &job.table.name);
@@ -131,6 +133,8 @@ pub(super) struct Job<'a> {
     exists: bool,
     /// Whether it gets no `expires_at`.
     keeps_expired: bool,
+    /// Whether the retention of its records begins again.
+    renews: bool,
 }
 
 impl<'a> Job<'a> {
@@ -149,7 +153,7 @@ impl<'a> Job<'a> {
     }
 
     pub(super) const fn named(scratch: &'a Scratch, table: &'a Table, name: String) -> Self {
-        Self { scratch, table, name, erased: Erased::new(), exists: false, keeps_expired: false }
+        Self { scratch, table, name, erased: Erased::new(), exists: false, keeps_expired: false, renews: false }
     }
 
     pub(super) fn path(&self, rest: &str) -> String {
@@ -218,12 +222,15 @@ impl<'a> Job<'a> {
         }
         // Copies page by page. `parts` has the operations of each record; none if the table has none of its fields.
         let (mut after, mut count, mut left_out, path) = (None, 0, 0, self.path("transactions"));
+        let (period_ms, mut expired) = (self.scratch.last_retention_ms(self.table).filter(|_| !self.renews), 0);
+        let is_expired = |record: &Record| period_ms.is_some_and(|ms| record.written().wall_ms() + ms < now_ms());
         loop {
             let (mut records, next) = block_in_place(|| self.scratch.records(self.table, after))?;
             let erased: Vec<_> = records.extract_if(.., |(key, record)| self.is_erased(key, record)).collect();
             if let Some(client) = client.filter(|_| self.exists) {
                 self.erase(client, erased.into_iter().map(|(key, _)| key).collect()).await?;
             }
+            expired += records.iter().filter(|(_, record)| is_expired(record)).count();
             let parts: Vec<_> = records.iter().map(|(key, record)| self.operations(key, record)).collect();
             let nonempty = parts.iter().filter(|parts| !parts.is_empty()).count();
             (count, left_out) = (count + nonempty, left_out + parts.len() - nonempty);
@@ -238,6 +245,13 @@ impl<'a> Job<'a> {
             }
             let Some(next) = next else { break };
             after = Some(next);
+        }
+        if expired > 0 {
+            eprintln!(
+                "holdfast: warning: {expired} records of {} are past its retention period as of the last backup, and \
+                 expire again: lengthen the period first, or use `restore tables --renew`",
+                self.table.name
+            );
         }
         if left_out > 0 {
             println!(
@@ -271,18 +285,25 @@ impl<'a> Job<'a> {
             .visible()
             .filter_map(|(id, state)| Some((&self.table.field_by_id(id)?.name, state.value().to_json())))
         {
-            if parts.last().is_none_or(|(size_bytes, _)| *size_bytes >= BATCH_BYTES) {
+            if parts
+                .last()
+                .is_none_or(|(size_bytes, fields)| *size_bytes >= BATCH_BYTES || fields.len() + 1 >= FIELDS_MAX)
+            {
                 parts.push((key.len(), Map::new()));
             }
             let (size_bytes, fields) = parts.last_mut().expect("there is one");
             *size_bytes += name.len() + value.to_string().len();
             fields.insert(name.clone(), value);
         }
-        let operation = |(index, (size_bytes, fields))| match index {
-            0 => {
-                (size_bytes, json!({"op": "put", "table": self.name, "key": key, "fields": fields, "overwrite": true}))
+        let operation = |(index, (size_bytes, fields))| {
+            let mut operation = match index {
+                0 => json!({"op": "put", "table": self.name, "key": key, "fields": fields, "overwrite": true}),
+                _ => json!({"op": "patch", "table": self.name, "key": key, "set": fields}),
+            };
+            if !self.renews {
+                operation["written_ms"] = record.written().wall_ms().into();
             }
-            _ => (size_bytes, json!({"op": "patch", "table": self.name, "key": key, "set": fields})),
+            (size_bytes, operation)
         };
         parts.into_iter().enumerate().map(operation).collect()
     }

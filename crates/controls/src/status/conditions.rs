@@ -17,9 +17,12 @@ pub(crate) const ALL: &[Condition] = &[
     },
     Condition {
         name: "audit-retention",
-        holds: "Entries of the audit log are kept for at least three years.",
+        holds: "Entries of the audit log are kept for a stated period of at least three years.",
         next: "Run `holdfast retention change audit-log=1096d`.",
-        test: Test::Cluster(|facts| kept(facts, Kept::AuditLog)),
+        test: Test::Cluster(|facts| match facts.control.retention.is_set(Kept::AuditLog) {
+            true => kept(facts, Kept::AuditLog),
+            false => Finding::failed("nobody has decided on a period, so entries stay for 100 years"),
+        }),
     },
     Condition {
         name: "undo-periods",
@@ -35,8 +38,10 @@ pub(crate) const ALL: &[Condition] = &[
     },
     Condition {
         name: "agreed-retention",
-        holds: "No table keeps its records longer than a period that the tenant's agreement states.",
-        next: "Give the agreement a `retention` such as 365d, and turn the safeguard `retention` on.",
+        holds: "No table keeps its records or their versions longer than a period that the tenant's agreement states, \
+                and the audit log keeps their values no longer than that or three years.",
+        next: "Give the agreement a `retention` such as 365d, and turn the safeguard `retention` on. Shorten \
+               `history_days`, and give the agreement `audit_values`.",
         test: Test::Tenant(agreed_retention),
     },
     Condition {
@@ -92,11 +97,15 @@ fn agreed_retention(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     if !text.is_empty() && agreed_period(text).is_none() {
         return Finding::missing("the agreement does not state its period in days");
     }
+    let (control, values_ms) = (facts.control, facts.control.audit_values_ms(tenant.id));
+    let stated = control.agreement(tenant.id).and_then(|one| agreed_period(one.field("audit_values")));
+    if agreed_period(text).is_some_and(|ms| stated.is_none() && values_ms > ms.max(Kept::AuditLog.least_ms())) {
+        return Finding::failed(format!("the audit log keeps the values of records for {} days", values_ms / DAY_MS));
+    }
     let is_longer = |id| {
-        facts
-            .control
-            .agreed_ms(tenant.id, id)
-            .is_some_and(|agreed_ms| facts.control.retention_ms(tenant.id, id).is_none_or(|ms| ms > agreed_ms))
+        let versions_ms = control.details(tenant.id, id).map_or(0, |details| u64::from(details.history_days) * DAY_MS);
+        let kept_ms = control.retention_ms(tenant.id, id).unwrap_or(u64::MAX).max(versions_ms);
+        control.agreed_ms(tenant.id, id).is_some_and(|agreed_ms| kept_ms > agreed_ms)
     };
     match tenant.tables.iter().filter(|table| is_longer(table.id)).count() {
         0 => Finding::passed("no table keeps records longer than agreed"),

@@ -162,7 +162,8 @@ impl Matches {
         match self.undecided() {
             0 => Ok(()),
             count => Err(Problem::conflict(format!(
-                "{count} matches are undecided: `holdfast subjects find` lists them, and `add` or `remove` decides"
+                "{count} matches are undecided: `holdfast subjects find` lists them, and `add` or `remove` decides; \
+                 those in the fields of `holdfast registers put identifiers TABLE fields=...` need no decision"
             ))),
         }
     }

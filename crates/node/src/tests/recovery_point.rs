@@ -90,6 +90,7 @@ impl Bolt {
             key: self.writes.get().to_string(),
             precondition: Precondition::Unstated,
             change: Some(Change::Put([("name".to_owned(), json!("Ann"))].into())),
+            written_ms: None,
         };
         let (who, options) = (&self.sessions[at as usize - 1], WriteOptions { durability, ..Default::default() });
         Ok(self.machines.topics(at).records.transact(who, BOLT, vec![operation], &options).await?.durable)

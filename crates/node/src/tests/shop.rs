@@ -109,6 +109,7 @@ impl Shop {
             key: key.clone(),
             precondition: Precondition::Unstated,
             change: Some(change.clone()),
+            written_ms: None,
         };
         let (operations, options) =
             (keys.iter().map(operation).collect(), WriteOptions { token, ..Default::default() });

@@ -298,6 +298,12 @@ impl Client {
         self.of(if path.starts_with("/v1/tenants/acme/") { "alice" } else { "carol" })
     }
 
+    /// Returns the session as handlers get it.
+    pub async fn who(&self) -> api::types::Who {
+        let caller = api::types::Caller::new(self.address, self.bearer.clone());
+        api::types::Who { session: self.node.verified(&caller).await.unwrap(), caller }
+    }
+
     /// Returns a client without a session.
     pub fn anonymous(&self) -> Self {
         Self { bearer: None, ..self.clone() }

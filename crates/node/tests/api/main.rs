@@ -12,6 +12,7 @@ mod continuity;
 mod cors;
 mod deadlines;
 mod directory;
+mod duties;
 mod events;
 mod feed;
 mod fields;

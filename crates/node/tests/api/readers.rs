@@ -58,7 +58,14 @@ async fn copies_and_former_names_are_searched_and_upper_bounds_say_so() {
     alice.create_table("other").await;
     ok(&alice, &format!("PATCH {CALLS}"), json!({"swap_with": "other"})).await;
     assert_eq!(reads_of(&alice, "bob").await, ["before list eu 1", "calls record eu 1 name-reused"]);
+    let otto = alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
+    let lists =
+        async |key| ok(&otto, &format!("GET /v1/audit/entries?action=record.query&actor=bob&key={key}"), Null).await;
+    assert_ne!(lists("l").await["entries"], json!([]));
     ok(&alice, "POST /v1/tenants/acme/erasures", json!({"records": {"before": ["l"]}})).await;
+    until(async || (lists("l").await["entries"] == json!([])).then_some(())).await;
+    assert_eq!(reads_of(&alice, "bob").await[0], "before list eu 1", "the erasure of another record leaves no gap");
+    ok(&alice, "POST /v1/tenants/acme/erasures", json!({"records": {"before": ["k"]}})).await;
     until(async || (reads_of(&alice, "bob").await[0] == "before list eu 1 keys-erased").then_some(())).await;
 }
 

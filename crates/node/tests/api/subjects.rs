@@ -158,7 +158,7 @@ async fn matches_name_their_field_and_are_decided_before_an_erasure() {
     let found = globex.ok("mia", STEP, find()).await;
     assert_eq!(
         matches(&found),
-        ["c-9 email included", "note note undecided", "own contact included", "secs secs included"]
+        ["c-9 email included", "note note undecided", "own contact included", "secs secs undecided"]
     );
     assert_refused(&globex.send("ada", STEP, step("erase")).await, 409, "undecided");
     let note = &found["search"]["matches"][1]["id"];
@@ -170,11 +170,27 @@ async fn matches_name_their_field_and_are_decided_before_an_erasure() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_declared_fields_identify_a_person_and_an_import_of_her_says_so() {
+    let globex = with_calls().await;
+    put(&globex, "ada", "identifiers/people", json!({"fields": "number"})).await;
+    let found = matches(&globex.ok("mia", STEP, json!({"step": "find", "values": ["ann@example.com"]})).await);
+    assert_eq!(found, ["c-9 email undecided", "note note undecided"]);
+    let found = matches(&globex.ok("mia", STEP, find()).await);
+    assert_eq!(found, ["c-9 number included", "note note undecided", "own contact included", "secs secs undecided"]);
+    globex.ok("mia", STEP, json!({"step": "remove", "records": {"talks": ["secs", "note"]}})).await;
+    globex.ok("ada", STEP, step("erase")).await;
+    let row = |key, number| json!({"op": "put", "table": "people", "key": key, "fields": {"number": number}});
+    let rows = json!({"operations": [row("c-9", "1"), row("c-10", "4712"), row("c-11", "4711")]});
+    let tried = globex.ok("mia", "POST /v1/tenants/globex/transactions?dry_run=true", rows).await;
+    assert_eq!(tried["comparison"]["erased"], json!([0, 2]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_removed_match_takes_along_what_was_found_through_it() {
     let globex = with_calls().await;
     globex.ok("mia", STEP, find()).await;
     let left = globex.ok("mia", STEP, json!({"step": "remove", "records": {"people": ["c-9"]}})).await;
-    assert_eq!(left["records"], json!({"talks": ["secs"]}));
+    assert_eq!(left["records"], json!({}));
 }
 
 #[tokio::test(start_paused = true)]
@@ -229,7 +245,9 @@ async fn write(globex: &Globex, operations: Value) {
 #[tokio::test(start_paused = true)]
 async fn changes_since_the_search_are_reviewed_and_erased_keys_are_still_followed() {
     let (globex, find) = (with_calls().await, json!({"step": "find", "values": ["4711"]}));
+    put(&globex, "ada", "identifiers/people", json!({"fields": "number"})).await;
     globex.ok("mia", STEP, find.clone()).await;
+    globex.ok("mia", STEP, json!({"step": "remove", "records": {"talks": ["secs"]}})).await;
     write(&globex, json!([{"op": "put", "table": "talks", "key": "late", "fields": {"contact": "c-9"}}])).await;
     assert_refused(&globex.send("ada", STEP, step("erase")).await, 409, "1 matches are new");
     globex.ok("mia", STEP, find.clone()).await;

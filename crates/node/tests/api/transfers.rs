@@ -51,7 +51,7 @@ pub async fn export(client: &Client, path: &str, recipient: &str) -> Answer {
 }
 
 /// Returns the deliveries that a client sees, each as `TENANT WAY RECIPIENT RECORDS MASKED REFUSED`.
-async fn deliveries(client: &Client, query: &str) -> Vec<String> {
+pub async fn deliveries(client: &Client, query: &str) -> Vec<String> {
     let line = |one: &Value| {
         let cells = ["tenant", "way", "recipient", "records", "masked", "refused"].map(|name| one[name].to_string());
         cells.join(" ").replace('"', "")

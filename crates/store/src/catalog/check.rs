@@ -120,8 +120,8 @@ impl Catalog {
                 shown.add((owner.name.as_str(), target.table.name.as_str(), key.as_str()), "check", &names);
             }
         }
-        shown.release(&gate, "check").await?;
         self.node.export_table(who, target, &fields, &mut found.obstacles).await?;
+        shown.release(&gate, "check").await?;
         Ok(TableCheck { unchecked, ..found })
     }
 

@@ -70,23 +70,25 @@ enum Backlog {
 async fn step_all(node: &Node, led: &Led) -> Result<Backlog, IndexError> {
     let control = node.control();
     let mut left = Backlog::Nothing;
-    for ((tenant, table), details) in &control.table_details {
-        let Some((group, _)) = led.get(&node.partition_of(*tenant)) else { continue };
-        let (data, owner) = (&node.data[group], control.tenants.get(tenant));
-        // A region that is being filled has its indexes before it serves.
-        let Some(owner) = owner.filter(|owner| control.topology.receives(owner, node.region.id)) else { continue };
+    // A region that is being filled has its indexes before it serves.
+    let owners = control.tenants.values().filter(|owner| control.topology.receives(owner, node.region.id));
+    for owner in owners.filter(|owner| !control.is_deleted(owner.id)) {
+        let Some((group, _)) = led.get(&node.partition_of(owner.id)) else { continue };
+        let data = &node.data[group];
         // The records of a copy are complete before anything is derived from them.
-        if control.is_deleted(*tenant) || details.copying.is_some() {
-            continue;
+        for table in owner.tables.iter().chain(control.dropped_tables(owner.id).map(|(dropped, _)| dropped)) {
+            let mut details = control.details(owner.id, table.id).unwrap_or_default();
+            let days = control.version_days(owner.id, table.id);
+            if details.history_days != days {
+                Arc::make_mut(&mut details).history_days = days;
+            }
+            // A node that has lost leadership may regain it unnoticed, so the round must not count as done.
+            left = left.max(if data.group.is_leader() {
+                step(node, data, owner.id, table, &details).await?
+            } else {
+                Backlog::Waiting
+            });
         }
-        let mut known = owner.tables.iter().chain(details.dropped.iter().map(|(dropped, _)| dropped));
-        let Some(table) = known.find(|known| known.id == *table) else { continue };
-        // A node that has lost leadership may regain it unnoticed, so the round must not count as done.
-        left = left.max(if data.group.is_leader() {
-            step(node, data, *tenant, table, details).await?
-        } else {
-            Backlog::Waiting
-        });
     }
     Ok(left)
 }

@@ -10,7 +10,7 @@ use api::types::{Fields, Precondition, Who};
 use identity::{Action, Capability, FieldMask, Session};
 use machine::command::{Condition, KnownTable, OnValues, OperationChange, RecordOperation};
 use model::filter::Filter;
-use model::{Field, FieldId, FieldRule, Hlc, Merge, TableId, Value};
+use model::{Field, FieldId, FieldRule, Hlc, Merge, Record, TableId, Value};
 use replica::auth::authorize::Target;
 use replica::release::mask::visible_ids;
 use replication::stamp::SKEW_MS_MAX;
@@ -36,6 +36,18 @@ pub(super) struct Converted {
     /// Whether the write takes effect in the tenant's home region.
     pub is_strong: bool,
     pub table: KnownTable,
+}
+
+impl Converted {
+    /// Gives the record the age that it had in its source.
+    pub(super) fn set_written(&mut self, written_ms: u64) {
+        if let OperationChange::Put(set)
+        | OperationChange::Patch { set, .. }
+        | OperationChange::CreateOrPatch { set, .. } = &mut self.operation.change
+        {
+            set.push((Record::WRITTEN, Merge::Lww, Value::Time(written_ms.try_into().unwrap_or(i64::MAX))));
+        }
+    }
 }
 
 /// Parses one change, and collects its violations.

@@ -4,12 +4,16 @@
 //! response has sums and no single results, and a dry run is audited as a read.
 
 use super::Records;
+use crate::retention::search::{Identifiers, terms};
 use crate::types::{Change, Comparison, Operation};
 use api::types::Who;
 use identity::Action;
 use machine::command::{Difference, Written};
+use machine::control::Control;
+use machine::control::erasure::Subject;
+use machine::control::follow_up::contains;
 use machine::draft::AuditDraft;
-use model::Field;
+use model::{Field, Tenant, Value};
 use replica::auth::authorize::Target;
 use std::collections::BTreeSet;
 
@@ -82,6 +86,29 @@ pub(super) fn of(
         *if is_changed { &mut comparison.changed } else { &mut comparison.same } += 1;
     }
     comparison
+}
+
+/// Returns whether an operation that creates its record brings an erased record or person back.
+pub(super) fn is_erased(control: &Control, owner: &Tenant, operation: &Operation) -> bool {
+    let mut erasures = control.erasures.values().filter(|erasure| erasure.tenant == owner.id).peekable();
+    let Some(table) = erasures.peek().and_then(|_| owner.table(&operation.table)) else { return false };
+    let fields = match &operation.change {
+        Some(Change::Put(fields) | Change::Insert(fields)) => fields,
+        Some(Change::Patch(patch)) => &patch.set,
+        Some(Change::Delete) | None => return false,
+    };
+    let (relatives, identifiers) =
+        (control.relatives(owner.id, table.id), Identifiers::of(control, owner.id, table.id));
+    let text = |(name, json): (&String, &serde_json::Value)| {
+        let value = Value::written(table.field(name)?.kind, json).ok().filter(|value| identifiers.has(name, value))?;
+        Some(if let Value::Text(text) = value { text } else { json.to_string() })
+    };
+    let texts = Vec::from_iter(fields.iter().filter_map(text).chain([operation.key.clone()]));
+    erasures.any(|erasure| {
+        let has_key = |keys| relatives.iter().any(|table| contains(keys, *table, &operation.key));
+        matches!(&erasure.subject, Subject::Records(keys) if has_key(keys))
+            || erasure.follow_up.iter().any(|search| texts.iter().any(|text| terms::is_value(&search.person, text)))
+    })
 }
 
 fn has_value(change: &Change, field: &str) -> bool {

@@ -58,7 +58,6 @@ impl Records {
                 shown.add((target.tenant.name.as_str(), target.table.name.as_str(), key.as_str()), "index", &fields);
             }
         }
-        shown.release(&gate, "duplicates").await?;
         let name = |column: &Column| {
             target.table.field_by_id(column.field).map(|field| field.name.clone()).unwrap_or_default()
         };
@@ -70,6 +69,7 @@ impl Records {
         let next = next.map(|next| bind(&bases, &format!("{} {}", index.id, hex::encode(next))));
         let mut duplicates: Vec<Duplicate> = duplicates.collect();
         self.node.export_table(who, target, &wanted, &mut duplicates).await?;
+        shown.release(&gate, "duplicates").await?;
         Ok(DuplicateList { duplicates, next })
     }
 }

@@ -67,16 +67,19 @@ impl Records {
         let (found, more) = self.in_background(move || shared.page(after, limit)).await??;
         reading.require_schema(&found).await?;
         let target = &reading.target;
-        if pinned.is_some() || more.is_some() {
-            self.node.require_recipient(who, &target.tenant).await?;
-        }
+        self.node.require_fields(target, false).await?;
         let seen = read::audited(target, &found);
         let draft = self.read_draft(who, audit::Action::RecordQuery, target.resource("*"), &fields);
-        self.audit_report(target, AuditDraft { values: Some((None, serde_json::to_string(&seen).ok())), ..draft })
-            .await?;
+        let draft = AuditDraft { values: Some((None, serde_json::to_string(&seen).ok())), ..draft };
         let view = |(key, record): &(String, Record)| read::view(target, &fields, options.values, key, record);
         let mut records: Vec<RecordView> = found.iter().filter_map(view).collect();
-        self.node.export_table(who, target, &fields, &mut records).await?;
+        let released = async {
+            if pinned.is_some() || more.is_some() {
+                self.node.require_recipient(who, &target.tenant).await?;
+            }
+            self.node.export_table(who, target, &fields, &mut records).await
+        };
+        self.node.audit_release(target, Some(draft), released.await).await?;
         // The check below compares with the target that this has updated.
         let is_current = reading.is_current().await?;
         self.check_export(pinned, &snapshot, &reading.target)?;

@@ -203,8 +203,11 @@ impl Records {
             let resource = format!("tenants/{}/tables/{}/changes", target.tenant.name, target.table.name);
             let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &requested);
             let values = Some((None, serde_json::to_string(&records).ok()));
+            let released = self.node.export_table(who, target, &requested, &mut step.changes).await;
+            if released.is_err() {
+                self.node.audit_release(target, Some(draft.clone()), released).await?;
+            }
             self.node.record(target.tenant.id, AuditDraft { values, ..draft }).await?;
-            self.node.export_table(who, target, &requested, &mut step.changes).await?;
         }
         Ok(step)
     }

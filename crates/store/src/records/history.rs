@@ -102,7 +102,7 @@ impl Records {
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordView>> {
         let read = self.versions_of(reading, key, Hlc::new(at_ms, u16::MAX), None, options).await?;
-        if read.value.versions.is_empty() && !versions::are_kept(&reading.target) {
+        if read.value.versions.is_empty() && !versions::are_held(&reading.target) {
             let message = "this table keeps no earlier versions: set its 'history_days'";
             return Err(Problem::invalid("at", message));
         }
@@ -138,7 +138,8 @@ impl Records {
         let (id, wanted) = (target.tenant.id, requested_fields(target, options)?);
         self.catch_up(id, options.token.as_deref()).await?;
         let draft = self.read_draft(who, audit::Action::RecordView, target.resource(key), &wanted);
-        self.audit_and_sync(id, draft).await?;
+        let entry = self.read_entry(who, target, draft);
+        self.audit_and_sync(id, entry.for_command()).await?;
         let reader = self.reader(id)?;
         let (found, vector) = (versions::page(&reader, target, key, until, limit), reader.vector());
         drop(reader);
@@ -153,7 +154,8 @@ impl Records {
             record: view(target, &wanted, options.values, key, record),
         });
         let mut versions: Vec<VersionView> = versions.collect();
-        self.node.export_table(who, target, &wanted, &mut versions).await?;
+        let released = self.node.export_table(who, target, &wanted, &mut versions).await;
+        self.node.audit_release(target, entry.after_command(), released).await?;
         Ok(Read { value: VersionPage { versions, next }, token: self.sign(id, vector)? })
     }
 }

@@ -3,7 +3,7 @@
 use super::Records;
 use super::cursor::{Basis, Position, bind, outdated, parse_index_position, unbind};
 use super::find::{Asked, Finder, PLAN_MARK, fields_basis, with_mask};
-use super::read::{requested_fields, unsortable, view};
+use super::read::{Fetched, ReadEntry, requested_fields, unsortable, view};
 use super::visibility::Visibility;
 use crate::defects;
 use crate::replication::home;
@@ -11,9 +11,8 @@ use crate::types::{KeyRange, Level, Read, ReadOptions, RecordPage};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
-use machine::command::{Found, IndexRange, Plan, Select, TextOrder};
+use machine::command::{IndexRange, Plan, Select, TextOrder};
 use machine::compat::since;
-use machine::draft::AuditDraft;
 use machine::records::mask::first_hidden;
 use model::{FieldId, Record};
 use replica::auth::authorize::Target;
@@ -76,20 +75,20 @@ impl Records {
         }
         let wanted = requested_fields(target, options)?;
         let resource = format!("{}*", target.resource(range.prefix.as_deref().unwrap_or("")));
-        let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &wanted);
+        let entry = self.read_entry(who, target, self.read_draft(who, audit::Action::RecordQuery, resource, &wanted));
         let fields = visible_ids(target);
-        let (found, start) = if range.filter.is_none() && range.order.is_none() {
+        let ((found, draft), start) = if range.filter.is_none() && range.order.is_none() {
             let ((from, to), after) = (key_bounds(range), after.map(str::to_owned));
             let select = with_mask(Select::Range { from, to, after, limit: limit_of(range) }, fields);
-            (self.read_at_level(target, select, options, draft).await?, String::new())
+            (self.read_at_level(target, select, options, entry).await?, String::new())
         } else {
             let (before_run, next) = after.and_then(|after| after.split_once(TextOrder::MARK)).unzip();
             let request = Request { target, range, after: before_run.or(after), next, options, fields };
-            let (found, start) = Box::pin(self.find(&request, &asked, draft)).await?;
+            let (found, start) = Box::pin(self.find(&request, &asked, entry)).await?;
             let tenant = target.tenant.id;
             let is_remote = options.level == Level::Home && home::of(&self.node, &target.tenant) != self.node.region.id;
             let here = || self.node.data_of(tenant).machine.vector(self.node.partition_of(tenant));
-            self.node.require_fields(target, is_remote && !here().covers(&found.vector)).await?;
+            self.node.require_fields(target, is_remote && !here().covers(&found.0.vector)).await?;
             (found, start)
         };
         reading.require_schema(&found.records).await?;
@@ -97,12 +96,13 @@ impl Records {
         let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
         let records = found.records.iter().filter_map(view).collect();
         let mut value = RecordPage { records, more: found.more.map(|last| bind(&bases, &(start + &last))) };
-        self.node.export_table(who, target, &wanted, &mut value.records).await?;
+        let released = self.node.export_table(who, target, &wanted, &mut value.records).await;
+        self.node.audit_release(target, draft, released).await?;
         Ok(Read { value, token: self.sign_position(target, Position::new(found.vector, visibility))? })
     }
 
     /// Reads a page by a filter or an order. Also returns the beginning of positions in the list.
-    async fn find(&self, request: &Request<'_>, asked: &Asked<'_>, draft: AuditDraft) -> ApiResult<(Found, String)> {
+    async fn find(&self, request: &Request<'_>, asked: &Asked<'_>, entry: ReadEntry) -> ApiResult<(Fetched, String)> {
         let Request { target, range, .. } = *request;
         let query = asked.resolve(target)?;
         let has_keys = range.from.is_some() || range.to.is_some() || range.prefix.is_some();
@@ -113,9 +113,9 @@ impl Records {
         let states = states.map_err(|error| internal("the indexes cannot be read", &error))?;
         let finder = Finder { target, states: &states, query: &query };
         let Some((range, start)) = self.select_index(request, &finder)? else {
-            return Box::pin(self.search(request, &finder, draft)).await;
+            return Box::pin(self.search(request, &finder, entry)).await;
         };
-        Ok((self.read_in_order(request, &finder, Select::Index(range), draft).await?, start))
+        Ok((self.read_in_order(request, &finder, Select::Index(range), entry).await?, start))
     }
 
     async fn read_in_order(
@@ -123,8 +123,8 @@ impl Records {
         request: &Request<'_>,
         finder: &Finder<'_>,
         select: Select,
-        draft: AuditDraft,
-    ) -> ApiResult<Found> {
+        entry: ReadEntry,
+    ) -> ApiResult<Fetched> {
         // A node that is behind the one of the previous page may not know the edition yet.
         let is_supported = request.next.is_some() || self.node.control().edition >= since::WHOLE_TEXTS;
         let select = match finder.text_order(request.next).filter(|_| is_supported) {
@@ -132,7 +132,7 @@ impl Records {
             None => select,
         };
         let select = with_mask(select, request.fields.clone());
-        self.read_at_level(request.target, select, request.options, draft).await.map_err(|problem| {
+        self.read_at_level(request.target, select, request.options, entry).await.map_err(|problem| {
             let has_changed = request.next.is_some() && problem == unsortable();
             if has_changed { outdated("records with long texts that begin alike have changed") } else { problem }
         })
@@ -163,8 +163,8 @@ impl Records {
         &self,
         request: &Request<'_>,
         finder: &Finder<'_>,
-        draft: AuditDraft,
-    ) -> ApiResult<(Found, String)> {
+        entry: ReadEntry,
+    ) -> ApiResult<(Fetched, String)> {
         let (plans, after) = match request.after {
             Some(position) => finder.resume(position).map(|(plan, after)| (vec![plan], Some(after)))?,
             None => (finder.plans(), None),
@@ -176,7 +176,7 @@ impl Records {
                 (*from, *to) = key_bounds(request.range);
             }
             let search = finder.search(plan, after.clone().filter(|after| !after.is_empty()), request.range.limit);
-            let found = self.read_in_order(request, finder, Select::Search(Box::new(search)), draft.clone()).await;
+            let found = self.read_in_order(request, finder, Select::Search(Box::new(search)), entry.clone()).await;
             if !is_sort || found.as_ref().err() != Some(&unsortable()) {
                 return Ok((found?, start));
             }

@@ -45,13 +45,14 @@ impl Records {
         let wanted = requested_fields(target, options)?;
         let draft = self.read_draft(who, audit::Action::RecordQuery, target.resource("*"), &wanted);
         let select = with_mask(Select::Keys(keys.to_vec()), visible_ids(target));
-        let found = self.read_at_level(target, select, options, draft).await;
-        let found = found.map_err(|problem| if problem == unsortable() { too_large() } else { problem })?;
+        let found = self.read_at_level(target, select, options, self.read_entry(who, target, draft)).await;
+        let (found, draft) = found.map_err(|problem| if problem == unsortable() { too_large() } else { problem })?;
         reading.require_schema(&found.records).await?;
         let view = |(key, record): &(String, Record)| view(target, &wanted, options.values, key, record);
         let mut records: Vec<RecordView> = found.records.iter().filter_map(view).collect();
         let missing = missing(keys, &records);
-        self.node.export_table(who, target, &wanted, &mut records).await?;
+        let released = self.node.export_table(who, target, &wanted, &mut records).await;
+        self.node.audit_release(target, draft, released).await?;
         Ok(Read { value: LookupResult { records, missing }, token: self.sign(target.tenant.id, found.vector)? })
     }
 }

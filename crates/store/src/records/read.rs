@@ -27,6 +27,30 @@ use replication::evolve::unconverted;
 use std::borrow::Cow;
 use tracing::Instrument as _;
 
+/// The audit entry of a read, before its records are known.
+#[derive(Clone)]
+pub(super) struct ReadEntry {
+    draft: AuditDraft,
+    /// Whether a budget or a recipient can still refuse the records once they are read.
+    is_guarded: bool,
+}
+
+impl ReadEntry {
+    /// Returns the entry that a command writes as it reads, when nobody knows yet whether the records are released.
+    pub(super) fn for_command(&self) -> AuditDraft {
+        let action = if self.is_guarded { audit::Action::RecordCheck } else { self.draft.action.clone() };
+        AuditDraft { action, ..self.draft.clone() }
+    }
+
+    /// Returns the entry that is still due after that one.
+    pub(super) fn after_command(&self) -> Option<AuditDraft> {
+        self.is_guarded.then(|| self.draft.clone())
+    }
+}
+
+/// Records, with the entry for [`replica::Node::audit_release`] unless a command in the log has written it.
+pub(super) type Fetched = (Found, Option<AuditDraft>);
+
 impl Records {
     /// Reads one record, or returns [`Problem::NotFound`]. The read is journaled for the audit log before this returns.
     pub async fn get_record(&self, who: &Who, at: &RecordAt, options: &ReadOptions) -> ApiResult<Read<RecordView>> {
@@ -153,35 +177,47 @@ impl Records {
         AuditDraft { resource: Some(resource), fields, ..self.node.draft(who, action) }
     }
 
+    pub(super) fn read_entry(&self, who: &Who, target: &Target, draft: AuditDraft) -> ReadEntry {
+        ReadEntry { draft, is_guarded: self.node.has_budgets(target.tenant.id) || self.node.recipient(who).is_some() }
+    }
+
     async fn read_one(&self, reading: &Reading<'_>, key: &str, options: &ReadOptions) -> ApiResult<Read<RecordView>> {
         let Reading { who, target, .. } = reading;
         let wanted = requested_fields(target, options)?;
         let draft = self.read_draft(who, audit::Action::RecordView, target.resource(key), &wanted);
-        let found = self.read_at_level(target, Select::Key(key.to_owned()), options, draft).await?;
-        reading.require_schema(&found.records).await?;
-        let view = found.records.iter().find_map(|(key, record)| view(target, &wanted, options.values, key, record));
-        let mut value = view.ok_or(Problem::not_found("record"))?;
+        let entry = self.read_entry(who, target, draft);
         // A data subject gets all of their own records.
-        if !options.is_for_subject || who.caller.recipient.is_some() {
-            self.node.export_records(who, target, &wanted, std::slice::from_mut(&mut value)).await?;
-        }
-        Ok(Read { value, token: self.sign(target.tenant.id, found.vector)? })
+        let is_guarded = entry.is_guarded && (!options.is_for_subject || self.node.recipient(who).is_some());
+        let (found, draft) = self.read_at_level(target, Select::Key(key.to_owned()), options, entry).await?;
+        reading.require_schema(&found.records).await?;
+        let mut view =
+            found.records.iter().find_map(|(key, record)| view(target, &wanted, options.values, key, record));
+        let released = match view.as_mut().filter(|_| is_guarded) {
+            Some(view) => self.node.export_records(who, target, &wanted, std::slice::from_mut(view)).await,
+            None => Ok(()),
+        };
+        self.node.audit_release(target, draft, released).await?;
+        Ok(Read { value: view.ok_or(Problem::not_found("record"))?, token: self.sign(target.tenant.id, found.vector)? })
     }
 
-    /// Reads at the requested consistency level, and audits the read. Rare paths are boxed to keep the future small.
+    /// Reads at the requested consistency level. Rare paths are boxed to keep the future small.
     pub(super) async fn read_at_level(
         &self,
         target: &Target,
         select: Select,
         options: &ReadOptions,
-        draft: AuditDraft,
-    ) -> ApiResult<Found> {
+        entry: ReadEntry,
+    ) -> ApiResult<Fetched> {
         let (tenant, table) = (target.tenant.id, target.table.id);
+        let command = || ReadCommand { tenant, table, select: select.clone(), draft: entry.for_command() };
+        let logged = |found: Found| {
+            let draft = entry.after_command().map(|draft| with_results(draft, target, &select, &found));
+            (found, draft)
+        };
         let home = home::of(&self.node, &target.tenant);
         if options.level == Level::Home && home != self.node.region.id {
             let seen = options.token.as_deref().map(|token| self.seen_by(tenant, token)).transpose()?;
-            let read = ReadCommand { tenant, table, select, draft };
-            return Box::pin(self.read_remote(home, read, seen.unwrap_or_default())).await;
+            return Box::pin(self.read_remote(home, command(), seen.unwrap_or_default())).await.map(logged);
         }
         self.catch_up(tenant, options.token.as_deref()).await?;
         let data = self.node.data_of(tenant);
@@ -191,12 +227,11 @@ impl Records {
             match data.group.read_index().await {
                 Some(index) => reach(data, index).await?,
                 None => {
-                    let read = ReadCommand { tenant, table, select: select.clone(), draft: draft.clone() };
-                    if let Some(found) = Box::pin(self.read_through_log(read)).await? {
+                    if let Some(found) = Box::pin(self.read_through_log(command())).await? {
                         if may_lose_home {
                             Box::pin(home::confirm_home(&self.node, &target.tenant)).await.map_err(failed)?;
                         }
-                        return Ok(found);
+                        return Ok(logged(found));
                     }
                 }
             }
@@ -213,9 +248,8 @@ impl Records {
             machine::partitions::MOVED => failed(replica::raft::batch::ProposeFailed::Moved),
             _ => internal("a local read failed", &error),
         })?;
-        let draft = with_results(draft, target, &select, &found);
-        self.node.record_read(tenant, table, draft).await?;
-        Ok(found)
+        let draft = with_results(entry.draft, target, &select, &found);
+        Ok((found, Some(draft)))
     }
 
     async fn read_remote(&self, region: RegionId, read: ReadCommand, seen: VersionVector) -> ApiResult<Found> {

@@ -3,7 +3,6 @@
 use super::Records;
 use api::ApiResult;
 use api::types::Who;
-use machine::draft::AuditDraft;
 use machine::reads::reader::Reader;
 use model::Tenant;
 use replica::auth::authorize::Target;
@@ -34,12 +33,6 @@ impl Records {
         // The region may have handed the tenant over, or begun to erase it, while the read waited.
         self.node.resident(tenant)?;
         Ok(reader)
-    }
-
-    /// Audits a read of a table, and makes sure that this node knows all fields of its records.
-    pub(super) async fn audit_report(&self, target: &Target, draft: AuditDraft) -> ApiResult<()> {
-        self.node.record_read(target.tenant.id, target.table.id, draft).await?;
-        self.node.require_fields(target, false).await
     }
 
     /// Runs blocking work on a thread of low priority, which a program that it starts inherits. In the simulator it

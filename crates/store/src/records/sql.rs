@@ -81,25 +81,39 @@ impl Records {
         // The snapshot and the program end with this work.
         let (answer, sources) = self.in_background(move || (program.serve(&reader, &mut sources), sources)).await?;
         let returned = returned(&answer);
+        let released = async {
+            for Source { target, fields, count } in &sources {
+                self.node.require_fields(target, false).await?;
+                // An error can quote values too, and is no export.
+                if self.node.recipient(who).is_none() || answer.is_err() {
+                    self.node.spend_budget(who, (&tenant, &target.table), fields, returned.min(*count)).await?;
+                }
+            }
+            for reading in &mut readings {
+                if !reading.is_current().await? {
+                    return Err(rights_changed());
+                }
+            }
+            if Validity::of(&self.node, tenant.id, &tables) != validity {
+                let detail = "records were erased or moved while the query ran: retry";
+                return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
+            }
+            match answer {
+                Ok(answer) => self.release_answer(who, &tenant, &sources, answer, options.values).await.map(Ok),
+                Err(error) => Ok(Err(error)),
+            }
+        }
+        .await;
         for source in &sources {
-            self.audit_report(&source.target, self.sql_draft(who, source, returned)).await?;
-        }
-        // An error can quote values too, and is no export.
-        for Source { target, fields, count } in &sources {
-            if who.caller.recipient.is_none() || answer.is_err() {
-                self.node.spend_budget(who, (&tenant, &target.table), fields, returned.min(*count)).await?;
+            let result = released.as_ref().map(drop).map_err(Problem::clone);
+            let audited =
+                self.node.audit_release(&source.target, Some(self.sql_draft(who, source, returned)), result).await;
+            // A refusal is audited for each table.
+            if released.is_ok() {
+                audited?;
             }
         }
-        for reading in &mut readings {
-            if !reading.is_current().await? {
-                return Err(rights_changed());
-            }
-        }
-        if Validity::of(&self.node, tenant.id, &tables) != validity {
-            let detail = "records were erased or moved while the query ran: retry";
-            return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
-        }
-        let result = self.release_answer(who, &tenant, &sources, answer?, options.values).await?;
+        let result = released??;
         Ok(Read { value: SqlResult { dialect: Some(dialect), ..result }, token })
     }
 

@@ -16,7 +16,7 @@ type Page = (Vec<Version>, Option<Hlc>);
 /// Returns a page of a record's versions up to `until`; without a `limit`, only the record's state at that time.
 pub(super) fn page(reader: &Reader, target: &Target, key: &str, until: Hlc, limit: Option<usize>) -> io::Result<Page> {
     let (tenant, table) = (target.tenant.id, target.table.id);
-    let oldest = if are_kept(target) { reader.oldest_version(tenant, table, key)? } else { None };
+    let oldest = if are_held(target) { reader.oldest_version(tenant, table, key)? } else { None };
     let Some(oldest) = oldest else {
         // A record that has not changed since history was enabled has only its current version.
         let Some((record, _)) = reader.record(tenant, table, key)? else { return Ok(Page::default()) };
@@ -44,6 +44,11 @@ pub(super) fn page(reader: &Reader, target: &Target, key: &str, until: Hlc, limi
 
 pub(super) fn are_kept(target: &Target) -> bool {
     target.details.as_ref().is_some_and(|details| details.history_days > 0)
+}
+
+/// Returns whether the table keeps versions now, if only because of a legal hold.
+pub(super) fn are_held(target: &Target) -> bool {
+    target.control.version_days(target.tenant.id, target.table.id) > 0
 }
 
 /// Returns whether an unfinished erasure hides a version: it began before `until`, or has an older value.

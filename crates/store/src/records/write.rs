@@ -169,7 +169,15 @@ impl Records {
                     comparable.extend((mode != Mode::Plain).then(|| self.comparable(who, &target, request)));
                     let (change, precondition) = (request.change.as_ref(), &request.precondition);
                     match self.convert(who, &target, &request.key, change, precondition, &at).await {
-                        Ok(operation) => operations.push(operation),
+                        Ok(mut operation) => {
+                            if let Some(written_ms) = request.written_ms {
+                                self.node
+                                    .permit(who, Action::TableManage, owner.id, &target.resource(&request.key))
+                                    .await?;
+                                operation.set_written(written_ms);
+                            }
+                            operations.push(operation);
+                        }
                         Err(problem) => {
                             let is_restricted =
                                 matches!(problem, Problem::NotInstructed { .. }) && target.restricted.has(&request.key);
@@ -206,7 +214,13 @@ impl Records {
             {
                 comparable.clear();
             }
-            let comparison = gate.map(|_| comparison::of(&requested, &done, &comparable, &differences));
+            let comparison = gate.map(|_| {
+                let mut comparison = comparison::of(&requested, &done, &comparable, &differences);
+                let control = self.node.control();
+                let is_erased = |index: &usize| comparison::is_erased(&control, &owner, &requested[*index]);
+                comparison.erased = comparison.created.iter().copied().filter(is_erased).collect();
+                comparison
+            });
             let token = self.sign(owner.id, done.vector)?;
             Ok(Transacted { durable, results, comparison, token, replayed: done.replayed })
         };

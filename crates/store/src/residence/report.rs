@@ -119,7 +119,9 @@ pub(super) fn has_indexes(node: &Node, tenant: TenantId) -> io::Result<bool> {
         let derived = machine.derived(tenant, table.id)?;
         let is_ready =
             |id: u16| derived.indexes.iter().any(|state| state.index.id == id && state.phase == Phase::Ready);
-        if derived.history_days != details.history_days || !details.indexes.iter().all(|index| is_ready(index.id)) {
+        if derived.history_days != control.version_days(tenant, table.id)
+            || !details.indexes.iter().all(|index| is_ready(index.id))
+        {
             return Ok(false);
         }
     }

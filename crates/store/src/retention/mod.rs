@@ -19,6 +19,7 @@ pub mod search;
 mod settings;
 mod settled;
 pub mod task;
+mod values;
 mod versions;
 
 pub use buckets::{Buckets, Located, Wanted, Withdrawn};

@@ -32,6 +32,7 @@ pub(super) struct Sweep {
     pub(super) request: Vec<u8>,
     record: Vec<u8>,
     pub(super) versions: versions::Pass,
+    pub(super) values: super::values::Passes,
     pub(super) ages: crate::retention::changes::Ages,
     pub(super) lagging: crate::retention::lagging::Lagging,
     /// The changes that all regions have. Everything that a region wrote before it had them has arrived here.
@@ -153,9 +154,7 @@ impl Sweep {
             // Forgettable: only a tombstone is left, which `stable` covers and which is older than `before`.
             if is_forgettable(&record, stable, before) && !is_erased(tenant, table, key) {
                 deletions.entry(partition).or_default().push(row.clone());
-            } else if record.exists()
-                && expiry.cutoff(tenant, table).is_some_and(|cutoff| record.version().hlc < cutoff)
-            {
+            } else if record.exists() && expiry.cutoff(tenant, table).is_some_and(|cutoff| record.written() < cutoff) {
                 expired.entry((tenant, table)).or_default().push(key.to_owned());
             } else if is_deleted_everywhere(&record, stable, before) && is_leftover() && !is_erased(tenant, table, key)
             {

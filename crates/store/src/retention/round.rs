@@ -1,6 +1,7 @@
 //! The error type, proposals and cutoff times that all parts of a retention round share.
 
 use machine::command::Command;
+use machine::compat::since;
 use machine::control::retention::Kept;
 use machine::retention::forget::PurgeCommand;
 use model::{Hlc, PartitionId};
@@ -33,7 +34,9 @@ pub(super) fn cutoff_at(node: &Node, kept: Kept, now_ms: u64) -> Hlc {
     Hlc::new(now_ms.saturating_sub(node.control().retention.time_ms(kept)), 0)
 }
 
-/// Returns the partitions with tenants under a legal hold. Their change logs are not truncated.
+/// Returns the partitions whose change logs a legal hold keeps, because nodes of the previous release keep no versions.
 pub(super) fn held(node: &Node) -> BTreeSet<PartitionId> {
-    node.control().retention.holds.keys().map(|tenant| node.partition_of(*tenant)).collect()
+    let control = node.control();
+    let tenants = control.retention.holds.keys().filter(|_| control.edition < since::HELD_VERSIONS);
+    tenants.map(|tenant| node.partition_of(*tenant)).collect()
 }

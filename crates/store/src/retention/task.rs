@@ -9,7 +9,7 @@
 
 use super::records::{self, Sweep};
 use super::round::RetentionError;
-use super::{Consumers, Retention, changes, decide, due, entries, events, rows, versions};
+use super::{Consumers, Retention, changes, decide, due, entries, events, rows, values, versions};
 use crate::defects;
 use machine::control::Control;
 use machine::control::retention::Kept;
@@ -131,6 +131,7 @@ async fn round(
     let Some(now_ms) = now_ms else { return Ok(is_behind) };
     entries::purge(node, data, now_ms).await?;
     rows::purge_conflicts(node, data, now_ms).await?;
+    is_behind |= values::sweep(node, data, &mut sweep.values, now_ms).await?;
     is_behind |= versions::sweep(node, data, &mut sweep.versions, now_ms).await?;
     Ok(records::sweep(node, data, sweep, now_ms).await? || is_behind)
 }

@@ -212,6 +212,8 @@ pub struct Operation {
     pub precondition: Precondition,
     /// The change; `None` only checks the precondition.
     pub change: Option<Change>,
+    /// The time from which the record's retention counts, if that is not now, in Unix milliseconds.
+    pub written_ms: Option<u64>,
 }
 
 /// A durable transaction.
@@ -234,6 +236,9 @@ pub struct Transacted {
 pub struct Comparison {
     /// The indexes of the operations that create their record.
     pub created: Vec<usize>,
+    /// Those of them that have the key of an erased record, or a value that identifies an erased person.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub erased: Vec<usize>,
     /// The number of records that are deleted, or get another value.
     pub changed: u64,
     /// The number of records that keep all their values.

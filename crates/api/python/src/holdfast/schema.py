@@ -1033,6 +1033,8 @@ class Comparison(TypedDict):
     """The number of records that are deleted, or get another value."""
     created: list[int]
     """The indexes of the operations that create their record."""
+    erased: NotRequired[list[int]]
+    """Those of them that have the key of an erased record, or a value that identifies an erased person."""
     lost: dict[str, dict[str, int]]
     """The number of values that are removed or reset because their operation has no value for them, by table and
     field.
@@ -1131,6 +1133,7 @@ class Convergence(TypedDict):
     """The partitions that contain data, by number."""
     region: str
     """The region that responded."""
+    replicas: NotRequired[ReplicaComparison | None]
 
 
 class UserView(TypedDict):
@@ -3177,6 +3180,10 @@ class PatchOperation(_PatchOperation):
     op: Literal["patch"]
     set: NotRequired[dict[str, Any]]
     table: str
+    written_ms: NotRequired[int | None]
+    """For restores: the time from which the record's retention counts, in Unix milliseconds. It needs the right to
+    manage tables.
+    """
 
 
 class PipelineStatus(TypedDict):
@@ -3390,6 +3397,10 @@ class PutOperation(_PutOperation):
     overwrite: NotRequired[bool]
     """Whether to create or replace the record, whichever is needed."""
     table: str
+    written_ms: NotRequired[int | None]
+    """For restores: the time from which the record's retention counts, in Unix milliseconds. It needs the right to
+    manage tables.
+    """
 
 
 class Quota(TypedDict):
@@ -4008,6 +4019,15 @@ class RenamedTechnique(TypedDict):
     """The version of the matrix that introduced the new id."""
     written: str
     """The id in the rule."""
+
+
+class ReplicaComparison(TypedDict):
+    """The result of comparing the replicas of a region. They are equal if both lists are empty."""
+
+    different: list[str]
+    """The groups whose replicas differ, each with its nodes."""
+    unchecked: list[str]
+    """The groups that were not compared in full, each with the reason."""
 
 
 class RestoreProgress(TypedDict):

@@ -11,20 +11,36 @@ pub(super) struct Counts {
     same: u64,
     /// The number of values that are removed or reset, by field.
     lost: BTreeMap<String, u64>,
+    /// The number of new records that were erased before, and the keys of the first ones.
+    #[serde(default)]
+    erased: (u64, Vec<String>),
 }
 
-impl From<Comparison> for Counts {
-    fn from(comparison: Comparison) -> Self {
-        let Comparison { created, changed, same, uncompared: _, lost } = comparison;
-        Self { new: created.len() as u64, changed, same, lost: lost.into_values().flatten().collect() }
-    }
-}
+/// The number of erased records that a warning names.
+const NAMED_MAX: usize = 10;
 
 impl Counts {
+    /// Counts a transaction. `key` returns that of an operation.
+    pub(super) fn of(comparison: Comparison, key: impl Fn(usize) -> Option<String>) -> Self {
+        let Comparison { created, erased, changed, same, uncompared: _, lost } = comparison;
+        let erased = (erased.len() as u64, erased.into_iter().take(NAMED_MAX).filter_map(key).collect());
+        Self { new: created.len() as u64, changed, same, lost: lost.into_values().flatten().collect(), erased }
+    }
+
+    /// Describes the records of erased people, if there are any.
+    pub(super) fn erased(&self) -> Option<String> {
+        let (count, keys) = &self.erased;
+        let rest = if *count > keys.len() as u64 { ", ..." } else { "" };
+        (*count > 0)
+            .then(|| format!("{count} of the new records are of people who were erased: {}{rest}", keys.join(", ")))
+    }
+
     pub(super) fn add(&mut self, other: &Self) {
         self.new += other.new;
         self.changed += other.changed;
         self.same += other.same;
+        self.erased.0 += other.erased.0;
+        self.erased.1.extend(other.erased.1.iter().take(NAMED_MAX - self.erased.1.len()).cloned());
         other.lost.iter().for_each(|(field, count)| *self.lost.entry(field.clone()).or_default() += count);
     }
 

@@ -202,6 +202,9 @@ impl Import {
         println!("{} records {verb}", progress.written);
         if is_compared {
             println!("{}", progress.counts.describe(progress.written));
+            if let Some(erased) = progress.counts.erased() {
+                eprintln!("warning: {}; remove them from the file, and erase those that were written", plain(&erased));
+            }
         }
     }
 

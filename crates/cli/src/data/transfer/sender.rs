@@ -122,7 +122,7 @@ impl<'a> Sender<'a> {
             let keys = comparison.created.iter().filter_map(|index| Some(rows.get(*index)?.key.clone()));
             self.created.borrow_mut().extend(keys);
         }
-        Ok(comparison.into())
+        Ok(Counts::of(comparison, |index| Some(rows.get(index)?.key.clone())))
     }
 
     /// Writes rows as earlier releases allow. They take no patch without a field, so a bare key has to be looked up.
@@ -144,7 +144,7 @@ impl<'a> Sender<'a> {
             }
             true => json!({"op": "check", "table": table, "key": row.key, "if_match": "*"}),
         };
-        self.transact("", rows.iter().map(operation).collect()).await.map(Counts::from)
+        self.transact("", rows.iter().map(operation).collect()).await.map(|comparison| Counts::of(comparison, |_| None))
     }
 
     /// Returns one field for a new record without values. The node adds the other defaults.

@@ -80,6 +80,7 @@ impl Search {
         let (size, deadline) = (log.head.size, node.world.clock.monotonic() + TIME_MAX);
         let (mut found, mut next) = (Found::default(), self.next);
         let decode = |leaf: &[u8]| AuditEvent::decode(leaf).map_err(io::Error::other);
+        let control = node.control();
         let start = format!("tenants/{}/tables/", self.sought.tenant);
         while next < size && found.readers.len() < READERS_MAX && node.world.clock.monotonic() < deadline {
             let leaves = log.scan(Scan::forwards(Part::Leaves, next..size, BATCH_ENTRIES), size).await?.rows;
@@ -96,11 +97,13 @@ impl Search {
                 }
                 let event = decode(&leaf)?;
                 let Some(read) = self.sought.read_in(&event, &start) else {
-                    others.extend(self.sought.other_listen(&event, &start));
+                    others.extend(self.sought.other_listen(&event, &start, &control));
                     continue;
                 };
                 let values = log.scan(Scan::forwards(Part::Details, index..next, 1), size).await?.rows;
-                found.readers.extend(read.reader(values.first().and_then(|(_, bytes)| Detail::decode(bytes).ok())));
+                found
+                    .readers
+                    .extend(read.reader(values.first().and_then(|(_, bytes)| Detail::decode(bytes).ok()), &control));
             }
             found.readers.extend(self.sought.of_purged(node, others).await);
             SubjectReader::merge(&mut found.readers);

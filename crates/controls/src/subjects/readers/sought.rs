@@ -4,6 +4,8 @@ use crate::subjects::entry::Keys;
 use crate::types::{ReaderDoubt, SubjectReader};
 use api::ApiResult;
 use audit::{Action, AuditEvent, Detail, Outcome};
+use machine::control::Control;
+use machine::control::erasure::Subject;
 use model::{Table, TableId, Tenant};
 use recordings::Id;
 use recordings::row::Row;
@@ -94,10 +96,16 @@ impl Sought {
     }
 
     /// Returns the version and the doubtful reader of a listen that [`Self::read_in`] takes for somebody else's.
-    pub(super) fn other_listen(&self, event: &AuditEvent, start: &str) -> Option<(Id, SubjectReader)> {
+    pub(super) fn other_listen(
+        &self,
+        event: &AuditEvent,
+        start: &str,
+        control: &Control,
+    ) -> Option<(Id, SubjectReader)> {
         (event.action == Action::RecordingListen && event.outcome == Outcome::Success).then_some(())?;
         let (table, id) = event.resource.as_ref()?.strip_prefix(start)?.split_once("/records/")?;
-        let reader = Read { event, table, route: "listen", named: &self.versions, is_list: false }.reader(None)?;
+        let reader =
+            Read { event, table, route: "listen", named: &self.versions, is_list: false }.reader(None, control)?;
         Some((Id::parse(id)?, SubjectReader { doubt: Some(ReaderDoubt::Purged), ..reader }))
     }
 
@@ -122,16 +130,24 @@ impl Sought {
 
 impl Read<'_> {
     /// Returns the reader, unless the entry's values show that only other records were read.
-    pub(super) fn reader(self, values: Option<Detail>) -> Option<SubjectReader> {
+    pub(super) fn reader(self, values: Option<Detail>, control: &Control) -> Option<SubjectReader> {
         let Self { event, table, route, named, is_list } = self;
         // Lists have `KEY@VERSION`, and only the key can have an `@`.
         let is_sought = |one: &Value| {
             one.as_str().and_then(|text| text.rsplit_once('@')).is_some_and(|(key, _)| named.keys.contains(key))
         };
+        let has_sought = |id: u64| match control.erasures.get(&id).map(|erasure| &erasure.subject) {
+            Some(Subject::Records(keys)) => keys.values().any(|keys| !keys.is_disjoint(&named.keys)),
+            _ => true,
+        };
+        let may_be_erased = values.as_ref().is_some_and(|values| values.erasures().any(has_sought));
         let doubt = match values {
             _ if !is_list => None,
             None => Some(ReaderDoubt::KeysErased),
-            Some(Detail { new: Some(Value::Array(listed)), .. }) => listed.iter().any(is_sought).then_some(None)?,
+            Some(Detail { new: Some(Value::Array(listed)), .. }) => match listed.iter().any(is_sought) {
+                true => None,
+                false => Some(may_be_erased.then_some(ReaderDoubt::KeysErased)?),
+            },
             // The old value of a query in SQL is the number of records that it has read.
             Some(Detail { old: Some(count), .. }) if count == 0 => return None,
             Some(_) => Some(ReaderDoubt::NoKeys),

@@ -63,6 +63,8 @@ pub(super) async fn begin(desk: &Desk) -> Result<(), String> {
     }
     for name in ["contacts", "calls", "leads"] {
         desk.must(0, "POST", "tables", table(name)).await?;
+        let entry = json!({"title": name, "fields": {"fields": "email, phone, customer, others"}});
+        desk.must(0, "PUT", &format!("/v1/registers/identifiers/{name}"), entry).await?;
     }
     for Person { name, marker, email, .. } in [ANN, BOB] {
         let (contact, audio) = (format!("{name}-contacts-0"), format!("{marker}0.wav"));

@@ -225,7 +225,11 @@ async fn check_outage(dana: &Desk, node: &str) -> Result<(), String> {
 async fn check(world: &World, dana: &Desk, others: &BTreeSet<Row>) -> Result<(), String> {
     let is_done = |list: &Value| {
         let result = verification(list);
-        let is_his = |remains: &Value| remains["why"] == "they were removed from the request";
+        // A restore can bring back a number of his that resembles hers, and about which nobody has decided.
+        let is_his = |remains: &Value| {
+            let why = remains["why"].as_str().unwrap_or_default();
+            why == "they were removed from the request" || why.contains("may be somebody else's")
+        };
         result["verified_ms"].is_u64() && items(&result["remains"]).all(is_his)
     };
     dana.until(0, ("GET", "/v1/erasures", Null), is_done).await?;

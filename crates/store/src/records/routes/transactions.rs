@@ -70,6 +70,9 @@ pub(crate) enum OperationBody {
         #[serde(rename = "if")]
         #[schema(min_length = 1, max_length = 4096)]
         condition: Option<String>,
+        /// For restores: the time from which the record's retention counts, in Unix milliseconds. It needs the right to
+        /// manage tables.
+        written_ms: Option<u64>,
     },
     /// Sets fields or increments counters.
     #[schema(title = "PatchOperation")]
@@ -92,6 +95,9 @@ pub(crate) enum OperationBody {
         #[serde(rename = "if")]
         #[schema(min_length = 1, max_length = 4096)]
         condition: Option<String>,
+        /// For restores: the time from which the record's retention counts, in Unix milliseconds. It needs the right to
+        /// manage tables.
+        written_ms: Option<u64>,
     },
     /// Deletes the record.
     #[schema(title = "DeleteOperation")]
@@ -166,6 +172,10 @@ fn precondition(at: &str, if_match: Option<String>, if_none_match: Option<String
 impl OperationBody {
     fn read(self, index: usize) -> Result<Operation, Problem> {
         let at = format!("operations[{index}]");
+        let written_ms = match self {
+            Self::Put { written_ms, .. } | Self::Patch { written_ms, .. } => written_ms,
+            Self::Delete { .. } | Self::Check { .. } => None,
+        };
         let (table, key, precondition, change) = match self {
             Self::Put {
                 table,
@@ -175,6 +185,7 @@ impl OperationBody {
                 if_none_match: None,
                 overwrite: false,
                 condition: None,
+                written_ms: _,
             } => (table, String::new(), Precondition::Unstated, Some(Change::Insert(fields))),
             Self::Put { key: None, .. } => {
                 return Err(Problem::invalid(
@@ -182,7 +193,16 @@ impl OperationBody {
                     "a put with a precondition or overwrite needs a key",
                 ));
             }
-            Self::Put { table, key: Some(key), fields, if_match, if_none_match, overwrite, condition } => {
+            Self::Put {
+                table,
+                key: Some(key),
+                fields,
+                if_match,
+                if_none_match,
+                overwrite,
+                condition,
+                written_ms: _,
+            } => {
                 let precondition = match (precondition(&at, if_match, if_none_match)?, overwrite) {
                     // Differing from no tags is always true, also for a record that does not exist.
                     (Precondition::Unstated, true) => Precondition::Differs(Vec::new()),
@@ -192,7 +212,7 @@ impl OperationBody {
                 check_new_key(&format!("{at}.key"), &key, &precondition)?;
                 (table, key, precondition.and(condition), Some(Change::Put(fields)))
             }
-            Self::Patch { table, key, set, increment, if_match, create, condition } => {
+            Self::Patch { table, key, set, increment, if_match, create, condition, written_ms: _ } => {
                 let patch = Patch { set, increment, create, condition };
                 if !(create && patch.set.is_empty()) {
                     check_patch(&at, &patch)?;
@@ -218,7 +238,7 @@ impl OperationBody {
         if !matches!(change, Some(Change::Insert(_))) {
             check_key(&format!("{at}.key"), &key)?;
         }
-        Ok(Operation { table, key, precondition, change })
+        Ok(Operation { table, key, precondition, change, written_ms })
     }
 }
 

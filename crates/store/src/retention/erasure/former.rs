@@ -85,9 +85,9 @@ async fn step(node: &Node, request: PurgeValues) -> Option<Purged> {
             break;
         }
         let found = find(&*space, &matcher, &mut next, size).ok()?;
-        if !found.is_empty() {
-            count += found.len() as u64;
-            node.propose_and_apply(group, &Command::Purge(PurgeCommand::Erase(removal(found)))).await.ok()?;
+        count += found.len() as u64;
+        for command in removal(found) {
+            node.propose_and_apply(group, &Command::Purge(PurgeCommand::Erase(command))).await.ok()?;
         }
         tokio::task::yield_now().await;
     }

@@ -1,7 +1,8 @@
 //! Erases old and new values from the audit log. The entries keep the values' hashes, so proofs still verify.
 
 use super::task::{ErasureError, Work};
-use audit::AuditEvent;
+use audit::{AuditEvent, Detail};
+use machine::compat::since;
 use machine::control::Control;
 use machine::control::erasure::{Erasure, ErasureChange, Subject};
 use machine::control::follow_up::UNDONE;
@@ -17,6 +18,7 @@ use storage::StateStore;
 const ENTRIES: usize = 1_000;
 /// The maximum size of the values that one command removes, in bytes. Each replica reads them to find their chunks.
 const VALUES_BYTES: usize = 4 << 20;
+const LIST_WEIGHT: usize = 16;
 
 /// Matches the audit entries whose values must be erased.
 #[derive(Default)]
@@ -30,7 +32,12 @@ pub(super) struct Matcher {
     users: BTreeSet<String>,
     /// The time at which the erasure of the records had ended before a restore. Later entries are about new records.
     until_ms: Option<u64>,
+    /// The number of the erasure, if lists of keys lose only its own.
+    shortens: Option<u64>,
 }
+
+/// The entries whose values go, each with the list that stays, if one does.
+pub(super) type Removals = Vec<(u64, Option<Vec<u8>>)>;
 
 impl Matcher {
     pub(super) fn of(control: &Control, id: u64, erasure: &Erasure, owner: &Tenant) -> Self {
@@ -38,7 +45,7 @@ impl Matcher {
         let Subject::Records(records) = &erasure.subject else {
             let users = control.users.values().filter(|account| account.tenant == owner.id);
             let users = users.map(|account| format!("users/{}", account.login)).collect();
-            return Self { tenant, records: None, listed: Vec::new(), users, until_ms: None };
+            return Self { tenant, records: None, users, ..Self::default() };
         };
         let (mut named, mut listed) = (BTreeSet::new(), Vec::new());
         let mut add = |table: &str, key: &str| {
@@ -57,7 +64,17 @@ impl Matcher {
         undone.for_each(|(name, key)| add(name, key));
         // Only an erasure that a restore has restarted is in `cuts`.
         let until_ms = control.cuts.get(&id).and_then(|cut| cut.ended_ms);
-        Self { tenant, records: Some(named), listed, users: BTreeSet::new(), until_ms }
+        let shortens = (control.edition >= since::SHORTENED_LISTS).then_some(id);
+        Self { tenant, records: Some(named), listed, users: BTreeSet::new(), until_ms, shortens }
+    }
+
+    /// Returns what is left of the values of a matching entry: the other records of a list.
+    fn rest(&self, event: &AuditEvent, values: &[u8]) -> Option<Vec<u8>> {
+        let (records, resource) = (self.records.as_ref()?, event.resource.as_deref()?);
+        let table = resource.split('/').take(4).collect::<Vec<_>>().join("/");
+        let is_erased = |key: &str| records.contains(&format!("{table}/records/{key}"));
+        let rest = Detail::decode(values).ok()?.shortened(self.shortens?, is_erased)?.encode();
+        Detail::is_shortened(&rest, &event.action).then_some(rest)
     }
 
     /// Returns whether an entry is about the erased data. `detail` reads its old and new values.
@@ -101,7 +118,9 @@ impl Work<'_> {
             let found = find(&*space, &matcher, &mut next, size)?;
             if !found.is_empty() {
                 count += found.len() as u64;
-                self.erase(removal(found)).await?;
+                for command in removal(found) {
+                    self.erase(command).await?;
+                }
             }
             tokio::task::yield_now().await;
         }
@@ -117,7 +136,12 @@ impl Work<'_> {
             let found = find(&*space, &matcher, &mut next, size)?;
             let is_end = next >= size;
             if is_end || !found.is_empty() {
-                self.report(ErasureChange::Values(self.id, found, is_end)).await?;
+                self.report(ErasureChange::Values(
+                    self.id,
+                    found.into_iter().map(|(index, _)| index).collect(),
+                    is_end,
+                ))
+                .await?;
             }
             if is_end {
                 return Ok(());
@@ -127,13 +151,21 @@ impl Work<'_> {
     }
 }
 
-/// Returns the command that removes the values of these entries.
-pub(super) fn removal(entries: Vec<u64>) -> EraseCommand {
-    EraseCommand::Rows(entries.into_iter().map(|entry| (keys::AUDIT_DETAIL.0, keys::number(entry).to_vec())).collect())
+/// Returns the commands that remove the values of these entries.
+pub(super) fn removal(entries: Removals) -> Vec<EraseCommand> {
+    let (mut rows, mut lists) = (Vec::new(), Vec::new());
+    for (index, rest) in entries {
+        match rest {
+            Some(list) => lists.push((index, list)),
+            None => rows.push((keys::AUDIT_DETAIL.0, keys::number(index).to_vec())),
+        }
+    }
+    let rows = (!rows.is_empty()).then_some(EraseCommand::Rows(rows));
+    rows.into_iter().chain((!lists.is_empty()).then_some(EraseCommand::Lists(lists))).collect()
 }
 
-/// Scans one batch of entries from `next`, which it advances. Returns the indexes of those with values to erase.
-pub(super) fn find(space: &dyn StateStore, matcher: &Matcher, next: &mut u64, size: u64) -> io::Result<Vec<u64>> {
+/// Scans one batch of entries from `next`, which it advances. Returns those with values to erase.
+pub(super) fn find(space: &dyn StateStore, matcher: &Matcher, next: &mut u64, size: u64) -> io::Result<Removals> {
     let (from, to) = (keys::number(*next), keys::number(size));
     let range = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
     let leaves = space.scan(keys::AUDIT_LEAF, range.0, range.1, false, ENTRIES)?;
@@ -146,8 +178,12 @@ pub(super) fn find(space: &dyn StateStore, matcher: &Matcher, next: &mut u64, si
             && matcher.matches(&event, detail)?
             && let Some(values) = detail()?
         {
-            found.push(index);
-            size_bytes += values.len();
+            let rest = matcher.rest(&event, &values);
+            // A list that stays is in the command, so it counts for more.
+            size_bytes += values.len() + LIST_WEIGHT * rest.as_ref().map_or(0, Vec::len);
+            if rest.as_ref() != Some(&values) {
+                found.push((index, rest));
+            }
         }
         last = index + 1;
         if size_bytes >= VALUES_BYTES {
@@ -192,7 +228,10 @@ mod tests {
         space.write(batch).unwrap();
         let matcher = Matcher { tenant: "acme".into(), ..Matcher::default() };
         let mut next = 0;
-        assert_eq!([(); 2].map(|()| find(&*space, &matcher, &mut next, 3).unwrap()), [vec![0, 1], vec![2]]);
+        assert_eq!(
+            [(); 2].map(|()| find(&*space, &matcher, &mut next, 3).unwrap()),
+            [vec![(0, None), (1, None)], vec![(2, None)]]
+        );
         assert_eq!(next, 3);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::described::Described;
 use super::found::{Evidence, Found, Hit, Sought};
+use super::identifiers::{Identifiers, is_unmistakable};
 use super::terms::{self, Degree};
 use crate::defects;
 use crate::types::{MatchPlace, MatchReason};
@@ -153,7 +154,13 @@ impl<'a> Judge<'a> {
             }
             _ => terms::in_value(person, value),
         };
-        self.note_degree(at, degree, name);
+        let identifies = || Identifiers::of(control, *tenant, at.table).has(name, value);
+        match degree {
+            Some(Degree::Whole) if !self.ignores_types && !identifies() => {
+                self.note(at, (MatchReason::Value, true), name, None);
+            }
+            _ => self.note_degree(at, degree, name),
+        }
         let (Value::Text(text), Some(details)) = (value, control.table_details.get(&(*tenant, at.table))) else {
             return;
         };
@@ -176,8 +183,15 @@ impl<'a> Judge<'a> {
             // No later recording gets this id.
             self.note(At { ms: 0, ..at }, (MatchReason::Named, false), "id", None);
         }
+        let is_certain = |text: &String| {
+            text.split([';', '"']).any(|one| is_unmistakable(one) && terms::in_text(person, one) == Some(Degree::Whole))
+        };
         for (field, degree) in described.matches(person, at.table) {
-            self.note_degree(at, Some(degree), field);
+            if (field, degree) == ("metadata", Degree::Whole) && !described.metadata.iter().any(is_certain) {
+                self.note(at, (MatchReason::Value, true), field, None);
+            } else {
+                self.note_degree(at, Some(degree), field);
+            }
         }
         if described.name.as_ref().is_some_and(|name| linked.contains(&terms::name(person, at.table, name))) {
             self.note(at, (MatchReason::Referenced, false), "name", None);

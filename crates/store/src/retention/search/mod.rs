@@ -5,6 +5,7 @@
 
 mod described;
 mod found;
+mod identifiers;
 mod judge;
 mod passes;
 pub(super) mod scan;
@@ -12,4 +13,5 @@ pub mod terms;
 
 pub use described::Described;
 pub use found::{Evidence, Found, Hit, MATCHES_MAX};
+pub use identifiers::Identifiers;
 pub use passes::Search;

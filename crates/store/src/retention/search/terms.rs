@@ -15,6 +15,8 @@ const MENTION_BYTES_MIN: usize = 6;
 const MENTION_WORDS_MAX: usize = 32;
 /// Each word costs a hash, so a text is read past this many only if a longer value begins with them.
 const BEGINNING_WORDS: usize = 4;
+/// The digits of a [`Form::Tail`]. With fewer, times and amounts would often match.
+const TAIL_DIGITS: usize = 8;
 /// The country codes of ITU-T E.164 with two digits. 1 and 7 have one, and all others three.
 const TWO_DIGIT_CODES: &str = "20 27 30 31 32 33 34 36 39 40 41 43 44 45 46 47 48 49 51 52 53 54 55 56 57 58 60 61 62 63 \
                                64 65 66 81 82 84 86 90 91 92 93 94 95 98";
@@ -31,13 +33,17 @@ enum Form {
     Name = 4,
     /// The first words of a long text.
     Beginning = 5,
+    /// The words of a name in alphabetical order, without accents and their transcriptions.
+    Folded = 6,
+    /// The last digits of a telephone number, which stay the same with any prefix.
+    Tail = 7,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Degree {
     /// The value is one of the person's.
     Whole,
-    /// A longer text contains one.
+    /// A longer text contains one, or the value resembles one.
     Mention,
 }
 
@@ -74,6 +80,9 @@ pub fn add(person: &mut Fingerprints, value: &str) {
     if let Some((beginning, [_, ..])) = words(&value.to_lowercase()).split_at_checked(BEGINNING_WORDS) {
         forms.push((Form::Beginning, beginning.concat()));
     }
+    if !value.contains(|letter: char| letter == '@' || is_digit(letter)) {
+        forms.push((Form::Folded, sorted(&words(&folded(value)))));
+    }
     if let Some(number) = number(value) {
         let is_bare = number.len() >= BARE_DIGITS_MIN && !number.starts_with(['0', '+']);
         let (mut others, mut national) = (Vec::new(), None);
@@ -86,6 +95,8 @@ pub fn add(person: &mut Fingerprints, value: &str) {
             forms.extend(national.into_iter().chain([&*number]).map(|one| (Form::National, one.to_owned())));
             others.extend(is_bare.then(|| format!("+{number}")));
         }
+        let tail = national.and_then(|digits| digits.get(digits.len().checked_sub(TAIL_DIGITS)?..));
+        forms.extend(tail.map(|digits| (Form::Tail, digits.to_owned())));
         others.extend(national.map(|digits| format!("0{digits}")));
         others.extend(national.filter(|digits| digits.len() >= BARE_DIGITS_MIN).map(str::to_owned));
         // A national number can begin like an international prefix, as those of Leeds and Turin do.
@@ -111,6 +122,55 @@ fn plain(text: &str) -> String {
         letter.is_alphanumeric() || !letter.is_whitespace() && joins_digits()
     };
     text.char_indices().filter(is_kept).flat_map(|(_, letter)| letter.to_lowercase()).collect()
+}
+
+/// Returns a text in which `Müller`, `Mueller` and `MULLER` are the same.
+fn folded(text: &str) -> String {
+    let mut all = String::with_capacity(text.len());
+    for letter in model::fold::fold(text).chars() {
+        let is_transcribed = match letter {
+            'e' => all.ends_with(['a', 'o', 'u']),
+            'a' | 's' => all.ends_with(letter),
+            _ => false,
+        };
+        all.extend((!is_transcribed).then_some(letter));
+    }
+    all
+}
+
+fn sorted(words: &[&str]) -> String {
+    let mut words = words.to_vec();
+    words.sort_unstable();
+    words.join(" ")
+}
+
+/// Returns whether a text is a name of the person in another order or spelling, or has a short one inside.
+fn resembles_name(person: &Fingerprints, text: &str) -> bool {
+    let text = folded(text);
+    let words = words(&text);
+    let is_name = |words: &[&str], bytes_min: usize| {
+        words.iter().map(|word| word.len()).sum::<usize>() >= bytes_min
+            && !words.iter().any(|word| word.contains(is_digit))
+            && has(person, Form::Folded, &sorted(words))
+    };
+    is_name(&words, 1)
+        || (1..=BEGINNING_WORDS).any(|count| words.windows(count).any(|some| is_name(some, MENTION_BYTES_MIN)))
+}
+
+/// Returns whether a text has a telephone number of the person with digits around it, as exchanges add them for an
+/// outside line, a carrier or an extension.
+fn resembles_number(person: &Fingerprints, text: &str) -> bool {
+    text.split(|letter| !is_of_number(letter)).filter(|run| run.len() > TAIL_DIGITS).any(|run| {
+        let digits: String = run.matches(is_digit).collect();
+        let mut ends = TAIL_DIGITS..=digits.len();
+        if run.trim_start_matches([' ', '(']).starts_with('+') {
+            // The country is stated, so only an extension can follow.
+            return ends.take(*DIGITS.end()).any(|end| has_number(person, &format!("+{}", &digits[..end])));
+        }
+        let is_amount =
+            run.starts_with('-') && run.len() == text.len() || text.contains('.') && text.parse::<f64>().is_ok();
+        !is_amount && ends.any(|end| has(person, Form::Tail, &digits[end - TAIL_DIGITS..end]))
+    })
 }
 
 const fn is_digit(letter: char) -> bool {
@@ -198,13 +258,23 @@ fn contains_words(person: &Fingerprints, text: &str) -> bool {
     false
 }
 
+/// Returns whether a text is one of the person's values, and nothing else.
+pub fn is_value(person: &Fingerprints, text: &str) -> bool {
+    person.has_values && (has(person, Form::Text, &plain(text)) || has_number(person, text))
+}
+
 pub fn in_text(person: &Fingerprints, text: &str) -> Option<Degree> {
     if !person.has_values {
         return None;
     }
-    if has(person, Form::Text, &plain(text)) || has_number(person, text) {
+    if is_value(person, text) {
         return Some(Degree::Whole);
     }
+    let resembles = || resembles_number(person, text) || !text.contains('@') && resembles_name(person, text);
+    inside(person, text).or_else(|| resembles().then_some(Degree::Mention))
+}
+
+fn inside(person: &Fingerprints, text: &str) -> Option<Degree> {
     if text.len() <= MENTION_BYTES_MIN || text.parse::<f64>().is_ok() || number(text).is_some() {
         return None;
     }
@@ -224,14 +294,21 @@ pub fn in_document(person: &Fingerprints, bytes: &[u8]) -> bool {
     String::from_utf8_lossy(bytes).replace("\\n", " ").split(['"', '\\']).any(|piece| in_text(person, piece).is_some())
 }
 
-/// Amounts, times and flags identify nobody, whatever their digits.
+/// Fractions, times and flags identify nobody, whatever their digits.
 pub fn in_value(person: &Fingerprints, value: &Value) -> Option<Degree> {
     match value {
         Value::Text(text) => in_text(person, text),
         Value::Bytes(bytes) => in_text(person, str::from_utf8(bytes).ok()?),
         Value::Int(_) | Value::List(_) | Value::Map(_) => in_json(person, &value.to_json()),
-        Value::Null | Value::Bool(_) | Value::Float(_) | Value::Time(_) | Value::Date(_) | Value::Decimal(_) => None,
+        Value::Float(number) => in_whole(person, &number.to_string()),
+        Value::Decimal(number) => in_whole(person, &number.to_string()),
+        Value::Null | Value::Bool(_) | Value::Time(_) | Value::Date(_) => None,
     }
+}
+
+fn in_whole(person: &Fingerprints, number: &str) -> Option<Degree> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    (fraction.bytes().all(|digit| digit == b'0') && is_value(person, whole)).then_some(Degree::Whole)
 }
 
 fn in_json(person: &Fingerprints, json: &Json) -> Option<Degree> {
@@ -266,7 +343,13 @@ mod tests {
             assert_all(value, Some(Degree::Whole), swiss);
             assert_all(value, Some(Degree::Whole), "sip:+41445550102@pbx|Ann <0445550102>|2027/01/0445550102-7.wav");
             assert_all(value, Some(Degree::Mention), "call 044 555 01 02 back|at 9 +41 44 555 01 02, twice");
-            assert_all(value, None, "+41 44 555 01 021|+41 44 555 01 03|4455501.02|a0445550102f|-445550102");
+            assert_all(value, Some(Degree::Mention), "+41 44 555 01 021|a0445550102f|+41445550102/2027-01-04");
+            assert_all(
+                value,
+                Some(Degree::Mention),
+                "00445550102|90445550102|10103 044 555 01 02|Local/90445550102@out",
+            );
+            assert_all(value, None, "+41 44 555 01 03|4455501.02|-445550102|90445550103");
         }
         assert_all("+41445550102", None, "+49 44 555 01 02|call +49 44 555 01 02 back");
         assert_all("+1 415 555 0102", Some(Degree::Whole), "(415) 555-0102|1-415-555-0102|415.555.0102");
@@ -294,11 +377,27 @@ mod tests {
     }
 
     #[test]
-    fn amounts_and_times_match_nobody() {
+    fn a_name_in_another_order_or_spelling_is_doubtful() {
+        let others =
+            "Müller, Änne|ANNE MULLER|Aenne Mueller|MUELLER Anne|A\u{308}nne Mu\u{308}ller|for Mueller, Aenne: call";
+        assert_all("Änne Müller", Some(Degree::Mention), others);
+        assert_all("Änne Müller", None, "Anna Müller|Müller|Änne Miller");
+        assert_all("Søren Weiß", Some(Degree::Mention), "Soeren Weiss|WEISS SOREN");
+        assert_all("Lukasz Haakon", Some(Degree::Mention), "Łukasz Håkon");
+    }
+
+    #[test]
+    fn fractions_and_times_match_nobody() {
         let mut person = Fingerprints::default();
         add(&mut person, "4711");
-        let values = [Value::Int(4711), Value::List("[4711]".into()), Value::Float(4711.0), Value::Time(4711)];
-        assert_eq!(values.map(|value| in_value(&person, &value).is_some()), [true, true, false, false]);
+        let values = [
+            Value::Int(4711),
+            Value::List("[4711]".into()),
+            Value::Float(4711.0),
+            Value::Float(4711.5),
+            Value::Time(4711),
+        ];
+        assert_eq!(values.map(|value| in_value(&person, &value).is_some()), [true, true, true, false, false]);
     }
 
     proptest::proptest! {

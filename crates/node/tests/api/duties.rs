@@ -1,0 +1,186 @@
+//! The rules about recipients, categories, retention and holds reach copies, recordings and the audit log.
+
+use crate::fixture::{Client, RECORD, RECORDS, until};
+use crate::globex::{accepted, assert_refused};
+use crate::restrictions::{copy_calls, ok};
+use crate::transfers::{deliveries, export, instructed, put};
+use identity::{Action, Grant, Role};
+use model::duration::DAY_MS;
+use recordings::objects::{NewObject, Precondition};
+use serde_json::Value::Null;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const TENANT: &str = "/v1/tenants/acme";
+
+/// Lets days pass, and a round of purging.
+async fn wait_days(client: &Client, days: u64) {
+    client.skip(days * DAY_MS).await;
+    tokio::time::sleep(Duration::from_secs(660)).await;
+}
+
+async fn keys(client: &Client, table: &str) -> Vec<String> {
+    let page = ok(&client.of("alice"), &format!("GET {TENANT}/tables/{table}/records"), Null).await;
+    page["records"].as_array().unwrap().iter().map(|one| one["key"].as_str().unwrap().to_owned()).collect()
+}
+
+async fn write(client: &Client, key: &str, text: &str) {
+    let put = json!({"op": "put", "table": "calls", "key": key, "fields": {"b": text}, "overwrite": true});
+    ok(&client.of("alice"), &format!("POST {TENANT}/transactions"), json!({"operations": [put]})).await;
+}
+
+async fn entries(client: &Client, query: &str) -> Vec<Value> {
+    let list = ok(&client.of("otto"), &format!("GET /v1/audit/entries?limit=500&{query}"), Null).await;
+    list["entries"].as_array().unwrap().clone()
+}
+
+/// Creates a bucket of a category, with the recording `call`.
+async fn bucket(alice: &Client, name: &str, category: &str) -> String {
+    ok(alice, &format!("POST {TENANT}/buckets"), json!({"name": name})).await;
+    put(alice, "acme", ("categories", name), &format!("*={category}")).await;
+    ok(alice, &format!("POST {TENANT}/buckets/{name}/recordings"), json!({"name": "call", "content": "UklGRg=="}))
+        .await;
+    format!("{TENANT}/buckets/{name}/recording/content?name=call")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_keeps_the_period_of_its_table_and_the_age_of_each_record() {
+    let alice = Client::start("alice").await;
+    ok(
+        &alice.of("carol"),
+        "PATCH /v1/retention",
+        json!({"tables": [{"tenant": "acme", "table": "calls", "seconds": 864_000}]}),
+    )
+    .await;
+    for key in ["old", "renewed"] {
+        write(&alice, key, "x").await;
+    }
+    wait_days(&alice, 8).await;
+    write(&alice, "young", "x").await;
+    copy_calls(&alice.of("alice")).await;
+    let restore = |key: &str, days: u64| {
+        let written_ms = alice.node.now_ms() - days * DAY_MS;
+        json!({"op": "put", "table": "before", "key": key, "fields": {"b": "x"}, "written_ms": written_ms})
+    };
+    let patch = json!({"op": "patch", "table": "before", "key": "renewed", "set": {"b": "y"}});
+    let operations = json!({"operations": [patch, restore("restored", 1), restore("restored-old", 9)]});
+    assert_eq!(alice.of("bob").post(&format!("{TENANT}/transactions"), operations.clone()).await.status, 403);
+    ok(&alice.of("alice"), &format!("POST {TENANT}/transactions"), operations).await;
+    wait_days(&alice, 3).await;
+    assert_eq!(keys(&alice, "before").await, ["renewed", "restored", "young"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_legal_hold_keeps_what_is_overwritten_or_deleted_under_it() {
+    let alice = Client::start("alice").await;
+    let hold = async |reason: Value| {
+        ok(&alice.of("carol"), "PATCH /v1/retention", json!({"holds": [{"tenant": "acme", "reason": reason}]})).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    };
+    let versions = async || {
+        let page = ok(&alice.of("alice"), &format!("GET {RECORD}/versions"), Null).await;
+        Value::from_iter(page["versions"].as_array().unwrap().iter().map(|one| one["record"]["fields"]["b"].clone()))
+    };
+    write(&alice, "k", "one").await;
+    hold("file 7".into()).await;
+    write(&alice, "k", "two").await;
+    wait_days(&alice, 3).await;
+    assert_eq!(versions().await, json!(["two", "one"]));
+    hold(Null).await;
+    write(&alice, "k", "three").await;
+    hold("file 8".into()).await;
+    assert_eq!(alice.of("alice").send("DELETE", RECORD, &[("if-match", "*")], "").await.status, 204);
+    assert_eq!(versions().await.as_array().unwrap()[..2], [Null, "three".into()]);
+    hold(Null).await;
+    wait_days(&alice, 1).await;
+    hold("file 9".into()).await;
+    assert_eq!(versions().await, json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agreement_ends_the_values_in_the_audit_log_and_not_its_entries() {
+    let alice = Client::start("alice").await;
+    assert_eq!(alice.node.control().audit_values_ms(model::TenantId::PLATFORM), 1_096 * DAY_MS);
+    alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
+    write(&alice, "k", "early").await;
+    accepted(&alice.get(RECORDS).await);
+    wait_days(&alice, 8).await;
+    write(&alice, "l", "late").await;
+    for login in ["alice", "otto"] {
+        put(&alice, "acme", ("application", login), "purpose=work").await;
+    }
+    put(&alice, "acme", ("agreement", "dpa"), "purposes=work categories=unclassified regions=eu audit_values=10d")
+        .await;
+    wait_days(&alice, 3).await;
+    let puts = entries(&alice, "action=record.put").await;
+    assert_eq!(Value::from_iter(puts.iter().map(|one| one["detail"]["new"]["b"].clone())), json!(["late", null]));
+    assert_eq!(entries(&alice, "action=record.query&actor=alice&key=k").await.len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_read_is_logged_as_refused() {
+    let alice = instructed().await;
+    alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
+    let position = alice.get(&format!("{RECORDS}?prefix=none")).await.header("holdfast-session").to_owned();
+    write(&alice, "k", "changed").await;
+    put(&alice, "acme", ("application", "bob"), "purpose=work").await;
+    let (bob, headers) = (alice.of("bob"), [("holdfast-recipient", "printer"), ("holdfast-session", &*position)]);
+    for path in ["records/k", "records/k/versions", "records", "export", "changes"] {
+        assert_refused(&bob.send("GET", &format!("{TENANT}/tables/calls/{path}"), &headers, "").await, 403, "payment");
+    }
+    let lookup =
+        bob.json("POST", &format!("{TENANT}/tables/calls/lookup"), &headers[..1], json!({"keys": ["k"]})).await;
+    assert_refused(&lookup, 403, "payment");
+    let all = entries(&alice, "actor=bob").await;
+    let is_read = |one: &&Value| ["record.view", "record.query"].iter().any(|action| one["event"]["action"] == *action);
+    let outcomes = Vec::from_iter(all.iter().filter(is_read).map(|one| one["event"]["outcome"] == "success"));
+    assert_eq!(outcomes, [false; 6]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_account_of_a_recipient_gets_records_and_recordings_only_as_deliveries() {
+    let alice = instructed().await;
+    let (letters, cards) = (bucket(&alice, "letters", "contact").await, bucket(&alice, "cards", "payment").await);
+    put(&alice, "acme", ("application", "bob"), "purpose=work recipient=printer").await;
+    let bob = alice.of("bob");
+    assert_eq!(bob.get(&letters).await.status, 200);
+    for path in [&cards, RECORD] {
+        assert_refused(&bob.get(path).await, 403, "not registered for the category 'payment'");
+    }
+    assert_refused(&export(&bob, RECORD, "bank").await, 403, "reads for no other");
+    assert_eq!(deliveries(&alice, "").await, ["acme export printer 1 0 3"]);
+    put(&alice, "platform", ("recipient", "printer"), "country=DE nda=n categories=contact").await;
+    for path in [letters, format!("{TENANT}/buckets/letters/recordings")] {
+        assert_refused(&bob.get(&path).await, 403, "has no purpose");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_copy_of_a_recording_has_the_category_and_the_age_of_its_source() {
+    let alice = instructed().await;
+    let (letters, _) = (bucket(&alice, "letters", "contact").await, bucket(&alice, "cards", "payment").await);
+    let terms = "purposes=work,support categories=contact,payment limits=support:contact regions=eu";
+    put(&alice, "acme", ("agreement", "dpa"), terms).await;
+    put(&alice, "acme", ("application", "bob"), "purpose=support").await;
+    wait_days(&alice, 8).await;
+    let (topic, who) = (&alice.topics.recordings, alice.of("alice").who().await);
+    let from = topic.bucket(&who, Action::RecordRead, "cards").await.unwrap();
+    let to = topic.bucket(&who, Action::RecordWrite, "letters").await.unwrap();
+    let source = topic.find(&who, &from, "call", None).await.unwrap();
+    let mut incoming = topic.receive(&to, Some(4)).await.unwrap().copy_of(&from, &source);
+    incoming.write(b"RIFF").await.unwrap();
+    let new = NewObject { name: "call-copy".into(), ..NewObject::default() };
+    topic.put(&who, &to, new, &Precondition::Nothing, incoming).await.unwrap();
+
+    let copy = format!("{letters}-copy");
+    assert_eq!([alice.of("bob").get(&letters).await.status, alice.of("alice").get(&copy).await.status], [200; 2]);
+    assert_refused(&alice.of("bob").get(&copy).await, 403, "contact, payment");
+    ok(
+        &alice.of("carol"),
+        "PATCH /v1/retention",
+        json!({"tables": [{"tenant": "acme", "table": "letters", "seconds": 604_800}]}),
+    )
+    .await;
+    tokio::time::sleep(Duration::from_secs(3_700)).await;
+    until(async || (alice.of("alice").get(&copy).await.status == 404).then_some(())).await;
+}

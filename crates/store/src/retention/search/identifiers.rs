@@ -1,0 +1,44 @@
+//! The fields in which a value of a person means that the record is theirs. Elsewhere 4711 may be a call's seconds.
+
+use machine::control::Control;
+use model::register::kind;
+use model::{TableId, TenantId, Value};
+use std::collections::BTreeSet;
+
+/// The fewest digits that are no coincidence in a text.
+const DIGITS_MIN: usize = 7;
+
+/// The declared fields of a table and of its copies and restores; `None` while its tenant has declared none at all.
+pub struct Identifiers<'a>(Option<BTreeSet<&'a str>>);
+
+impl<'a> Identifiers<'a> {
+    pub fn of(control: &'a Control, tenant: TenantId, table: TableId) -> Self {
+        let (register, relatives) = (control.register(tenant), control.relatives(tenant, table));
+        let is_related =
+            |name: &str| control.all_tables(tenant).any(|one| one.name == name && relatives.contains(&one.id));
+        let own = register.open(kind::IDENTIFIERS).filter(|entry| is_related(&entry.content.id));
+        let mut names: BTreeSet<&str> = own.flat_map(|entry| entry.list("fields")).collect();
+        for table in control.all_tables(tenant).filter(|one| relatives.contains(&one.id)) {
+            let renamed = Vec::from_iter(names.iter().flat_map(|name| control.renamed_from(tenant, table, name)));
+            names.extend(renamed);
+        }
+        Self(register.open(kind::IDENTIFIERS).next().map(|_| names))
+    }
+
+    /// Returns whether a match in a field is certain. Programs of earlier releases declare nothing, so for them a mail
+    /// address or a long number in any text is.
+    pub fn has(&self, field: &str, value: &Value) -> bool {
+        match (&self.0, value) {
+            (Some(declared), _) => declared.contains(field),
+            (None, Value::Text(text) | Value::List(text) | Value::Map(text)) => is_unmistakable(text),
+            (None, _) => false,
+        }
+    }
+}
+
+/// Returns whether a text has a mail address or a long number.
+pub(super) fn is_unmistakable(text: &str) -> bool {
+    text.contains('@')
+        || text.contains("%40")
+        || text.matches(|letter: char| letter.is_ascii_digit()).count() >= DIGITS_MIN
+}
