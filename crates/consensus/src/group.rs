@@ -199,10 +199,20 @@ impl Group {
         if self.is_leader() { self.confirmed_index().await } else { inner.read_index_client.get().await }
     }
 
+    /// Like [`Self::read_index`], but also covers the entries that change no readable data, such as those of an audit log.
+    pub async fn commit_index(&self) -> Option<u64> {
+        if self.is_leader() {
+            return self.confirmed_index().await.map(|index| index.max(self.applied().unwrap_or(0)));
+        }
+        self.instance().read_index_client.get_whole(self.leader()?).await
+    }
+
     /// Returns the read index for a follower, which then learns of that commit without delay.
-    pub(crate) async fn read_index_for(&self, follower: NodeId) -> Option<u64> {
+    pub(crate) async fn read_index_for(&self, follower: NodeId, is_whole: bool) -> Option<u64> {
         let inner = self.instance();
-        self.confirmed_index().await.inspect(|index| inner.commits.expedite(follower, *index))
+        let index = self.confirmed_index().await?.max(self.applied().filter(|_| is_whole).unwrap_or(0));
+        inner.commits.expedite(follower, index);
+        Some(index)
     }
 
     /// Returns the read index if this node's leadership is confirmed: by its lease, or else by a round of heartbeats.
@@ -380,7 +390,7 @@ impl Group {
     /// Answers a call of [`transport::Service::Raft`] for this group. Returns `None` to refuse it.
     pub async fn handle_call(&self, peer: &Peer, request: Bytes) -> Option<Bytes> {
         let inner = self.instance();
-        let read_index = self.read_index_for(peer.node);
+        let read_index = |is_whole| self.read_index_for(peer.node, is_whole);
         if !inner.joining.admits(&request) {
             return None;
         }

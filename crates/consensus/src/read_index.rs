@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
-use transport::{Link, Service};
+use transport::{Link, LinkError, Service};
 
 /// Maximum number of reads queued for the next request. At the bound, further ones wait for room.
 const WAITING_MAX: usize = 4_096;
@@ -94,6 +94,8 @@ fn is_alone(metrics: &RaftMetrics<Types>) -> bool {
 #[derive(Clone)]
 pub(crate) struct ReadIndexClient {
     waiting: mpsc::Sender<oneshot::Sender<Option<u64>>>,
+    group: GroupId,
+    link: Arc<dyn Link>,
 }
 
 impl ReadIndexClient {
@@ -104,6 +106,7 @@ impl ReadIndexClient {
         leader: impl Fn() -> Option<NodeId> + Send + 'static,
     ) -> (Self, impl Future<Output = ()> + Send + 'static) {
         let (waiting, mut queue) = mpsc::channel::<oneshot::Sender<Option<u64>>>(WAITING_MAX);
+        let client = Self { waiting, group, link: Arc::clone(&link) };
         let task = async move {
             while let Some(first) = queue.recv().await {
                 // Yields, so that reads that are ready to run join the queue and share the request.
@@ -113,7 +116,7 @@ impl ReadIndexClient {
                     waiters.push(next);
                 }
                 let index = match leader() {
-                    Some(leader) => request_index(&*link, group, leader).await,
+                    Some(leader) => request_index(&*link, group, leader, Body::ReadIndex).await.ok().flatten(),
                     None => None,
                 };
                 for waiter in waiters {
@@ -122,7 +125,7 @@ impl ReadIndexClient {
                 }
             }
         };
-        (Self { waiting }, task)
+        (client, task)
     }
 
     /// Returns a read index, or `None` if the leader gives none now.
@@ -131,13 +134,21 @@ impl ReadIndexClient {
         self.waiting.send(reply).await.ok()?;
         response.await.ok()?
     }
+
+    /// Returns an index that covers all committed entries. A leader of the previous release gives only a read index.
+    pub async fn get_whole(&self, leader: NodeId) -> Option<u64> {
+        match request_index(&*self.link, self.group, leader, Body::CommitIndex).await {
+            Err(LinkError::Refused(_)) => self.get().await,
+            index => index.ok()?,
+        }
+    }
 }
 
-async fn request_index(link: &dyn Link, group: GroupId, leader: NodeId) -> Option<u64> {
-    let request = codec::encode(&Request { group, body: Body::ReadIndex });
-    let response = link.call(leader, Service::Raft, request.into(), REQUEST_TIMEOUT).await.ok()?;
+async fn request_index(link: &dyn Link, group: GroupId, leader: NodeId, body: Body) -> Result<Option<u64>, LinkError> {
+    let request = codec::encode(&Request { group, body });
+    let response = link.call(leader, Service::Raft, request.into(), REQUEST_TIMEOUT).await?;
     match codec::decode(&response) {
-        Ok(Response::ReadIndex(index)) => index,
-        _ => None,
+        Ok(Response::ReadIndex(index)) => Ok(index),
+        _ => Ok(None),
     }
 }

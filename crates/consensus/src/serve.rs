@@ -87,15 +87,15 @@ impl Inbound {
     }
 }
 
-/// Handles one request. Returns `None` to refuse it. `read_index` is awaited only if the request asks for it.
-pub(crate) async fn respond(
+/// Handles one request. Returns `None` to refuse it. `read_index` is told whether to cover all committed entries.
+pub(crate) async fn respond<F: Future<Output = Option<u64>>>(
     raft: &Raft,
     group: GroupId,
     inbound: &Inbound,
     (voting, witness): (&Voting, &Witness),
     peer: &Peer,
     request: &[u8],
-    read_index: impl Future<Output = Option<u64>>,
+    read_index: impl FnOnce(bool) -> F,
 ) -> Option<Bytes> {
     let request: Request = codec::decode(request).ok()?;
     if request.group != group || !is_valid_from(&request.body, peer) {
@@ -120,7 +120,8 @@ pub(crate) async fn respond(
                 .fetch_max(request.from_leader().leader_id().term.saturating_add(1), Ordering::Relaxed);
             Response::Transfer(raft.handle_transfer_leader(request).await.ok()?)
         }
-        Body::ReadIndex => Response::ReadIndex(read_index.await),
+        Body::ReadIndex => Response::ReadIndex(read_index(false).await),
+        Body::CommitIndex => Response::ReadIndex(read_index(true).await),
         Body::LastEntry => Response::LastEntry(witness.last_entry()),
     };
     Some(codec::encode(&reply).into())
@@ -145,7 +146,7 @@ fn is_valid_from(body: &Body, peer: &Peer) -> bool {
         }
         Body::Vote(request) | Body::PreVote(request) => &request.vote,
         Body::Transfer(request) => request.from_leader(),
-        Body::ReadIndex | Body::LastEntry => return true,
+        Body::ReadIndex | Body::LastEntry | Body::CommitIndex => return true,
     };
     vote_is_of(vote, peer)
 }

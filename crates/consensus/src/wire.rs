@@ -39,6 +39,8 @@ pub(crate) enum Body {
     },
     /// Asks for the last entry of the log. The previous release refuses it.
     LastEntry,
+    /// Like `ReadIndex`, for all committed entries. The previous release refuses it.
+    CommitIndex,
 }
 
 /// The position of an append among the pipelined ones.

@@ -56,7 +56,7 @@ pub async fn reach(data: &DataGroup, index: u64) -> ApiResult<()> {
 
 /// Waits until this node has applied all that a group has acknowledged. Returns whether it has in time.
 pub async fn is_current(group: &Group) -> bool {
-    let applied = async { group.wait_applied(group.read_index().await?).await.ok() };
+    let applied = async { group.wait_applied(group.commit_index().await?).await.ok() };
     tokio::time::timeout(CATCH_UP_TIMEOUT, applied).await.is_ok_and(|applied| applied.is_some())
 }
 

@@ -124,7 +124,7 @@ pub fn unreadable(error: io::Error) -> Problem {
 
 /// Waits until this node has applied all that a group has committed by now. Returns `false` if that takes too long.
 pub async fn catch_up(group: &Group) -> bool {
-    let applied = async { group.wait_applied(group.read_index().await?).await.ok() };
+    let applied = async { group.wait_applied(group.commit_index().await?).await.ok() };
     timeout(COMMIT_WAIT, applied).await.ok().flatten().is_some()
 }
 

@@ -77,7 +77,7 @@ async fn step(node: &Node, request: PurgeValues) -> Option<Purged> {
     let matcher = Matcher::of(&control, id, erasure, control.tenants.get(&erasure.tenant)?);
     // A replica that lags or is deleted meanwhile would miss entries.
     let deletions = data.group.deletions();
-    data.group.wait_applied(data.group.read_index().await?).await.ok()?;
+    data.group.wait_applied(data.group.commit_index().await?).await.ok()?;
     let (space, size, until) = (data.machine.read_space(), data.machine.audit_head().0, Instant::now() + STEP_TIME);
     let mut count = 0;
     for _ in 0..STEP_BATCHES {

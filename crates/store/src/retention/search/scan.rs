@@ -86,7 +86,7 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
     // A replica that lags, or is deleted meanwhile, would miss rows.
     let data = node.data.get(&read).filter(|_| node.holds(read))?;
     let deletions = data.group.deletions();
-    data.group.wait_applied(data.group.read_index().await?).await.ok()?;
+    data.group.wait_applied(data.group.commit_index().await?).await.ok()?;
     let (space, judge) = (data.machine.read_space(), Judge::new(node, &control, sought));
     let has_records = read == group && owner.allows(node.region.id);
     let mut page = Page { topic: &topic, control: &control, owner, sought, space: &*space, has_records, judge };
