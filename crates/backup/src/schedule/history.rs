@@ -5,8 +5,8 @@ use super::Scheduler;
 use super::part::{delayed, part_name};
 use super::prefix::has_log_of;
 use super::status::Status;
-use super::write::can_continue;
 use crate::{Catalog, Manifest, ManifestError};
+use machine::compat::since;
 use machine::control::timeline::Restore;
 use machine::keys;
 use model::GroupId;
@@ -38,6 +38,11 @@ pub(super) fn logs(node: &Node) -> Logs {
     held.map(|(group, data)| (part_name(*group), data.machine.read_space())).collect()
 }
 
+/// Returns whether the region has neither been restored nor begun anew since a backup.
+pub(super) fn can_continue(node: &Node, last: &Manifest) -> bool {
+    (last.incarnation, last.timeline) == (node.region.incarnation, node.control().timeline.id())
+}
+
 /// Returns whether the region's audit log has the digest of a backup, which gets there before the manifest is stored.
 /// This also covers events, which arrive without an entry.
 pub(super) async fn has_made(node: &Node, backup: &Manifest) -> io::Result<bool> {
@@ -60,6 +65,8 @@ impl Scheduler {
     /// may only lag. A destination that does not respond in time tells nothing.
     pub async fn foreign_backup(&self) -> Option<u64> {
         let (node, to) = (&*self.node, self.holder.to.lock().clone()?);
+        // A leader of the previous release does not tell whether this node only lags.
+        (node.control().edition >= since::COMPARED_HISTORIES).then_some(())?;
         let known = Status::of(node).map_or(0, |status| status.number);
         let read = to.with(node, move |all| {
             let numbers = all.numbers(known).ok().flatten();

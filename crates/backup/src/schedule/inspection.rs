@@ -104,7 +104,7 @@ impl<'a> Inspector<'a> {
     /// Inspects the chain that ends with a backup. [`Self::is_broken`] has the result.
     pub(super) async fn inspect(&self, last: &Manifest) -> io::Result<()> {
         // After a restore the region begins a chain anyway, and its own backups would look foreign to the old one.
-        if self.is_broken(last) || !super::write::can_continue(self.node, last) {
+        if self.is_broken(last) || !super::history::can_continue(self.node, last) {
             return Ok(());
         }
         let (mut expected, manifest) = (std::mem::take(&mut *self.expected.lock()), last.clone());

@@ -13,7 +13,7 @@ use super::part::delayed;
 use super::plan::{self, Plan};
 use super::remote::{Remote, without_leader};
 use super::status::{self, BlobStatus, Requested, Status, TASK};
-use super::write::{self, BackupWriter, Delta};
+use super::write::{BackupWriter, Delta};
 use super::{Scheduler, recipient, rehearsals, upkeep};
 use crate::chain::PRECISION_MS;
 use crate::succession::Succession;
@@ -252,7 +252,7 @@ impl BackupTask {
             Some(last) => {
                 let kind = Delta::since(node, last).await;
                 // No new data, and no restore or new incarnation since: the last backup still covers everything.
-                if kind < Delta::Data && write::can_continue(node, last) {
+                if kind < Delta::Data && super::history::can_continue(node, last) {
                     progress.covered_ms = now_ms;
                 }
                 let made_ms = plan::interval_start_ms(last.moment_ms, progress.made_ms, now_ms);
@@ -266,7 +266,7 @@ impl BackupTask {
                     || is_outdated
                     || is_ahead(last.moment_ms, now_ms)
                     || wants_full
-                    || !write::can_continue(node, last);
+                    || !super::history::can_continue(node, last);
                 let is_due =
                     kind == Delta::Data && since_ms >= every_ms || kind == Delta::Audit && since_ms >= AUDIT_EVERY_MS;
                 (is_due || is_full || !open.is_empty() || (made_ms + 1..=now_ms).contains(&requested.at_ms), is_full)
@@ -332,11 +332,12 @@ impl BackupTask {
         }
         let (number, mut found) =
             self.to.with(node, move |all| read_last(&all, known).map_err(io::Error::other)).await?;
-        if known > 0 && found.as_ref().is_none_or(|found| !write::can_continue(node, found)) {
+        if known > 0 && found.as_ref().is_none_or(|found| !super::history::can_continue(node, found)) {
             self.explain_end(node, inspector, known).await?;
         }
         // The region does not remember this backup: its node has stopped just after making it, or it is of another past.
-        if let Some(other) = found.as_ref().filter(|found| found.number > known && write::can_continue(node, found))
+        if let Some(other) =
+            found.as_ref().filter(|found| found.number > known && super::history::can_continue(node, found))
             && !history::has_made(node, other).await?
         {
             inspector.report(other.full, &Forked(number)).await?;
@@ -354,7 +355,7 @@ impl BackupTask {
     /// of the earlier history are neither.
     async fn explain_end(&self, node: &Node, inspector: &Inspector<'_>, known: u64) -> io::Result<()> {
         let (full, checked) = match self.to.with(node, move |all| Ok(all.manifest(known))).await? {
-            Ok(own) if !write::can_continue(node, &own) => return Ok(()),
+            Ok(own) if !super::history::can_continue(node, &own) => return Ok(()),
             Ok(own) => (own.full, self.to.with(node, move |all| Ok(check_successors(&all, &own))).await?),
             Err(error) => (known, Err(error)),
         };

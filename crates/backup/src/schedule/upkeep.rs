@@ -113,7 +113,7 @@ impl LeasedTask for Upkeep {
                     continue;
                 }
             };
-            if store(&mut lease, LOST_ROW, lost.last().map(describe_lost)).await.is_err() {
+            if store(&mut lease, LOST_ROW, describe_lost(&lost)).await.is_err() {
                 return LeaseLost;
             }
             if has_last_copy(&node) {
@@ -182,13 +182,15 @@ where
     lease.report(vec![(row.to_vec(), Some(encode(&value)))], Vec::new()).await.map(drop).map_err(|_| LeaseLost)
 }
 
-fn describe_lost(last: &Manifest) -> String {
-    let (Manifest { number, full, .. }, at) = (last, time(last.moment_ms));
-    format!(
+/// Names all lost chains, of which the newest is the first, and the time that brings back the most.
+fn describe_lost(ends: &[Manifest]) -> Option<String> {
+    let (newest, full) = (ends.first()?, ends.last()?.full);
+    let (number, at) = (newest.number, time(newest.moment_ms));
+    Some(format!(
         "backups {full} to {number} have an audit log and events that the region has lost, so they and later ones do \
          not expire: `holdfast restore region --at {at}` goes back to them, unless they were made after a rollback; or \
          copy them elsewhere, and set backup.release_through = {number}"
-    )
+    ))
 }
 
 /// Returns whether these backups may be all that is left of a tenant.

@@ -6,7 +6,7 @@
 
 use super::Events;
 use super::destination::Destination;
-use super::history::Forked;
+use super::history::{Forked, can_continue};
 use super::holder::{Look, Positions};
 use super::part::{CONTROL, PartOptions, PartWriter, Segments, Source, delayed, part_name, summary_of};
 use super::remote::Remote;
@@ -317,11 +317,6 @@ fn moved(shape: Shape, states: &States) -> io::Result<BTreeMap<u16, u16>> {
         }
     }
     Ok(moved)
-}
-
-/// Returns whether the region has neither been restored nor begun anew since a backup. See also [`super::history`].
-pub(super) fn can_continue(node: &Node, last: &Manifest) -> bool {
-    (last.incarnation, last.timeline) == (node.region.incarnation, node.control().timeline.id())
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ impl Rejoin {
         }
         self.control(control)
             .await
-            .map_err(|_| "all nodes were started with --rejoin: one restored node starts without it")?;
+            .map_err(|_| "all nodes were started with --rejoin: empty one node's data folder, restore it again, and start it without that")?;
         // Fails if the backups belong to another history of the cluster, or to another restore point than its own.
         restored.misfit(&control.machine.control()).map_or(Ok(()), Err)?;
         let NewIncarnation::Yes(incarnation) = self.region(control, restored.tables.as_ref()).await else {
