@@ -149,11 +149,9 @@ async fn the_only_region_stops_behind_its_last_backup_until_the_operator_accepts
     let marker = data(&site.bed, "eu-1") + "/diverged";
     fs::rename(&marker, marker.clone() + ".accepted").unwrap();
     site.bed.restart("eu-1").await;
-    let waited = follow(&site, &late).await.is(200).header("holdfast-session").to_owned();
+    follow(&site, &late).await.is(410);
     write(&site, "eu-1", "new", 5).await;
-    for position in [late, waited] {
-        follow(&site, &position).await.is(410);
-    }
+    follow(&site, &late).await.is(410);
     assert_eq!(follow(&site, &early).await.is(200).json()["changes"].as_array().unwrap().len(), 5);
 
     // The acceptance covers no later rollback.
@@ -163,6 +161,18 @@ async fn the_only_region_stops_behind_its_last_backup_until_the_operator_accepts
     roll_back(&mut site.bed, "eu-1");
     site.bed.spawn("eu-1", &[]);
     stops(&mut site.bed, "eu-1", "has changes that are missing or different here").await;
+}
+
+#[tokio::test]
+async fn a_node_that_has_only_missed_audit_entries_is_not_behind_the_backups() {
+    let mut site = Site::on(backed_up("eu", "3").await, &["eu"]).await;
+    for round in 0..3 {
+        site.bed.stop("eu-2").await;
+        site.owner.get("/v1/tenants/acme/tables/contacts/records").await.is(200);
+        back_up(&site.bed, &site.admin);
+        site.bed.restart("eu-2").await;
+        site.write("eu-2", &format!("after-{round}")).await;
+    }
 }
 
 #[tokio::test]

@@ -130,6 +130,15 @@ impl Records {
         Some(Proof::of(origin, data.machine.position_at(partition, origin, sequence).ok()??))
     }
 
+    /// Refuses a position with more of this region's own changes than it has ever acknowledged.
+    pub(super) async fn refuse_undone(&self, target: &Target, at: &Position) -> ApiResult<()> {
+        let Some(theirs) = at.proof.filter(|proof| proof.origin == self.node.region.origin()) else { return Ok(()) };
+        let lacks =
+            || self.proof_at(target, theirs.origin, theirs.sequence).is_some_and(|own| own.sequence < theirs.sequence);
+        let group = &self.node.data_of(target.tenant.id).group;
+        if lacks() && replica::wait::is_current(group).await && lacks() { Err(Problem::ChangesGone) } else { Ok(()) }
+    }
+
     /// Checks and drops the proof of a position, once this node has the change with its number.
     pub(super) fn check_proof(&self, target: &Target, at: &mut Position) -> ApiResult<()> {
         let Some(theirs) = at.proof else { return Ok(()) };

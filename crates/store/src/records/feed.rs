@@ -81,6 +81,7 @@ impl Records {
                 return Ok(Read { value: ChangeList::default(), token: self.sign_position(&reading.target, now)? });
             }
         };
+        Box::pin(self.refuse_undone(&reading.target, &at)).await?;
         // The token of a write does not say which restrictions its holder knows.
         let known_ms = at.visibility.get_or_insert(visibility.knowing(0)).restrictions_ms;
         if follow.restrictions {
