@@ -187,7 +187,11 @@ impl<'a> Rows<'a> {
                 found
             } else {
                 let response = node.call_other_holder(node.group_of(query.tenant), &query).await;
-                response.unwrap_or_else(|_| Err("no node that has the tenant can be reached".into()))
+                // A node that holds the group may be its only one, and serves once the partition is open there.
+                let is_held = node.holds(node.group_of(query.tenant));
+                response.unwrap_or_else(|_| {
+                    Err(if is_held { MOVING } else { "no node that has the tenant can be reached" }.into())
+                })
             };
             if found.as_ref().err().is_none_or(|why| why != MOVING) || Instant::now() >= deadline {
                 return found.map_err(Error::unavailable);
