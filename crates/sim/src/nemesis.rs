@@ -60,6 +60,8 @@ pub enum Fault {
     WrongStart,
 }
 
+const PAST_FAULTS: [Fault; 3] = [Fault::RolledBackNode, Fault::RolledBackRegion, Fault::WrongStart];
+
 /// The faults that any seed may have, with the percentage of seeds that have it.
 const ALL: [(Fault, u64); 18] = [
     (Fault::Bounce, 35),
@@ -132,9 +134,9 @@ impl Nemesis {
         if PASTS.contains(&seed) {
             // A snapshot from before a lost disk would be of a region that has begun anew since.
             faults.retain(|fault| !matches!(fault, Fault::LostDisk | Fault::LostRegion));
-            let certain = random.index(pasts::FAULTS.len());
+            let certain = random.index(PAST_FAULTS.len());
             pasts.extend(
-                (0..).zip(pasts::FAULTS).filter(|(at, _)| *at == certain || random.percent(25)).map(|(_, one)| one),
+                (0..).zip(PAST_FAULTS).filter(|(at, _)| *at == certain || random.percent(25)).map(|(_, one)| one),
             );
         }
         Self {

@@ -19,6 +19,7 @@ mod error;
 mod hello;
 mod names;
 mod previous;
+mod probe;
 mod serve;
 mod shared;
 mod slot;

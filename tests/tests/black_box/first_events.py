@@ -15,7 +15,8 @@ import yaml
 # These need a second region, backups, a policy, a failed request, or the first round of a task.
 # Their alerts read a level or a lasting rate, so a late series hides nothing.
 LATER = re.compile(
-    r"holdfast_(replication_|backup_|escalation_unreached|api_requests|recordings$|incident_|detection_lag|certificate_)"
+    r"holdfast_(replication_|backup_|escalation_unreached|api_requests|recordings$|incident_|detection_lag|certificate_"
+    r"|status)"
 )
 SELECTOR = r"(holdfast_\w+)(?:\{(.*?)\})?"
 

@@ -49,7 +49,9 @@ fn records(fixture: &Fixture, table: TableId) -> BTreeMap<String, Vec<Value>> {
     loop {
         let select = Select::Range { from: String::new(), to: None, after, limit: 500 };
         let found = fixture.machine.read_local(TENANT, table, &select).unwrap();
-        let values = |record: &model::Record| record.visible().map(|(_, state)| state.value()).collect();
+        let values = |record: &model::Record| {
+            record.visible().filter(|(id, _)| *id != model::Record::WRITTEN).map(|(_, state)| state.value()).collect()
+        };
         all.extend(found.records.iter().map(|(key, record)| (key.clone(), values(record))));
         after = found.more;
         if after.is_none() {

@@ -81,7 +81,8 @@ fn a_gap_in_the_versions_gives_no_wrong_image() {
     set(&mut fixture, "c");
     keep(&mut fixture, 1);
     ["d", "e", "f", "g"].into_iter().for_each(|name| set(&mut fixture, name));
-    let (start, end) = ([None, names("a", "b"), None, None], [names("d", "e"), names("e", "f"), names("f", "g")]);
+    let (start, end) =
+        ([None, names("a", "b"), None, names("c", "d")], [names("d", "e"), names("e", "f"), names("f", "g")]);
     assert_eq!(images(&fixture, NAME), [&start[..], &end[..]].concat());
 
     let partition = TENANT.partition(4);

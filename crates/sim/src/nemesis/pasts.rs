@@ -12,7 +12,6 @@ use replication::Position;
 use std::time::Duration;
 use tokio::time::Instant;
 
-pub(super) const FAULTS: [Fault; 3] = [Fault::RolledBackNode, Fault::RolledBackRegion, Fault::WrongStart];
 /// The time that a healthy cluster has to refill a node, or to get its leaders.
 const WELL_WITHIN: Duration = Duration::from_secs(30);
 /// The time from the first contact within which a region that was rolled back must stop.

@@ -5,10 +5,10 @@
 use super::error::Code;
 use super::hello::{self, reason, refuse};
 use super::previous;
+use super::probe;
 use super::shared::{BULK_ID_BYTES, Limits, Shared, log_panic};
 use super::slot::{Established, Slot};
 use super::stream::{self, COPY_BYTES_MAX, QuicStream, ReadError, SendHalf};
-use super::twin;
 use crate::frame::{Decoder, FrameError, Hello, LENGTH_BYTES, Opening, Response, length, welcome_encode};
 use crate::identity::{Identity, IdentityError};
 use crate::link::{FRAME_BYTES_MAX, Handler, Peer, Service};
@@ -118,7 +118,7 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Iden
         refused(IdentityError::OtherNode { expected: hello.expected, found }.to_string());
         return None;
     }
-    if twin::is_connected(shared.slot_or_new(identity.node), hello.boot, address).await {
+    if probe::is_connected(shared.slot_or_new(identity.node), hello.boot, address).await {
         refused(IdentityError::Running(identity.node).to_string());
         return None;
     }

@@ -1,38 +1,18 @@
 //! The search for a second process of a node, such as the original of a cloned machine.
 //!
-//! A starting node dials its own last address, and its peers check whether the process that they know still responds.
+//! A starting node dials its own last address. Its peers check whether the process that they know [still responds](super::probe).
 
 use super::QuicLink;
-use super::call::{Opened, exchange};
 use super::dial::{SERVER_NAME, choose};
 use super::error::Code;
-use super::slot::Slot;
 use crate::identity::IdentityError;
-use crate::link::{LinkError, Service};
-use bytes::Bytes;
 use model::address::{Address, Host};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 /// The time after which nothing counts as running at an address. Each start at a new address waits so long.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Returns whether another process of a peer still responds, beside the one with the id `boot` that dials `from` there.
-pub(super) async fn is_connected(slot: Arc<Slot>, boot: u64, from: SocketAddr) -> bool {
-    // Two processes cannot share a socket, so a plain restart does not wait.
-    let Some(connection) = slot.connection_unless(boot).filter(|old| old.remote_address() != from) else {
-        return false;
-    };
-    let probe = async {
-        let (send, receive) = connection.open_bi().await.ok()?;
-        let (opened, limit) = (Opened { slot, connection, send, receive }, Instant::now() + SEARCH_TIMEOUT);
-        // Every release refuses a call without a name.
-        Some(exchange(opened, Service::Call, Bytes::from_static(&[0]), (limit, SEARCH_TIMEOUT)).await)
-    };
-    matches!(timeout(SEARCH_TIMEOUT, probe).await, Ok(Some(Ok(_) | Err(LinkError::Refused(_)))))
-}
 
 impl QuicLink {
     /// Returns whether another process responds with this node's certificate at an address. Call it before

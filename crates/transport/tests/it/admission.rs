@@ -118,6 +118,7 @@ async fn a_dropped_authority_admits_no_new_connection_and_ends_none_of_a_pinned_
     one.admit(pinning(&mesh, &new, &before)).expect("has roots");
     assert!(two.call(ONE, Service::Raft, body(1), DEADLINE).await.is_ok());
     assert_eq!(two.status().peers[&ONE].connects, 1);
+    drop(two);
     assert!(connect(&mesh, &one, &before).await.is_err());
     assert!(connect(&mesh, &one, &extended(&new, &before, NOW_MS)).await.is_ok());
 }

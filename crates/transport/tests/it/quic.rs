@@ -136,7 +136,7 @@ async fn a_certificate_is_replaced_while_running() {
     let error = late.status().peers[&TWO].error.clone().expect("says why");
     assert!(error.contains("expired"), "{error}");
     b.reload(&b_new.certificate_pem, &b_new.key_pem).expect("reloads");
-    let later = mesh.node(1, &[(2, address(&b))]);
+    let later = mesh.node(3, &[(2, address(&b))]);
     assert_eq!(later.call(TWO, Service::Raft, body(4), DEADLINE).await, Ok(body(4)));
     assert!(matches!(a.reload(&b_new.certificate_pem, &b_new.key_pem), Err(QuicError::OtherIdentity(_))));
     assert!(matches!(a.reload(&a_new.certificate_pem, &b_new.key_pem), Err(QuicError::Key)));

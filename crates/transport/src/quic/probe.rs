@@ -1,0 +1,28 @@
+//! Tells a second process of a peer from one that has restarted.
+
+use super::call::{Opened, exchange};
+use super::slot::Slot;
+use crate::link::{LinkError, Service};
+use bytes::Bytes;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// The time after which the earlier process counts as gone.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Returns whether another process of a peer still responds, beside the one with the id `boot` that dials `from` there.
+pub(super) async fn is_connected(slot: Arc<Slot>, boot: u64, from: SocketAddr) -> bool {
+    // Two processes cannot share a socket, so a plain restart does not wait.
+    let Some(connection) = slot.connection_unless(boot).filter(|old| old.remote_address() != from) else {
+        return false;
+    };
+    let probe = async {
+        let (send, receive) = connection.open_bi().await.ok()?;
+        let (opened, limit) = (Opened { slot, connection, send, receive }, Instant::now() + PROBE_TIMEOUT);
+        // Every release refuses a call without a name.
+        Some(exchange(opened, Service::Call, Bytes::from_static(&[0]), (limit, PROBE_TIMEOUT)).await)
+    };
+    matches!(timeout(PROBE_TIMEOUT, probe).await, Ok(Some(Ok(_) | Err(LinkError::Refused(_)))))
+}
