@@ -139,6 +139,9 @@ def has_value(now: object, before: object, *, may_grow: bool) -> bool:
         if isinstance(now.get("fields"), dict) and isinstance(before.get("fields"), dict):  # noqa: SIM102
             if now["fields"].keys() != before["fields"].keys():
                 return False
+        # A page token is opaque: programs only send it back.
+        if all(isinstance(one.get("next_page_token"), str) for one in (now, before)):
+            before = before | {"next_page_token": ANY}
         return all(name in now and has_value(now[name], old, may_grow=may_grow) for name, old in before.items())
     if isinstance(now, list) and isinstance(before, list):
         return has_items(now, before, has_value, may_grow=may_grow)
