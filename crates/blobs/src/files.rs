@@ -30,6 +30,10 @@ pub trait Files: Send + Sync + 'static {
     fn stamp(&self, slot: u8) -> io::Result<u128>;
     /// Returns the room that is left for blobs, in bytes.
     fn room(&self) -> io::Result<u64>;
+    /// Returns the position that the scrub has last stored, unless it is missing or damaged.
+    fn scrubbed(&self) -> Option<u64>;
+    /// Stores it, without a sync.
+    fn set_scrubbed(&self, position: u64) -> io::Result<()>;
 }
 
 /// A file that is being written. Dropping it leaves nothing behind, and neither does a crash.

@@ -8,6 +8,7 @@ pub mod catalogue;
 pub mod condition;
 pub mod continuity;
 pub mod deadlines;
+mod periods;
 mod permission;
 pub mod probes;
 pub mod processing;

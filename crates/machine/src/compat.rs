@@ -73,6 +73,8 @@ pub mod since {
     pub const HELD_VERSIONS: Edition = Fifth;
     /// An erasure removes its keys from the lists in the audit log, and not those lists.
     pub const SHORTENED_LISTS: Edition = Fifth;
+    /// A corrected category reaches the copies and restores of its table.
+    pub const CORRECTED_COPIES: Edition = Fifth;
     /// A new cluster keeps its audit log for three years.
     pub const BOUNDED_AUDIT_LOG: Edition = Fifth;
 }

@@ -52,3 +52,5 @@ pub const LOSS_UNNOTED: Defect = Defect::named("loss-unnoted");
 pub const CHAINS_UNCOMPARED: Defect = Defect::named("chains-uncompared");
 /// The comparison of replicas looks at the keys of rows only.
 pub const VALUES_UNHASHED: Defect = Defect::named("values-unhashed");
+/// The records of a copy begin their retention period again.
+pub const AGE_RENEWED: Defect = Defect::named("age-renewed");

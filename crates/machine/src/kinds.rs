@@ -1,7 +1,8 @@
-//! Every kind of stored row, with the decision how it is backed up and how it is erased.
+//! Every kind of stored row, with the decision how it is backed up, and its place in the inventory.
 //!
 //! Backups and erasures go by this table. A test fails for a key that is not in it, and the simulator for such a row.
 
+use crate::inventory::Place;
 use crate::keys::{
     AUDIT_DETAIL, AUDIT_LEAF, AUDIT_NODE, BUCKET, CHANGE, CONFLICT, DATA, DUTY, EVENT, IDEMPOTENCY, META,
 };
@@ -26,114 +27,102 @@ pub enum Backup {
     Latest,
 }
 
-/// The treatment of a row when a tenant or records are erased.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Erasure {
-    /// It stays: it has no data of records or persons that the audit log does not keep anyway.
-    Nothing,
-    /// The tenant id follows the prefix, so a tenant's rows are deleted as a range. Those of records are searched for.
-    Range,
-    /// The erasure looks for it and removes it.
-    Found,
-    /// The erasure waits until the row expires.
-    Awaited,
-}
-
-/// A kind of row: its keyspace, its key prefix (explained in `docs/data-on-disk.md`), and its treatment.
-pub type Kind = (Keyspace, &'static [u8], Backup, Erasure);
+/// A kind of row: its keyspace, its key prefix (explained in `docs/data-on-disk.md`), its treatment in backups, and its
+/// place, unless it has no data of tenants.
+pub type Kind = (Keyspace, &'static [u8], Backup, Option<Place>);
 
 /// The rows that all groups have.
 const COMMON: &[Kind] = &[
-    (META, b"position", Backup::Never, Erasure::Nothing),
-    (META, b"begun", Backup::Never, Erasure::Nothing),
-    (META, b"restoring", Backup::Never, Erasure::Nothing),
-    (META, b"description", Backup::Never, Erasure::Nothing),
-    (META, b"scalars", Backup::Replayed, Erasure::Nothing),
-    (META, b"edition", Backup::Full, Erasure::Nothing),
-    (META, b"frontier", Backup::Full, Erasure::Nothing),
-    (META, b"first", Backup::Full, Erasure::Nothing),
-    (AUDIT_LEAF, b"", Backup::Rows, Erasure::Nothing),
-    (AUDIT_DETAIL, b"", Backup::Rows, Erasure::Found),
-    (AUDIT_NODE, b"", Backup::Computed, Erasure::Nothing),
+    (META, b"position", Backup::Never, None),
+    (META, b"begun", Backup::Never, None),
+    (META, b"restoring", Backup::Never, None),
+    (META, b"description", Backup::Never, None),
+    (META, b"scalars", Backup::Replayed, None),
+    (META, b"edition", Backup::Full, None),
+    (META, b"frontier", Backup::Full, None),
+    (META, b"first", Backup::Full, None),
+    (AUDIT_LEAF, b"", Backup::Rows, Some(Place::AuditEntries)),
+    (AUDIT_DETAIL, b"", Backup::Rows, Some(Place::AuditValues)),
+    (AUDIT_NODE, b"", Backup::Computed, None),
 ];
 
 /// The other rows of data groups.
 pub const OF_DATA: &[Kind] = &[
-    (META, b"c", Backup::Replayed, Erasure::Nothing),
-    (META, b"filling", Backup::Never, Erasure::Nothing),
-    (META, b"j", Backup::Full, Erasure::Nothing),
-    (META, b"m", Backup::Full, Erasure::Nothing),
-    (META, b"n", Backup::Never, Erasure::Nothing),
-    (META, b"o", Backup::Full, Erasure::Nothing),
-    (META, b"p", Backup::Never, Erasure::Nothing),
-    (META, b"t", Backup::Full, Erasure::Nothing),
-    (META, b"v", Backup::Never, Erasure::Nothing),
-    (DATA, b"", Backup::Replayed, Erasure::Found),
-    (CHANGE, b"", Backup::Rows, Erasure::Awaited),
-    (IDEMPOTENCY, b"", Backup::Replayed, Erasure::Range),
-    (CONFLICT, b"", Backup::Replayed, Erasure::Range),
-    (EVENT, b"", Backup::Rows, Erasure::Awaited),
-    (BUCKET, b"", Backup::Computed, Erasure::Nothing),
-    (DUTY, b"a", Backup::Never, Erasure::Nothing),
-    (DUTY, b"d", Backup::Full, Erasure::Nothing),
-    (DUTY, b"f", Backup::Never, Erasure::Awaited),
-    (DUTY, b"h", Backup::Full, Erasure::Nothing),
-    (DUTY, b"i", Backup::Full, Erasure::Nothing),
-    (DUTY, b"k", Backup::Never, Erasure::Nothing),
-    (DUTY, b"l", Backup::Never, Erasure::Nothing),
-    (DUTY, b"p", Backup::Never, Erasure::Awaited),
-    (DUTY, b"r", Backup::Never, Erasure::Awaited),
-    (DUTY, b"s", Backup::Never, Erasure::Range),
-    (DUTY, b"u", Backup::Never, Erasure::Awaited),
-    (DUTY, b"v", Backup::Replayed, Erasure::Range),
-    (DUTY, b"w", Backup::Never, Erasure::Nothing),
-    (DUTY, b"x", Backup::Replayed, Erasure::Range),
-    (DUTY, b"y", Backup::Replayed, Erasure::Range),
-    (DUTY, b"z", Backup::Rows, Erasure::Nothing),
-    (DUTY, b"Z", Backup::Full, Erasure::Nothing),
+    (META, b"c", Backup::Replayed, None),
+    (META, b"filling", Backup::Never, None),
+    (META, b"j", Backup::Full, None),
+    (META, b"m", Backup::Full, None),
+    (META, b"n", Backup::Never, None),
+    (META, b"o", Backup::Full, None),
+    (META, b"p", Backup::Never, None),
+    (META, b"t", Backup::Full, None),
+    (META, b"v", Backup::Never, None),
+    (DATA, b"", Backup::Replayed, Some(Place::Records)),
+    (CHANGE, b"", Backup::Rows, Some(Place::Changes)),
+    (IDEMPOTENCY, b"", Backup::Replayed, Some(Place::Responses)),
+    (CONFLICT, b"", Backup::Replayed, Some(Place::Conflicts)),
+    (EVENT, b"", Backup::Rows, Some(Place::Events)),
+    (BUCKET, b"", Backup::Computed, None),
+    (DUTY, b"a", Backup::Never, None),
+    (DUTY, b"d", Backup::Full, None),
+    (DUTY, b"f", Backup::Never, Some(Place::Changes)),
+    (DUTY, b"h", Backup::Full, None),
+    (DUTY, b"i", Backup::Full, None),
+    (DUTY, b"k", Backup::Never, Some(Place::AuditEntries)),
+    (DUTY, b"l", Backup::Never, None),
+    (DUTY, b"p", Backup::Never, Some(Place::Events)),
+    (DUTY, b"r", Backup::Never, Some(Place::Events)),
+    (DUTY, b"s", Backup::Never, Some(Place::Copies)),
+    (DUTY, b"u", Backup::Never, Some(Place::Changes)),
+    (DUTY, b"v", Backup::Replayed, Some(Place::Versions)),
+    (DUTY, b"w", Backup::Never, None),
+    (DUTY, b"x", Backup::Replayed, Some(Place::Indexes)),
+    (DUTY, b"y", Backup::Replayed, Some(Place::Indexes)),
+    (DUTY, b"z", Backup::Rows, None),
+    (DUTY, b"Z", Backup::Full, None),
 ];
 
 /// The other rows of the control group.
 const OF_CONTROL: &[Kind] = &[
-    (CHANGE, b"", Backup::Rows, Erasure::Found),
-    (DATA, b"a", Backup::Object, Erasure::Found),
-    (DATA, b"b", Backup::Object, Erasure::Nothing),
-    (DATA, b"c", Backup::Object, Erasure::Found),
-    (DATA, b"d", Backup::Object, Erasure::Found),
-    (DATA, b"e", Backup::Object, Erasure::Nothing),
-    (DATA, b"f", Backup::Latest, Erasure::Nothing),
-    (DATA, b"g", Backup::Latest, Erasure::Nothing),
-    (DATA, b"h", Backup::Object, Erasure::Nothing),
-    (DATA, b"i", Backup::Object, Erasure::Nothing),
-    (DATA, b"k", Backup::Latest, Erasure::Nothing),
-    (DATA, b"l", Backup::Object, Erasure::Nothing),
-    (DATA, b"m", Backup::Object, Erasure::Nothing),
-    (DATA, b"n", Backup::Latest, Erasure::Nothing),
-    (DATA, b"o", Backup::Latest, Erasure::Nothing),
-    (DATA, b"p", Backup::Object, Erasure::Found),
-    (DATA, b"q", Backup::Object, Erasure::Nothing),
-    (DATA, b"r", Backup::Latest, Erasure::Nothing),
-    (DATA, b"s", Backup::Object, Erasure::Nothing),
-    (DATA, b"t", Backup::Object, Erasure::Found),
-    (DATA, b"u", Backup::Object, Erasure::Found),
-    (DATA, b"v", Backup::Object, Erasure::Found),
-    (DATA, b"w", Backup::Object, Erasure::Nothing),
-    (DATA, b"x", Backup::Object, Erasure::Found),
-    (DATA, b"y", Backup::Object, Erasure::Found),
-    (DATA, b"z", Backup::Latest, Erasure::Nothing),
-    (DATA, b"V", Backup::Latest, Erasure::Nothing),
-    (DATA, b"A", Backup::Object, Erasure::Nothing),
-    (DATA, b"B", Backup::Object, Erasure::Nothing),
-    (DATA, b"C", Backup::Object, Erasure::Found),
-    (DATA, b"D", Backup::Object, Erasure::Nothing),
-    (DATA, b"E", Backup::Latest, Erasure::Nothing),
-    (DATA, b"G", Backup::Object, Erasure::Nothing),
-    (DATA, b"H", Backup::Object, Erasure::Nothing),
-    (DATA, b"L", Backup::Object, Erasure::Nothing),
-    (DATA, b"O", Backup::Latest, Erasure::Nothing),
-    (DATA, b"R", Backup::Object, Erasure::Found),
-    (DATA, b"S", Backup::Latest, Erasure::Nothing),
-    (DATA, b"T", Backup::Latest, Erasure::Nothing),
+    (CHANGE, b"", Backup::Rows, Some(Place::Accounts)),
+    (DATA, b"a", Backup::Object, Some(Place::Accounts)),
+    (DATA, b"b", Backup::Object, None),
+    (DATA, b"c", Backup::Object, Some(Place::Accounts)),
+    (DATA, b"d", Backup::Object, Some(Place::Accounts)),
+    (DATA, b"e", Backup::Object, None),
+    (DATA, b"f", Backup::Latest, None),
+    (DATA, b"g", Backup::Latest, None),
+    (DATA, b"h", Backup::Object, None),
+    (DATA, b"i", Backup::Object, None),
+    (DATA, b"k", Backup::Latest, None),
+    (DATA, b"l", Backup::Object, None),
+    (DATA, b"m", Backup::Object, None),
+    (DATA, b"n", Backup::Latest, None),
+    (DATA, b"o", Backup::Latest, None),
+    (DATA, b"p", Backup::Object, Some(Place::Accounts)),
+    (DATA, b"q", Backup::Object, None),
+    (DATA, b"r", Backup::Latest, None),
+    (DATA, b"s", Backup::Object, None),
+    (DATA, b"t", Backup::Object, Some(Place::Accounts)),
+    (DATA, b"u", Backup::Object, Some(Place::Accounts)),
+    (DATA, b"v", Backup::Object, Some(Place::Accounts)),
+    (DATA, b"w", Backup::Object, None),
+    (DATA, b"x", Backup::Object, Some(Place::Accounts)),
+    (DATA, b"y", Backup::Object, Some(Place::Accounts)),
+    (DATA, b"z", Backup::Latest, None),
+    (DATA, b"V", Backup::Latest, None),
+    (DATA, b"A", Backup::Object, None),
+    (DATA, b"B", Backup::Object, None),
+    (DATA, b"C", Backup::Object, Some(Place::Accounts)),
+    (DATA, b"D", Backup::Object, None),
+    (DATA, b"E", Backup::Latest, None),
+    (DATA, b"G", Backup::Object, None),
+    (DATA, b"H", Backup::Object, None),
+    (DATA, b"L", Backup::Object, None),
+    (DATA, b"O", Backup::Latest, None),
+    (DATA, b"R", Backup::Object, Some(Place::Accounts)),
+    (DATA, b"S", Backup::Latest, None),
+    (DATA, b"T", Backup::Latest, None),
 ];
 
 /// Returns the kind of a row of the control group or of a data group.
@@ -160,7 +149,7 @@ mod tests {
             .filter(|text| *text != b"\\0")
     }
 
-    // Invariant (backups): Every kind of row has a decision about backups and erasures.
+    // Invariant (backups): Every kind of row has a decision about backups, and a place in the inventory.
     #[test]
     fn every_key_has_a_decision() {
         let is_known = |key: &[u8]| COMMON.iter().chain(OF_DATA).any(|kind| kind.1 == key);

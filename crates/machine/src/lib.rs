@@ -7,7 +7,8 @@
 //!
 //! The modules form layers, and none imports from a higher one:
 //!
-//! 1. Rows: [`keys`] has their layout, [`kinds`] their backup and erasure, [`view`] the pending writes.
+//! 1. Rows: [`keys`] has their layout, [`kinds`] their backup and their place in the [`inventory`], [`view`] the
+//!    pending writes.
 //! 2. Formats: [`draft`], [`command`], [`compat`].
 //! 3. The machine of a data group: [`state`], [`data`], [`log`].
 //! 4. Subjects: [`control`], [`records`], [`reads`], [`history`], [`retention`], [`snapshots`], [`regions`],
@@ -26,6 +27,7 @@ pub mod dedup;
 pub mod defects;
 pub mod draft;
 pub mod history;
+pub mod inventory;
 pub mod keys;
 pub mod kinds;
 mod lease;

@@ -109,6 +109,7 @@ impl Topics {
     fn handlers(&self, settings: &Settings) -> Calls {
         let mut calls = Calls::new(self.node.region.id);
         replica::caller::register(&mut calls, &self.node);
+        replica::release::budget::register(&mut calls, &self.node);
         replica::audit_log::holder::register(&mut calls, &self.node);
         crate::cluster::groups::register(&mut calls, &self.node);
         crate::cluster::replicas::register(&mut calls, &self.overview);
@@ -148,7 +149,9 @@ impl Topics {
         let needs = Needs { node: node(), search: Arc::clone(&search), incidents: Arc::clone(&incidents) };
         let recordings = Arc::new(Recordings::new(node(), blobs));
         let kept_ms = backup.as_ref().map(|to| to.kept_ms());
-        let retention = Arc::new(Retention::new(node(), Arc::new(needs), kept_ms, Arc::clone(&recordings) as _));
+        let last_backup_ms = |node: &Node| backup::schedule::status::Status::of(node).map_or(0, |last| last.moment_ms);
+        let retention =
+            Arc::new(Retention::new(node(), Arc::new(needs), kept_ms, last_backup_ms, Arc::clone(&recordings) as _));
         let backups = Arc::new(Scheduler::new(node(), backup, Arc::clone(&recordings)));
         let ingestion = Arc::new(Ingestion::new(node(), settings.rules.clone()));
         let overview = Overview {

@@ -4,7 +4,7 @@
 //! Only the node appends letters. Commands that run beside it only add to the last three entries of the folder, so that
 //! neither blocks the other:
 //! - `NUMBER.ndjson`: letters of one tenant, one a line. At the size limit, the tenant with the most bytes loses its
-//!   oldest file.
+//!   oldest file. The line of an expired letter becomes `-`, so that the others keep their ids.
 //! - `gone`: the ids of dropped and replayed letters, whose lines stay in their files.
 //! - `acts/`: a file for each operation that the node has not yet written to the audit log.
 //! - `replay/`: copies of letters that the node has not yet processed again.
@@ -31,6 +31,7 @@ const FILES: u64 = 16;
 const LINE_BYTES_MAX: u64 = 6 * 1024 * 1024;
 /// The maximum number of letter ids in an operation's record. The record also has the total count.
 const ACT_IDS_MAX: usize = 100;
+const EXPIRED: &[u8] = b"-";
 const GONE: &str = "gone";
 const ACTS: &str = "acts";
 const REPLAY: &str = "replay";
@@ -177,6 +178,8 @@ struct LetterFile {
     /// The tenant of its first letter. Only files of earlier releases have others too.
     tenant: Option<Arc<str>>,
     size_bytes: u64,
+    /// The time of each tenant's oldest letter; `None` until the file is read.
+    oldest_ms: Option<BTreeMap<Arc<str>, u64>>,
 }
 
 impl DeadLetters {
@@ -197,7 +200,10 @@ impl DeadLetters {
                 OpenOptions::new().write(true).open(&path)?.set_len(size_bytes)?;
             }
             let first = bytes.split(|byte| *byte == b'\n').find_map(|line| codec.read(line).ok()?);
-            files.insert(number, LetterFile { tenant: first.and_then(|letter| letter.event.tenant), size_bytes });
+            files.insert(
+                number,
+                LetterFile { tenant: first.and_then(|letter| letter.event.tenant), size_bytes, oldest_ms: None },
+            );
         }
         let mut letters = Self { folder: folder.to_owned(), keys: keys.clone(), max_bytes, files, lost_files: 0 };
         letters.prune()?;
@@ -214,7 +220,10 @@ impl DeadLetters {
             let mut out = OpenOptions::new().create(true).append(true).open(file_path(&self.folder, number))?;
             let file = self.files.entry(number).or_default();
             touched.push((number, file.size_bytes));
-            *file = LetterFile { tenant: tenant.clone(), size_bytes: file.size_bytes + lines.len() as u64 };
+            file.tenant.clone_from(tenant);
+            file.size_bytes += lines.len() as u64;
+            // The file stays unread if it was, and is read again if this is the first letter of a tenant in it.
+            file.oldest_ms.take_if(|known| tenant.as_ref().is_some_and(|tenant| !known.contains_key(tenant)));
             out.write_all(&lines).and_then(|()| out.sync_data())
         });
         // After an error the caller repeats all letters.
@@ -251,6 +260,40 @@ impl DeadLetters {
         let (format, mut lines) = (LineCodec::of(&self.keys, number), Vec::new());
         letters.iter().try_for_each(|letter| format.write(&mut lines, letter))?;
         Ok(lines)
+    }
+
+    /// Removes the letters from before the time that `cutoff_ms` gives their tenant, also those that were dropped.
+    pub fn expire(&mut self, cutoff_ms: impl Fn(&str) -> u64) -> io::Result<()> {
+        for (number, file) in &mut self.files {
+            if file.oldest_ms.as_ref().is_some_and(|all| all.iter().all(|(tenant, ms)| *ms >= cutoff_ms(tenant))) {
+                continue;
+            }
+            let (path, codec) = (file_path(&self.folder, *number), LineCodec::of(&self.keys, *number));
+            let (mut kept, mut expired, mut oldest_ms) = (Vec::new(), Vec::new(), BTreeMap::new());
+            for (line, text) in (1..).zip(std::fs::read(&path)?.split_inclusive(|byte| *byte == b'\n')) {
+                let letter = codec.read(text.trim_ascii_end())?;
+                match letter.and_then(|letter| Some((letter.event.tenant?, letter.at_ms))) {
+                    Some((tenant, at_ms)) if at_ms < cutoff_ms(&tenant) => {
+                        expired.push(LetterId { file: *number, line });
+                        kept.extend(EXPIRED.iter().chain(b"\n"));
+                        continue;
+                    }
+                    Some((tenant, at_ms)) => {
+                        let oldest = oldest_ms.entry(tenant).or_insert(at_ms);
+                        *oldest = at_ms.min(*oldest);
+                    }
+                    None => {}
+                }
+                kept.extend(text);
+            }
+            if !expired.is_empty() {
+                drop_letters(&self.folder, &self.keys, &expired, "holdfast:retention")?;
+                replace(&path, &kept)?;
+                file.size_bytes = kept.len() as u64;
+            }
+            file.oldest_ms = Some(oldest_ms);
+        }
+        Ok(())
     }
 
     /// Returns the number of files deleted at the size limit since the folder was opened.
@@ -312,7 +355,7 @@ pub fn list(folder: &Path, keys: &Files) -> io::Result<(Vec<(LetterId, DeadLette
             match format.read(&text)? {
                 Some(letter) if !gone.contains(&id) => letters.push((id, letter)),
                 Some(_) => {}
-                None => unreadable += 1,
+                None => unreadable += u64::from(text != EXPIRED),
             }
         }
     }

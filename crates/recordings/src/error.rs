@@ -10,7 +10,7 @@ pub enum Error {
     /// An error that any request can have: of its session, its rights, its quota, or the cluster.
     #[error(transparent)]
     Problem(#[from] Problem),
-    #[error("there is no such bucket")]
+    #[error("there is no such bucket, or your roles do not include it")]
     NoSuchBucket,
     /// The name has no current version. `marker` is the version id of the delete marker that hides it.
     #[error("there is no such recording")]

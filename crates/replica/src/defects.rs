@@ -16,3 +16,7 @@ pub const ACTOR_UNRECORDED: Defect = Defect::named("actor-unrecorded");
 pub const BACKUPS_UNCOMPARED: Defect = Defect::named("backups-uncompared");
 /// The status takes regions for equal if their links are live.
 pub const REGIONS_UNCOMPARED: Defect = Defect::named("regions-uncompared");
+/// The account of a recipient gets recordings of any category.
+pub const RECIPIENT_IGNORED: Defect = Defect::named("recipient-ignored");
+/// Restrictions do not cover copied and restored tables.
+pub const COPY_UNRESTRICTED: Defect = Defect::named("copy-unrestricted");

@@ -1,10 +1,10 @@
 //! Counts the events, alerts, incidents, blocks and saved searches of a tenant that name a person.
 //!
-//! No erasure removes them, or an administrator could wipe the traces of an attack by naming its address.
+//! An erasure removes only the searches, or an administrator could wipe the traces of an attack by naming its address.
 
 use crate::incidents::cache::{incidents, stored_alerts};
 use crate::ingest::event_log::Taken;
-use crate::search::Search;
+use crate::search::{Search, saved};
 use api::ApiResult;
 use archive::merge::Merge;
 use archive::question::Progress;
@@ -12,8 +12,9 @@ use archive::{Archive, Span, Tenants};
 use machine::control::follow_up::{Fingerprints, Remains};
 use machine::control::platform::{BLOCKS, SEARCHES};
 use machine::control::retention::Kept;
-use model::Tenant;
+use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
+use model::{TableId, Tenant};
 use replica::Node;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -102,16 +103,37 @@ pub(crate) fn in_alerts(node: &Node, owner: &Tenant, person: &Fingerprints) -> A
     let alerts = stored_alerts(node, |one| one.is_for(&owner.name) && has(format!("{:?}", one.alert)))?.len();
     let incidents = incidents(node)?.iter().filter(|one| *one.tenant == owner.name && has(format!("{one:?}"))).count();
     let mut counts = vec![("alerts", &*for_good, alerts), ("incidents", &for_good, incidents)];
-    for (table, what, why) in
-        [(BLOCKS, "blocks", "they go after their end"), (SEARCHES, "saved searches", "an analyst has to delete them")]
-    {
-        let mut count = 0;
-        node.each_record(table, &format!("{}/", owner.id.get()), |key, record| {
-            let mut values = record.visible().map(|(_, state)| state.value().to_json().to_string());
-            count += usize::from(record.exists() && (has(key.replace('/', "\"")) || values.any(has)));
-        })?;
-        counts.push((what, why, count));
-    }
+    counts.push(("blocks", "they go after their end", naming(node, BLOCKS, owner, person)?.len()));
+    let searches = naming(node, SEARCHES, owner, person)?.len();
+    counts.push(("saved searches", "an erasure deletes those that were saved before it", searches));
     let counts = counts.into_iter().filter(|(.., count)| *count > 0);
     Ok(counts.map(|(what, why, count)| Remains { count: count as u64, ..Remains::one(what, why, None) }).collect())
+}
+
+/// Returns the keys of the tenant's rows in a table of the platform that name a person, each with its last change.
+fn naming(node: &Node, table: TableId, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<(String, u64)>> {
+    let has = |text: String| terms::in_document(person, text.as_bytes());
+    let (prefix, mut found) = (format!("{}/", owner.id.get()), Vec::new());
+    node.each_record(table, &prefix, |key, record| {
+        let mut values = record.visible().map(|(_, state)| state.value().to_json().to_string());
+        if record.exists() && (has(key[prefix.len()..].replace('/', "\"")) || values.any(has)) {
+            found.push((key, record.written().wall_ms()));
+        }
+    })?;
+    Ok(found)
+}
+
+pub(crate) async fn erase_searches(
+    node: &Node,
+    owner: &Tenant,
+    person: &Fingerprints,
+    before_ms: u64,
+    draft: AuditDraft,
+) -> ApiResult<()> {
+    for (key, _) in naming(node, SEARCHES, owner, person)?.into_iter().filter(|(_, at_ms)| *at_ms <= before_ms) {
+        let id = key.split_once('/').map_or("", |(_, id)| id);
+        let draft = AuditDraft { action: audit::Action::SearchDelete, ..draft.clone() };
+        node.keep_all(vec![saved::deletion(owner.id, id)], draft).await?;
+    }
+    Ok(())
 }

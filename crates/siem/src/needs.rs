@@ -8,6 +8,7 @@ use crate::ingest::streams;
 use crate::mentions;
 use crate::search::Search;
 use machine::control::follow_up::{Fingerprints, Remains};
+use machine::draft::AuditDraft;
 use model::codec::decode;
 use model::{Origin, Tenant};
 use replica::Node;
@@ -86,5 +87,15 @@ impl Consumers for Needs {
 
     fn search_alerts(&self, owner: &Tenant, person: &Fingerprints) -> api::ApiResult<Vec<Remains>> {
         mentions::in_alerts(&self.node, owner, person)
+    }
+
+    async fn erase_searches(
+        &self,
+        owner: &Tenant,
+        person: &Fingerprints,
+        before_ms: u64,
+        draft: AuditDraft,
+    ) -> api::ApiResult<()> {
+        mentions::erase_searches(&self.node, owner, person, before_ms, draft).await
     }
 }

@@ -36,3 +36,5 @@ pub const TYPES_IGNORED: Defect = Defect::named("types-ignored");
 pub const ERASURE_ABANDONED: Defect = Defect::named("erasure-abandoned");
 /// An erasure is verified while a node that is down still has the data.
 pub const VERIFIED_BY_MAJORITY: Defect = Defect::named("verified-by-majority");
+/// A table without versions keeps none under a legal hold either.
+pub const HOLD_UNVERSIONED: Defect = Defect::named("hold-unversioned");

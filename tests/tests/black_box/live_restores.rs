@@ -243,6 +243,9 @@ async fn a_certificate_lists_the_events_that_stay_and_no_restore_brings_the_pers
     };
     let certificate = until("the erasure is verified", list).await;
     assert!(certificate.contains("leaves events in region eu (1), until"), "{certificate}");
+    assert!(certificate.contains("- alerts, incidents and tickets: they are evidence"), "{certificate}");
+    let requested_ms = owner.get("/v1/erasures").await.is(200).json()["erasures"][0]["requested_ms"].as_u64();
+    assert!(site.admin.get("/v1/backups").await.is(200).json()["last"]["moment_ms"].as_u64() >= requested_ms);
 
     back_up(&site.bed, &site.admin);
     // The changes after the first backup have expired, so that one stands in.

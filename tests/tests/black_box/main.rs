@@ -23,6 +23,7 @@ mod dashboard;
 mod detection;
 mod directory;
 mod drills;
+mod duties;
 mod encryption;
 mod erasures;
 mod escalation;

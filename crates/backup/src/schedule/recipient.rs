@@ -12,6 +12,7 @@ use replica::ledger::{Amount, BACKUP};
 use std::io;
 
 const OBSERVATION: &str = "backup-recipient";
+const PERIOD: &str = "backup-period";
 const FINDING: &str = "the backups go to ";
 const UNNAMED: &str = "the backups name no recipient: set backup.recipient";
 
@@ -49,6 +50,18 @@ pub(super) async fn observe(node: &Node, config: &BackupConfig) {
     {
         tracing::warn!(%problem, "the observation of the backups' recipient cannot be stored");
     }
+}
+
+/// Stores the time for which the recipient has the data of a backup, so that other regions can compare it with agreements.
+pub(super) async fn observe_period(node: &Node, kept_ms: u64) {
+    if let Err(problem) = node.observe(PERIOD, &node.region.name, Ok(model::duration::format(kept_ms))).await {
+        tracing::warn!(%problem, "the observation of the backups' period cannot be stored");
+    }
+}
+
+/// Returns the time for which a region's backups keep data, in milliseconds, if it has observed one.
+pub fn period_ms(node: &Node, region: &str) -> Option<u64> {
+    model::duration::parse(&node.observation(PERIOD, region)?.detail).ok()
 }
 
 /// Returns the reason why the backups of this region raise an alert.

@@ -42,6 +42,8 @@ const CATCH_UP_ATTEMPTS: u32 = 3;
 const RETRY_AFTER_MS: u64 = 30_000;
 /// The longest time for which new entries of audit logs wait, if nothing else is new.
 const AUDIT_EVERY_MS: u64 = 3_600_000;
+/// The same for a new erasure, which a restore would undo.
+const ERASURE_EVERY_MS: u64 = 10_000;
 /// A backup is overdue after this many intervals, but not before [`OVERDUE_MS_MIN`].
 const OVERDUE_INTERVALS: u64 = 3;
 const OVERDUE_MS_MIN: u64 = 300_000;
@@ -176,6 +178,7 @@ impl BackupTask {
         if now_ms.abs_diff(progress.recipient_checked_ms) >= RECIPIENT_EVERY_MS {
             progress.recipient_checked_ms = now_ms;
             recipient::observe(node, &self.to.config).await;
+            recipient::observe_period(node, self.to.kept_ms()).await;
         }
         // After a failure, pause until `RETRY_AFTER_MS` has passed or somebody requests a backup.
         let is_requested = Requested::of(node).at_ms > progress.failed_ms;
@@ -267,8 +270,9 @@ impl BackupTask {
                     || is_ahead(last.moment_ms, now_ms)
                     || wants_full
                     || !super::history::can_continue(node, last);
-                let is_due =
-                    kind == Delta::Data && since_ms >= every_ms || kind == Delta::Audit && since_ms >= AUDIT_EVERY_MS;
+                let is_due = kind == Delta::Data && since_ms >= every_ms
+                    || kind == Delta::Audit && since_ms >= AUDIT_EVERY_MS
+                    || since_ms >= ERASURE_EVERY_MS && has_new_erasure(node, last.moment_ms, now_ms);
                 (is_due || is_full || !open.is_empty() || (made_ms + 1..=now_ms).contains(&requested.at_ms), is_full)
             }
         };
@@ -387,6 +391,10 @@ impl BackupTask {
         tracing::info!(number, full, bytes, "the region was backed up");
         Ok(manifest)
     }
+}
+
+fn has_new_erasure(node: &Node, last_ms: u64, now_ms: u64) -> bool {
+    node.control().erasures.values().any(|erasure| (last_ms + 1..=now_ms).contains(&erasure.at_ms))
 }
 
 /// Returns whether the time of a backup is so far in the future that its clock or this one is wrong.

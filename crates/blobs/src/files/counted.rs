@@ -113,6 +113,14 @@ impl Files for Counted {
     fn room(&self) -> io::Result<u64> {
         self.files.room()
     }
+
+    fn scrubbed(&self) -> Option<u64> {
+        self.files.scrubbed()
+    }
+
+    fn set_scrubbed(&self, position: u64) -> io::Result<()> {
+        self.files.set_scrubbed(position)
+    }
 }
 
 fn surplus(counts: &BTreeMap<TenantId, u64>, other: &BTreeMap<TenantId, u64>) -> u64 {

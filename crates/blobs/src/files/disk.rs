@@ -17,6 +17,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 
 const INCOMING: &str = "incoming";
+/// The extension of the file beside the folder that has the position of the scrub.
+const SCRUBBED: &str = "scrubbed";
 /// The smallest default reserve, unless that is more than half of the disk.
 const RESERVE_BYTES_MIN: u64 = 2 << 30;
 /// The number of new bytes of a file at which the kernel is told to begin writing them.
@@ -96,6 +98,14 @@ impl Files for Disk {
 
     fn room(&self) -> io::Result<u64> {
         Ok(self.0.free()?.saturating_sub(*self.0.promised.lock()))
+    }
+
+    fn scrubbed(&self) -> Option<u64> {
+        fs::read_to_string(self.0.path.with_extension(SCRUBBED)).ok()?.parse().ok()
+    }
+
+    fn set_scrubbed(&self, position: u64) -> io::Result<()> {
+        fs::write(self.0.path.with_extension(SCRUBBED), position.to_string())
     }
 }
 

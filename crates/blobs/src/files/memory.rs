@@ -29,6 +29,7 @@ struct State {
     promised: u64,
     /// The number of crashes. A file that was begun before one is gone.
     crashes: u64,
+    scrubbed: Option<u64>,
 }
 
 #[derive(Clone)]
@@ -116,6 +117,15 @@ impl Files for Memory {
 
     fn room(&self) -> io::Result<u64> {
         Ok(self.state.lock().room())
+    }
+
+    fn scrubbed(&self) -> Option<u64> {
+        self.state.lock().scrubbed
+    }
+
+    fn set_scrubbed(&self, position: u64) -> io::Result<()> {
+        self.state.lock().scrubbed = Some(position);
+        Ok(())
     }
 }
 

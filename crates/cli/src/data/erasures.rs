@@ -18,7 +18,7 @@ use store::types::{ErasedRecordings, ErasedRegion, ErasureList, ErasureView, New
     holdfast erasures create acme/contacts/c-9 --find acme/calls 'caller = \"+41 44 555 01 02\"'")]
 pub enum Command {
     /// Erase records and recordings of one tenant in all regions: their current and earlier values, also in the audit
-    /// log.
+    /// log and in the copies of their tables.
     Create(Create),
     /// List erasures and deleted tenants: the progress in each region, and until when backups have the data.
     List,
@@ -47,20 +47,18 @@ pub struct Create {
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = remote.connect().await?;
     let Command::Create(create) = command else {
-        return remote.print(&client.get("/v1/erasures").await?, |found: ErasureList| list(&found.erasures));
+        return remote.print(&client.get("/v1/erasures").await?, certificate);
     };
     let (tenant, erasure) = create.resolve(&client).await?;
     let named = &erasure.records;
     let mut all: Vec<String> =
         named.iter().flat_map(|(table, keys)| keys.iter().map(move |key| format!("{table}/{key}"))).collect();
     all.extend(erasure.subjects.iter().map(|subject| format!("the recordings of {subject}")));
+    // The erasure itself says why a caller may not list the tables.
+    if let Ok(TableList { tables, .. }) = client.read(&format!("/v1/tenants/{tenant}/tables")).await {
+        notes(&tables, named).iter().for_each(|note| eprintln!("{note}"));
+    }
     if create.dry_run {
-        let TableList { tables, .. } = client.read(&format!("/v1/tenants/{tenant}/tables")).await?;
-        for table in tables.iter().filter(|table| named.contains_key(&table.name)) {
-            for copy in tables.iter().filter(|copy| !named.contains_key(&copy.name) && are_related(table, copy)) {
-                eprintln!("{} may have the records of {} too: name them there as well", copy.name, table.name);
-            }
-        }
         let (mut output, mut shown) = (json!(erasure), show::lines(&all));
         if !erasure.subjects.is_empty() {
             let preview = search::preview(&client, &tenant, &erasure.subjects).await?;
@@ -125,11 +123,42 @@ fn describe_preview(preview: &Preview) -> String {
     format!("{table}\n\n{}", show::lines(preview.gaps.iter().chain([&summary])))
 }
 
-/// Returns whether one of two tables was copied or restored from the other.
-fn are_related(one: &TableView, other: &TableView) -> bool {
-    let is_from =
-        |one: &TableView, id| [one.copied_from, one.restored_from].iter().flatten().any(|from| from.table == id);
-    is_from(one, other.id) || is_from(other, one.id)
+/// Returns what the erasure takes beyond the named records, and what it leaves.
+fn notes(tables: &[TableView], named: &BTreeMap<String, Vec<String>>) -> Vec<String> {
+    let mut notes = Vec::new();
+    for table in tables.iter().filter(|table| named.contains_key(&table.name)) {
+        for other in tables.iter().filter(|other| !named.contains_key(&other.name)) {
+            if is_made_from(other, table) {
+                notes.push(format!("{} was made from {}: these keys are erased there too", other.name, table.name));
+            } else if is_made_from(table, other) {
+                notes.push(format!(
+                    "{} may have the records of {} too: name them there as well",
+                    other.name, table.name
+                ));
+            }
+        }
+        let targets = table.fields.iter().filter_map(|field| field.references.as_ref());
+        for bucket in targets.filter(|name| !named.contains_key(*name) && tables.iter().all(|one| one.name != **name)) {
+            notes.push(format!("the recordings in {bucket} that these records refer to stay: name them too"));
+        }
+    }
+    notes
+}
+
+fn is_made_from(copy: &TableView, source: &TableView) -> bool {
+    [copy.copied_from, copy.restored_from].iter().flatten().any(|from| from.table == source.id)
+}
+
+/// Returns the erasures, and below them the places that they reach and those that they leave.
+fn certificate(ErasureList { erasures, places }: ErasureList) -> String {
+    let mut lines = vec![list(&erasures)];
+    if erasures.iter().any(|erasure| !erasure.whole) && !places.is_empty() {
+        let (reached, left): (Vec<_>, Vec<_>) = places.into_iter().partition(|one| one.erased);
+        let reached: Vec<String> = reached.into_iter().map(|one| one.place).collect();
+        lines.push(format!("\nThe erasure of a person covers: {}. It leaves:", reached.join("; ")));
+        lines.extend(left.into_iter().map(|one| format!("- {}: {}", one.place, one.detail)));
+    }
+    lines.join("\n")
 }
 
 fn list(erasures: &[ErasureView]) -> String {
@@ -212,7 +241,7 @@ fn progress(region: &ErasedRegion, erasure: &ErasureView) -> String {
         _ if erasure.pending_regions.contains(&region.region) => "has not answered; erases once it is back".into(),
         None if erasure.ended_ms.is_some() => "left the cluster before it had erased".into(),
         Some(at_ms) if region.audit_values.is_none() => format!("left the cluster, keys destroyed {}", time(at_ms)),
-        None if erasure.deleted => "records deleted; logs follow when they expire, by default in a day".into(),
+        None if erasure.deleted => "records deleted; waits for the logs, by default a day, and for a backup".into(),
         None if erasure.begins_ms == erasure.requested_ms => "being erased".into(),
         None => format!("can be restored until {}", time(erasure.begins_ms)),
         Some(erased_ms) => {

@@ -3,9 +3,11 @@
 
 use super::Processing;
 use super::deliveries::{date, days};
+use crate::periods::Period;
 use crate::types::{ProcessingActivity, ProcessingRecord, TenantProcessing};
 use api::ApiResult;
 use machine::control::Control;
+use machine::inventory::Place;
 use model::register::Entry;
 use model::{Table, Tenant, TenantId, duration};
 use replica::ledger::{Amount, BACKUP, Days, Delivery, EXPORT, Use};
@@ -55,7 +57,12 @@ impl Processing {
                 tenant.tables.iter().map(|table| instructions.stored(table, &regions)).collect();
             activities.extend(instructions.used(self.node.uses(tenant.id)?, &days));
             activities.extend(instructions.delivered(self.deliveries_of(tenant, days.clone(), &backups)?));
-            record.tenants.push(instructions.with(activities));
+            let mut processing = instructions.with(activities);
+            let places = Place::ALL.iter().filter(|place| !matches!(place, Place::Records | Place::Recordings));
+            processing
+                .activities
+                .extend(places.map(|place| kept(*place, &Period::new(&self.node, &control, tenant, *place))));
+            record.tenants.push(processing);
         }
         Ok(record)
     }
@@ -209,6 +216,16 @@ impl Observed {
             last_day: date(self.days.last),
             ..ProcessingActivity::default()
         }
+    }
+}
+
+/// Returns the storage in a place other than tables and buckets.
+fn kept(place: Place, period: &Period) -> ProcessingActivity {
+    ProcessingActivity {
+        operation: format!("keep:{}", place.name()),
+        retention: period.kept_ms.map_or_else(|| place.duties().retention.text().replace('`', ""), duration::format),
+        differences: Vec::from_iter(period.is_exceeded().then(|| "kept longer than agreed".to_owned())),
+        ..ProcessingActivity::default()
     }
 }
 

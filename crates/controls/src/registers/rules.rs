@@ -73,8 +73,8 @@ fn agreement(ctx: &Context<'_>, content: &mut Content) -> Result<(), Violation> 
     {
         return Err(wrong(name, "data is deleted after this period: write it in days, such as 365d"));
     }
-    if is_words(&"audit_values") {
-        return Err(wrong("audit_values", "values are deleted after this period: write it in days, such as 365d"));
+    if let Some(name) = ["audit_values", "backup_retention"].into_iter().find(is_words) {
+        return Err(wrong(name, "data is deleted after this period: write it in days, such as 365d"));
     }
     // A misspelt name would have the table purged.
     let is_table = |name: &str| ctx.control.all_tables(ctx.tenant).any(|table| table.name == name);

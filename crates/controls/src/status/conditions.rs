@@ -3,8 +3,10 @@
 use super::heartbeat;
 use super::outcome::date;
 use crate::condition::{Condition, Facts, Finding, Test};
+use crate::periods::Period;
 use identity::access::LogKind;
 use machine::control::retention::{Kept, agreed_period};
+use machine::inventory::Place;
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId};
 
@@ -38,10 +40,11 @@ pub(crate) const ALL: &[Condition] = &[
     },
     Condition {
         name: "agreed-retention",
-        holds: "No table keeps its records or their versions longer than a period that the tenant's agreement states, \
-                and the audit log keeps their values no longer than that or three years.",
+        holds: "No table, version, log or backup keeps a tenant's data longer than its agreement states. The audit log \
+                may keep values for three years, unless the agreement says less.",
         next: "Give the agreement a `retention` such as 365d, and turn the safeguard `retention` on. Shorten \
-               `history_days`, and give the agreement `audit_values`.",
+               `history_days`, `keep_days` and the periods of `holdfast retention show`, or agree on `audit_values` \
+               and `backup_retention`.",
         test: Test::Tenant(agreed_retention),
     },
     Condition {
@@ -97,14 +100,17 @@ fn agreed_retention(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     if !text.is_empty() && agreed_period(text).is_none() {
         return Finding::missing("the agreement does not state its period in days");
     }
-    let (control, values_ms) = (facts.control, facts.control.audit_values_ms(tenant.id));
-    let stated = control.agreement(tenant.id).and_then(|one| agreed_period(one.field("audit_values")));
-    if agreed_period(text).is_some_and(|ms| stated.is_none() && values_ms > ms.max(Kept::AuditLog.least_ms())) {
-        return Finding::failed(format!("the audit log keeps the values of records for {} days", values_ms / DAY_MS));
+    let control = facts.control;
+    let exceeded = Place::ALL.iter().filter_map(|place| {
+        let period = Some(Period::new(facts.node, control, tenant, *place)).filter(Period::is_exceeded)?;
+        Some(format!("{} for {} days", place.name(), period.kept_ms? / DAY_MS))
+    });
+    let exceeded: Vec<String> = exceeded.collect();
+    if !exceeded.is_empty() {
+        return Finding::failed(format!("kept longer than agreed: {}", exceeded.join("; ")));
     }
     let is_longer = |id| {
-        let versions_ms = control.details(tenant.id, id).map_or(0, |details| u64::from(details.history_days) * DAY_MS);
-        let kept_ms = control.retention_ms(tenant.id, id).unwrap_or(u64::MAX).max(versions_ms);
+        let kept_ms = control.retention_ms(tenant.id, id).unwrap_or(u64::MAX);
         control.agreed_ms(tenant.id, id).is_some_and(|agreed_ms| kept_ms > agreed_ms)
     };
     match tenant.tables.iter().filter(|table| is_longer(table.id)).count() {

@@ -19,7 +19,7 @@ use machine::control::{Control, ControlCommand};
 use model::register::{Content, Entry, Evidence, RegisterChange, kind};
 use model::{TableId, Tenant};
 use replica::audit_log::record::described;
-use replica::ledger::{Amount, EXPORT};
+use replica::ledger::Amount;
 use replica::platform::word;
 use replica::problems::failed;
 use replica::raft::batch::ProposeFailed;
@@ -151,7 +151,7 @@ impl Subjects {
                         bytes: serde_json::to_vec(records).map_or(0, |json| json.len() as u64),
                         ..Amount::default()
                     };
-                    self.node.count_delivery(tenant.id, EXPORT, Some("data-subject"), amount);
+                    self.node.log_export(tenant.id, Some("data-subject"), amount).await?;
                 }
                 format!("exported {count} records{rest}")
             }

@@ -69,7 +69,8 @@ pub struct TenantProcessing {
 /// The use of a table for a purpose, or the deliveries to a recipient.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessingActivity {
-    /// `store`, `read`, `write`, the way of a delivery, or `none` for an instruction that nothing has used.
+    /// `store`, `read`, `write`, the way of a delivery, `none` for an instruction that nothing has used, or `keep:PLACE`
+    /// for a place other than tables and buckets.
     pub operation: String,
     /// The purpose.
     pub purpose: String,

@@ -30,6 +30,8 @@ pub(super) struct Summary {
     /// Entries after this time are from a wrong clock. They count at once, since their period may never come.
     pub future_ms: u64,
     selection: Selection,
+    /// Whether a single millisecond was asked for. Its review has all items, since no shorter one could.
+    is_instant: bool,
     /// Texts that every selected leaf contains. Other leaves are not parsed.
     needles: Vec<Finder<'static>>,
     /// The items by their user, and their address or table.
@@ -71,7 +73,8 @@ impl Summary {
         let tenant = selection.tenant.as_ref().map(|name| format!(r#""tenant":{}"#, serde_json::json!(name)));
         let texts = [Some(action), tenant.as_deref()].into_iter().flatten();
         let needles = texts.map(|text| Finder::new(text).into_owned()).collect();
-        Self { future_ms: u64::MAX, selection, needles, items: BTreeMap::new(), key: Vec::new() }
+        let is_instant = selection.period.end.saturating_sub(selection.period.start) == 1;
+        Self { future_ms: u64::MAX, selection, is_instant, needles, items: BTreeMap::new(), key: Vec::new() }
     }
 
     /// Returns the period in which entries still count.
@@ -130,7 +133,7 @@ impl Summary {
         let [user, address, table] = names.map(|name| name.map(str::to_owned));
         let item = LogItem { user, address, table, count: 1, changes, first_ms: time_ms, last_ms: time_ms };
         self.items.insert(self.key.clone(), item);
-        if self.items.len() > TRACKED_MAX {
+        if self.items.len() > TRACKED_MAX && !self.is_instant {
             self.keep_earlier_half();
         }
     }
@@ -153,8 +156,9 @@ impl Summary {
     pub fn items(&self) -> (Vec<LogItem>, u64) {
         let mut items: Vec<&LogItem> = self.items.values().collect();
         items.sort_by_key(|&item| (Reverse(item.count), &item.user, &item.address, &item.table));
-        let others = items.len().saturating_sub(ITEMS_MAX) as u64;
-        (items.into_iter().take(ITEMS_MAX).cloned().collect(), others)
+        let limit = if self.is_instant { usize::MAX } else { ITEMS_MAX };
+        let others = items.len().saturating_sub(limit) as u64;
+        (items.into_iter().take(limit).cloned().collect(), others)
     }
 
     /// Returns the end of the longest period that can be signed, if there are too many items for one review. That is at
@@ -247,5 +251,7 @@ mod tests {
         let events: Vec<_> = (0..600).map(|user| failed_login(user, 40)).collect();
         let offered = |period| summary(LogKind::FailedLogins, None, period, &events).signable_until_ms();
         assert_eq!([offered(0..99), offered(0..40), offered(40..99)], [Some(40), None, Some(41)]);
+        let (items, others) = summary(LogKind::FailedLogins, None, 40..41, &events).items();
+        assert_eq!((items.len(), others), (600, 0));
     }
 }

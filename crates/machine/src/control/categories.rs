@@ -4,6 +4,7 @@
 //! tables, backups and the audit log, so a table's [`Past`] has the rest by ids. What neither knows is unclassified.
 
 use super::state::{Control, Past};
+use crate::compat::since;
 use crate::keys;
 use crate::view::View;
 use model::codec::encode;
@@ -109,6 +110,33 @@ pub(super) fn reclassify(control: &mut Control, view: &mut View, tenant: TenantI
         past.retired.insert(field.id, given.map_or(known.of_retired(field), String::as_str).to_owned());
     }
     put(control, view, (tenant, table.id), past);
+}
+
+/// Returns the entries of the tables that were made from the table of `new`, with the categories that it corrects. A
+/// field that has a category of its own there keeps it.
+pub(super) fn corrections(control: &Control, tenant: TenantId, new: &Content) -> Vec<(TableId, Content)> {
+    let table = control.tenants.get(&tenant).and_then(|owner| owner.table(&new.id));
+    let Some(table) = table.filter(|_| control.edition >= since::CORRECTED_COPIES) else { return Vec::new() };
+    let correct = |copy: &Table| {
+        let known = control.categories(tenant, copy);
+        let blank = || Content { id: copy.name.clone(), fields: Default::default(), ..new.clone() };
+        let before = known.entry.filter(|entry| !entry.fields.is_empty()).map_or_else(blank, Content::clone);
+        let mut entry = before.clone();
+        for (field, old) in control.categories(tenant, table).present() {
+            let is_inherited = known.present().any(|(same, own)| same.name == field.name && own == old);
+            if is_inherited && stated(new, field) != old {
+                entry.fields.insert(field.name.clone(), stated(new, field).to_owned());
+            }
+        }
+        (entry != before).then_some((copy.id, entry))
+    };
+    control.derived_tables(tenant, table).filter_map(correct).collect()
+}
+
+/// Replaces the entry that a dropped table has kept.
+pub(super) fn correct_dropped(control: &mut Control, view: &mut View, of: (TenantId, TableId), entry: Content) {
+    let past = control.pasts.get(&of).map_or(&*NO_PAST, |past| &**past).clone();
+    put(control, view, of, Past { entry: Some(entry), ..past });
 }
 
 pub(super) fn put(control: &mut Control, view: &mut View, of: (TenantId, TableId), past: Past) {

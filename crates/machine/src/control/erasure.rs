@@ -6,7 +6,7 @@
 
 pub use super::state::{Cut, Erased, ErasedRecordings, Erasure, Subject};
 
-use super::follow_up::{FollowUp, Keys, Verification};
+use super::follow_up::{FollowUp, Keys, Verification, contains};
 use super::retention::{self, RetentionChange};
 use super::state::{Control, ControlOutcome, Discarded, Kept, TableDetails, put_tenant};
 use super::table::put_details;
@@ -326,6 +326,17 @@ impl Control {
         open.map(|(_, erasure)| erasure).filter(is_of_record).map(|erasure| Hlc::new(erasure.at_ms, u16::MAX)).max()
     }
 
+    /// Returns the erasures of a record that some region may not have executed yet. Those that a restore has restarted
+    /// spare new records anyway.
+    pub fn pending_erasures(&self, tenant: TenantId, table: TableId, key: &str) -> Vec<(u64, Arc<Erasure>)> {
+        let first_runs = self.undeleted.iter().filter(|id| !self.cuts.contains_key(id));
+        let all = first_runs.filter_map(|id| Some((*id, self.erasures.get(id)?)));
+        let names_it = |(_, erasure): &(u64, &Arc<Erasure>)| {
+            erasure.tenant == tenant && matches!(&erasure.subject, Subject::Records(keys) if contains(keys, table, key))
+        };
+        all.filter(names_it).map(|(id, erasure)| (id, Arc::clone(erasure))).collect()
+    }
+
     /// Returns whether a legal hold suspends an erasure. It does not suspend one that had ended before a restore
     /// brought the data back.
     pub fn is_held(&self, erasure: u64) -> bool {
@@ -364,11 +375,15 @@ impl Control {
         if erasure.subject == Subject::Tenant {
             self.deleted.insert(erasure.tenant, id);
         }
+        if erasure.deleted.is_none() && erasure.ended_ms.is_none() {
+            self.undeleted.insert(id);
+        }
         self.erasures.insert(id, Arc::new(erasure));
     }
 
     fn drop_erasure(&mut self, id: u64) {
         self.erasures.remove(&id);
+        self.undeleted.remove(&id);
         self.deleted.retain(|_, of| *of != id);
     }
 }

@@ -87,13 +87,14 @@ pub(super) fn change(
     control: &mut Control,
     view: &mut View,
     cluster: &Cluster,
-    (tenant, changes): (TenantId, Vec<RegisterChange>),
+    (tenant, mut changes): (TenantId, Vec<RegisterChange>),
     (signatures, now_ms): (Signatures, u64),
 ) -> ControlOutcome {
     let Some(owner) = control.tenants.get(&tenant).filter(|_| !control.is_deleted(tenant)) else {
         return ControlOutcome::Missing;
     };
     let (register, mut changed) = (control.register(tenant), BTreeMap::<Key, Entry>::new());
+    let of_dropped = add_corrections(control, tenant, &mut changes);
     for change in changes {
         if let RegisterChange::Put(content) = &change
             && let Some(region) = uninstructed_region(cluster, &owner.allowed_regions, content)
@@ -130,7 +131,27 @@ pub(super) fn change(
         site_history::keep_entry(control, view, tenant, &entry);
         put(control, view, tenant, entry);
     }
+    for (table, entry) in of_dropped {
+        categories::correct_dropped(control, view, (tenant, table), entry);
+    }
     ControlOutcome::Noted
+}
+
+/// Adds the changes that carry corrected categories into the copies of their tables, unless a copy has a change of its
+/// own. Returns the entries for dropped copies, which are not in the register.
+fn add_corrections(control: &Control, tenant: TenantId, changes: &mut Vec<RegisterChange>) -> Vec<(TableId, Content)> {
+    let correct = |change: &RegisterChange| match change {
+        RegisterChange::Put(new) if new.kind == kind::CATEGORIES => categories::corrections(control, tenant, new),
+        _ => Vec::new(),
+    };
+    let is_dropped = |(id, _): &(TableId, Content)| control.dropped_tables(tenant).any(|(table, _)| table.id == *id);
+    let (dropped, live): (Vec<_>, Vec<_>) = changes.iter().flat_map(correct).partition(is_dropped);
+    for (_, entry) in live {
+        if changes.iter().all(|change| change.key() != (kind::CATEGORIES, &entry.id)) {
+            changes.push(RegisterChange::Put(entry));
+        }
+    }
+    dropped
 }
 
 /// Returns the closed entries that may make room for new ones.

@@ -23,11 +23,6 @@ impl Restrictions {
         self.of_key(key).any(Entry::is_open)
     }
 
-    /// Returns whether a time is between a record's first restriction and the end of its last one.
-    pub fn had(&self, key: &str, at_ms: u64) -> bool {
-        self.of_key(key).any(|entry| (entry.created_ms..entry.closed_ms.unwrap_or(u64::MAX)).contains(&at_ms))
-    }
-
     /// Returns the keys of the restricted records.
     pub fn keys(&self) -> BTreeSet<&str> {
         self.entries().filter(|(_, entry)| entry.is_open()).map(|(key, _)| key).collect()

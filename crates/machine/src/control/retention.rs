@@ -140,6 +140,12 @@ impl Control {
         agreed.unwrap_or(u64::MAX).min(self.retention.time_ms(Kept::AuditLog))
     }
 
+    /// Returns the time for which a tenant's events are kept, if its agreement decides that, in milliseconds.
+    pub fn event_retention_ms(&self, tenant: TenantId) -> Option<u64> {
+        let agreement = self.agreement(tenant).filter(|_| self.binds(tenant, safeguard::RETENTION))?;
+        agreed_period(agreement.field("event_retention"))
+    }
+
     /// Returns the days for which a table keeps versions. Under a legal hold all keep some, and none is purged.
     pub fn version_days(&self, tenant: TenantId, table: TableId) -> u16 {
         let details = self.table_details.get(&(tenant, table));

@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The time between two nodes' reports from which one is taken to have been down.
+const OUTAGE_MS: u64 = 10 * model::duration::MINUTE_MS;
+
 /// A change of rotations. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RotationChange {
@@ -71,6 +74,13 @@ impl Rotation {
         self.nodes.get(&node) == Some(&Replaced::default())
     }
 
+    /// Returns whether erased data may have survived it: nodes may have copied old files from one that was late.
+    fn must_be_repeated(&self) -> bool {
+        let times = || self.nodes.values().filter(|done| **done != Replaced::default()).map(|done| done.at_ms);
+        !self.erasures.is_empty()
+            && times().max().zip(times().min()).is_some_and(|(last, first)| last > first + OUTAGE_MS)
+    }
+
     /// Returns the time at which a node has destroyed its old keys; 0 if it is exempt. `None` while it has not, and if
     /// its data is not encrypted.
     pub fn destroyed_ms(&self, node: NodeId) -> Option<u64> {
@@ -92,10 +102,66 @@ impl Control {
         due.map(|(id, rotation)| (*id, Arc::clone(rotation))).collect()
     }
 
+    /// Returns the rotation that destroys the keys of an erasure: its first one, or the repetition of that.
+    pub fn destruction_of(&self, erasure: u64) -> Option<&Rotation> {
+        let (id, first) = self.rotations.iter().find(|(_, rotation)| rotation.erasures.contains(&erasure))?;
+        if first.must_be_repeated() { self.repetition_of(*id, first) } else { Some(first) }
+    }
+
+    /// Returns the first destroying rotation that began after all nodes had done their part of another.
+    fn repetition_of(&self, id: u64, first: &Rotation) -> Option<&Rotation> {
+        let has_all = self.topology.members.keys().all(|node| first.nodes.contains_key(node));
+        let later = self.rotations.range(id + 1..).map(|(_, rotation)| &**rotation);
+        // A node that was down reports once for all rotations that it has missed.
+        let is_after = |rotation: &&Rotation| {
+            let is_own = |(node, done): (&NodeId, &Replaced)| {
+                *done == Replaced::default() || first.nodes.get(node) != Some(done)
+            };
+            rotation.nodes.iter().all(is_own)
+        };
+        later.filter(|rotation| has_all && rotation.destroys).find(is_after)
+    }
+
+    /// Returns whether all nodes have done a destroying rotation that has yet to be repeated.
+    pub fn is_repetition_due(&self) -> bool {
+        self.rotations.iter().any(|(id, first)| {
+            first.must_be_repeated()
+                && self.topology.members.keys().all(|node| first.nodes.contains_key(node))
+                && self.repetition_of(*id, first).is_none()
+        })
+    }
+
     /// Returns the erasures that have ended, and whose keys no rotation destroys yet.
     pub fn erasures_with_keys(&self) -> BTreeSet<u64> {
         let covered: BTreeSet<&u64> = self.rotations.values().flat_map(|rotation| &rotation.erasures).collect();
         let ended = self.erasures.iter().filter(|(id, erasure)| erasure.ended_ms.is_some() && !covered.contains(id));
         ended.map(|(id, _)| *id).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_destruction_that_a_node_was_late_for_counts_only_once_it_is_repeated() {
+        let rotation = |erasures: &[u64], times_ms: [u64; 2]| {
+            let done = |at_ms| Replaced { at_ms, key: None, destroyed: vec!["key".into()] };
+            let nodes = (1..).map(NodeId::new).zip(times_ms.map(done)).collect();
+            Arc::new(Rotation {
+                at_ms: times_ms[0],
+                destroys: true,
+                erasures: erasures.iter().copied().collect(),
+                nodes,
+            })
+        };
+        let (mut control, late_ms) = (Control::default(), 2 * OUTAGE_MS);
+        let state = |control: &Control| (control.destruction_of(7).map(|one| one.at_ms), control.is_repetition_due());
+        control.rotations.insert(1, rotation(&[7], [1, 2]));
+        assert_eq!(state(&control), (Some(1), false));
+        control.rotations.extend([(1, rotation(&[7], [1, late_ms])), (2, rotation(&[], [5, late_ms]))]);
+        assert_eq!(state(&control), (None, true));
+        control.rotations.insert(3, rotation(&[], [late_ms + 1, 9 * late_ms]));
+        assert_eq!(state(&control), (Some(late_ms + 1), false));
     }
 }

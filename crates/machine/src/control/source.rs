@@ -28,6 +28,26 @@ impl Control {
             && !self.former_names.contains_key(&(tenant, table))
     }
 
+    /// Returns the other tables that got their records from this one, or from a relative whose place it has taken.
+    ///
+    /// Unlike [`Self::relatives`] they lack the source of a mere copy, which a change of that copy must not reach.
+    pub fn derived_tables(&self, tenant: TenantId, table: &Table) -> impl Iterator<Item = &Table> {
+        let relatives = self.relatives(tenant, table.id);
+        let had_name = |other: &&Table| {
+            other.name == table.name
+                || self.former_names.get(&(tenant, other.id)).is_some_and(|names| names.contains(&table.name))
+        };
+        let namesakes = self.all_tables(tenant).filter(|other| relatives.contains(&other.id)).filter(had_name);
+        let mut found: BTreeSet<TableId> = namesakes.map(|other| other.id).collect();
+        for id in relatives {
+            if self.sources.get(&(tenant, id)).is_some_and(|source| found.contains(&source.table)) {
+                found.insert(id);
+            }
+        }
+        found.remove(&table.id);
+        self.all_tables(tenant).filter(move |other| found.contains(&other.id))
+    }
+
     /// Returns all tables that are connected to this one by copies or restores, in either direction, including itself.
     pub fn relatives(&self, tenant: TenantId, table: TableId) -> BTreeSet<TableId> {
         let sources = self.sources.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));

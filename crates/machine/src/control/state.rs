@@ -96,6 +96,8 @@ pub struct Control {
     pub erasures: BTreeMap<u64, Arc<Erasure>>,
     /// The rotations of store keys, by number.
     pub rotations: BTreeMap<u64, Arc<Rotation>>,
+    /// The erasures whose deletions are not reported yet.
+    pub(super) undeleted: BTreeSet<u64>,
     /// The number of each deleted tenant's erasure.
     pub(super) deleted: BTreeMap<TenantId, u64>,
     /// The tenants and tables whose destruction is decided.

@@ -124,7 +124,7 @@ impl Step<'_> {
         records.extend(saved.records);
         records.retain(|key, _| is_covered(key));
         let (mut operations, mut size_bytes, mut count) = (Vec::new(), 0, copying.count);
-        let keeps_ages = self.edition >= since::KEPT_AGES;
+        let keeps_ages = self.edition >= since::KEPT_AGES && !self.machine.has(defects::AGE_RENEWED);
         for (key, record) in &records {
             let Some(record) = record.as_ref().filter(|record| record.exists()) else { continue };
             count += 1;

@@ -4,8 +4,8 @@ pub use crate::command::remove::EraseCommand;
 
 use crate::command::Outcome;
 use crate::data::{DataMachine, Step};
-use crate::keys;
-use crate::kinds::{self, Erasure};
+use crate::inventory::Place;
+use crate::{keys, kinds};
 use model::{PartitionId, TenantId, VersionVector};
 use std::io;
 use std::ops::Bound;
@@ -14,13 +14,16 @@ use storage::Keyspace;
 /// The keyspaces in which single rows may be removed. Convergence or replication depends on the rows of the others.
 const REMOVABLE: [Keyspace; 4] = [keys::CONFLICT, keys::IDEMPOTENCY, keys::HISTORY, keys::AUDIT_DETAIL];
 
+/// The places whose rows have the tenant's id after their prefix.
+const BY_TENANT: [Place; 5] = [Place::Responses, Place::Conflicts, Place::Copies, Place::Versions, Place::Indexes];
+
 /// A range of keys: the first one, and the one after the last.
 type Range = (Keyspace, Vec<u8>, Vec<u8>);
 
 /// Returns the ranges with everything of a tenant except for its records.
 fn ranges(tenant: TenantId) -> Vec<Range> {
     let (from, to) = (tenant.get().to_be_bytes(), (tenant.get() + 1).to_be_bytes());
-    let kinds = kinds::OF_DATA.iter().filter(|kind| kind.3 == Erasure::Range);
+    let kinds = kinds::OF_DATA.iter().filter(|kind| kind.3.is_some_and(|place| BY_TENANT.contains(&place)));
     kinds.map(|(keyspace, prefix, ..)| (*keyspace, [prefix, &from[..]].concat(), [prefix, &to[..]].concat())).collect()
 }
 

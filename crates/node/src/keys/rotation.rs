@@ -104,12 +104,13 @@ impl Keys {
         Ok(())
     }
 
-    /// Returns whether the last destroying rotation is old enough, and an erasure has ended that none covers yet.
+    /// Returns whether the last destroying rotation is old enough, and an erasure has ended that none covers yet, or only
+    /// one that a node was late for.
     fn is_destruction_due(&self) -> bool {
         let control = self.node.control();
         let last = control.rotations.values().rfind(|rotation| rotation.destroys);
         last.is_none_or(|last| last.at_ms + DESTROY_INTERVAL_MS <= self.node.world.clock.wall_ms())
-            && !control.erasures_with_keys().is_empty()
+            && (!control.erasures_with_keys().is_empty() || control.is_repetition_due())
     }
 
     /// Removes everything that the region has deleted until now from this node's databases.

@@ -5,10 +5,12 @@ use crate::globex::{accepted, assert_refused};
 use crate::restrictions::{copy_calls, ok};
 use crate::transfers::{deliveries, export, instructed, put};
 use identity::{Action, Grant, Role};
+use machine::inventory::Place;
 use model::duration::DAY_MS;
 use recordings::objects::{NewObject, Precondition};
 use serde_json::Value::Null;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const TENANT: &str = "/v1/tenants/acme";
@@ -183,4 +185,91 @@ async fn the_copy_of_a_recording_has_the_category_and_the_age_of_its_source() {
     .await;
     tokio::time::sleep(Duration::from_secs(3_700)).await;
     until(async || (alice.of("alice").get(&copy).await.status == 404).then_some(())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_record_of_processing_has_the_period_of_every_place() {
+    let alice = instructed().await;
+    let record = alice.topics.processing.record(None, 0..u64::MAX).unwrap();
+    let kept = record.tenants[0].activities.iter().filter_map(|one| Some((one.operation.strip_prefix("keep:")?, one)));
+    let kept: BTreeMap<_, _> = kept.map(|(place, one)| (place, (&*one.retention, one.differences.len()))).collect();
+    assert_eq!(kept.len(), Place::ALL.len() - 2);
+    assert_eq!(
+        [kept["conflicts"], kept["change log"], kept[Place::AuditValues.name()]],
+        [("90d", 1), ("7d", 0), ("1096d", 0)]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erasure_by_keys_reaches_the_copies_of_a_table_and_not_its_source() {
+    let alice = Client::start("alice").await;
+    for key in ["k", "l", "m"] {
+        write(&alice, key, "x").await;
+    }
+    copy_calls(&alice).await;
+    for (table, key) in [("calls", "k"), ("before", "l")] {
+        ok(&alice, &format!("POST {TENANT}/erasures"), json!({"records": {table: [key]}})).await;
+    }
+    assert_eq!(
+        (keys(&alice, "calls").await.concat(), keys(&alice, "before").await.concat()),
+        ("lm".into(), "m".into())
+    );
+    let list = ok(&alice, "GET /v1/erasures", Null).await;
+    assert_eq!(
+        [&list["erasures"][0], &list["erasures"][1]].map(|one| one["tables"][0]["copies"].clone()),
+        [json!(["calls"]), json!([])]
+    );
+    assert_eq!(list["places"].as_array().unwrap().len(), Place::ALL.len());
+    ok(&alice, &format!("POST {TENANT}/erasures"), json!({"records": {"calls": ["l"]}})).await;
+    ok(&alice, &format!("PATCH {TENANT}/tables/calls"), json!({"swap_with": "before"})).await;
+    ok(&alice, &format!("POST {TENANT}/erasures"), json!({"records": {"calls": ["m"]}})).await;
+    assert_eq!([keys(&alice, "calls").await.len(), keys(&alice, "before").await.len()], [0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_erased_key_is_refused_until_all_regions_have_erased_it() {
+    let network = transport::MemoryNetwork::new(7);
+    let [eu, us, ap] = Client::start_regions(&network, ["eu", "us", "ap"]).await;
+    write(&eu, "k", "old").await;
+    network.partition(&[eu.node.local.id, us.node.local.id], &[ap.node.local.id]);
+    let erase = || eu.post("/v1/tenants/acme/erasures", json!({"records": {"calls": ["k"]}}));
+    let begun = until(async || Some(erase().await).filter(|answer| answer.status == 202)).await;
+    assert_eq!(begun.json()["pending_regions"], json!(["ap"]));
+    let create = || eu.json("PUT", RECORD, &[("if-none-match", "*")], json!({"fields": {"b": "new"}}));
+    assert_refused(&create().await, 503, "ap has yet to do so");
+    write(&eu, "l", "another key").await;
+    write(&ap, "k", "unaware").await;
+    network.heal_all();
+    until(async || (create().await.status == 201).then_some(())).await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    for region in [eu, us, ap] {
+        assert_eq!(accepted(&region.get(RECORD).await)["fields"]["b"], "new");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrected_category_reaches_the_copies_of_a_table_and_not_its_source() {
+    let alice = instructed().await;
+    copy_calls(&alice).await;
+    let categories = |name: &str| {
+        let control = alice.node.control();
+        let tenant = control.tenant("acme").unwrap().id;
+        let table = control.all_tables(tenant).find(|table| table.name == name).unwrap();
+        ["a", "b"].map(|field| control.category(tenant, table.id, table.field(field).unwrap().id).to_owned())
+    };
+    put(&alice, "acme", ("categories", "calls"), "a=payment b=payment").await;
+    assert_eq!(categories("before"), ["payment", "payment"]);
+    put(&alice, "acme", ("categories", "before"), "a=contact b=payment").await;
+    assert_eq!(categories("calls"), ["payment", "payment"]);
+    ok(&alice, &format!("DELETE {TENANT}/tables/before"), Null).await;
+    put(&alice, "acme", ("categories", "calls"), "*=health").await;
+    assert_eq!(categories("before"), ["contact", "health"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_export_is_stored_before_its_response() {
+    let alice = instructed().await;
+    accepted(&export(&alice, RECORD, "bank").await);
+    let stored = alice.node.json_records::<Value>(machine::control::platform::DELIVERIES, "").unwrap();
+    assert_eq!(stored[0].2[1]["records"], 1);
 }

@@ -1,6 +1,6 @@
 //! Requests of data subjects: export, restriction, erasure and the deadline.
 
-use crate::globex::{Globex, MARKER, assert_refused, salary};
+use crate::globex::{Globex, MARKER, accepted, assert_refused, salary};
 use crate::instructions::{agreement, put};
 use model::duration::DAY_MS;
 use serde_json::Value::Null;
@@ -303,4 +303,15 @@ async fn a_request_whose_erasure_was_refused_is_closed_only_on_purpose() {
     assert_refused(&globex.send("ada", STEP, close.clone()).await, 409, "nothing is erased");
     close["unerased"] = true.into();
     assert_eq!(globex.ok("ada", STEP, close).await["steps"][1], "ada was refused the erasure");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_also_refers_to_somebody_else_is_undecided() {
+    let globex = with_calls().await;
+    let other = json!({"add_fields": [{"name": "other", "kind": "text", "references": "people"}]});
+    let path = "/v1/tenants/globex/tables/talks";
+    accepted(&globex.client.of("ada").json("PATCH", path, &[("if-match", "*")], other).await);
+    let both = json!({"op": "put", "table": "talks", "key": "both", "fields": {"contact": "c-9", "other": "47-11"}});
+    write(&globex, json!([both])).await;
+    assert_eq!(matches(&globex.ok("mia", STEP, find()).await)[1], "both contact undecided");
 }

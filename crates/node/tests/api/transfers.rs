@@ -117,7 +117,12 @@ async fn the_record_has_what_was_observed_and_flags_the_differences() {
             let (categories, differences) = (one.categories.join(","), one.differences.join(";"));
             format!("{}|{}|{}{}|{categories}|{differences}", one.operation, one.purpose, one.table, one.recipient)
         };
-        record.tenants[0].activities.iter().map(line).collect::<Vec<_>>()
+        record.tenants[0]
+            .activities
+            .iter()
+            .filter(|one| !one.operation.starts_with("keep:"))
+            .map(line)
+            .collect::<Vec<_>>()
     };
     let expected = [
         "store||calls|contact,payment|records are kept longer than agreed",

@@ -280,10 +280,15 @@ impl Buffer {
     /// Frees the last segment if all records are confirmed. Returns whether `size` bytes fit now.
     fn make_room(&mut self, size: u64) -> io::Result<bool> {
         if self.confirmed == self.next_sequence {
-            self.roll()?;
-            self.delete_confirmed()?;
+            self.close_segment()?;
         }
         Ok(self.size_bytes() + size <= self.config.max_bytes)
+    }
+
+    /// Ends the last segment, so that it is deleted as soon as its records are confirmed.
+    pub fn close_segment(&mut self) -> io::Result<()> {
+        self.roll()?;
+        self.delete_confirmed()
     }
 
     /// Starts a new segment, unless the last one is still empty.

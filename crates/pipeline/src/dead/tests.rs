@@ -141,3 +141,28 @@ fn a_tenant_that_floods_the_folder_loses_only_its_own_letters() {
         }
     }
 }
+
+#[test]
+fn expired_letters_leave_the_disk_and_the_others_keep_their_ids() {
+    let folder = tempfile::tempdir().unwrap();
+    let of = |tenant: &str, at_ms, text: &str| {
+        let mut letter = DeadLetter { at_ms, ..letter(text) };
+        letter.event.tenant = Some(tenant.into());
+        letter
+    };
+    let mut dead = DeadLetters::open(folder.path(), &keys(), BYTES_MAX).unwrap();
+    dead.append(&[of("acme", 1, "old"), of("acme", 5, "new"), of("bolt", 1, "kept")]).unwrap();
+    let before = dead.size_bytes();
+    for cutoff_ms in [0, 5] {
+        dead.expire(|tenant| if tenant == "acme" { cutoff_ms } else { 0 }).unwrap();
+    }
+    assert_eq!((texts(folder.path()), count(folder.path()).unwrap()), (vec!["kept".into(), "new".into()], 2));
+    assert_eq!(list(folder.path(), &keys()).unwrap().0[1].0, LetterId { file: 1, line: 2 });
+    assert!(dead.size_bytes() < before);
+    assert_eq!(acts(folder.path(), &keys()).unwrap()[0].1.letters, ["1-1"]);
+    for _ in 0..2 {
+        dead.append(&[of("acme", 9, "late")]).unwrap();
+        dead.expire(|_| u64::MAX).unwrap();
+        assert_eq!(texts(folder.path()), [""; 0]);
+    }
+}

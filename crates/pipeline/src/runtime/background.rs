@@ -1,4 +1,4 @@
-//! Background tasks: replaying dead letters, and auditing operations on them.
+//! Background tasks: replaying and expiring dead letters, and auditing operations on them.
 
 use super::pump::Shared;
 use crate::dead::{self, Act};
@@ -14,19 +14,29 @@ use tokio::sync::oneshot;
 /// The interval between checks for operations on dead letters.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A writer that records operations on dead letters in the audit log.
+/// The number of those checks for each one that looks for expired letters.
+const POLLS_PER_EXPIRY: u64 = 10;
+
+/// The node's part in dead letters: it records operations on them in the audit log, and knows their retention.
 #[async_trait]
 pub trait Witness: Send + Sync + 'static {
     /// Records an operation. Returns false if that failed; the caller then tries again.
     async fn saw(&self, act: &Act) -> bool;
+
+    /// Returns the time before which the letters of a tenant have expired, in Unix milliseconds.
+    fn cutoff_ms(&self, tenant: &str) -> u64;
 }
 
 /// Polls the folder of dead letters, `root`, in which operators' commands leave a file for each operation ([`Act`]) and
 /// files of letters to replay. Audits the former and replays the latter; a file stays until that has succeeded.
 pub(super) async fn poll_letters(shared: Shared, (root, keys): (PathBuf, Files), witness: Option<Arc<dyn Witness>>) {
-    loop {
+    for poll in 1.. {
         tokio::time::sleep(POLL_INTERVAL).await;
         if let Some(witness) = &witness {
+            if poll % POLLS_PER_EXPIRY == 0 {
+                let witness = Arc::clone(witness);
+                shared.dead_letters.expire(move |tenant| witness.cutoff_ms(tenant)).await;
+            }
             audit_acts(&**witness, &root, &keys).await;
         }
         let (folder, keys) = (root.clone(), keys.clone());

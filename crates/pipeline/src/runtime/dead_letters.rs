@@ -65,6 +65,14 @@ impl DeadLetterQueue {
         }
     }
 
+    /// Removes the letters from before the time that `cutoff_ms` gives their tenant.
+    pub(super) async fn expire(self: &Arc<Self>, cutoff_ms: impl Fn(&str) -> u64 + Send + 'static) {
+        let queue = Arc::clone(self);
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || queue.letters.lock().expire(cutoff_ms)).await {
+            tracing::warn!(%error, "expired dead letters cannot be removed");
+        }
+    }
+
     /// Returns the number of files deleted at the size limit, and the size on disk in bytes.
     pub(super) fn usage(&self) -> (u64, u64) {
         let letters = self.letters.lock();

@@ -15,10 +15,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_stream::{Stream, StreamExt as _};
 
 /// The pause after an I/O error.
 const DISK_PAUSE: Duration = Duration::from_secs(1);
+/// The longest time for which a file of a buffer takes records, and so keeps those that were delivered.
+const SEGMENT_TIME: Duration = Duration::from_secs(3_600);
 /// The maximum number of records read at once.
 const TAKE_MAX: usize = 512;
 /// The maximum size of records read at once, in bytes. The last record may exceed it.
@@ -33,6 +36,8 @@ pub(super) struct Disk {
     dead_letters: Arc<DeadLetterQueue>,
     /// The sequence number after the records that were last returned to the consumer.
     taken_until: AtomicU64,
+    /// The time at which the last segment is closed.
+    closes_at: Mutex<Instant>,
     appended: Notify,
     freed: Notify,
 }
@@ -65,7 +70,8 @@ impl Disk {
         let (appended, freed) = (Notify::new(), Notify::new());
         let (name, when_full) = (Arc::clone(name), config.when_full);
         let (buffer, taken_until) = (Mutex::new(buffer), AtomicU64::new(0));
-        Ok(Arc::new(Self { name, buffer, when_full, counters, dead_letters, taken_until, appended, freed }))
+        let closes_at = Mutex::new(Instant::now() + SEGMENT_TIME);
+        Ok(Arc::new(Self { name, buffer, when_full, counters, dead_letters, taken_until, closes_at, appended, freed }))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -109,7 +115,7 @@ impl Disk {
                     return true;
                 }
                 Err(NotAppended::Full) => {
-                    let started = tokio::time::Instant::now();
+                    let started = Instant::now();
                     freed.await;
                     self.counters.wait(started.elapsed());
                 }
@@ -144,7 +150,10 @@ impl Disk {
             let appended = self.appended.notified();
             match self.try_take().await {
                 Ok(Some(taken)) => return taken,
-                Ok(None) => appended.await,
+                Ok(None) => {
+                    let closes_at = *self.closes_at.lock();
+                    let _ = tokio::time::timeout_at(closes_at, appended).await;
+                }
                 Err(error) => {
                     tracing::error!(component = %self.name, %error, "a buffer cannot be read");
                     tokio::time::sleep(DISK_PAUSE).await;
@@ -154,8 +163,9 @@ impl Disk {
     }
 
     async fn try_take(self: &Arc<Self>) -> io::Result<Option<Taken>> {
-        let disk = Arc::clone(self);
-        let ((records, until), damage) = tokio::task::spawn_blocking(move || disk.read()).await.map_err(stopped)??;
+        let (disk, now) = (Arc::clone(self), Instant::now());
+        let ((records, until), damage) =
+            tokio::task::spawn_blocking(move || disk.read(now)).await.map_err(stopped)??;
         self.report_damage(damage).await;
         if !records.is_empty() {
             self.taken_until.store(until.0, Ordering::Relaxed);
@@ -175,8 +185,13 @@ impl Disk {
         buffer.next_sequence() - buffer.waiting() < until
     }
 
-    fn read(&self) -> io::Result<(Taken, Vec<Refusal>)> {
+    fn read(&self, now: Instant) -> io::Result<(Taken, Vec<Refusal>)> {
         let mut buffer = self.buffer.lock();
+        if *self.closes_at.lock() <= now {
+            *self.closes_at.lock() = now + SEGMENT_TIME;
+            buffer.close_segment()?;
+            self.update_gauges(&buffer);
+        }
         let (mut records, mut damage, mut bytes_taken) = (Vec::new(), Vec::new(), 0);
         while records.len() < TAKE_MAX && bytes_taken < TAKE_BYTES_MAX {
             let next = match buffer.read() {

@@ -38,6 +38,20 @@ fn segments(folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+fn a_closed_segment_goes_once_its_records_are_confirmed() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut buffer = Buffer::open(folder.path(), config()).unwrap();
+    let is_stored = || segments(folder.path()).iter().any(|path| std::fs::read(path).unwrap().ends_with(b"Ann"));
+    let first = one(&mut buffer, b"Ann").unwrap();
+    buffer.close_segment().unwrap();
+    assert!(is_stored());
+    let second = one(&mut buffer, b"Bob").unwrap();
+    assert_eq!(drain(&mut buffer), (vec![(first, b"Ann".to_vec()), (second, b"Bob".to_vec())], 0));
+    buffer.confirm(first).unwrap();
+    assert!(!is_stored());
+}
+
+#[test]
 fn what_is_confirmed_is_not_read_again_and_its_room_is_given_back() {
     let folder = tempfile::tempdir().unwrap();
     let mut buffer = Buffer::open(folder.path(), config()).unwrap();

@@ -144,6 +144,10 @@ impl Witness for Witnessed {
         self.changed.notify_one();
         true
     }
+
+    fn cutoff_ms(&self, _: &str) -> u64 {
+        0
+    }
 }
 
 async fn start(folder: &Path, text: &str) -> World {

@@ -169,10 +169,6 @@ async fn outdated_of_name(
             || one.body == Body::Deletion && !is_settled(one.id);
         let reason = reason.filter(|reason| *reason == REPLACED || !hides_another);
         let is_purged = match reason {
-            Some(REPLACED) if was_overrun(rows, one, &versions[..at]) => {
-                preserve(rows, &versions[at], one, about(&draft, rows, one, REPLACED)).await?;
-                false
-            }
             Some(reason) => match version(rows, &versions[at], grounds, about(&draft, rows, one, reason)).await {
                 Err(Error::Locked(_)) => false,
                 done => done?,
@@ -186,23 +182,6 @@ async fn outdated_of_name(
 }
 
 const REPLACED: &str = "replaced";
-
-/// Returns whether a version was replaced while it was restricted, by a node that had not heard of that yet.
-fn was_overrun(rows: &Rows<'_>, version: &Version, later: &[Stored]) -> bool {
-    let replaced_ms = later.iter().rev().find_map(|stored| match &stored.row {
-        Row::Version(next) if next.is_null => Some(next.created_ms),
-        _ => None,
-    });
-    let (control, Some(at_ms)) = (rows.node.control(), replaced_ms) else { return false };
-    version.lineage(rows.table).any(|(bucket, id)| control.restrictions(rows.tenant.id, bucket).had(&id, at_ms))
-}
-
-/// Gives a version `null` an id of its own, so that it stays as an earlier version also after its restriction.
-async fn preserve(rows: &Rows<'_>, stored: &Stored, version: &Version, draft: AuditDraft) -> Result<()> {
-    let ops = vec![Row::Version(Version { is_null: false, ..version.clone() }).write(rows.table, Some(&stored.row))];
-    let drafts = vec![AuditDraft { refused: Some("restricted".into()), ..draft }];
-    rows.write(Write { guards: vec![stored.guard()], ops, drafts, is_strong: true }).await.map(drop)
-}
 
 /// Returns for each version of a name, newest first, the reason to purge it, if there is one.
 pub(super) fn reasons(rows: &Rows<'_>, versions: &[Stored], now_ms: u64) -> Vec<Option<&'static str>> {

@@ -50,6 +50,16 @@ struct Place {
     follows_null: bool,
 }
 
+/// The part of a restricted version that a list shows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Sight {
+    Nothing,
+    /// For writers: a program that synchronises a folder would otherwise upload the file again.
+    Name,
+    /// For administrators, whose preview of an erasure needs it.
+    Subject,
+}
+
 /// An entry of a list, with its id in S3 if a page can end in the middle of its name.
 type Entry<T> = Option<(T, Option<String>)>;
 
@@ -107,7 +117,15 @@ impl Recordings {
             return Err(Error::Invalid("a prefix or a marker is too long, or has a zero byte".into()));
         }
         let (rows, gate) = (self.rows(bucket, Action::RecordRead)?, Gate::open(&self.node, who));
-        let page = walk(&rows, kind, listing, entry).await?;
+        let capability = self.node.capability(&who.session);
+        let sight = if capability.permits(Action::TableManage, bucket.tenant.id).is_ok() {
+            Sight::Subject
+        } else if capability.allows(Action::RecordWrite, rows.table).is_ok() {
+            Sight::Name
+        } else {
+            Sight::Nothing
+        };
+        let page = walk(&rows, (kind, listing), sight, entry).await?;
         // The entry has ids only: names and prefixes often contain telephone numbers, which no erasure would find here.
         let seen: Vec<String> = page.items.iter().map(|item| format!("{}@", id(item))).collect();
         let mut draft = self.draft(who, audit::Action::RecordingList, &rows, "*");
@@ -150,8 +168,8 @@ async fn start(rows: &Rows<'_>, kind: Kind, listing: &Listing) -> Result<(Vec<u8
 
 async fn walk<T>(
     rows: &Rows<'_>,
-    kind: Kind,
-    listing: &Listing,
+    (kind, listing): (Kind, &Listing),
+    sight: Sight,
     entry: impl Fn(Row, &Place) -> Entry<T>,
 ) -> Result<Page<T>> {
     let (mut page, limit) =
@@ -161,12 +179,12 @@ async fn walk<T>(
     scan.seek(from);
     let (mut name, mut place, mut last, mut count) = (String::new(), Place::default(), None, 0);
     while let Some(mut stored) = scan.next().await?.filter(|_| limit > 0) {
-        // Programs that synchronise folders need the name, and the preview of an erasure needs the subjects.
-        if let Row::Version(version) = &mut stored.row
-            && rows.restricts(version)
+        let is_restricted = matches!(&stored.row, Row::Version(version) if rows.restricts(version));
+        if is_restricted
+            && let Row::Version(version) = &mut stored.row
             && let Body::Content(content) = &mut version.body
         {
-            content.metadata.user.retain(|name, _| name == Metadata::SUBJECT);
+            content.metadata.user.retain(|name, _| sight == Sight::Subject && name == Metadata::SUBJECT);
             content.metadata.set_tags(&Default::default());
         }
         let (own, is_null) = match &stored.row {
@@ -184,7 +202,7 @@ async fn walk<T>(
             skipped.take_if(|_| listing.after.as_ref() != Some(own));
             (name, place.follows_null) = (own.clone(), false);
         }
-        let found = entry(stored.row, &place);
+        let found = entry(stored.row, &place).filter(|_| !is_restricted || sight != Sight::Nothing);
         place.follows_null |= is_null;
         let Some((item, id)) = found else { continue };
         if skipped.is_some() {

@@ -321,6 +321,8 @@ impl Leader {
                 for need in needs {
                     self.state.lock().queue.settle(need);
                 }
+                // The queue may have room for a pass again.
+                self.may_pass.notify_one();
             }
             sleep(PAGE_PAUSE).await;
         }

@@ -23,6 +23,7 @@ const RETRY_LOST: Duration = Duration::from_secs(60);
 /// The pause between two passes over a bucket, and that after one that has spilled blobs.
 const PASS_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 const PASS_AFTER_SPILL: Duration = Duration::from_secs(60);
+const PASS_DELAY_WHILE_FULL: Duration = Duration::from_secs(3_600);
 
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
@@ -144,7 +145,11 @@ impl Queue {
     /// Returns the bucket whose pass is next, with its time.
     pub(super) fn next_pass(&self) -> Option<(Instant, Bucket)> {
         let ready = self.buckets.iter().filter(|(_, watch)| watch.basis.copied.is_some());
-        ready.map(|(bucket, watch)| (watch.due, *bucket)).min()
+        // While blobs keep failing, as with a dead node, a pass would only spill the others again.
+        let is_full = self.entries.len() >= ENTRIES_MAX / 2;
+        let is_stuck = |watch: &Watch| is_full && watch.is_checked && watch.respilled.is_some();
+        let delay = |watch| if is_stuck(watch) { PASS_DELAY_WHILE_FULL } else { Duration::ZERO };
+        ready.map(|(bucket, watch)| (watch.due + delay(watch), *bucket)).min()
     }
 
     /// Returns the number of the pass.
@@ -335,9 +340,11 @@ mod tests {
         for _ in 0..2 {
             pass(&mut queue, (0..many).map(|number| entry(number, None)).collect());
             assert_eq!(arrears(&queue, &Scope::Passed).repairable.files, many as u64);
-            assert_eq!(queue.next_pass(), Some((Instant::now() + PASS_AFTER_SPILL, BUCKET)));
+            assert_eq!(queue.next_pass(), Some((Instant::now() + PASS_AFTER_SPILL + PASS_DELAY_WHILE_FULL, BUCKET)));
         }
         queue.add(entry(many, Some(1)));
         assert_eq!(queue.due(usize::MAX).len(), ENTRIES_MAX / 2 + 1);
+        queue.due(2).into_iter().for_each(|need| queue.remove(need.name));
+        assert_eq!(queue.next_pass(), Some((Instant::now() + PASS_AFTER_SPILL, BUCKET)));
     }
 }

@@ -1,6 +1,6 @@
 //! Checks every copy of this node against its hash, slowly, and has damaged ones replaced. It never removes a file.
 //!
-//! Each slot has a window of the clock, so that a restarted node goes on where it was without storing anything.
+//! Each slot has a window of the clock. A node that was down catches up from the last window in which it had files.
 
 use super::fate::{self, Fate};
 use super::holder::Holder;
@@ -9,6 +9,8 @@ use crate::rows::Rows;
 use blobs::BlobName;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
+use replica::wait::aside;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -32,13 +34,25 @@ pub(super) async fn run(holder: &Holder) {
 
 async fn scrub(holder: &Holder) {
     let clock = &holder.node.world.clock;
-    // The node may have stopped in the window before.
-    let mut window = (clock.wall_ms() / WINDOW_MS).saturating_sub(1);
+    let Some(files) = holder.copies.files() else { return };
+    let stored = Arc::clone(files);
+    let mut window = first_window(aside(move || stored.scrubbed()).await.ok().flatten(), clock.wall_ms());
     loop {
-        scrub_slot(holder, window).await;
+        if scrub_slot(holder, window).await {
+            let files = Arc::clone(files);
+            if let Ok(Err(error)) = aside(move || files.set_scrubbed(window)).await {
+                tracing::warn!(%error, "the position of the scrub cannot be stored");
+            }
+        }
         window = next_window(window, clock.wall_ms());
         sleep(until(window * WINDOW_MS, clock.wall_ms())).await;
     }
+}
+
+/// Without a stored position, the node may have stopped in the window before.
+fn first_window(scrubbed: Option<u64>, now_ms: u64) -> u64 {
+    let now = now_ms / WINDOW_MS;
+    scrubbed.map_or(now.saturating_sub(1), |last| next_window(last.min(now), now_ms).min(now))
 }
 
 /// A scrub that is behind skips no slot. One that the clock has left ahead returns to it.
@@ -51,7 +65,8 @@ fn until(due_ms: u64, now_ms: u64) -> Duration {
     Duration::from_millis(due_ms.saturating_sub(now_ms).min(WINDOW_MS))
 }
 
-async fn scrub_slot(holder: &Holder, window: u64) {
+/// Returns whether the slot has files.
+async fn scrub_slot(holder: &Holder, window: u64) -> bool {
     // The sweep reports a slot that cannot be listed.
     let (node, all) = (&*holder.node, holder.list((window % 256) as u8).await.unwrap_or_default());
     let (total, mut done) = (all.iter().map(|entry| entry.size).sum::<u64>().max(1), 0);
@@ -75,6 +90,7 @@ async fn scrub_slot(holder: &Holder, window: u64) {
             done += entry.size;
         }
     }
+    !all.is_empty()
 }
 
 async fn take_reports(holder: &Holder) {
@@ -145,5 +161,11 @@ mod tests {
         assert_eq!([next(1_000, 1_000), next(1_000, 1_001), next(1_000, 1_100)], [1_001; 3]);
         assert_eq!(next(1_000, 1_300), 1_001 + 256);
         assert_eq!(next(1_000, 10), 11);
+    }
+
+    #[test]
+    fn a_restarted_scrub_resumes_after_its_stored_position() {
+        let first = |scrubbed| first_window(scrubbed, 1_100 * WINDOW_MS);
+        assert_eq!([None, Some(1_000), Some(1_100), Some(u64::MAX)].map(first), [1_099, 1_001, 1_100, 1_100]);
     }
 }

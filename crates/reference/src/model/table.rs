@@ -80,7 +80,7 @@ pub struct Table {
     pub presence: Presence,
     /// Whether it was created while the clients were writing.
     pub is_late: bool,
-    /// Whether a copy of it was asked for, which an erasure of its records does not reach.
+    /// Whether a copy of it was asked for, which an erasure does not reach while it is being made.
     pub is_copied: bool,
     /// The fields whose retirement was asked for.
     pub retired: Vec<String>,

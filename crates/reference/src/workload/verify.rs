@@ -300,7 +300,7 @@ impl Client {
             }
         }
         let model = self.model();
-        // The caller searches the nodes' storage for these tags. An erasure does not reach the copies of a table.
+        // The caller searches the nodes' storage for these tags. An erasure does not reach an unfinished copy.
         let uncopied = erased.into_iter().filter(|((table, _), _)| !model.tables[*table].is_copied);
         self.run.report.lock().erased.extend(uncopied.flat_map(|(_, tags)| tags));
         Ok(())

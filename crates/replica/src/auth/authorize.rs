@@ -212,8 +212,11 @@ impl Node {
                 let mask =
                     if is_ignored { identity::Grant::whole(identity::Role::Reader).mask(found.id) } else { mask };
                 let table = mask.table(found).into_owned();
-                let (details, restricted) =
-                    (control.details(tenant.id, found.id), control.restrictions(tenant.id, found.id));
+                let details = control.details(tenant.id, found.id);
+                let is_forgotten = self.home().machine.has(defects::COPY_UNRESTRICTED)
+                    && control.sources.contains_key(&(tenant.id, found.id));
+                let restricted =
+                    if is_forgotten { Default::default() } else { control.restrictions(tenant.id, found.id) };
                 Ok(Target { tenant, table, mask, details, restricted, control })
             }
             Err(denied) => {

@@ -15,6 +15,20 @@ use model::limit::{PAGE_RECORDS_MAX, TRANSACTION_OPERATIONS_MAX};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+/// Amounts that are being stored. If that fails or is cancelled they count again: too much in the log is better than too
+/// little.
+struct Unstored<'a> {
+    node: &'a Node,
+    amounts: Vec<(Delivery, Amount)>,
+}
+
+impl Drop for Unstored<'_> {
+    fn drop(&mut self) {
+        let mut pending = self.node.ledger.deliveries.lock();
+        self.amounts.drain(..).for_each(|(delivery, amount)| pending.entry(delivery).or_default().add(amount));
+    }
+}
+
 impl Node {
     /// Counts data of a tenant that has left. Without a recipient it counts only once the probes are set up, or if
     /// it was refused, so that a cluster which does not use registers writes nothing.
@@ -31,6 +45,17 @@ impl Node {
         let (day, recipient) = (self.world.clock.wall_ms() / DAY_MS, recipient.map(str::to_owned));
         let delivery = Delivery { tenant, day, way: way.to_owned(), recipient, purpose };
         self.ledger.deliveries.lock().entry(delivery).or_default().add(amount);
+    }
+
+    /// Counts an export, and stores that before the data leaves, so that no crash hides it.
+    pub async fn log_export(&self, tenant: TenantId, recipient: Option<&str>, amount: Amount) -> ApiResult<()> {
+        self.count_delivery(tenant, EXPORT, recipient, amount);
+        if recipient.is_none() {
+            return Ok(());
+        }
+        // Exports that wait here share the next write.
+        let _flushing = self.pause_ledger().await?;
+        Box::pin(self.flush_deliveries()).await
     }
 
     /// Returns a tenant's deliveries on some days: those that any node has stored, and the latest of this one.
@@ -63,17 +88,10 @@ impl Node {
     pub(super) async fn flush_deliveries(&self) -> ApiResult<()> {
         let due: Vec<Delivery> = self.ledger.deliveries.lock().keys().cloned().collect();
         for some in due.chunks(TRANSACTION_OPERATIONS_MAX) {
-            let taken: Vec<(Delivery, Amount)> = {
-                let mut pending = self.ledger.deliveries.lock();
-                some.iter().filter_map(|delivery| pending.remove_entry(delivery)).collect()
-            };
-            // If the outcome is unknown, the amounts are added again: too much in the log is better than too little.
-            let stored = self.store_deliveries(&taken).await;
-            if let Err(problem) = stored {
-                let mut pending = self.ledger.deliveries.lock();
-                taken.into_iter().for_each(|(delivery, amount)| pending.entry(delivery).or_default().add(amount));
-                return Err(problem);
-            }
+            let amounts = some.iter().filter_map(|delivery| self.ledger.deliveries.lock().remove_entry(delivery));
+            let mut taken = Unstored { node: self, amounts: amounts.collect() };
+            self.store_deliveries(&taken.amounts).await?;
+            taken.amounts.clear();
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The ledger of processing: the data that went to recipients (`deliveries`), and the purposes for which tables were
 //! used (`uses`).
 //!
-//! Requests, sinks and backups only count in memory. `flush` stores the counts in records of the
+//! Sinks and backups only count in memory, while an export waits for its line. `flush` stores the counts in records of the
 //! platform, whose keys begin with the tenant's id. They have names and numbers, never a tenant's values.
 
 mod counts;

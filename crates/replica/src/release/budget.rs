@@ -1,6 +1,7 @@
-//! Budgets: the records of a table that a grant may read without naming a recipient. Like quotas, they count on each
-//! node, in memory.
+//! Budgets: the records of a table that a grant may read without naming a recipient. They count in the memory of the
+//! node that leads the tenant's group, so that a reader gains nothing by asking several nodes.
 
+use crate::call::{Call, Calls};
 use crate::node::Node;
 use api::ApiResult;
 use api::problem::Problem;
@@ -10,9 +11,12 @@ use identity::rights::Held;
 use identity::role::Cover;
 use machine::control::Control;
 use model::register::{kind, safeguard};
-use model::{Table, Tenant, TenantId, UserId};
+use model::{Table, TableId, Tenant, TenantId, UserId};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
+use transport::Peer;
 
 /// The time in which a spent budget refills.
 const PERIOD: Duration = Duration::from_secs(600);
@@ -20,6 +24,24 @@ const PERIOD: Duration = Duration::from_secs(600);
 const RECORDS: u32 = 500;
 /// The highest budget of a person, so that no entry turns the safeguard off.
 const PERSON_RECORDS_MAX: u32 = 10 * RECORDS;
+
+/// Takes from a budget. The response says whether enough was left.
+#[derive(Serialize, Deserialize)]
+struct Spend {
+    account: (UserId, TenantId, TableId),
+    /// The time in which the records come back.
+    cost: Duration,
+}
+
+impl Call for Spend {
+    const NAME: &'static str = "budgets.spend";
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    type Response = bool;
+}
+
+pub fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _: Peer, request: Spend| async move { Some(node.spend_here(&request)) });
+}
 
 impl Node {
     /// Returns whether reads of a tenant's records have budgets. Without an agreement it has no recipients either.
@@ -34,19 +56,34 @@ impl Node {
     }
 
     /// Like [`Self::spend_budget`], with the size of the budget in place of a refusal.
-    pub(super) fn take_budget(
+    pub(super) async fn take_budget(
         &self,
         who: &Who,
         (tenant, table): (&Tenant, &Table),
         fields: &BTreeSet<String>,
         records: u64,
     ) -> Result<(), u32> {
-        let (user, now) = (who.session.user(), self.world.clock.monotonic());
+        let user = who.session.user();
         let budget = budget(&self.control(), user, (tenant.id, table), fields, self.world.clock.wall_ms());
-        let mut all = self.ledger.budgets.lock();
-        let full_at = all.entry((user, tenant.id, table.id)).or_default();
-        let next = now.max(*full_at) + PERIOD * u32::try_from(records).unwrap_or(u32::MAX) / budget;
-        (next <= now + PERIOD).then(|| *full_at = next).ok_or(budget)
+        let cost = PERIOD * u32::try_from(records).unwrap_or(u32::MAX) / budget;
+        let (request, group) = (Spend { account: (user, tenant.id, table.id), cost }, self.group_of(tenant.id));
+        let leader = match self.data.get(&group).filter(|_| self.holds(group)) {
+            Some(data) => data.group.leader(),
+            None => self.locator.find(group).await.map(|holder| holder.node),
+        };
+        let response = match leader.filter(|leader| *leader != self.local.id) {
+            Some(leader) => self.call(leader, &request).await.ok(),
+            None => None,
+        };
+        // A leader of the previous release counts for nobody else.
+        response.unwrap_or_else(|| self.spend_here(&request)).then_some(()).ok_or(budget)
+    }
+
+    fn spend_here(&self, Spend { account, cost }: &Spend) -> bool {
+        let (mut all, now) = (self.ledger.budgets.lock(), self.world.clock.monotonic());
+        let full_at = all.entry(*account).or_default();
+        let next = now.max(*full_at).saturating_add(*cost);
+        (next <= now + PERIOD).then(|| *full_at = next).is_some()
     }
 
     /// Takes records with these fields from the session's budget for a table, or refuses the read.
@@ -60,7 +97,7 @@ impl Node {
         if records == 0 || !self.has_budgets(tenant.id) {
             return Ok(());
         }
-        let Err(budget) = self.take_budget(who, (tenant, table), fields, records) else { return Ok(()) };
+        let Err(budget) = self.take_budget(who, (tenant, table), fields, records).await else { return Ok(()) };
         let detail = format!(
             "this read exceeds your budget of {budget} records of {} in ten minutes: read fewer, wait, or have an \
              administrator raise it; exports of tables to a registered recipient need none",

@@ -248,7 +248,9 @@ pub fn reads_all_tables(node: &Node, session: &Session) -> bool {
 /// Old and new values of records count as reads. Lists of keys do not, so that these entries cause no further ones.
 pub async fn release(gate: &Gate<'_>, entries: &mut [AuditEntry], named: Option<String>) -> ApiResult<()> {
     let is_list = entries.len() > 1;
-    entries.iter_mut().for_each(|entry| _ = apply_budget(gate, entry, is_list));
+    for entry in &mut *entries {
+        apply_budget(gate, entry, is_list).await;
+    }
     let mut tenants: BTreeSet<String> = named.into_iter().collect();
     let (mut with_values, mut shown) = (BTreeSet::<&str>::new(), Shown::default());
     for entry in &*entries {
@@ -271,7 +273,7 @@ pub async fn release(gate: &Gate<'_>, entries: &mut [AuditEntry], named: Option<
 }
 
 /// Withholds the values of a record beyond the reader's budget, and masks those in a list. The entry itself stays.
-fn apply_budget(gate: &Gate<'_>, entry: &mut AuditEntry, is_list: bool) -> Option<()> {
+async fn apply_budget(gate: &Gate<'_>, entry: &mut AuditEntry, is_list: bool) -> Option<()> {
     let (node, control, place) = (gate.node, gate.node.control(), Place::of(entry.event["resource"].as_str()?)?);
     let tenant = control.tenants.get(control.tenant_ids.get(place.tenant)?).filter(|one| node.has_budgets(one.id))?;
     let (detail, _) = entry.detail.as_mut().zip(place.key)?;
@@ -283,7 +285,8 @@ fn apply_budget(gate: &Gate<'_>, entry: &mut AuditEntry, is_list: bool) -> Optio
     let table = tenant
         .table_or_bucket(place.table)
         .or_else(|| control.all_tables(tenant.id).find(|one| one.name == place.table));
-    if !fields.is_empty() && table.is_some_and(|table| node.take_budget(gate.who, (tenant, table), &fields, 1).is_err())
+    if let Some(table) = table.filter(|_| !fields.is_empty())
+        && node.take_budget(gate.who, (tenant, table), &fields, 1).await.is_err()
     {
         *detail = serde_json::json!({"withheld": "beyond your budget"});
     } else if is_list && node.masks_lists(gate.who, tenant) && Inspection::except([]).json(detail) {

@@ -5,6 +5,7 @@
 
 use crate::audit_log::record::described;
 use crate::auth::authorize::Target;
+use crate::defects;
 use crate::ledger::{Amount, EXPORT};
 use crate::node::Node;
 use api::ApiResult;
@@ -56,7 +57,8 @@ impl Node {
 
     /// Refuses recordings of these categories unless the request's recipient may have them, if it has one.
     pub async fn admit_recordings(&self, who: &Who, tenant: &Tenant, categories: &[&str]) -> ApiResult<()> {
-        let Some(named) = self.recipient(who) else { return Ok(()) };
+        let named = self.recipient(who).filter(|_| !self.home().machine.has(defects::RECIPIENT_IGNORED));
+        let Some(named) = named else { return Ok(()) };
         let refusal = self.control().check_transfer(tenant.id, &named, categories, self.world.clock.wall_ms()).err();
         match refusal {
             Some(detail) => Err(Box::pin(self.refuse_export(who, tenant, &named, detail)).await),
@@ -71,8 +73,7 @@ impl Node {
         let values = serde_json::json!({"purpose": purpose, "tables": [bucket], "amount": amount});
         let draft = described(self.draft(who, audit::Action::TransferExport), resource(tenant, &named), &values);
         self.record(tenant.id, draft).await?;
-        self.count_delivery(tenant.id, EXPORT, Some(&named), amount);
-        Ok(())
+        self.log_export(tenant.id, Some(&named), amount).await
     }
 
     /// Releases a list of a table's records: as an export, or else within the budget and masked for people.
@@ -184,8 +185,7 @@ impl Node {
             }
             self.record(tenant.id, draft).await?;
         }
-        self.count_delivery(tenant.id, EXPORT, recipient, amount);
-        Ok(())
+        self.log_export(tenant.id, recipient, amount).await
     }
 
     /// Refuses a person's walk through a whole table unless it names a recipient, if the tenant needs instructions.

@@ -7,9 +7,9 @@
 //! | the owner's log gets the read | [`crate::Node::record_read`] | [`Shown`] |
 //!
 //! The rules about bulk reads count the entries of the last step. Reads for a recipient also pass [`export`], and
-//! all others `budget`.
+//! all others [`budget`].
 
-mod budget;
+pub mod budget;
 pub mod entries;
 pub mod export;
 mod gate;

@@ -11,6 +11,7 @@ use encryption::Files;
 use machine::command::Identity;
 use machine::draft::AuditDraft;
 use model::TenantId;
+use model::duration::DAY_MS;
 use model::time::Clock;
 use parking_lot::RwLock;
 use pipeline::dead::{Act, Doing};
@@ -23,6 +24,7 @@ use replica::world::SystemClock;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use store::retention::erasure::task::is_erased;
 
 /// The maximum number of streams whose events are proposed at once.
 const STREAMS_AT_ONCE: usize = 128;
@@ -114,7 +116,7 @@ pub struct RunningPipeline {
     pub(crate) lock: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Writes operations on dead letters to the audit log.
+/// Writes operations on dead letters to the audit log, and ends the letters with their tenant's events.
 pub(super) struct DeadLetterAudit(pub(super) Arc<Node>);
 
 #[async_trait]
@@ -136,6 +138,18 @@ impl Witness for DeadLetterAudit {
             ..AuditDraft::new(action)
         };
         node.record(TenantId::PLATFORM, draft).await.is_ok()
+    }
+
+    fn cutoff_ms(&self, tenant: &str) -> u64 {
+        let (node, control) = (&self.0, self.0.control());
+        match control.tenant_ids.get(tenant).filter(|id| !control.retention.holds.contains_key(id)) {
+            Some(id) if is_erased(node, *id) => u64::MAX,
+            // Whole days, so that a file is rewritten once a day at most.
+            Some(id) => {
+                control.event_retention_ms(*id).map_or(0, |ms| node.now_ms().saturating_sub(ms) / DAY_MS * DAY_MS)
+            }
+            None => 0,
+        }
     }
 }
 

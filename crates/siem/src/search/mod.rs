@@ -8,7 +8,7 @@ mod hunt;
 mod jobs;
 mod keepers;
 pub mod routes;
-mod saved;
+pub(crate) mod saved;
 mod scope;
 pub mod worker;
 

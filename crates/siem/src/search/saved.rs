@@ -7,10 +7,11 @@ use crate::types::{NewSavedSearch, SavedSearch, SavedSearchList, SearchLanguage}
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
-use identity::{Action, Session};
+use identity::Action;
 use machine::command::{Condition, OperationChange, RecordOperation};
 use machine::control::platform::SEARCHES;
 use machine::draft::AuditDraft;
+use model::TenantId;
 use std::collections::BTreeMap;
 
 /// The highest number of saved searches of a tenant. Further ones are refused.
@@ -44,7 +45,9 @@ impl Search {
         let draft = AuditDraft { resource: Some(resource(RESOURCE, &id)), ..draft };
         let by = who.session.account().login.as_str().to_owned();
         let search = SavedSearch { id, name, language, text, dialect, by };
-        self.node.keep_json(SEARCHES, key(&who.session, &search.id), Condition::Nothing, &search, draft).await?;
+        self.node
+            .keep_json(SEARCHES, key(who.session.tenant(), &search.id), Condition::Nothing, &search, draft)
+            .await?;
         Ok(search)
     }
 
@@ -52,26 +55,30 @@ impl Search {
         if self.own_searches(who).await?.iter().all(|search| search.id != id) {
             return Err(Problem::not_found("search"));
         }
-        let operation = RecordOperation {
-            table: SEARCHES,
-            key: key(&who.session, id),
-            condition: Condition::Nothing,
-            seen: None,
-            change: OperationChange::Delete,
-            resource: resource(RESOURCE, id),
-            names: BTreeMap::new(),
-        };
+        let operation = deletion(who.session.tenant(), id);
         self.node.keep_all(vec![operation], self.node.draft(who, audit::Action::SearchDelete)).await
     }
 
     /// Checks the permission, and returns the searches of the session's tenant.
     async fn own_searches(&self, who: &Who) -> ApiResult<Vec<SavedSearch>> {
         self.node.permit(who, Action::EventSearch, who.session.tenant(), RESOURCE).await?;
-        let found = self.node.json_records(SEARCHES, &key(&who.session, ""))?;
+        let found = self.node.json_records(SEARCHES, &key(who.session.tenant(), ""))?;
         Ok(found.into_iter().map(|(_, _, search)| search).collect())
     }
 }
 
-fn key(session: &Session, id: &str) -> String {
-    format!("{}/{id}", session.tenant().get())
+pub(crate) fn deletion(tenant: TenantId, id: &str) -> RecordOperation {
+    RecordOperation {
+        table: SEARCHES,
+        key: key(tenant, id),
+        condition: Condition::Nothing,
+        seen: None,
+        change: OperationChange::Delete,
+        resource: resource(RESOURCE, id),
+        names: BTreeMap::new(),
+    }
+}
+
+fn key(tenant: TenantId, id: &str) -> String {
+    format!("{}/{id}", tenant.get())
 }

@@ -4,9 +4,8 @@ use crate::config::ArchiveConfig;
 use archive::job::Jobs;
 use archive::retain::{Hold, Policy};
 use archive::{Archive, Span};
-use machine::control::retention::agreed_period;
 use model::Tenant;
-use model::register::safeguard;
+use model::duration::DAY_MS;
 use replica::Node;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -30,10 +29,7 @@ impl ArchiveWorker {
     pub fn policy(&self, node: &Node) -> Policy {
         let days = |class: u8| self.config.retention_days[usize::from(class.min(3))];
         let control = node.control();
-        let agreed = |tenant: &Tenant| {
-            let agreement = control.agreement(tenant.id).filter(|_| control.binds(tenant.id, safeguard::RETENTION))?;
-            u32::try_from(agreed_period(agreement.field("event_retention"))? / model::duration::DAY_MS).ok()
-        };
+        let agreed = |tenant: &Tenant| u32::try_from(control.event_retention_ms(tenant.id)? / DAY_MS).ok();
         let kept = |tenant: &Tenant| {
             if is_erased(node, tenant.id) { 0 } else { agreed(tenant).unwrap_or(days(tenant.continuity_class)) }
         };

@@ -24,8 +24,7 @@ impl fmt::Display for Part {
 /// An error of opening a data directory or a part of it.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Acknowledged data is missing or changed. Set the part aside ([`super::set_aside`]) and rejoin as a new member;
-    /// never continue with the remaining data.
+    /// Acknowledged data is missing or changed. Rejoin as a new member; never continue with the remaining data.
     #[error("{part} is damaged: {detail}")]
     Damaged { part: Part, detail: String },
     /// Another process uses this directory.

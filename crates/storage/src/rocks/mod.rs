@@ -38,7 +38,7 @@ use options::Shared;
 use parking_lot::Mutex;
 use space::RocksSpace;
 use std::collections::BTreeMap;
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -80,8 +80,8 @@ impl RocksEngine {
     }
 
     /// Returns the folders that have databases below them.
-    pub fn folders(&self) -> [PathBuf; 3] {
-        ["log", "spaces", "damaged"].map(|name| self.directory.join(name))
+    pub fn folders(&self) -> [PathBuf; 2] {
+        ["log", "spaces"].map(|name| self.directory.join(name))
     }
 
     /// Returns the size of the tables of each keyspace in all open state stores, in bytes.
@@ -122,34 +122,6 @@ impl Engine for RocksEngine {
     fn space(&self, name: &str, keyspaces: &[&'static str]) -> io::Result<Arc<dyn StateStore>> {
         Ok(self.open_space(name, keyspaces)?)
     }
-}
-
-/// Moves a damaged part aside for later inspection and returns its new path. The engine must not be open.
-///
-/// Without its log a node must rejoin as a new member, because its past votes are lost.
-pub fn set_aside(directory: &Path, part: &Part) -> Result<PathBuf, OpenError> {
-    let lock = lock(directory)?;
-    let (from, name) = match part {
-        Part::Log => (directory.join("log"), "log".to_owned()),
-        Part::Space(name) => {
-            crate::name::check(name)?;
-            (space::directory_of(directory, name), format!("space-{name}"))
-        }
-    };
-    let aside = directory.join("damaged");
-    disk::create_directory(&aside)?;
-    let taken = disk::names(&aside)?.len();
-    let to = aside.join(format!("{name}-{taken}"));
-    fs::rename(&from, &to)?;
-    disk::sync_directory(&aside)?;
-    disk::sync_directory(from.parent().expect("it is inside the data directory"))?;
-    if *part == Part::Log {
-        // Without `FORMAT`, the next start creates a new log instead of reporting a missing one.
-        fs::remove_file(directory.join("FORMAT"))?;
-        disk::sync_directory(directory)?;
-    }
-    drop(lock);
-    Ok(to)
 }
 
 fn lock(directory: &Path) -> Result<File, OpenError> {

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::suite::{self, Fixture};
+use std::fs;
 use tempfile::TempDir;
 
 fn files() -> Files {
@@ -162,17 +163,6 @@ fn a_lost_key_of_the_log_is_damage_and_not_the_end_of_the_log() {
 }
 
 #[test]
-fn a_log_that_is_set_aside_makes_room_for_a_new_one() {
-    let bed = closed_log();
-    let log = bed.directory.path().join("log");
-    flip(&last_file(&log, ".log"), |length| length / 3);
-    let Err(OpenError::Damaged { part, .. }) = open(bed.directory.path()) else { panic!("the damage is noticed") };
-    let aside = set_aside(bed.directory.path(), &part).unwrap();
-    assert!(aside.join("CURRENT").exists() && !log.exists());
-    assert_eq!(bounds(&open(bed.directory.path()).unwrap()), None);
-}
-
-#[test]
 fn a_flipped_bit_in_a_table_of_the_log_is_reported_and_never_read() {
     let bed = RocksBed::new();
     commit(&bed, vec![append(GROUP, 1..=2000)]).unwrap();
@@ -225,11 +215,6 @@ fn a_damaged_space_is_named_and_the_others_open() {
         assert_eq!(*part, Part::Space("g0".into()));
         let space = bed.engine().space("g1", &["data"]).unwrap();
         assert_eq!(suite::all(&*space, DATA).len(), 100);
-        drop(space);
-        bed.engine = None;
-        set_aside(bed.directory.path(), part).unwrap();
-        bed.restart();
-        assert!(suite::all(&*bed.engine().space("g0", &["data"]).unwrap(), DATA).is_empty());
     }
 }
 
@@ -268,7 +253,6 @@ fn only_zstandard_gets_a_level_since_it_would_make_lz4_slow() {
 fn a_directory_belongs_to_one_engine_at_a_time() {
     let bed = RocksBed::new();
     assert!(matches!(open(bed.directory.path()), Err(OpenError::InUse)));
-    assert!(matches!(set_aside(bed.directory.path(), &Part::Log), Err(OpenError::InUse)));
     assert!(matches!(look(bed.directory.path(), &files()), Err(OpenError::InUse)));
     let space = bed.engine().space("g0", &["data"]).unwrap();
     put(&*space, 1);

@@ -78,7 +78,10 @@ async fn step_all(node: &Node, led: &Led) -> Result<Backlog, IndexError> {
         // The records of a copy are complete before anything is derived from them.
         for table in owner.tables.iter().chain(control.dropped_tables(owner.id).map(|(dropped, _)| dropped)) {
             let mut details = control.details(owner.id, table.id).unwrap_or_default();
-            let days = control.version_days(owner.id, table.id);
+            let days = match node.home().machine.has(crate::defects::HOLD_UNVERSIONED) {
+                true => control.details(owner.id, table.id).map_or(0, |details| details.history_days),
+                false => control.version_days(owner.id, table.id),
+            };
             if details.history_days != days {
                 Arc::make_mut(&mut details).history_days = days;
             }

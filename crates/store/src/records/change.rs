@@ -3,15 +3,17 @@
 use super::{Records, etag, filter};
 use crate::defects;
 use crate::patterns::Patterns;
+use crate::retention::erasure::task::delete_at_once;
 use crate::types::{Change, Patch};
 use api::ApiResult;
-use api::problem::{Problem, Violation};
+use api::problem::{Problem, Unavailable, Violation};
 use api::types::{Fields, Precondition, Who};
 use identity::{Action, Capability, FieldMask, Session};
 use machine::command::{Condition, KnownTable, OnValues, OperationChange, RecordOperation};
 use model::filter::Filter;
 use model::{Field, FieldId, FieldRule, Hlc, Merge, Record, TableId, Value};
 use replica::auth::authorize::Target;
+use replica::problems::RETRY_AFTER;
 use replica::release::mask::visible_ids;
 use replication::stamp::SKEW_MS_MAX;
 use std::collections::BTreeSet;
@@ -75,6 +77,16 @@ impl Records {
     ) -> ApiResult<Converted> {
         if target.restricted.has(key) && !self.restores(who, target, change, precondition) {
             self.refuse_restricted(who, target, key).await?;
+        }
+        if matches!(change, Some(Change::Put(_) | Change::Patch(_))) {
+            for (id, erasure) in target.control.pending_erasures(target.tenant.id, target.table.id, key) {
+                // A region that erases later would take the new record along.
+                if let Some(region) = Box::pin(delete_at_once(&self.node, id, &erasure)).await.first() {
+                    let detail =
+                        format!("this key is being erased, and {region} has yet to do so: nothing was written");
+                    return Err(Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER));
+                }
+            }
         }
         let patch = if let Some(Change::Patch(patch)) = change { Some(patch) } else { None };
         let (is_insert, creates) = (matches!(change, Some(Change::Insert(_))), patch.is_some_and(|patch| patch.create));

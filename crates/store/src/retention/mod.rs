@@ -26,6 +26,7 @@ pub use buckets::{Buckets, Located, Wanted, Withdrawn};
 
 use api::ApiResult;
 use machine::control::follow_up::{Fingerprints, Remains};
+use machine::draft::AuditDraft;
 use model::Origin;
 use model::Tenant;
 use replica::Node;
@@ -38,6 +39,8 @@ pub struct Retention {
     consumers: Arc<dyn Consumers>,
     /// The time for which the region's backups keep data, if it has any.
     pub backups_kept_ms: parking_lot::Mutex<Option<u64>>,
+    /// Returns the time of the region's last backup, or 0.
+    last_backup_ms: fn(&Node) -> u64,
     buckets: Arc<dyn Buckets>,
 }
 
@@ -46,9 +49,10 @@ impl Retention {
         node: Arc<Node>,
         consumers: Arc<dyn Consumers>,
         backups_kept_ms: Option<u64>,
+        last_backup_ms: fn(&Node) -> u64,
         buckets: Arc<dyn Buckets>,
     ) -> Self {
-        Self { node, consumers, backups_kept_ms: backups_kept_ms.into(), buckets }
+        Self { node, consumers, backups_kept_ms: backups_kept_ms.into(), last_backup_ms, buckets }
     }
 }
 
@@ -78,4 +82,13 @@ pub trait Consumers: Send + Sync {
 
     /// Counts the tenant's alerts, incidents, blocks and saved searches that name a person.
     fn search_alerts(&self, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<Remains>>;
+
+    /// Deletes the tenant's searches that name a person, and were saved before a time.
+    async fn erase_searches(
+        &self,
+        owner: &Tenant,
+        person: &Fingerprints,
+        before_ms: u64,
+        draft: AuditDraft,
+    ) -> ApiResult<()>;
 }

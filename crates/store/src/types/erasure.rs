@@ -1,6 +1,7 @@
 //! Erasures: the permanent removal of data from all regions.
 
 use machine::control::follow_up::Remains;
+use machine::inventory::Place;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -194,4 +195,25 @@ pub struct ErasedRegion {
 pub struct ErasureList {
     /// The erasures, newest first.
     pub erasures: Vec<ErasureView>,
+    /// Every place where a tenant's data can be, and what the erasure of a person does there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub places: Vec<ErasurePlace>,
+}
+
+/// The effect of erasures on one place.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ErasurePlace {
+    /// The place, such as `versions`.
+    pub place: String,
+    /// Whether the person's data is removed from it.
+    pub erased: bool,
+    /// The way in which it is removed, or the reason why it stays.
+    pub detail: String,
+}
+
+impl From<Place> for ErasurePlace {
+    fn from(place: Place) -> Self {
+        let rule = place.duties().erasure;
+        Self { place: place.name().into(), erased: rule.is_enforced(), detail: rule.text().into() }
+    }
 }

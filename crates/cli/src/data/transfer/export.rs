@@ -220,7 +220,12 @@ impl<W: Write + Send> Writer<W> {
                 let is_masked = |json: &Json| json.as_str().is_some_and(|text| text.contains(MASKED));
                 let typed = fields.iter().map(|field| {
                     let json = values.get(&field.name);
-                    read(field.kind, json.filter(|json| field.kind == FieldKind::Text || !is_masked(json)))
+                    ensure!(
+                        field.kind == FieldKind::Text || !json.is_some_and(is_masked),
+                        "a value of {} is masked, which Parquet cannot show: export CSV, or leave the field out",
+                        field.name
+                    );
+                    read(field.kind, json)
                 });
                 let typed: Vec<Option<Value>> = typed.collect::<Result<_>>()?;
                 let key = Value::Text(key);

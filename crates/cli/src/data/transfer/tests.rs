@@ -530,3 +530,11 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn parquet_refuses_a_masked_number() {
+    let fields: [Field; 1] = serde_json::from_value(json!([{"name": "card", "kind": "int"}])).unwrap();
+    let mut writer = Writer::new(Format::Parquet, Vec::new(), &fields, true).unwrap();
+    let refused = writer.push(&fields, "k".into(), Map::from_iter([("card".into(), json!("[masked card]"))]));
+    assert!(refused.unwrap_err().to_string().contains("export CSV"));
+}

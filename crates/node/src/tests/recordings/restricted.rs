@@ -54,6 +54,10 @@ async fn a_restricted_recording_is_neither_overwritten_nor_deleted_nor_described
         assert_restricted(topic.delete(who, &pbx.open(0, Action::RecordDelete).await, "call").await);
         let listing = Listing { limit: 1, ..Listing::default() };
         let listed = topic.list(who, &pbx.open(0, Action::RecordRead).await, &listing).await.unwrap();
+        assert!(listed.items[0].content().unwrap().metadata.user.is_empty());
+        let reader = pbx.administrator("rita", pbx.tenant, Role::Reader).await;
+        assert!(topic.list(&reader, &pbx.open(0, Action::RecordRead).await, &listing).await.unwrap().items.is_empty());
+        let listed = topic.list(&admin, &pbx.open(0, Action::RecordRead).await, &listing).await.unwrap();
         assert!(listed.items[0].content().unwrap().metadata.user.keys().eq([Metadata::SUBJECT]));
         pbx.overwrite(0, "other").await.unwrap();
         pbx.take_step(&admin, json!({"step": "lift"})).await;
@@ -63,10 +67,10 @@ async fn a_restricted_recording_is_neither_overwritten_nor_deleted_nor_described
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_survives_an_upload_or_a_deletion_in_a_region_that_has_not_heard_of_the_restriction() {
+async fn an_upload_or_a_deletion_in_an_unaware_region_takes_effect_at_the_lift() {
     for deletes in [false, true] {
         let pbx = Exchange::start(3, BucketSettings::default()).await;
-        let id = pbx.put(named("call"), b"one").await.id.to_string();
+        pbx.put(named("call"), b"one").await;
         let admin = pbx.request_for("call").await;
         pbx.has_files(1).await;
         pbx.network.partition(&[NodeId::new(1), NodeId::new(3)], &[NodeId::new(2)]);
@@ -79,14 +83,12 @@ async fn it_survives_an_upload_or_a_deletion_in_a_region_that_has_not_heard_of_t
             pbx.overwrite(1, "call").await.unwrap();
         }
         sleep(MINUTE / 60).await;
-        pbx.take_step(&admin, json!({"step": "lift"})).await;
         pbx.network.heal_all();
         sleep(2 * MINUTE).await;
-        for at in [0, 1] {
-            let bucket = pbx.open(at, Action::RecordRead).await;
-            assert_eq!(pbx.topic(at).find(&pbx.agents[at], &bucket, "call", Some(&id)).await.unwrap().version_id(), id);
-        }
         pbx.has_files(if deletes { 1 } else { 2 }).await;
+        pbx.take_step(&admin, json!({"step": "lift"})).await;
+        sleep(62 * MINUTE).await;
+        pbx.has_files(usize::from(!deletes)).await;
         pbx.stop().await;
     }
 }

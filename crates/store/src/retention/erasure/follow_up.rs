@@ -114,6 +114,11 @@ impl Work<'_> {
         {
             return Ok(!last.waiting.is_empty() || !last.unsearched.is_empty());
         }
+        let FollowUp { person, searched_ms, .. } = self.follow_up;
+        if person.has_values {
+            let draft = draft(node, self.id, self.owner.id, audit::Action::RecordErase);
+            self.topic.consumers.erase_searches(self.owner, person, *searched_ms, draft).await?;
+        }
         let (at_ms, known) = (node.world.clock.wall_ms(), self.known(&family));
         let mut found = self.search(known.clone()).await;
         let mut due = self.sort(&mut found, &family, &known);

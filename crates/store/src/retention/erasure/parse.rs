@@ -7,8 +7,8 @@ use api::ApiResult;
 use api::problem::{Problem, Violation};
 use machine::control::Control;
 use machine::control::destroy::Discarded;
-use machine::control::follow_up::{Fingerprints, FollowUp, Keys};
-use model::{TableId, Tenant, limit};
+use machine::control::follow_up::{Fingerprints, FollowUp, Keys, insert};
+use model::{TableId, Tenant, TenantId, limit};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The highest number of keys, names, ids and subjects of one erasure.
@@ -31,6 +31,25 @@ impl Order {
         let (buckets, records): (Keys, Keys) = keys.into_iter().partition(|(id, _)| has_locks(*id));
         let wanted = buckets.into_iter().map(|(id, versions)| (id, Wanted { versions, ..Wanted::default() }));
         Self { records, recordings: Some(BTreeMap::from_iter(wanted)).filter(|all| !all.is_empty()), follow_up }
+    }
+
+    /// Adds each key in the tables that were made from its own. A copy that is not complete would get the record after
+    /// its erasure, so the certificate names that one instead.
+    pub(super) fn add_copies(&mut self, control: &Control, tenant: TenantId) {
+        let named = self.records.clone();
+        let erasures = |table, key: &str| control.erasures_of(tenant, table).filter(|one| one.2.contains(key)).count();
+        for table in control.all_tables(tenant) {
+            let Some(keys) = named.get(&table.id) else { continue };
+            for copy in control.derived_tables(tenant, table) {
+                if control.copies(tenant).any(|(unfinished, _)| unfinished.id == copy.id) {
+                    continue;
+                }
+                // A key that was erased only in the copy may be somebody else's there by now.
+                for key in keys.iter().filter(|key| erasures(copy.id, key) <= erasures(table.id, key)) {
+                    insert(&mut self.records, copy.id, key);
+                }
+            }
+        }
     }
 }
 

@@ -1,10 +1,8 @@
 //! Handlers for deleting and restoring tenants, and for erasing records. [`super::task`] does the erasing.
 
 use super::parse::{Order, parse};
-use super::task::fence_of;
+use super::task::delete_at_once;
 use crate::catalog::tenants::tenant_view;
-use crate::defects;
-use crate::replication::fence;
 use crate::retention::{Retention, buckets};
 use crate::types::{ErasedRegion, ErasedTable, ErasureList, ErasureView, NewErasure, TenantView, VerificationView};
 use api::ApiResult;
@@ -15,9 +13,9 @@ use machine::control::destroy::Discarded;
 use machine::control::erasure::{ErasedRecordings, Erasure, ErasureChange, Subject};
 use machine::control::follow_up::{Keys, UNDONE, contains, each, insert};
 use machine::control::register::restriction_id;
-use machine::control::rotation::Rotation;
 use machine::control::{Control, ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
+use machine::inventory::Place;
 use model::Tenant;
 use model::register::kind;
 use model::topology::{FormerNode, KeyDestruction};
@@ -72,6 +70,7 @@ impl Retention {
         self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
         let mut order = parse(&self.node, &owner, request)?;
         order.follow_up.absent = self.absent(&owner, &order.records).await;
+        order.add_copies(&self.node.control(), owner.id);
         self.carry_out(&owner, order, self.node.draft(who, audit::Action::RecordErase)).await
     }
 
@@ -151,7 +150,7 @@ impl Retention {
         let erasures: Vec<_> = seen.map(|(id, erasure)| self.erasure_view(*id, erasure, !is_of_platform)).collect();
         let tenants: BTreeSet<String> = erasures.iter().map(|erasure| erasure.tenant.clone()).collect();
         self.node.viewed_tenants(who, "erasures", tenants).await?;
-        Ok(ErasureList { erasures })
+        Ok(ErasureList { erasures, places: Place::ALL.iter().copied().map(Into::into).collect() })
     }
 
     async fn begin_erasure(&self, change: ErasureChange, draft: AuditDraft) -> ApiResult<ErasureView> {
@@ -159,21 +158,12 @@ impl Retention {
             ControlOutcome::Erasure(id) => {
                 let begun = self.node.control().erasures.get(&id).cloned();
                 let begun = begun.ok_or_else(|| failed_in_control(ProposeFailed::Unknown))?;
-                let pending_regions = self.delete_at_once(id, &begun).await;
+                let pending_regions = delete_at_once(&self.node, id, &begun).await;
                 Ok(ErasureView { pending_regions, keys: BTreeMap::new(), ..self.erasure_view(id, &begun, true) })
             }
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             _ => Err(Problem::not_found("tenant")),
         }
-    }
-
-    /// Raises the erasure's fence, which deletes the records, before the response. Returns the regions still pending.
-    async fn delete_at_once(&self, id: u64, erasure: &Erasure) -> Vec<String> {
-        let is_wanted = erasure.subject != Subject::Tenant && !self.node.home().machine.has(defects::ERASED_ONCE);
-        let owner = self.node.control().tenants.get(&erasure.tenant).cloned();
-        let Some(owner) = owner.filter(|_| is_wanted) else { return Vec::new() };
-        let pending = fence::raise(&self.node, &owner, fence_of(&self.node, id, erasure)).await;
-        pending.into_iter().map(|region| self.node.region_name(region)).collect()
     }
 
     fn erasure_view(&self, id: u64, erasure: &Erasure, with_keys: bool) -> ErasureView {
@@ -346,15 +336,10 @@ fn unreadable_since_ms(former: &FormerNode) -> Option<u64> {
     }
 }
 
-/// Returns the key rotation that destroys the keys of an erasure.
-fn rotation_of(control: &Control, erasure: u64) -> Option<&Rotation> {
-    control.rotations.values().find(|rotation| rotation.erasures.contains(&erasure)).map(|rotation| &**rotation)
-}
-
 /// Returns the time at which all nodes of a region had destroyed their old keys, in the key rotation for an erasure or
 /// at their removal.
 fn keys_destroyed_ms(control: &Control, erasure: u64, region: RegionId) -> Option<u64> {
-    let (topology, rotation) = (&control.topology, rotation_of(control, erasure));
+    let (topology, rotation) = (&control.topology, control.destruction_of(erasure));
     let rotated_ms = |node: NodeId| rotation.and_then(|rotation| rotation.destroyed_ms(node));
     let name = topology.region_name(region);
     let present = topology.nodes_in(region).into_iter().map(rotated_ms);
@@ -368,7 +353,7 @@ fn keys_destroyed_ms(control: &Control, erasure: u64, region: RegionId) -> Optio
 
 /// Returns the names of the removed nodes whose disks may still have the data of an erasure, with a key that opens it.
 fn undestroyed_nodes(control: &Control, id: u64, erasure: &Erasure) -> Vec<String> {
-    let (topology, rotation) = (&control.topology, rotation_of(control, id));
+    let (topology, rotation) = (&control.topology, control.destruction_of(id));
     let allowed = control.tenants.get(&erasure.tenant).into_iter().flat_map(|owner| &owner.allowed_regions);
     let earlier = topology.residences.get(&erasure.tenant).into_iter().flat_map(|residence| &residence.former);
     let regions: Vec<String> = allowed.chain(earlier).map(|region| topology.region_name(*region)).collect();

@@ -6,7 +6,7 @@
 //!    all the reported changes.
 //! 3. In each region, the leader of the tenant's group purges earlier versions, conflicts, stored responses, and the
 //!    old and new values in the audit log. It waits until retention has truncated the change log past the deletions.
-//! 4. It reports to the control plane, which keeps the erasure as a certificate.
+//! 4. Once a backup knows the erasure, it reports to the control plane, which keeps the erasure as a certificate.
 //!
 //! Every node runs this task, which polls the unfinished erasures; `Work::advance` has the steps. An [`Erasure`] holds
 //! the reports: `deleted` covers the deletions of step 2, and `regions` are those that have done step 4. Changes are
@@ -26,7 +26,7 @@ use super::departed;
 use super::watch::Watch;
 use crate::catalog::purge;
 use crate::defects;
-use crate::replication::home;
+use crate::replication::{fence, home};
 use crate::retention::Retention;
 use crate::retention::decide::is_destroyed;
 use crate::retention::settled::Settled;
@@ -42,6 +42,7 @@ use model::topology::{RegionState, Residence};
 use model::{GroupId, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::raft::batch::ProposeFailed;
 use replica::{DataGroup, Node};
+use replication::stamp::SKEW_MS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -130,10 +131,19 @@ fn is_due(node: &Node, erasure: &Erasure) -> bool {
 }
 
 /// Returns the fence of an erasure: it closes a whole tenant to writes, or deletes the named records.
-pub(crate) fn fence_of(node: &Node, id: u64, erasure: &Erasure) -> Fence {
+fn fence_of(node: &Node, id: u64, erasure: &Erasure) -> Fence {
     let Subject::Records(keys) = &erasure.subject else { return Fence::Tenant };
     let draft = draft(node, id, erasure.tenant, audit::Action::RecordErase);
     Fence::Records(ErasedRecords { erasure: id, at_ms: erasure.at_ms, keys: keys.clone(), earlier: None, draft })
+}
+
+/// Raises an erasure's fence, which deletes its records, in all regions. Returns those that have not confirmed it.
+pub(crate) async fn delete_at_once(node: &Node, id: u64, erasure: &Erasure) -> Vec<String> {
+    let is_wanted = erasure.subject != Subject::Tenant && !node.home().machine.has(defects::ERASED_ONCE);
+    let owner = node.control().tenants.get(&erasure.tenant).cloned();
+    let Some(owner) = owner.filter(|_| is_wanted) else { return Vec::new() };
+    let pending = fence::raise(node, &owner, fence_of(node, id, erasure)).await;
+    pending.into_iter().map(|region| node.region_name(region)).collect()
 }
 
 /// Returns the command that raises the fence of an erasure in this region.
@@ -239,7 +249,7 @@ impl Work<'_> {
         let erased = self.with_departed(deleted);
         let Some(values) = self.purge_once(progress, &erased).await? else { return Ok(()) };
         let is_in_change_log = self.data.machine.has_changes_upto(self.partition(), &erased)?;
-        if is_in_change_log || self.has_events()? {
+        if is_in_change_log || self.has_events()? || !self.is_backed_up() {
             return Ok(());
         }
         // Step 4. A copy that has begun meanwhile may have rows from before the purge.
@@ -492,6 +502,14 @@ impl Work<'_> {
         let received_ms = oldest.first().and_then(|(_, row)| self.topic.consumers.received_ms(row));
         let precedes_request = received_ms.is_some_and(|received_ms| received_ms <= self.erasure.at_ms);
         Ok(self.is_of_tenant() && precedes_request)
+    }
+
+    /// Returns whether a restore from the region's last backup would repeat the erasure, or the region has no backups.
+    fn is_backed_up(&self) -> bool {
+        // No backup can be as late as the time of a clock that was ahead.
+        let is_misdated = self.erasure.at_ms > self.node.world.clock.wall_ms() + SKEW_MS_MAX;
+        let has_backups = self.topic.backups_kept_ms.lock().is_some();
+        !has_backups || is_misdated || (self.topic.last_backup_ms)(self.node) >= self.erasure.at_ms
     }
 
     /// Reports that this region is done, with the number of removed audit values and the time until which its backups

@@ -31,6 +31,8 @@ pub(super) struct Judge<'a> {
     /// The keys of the person's records, which recordings may have as their subject.
     subjects: BTreeSet<&'a str>,
     ignores_types: bool,
+    /// Whether somebody else takes part in the record or recording that is being judged.
+    is_shared: bool,
     pub found: Found,
 }
 
@@ -42,7 +44,7 @@ impl<'a> Judge<'a> {
         let records = each(&sought.known).filter(|(table, _)| has_values && !control.is_bucket(tenant, *table));
         let (subjects, ignores_types) =
             (records.map(|(_, key)| key).collect(), node.home().machine.has(defects::TYPES_IGNORED));
-        Self { control, sought, tables, subjects, ignores_types, found: Found::default() }
+        Self { control, sought, tables, subjects, ignores_types, is_shared: false, found: Found::default() }
     }
 
     /// Returns a table unless the search is not about it.
@@ -55,6 +57,7 @@ impl<'a> Judge<'a> {
             return;
         }
         let is_later = at.ms > self.sought.until_ms;
+        let is_doubtful = is_doubtful || self.is_shared && reason != MatchReason::Named;
         let evidence = Evidence { is_later, is_doubtful, reason, place: at.place, at_ms: at.ms, field: field.into() };
         let (exists, subject) = (at.place == MatchPlace::Record, subject.map(str::to_owned));
         self.found.add((at.table, at.key.into()), Hit { evidence, exists, has_later: is_later, subject });
@@ -86,6 +89,7 @@ impl<'a> Judge<'a> {
     }
 
     pub fn record(&mut self, at: At<'_>, record: &Record) {
+        self.is_shared = self.refers_to_several(at.table, record);
         let times = || record.visible().map(|(_, state)| state.stamp().hlc.wall_ms());
         let later = times().max().filter(|ms| *ms > self.sought.until_ms);
         times().min().into_iter().chain(later).for_each(|ms| self.key(At { ms, ..at }));
@@ -100,6 +104,19 @@ impl<'a> Judge<'a> {
                 FieldState::Counter { .. } => {}
             }
         }
+        self.is_shared = false;
+    }
+
+    /// Returns whether a record refers to one of the person's, and to somebody else's in the same table.
+    fn refers_to_several(&self, table: TableId, record: &Record) -> bool {
+        let Some(details) = self.control.table_details.get(&(self.sought.tenant, table)) else { return false };
+        let references = details.rules.iter().filter_map(|(field, rule)| Some((field, rule.references?)));
+        let parties = references.filter_map(|(field, target)| match record.fields.get(field)? {
+            FieldState::Register { value: Value::Text(key), .. } => Some((target, self.known(target, key).is_some())),
+            _ => None,
+        });
+        let parties: BTreeSet<(TableId, bool)> = parties.collect();
+        parties.iter().any(|(target, is_known)| *is_known && parties.contains(&(*target, false)))
     }
 
     /// Returns the fields that a table has or had.
@@ -183,6 +200,10 @@ impl<'a> Judge<'a> {
             // No later recording gets this id.
             self.note(At { ms: 0, ..at }, (MatchReason::Named, false), "id", None);
         }
+        let is_other = |subject: &String| {
+            !self.subjects.contains(subject.as_str()) && terms::in_text(person, subject) != Some(Degree::Whole)
+        };
+        self.is_shared = person.has_values && described.subjects.len() > 1 && described.subjects.iter().any(is_other);
         let is_certain = |text: &String| {
             text.split([';', '"']).any(|one| is_unmistakable(one) && terms::in_text(person, one) == Some(Degree::Whole))
         };
@@ -205,6 +226,7 @@ impl<'a> Judge<'a> {
                 self.note(at, (MatchReason::Reference, false), "subject", Some(subject));
             }
         }
+        self.is_shared = false;
         let hit = self
             .found
             .hits

@@ -7,6 +7,7 @@ use crate::retention::Retention;
 use crate::types::MatchPlace;
 use machine::control::destroy::Discarded;
 use machine::control::follow_up::{Fingerprints, Keys, Remains, each, insert};
+use machine::inventory::Place;
 use model::{GroupId, RegionId, Tenant};
 use replica::Node;
 use std::collections::{BTreeSet, VecDeque};
@@ -51,12 +52,31 @@ impl Search {
         let (control, has_values) = (node.control(), self.sought.person.has_values);
         let regions = control.topology.cluster.regions.iter().map(|region| region.id);
         for region in regions.filter(|id| control.topology.has_hosted(owner, *id) && !self.unreached.contains(id)) {
+            let rows = |place| owner.allows(region).then_some(Cursor::Rows(place, Vec::new()));
+            let first_page = |place: &Place| match place {
+                Place::AuditValues => Some(Cursor::Audit(GroupId::new(0), 0)),
+                Place::Records => rows(MatchPlace::Record),
+                Place::Versions => rows(MatchPlace::Version).filter(|_| has_values),
+                Place::Conflicts => rows(MatchPlace::Conflict).filter(|_| has_values),
+                Place::Events => (has_values && self.remains.is_none()).then_some(Cursor::Events(0)),
+                // They are read with the records, with the audit values, and at the end.
+                Place::Copies | Place::Recordings | Place::AuditEntries | Place::Alerts | Place::SavedSearches => None,
+                Place::Changes
+                | Place::Responses
+                | Place::Indexes
+                | Place::Counters
+                | Place::Buffers
+                | Place::DeadLetters
+                | Place::Accounts
+                | Place::Backups => {
+                    assert!(!place.duties().search.is_enforced(), "the inventory promises a search of {place:?}");
+                    None
+                }
+            };
+            let mut pages: Vec<Cursor> = Place::ALL.iter().filter_map(first_page).collect();
             // The log comes first: a recording that it has and the rows lack is then gone, and not new.
-            self.pending.push_back((region, Cursor::Audit(GroupId::new(0), 0)));
-            let places = [MatchPlace::Record, MatchPlace::Version, MatchPlace::Conflict].into_iter();
-            let places = places.filter(|place| owner.allows(region) && (has_values || *place == MatchPlace::Record));
-            self.pending.extend(places.map(|place| (region, Cursor::Rows(place, Vec::new()))));
-            self.pending.extend((has_values && self.remains.is_none()).then_some((region, Cursor::Events(0))));
+            pages.sort_by_key(|cursor| !matches!(cursor, Cursor::Audit(..)));
+            self.pending.extend(pages.into_iter().map(|cursor| (region, cursor)));
             for table in control.all_tables(owner.id).filter(|table| has_values || table.is_bucket()) {
                 if control.gap(region, owner.id, table.id).is_some()
                     && !control.is_destroyed(Discarded::Table(owner.id, table.id))

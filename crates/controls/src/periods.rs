@@ -1,0 +1,65 @@
+//! The time for which each place of the inventory keeps a tenant's data, beside the time that its agreement allows.
+
+use machine::command::IDEMPOTENCY_KEPT_MS;
+use machine::control::Control;
+use machine::control::retention::{Kept, agreed_period};
+use machine::inventory::Place;
+use model::Tenant;
+use model::duration::DAY_MS;
+use replica::Node;
+
+/// The times of one place, in milliseconds.
+#[derive(Default)]
+pub(crate) struct Period {
+    /// `None` if each table or node has its own, or there is none.
+    pub kept_ms: Option<u64>,
+    pub allowed_ms: Option<u64>,
+}
+
+impl Period {
+    pub(crate) fn new(node: &Node, control: &Control, tenant: &Tenant, place: Place) -> Self {
+        let agreed = |field: &str| agreed_period(control.agreement(tenant.id)?.field(field));
+        let period = |kept| control.retention.time_ms(kept);
+        let like_records = |kept_ms| Self { kept_ms: Some(kept_ms), allowed_ms: agreed("retention") };
+        match place {
+            Place::Versions => {
+                let bounded = tenant
+                    .tables
+                    .iter()
+                    .filter(|table| agreed("retention").is_none() || control.agreed_ms(tenant.id, table.id).is_some());
+                let days = bounded.filter_map(|table| Some(control.details(tenant.id, table.id)?.history_days)).max();
+                like_records(u64::from(days.unwrap_or(0)) * DAY_MS)
+            }
+            Place::Conflicts => like_records(period(Kept::Conflicts)),
+            Place::Changes => like_records(period(Kept::Changes).max(period(Kept::MissingChanges))),
+            Place::Responses => like_records(IDEMPOTENCY_KEPT_MS),
+            Place::Copies => like_records(period(Kept::DroppedTables)),
+            Place::AuditValues => Self {
+                kept_ms: Some(control.audit_values_ms(tenant.id)),
+                // The specification demands three years of logs, so only the agreement's own field goes below that.
+                allowed_ms: agreed("audit_values").or(agreed("retention").map(|ms| ms.max(Kept::AuditLog.least_ms()))),
+            },
+            Place::AuditEntries => Self { kept_ms: Some(period(Kept::AuditLog)), allowed_ms: None },
+            Place::Events | Place::DeadLetters => {
+                Self { kept_ms: control.event_retention_ms(tenant.id), allowed_ms: agreed("event_retention") }
+            }
+            Place::Backups => {
+                let regions = tenant.allowed_regions.iter().map(|id| node.region_name(*id));
+                let kept_ms = regions.filter_map(|name| backup::schedule::recipient::period_ms(node, &name)).max();
+                Self { kept_ms, allowed_ms: agreed("backup_retention").or(agreed("retention")) }
+            }
+            Place::Records
+            | Place::Recordings
+            | Place::Indexes
+            | Place::Counters
+            | Place::Buffers
+            | Place::Alerts
+            | Place::SavedSearches
+            | Place::Accounts => Self::default(),
+        }
+    }
+
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.kept_ms.zip(self.allowed_ms).is_some_and(|(kept_ms, allowed_ms)| kept_ms > allowed_ms)
+    }
+}
