@@ -34,7 +34,7 @@ struct Arguments {
     /// Counts the entries of change logs, audit logs and the event log, instead of running the reference model.
     #[arg(long, global = true)]
     logs: bool,
-    /// Erases one of two people by a request, and looks for her in all routes, all storage and a restored backup.
+    /// Applies each duty to the copies of two people's data, erases one, and looks for her everywhere, also in a restore.
     #[arg(long, global = true, conflicts_with = "logs")]
     subjects: bool,
     /// Kills nodes that hold leases, this many times, and injects no other faults.

@@ -50,7 +50,7 @@ pub(crate) const fn logs(plant: Plant, check: &'static str) -> Trial {
     Trial { load: Some(Load::Logs), ..model(plant, check, &[]) }
 }
 
-/// A bug in the search for a person, or in her erasure.
+/// A bug in a duty of the inventory.
 const fn subject(defect: Defect, check: &'static str) -> Trial {
     Trial { load: Some(Load::Subjects), ..model(Plant::Inside(defect), check, &[]) }
 }
@@ -145,6 +145,10 @@ pub const TRIALS: &[Trial] = {
         subject(store::defects::ERASURE_ABANDONED, "subject"),
         subject(store::defects::VERIFIED_BY_MAJORITY, "subject").at(20),
         subject(store::defects::TYPES_IGNORED, "stranger"),
+        subject(replica::defects::RECIPIENT_IGNORED, "category"),
+        subject(machine::defects::AGE_RENEWED, "retention"),
+        subject(store::defects::HOLD_UNVERSIONED, "hold"),
+        subject(replica::defects::COPY_UNRESTRICTED, "restriction"),
         logs(Plant::EarlyAck, "durability"),
         logs(Plant::VoteForgotten, "durability"),
         logs(Plant::DuplicateApply, "twice"),

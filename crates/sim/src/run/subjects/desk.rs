@@ -25,6 +25,8 @@ pub(super) struct Desk {
     pub token: String,
     /// The ids of the copied parts, each after its person's name. They have no marker.
     pub copies: parking_lot::Mutex<Vec<(&'static str, String)>>,
+    /// The ids of the copies that were made from the first bucket.
+    pub payments: parking_lot::Mutex<Vec<String>>,
     login: &'static str,
     totp: TotpSecret,
 }
@@ -43,6 +45,7 @@ impl Desk {
             handles: Arc::clone(&world.handles),
             token: String::new(),
             copies: Default::default(),
+            payments: Default::default(),
             totp,
             login,
         };

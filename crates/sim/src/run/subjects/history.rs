@@ -37,6 +37,7 @@ pub(super) const BOB: Person = Person {
     phones: ["+49 44 555 01 02", "044/555 01021", "sip:0041445550103@pbx"],
     customer: "47-11",
 };
+pub(super) const TABLES: [&str; 3] = ["contacts", "calls", "leads"];
 /// One without versioning, and one with locks.
 pub(super) const BUCKETS: [&str; 2] = ["voicemail", "evidence"];
 const LOCK_MS: u64 = 35_000;
@@ -52,7 +53,7 @@ fn table(name: &str) -> Value {
     json!({"name": name, "fields": fields, "indexes": [["note"]], "history_days": u8::from(!name.starts_with("calls"))})
 }
 
-fn recording(name: &str, metadata: &Value) -> Value {
+pub(super) fn recording(name: &str, metadata: &Value) -> Value {
     json!({"name": name, "content": "UklGRg==", "metadata": metadata})
 }
 
@@ -61,7 +62,7 @@ pub(super) async fn begin(desk: &Desk) -> Result<(), String> {
     for bucket in BUCKETS {
         desk.must(0, "POST", "buckets", json!({"name": bucket, "object_lock": bucket == BUCKETS[1]})).await?;
     }
-    for name in ["contacts", "calls", "leads"] {
+    for name in TABLES {
         desk.must(0, "POST", "tables", table(name)).await?;
         let entry = json!({"title": name, "fields": {"fields": "email, phone, customer, others"}});
         desk.must(0, "PUT", &format!("/v1/registers/identifiers/{name}"), entry).await?;
@@ -109,7 +110,7 @@ impl Client<'_> {
     }
 
     async fn write(&mut self, person: &Person) -> bool {
-        let (base, suffix) = (self.pick(["contacts", "calls", "leads"]), self.pick(["", "", "", "2"]));
+        let (base, suffix) = (self.pick(TABLES), self.pick(["", "", "", "2"]));
         let path = format!("tables/{base}{suffix}/records/{}-{base}-{}", person.name, self.random.below(3));
         let (field, value) = match self.random.below(7) {
             0 => ("email", json!(person.email.to_uppercase())),
@@ -131,7 +132,7 @@ impl Client<'_> {
     }
 
     async fn change_table(&mut self) -> bool {
-        let base = self.pick(["contacts", "calls", "leads"]);
+        let base = self.pick(TABLES);
         let (copy, name) = (format!("{base}2"), format!("{base}{}", self.pick(["", "2"])));
         let (path, first) = (format!("tables/{name}"), format!("tables/{base}"));
         match self.random.below(10) {
@@ -162,7 +163,7 @@ impl Client<'_> {
     async fn change_recording(&mut self, person: &Person) -> bool {
         let (bucket, name, subject) =
             (self.pick(BUCKETS), self.recording_name(person), format!("{}-contacts-0", person.name));
-        let mut body = match self.random.below(6) {
+        let mut body = match self.random.below(7) {
             0 => {
                 // The delete marker of a name that nobody has used would be nobody's.
                 let path = format!("buckets/{bucket}/recording?name={name}");
@@ -174,6 +175,8 @@ impl Client<'_> {
                 &json!({"caller": self.pick(person.phones), "note": person.marker}),
             ),
             3 => recording(&name, &json!({"subject": person.email})),
+            // She takes part in his call, which is not hers to erase.
+            4 => recording(&format!("{}both.wav", BOB.marker), &json!({"subject": "ann-contacts-0,bob-contacts-0"})),
             _ => recording(&name, &json!({"subject": subject})),
         };
         if bucket == BUCKETS[1] && self.random.percent(15) {
@@ -199,6 +202,7 @@ impl Client<'_> {
             bytes.write(b"RIFF").await.ok()?;
             let part = topic.put_part(who, &to, (&upload, 1), None, bytes).await.ok()?;
             self.desk.copies.lock().push((person.name, part.id.to_string()));
+            self.desk.payments.lock().extend((from.name == BUCKETS[0]).then(|| upload.id.to_string()));
             if self.random.percent(60) {
                 let listed = [(1, format!("{:032x}", u128::from_be_bytes(part.md5)))];
                 let parts = topic.assemble(&to, &upload.name, &upload.id.to_string(), &listed).await.ok()?;

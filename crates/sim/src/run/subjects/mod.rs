@@ -1,8 +1,11 @@
-//! A person's marker is planted by a random history under faults, and a request erases her. Afterwards, and again after
-//! a restore, no route and no node's storage has the marker, and the other person's data is whole.
+//! A person's marker is planted by a random history under faults. Each duty of the inventory is applied, and at last a
+//! request erases her. Afterwards, and again after a restore, no route, row or file has the marker, and the other
+//! person's data is whole.
 
 mod desk;
+mod duties;
 mod history;
+mod places;
 
 use super::options::{HEAL_WITHIN, Options, Report};
 use super::settle::settle;
@@ -13,14 +16,15 @@ use crate::world::{Shape, World};
 use desk::{Desk, items};
 use history::{ANN, BOB, BUCKETS, Client};
 use identity::Role;
-use machine::keys::{self, KEYSPACES};
+use machine::inventory::Place;
+use machine::keys;
 use model::{Record, codec};
+use places::{Row, places_with, rows_with};
 use reference::Cluster as _;
 use serde_json::Value::Null;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use storage::Keyspace;
 use tokio::time::{Instant, sleep};
 
 const REQUESTS: &str = "/v1/subject-requests";
@@ -28,6 +32,9 @@ const ERASURE: &str = "/v1/subject-requests/erasure";
 const RESTRICTION: &str = "/v1/subject-requests/restriction";
 /// The number of operations of each region before the restore point, and after it.
 const OPERATIONS: u64 = 25;
+/// The places from which only an erasure removes anything during a run, and which a restore brings back as they were.
+const LASTING: [Place; 4] = [Place::Records, Place::Copies, Place::AuditValues, Place::SavedSearches];
+const HER_SEARCH: &str = "~search~";
 const FAULT_TIME: Duration = Duration::from_secs(3);
 
 const fn has_moves(options: &Options) -> bool {
@@ -52,7 +59,13 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     let regions: Vec<String> = paula.api.regions().into_iter().map(|(name, _)| name).collect();
     paula.must(0, "POST", "/v1/tenants", json!({"name": "acme", "allowed_regions": regions})).await?;
     let mut dana = Desk::create(world, "dana", "acme", &[Role::TenantAdmin, Role::Agent, Role::Auditor]).await?;
+    let rita = Desk::create(world, "rita", "acme", &[Role::Reader, Role::Soc]).await?;
+    let printer = Desk::create(world, "printer", "acme", &[Role::Reader]).await?;
     history::begin(&dana).await?;
+    duties::begin(world, &dana).await?;
+    for (name, text) in [(HER_SEARCH, ANN.phones[2]), (BOB.marker, BOB.email)] {
+        rita.must(0, "POST", "/v1/events/searches", json!({"name": name, "language": "words", "text": text})).await?;
+    }
     let (mut points, mut is_misdated) = (Vec::new(), false);
     for _ in 0..2 {
         let [one, other] =
@@ -66,26 +79,30 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
             settle(world, Instant::now() + HEAL_WITHIN, || unsettled(world)).await?;
         }
         is_misdated |= paula.back_up().await?;
-        points.push((
-            dana.api.unix_ms(),
-            rows_with(world, BOB.marker).filter(|row| row.is_lasting).collect::<BTreeSet<_>>(),
-        ));
+        points.push((dana.api.unix_ms(), his_rows(world, &LASTING)));
         sleep(Duration::from_secs(1)).await;
     }
     // An erasure ends once its changes have expired. Earlier, so short a time would leave gaps in the backups.
     let retention = json!({"logs": {"changes": 2, "deletions": 2}});
     paula.must(0, "PATCH", "/v1/retention", retention.clone()).await?;
+    duties::inventory(world)?;
+    duties::category(&dana, &printer).await?;
+    duties::retention(&dana, &paula).await?;
+    duties::hold(world, &dana, &paula, &mut random).await?;
+    let files = her_recordings(world, &dana);
+    let mut others = his_rows(world, &[Place::Versions, Place::Conflicts]);
+    others.extend(points[1].1.clone());
     // Requests go to the first node of a region.
     let absent = has_outage(&options).then(|| world.of_region(random.index(2))[1 + random.index(2)]);
     if let Some(node) = absent {
         world.crash(node, 0).await;
     }
-    request(&dana, random.index(2), random.percent(30)).await?;
+    request(&dana, random.index(2), random.percent(50).then_some(&rita)).await?;
     if let Some(node) = absent {
         check_outage(&dana, &world.topology().ok_or("setup: no node")?.node_name(node)).await?;
     }
     disturb(world, &mut nemesis).await;
-    check(world, &dana, &points[1].1).await?;
+    check(world, &dana, &others, &files).await?;
     paula.back_up().await?;
     let point = points.iter().find(|(at_ms, _)| world.is_covered(Some(*at_ms)));
     if point.is_none() && !points.iter().any(|(at_ms, _)| world.is_misdated(*at_ms)) {
@@ -96,7 +113,8 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     paula.log_in().await?;
     paula.must(0, "PATCH", "/v1/retention", retention).await?;
     // A region whose backups a wrong clock has dated returns to an earlier state, which may lack his data.
-    check(world, &dana, &point.filter(|_| !is_misdated).map(|(_, others)| others.clone()).unwrap_or_default()).await
+    let others = point.filter(|_| !is_misdated).map(|(_, others)| others.clone()).unwrap_or_default();
+    check(world, &dana, &others, &files).await
 }
 
 /// Moves the tenant to another group, or out of a region and back, which leaves its audit entries behind.
@@ -141,32 +159,22 @@ fn unsettled(world: &World) -> Option<String> {
     (!is_settled).then(|| format!("convergence: the nodes have {all:?}"))
 }
 
-/// Answers her request as the manual says. The owner decides rightly, but only where the search asks.
-async fn request(dana: &Desk, region: usize, was_restricted: bool) -> Result<(), String> {
-    let find = json!({"step": "find", "values": [ANN.email, ANN.phones[0], ANN.customer]});
-    let is_complete = |request: &Value| request["search"]["unsearched"] == json!([]);
+/// Answers her request as the manual says. With a `reader`, another request restricts her data first.
+async fn request(dana: &Desk, region: usize, reader: Option<&Desk>) -> Result<(), String> {
     let step = async |path: &str, name: &str| {
         dana.until(region, ("POST", path, json!({"step": name})), |done| done["searching"] != true).await
     };
     for right in ["restriction", "erasure"] {
         dana.must(region, "POST", REQUESTS, json!({"id": right, "right": right})).await?;
     }
-    if was_restricted {
-        dana.until(region, ("POST", RESTRICTION, find.clone()), is_complete).await?;
-        step(RESTRICTION, "restrict").await?;
+    if let Some(reader) = reader {
+        find(dana, region, RESTRICTION).await?;
+        let is_known = |done: &Value| done["searching"] != true && done["unconfirmed_regions"].is_null();
+        dana.until(region, ("POST", RESTRICTION, json!({"step": "restrict"})), is_known).await?;
+        duties::restriction(dana, reader).await?;
     }
-    let mut act = find;
-    loop {
-        let found = dana.until(region, ("POST", ERASURE, act), is_complete).await?;
-        let undecided = items(&found["search"]["matches"]).filter(|one| one["state"] == "undecided");
-        let (his, hers): (Vec<_>, Vec<_>) = undecided.partition(|one| one["key"].to_string().contains(BOB.name));
-        let (step, matches) = if hers.is_empty() { ("remove", his) } else { ("add", hers) };
-        if matches.is_empty() {
-            break;
-        }
-        act = json!({"step": step, "matches": matches.iter().map(|one| &one["id"]).collect::<Vec<_>>()});
-    }
-    if was_restricted {
+    find(dana, region, ERASURE).await?;
+    if reader.is_some() {
         if dana
             .send(region, "POST", ERASURE, json!({"step": "erase"}))
             .await
@@ -179,33 +187,31 @@ async fn request(dana: &Desk, region: usize, was_restricted: bool) -> Result<(),
     step(ERASURE, "erase").await.map(drop)
 }
 
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Row {
-    name: String,
-    /// Whether only an erasure removes it during a run: a record of a table, or values in the audit log.
-    is_lasting: bool,
+/// Searches for her. The owner decides rightly, but only where the search asks.
+async fn find(dana: &Desk, region: usize, request: &str) -> Result<(), String> {
+    let mut act = json!({"step": "find", "values": [ANN.email, ANN.phones[0], ANN.customer]});
+    loop {
+        let found = dana.until(region, ("POST", request, act), |now| now["search"]["unsearched"] == json!([])).await?;
+        let undecided = items(&found["search"]["matches"]).filter(|one| one["state"] == "undecided");
+        let (his, hers): (Vec<_>, Vec<_>) = undecided.partition(|one| one["key"].to_string().contains(BOB.name));
+        let (step, matches) = if hers.is_empty() { ("remove", his) } else { ("add", hers) };
+        if matches.is_empty() {
+            return Ok(());
+        }
+        act = json!({"step": step, "matches": matches.iter().map(|one| &one["id"]).collect::<Vec<_>>()});
+    }
 }
 
-/// Returns the rows of all groups of all nodes that contain a text.
-fn rows_with(world: &World, text: &str) -> impl Iterator<Item = Row> {
-    let (mut found, has) = (Vec::new(), |bytes: &[u8]| String::from_utf8_lossy(bytes).contains(text));
-    for node in world.nodes() {
-        let spaces =
-            node.data.values().map(|data| data.machine.read_space()).chain([node.control.machine.read_space()]);
-        for (space, (keyspace, name)) in
-            spaces.flat_map(|space| std::iter::repeat(space).zip((0..).map(Keyspace).zip(KEYSPACES)))
-        {
-            for (key, value) in rows(&*space, keyspace).into_iter().filter(|(key, value)| has(key) || has(value)) {
-                let is_record = keyspace == keys::DATA
-                    && key.get(keys::RECORD_KEY_AT..).is_some_and(|key| key.starts_with(BOB.name.as_bytes()));
-                // A restore may encode a record anew.
-                let value = if is_record { &[][..] } else { &value };
-                let name = format!("{} {name} {}: {}", node.local.name, key.escape_ascii(), value.escape_ascii());
-                found.push(Row { name, is_lasting: is_record || keyspace == keys::AUDIT_DETAIL });
-            }
-        }
-    }
-    found.into_iter()
+fn his_rows(world: &World, places: &[Place]) -> BTreeSet<Row> {
+    let all = rows_with(world, BOB.marker).into_iter();
+    all.filter(|row| row.place.is_some_and(|place| places.contains(&place))).collect()
+}
+
+/// Returns the ids of her recordings and copied parts, which are the names of their files.
+fn her_recordings(world: &World, dana: &Desk) -> BTreeSet<String> {
+    let rows = rows_with(world, ANN.marker).into_iter().filter(|row| row.place == Some(Place::Recordings));
+    let parts = dana.copies.lock().clone().into_iter().filter(|(name, _)| *name == ANN.name);
+    rows.map(|row| keys::record_key(&row.key).to_owned()).chain(parts.map(|(_, id)| id)).collect()
 }
 
 /// Returns the result of the last search of the first erasure in a list.
@@ -222,7 +228,7 @@ async fn check_outage(dana: &Desk, node: &str) -> Result<(), String> {
 }
 
 /// Waits for a certificate that lists nothing of hers, and checks that it is true.
-async fn check(world: &World, dana: &Desk, others: &BTreeSet<Row>) -> Result<(), String> {
+async fn check(world: &World, dana: &Desk, others: &BTreeSet<Row>, files: &BTreeSet<String>) -> Result<(), String> {
     let is_done = |list: &Value| {
         let result = verification(list);
         // A restore can bring back a number of his that resembles hers, and about which nobody has decided.
@@ -234,10 +240,17 @@ async fn check(world: &World, dana: &Desk, others: &BTreeSet<Row>) -> Result<(),
     };
     dana.until(0, ("GET", "/v1/erasures", Null), is_done).await?;
     for text in [ANN.marker, ANN.email, ANN.phones[0]] {
-        rows_with(world, text).next().map_or(Ok(()), |row| Err(format!("subject: {text} is left in {}", row.name)))?;
+        rows_with(world, text).first().map_or(Ok(()), |row| Err(format!("subject: {text} is left in {row}")))?;
     }
-    let left: BTreeSet<Row> = rows_with(world, BOB.marker).collect();
-    others.difference(&left).next().map_or(Ok(()), |row| Err(format!("stranger: {} is gone", row.name)))?;
+    let left = rows_with(world, BOB.marker);
+    others.difference(&left).next().map_or(Ok(()), |row| Err(format!("stranger: {row} is gone")))?;
+    let file_left = || {
+        let mut all = world.all().into_iter().flat_map(|node| world.blobs_of(node));
+        let file = all.find(|name| files.contains(&name.id.to_string())).map(|name| format!("the file {name}"));
+        let search = places_with(world, HER_SEARCH).contains(&Place::SavedSearches).then(|| "a saved search".into());
+        file.or(search).map(|what| format!("subject: {what} is left"))
+    };
+    settle(world, Instant::now() + HEAL_WITHIN, file_left).await?;
     for node in world.nodes() {
         let records = node.data.values().flat_map(|data| rows(&*data.machine.read_space(), keys::DATA));
         let mut records = records.filter(|(_, row)| codec::decode(row).is_ok_and(|record: Record| record.exists()));
@@ -252,26 +265,9 @@ async fn check(world: &World, dana: &Desk, others: &BTreeSet<Row>) -> Result<(),
 }
 
 async fn check_routes(dana: &Desk) -> Result<(), String> {
-    let mut paths = vec!["conflicts".to_owned(), "/v1/audit/entries?limit=1000".into(), REQUESTS.into()];
+    let mut paths = duties::routes(dana, &ANN).await?;
+    paths.extend(["/v1/audit/entries?limit=1000", REQUESTS].map(str::to_owned));
     paths.extend(BUCKETS.map(|bucket| format!("buckets/{bucket}/recordings?versions=true")));
-    for table in items(&dana.must(0, "GET", "tables", Null).await?["tables"]) {
-        let name = table["name"].as_str().unwrap_or_default();
-        let versions =
-            (0..3).map(|number| format!("records/{}-{}-{number}/versions", ANN.name, name.trim_end_matches('2')));
-        let routes = ["records", "export", "changes?wait=0"].map(str::to_owned).into_iter().chain(versions);
-        paths.extend(routes.map(|route| format!("tables/{name}/{route}")));
-    }
-    for region in 0..2 {
-        let mut shows_him = false;
-        for path in &paths {
-            let response = dana.read(region, path).await?;
-            let text = format!("{} {}", response.body, String::from_utf8_lossy(&response.bytes));
-            if text.contains(ANN.marker) || response.status == 400 {
-                return Err(format!("subject: {path} returns {text}"));
-            }
-            shows_him |= text.contains(BOB.marker);
-        }
-        shows_him.then_some(()).ok_or("stranger: no route shows his data")?;
-    }
-    Ok(())
+    duties::showing(dana, &paths, ANN.marker).await?.map_or(Ok(()), |leak| Err(format!("subject: {leak}")))?;
+    duties::showing(dana, &paths, BOB.marker).await?.map(drop).ok_or("stranger: no route shows his data".into())
 }

@@ -1,0 +1,162 @@
+//! Applies the duties other than erasure to whatever a history has made of the tables and buckets.
+
+use super::desk::{Desk, items};
+use super::history::{ANN, BOB, BUCKETS, Person, TABLES, recording};
+use super::places::{places_with, rows_with};
+use crate::random::Random;
+use crate::world::World;
+use machine::control::{ControlCommand, ControlOutcome};
+use machine::draft::AuditDraft;
+use machine::inventory::Place;
+use model::duration::DAY_MS;
+use model::register::{Content, Evidence, RegisterChange};
+use serde_json::Value::Null;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The marker of records from 1970, and a period that only they exceed, whatever a wrong clock has stamped.
+const OLD: &str = "~old~";
+const PERIOD_SECONDS: u64 = 40 * 365 * 86_400;
+/// The marker of what is overwritten under a legal hold.
+const HELD: &str = "~held~";
+/// The time in which several rounds of purging run.
+const PURGE_TIME: Duration = Duration::from_secs(4);
+
+/// Gives the markers a category that the recipient may not get, and writes the old records.
+pub(super) async fn begin(world: &World, dana: &Desk) -> Result<(), String> {
+    let mut entries = vec![
+        ("nda", "nda", "categories=traffic"),
+        ("recipient", "printer", "country=DE purpose=billing nda=nda categories=traffic"),
+        ("application", "printer", "purpose=billing recipient=printer"),
+        ("categories", BUCKETS[0], "*=payment"),
+        ("categories", BUCKETS[1], "*=traffic"),
+    ];
+    entries.extend(TABLES.map(|table| ("categories", table, "*=traffic note=payment")));
+    let put = |(kind, id, fields): (&str, &str, &str)| {
+        let pairs = fields.split(' ').filter_map(|pair| pair.split_once('='));
+        let fields = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        RegisterChange::Put(Content { kind: kind.into(), id: id.into(), fields, ..Content::default() })
+    };
+    let security = Evidence { topic: "security".into(), is_passed: true, expires_ms: u64::MAX, ..Evidence::default() };
+    let attested = RegisterChange::Attest(("recipient".into(), "printer".into()), security);
+    let node = world.any_node().ok_or("setup: no node")?;
+    let command = ControlCommand::Register {
+        tenant: node.control().tenant("acme").ok_or("setup: no tenant")?.id,
+        changes: entries.into_iter().map(put).chain([attested]).collect(),
+        draft: AuditDraft::new(audit::Action::RegisterPut),
+    };
+    match node.propose_control(&command).await {
+        Ok(ControlOutcome::Noted) => {}
+        other => return Err(format!("setup: the registers: {other:?}")),
+    }
+    let old = |table| json!({"op": "put", "table": table, "key": "old", "fields": {"note": OLD}, "written_ms": DAY_MS, "overwrite": true});
+    dana.must(0, "POST", "transactions", json!({"operations": TABLES.map(old)})).await.map(drop)
+}
+
+async fn tables(dana: &Desk) -> Result<Vec<String>, String> {
+    let list = dana.must(0, "GET", "tables", Null).await?;
+    Ok(items(&list["tables"]).filter_map(|table| Some(table["name"].as_str()?.to_owned())).collect())
+}
+
+/// Returns every route to the values of a person's records.
+pub(super) async fn routes(dana: &Desk, person: &Person) -> Result<Vec<String>, String> {
+    let mut paths = vec!["conflicts".to_owned()];
+    for name in tables(dana).await? {
+        let versions =
+            (0..3).map(|number| format!("records/{}-{}-{number}/versions", person.name, name.trim_end_matches('2')));
+        let routes = ["records", "export", "changes?wait=0"].map(str::to_owned).into_iter().chain(versions);
+        paths.extend(routes.map(|route| format!("tables/{name}/{route}")));
+    }
+    Ok(paths)
+}
+
+/// Returns the first of these routes that shows a text in some region.
+pub(super) async fn showing(desk: &Desk, paths: &[String], text: &str) -> Result<Option<String>, String> {
+    for (region, path) in (0..2).flat_map(|region| paths.iter().map(move |path| (region, path))) {
+        let response = desk.read(region, path).await?;
+        let shown = format!("{} {}", response.body, String::from_utf8_lossy(&response.bytes));
+        if shown.contains(text) || response.status == 400 {
+            return Ok(Some(format!("{path} returns {shown}")));
+        }
+    }
+    Ok(None)
+}
+
+/// Checks that the markers are only in rows which the inventory knows.
+pub(super) fn inventory(world: &World) -> Result<(), String> {
+    let mut all = [ANN.marker, BOB.marker].into_iter().flat_map(|marker| rows_with(world, marker));
+    all.find(|row| row.place.is_none()).map_or(Ok(()), |row| Err(format!("inventory: a marker is in {row}")))
+}
+
+/// Checks that the recipient's account gets no marker, and no recording that was ever in the bucket of payments.
+pub(super) async fn category(dana: &Desk, printer: &Desk) -> Result<(), String> {
+    if let Some(leak) = showing(printer, &routes(dana, &ANN).await?, "~").await? {
+        return Err(format!("category: {leak}"));
+    }
+    dana.must(0, "POST", "buckets/evidence/recordings", recording("jingle.wav", &json!({}))).await?;
+    printer.must(0, "GET", "buckets/evidence/recording/content?name=jingle.wav", Null).await?;
+    for bucket in BUCKETS {
+        let list = dana.must(0, "GET", &format!("buckets/{bucket}/recordings?versions=true"), Null).await?;
+        for version in items(&list["recordings"]) {
+            let [name, id] = ["name", "id"].map(|member| version[member].as_str().unwrap_or_default());
+            let path = format!("buckets/{bucket}/recording/content?name={name}&version={id}");
+            let is_payment = bucket == BUCKETS[0] || dana.payments.lock().iter().any(|copy| copy == id);
+            if is_payment && !matches!(printer.read(0, &path).await?.status, 403 | 404 | 503) {
+                return Err(format!("category: the recipient is not refused {path}"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the old records expire in every table that they were copied to.
+pub(super) async fn retention(dana: &Desk, paula: &Desk) -> Result<(), String> {
+    let names = tables(dana).await?;
+    let periods = names.iter().map(|table| json!({"tenant": "acme", "table": table, "seconds": PERIOD_SECONDS}));
+    paula.must(0, "PATCH", "/v1/retention", json!({"tables": Value::from_iter(periods)})).await?;
+    for (region, name) in (0..2).flat_map(|region| names.iter().map(move |name| (region, name))) {
+        let list = ("GET", &*format!("tables/{name}/records"), Null);
+        let expired = dana.until(region, list, |page| !page.to_string().contains(OLD)).await;
+        expired.map_err(|error| format!("retention: {error}"))?;
+    }
+    Ok(())
+}
+
+/// Checks that a legal hold keeps a record and a recording that are overwritten under it, and refuses an erasure.
+pub(super) async fn hold(world: &World, dana: &Desk, paula: &Desk, random: &mut Random) -> Result<(), String> {
+    let names = tables(dana).await?;
+    let Some(table) = names.get(random.index(names.len().max(1))) else { return Ok(()) };
+    let write = async |key: &str, note: &str| {
+        let put = json!({"op": "put", "table": table, "key": key, "fields": {"note": note}, "overwrite": true});
+        dana.must(0, "POST", "transactions", json!({"operations": [put]})).await
+    };
+    let upload = async |note: &str| {
+        dana.must(0, "POST", "buckets/voicemail/recordings", recording("held.wav", &json!({"note": note}))).await
+    };
+    let set = async |reason: Value| {
+        paula.must(0, "PATCH", "/v1/retention", json!({"holds": [{"tenant": "acme", "reason": reason}]})).await
+    };
+    write("held", HELD).await?;
+    upload(HELD).await?;
+    set("file 7".into()).await?;
+    // A region keeps versions a moment after it has heard of the hold.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    write("held", "overwritten").await?;
+    upload("overwritten").await?;
+    let erasure = dana.send(0, "POST", "erasures", json!({"records": {table: ["held"]}})).await;
+    if erasure.is_some_and(|response| response.status < 300) {
+        return Err("hold: an erasure has begun".into());
+    }
+    tokio::time::sleep(PURGE_TIME).await;
+    let kept = places_with(world, HELD);
+    let lost = [Place::Versions, Place::Recordings, Place::AuditValues].into_iter().find(|place| !kept.contains(place));
+    lost.map_or(Ok(()), |place| Err(format!("hold: the {} have lost what was overwritten", place.name())))?;
+    set(Null).await.map(drop)
+}
+
+/// Checks that a reader finds nothing of a person whose data is restricted.
+pub(super) async fn restriction(dana: &Desk, reader: &Desk) -> Result<(), String> {
+    let mut paths = routes(dana, &ANN).await?;
+    paths.extend(BUCKETS.map(|bucket| format!("buckets/{bucket}/recordings")));
+    showing(reader, &paths, ANN.marker).await?.map_or(Ok(()), |leak| Err(format!("restriction: {leak}")))
+}
