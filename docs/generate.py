@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Writes the configuration keys and the invariants of the manual from the Rust sources.
+"""Writes the configuration keys, the invariants and the inventory of the manual from the Rust sources.
 
-A page marks each generated part with `<!-- keys FILE TYPE -->` or `<!-- invariants TOPIC -->`, and `<!-- end -->`.
+A generated part begins with `<!-- keys FILE TYPE -->`, `<!-- invariants TOPIC -->` or `<!-- duty NAME -->`, and ends
+with `<!-- end -->`.
 With `--check` it only says whether the pages are up to date.
 """
 
@@ -11,8 +12,8 @@ from collections import defaultdict
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGES = ["docs/reference/configuration.md", "docs/invariants.md"]
-PART = re.compile(r"(<!-- (keys|invariants) ([^\n]+) -->\n).*?(?=<!-- end -->)", re.DOTALL)
+PAGES = ["docs/reference/configuration.md", "docs/invariants.md", "docs/reference/inventory.md"]
+PART = re.compile(r"(<!-- (keys|invariants|duty) ([^\n]+) -->\n).*?(?=<!-- end -->)", re.DOTALL)
 FIELD = re.compile(r"((?: +///.*\n)*)((?: +#.*\n)*) +(?:pub\S* )?(\w+): (.+),\n")
 INVARIANT = re.compile(r"// Invariant \((\w+)\): (?=([\s\S]+?)\.\n[\s\S]*?\bfn (\w+))")
 LITERAL = r'(true|false|"[^"]*"|\[[\d, ]+\]|\d[\d_.]*)(?:\.into\(\))?\s*[,}]'
@@ -68,6 +69,18 @@ def invariants() -> dict[str, str]:
     return lists
 
 
+def duty(name: str) -> str:
+    """Return the table of the rules that the places have for a duty."""
+    source = (ROOT / "crates/machine/src/inventory.rs").read_text()
+    table = "| place | rule |\n|---|---|\n"
+    for place, rules in re.findall(r'^    \w+ "(.+)" {\n([^}]+)}', source, re.MULTILINE):
+        rule = re.search(rf'\b{name}: (Enforced|Exempt)\("(.+)"\),', rules)
+        if not rule:
+            sys.exit(f"the inventory has no line for {name} in {place}")
+        table += f"| {place} | {'**No:** ' if rule[1] == 'Exempt' else ''}{rule[2]} |\n"
+    return table
+
+
 def main() -> None:
     """Write or check the pages."""
     lists = invariants()
@@ -76,6 +89,8 @@ def main() -> None:
         if part[2] == "keys":
             path, struct = part[3].split()
             return part[1] + keys(path, struct, part.string)
+        if part[2] == "duty":
+            return part[1] + duty(part[3])
         return part[1] + (lists.pop(part[3], "") or sys.exit(f"no invariant has the topic {part[3]}"))
 
     for name in PAGES:
