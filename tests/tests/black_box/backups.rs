@@ -266,12 +266,10 @@ async fn a_restored_table_takes_the_living_one_s_place_with_its_rules_and_withou
     for dry_run in [&["--dry-run"][..], &[]] {
         fails(&restore(dry_run), "holds another moment");
     }
-    assert_eq!(erase("contacts", "late").await["tables"][0]["copies"], json!(["contacts-restored"]));
-    let swap = || run(&bed, &owner, &["tables", "swap", "acme/contacts", "contacts-restored"]);
-    fails(&swap(), "erase them there too");
+    assert_eq!(erase("contacts", "late").await["keys"], json!({"contacts": ["late"], "contacts-restored": ["late"]}));
     assert!(done(&restore(&["--at", &before])).contains("1 records"));
     owner.get(&format!("{CONTACTS}-restored/records/late")).await.is(404);
-    done(&swap());
+    done(&run(&bed, &owner, &["tables", "swap", "acme/contacts", "contacts-restored"]));
     assert_eq!(owner.get(&record("acme", "alan")).await.is(200).json()["fields"], alan["fields"]);
     assert_eq!(clerk.get(&record("acme", "alan")).await.is(200).json()["fields"], json!({"name": "alan"}));
     clerk.get(&format!("{CONTACTS}-restored/records/alan")).await.is(404);

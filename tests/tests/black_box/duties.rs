@@ -3,7 +3,8 @@
 use crate::backups::{done, run};
 use crate::bed::{Bed, until};
 use crate::people::record;
-use crate::site::{Site, edit};
+use crate::settings::append;
+use crate::site::Site;
 use reqwest::Method;
 use serde_json::json;
 
@@ -21,7 +22,13 @@ async fn the_nodes_of_a_region_share_a_budget() {
     }
     done(&site.run("registers put safeguard budgets"));
     // The control plane has no later change, so a node that knows this account knows the safeguard.
-    let marker = site.owner.post("/v1/programs", json!({"name": "marker", "tenant": "acme", "grants": []})).await;
+    let marker = site
+        .owner
+        .post(
+            "/v1/programs",
+            json!({"name": "marker", "tenant": "acme", "grants": [{"role": "reader", "tables": {"contacts": null}}]}),
+        )
+        .await;
     let marker = marker.is(201).json()["secret"].as_str().unwrap().to_owned();
     let mut statuses = Vec::new();
     for node in ["eu-1", "eu-2", "eu-3"].repeat(2) {
@@ -43,8 +50,7 @@ async fn the_dead_letters_of_an_erased_tenant_go_with_it() {
     );
     let bed = Bed::start_changed(&["--regions", "eu", "--nodes", "1"], |bed| {
         std::fs::write(bed.path("pipeline.toml"), &topology).unwrap();
-        let wired = format!("[detection]\npipeline = \"{}\"", bed.path("pipeline.toml"));
-        edit(&bed.config("eu-1"), "[detection]", &wired);
+        append(&bed.config("eu-1"), &format!("\n[detection]\npipeline = \"{}\"\n", bed.path("pipeline.toml")));
     });
     let site = Site::on(bed.await, &["eu"]).await;
     for name in ["hers.log", "ours.log"] {

@@ -196,7 +196,7 @@ async fn the_record_of_processing_has_the_period_of_every_place() {
     assert_eq!(kept.len(), Place::ALL.len() - 2);
     assert_eq!(
         [kept["conflicts"], kept["change log"], kept[Place::AuditValues.name()]],
-        [("90d", 1), ("7d", 0), ("1096d", 0)]
+        [("90d 0h", 1), ("7d 0h", 0), ("1096d 0h", 0)]
     );
 }
 

@@ -236,7 +236,10 @@ async fn check(world: &World, dana: &Desk, others: &BTreeSet<Row>, files: &BTree
             let why = remains["why"].as_str().unwrap_or_default();
             why == "they were removed from the request" || why.contains("may be somebody else's")
         };
-        result["verified_ms"].is_u64() && items(&result["remains"]).all(is_his)
+        // The audit log keeps queries. Her search was saved once, and deleted once.
+        let is_query =
+            |remains: &Value| remains["why"] == "entries cannot be changed" && remains["count"].as_u64() <= Some(2);
+        result["verified_ms"].is_u64() && items(&result["remains"]).all(|one| is_his(one) || is_query(one))
     };
     dana.until(0, ("GET", "/v1/erasures", Null), is_done).await?;
     for text in [ANN.marker, ANN.email, ANN.phones[0]] {
