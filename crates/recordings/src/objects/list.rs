@@ -50,16 +50,6 @@ struct Place {
     follows_null: bool,
 }
 
-/// The part of a restricted version that a list shows.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Sight {
-    Nothing,
-    /// For writers: a program that synchronises a folder would otherwise upload the file again.
-    Name,
-    /// For administrators, whose preview of an erasure needs it.
-    Subject,
-}
-
 /// An entry of a list, with its id in S3 if a page can end in the middle of its name.
 type Entry<T> = Option<(T, Option<String>)>;
 
@@ -118,14 +108,10 @@ impl Recordings {
         }
         let (rows, gate) = (self.rows(bucket, Action::RecordRead)?, Gate::open(&self.node, who));
         let capability = self.node.capability(&who.session);
-        let sight = if capability.permits(Action::TableManage, bucket.tenant.id).is_ok() {
-            Sight::Subject
-        } else if capability.allows(Action::RecordWrite, rows.table).is_ok() {
-            Sight::Name
-        } else {
-            Sight::Nothing
-        };
-        let page = walk(&rows, (kind, listing), sight, entry).await?;
+        // A program that synchronises a folder would upload the file again, and the preview of an erasure needs it.
+        let shows_restricted = capability.permits(Action::TableManage, bucket.tenant.id).is_ok()
+            || capability.allows(Action::RecordWrite, rows.table).is_ok();
+        let page = walk(&rows, (kind, listing), shows_restricted, entry).await?;
         // The entry has ids only: names and prefixes often contain telephone numbers, which no erasure would find here.
         let seen: Vec<String> = page.items.iter().map(|item| format!("{}@", id(item))).collect();
         let mut draft = self.draft(who, audit::Action::RecordingList, &rows, "*");
@@ -169,7 +155,7 @@ async fn start(rows: &Rows<'_>, kind: Kind, listing: &Listing) -> Result<(Vec<u8
 async fn walk<T>(
     rows: &Rows<'_>,
     (kind, listing): (Kind, &Listing),
-    sight: Sight,
+    shows_restricted: bool,
     entry: impl Fn(Row, &Place) -> Entry<T>,
 ) -> Result<Page<T>> {
     let (mut page, limit) =
@@ -184,7 +170,7 @@ async fn walk<T>(
             && let Row::Version(version) = &mut stored.row
             && let Body::Content(content) = &mut version.body
         {
-            content.metadata.user.retain(|name, _| sight == Sight::Subject && name == Metadata::SUBJECT);
+            content.metadata.user.retain(|name, _| name == Metadata::SUBJECT);
             content.metadata.set_tags(&Default::default());
         }
         let (own, is_null) = match &stored.row {
@@ -202,7 +188,7 @@ async fn walk<T>(
             skipped.take_if(|_| listing.after.as_ref() != Some(own));
             (name, place.follows_null) = (own.clone(), false);
         }
-        let found = entry(stored.row, &place).filter(|_| !is_restricted || sight != Sight::Nothing);
+        let found = entry(stored.row, &place).filter(|_| !is_restricted || shows_restricted);
         place.follows_null |= is_null;
         let Some((item, id)) = found else { continue };
         if skipped.is_some() {

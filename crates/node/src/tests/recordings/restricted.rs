@@ -54,11 +54,9 @@ async fn a_restricted_recording_is_neither_overwritten_nor_deleted_nor_described
         assert_restricted(topic.delete(who, &pbx.open(0, Action::RecordDelete).await, "call").await);
         let listing = Listing { limit: 1, ..Listing::default() };
         let listed = topic.list(who, &pbx.open(0, Action::RecordRead).await, &listing).await.unwrap();
-        assert!(listed.items[0].content().unwrap().metadata.user.is_empty());
+        assert!(listed.items[0].content().unwrap().metadata.user.keys().eq([Metadata::SUBJECT]));
         let reader = pbx.administrator("rita", pbx.tenant, Role::Reader).await;
         assert!(topic.list(&reader, &pbx.open(0, Action::RecordRead).await, &listing).await.unwrap().items.is_empty());
-        let listed = topic.list(&admin, &pbx.open(0, Action::RecordRead).await, &listing).await.unwrap();
-        assert!(listed.items[0].content().unwrap().metadata.user.keys().eq([Metadata::SUBJECT]));
         pbx.overwrite(0, "other").await.unwrap();
         pbx.take_step(&admin, json!({"step": "lift"})).await;
         assert_eq!(pbx.get(0, "call").await.unwrap(), b"one");
