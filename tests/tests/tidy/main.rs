@@ -8,6 +8,7 @@ mod cycles;
 mod defects;
 mod deploy;
 mod docs;
+mod inventory;
 mod manifests;
 mod refused;
 mod sbom;

@@ -2,15 +2,19 @@
 
 use crate::fixture::{Client, RECORD, RECORDS, until};
 use crate::globex::{accepted, assert_refused};
-use crate::restrictions::{copy_calls, ok};
+use crate::restrictions::{SECRET, copy_calls, ok, open_request};
 use crate::transfers::{deliveries, export, instructed, put};
 use identity::{Action, Grant, Role};
 use machine::inventory::Place;
 use model::duration::DAY_MS;
+use pipeline::runtime::Witness;
 use recordings::objects::{NewObject, Precondition};
 use serde_json::Value::Null;
 use serde_json::{Value, json};
+use siem::ingest::topology::DeadLetterAudit;
+use siem::search::worker::ArchiveWorker;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 const TENANT: &str = "/v1/tenants/acme";
@@ -272,4 +276,91 @@ async fn an_export_is_stored_before_its_response() {
     accepted(&export(&alice, RECORD, "bank").await);
     let stored = alice.node.json_records::<Value>(machine::control::platform::DELIVERIES, "").unwrap();
     assert_eq!(stored[0].2[1]["records"], 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_shows_only_what_a_read_would() {
+    let alice = Client::start("alice").await;
+    open_request(&alice).await;
+    let headers = [("idempotency-key", "once"), ("if-match", "*"), ("prefer", "return=representation")];
+    let retry = async || alice.json("PATCH", RECORD, &headers, json!({"set": {"a": 1}})).await.text();
+    let step = async |step: &str| ok(&alice, "POST /v1/subject-requests/t-1", json!({"step": step})).await;
+    for _ in 0..2 {
+        assert!(retry().await.contains(SECRET));
+    }
+    step("restrict").await;
+    assert!(!retry().await.contains(SECRET));
+    step("lift").await;
+    assert!(retry().await.contains(SECRET));
+    put(&alice, "acme", ("categories", "calls"), "a=contact b=payment").await;
+    put(&alice, "acme", ("application", "alice"), "purpose=work").await;
+    put(
+        &alice,
+        "acme",
+        ("agreement", "dpa"),
+        "purposes=work categories=contact,payment limits=work:contact regions=eu",
+    )
+    .await;
+    assert!(!retry().await.contains(SECRET));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_legal_hold_keeps_conflicts_and_audit_entries_beyond_their_periods() {
+    let network = transport::MemoryNetwork::new(7);
+    let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
+    eu.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
+    network.partition(&[eu.node.local.id], &[us.node.local.id]);
+    write(&eu, "k", "here").await;
+    write(&us, "k", "there").await;
+    network.heal_all();
+    let conflicts = async || ok(&eu, &format!("GET {TENANT}/conflicts"), Null).await["conflicts"] != json!([]);
+    until(async || conflicts().await.then_some(())).await;
+    // Entries are purged in whole tiles.
+    for number in 0..300 {
+        write(&eu, &format!("k{number}"), "x").await;
+    }
+    let has_entry = async || !entries(&eu, "action=record.put&key=k").await.is_empty();
+    for (reason, is_kept) in [(json!("file 7"), true), (Null, false)] {
+        let change = json!({"logs": {"conflicts": 1, "audit-log": 1}, "holds": [{"tenant": "acme", "reason": reason}]});
+        ok(&eu.of("carol"), "PATCH /v1/retention", change).await;
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!([conflicts().await, has_entry().await], [is_kept; 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_agreement_and_a_legal_hold_reach_the_archive_and_dead_letters() {
+    let (alice, folder) = (instructed().await, tempfile::tempdir().unwrap());
+    let archive = ArchiveWorker {
+        archive: archive::Archive::open(folder.path()).unwrap().into(),
+        jobs: archive::job::Jobs::default(),
+        starts: tokio::sync::Semaphore::new(1),
+        config: siem::config::ArchiveConfig::default(),
+        is_awaited: Arc::default(),
+    };
+    let letters = DeadLetterAudit(Arc::clone(&alice.node));
+    assert_eq!(letters.cutoff_ms("acme"), 0);
+    put(&alice, "acme", ("agreement", "dpa"), "purposes=work categories=contact regions=eu event_retention=5d").await;
+    assert_eq!(archive.policy(&alice.node).tenants["acme"], 5);
+    assert_eq!((alice.node.now_ms() - letters.cutoff_ms("acme")) / DAY_MS, 5);
+    ok(&alice.of("carol"), "PATCH /v1/retention", json!({"holds": [{"tenant": "acme", "reason": "file 7"}]})).await;
+    assert_eq!(&*archive.policy(&alice.node).holds[0].tenant, "acme");
+    assert_eq!(letters.cutoff_ms("acme"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_counts_events_keys_and_alerts_that_a_hold_keeps() {
+    let alice = Client::start("alice").await;
+    ok(&alice.of("carol"), "PATCH /v1/retention", json!({"holds": [{"tenant": "acme", "reason": "file 7"}]})).await;
+    crate::incidents::raise_in(&alice.of("carol"), "acme", 1, detection::Severity::High).await;
+    wait_days(&alice, 10).await;
+    write(&alice, "user1", "x").await;
+    let (alice, events) = (alice.of("alice"), "{\"user\":\"user1\"}\n{\"user\":\"user2\"}");
+    accepted(&alice.send("POST", "/v1/events", &[("content-type", "application/x-ndjson")], events).await);
+    ok(&alice, "POST /v1/subject-requests", json!({"id": "t-1", "right": "access"})).await;
+    let found = ok(&alice, "POST /v1/subject-requests/t-1", json!({"step": "find", "values": ["user1"]})).await;
+    let counted = found["search"]["remains"].as_array().unwrap().iter().filter(|one| one["count"] == 1);
+    let mut kinds = Vec::from_iter(counted.filter_map(|one| one["what"].as_str()?.split(' ').next()));
+    kinds.sort_unstable();
+    assert_eq!(kinds, ["alerts", "audit", "events", "incidents"], "{found}");
 }

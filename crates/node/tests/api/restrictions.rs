@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const TABLES: &str = "/v1/tenants/acme/tables";
 const CALLS: &str = "/v1/tenants/acme/tables/calls";
-const SECRET: &str = "marker-of-a-person";
+pub const SECRET: &str = "marker-of-a-person";
 
 pub async fn ok(client: &Client, request: &str, body: Value) -> Value {
     accepted(&send(client, request, &body).await)

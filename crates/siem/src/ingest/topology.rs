@@ -117,7 +117,7 @@ pub struct RunningPipeline {
 }
 
 /// Writes operations on dead letters to the audit log, and ends the letters with their tenant's events.
-pub(super) struct DeadLetterAudit(pub(super) Arc<Node>);
+pub struct DeadLetterAudit(pub Arc<Node>);
 
 #[async_trait]
 impl Witness for DeadLetterAudit {

@@ -175,8 +175,12 @@ impl Client<'_> {
                 &json!({"caller": self.pick(person.phones), "note": person.marker}),
             ),
             3 => recording(&name, &json!({"subject": person.email})),
-            // She takes part in his call, which is not hers to erase.
-            4 => recording(&format!("{}both.wav", BOB.marker), &json!({"subject": "ann-contacts-0,bob-contacts-0"})),
+            // She takes part in his call, which is not hers to erase. The owner tells it by its name, which a replaced
+            // recording would no longer have.
+            4 => recording(
+                &format!("{}{}.wav", BOB.marker, self.random.next_u64()),
+                &json!({"subject": "ann-contacts-0,bob-contacts-0"}),
+            ),
             _ => recording(&name, &json!({"subject": subject})),
         };
         if bucket == BUCKETS[1] && self.random.percent(15) {
