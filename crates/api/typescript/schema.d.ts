@@ -1152,6 +1152,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/inbox": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List everything that waits for you
+         * @description Policies to acknowledge, requests and proposals to decide on, reviews to sign, and deadlines that you can meet.
+         */
+        get: operations["inbox"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/incidents": {
         parameters: {
             query?: never;
@@ -3677,6 +3697,10 @@ export interface components {
             };
             /** @description The roles that the person holds directly: granted before the workflow, or to begin with. */
             direct_roles: components["schemas"]["Grant"][];
+            /** @description The documents of those attestations that have one. */
+            documents?: {
+                [key: string]: components["schemas"]["AttestedDocument"];
+            };
             /** @description The login. */
             login: string;
             /** @description The name. */
@@ -3702,6 +3726,13 @@ export interface components {
              */
             attested?: {
                 [key: string]: components["schemas"]["Attestation"];
+            };
+            /**
+             * @description The documents of facts in `attested`. The measures count `identity` and `nda` only with one.
+             * @default {}
+             */
+            documents?: {
+                [key: string]: components["schemas"]["AttestedDocument"];
             };
             /**
              * @description Whether the direct roles are kept (`true`) or taken away (`false`).
@@ -4091,6 +4122,19 @@ export interface components {
              * @description The time at which it expires; never if absent.
              */
             until_ms?: number | null;
+        };
+        /** @description The paper behind an attestation, such as a signed NDA or the record of an identity check. */
+        AttestedDocument: {
+            /**
+             * Format: int64
+             * @description The time at which it was signed or made, in Unix milliseconds.
+             */
+            dated_ms: number;
+            /**
+             * @description The SHA-256 of the file, in hexadecimal.
+             * @example 0d465c2791962cef2b85f4939144d1813744b96dc2a9e0411da755ff952e8629
+             */
+            sha256: string;
         };
         /** @description An entry of the audit log. */
         AuditEntry: {
@@ -5442,6 +5486,17 @@ export interface components {
         ErasureList: {
             /** @description The erasures, newest first. */
             erasures: components["schemas"]["ErasureView"][];
+            /** @description Every place where a tenant's data can be, and what the erasure of a person does there. */
+            places?: components["schemas"]["ErasurePlace"][];
+        };
+        /** @description The effect of erasures on one place. */
+        ErasurePlace: {
+            /** @description The way in which it is removed, or the reason why it stays. */
+            detail: string;
+            /** @description Whether the person's data is removed from it. */
+            erased: boolean;
+            /** @description The place, such as `versions`. */
+            place: string;
         };
         /** @description An erasure: a report of what was removed where, and the certificate when it has ended. */
         ErasureView: {
@@ -5800,6 +5855,40 @@ export interface components {
             tables?: string[] | null;
             /** @description The reason why it does not count now. */
             withheld?: string | null;
+        };
+        /** @description The things that wait for the caller. */
+        Inbox: {
+            /** @description The items: first those that need only a signature, and then by their deadline. At most 500. */
+            items: components["schemas"]["InboxItem"][];
+        };
+        /**
+         * @description The kinds of signatures, in the order in which they are best given.
+         * @enum {string}
+         */
+        InboxAct: "acknowledge-policy" | "approve-request" | "grant-request" | "approve-proposal" | "keep-grant" | "review-log" | "review-site";
+        /** @description Something that the caller can do now. */
+        InboxItem: {
+            /**
+             * Format: int64
+             * @description The deadline, in Unix milliseconds.
+             */
+            due_ms: number;
+            /** @description The kind of deadline, as in the status. */
+            kind: string;
+            /** @description The command that does it. Words in capitals stand for what a person must supply. */
+            next?: string | null;
+            signature?: components["schemas"]["InboxSignature"] | null;
+            /** @description The work, with its deadline. */
+            text: string;
+        };
+        /** @description The thing that is to be signed. */
+        InboxSignature: {
+            /** @description The act. */
+            act: components["schemas"]["InboxAct"];
+            /** @description The id of the policy or site, the number of the request, grant or proposal, or the name of the log. */
+            id: string;
+            /** @description The region of a log. */
+            region?: string | null;
         };
         /** @description A page of incidents. */
         IncidentList: {
@@ -6953,6 +7042,8 @@ export interface components {
             qa: string;
             /** @description Whether it belongs to a sample company. */
             sample?: boolean;
+            /** @description The SHA-256 of the program `holdfast-search`. Without it, nodes that have that program fail their measures. */
+            search_sha256?: string | null;
             /** @description The SHA-256 of the program `holdfast`, in hexadecimal. */
             sha256: string;
             /** @description The report of the tests in staging, in the same formats. */
@@ -8399,6 +8490,8 @@ export interface components {
              * @description The number of entries that were there already.
              */
             unchanged: number;
+            /** @description True if evidence has no date. It counts for the safeguards from now, and for the measures not at all. */
+            undated?: boolean;
         };
         /** @description The kinds of registers. */
         RegisterKindList: {
@@ -9301,6 +9394,8 @@ export interface components {
             grant?: number | null;
             /** @description Whether the door opened, or may have. */
             opened: boolean;
+            /** @description True if the reader's outcome is an unknown word, so that nobody knows whether the door opened. */
+            outcome_unknown?: boolean;
             /** @description The holder's login, or else the name that the reader states. */
             person?: string | null;
             /**
@@ -10670,7 +10765,7 @@ export interface components {
          * @description The result of comparing a visit with the grants. All but `granted` and `refused` are mismatches.
          * @enum {string}
          */
-        VisitVerdict: "granted" | "refused" | "no-grant" | "wrong-purpose" | "closed-badge" | "other-holder" | "unknown-badge" | "unknown-site" | "leaver";
+        VisitVerdict: "granted" | "refused" | "no-grant" | "wrong-purpose" | "closed-badge" | "other-holder" | "unknown-badge" | "unknown-site" | "leaver" | "unknown";
         /** @description A notification that waits for its sink. */
         WaitingNotice: {
             /** @description The notification's key. */
@@ -13952,6 +14047,42 @@ export interface operations {
             };
         };
     };
+    inbox: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Inbox"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
     incidents: {
         parameters: {
             query?: {
@@ -16388,6 +16519,8 @@ export interface operations {
                 server?: string;
                 /** @description The order in dates such as 01/02/2027: `day-first` or `month-first`. Without it they are refused. */
                 dates?: string;
+                /** @description The date of evidence that has none in the file, in Unix milliseconds. The measures count none without a date. */
+                dated_ms?: number;
                 /** @description Whether the entries are made up, for a sample company. */
                 sample?: boolean;
                 /** @description Whether to check the rows and count the changes, and make none. */

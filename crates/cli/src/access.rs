@@ -1,6 +1,6 @@
 //! `holdfast access`: access requests, the grants that follow from them, and their reviews.
 
-mod logs;
+pub mod logs;
 pub mod policy;
 pub mod proposals;
 pub mod strict;
@@ -8,13 +8,15 @@ pub mod strict;
 use crate::accounts::grants::roles;
 use crate::accounts::service_accounts;
 use crate::connection::{Client, Remote, Response};
+use crate::controls::registers::{parse_date, sha256};
+use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, list, now_ms, pair, parse_span, parse_time, time, when};
 use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_client::encode;
 use iam::types::{
     AccessAct, AccessDecision, AccessList, AccessPeople, AccessPerson, AccessPersonChanges, AccessRole, AccessStep,
-    AccessView, AccessWish, Attestation, ProgramChanges, ProgramList, ProgramView,
+    AccessView, AccessWish, Attestation, AttestedDocument, ProgramChanges, ProgramList, ProgramView,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -113,17 +115,24 @@ pub enum Users {
     List,
     /// Set the superior of a user, or add attestations.
     #[command(group(ArgGroup::new("change").required(true).multiple(true)))]
+    #[command(group(ArgGroup::new("attestation").multiple(true)))]
     Change {
         /// The login.
         user: String,
         /// The superior's login.
         #[arg(long, group = "change")]
         superior: Option<String>,
-        /// An attestation, such as identity='passport, seen by Olga'.
-        #[arg(long, group = "change", value_name = "NAME=EVIDENCE", value_parser = pair)]
+        /// An attestation in words, such as identity='passport, seen by Olga'. The measures need --document too.
+        #[arg(long, groups = ["change", "attestation"], value_name = "NAME=EVIDENCE", value_parser = pair)]
         attest: Vec<(String, String)>,
+        /// An attestation with its document, such as nda=nda-ann.pdf. Only the SHA-256 is stored, so keep the file.
+        #[arg(long, groups = ["change", "attestation"], requires = "dated", value_name = "NAME=FILE", value_parser = pair)]
+        document: Vec<(String, String)>,
+        /// The day on which the documents were signed or made.
+        #[arg(long, requires = "document", value_name = "DATE", value_parser = parse_date)]
+        dated: Option<u64>,
         /// The time at which the attestations expire.
-        #[arg(long, requires = "attest", value_name = "TIME", value_parser = parse_time)]
+        #[arg(long, requires = "attestation", value_name = "TIME", value_parser = parse_time)]
         until: Option<u64>,
     },
 }
@@ -220,18 +229,27 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::Users(Users::List) => {
             return remote.print(&client.get(USERS).await?, |found: AccessPeople| users(&found.people));
         }
-        Command::Users(Users::Change { user, superior, attest, until }) => {
-            let attested = attest.into_iter().map(|(name, how)| (name, Attestation { how, until_ms: until })).collect();
-            return change_user(
-                remote,
-                client,
-                &user,
-                AccessPersonChanges { superior, attested, ..Default::default() },
-            )
-            .await;
+        Command::Users(Users::Change { user, superior, attest, document, dated, until }) => {
+            let mut changes = AccessPersonChanges { superior, ..Default::default() };
+            for (name, file) in &document {
+                let (sha256, dated_ms) = (sha256(file.as_ref())?, dated.unwrap_or_default());
+                changes.documents.insert(name.clone(), AttestedDocument { sha256, dated_ms });
+            }
+            let texts = document.into_iter().chain(attest);
+            changes.attested = texts.map(|(name, how)| (name, Attestation { how, until_ms: until })).collect();
+            return change_user(remote, client, &user, changes).await;
         }
     };
     remote.print(&response?, describe)
+}
+
+/// Shows a request or a grant, and takes a decision about exactly that.
+pub async fn sign(client: &Client, id: u64, act: AccessDecision, confirmation: &Confirmation) -> Result<Response> {
+    let access: AccessView = client.read(&format!("{REQUESTS}/{id}")).await?;
+    let decision = Decision { id, reason: None, hash: Some(access.hash.clone()) };
+    eprintln!("{}", describe(access));
+    confirmation.require(&format!("Sign: {} it?", show::text(&act)))?;
+    decision.send(client, act).await
 }
 
 /// Prints the grants, the direct roles and the service accounts that are due for review.
@@ -295,7 +313,8 @@ fn requests(found: AccessList) -> String {
 
 fn users(users: &[AccessPerson]) -> String {
     let row = |one: &AccessPerson| {
-        let attested = list(one.attested.keys());
+        let marked = |name: &String| format!("{name}{}", when(!one.documents.contains_key(name), " (no document)"));
+        let attested = list(one.attested.keys().map(marked));
         cells![one.login, one.person, one.superior, attested, roles(&one.direct_roles), time(one.reviewed_ms)]
     };
     show::table(["login", "person", "superior", "attestations", "direct roles", "reviewed"], users.iter().map(row))

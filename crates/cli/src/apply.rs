@@ -145,8 +145,7 @@ async fn carry_out(
             Ok(Response(made)) => done.push(json!({"login": made["login"], "password": step.request.body["password"], "totp_uri": made["totp_uri"]})),
             // An earlier step has appointed the second approver, or this one always needs an approval.
             Err(error) if proposal.is_none() && kind(&error) == Some(Kind::ApprovalRequired) => {
-                let text = format!("{error:#}");
-                let own = text.split_once("proposals approve ").and_then(|(_, rest)| rest.split(|one: char| !one.is_ascii_digit()).next());
+                let own = crate::access::proposals::opened(&error);
                 let withdrawal = ProposalDecision { approve: false, why: Some("one proposal covers the rest of the file".into()) };
                 client.post(&format!("/v1/access/proposals/{}", own.ok_or(error)?), &withdrawal).await?;
                 proposal = propose(&steps[done.len()..], true).await.map_err(|error| anyhow::anyhow!("the other changes wait: {}", error.root_cause()))?;

@@ -3,7 +3,7 @@
 use crate::access::{proposals, strict};
 use crate::accounts::{account, login, s3_credentials, service_accounts, users};
 use crate::backups::{commands as backups, options::is_zone, restore};
-use crate::connection::Connected;
+use crate::connection::{Connected, Remote};
 use crate::controls::{self, bia, deliveries, registers, releases, sites, subjects};
 use crate::data::{buckets, erasures, recordings, records, retention, sql, tables, tenants};
 use crate::host::{bundle, certificates, cluster, dev, init, keys, root_key, start};
@@ -88,6 +88,8 @@ enum Command {
 
     /// Request, approve and review access, and manage the access policy.
     Access(Connected<access::Command>),
+    /// List everything that waits for you, and read and sign it.
+    Inbox(controls::inbox::Options),
     /// Turn strict mode on and off, and delegate rights to the platform.
     Strict(Connected<strict::Command>),
     /// Approve or refuse commands that need a second person.
@@ -198,12 +200,22 @@ pub fn parse(line: Vec<OsString>) -> Result<clap::ArgMatches, clap::Error> {
 
 /// Runs a command line, which begins with the name of the program. Exits with status 2 if it cannot be parsed.
 pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
-    let command = parse(line).and_then(|parsed| Command::from_arg_matches(&parsed));
-    let command = command.unwrap_or_else(|error| error.exit());
-    if !matches!(command, Command::Start(_) | Command::Dev(_) | Command::Drill(_)) {
+    let parsed = parse(line).unwrap_or_else(|error| error.exit());
+    let command = || Command::from_arg_matches(&parsed).unwrap_or_else(|error| error.exit());
+    if !matches!(command(), Command::Start(_) | Command::Dev(_) | Command::Drill(_)) {
         // A drill must live to heal its fault.
         pipe::end_when_closed()?;
     }
+    let last = std::iter::successors(Some(&parsed), |matches| Some(matches.subcommand()?.1)).last().unwrap_or(&parsed);
+    loop {
+        let Err(error) = execute(command()) else { return Ok(()) };
+        let waits = matches!(last.try_get_one("wait_for_approval"), Ok(Some(&true)));
+        let Some(id) = proposals::opened(&error).filter(|_| waits) else { return Err(error) };
+        block_on(proposals::wait(&Remote::from_arg_matches(last)?, id))?;
+    }
+}
+
+fn execute(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Dev(dev) => dev::run(&dev),
         Command::Init(init) => init::run(&init),
@@ -230,6 +242,7 @@ pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
         Command::S3Credentials(options) => block_on(s3_credentials::run(options)),
         Command::Totp { secret } => login::totp(&secret).map(|code| println!("{code}")),
         Command::Access(on) => block_on(access::run(&on.remote, on.command)),
+        Command::Inbox(inbox) => block_on(inbox.run()),
         Command::Strict(on) => block_on(strict::run(&on.remote, on.command)),
         Command::Proposals(on) => block_on(proposals::run(&on.remote, on.command)),
         Command::Tenants(on) => block_on(tenants::run(&on.remote, on.command)),

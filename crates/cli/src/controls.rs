@@ -1,7 +1,9 @@
 //! The commands about the measures of the specification, and `holdfast controls` itself.
 
+mod attest;
 pub mod bia;
 pub mod deliveries;
+pub mod inbox;
 mod probes;
 mod readers;
 pub mod registers;
@@ -11,6 +13,7 @@ mod scan;
 pub mod sites;
 mod status;
 pub mod subjects;
+pub mod template;
 
 use crate::connection::Remote;
 use anyhow::Result;
@@ -19,12 +22,19 @@ use clap::Subcommand;
 #[derive(Subcommand)]
 #[command(after_help = "Examples:\n  \
     holdfast controls setup\n  \
+    holdfast controls next\n  \
     holdfast controls status\n  \
     holdfast controls explain 4.7.2\n  \
     holdfast controls export report --tenant acme -o report.html")]
 pub enum Command {
     /// Show which measures hold, which lack evidence and which fail, with the next step for each.
     Status(status::Status),
+    /// Print the next steps, in an order that works.
+    Next(status::Next),
+    /// Write the files for the set-up of a company and a customer into a folder. It contacts no node.
+    Template(template::Template),
+    /// Record the evidence of a CSV file, for entries of any kind and for people.
+    Attest(attest::Attest),
     /// Show a measure: its demand, its checks, and their findings.
     Explain(status::Explain),
     #[command(flatten)]
@@ -38,6 +48,9 @@ pub enum Command {
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     match command {
         Command::Status(arguments) => status::status(remote, arguments).await,
+        Command::Next(arguments) => status::next(remote, arguments).await,
+        Command::Template(arguments) => template::run(&arguments),
+        Command::Attest(arguments) => attest::run(remote, &arguments).await,
         Command::Explain(arguments) => status::explain(remote, arguments).await,
         Command::Probes(command) => probes::run(remote, command).await,
         Command::Export(arguments) => reports::export(remote, arguments).await,

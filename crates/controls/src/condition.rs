@@ -3,10 +3,11 @@
 //! Each folder has its own in a file `conditions.rs`, and `status` looks them up by name.
 
 use crate::types::CheckState;
+use identity::Account;
 use machine::control::Control;
 use model::cluster::{Node as NodeConfig, Region};
 use model::topology::{NodeState, RegionState};
-use model::{Tenant, Topology};
+use model::{Tenant, TenantId, Topology, UserId};
 use replica::Node;
 
 pub struct Condition {
@@ -37,6 +38,13 @@ pub struct Facts<'a> {
     pub now_ms: u64,
     /// The tenants whose tables differ from the business impact analysis, once a check has needed them.
     pub unanalysed: std::cell::OnceCell<Option<std::collections::BTreeSet<String>>>,
+}
+
+impl Facts<'_> {
+    /// Returns whether an account has a role that counts now.
+    pub(crate) fn is_working(&self, account: &Account) -> bool {
+        self.control.roles(account, self.now_ms).iter().any(|role| role.withheld.is_none())
+    }
 }
 
 /// The result of a check, with the reason in words.
@@ -72,4 +80,11 @@ pub(crate) fn established_regions(topology: &Topology) -> Vec<&Region> {
     let is_established =
         |region: &&Region| matches!(topology.regions.get(&region.id), None | Some(RegionState::Fenced { .. }));
     topology.cluster.regions.iter().filter(is_established).collect()
+}
+
+/// Returns a tenant's enabled accounts, without service accounts.
+pub(crate) fn people(control: &Control, tenant: TenantId) -> impl Iterator<Item = &Account> {
+    let is_service = move |id: UserId| control.profiles.get(&id).is_some_and(|profile| profile.program.is_some());
+    let accounts = control.accounts_in(tenant).map(|account| &**account);
+    accounts.filter(move |account| !account.disabled && !is_service(account.id))
 }

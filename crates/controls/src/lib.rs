@@ -18,5 +18,6 @@ pub mod reports;
 pub mod signed_report;
 pub mod sites;
 pub mod status;
+pub mod steps;
 pub mod subjects;
 pub mod types;

@@ -4,6 +4,7 @@
 
 mod bia;
 mod export;
+mod inbox;
 mod measure;
 mod probe;
 mod processing;
@@ -15,6 +16,7 @@ mod subject;
 
 pub use bia::*;
 pub use export::*;
+pub use inbox::*;
 pub use measure::*;
 pub use probe::*;
 pub use processing::*;

@@ -10,7 +10,7 @@ mod policy;
 mod request;
 
 pub use logs::LogKind;
-pub use policy::{AccessPolicy, Attestation, Deputy, Group, GroupRole, NamedRole, Office, Separation, Term};
+pub use policy::{AccessPolicy, Attestation, Deputy, Document, Group, GroupRole, NamedRole, Office, Separation, Term};
 pub use request::{Access, AccessRequest, Act, Context, Refused, Stage, Step};
 
 /// The time between two reviews of an access: a quarter.

@@ -58,13 +58,26 @@ pub enum Withheld {
     Unacknowledged(String),
     #[error("{0}")]
     Device(String),
+    /// More than one attestation or duty is missing.
+    #[error("{}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("; "))]
+    Several(Vec<Self>),
+}
+
+impl Withheld {
+    /// Returns one reason that names all of these.
+    pub fn all(mut reasons: Vec<Self>) -> Option<Self> {
+        if reasons.len() > 1 { Some(Self::Several(reasons)) } else { reasons.pop() }
+    }
 }
 
 impl<'a> Held<'a> {
     /// Returns whether the role counts, or will as soon as attestations, duties and instructions allow it.
     pub const fn is_given(&self) -> bool {
-        use Withheld::{Device, NotInstructed, Unacknowledged, Unattested};
-        matches!(self.withheld, None | Some(Unattested(_) | NotInstructed(_) | Unacknowledged(_) | Device(_)))
+        use Withheld::{Device, NotInstructed, Several, Unacknowledged, Unattested};
+        matches!(
+            self.withheld,
+            None | Some(Unattested(_) | NotInstructed(_) | Unacknowledged(_) | Device(_) | Several(_))
+        )
     }
 
     pub const fn named(&self) -> NamedRole<'a> {

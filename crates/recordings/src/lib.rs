@@ -41,6 +41,7 @@ pub struct Recordings {
     pub repair: Arc<repair::Repair>,
     /// The socket of the scanner that uploads have to pass.
     pub scanner: std::sync::OnceLock<std::path::PathBuf>,
+    scanner_test: tokio::sync::Mutex<Option<objects::scan::ScannerTest>>,
     replaced: lifecycle::collect::Replaced,
     quotas: Arc<quota::Quotas>,
     lock_searches: lifecycle::home::LockSearches,
@@ -59,6 +60,7 @@ impl Recordings {
             copies,
             repair,
             scanner: Default::default(),
+            scanner_test: Default::default(),
             replaced: Default::default(),
 
             lock_searches: Default::default(),

@@ -15,7 +15,7 @@ mod put;
 mod restore;
 mod restriction;
 mod rotate;
-mod scan;
+pub(crate) mod scan;
 mod tags;
 
 pub use crate::tags::Tags;

@@ -9,11 +9,15 @@ use api::ApiResult;
 use machine::command::Condition;
 use machine::control::platform::OBSERVATIONS;
 use machine::draft::AuditDraft;
+use model::TenantId;
 use model::duration::HOUR_MS;
+use model::register::kind;
 use serde::{Deserialize, Serialize};
 
 /// The age from which an unchanged observation is stored again.
 pub const REFRESH_MS: u64 = HOUR_MS;
+/// The observations that only compare a configuration with the platform's recipients.
+const OF_RECIPIENTS: [&str; 2] = ["sinks", "backup-recipient"];
 const DETAIL_CHARACTERS_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +46,9 @@ impl Node {
         let (is_passed, Ok(detail) | Err(detail)) = (finding.is_ok(), finding);
         let detail: String = detail.chars().take(DETAIL_CHARACTERS_MAX).collect();
         let is_known = self.json_record::<Observation>(OBSERVATIONS, &key)?.is_some_and(|(_, known)| {
-            (known.is_passed, &known.detail) == (is_passed, &detail) && at_ms < known.at_ms.saturating_add(REFRESH_MS)
+            (known.is_passed, &known.detail) == (is_passed, &detail)
+                && at_ms < known.at_ms.saturating_add(REFRESH_MS)
+                && !self.is_superseded(&known)
         });
         if is_known || !self.is_observed() {
             return Ok(());
@@ -51,6 +57,19 @@ impl Node {
             AuditDraft { user: None, ..draft(self, audit::Action::ControlObserve, format!("observations/{key}")) };
         let observation = Observation { name: name.into(), subject: subject.into(), is_passed, detail, at_ms };
         self.keep_json(OBSERVATIONS, key, Condition::Nothing, &observation, draft).await
+    }
+
+    /// Returns whether a failure is older than a change of the registers that may have mended it.
+    pub fn is_superseded(&self, observation: &Observation) -> bool {
+        if observation.is_passed || !OF_RECIPIENTS.contains(&observation.name.as_str()) {
+            return false;
+        }
+        let control = self.control();
+        let register = control.register(TenantId::PLATFORM);
+        register.open(kind::RECIPIENT).chain(register.open("nda")).any(|entry| {
+            let mut times = entry.evidence.iter().map(|evidence| evidence.arrived_ms).chain([entry.changed_ms]);
+            times.any(|at_ms| at_ms > observation.at_ms)
+        })
     }
 
     /// Returns the latest observation of a check, unless it cannot be read.

@@ -5,6 +5,7 @@ use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, parse_time, text, time, when, word};
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
+use holdfast_client::encode;
 use iam::types::{LogDecision, LogItem, LogKind, LogReview, SignLogReview};
 use topology::types::NodeList;
 
@@ -36,12 +37,7 @@ impl Review {
         let client = &in_region(client, self.region.as_deref()).await?;
         let mut sign = self.sign.clone().unwrap_or_default();
         if sign.is_empty() {
-            let (review, mut response) = summary(client, &path, self.until).await?;
-            if let Some(shorter_ms) = review.signable_until_ms {
-                let until = time(shorter_ms);
-                eprintln!("Too many items for one review: this one ends at {until}. Sign it, then review the rest.");
-                response = summary(client, &path, Some(shorter_ms)).await?.1;
-            }
+            let response = signable(client, &path, self.until).await?;
             if self.sign.is_none() {
                 return remote.print(&response, |review| {
                     format!("{}\nTo sign it: --sign {}", describe(&review), signing(&review))
@@ -66,6 +62,24 @@ impl Review {
         let done = client.post(&path, &SignLogReview { until_ms, hash, decisions }).await?;
         remote.print(&done, |done: LogReview| format!("Reviewed until {}.", time(done.until_ms)))
     }
+}
+
+/// Shows the review of a log, and signs that all of it is in order.
+pub async fn sign(client: &Client, log: &str, region: Option<&str>, confirmation: &Confirmation) -> Result<Response> {
+    let (client, path) = (&in_region(client, region).await?, format!("/v1/access/logs/{}", encode(log)));
+    let review: LogReview = signable(client, &path, None).await?.read()?;
+    eprintln!("{}", describe(&review));
+    confirmation.require("Sign that all of this is in order?")?;
+    let decisions = vec![LogDecision { fine: true, why: None }; review.items.len()];
+    client.post(&path, &SignLogReview { until_ms: review.until_ms, hash: review.hash, decisions }).await
+}
+
+/// Returns the review until a time, or as much of it as one signature covers.
+async fn signable(client: &Client, path: &str, until_ms: Option<u64>) -> Result<Response> {
+    let (review, response) = summary(client, path, until_ms).await?;
+    let Some(shorter_ms) = review.signable_until_ms else { return Ok(response) };
+    eprintln!("Too many items for one review: this one ends at {}. Sign it, then review the rest.", time(shorter_ms));
+    Ok(summary(client, path, Some(shorter_ms)).await?.1)
 }
 
 /// Returns a client of a region's nodes.

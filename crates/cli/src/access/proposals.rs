@@ -8,13 +8,16 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use iam::types::{ProposalDecision, ProposalList, ProposalView};
 use serde_json::Value;
+use std::time::Duration;
 
 const PATH: &str = "/v1/access/proposals";
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
 const LISTED_BYTES_MAX: usize = 400;
 
 #[derive(Subcommand)]
 #[command(after_help = "In strict mode, a command that needs a second person fails and opens a proposal. Once an \
-    approver has approved it, its author repeats the command.\n\nExamples:\n  \
+    approver has approved it, its author repeats the command; with --wait-for-approval that happens by itself.\n\nExamples:\n  \
     holdfast proposals list\n  \
     holdfast proposals approve 3")]
 pub enum Command {
@@ -48,7 +51,7 @@ pub struct Decision {
 pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?;
     let path = |id: u64| format!("{PATH}/{id}");
-    let (decision, approve) = match command {
+    let decided = match command {
         Command::List => return remote.print(&client.get(PATH).await?, list),
         Command::Show { id } => {
             let proposal = client.get(&path(id)).await?;
@@ -56,19 +59,47 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             return remote.print(&proposal, |_: Value| text);
         }
         Command::Approve { decision, confirmation } => {
-            // The effects of a proposal never change, so the approval needs no hash of what was shown.
-            let proposal = client.get(&path(decision.id)).await?;
-            eprintln!("{}", describe(client, &proposal).await?);
-            confirmation.confirm(&format!("Approve proposal {}?", decision.id))?;
-            (decision, true)
+            approve(client, decision.id, decision.reason, &confirmation).await?
         }
-        Command::Refuse(decision) => (decision, false),
+        Command::Refuse(Decision { id, reason }) => {
+            client.post(&path(id), &ProposalDecision { approve: false, why: reason }).await?
+        }
     };
-    let decided = client.post(&path(decision.id), &ProposalDecision { approve, why: decision.reason }).await?;
     remote.print(&decided, |ProposalView { id, author, stage, expires_ms, .. }: ProposalView| {
         let next = format!(": {author} can repeat the command once, until {}", time(expires_ms));
         plain(&format!("Proposal {id} is {stage}{}.", when(stage == "approved", &next)))
     })
+}
+
+/// Shows a proposal, and approves it.
+pub async fn approve(client: &Client, id: u64, why: Option<String>, confirmation: &Confirmation) -> Result<Response> {
+    // The effects of a proposal never change, so the approval needs no hash of what was shown.
+    let path = format!("{PATH}/{id}");
+    eprintln!("{}", describe(client, &client.get(&path).await?).await?);
+    confirmation.confirm(&format!("Approve proposal {id}?"))?;
+    client.post(&path, &ProposalDecision { approve: true, why }).await
+}
+
+/// Returns the number of the proposal that a refused command has opened.
+pub fn opened(error: &anyhow::Error) -> Option<u64> {
+    let text = format!("{error:#}");
+    text.split_once("proposals approve ")?.1.split(|one: char| !one.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// Waits until somebody has decided on a proposal, or it expires. Fails unless it is approved.
+pub async fn wait(remote: &Remote, id: u64) -> Result<()> {
+    let client = remote.session().await?.retrying();
+    eprintln!("holdfast: waiting for a second person to approve proposal {id}; they find it in `holdfast inbox`");
+    let mut pause = PAUSE_MIN;
+    loop {
+        match client.read::<ProposalView>(&format!("{PATH}/{id}")).await?.stage.as_str() {
+            "approved" => return Ok(()),
+            "waiting" => tokio::time::sleep(pause).await,
+            stage => anyhow::bail!("proposal {id} is {stage}"),
+        }
+        // Each look is an entry of the audit log.
+        pause = (2 * pause).min(PAUSE_MAX);
+    }
 }
 
 fn list(found: ProposalList) -> String {

@@ -1,5 +1,6 @@
 //! The file of `holdfast apply`. A section that it lacks is left as it is.
 
+use crate::controls::registers::named_hash;
 use anyhow::{Context as _, Result};
 use iam::types::ConceptView;
 use recordings::types::{BucketRetention, BucketVersioning};
@@ -80,6 +81,17 @@ impl File {
             table.fields.iter_mut().try_for_each(normalise).with_context(|| file.place(&["tables", name, "fields"]))?;
         }
         file.wanted.tables = tables;
+        let mut registers = file.wanted.registers.take();
+        for (kind, entries) in registers.iter_mut().flatten() {
+            for (id, (name, value)) in entries.iter_mut().flat_map(|(id, all)| all.iter_mut().map(move |one| (id, one)))
+            {
+                let hash = named_hash(kind, (name, value.as_str().unwrap_or_default()), &path.with_file_name("."));
+                if let Some(hash) = hash.with_context(|| file.place(&["registers", kind, id, name]))? {
+                    *value = hash.into();
+                }
+            }
+        }
+        file.wanted.registers = registers;
         Ok(file)
     }
 

@@ -46,6 +46,9 @@ pub struct Remote {
     /// Whether to use the nodes that the cluster names, besides those of --api. Say no behind a load balancer.
     #[arg(long, env = "HOLDFAST_DISCOVER", value_parser = ["yes", "no"], global = true, help_heading = HEADING)]
     discover: Option<String>,
+    /// If the command needs a second person, wait for the approval, and then repeat it.
+    #[arg(long, global = true, help_heading = HEADING)]
+    pub wait_for_approval: bool,
     /// Print JSON.
     #[arg(long, global = true)]
     pub json: bool,

@@ -1,10 +1,12 @@
 //! `holdfast registers`: sites, policies, devices, suppliers, vulnerabilities and the like, with their evidence.
 
-use crate::connection::{Client, Remote, query};
+use crate::connection::{Client, Remote, Response, query};
+use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, left, now_ms, pair, span, time, when, word};
 use anyhow::{Context as _, Result, ensure};
 use api::limit::BODY_BYTES_MAX;
 use clap::{Args, Subcommand};
+use controls::registers::kinds::{self, Form};
 use controls::types::{
     DateOrder, RegisterAcknowledgement, RegisterDueList, RegisterEntryInput, RegisterEntryList, RegisterEntryView,
     RegisterEvidenceInput, RegisterFieldView, RegisterImported, RegisterKindList, RegisterKindView,
@@ -70,7 +72,7 @@ pub struct Of {
 pub struct Put {
     #[command(flatten)]
     at: At,
-    /// The fields. An empty value removes one.
+    /// The fields. An empty value removes one, and `sha256=file:PATH` gives the hash of a file.
     #[arg(value_name = "NAME=VALUE", value_parser = pair)]
     fields: Vec<(String, String)>,
     /// The title. Default: the id.
@@ -121,6 +123,9 @@ pub struct Import {
     /// The order in dates such as 01/02/2027: day-first or month-first.
     #[arg(long, value_name = "ORDER", value_parser = word::<DateOrder>)]
     dates: Option<DateOrder>,
+    /// The day that the evidence speaks for, unless the file says it. The measures count none without a date.
+    #[arg(long, value_name = "DATE", value_parser = parse_date)]
+    dated: Option<u64>,
     /// Mark the entries as made up, for a sample company.
     #[arg(long)]
     sample: bool,
@@ -169,11 +174,32 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     remote.print(&entry, describe)
 }
 
+/// Shows a policy, and acknowledges exactly that version.
+pub async fn acknowledge_policy(client: &Client, id: &str, confirmation: &Confirmation) -> Result<Response> {
+    let path = At { kind: "policy".into(), id: id.into() }.path();
+    let policy: RegisterEntryView = client.read(&path).await?;
+    let version = policy.version;
+    eprintln!("{}", describe(RegisterEntryView { acknowledged: Default::default(), evidence: Vec::new(), ..policy }));
+    confirmation.require("Sign that you have read it?")?;
+    client.post(&format!("{path}/acknowledgement"), &RegisterAcknowledgement { version }).await
+}
+
+/// Returns the SHA-256 of a file in hexadecimal.
+pub fn sha256(path: &Path) -> Result<String> {
+    std::fs::File::open(path).and_then(audit::sha256_of).map(hex::encode).with_context(|| path.display().to_string())
+}
+
+/// Returns the hash that a value such as `file:nda.pdf` stands for, if its field takes a SHA-256.
+pub fn named_hash(kind: &str, (field, value): (&str, &str), folder: &Path) -> Result<Option<String>> {
+    let is_hash = kinds::find(kind).and_then(|kind| kind.field(field)).is_some_and(|one| one.form == Form::Sha256);
+    value.strip_prefix("file:").filter(|_| is_hash).map(|file| sha256(&folder.join(file))).transpose()
+}
+
 fn register(kind: &str) -> String {
     format!("/v1/registers/{}", encode(kind))
 }
 
-fn parse_date(text: &str) -> Result<u64> {
+pub fn parse_date(text: &str) -> Result<u64> {
     controls::registers::dates::parse(text, None).map_err(anyhow::Error::msg)
 }
 
@@ -185,7 +211,10 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 fn input(put: Put, stored: Option<RegisterEntryView>) -> Result<RegisterEntryInput> {
     let mut stored = stored.filter(|entry| entry.closed_ms.is_none()).unwrap_or_default();
     show::warn_of_repeated(put.fields.iter().map(|(name, _)| name.as_str()));
-    stored.fields.extend(put.fields);
+    for (name, value) in put.fields {
+        let hash = named_hash(&put.at.kind, (&name, &value), Path::new(""))?;
+        stored.fields.insert(name, hash.unwrap_or(value));
+    }
     let expires_ms = match put.expires.as_deref() {
         None => stored.expires_ms,
         Some("never") => None,
@@ -196,14 +225,13 @@ fn input(put: Put, stored: Option<RegisterEntryView>) -> Result<RegisterEntryInp
 }
 
 fn evidence(attest: Attest) -> Result<RegisterEvidenceInput> {
-    let document = attest.file.as_deref().map(read).transpose()?;
     let name = attest.file.as_deref().and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned());
     Ok(RegisterEvidenceInput {
         topic: attest.topic,
         text: attest.text.or(name).unwrap_or_default(),
         passed: Some(!attest.failed),
         dated_ms: attest.dated,
-        sha256: document.map(|bytes| hex::encode(keyring::mac::sha256(&bytes))),
+        sha256: attest.file.as_deref().map(sha256).transpose()?,
     })
 }
 
@@ -212,14 +240,32 @@ async fn import(remote: &Remote, client: &Client, import: Import) -> Result<()> 
     ensure!(bytes.len() <= BODY_BYTES_MAX, "{name} is larger than {} MiB: split it", BODY_BYTES_MAX >> 20);
     let (dates, sample) = (import.dates.map(|order| show::text(&order)), import.sample.then(|| "true".to_owned()));
     let dry_run = import.dry_run.then(|| "true".to_owned());
-    let parameters = [("server", import.server), ("dates", dates), ("sample", sample), ("dry_run", dry_run)];
+    let parameters = [
+        ("server", import.server),
+        ("dates", dates),
+        ("sample", sample),
+        ("dry_run", dry_run),
+        ("dated_ms", import.dated.map(|ms| ms.to_string())),
+    ];
     let path = query(&register(&import.kind), parameters);
     let sent = client.send(Method::POST, &path, |request| request.body("application/octet-stream", bytes)).await;
     remote.print(&sent.with_context(|| format!("importing {name}"))?, |done: RegisterImported| {
-        let RegisterImported { created, changed, unchanged, closed, evidence, encoding_guessed, reopened, removed } =
-            done;
+        let RegisterImported {
+            created,
+            changed,
+            unchanged,
+            closed,
+            evidence,
+            encoding_guessed,
+            undated,
+            reopened,
+            removed,
+        } = done;
         if encoding_guessed {
             eprintln!("warning: the file is taken for Windows-1252; if accents are wrong, import it again as UTF-8");
+        }
+        if undated {
+            eprintln!("warning: the measures count no evidence without a date: import it again with --dated");
         }
         if !reopened.is_empty() {
             eprintln!("warning: the file reopens closed entries: {}", show::plain(&reopened.join(", ")));

@@ -1,5 +1,6 @@
 //! `holdfast releases`: proposes a program with its reports for sign-off, and lists those that were signed off.
 
+use super::registers::sha256;
 use crate::connection::Remote;
 use crate::terminal::show::{self, cells, time};
 use anyhow::{Context as _, Result, ensure};
@@ -44,7 +45,7 @@ pub struct Propose {
     /// The version, such as 1.4.0.
     #[arg(value_name = "VERSION")]
     name: String,
-    /// The program that the nodes will run.
+    /// The program that the nodes will run. The sign-off also covers the holdfast-search beside it.
     #[arg(long, value_name = "FILE")]
     program: PathBuf,
     /// The report of the tests in QA: JUnit XML, or the output of `cargo test`.
@@ -72,8 +73,18 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 
     let drills = drill.iter().map(|path| report(path)).collect::<Result<_>>()?;
     let (qa, staging) = (report(&qa)?, report(&staging)?);
-    let release = NewRelease { version: name, sha256: sha256(&program)?, qa, staging, drills, sample };
-    remote.print(&client.post(PATH, &release).await?, |signed| list(&[signed]))
+    let search = Some(program.with_file_name("holdfast-search")).filter(|path| path.exists());
+    let search_sha256 = search.as_deref().map(sha256).transpose()?;
+    let release = NewRelease { version: name, sha256: sha256(&program)?, search_sha256, qa, staging, drills, sample };
+    let signed = match client.post(PATH, &release).await {
+        // The nodes run the release before until this one is signed off.
+        Err(error) if format!("{error:#}").contains("search_sha256") => {
+            eprintln!("warning: these nodes sign no holdfast-search off: propose the release again after the upgrade");
+            client.post(PATH, &NewRelease { search_sha256: None, ..release }).await
+        }
+        signed => signed,
+    };
+    remote.print(&signed?, |signed| list(&[signed]))
 }
 
 fn sign(options: &Sign) -> Result<()> {
@@ -84,13 +95,6 @@ fn sign(options: &Sign) -> Result<()> {
     );
     eprintln!("It counts with: holdfast registers put tester NAME key={}", key.verifying_key().to_base64());
     Ok(())
-}
-
-fn sha256(program: &Path) -> Result<String> {
-    std::fs::File::open(program)
-        .and_then(audit::sha256_of)
-        .map(hex::encode)
-        .with_context(|| program.display().to_string())
 }
 
 fn report(path: &Path) -> Result<String> {

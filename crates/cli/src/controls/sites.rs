@@ -1,6 +1,6 @@
 //! `holdfast sites`: the platform's sites, their visits, and the quarterly review.
 
-use crate::connection::{Remote, query};
+use crate::connection::{Client, Remote, Response, query};
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, left, list, now_ms, parse_span, parse_time, section, span, time, when};
 use anyhow::{Context as _, Result};
@@ -85,6 +85,25 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             })
         }
     }
+}
+
+/// Shows the visits since the last review, and signs them unless there is a mismatch to explain.
+pub async fn sign(client: &Client, site: &str, confirmation: &Confirmation) -> Result<Response> {
+    let seen: SiteReconciliation = client.read(&format!("{}/visits", path(site))).await?;
+    eprintln!("{}", visits(&seen));
+    anyhow::ensure!(
+        seen.mismatch_count == 0,
+        "mismatches need your findings: `holdfast sites review {site} --reason TEXT`"
+    );
+    confirmation.require("Sign that you have reviewed these visits?")?;
+    let review = SignSiteReview {
+        from_ms: Some(seen.from_ms),
+        until_ms: seen.until_ms,
+        hash: seen.hash,
+        why: None,
+        objects: false,
+    };
+    client.post(&format!("{}/reviews", path(site)), &review).await
 }
 
 fn path(site: &str) -> String {

@@ -1,13 +1,14 @@
-//! `holdfast controls status` and `explain`: the state of the measures, and the checks behind one.
+//! `holdfast controls status`, `next` and `explain`: the state of the measures, the steps, and the checks behind one.
 
-use crate::connection::{Remote, query};
+use crate::connection::{Remote, Response, query};
 use crate::terminal::show::{self, list, span, text, time, when};
 use anyhow::{Result, ensure};
 use clap::Args;
 use controls::types::{Assessment, CheckKind, CheckView, MeasureClass, MeasureDetail, MeasureState, MeasureView};
 use holdfast_client::encode;
+use serde_json::{Value, json};
 
-const FIRST_STEPS: usize = 5;
+const FINDINGS_MAX: usize = 3;
 const STATES: [MeasureState; 6] = [
     MeasureState::Satisfied,
     MeasureState::NoEvidence,
@@ -29,6 +30,16 @@ pub struct Status {
     /// Exit with status 1 if any measure has failed or lacks evidence.
     #[arg(long)]
     check: bool,
+    /// With --check, also if any holds only in part.
+    #[arg(long, requires = "check")]
+    whole: bool,
+}
+
+#[derive(Args)]
+pub struct Next {
+    /// The tenant. Default: your own, which for the platform's accounts is the whole cluster.
+    #[arg(long)]
+    tenant: Option<String>,
 }
 
 #[derive(Args)]
@@ -40,7 +51,7 @@ pub struct Explain {
     tenant: Option<String>,
 }
 
-pub async fn status(remote: &Remote, Status { tenant, state, check }: Status) -> Result<()> {
+pub async fn status(remote: &Remote, Status { tenant, state, check, whole }: Status) -> Result<()> {
     let mut response = remote.connect().await?.get(&query("/v1/controls", [("tenant", tenant)])).await?;
     let all: Assessment = response.read()?;
     if let Some((state, measures)) = state.zip(response.0["measures"].as_array_mut()) {
@@ -49,7 +60,30 @@ pub async fn status(remote: &Remote, Status { tenant, state, check }: Status) ->
     remote.print(&response, |shown: Assessment| format!("{}\n\n{}", listing(&shown), counts(&all)))?;
     let open = count(&all, MeasureState::Failed) + count(&all, MeasureState::NoEvidence);
     ensure!(!check || open == 0, "{open} measures have failed or lack evidence");
+    let in_part = all.measures.iter().filter(|measure| measure.in_part).count();
+    ensure!(!whole || in_part == 0, "{in_part} measures hold only in part");
     Ok(())
+}
+
+pub async fn next(remote: &Remote, Next { tenant }: Next) -> Result<()> {
+    let all: Assessment = remote.connect().await?.read(&query("/v1/controls", [("tenant", tenant)])).await?;
+    let steps = controls::steps::next(&all);
+    let mut lines = Vec::new();
+    for (number, step) in (1..).zip(&steps) {
+        lines.push(format!("{number:>2}. {} Measures that wait for it: {}", step.does, step.measures.len()));
+        lines.extend(step.by.iter().map(|people| format!("    by    {people}")));
+        lines.extend(step.commands.iter().map(|command| format!("    run   {command}")));
+        let findings = step.findings.iter().take(FINDINGS_MAX);
+        lines.extend(findings.map(|(name, detail)| format!("    why   {name}: {detail}")));
+        let more = step.findings.len().saturating_sub(FINDINGS_MAX);
+        lines.extend((more > 0).then(|| format!("          and {more} more checks")));
+        lines.push(String::new());
+    }
+    let has_files = steps.iter().any(|step| step.by.is_some());
+    lines.extend(has_files.then(|| "`holdfast controls template FOLDER` writes the files of these steps.".to_owned()));
+    lines.extend(steps.is_empty().then(|| "Nothing is left to do.".to_owned()));
+    lines.push(counts(&all));
+    remote.print(&Response(json!({"steps": steps})), |_: Value| show::lines(lines))
 }
 
 pub async fn explain(remote: &Remote, Explain { id, tenant }: Explain) -> Result<()> {
@@ -75,7 +109,8 @@ fn listing(shown: &Assessment) -> String {
     let of = shown.tenant.as_ref().map(|tenant| format!("the tenant {tenant} in ")).unwrap_or_default();
     let mut lines = vec![format!("The measures of {of}the cluster {}, at {}", shown.cluster, time(shown.at_ms))];
     lines.extend(shown.sample.then(|| SAMPLE.to_owned()));
-    lines.extend(first_steps(&shown.measures));
+    let is_open = count(shown, MeasureState::Failed) + count(shown, MeasureState::NoEvidence) > 0;
+    lines.extend(is_open.then(|| "`holdfast controls next` lists the steps in an order that works.".to_owned()));
     for section in shown.measures.chunk_by(|one, other| one.section == other.section) {
         lines.extend([String::new(), section[0].section.clone()]);
         for measure in section {
@@ -88,15 +123,6 @@ fn listing(shown: &Assessment) -> String {
         }
     }
     show::lines(lines)
-}
-
-/// Returns the steps that the most measures wait for.
-fn first_steps(measures: &[MeasureView]) -> Vec<String> {
-    let mut steps = Vec::from_iter(measures.iter().filter_map(|measure| measure.next.as_ref()));
-    steps.sort();
-    let mut shared = Vec::from_iter(steps.chunk_by(PartialEq::eq).filter(|same| same.len() > 1));
-    shared.sort_by_key(|same| std::cmp::Reverse(same.len()));
-    shared.iter().take(FIRST_STEPS).map(|same| format!("First, for {} measures: {}", same.len(), same[0])).collect()
 }
 
 /// Returns the class, and whether the measure rests on statements alone, or is enforced only in part.

@@ -15,6 +15,16 @@ pub struct Confirmation {
     yes: bool,
 }
 
+/// The answer no.
+#[derive(Debug)]
+pub struct Cancelled;
+
+impl std::fmt::Display for Cancelled {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("cancelled; nothing was changed")
+    }
+}
+
 /// The option of commands that need credentials.
 #[derive(Args)]
 pub struct Secrets {
@@ -31,8 +41,14 @@ impl Confirmation {
 
     /// Like [`Self::confirm`], but needs `--yes` without a terminal.
     pub fn require(&self, question: &str) -> Result<()> {
-        ensure!(self.yes || std::io::stdin().is_terminal(), "nothing was changed: confirm it with --yes");
+        self.require_answers()?;
         self.confirm(question)
+    }
+
+    /// Fails if there is neither `--yes` nor a terminal.
+    pub fn require_answers(&self) -> Result<()> {
+        ensure!(self.yes || std::io::stdin().is_terminal(), "nothing was changed: confirm it with --yes");
+        Ok(())
     }
 
     /// Like [`Self::ask`], with the whole text of the question.
@@ -84,7 +100,7 @@ pub fn confirm_from(mut terminal: impl BufRead, question: &str) -> Result<()> {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();
     terminal.read_line(&mut answer)?;
-    ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), "cancelled; nothing was changed");
+    ensure!(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()), Cancelled);
     Ok(())
 }
 

@@ -8,11 +8,11 @@ const ADVICE: [RegExp, string][] = [
     "Nothing has changed yet: this is now proposal $1. Once a second person has approved it, select Carry out.",
   ],
   [/^ETag does not match.*/, "Somebody has changed this meanwhile, so nothing was saved. Cancel, and open it again."],
-  [/: `holdfast registers acknowledge .*?`/, ", with Acknowledge on the page Access"],
+  [/: `holdfast registers acknowledge .*?`/g, ", with Acknowledge on the page Access"],
   [/runs `holdfast registers put categories (\S+) .*?`/, "selects Set categories under Tables, $1"],
   [/`holdfast access users change --superior`/, "Set superior on the page People"],
   [
-    /^user: '(.*)' of the person is not on record, or has expired/,
+    /^user: '(.*)' of the person is not on record, or has expired.*/,
     "The person's attestation “$1” is missing or has expired: an administrator selects Attest on the page People",
   ],
   [/then run `holdfast access request GROUP`/, "and let the person select Request access"],

@@ -6,6 +6,7 @@ use api::ApiResult;
 use audit::bia::{Bia, Difference, Inventory, Subject};
 use machine::control::platform::CONTINUITY;
 use replica::Node;
+use std::collections::BTreeSet;
 use store::records::recovery_point::ANALYSIS;
 
 const SILENT: &str = "has not reported its listeners; a node that runs does so within a minute";
@@ -28,6 +29,16 @@ pub(super) fn differences(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<
     let mut found = audit::bia::diff(bia, &real);
     // Without any report, every listener would seem to be missing.
     found.retain(|one| !real.listeners.is_empty() || matches!(one.subject, Subject::Node | Subject::Table));
+    // A copy or a restore of a table belongs to the asset of its source.
+    let differing: BTreeSet<String> = found.iter().map(|one| one.name.clone()).collect();
+    let has_covered_relative = |name: &str| {
+        let (tenant, table) = name.split_once('/')?;
+        let tenant = control.tenant(tenant)?;
+        let relatives = control.relatives(tenant.id, tenant.table_or_bucket(table)?.id);
+        let mut tables = tenant.tables.iter().filter(|table| relatives.contains(&table.id));
+        Some(tables.any(|table| !differing.contains(&format!("{}/{}", tenant.name, table.name))))
+    };
+    found.retain(|one| one.subject != Subject::Table || has_covered_relative(&one.name) != Some(true));
     silent.extend(found);
     Ok(silent)
 }
@@ -55,7 +66,7 @@ pub(super) fn in_use(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<BiaIn
 }
 
 /// Returns the tenants whose tables differ.
-pub(super) fn tenants_of(differences: &[Difference]) -> std::collections::BTreeSet<String> {
+pub(super) fn tenants_of(differences: &[Difference]) -> BTreeSet<String> {
     let tables = differences.iter().filter(|one| one.subject == Subject::Table);
     tables.filter_map(|one| Some(one.name.split_once('/')?.0.to_owned())).collect()
 }

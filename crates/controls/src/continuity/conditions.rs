@@ -95,12 +95,22 @@ fn analysed(facts: &Facts<'_>, test: fn(&Facts<'_>, &Bia) -> ApiResult<Finding>)
         Some((applied, _)) if facts.now_ms.saturating_sub(applied.at_ms) > AGE_MS_MAX => {
             Ok(Finding::missing("the analysis is older than a year: review it, and apply it again"))
         }
+        Some((applied, _)) if is_template(&applied.text) => {
+            Ok(Finding::missing("the analysis is the template: describe your own business in it, and apply it again"))
+        }
         Some((applied, _)) => match stored::lint(&applied.text) {
             Ok(bia) => test(facts, &bia),
             Err(faults) => Ok(Finding::failed(format!("faults in the analysis: {}", faults.len()))),
         },
     });
     finding.unwrap_or_else(|problem| Finding::missing(problem.to_string()))
+}
+
+fn is_template(text: &str) -> bool {
+    fn lines(text: &str) -> impl Iterator<Item = &str> {
+        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
+    }
+    lines(text).eq(lines(backup::schedule::destination::CONTINUITY))
 }
 
 /// Passes with `detail` if the analysis and the cluster do not differ in these subjects.

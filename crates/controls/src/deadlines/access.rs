@@ -3,6 +3,7 @@
 use super::deadline::{Deadline, Report, Survey, holds, manages, people_with, quoted};
 use crate::registers::dates;
 use crate::registers::due::WARNING_MS;
+use crate::types::InboxAct;
 use iam::access::notifications::deciders;
 use identity::access::{Access, LogKind, REVIEW_MS, Stage};
 use identity::service_account::{LIFETIME_MS_MAX, ServiceAccount};
@@ -54,7 +55,7 @@ fn person(survey: &mut Survey<'_>, account: &Account, profile: &Profile) {
     let Some(policy) = control.access.concepts.get(&account.tenant) else { return };
     let others = survey.administrators_but(id);
     for (name, due_ms) in policy.needs.iter().filter_map(|name| Some((name, profile.attested.get(name)?.until_ms?))) {
-        let next = format!("holdfast access users change {login} --attest {name}=EVIDENCE --until TIME");
+        let next = format!("holdfast access users change {login} --document {name}=FILE --dated DAY --until TIME");
         let one = survey.deadline("attestation", format!("attest '{name}' of {login} again"), due_ms).by(&others, next);
         // In strict mode a service account has its roles only while its owner is attested.
         let is_owned = |other: &Account| !other.disabled && other.id != id && control.requester(other.id) == id;
@@ -162,11 +163,14 @@ fn request(survey: &mut Survey<'_>, account: &Account, access: &Access) {
     }
     let renewed = alike(survey, access).filter(|other| other.is_active(now_ms)).map(|other| other.request.until_ms);
     let due_ms = renewed.max().unwrap_or(u64::MAX).min(access.request.until_ms);
-    let act = if access.stage == Stage::Approved { "grant" } else { "approve" };
+    let (act, signed) = match access.stage {
+        Stage::Approved => ("grant", InboxAct::GrantRequest),
+        _ => ("approve", InboxAct::ApproveRequest),
+    };
     let task = format!("{act} or refuse request {id} of {} to {}", account.login, access.request.group);
     let actors = Vec::from_iter(deciders(survey.control, access, now_ms));
     let one = survey.deadline("request", task, due_ms).by(&actors, format!("holdfast access {act} {id}"));
-    survey.duty(Deadline { warning_ms: u64::MAX, ..one });
+    survey.duty(Deadline { warning_ms: u64::MAX, ..one.signed(signed, &id, None) });
 }
 
 fn review(survey: &mut Survey<'_>, account: &Account, access: &Access) {
@@ -180,6 +184,7 @@ fn review(survey: &mut Survey<'_>, account: &Account, access: &Access) {
     }
     let task = format!("keep or revoke grant {id} of {} to {}", account.login, access.request.group);
     let one = survey.deadline("review", task, due_ms).by(&actors, format!("holdfast access reviews keep {id}"));
+    let one = one.signed(InboxAct::KeepGrant, &id, None);
     let grace_ms = if access.is_emergency { EMERGENCY_GRACE_MS } else { GRACE_MS };
     survey.duty(Deadline { report: Some(Report::Review { resource: format!("access/{id}"), grace_ms }), ..one });
 }
@@ -209,6 +214,7 @@ fn proposals(survey: &mut Survey<'_>) {
             survey
                 .deadline("proposal", task, proposal.expires_ms())
                 .by(&actors, format!("holdfast proposals approve {id}"))
+                .signed(InboxAct::ApproveProposal, &id, None)
         } else {
             // Only its effects are stored, so there is no command to name.
             let task = format!("repeat, as {author}, the approved command of `holdfast proposals show {id}`");
@@ -229,7 +235,12 @@ fn logs(survey: &mut Survey<'_>) {
         let one = survey.deadline("log-review", format!("{first}review the log {log} of {place}"), due_ms);
         let one = one.by(&survey.auditors, format!("holdfast access logs {log} --region {place} --sign"));
         let report = Report::Review { resource: format!("logs/{log}/{region}"), grace_ms: LOGS_GRACE_MS };
-        survey.duty(Deadline { report: Some(report), ..one.every(kind.every_ms()) });
+        let one = one.signed(InboxAct::ReviewLog, &log, Some(&place)).every(kind.every_ms());
+        let one = Deadline { report: Some(report), ..one };
+        match control.access.reviewed.contains_key(&(tenant.id, kind, region)) {
+            true => survey.duty(one),
+            false => survey.first_duty(one),
+        }
     }
 }
 

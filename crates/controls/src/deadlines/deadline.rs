@@ -2,11 +2,12 @@
 
 use crate::registers::dates;
 use crate::registers::due::{WARNING_MS, warning_ms};
-use crate::types::RegisterDueView;
+use crate::types::{InboxAct, InboxSignature, RegisterDueView};
 use identity::{Account, Action, Grant, Role};
 use machine::control::Control;
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId, UserId};
+use std::fmt::Display;
 
 /// The time before a vital deadline from which it is urgent.
 const URGENT_MS: u64 = 7 * DAY_MS;
@@ -32,6 +33,8 @@ pub(super) struct Deadline {
     /// Whether missing it stops a service, or leaves a tenant without somebody whom it needs.
     pub is_vital: bool,
     pub report: Option<Report>,
+    /// The signature that meets it, if that is all that it takes.
+    pub signature: Option<InboxSignature>,
 }
 
 /// The audit action of its own by which a deadline is reported. Rules and reports rely on each.
@@ -55,6 +58,10 @@ impl Deadline {
 
     pub(super) fn by(self, actors: &[UserId], next: impl Into<String>) -> Self {
         Self { actors: actors.to_vec(), next: Some(next.into()), ..self }
+    }
+
+    pub(super) fn signed(self, act: InboxAct, id: &dyn Display, region: Option<&str>) -> Self {
+        Self { signature: Some(InboxSignature { act, id: id.to_string(), region: region.map(str::to_owned) }), ..self }
     }
 
     pub(super) fn asked_ms(&self) -> u64 {
@@ -85,6 +92,8 @@ pub(super) struct Survey<'a> {
     /// The people who manage the tenant's accounts, and who read its audit log.
     pub administrators: Vec<UserId>,
     pub auditors: Vec<UserId>,
+    /// Whether to ask at once for the signatures that the measures lack, although nothing depends on them yet.
+    pub is_eager: bool,
     pub found: Vec<Deadline>,
 }
 
@@ -93,7 +102,7 @@ impl<'a> Survey<'a> {
         let is_auditor = |grant: &Grant| grant.role == Role::Auditor && !grant.omits(Action::AuditRead);
         let auditors = people_with(control, tenant.id, now_ms, is_auditor);
         let administrators = people_with(control, tenant.id, now_ms, manages);
-        Self { control, tenant, now_ms, administrators, auditors, found: Vec::new() }
+        Self { control, tenant, now_ms, administrators, auditors, is_eager: false, found: Vec::new() }
     }
 
     /// Returns a deadline of this tenant that concerns nobody yet.
@@ -109,6 +118,7 @@ impl<'a> Survey<'a> {
             concerned: Vec::new(),
             is_vital: false,
             report: None,
+            signature: None,
         }
     }
 
@@ -117,6 +127,11 @@ impl<'a> Survey<'a> {
         if one.due_ms <= self.now_ms.saturating_add(WARNING_MS.max(one.warning_ms)) {
             self.found.push(one);
         }
+    }
+
+    /// Lists a duty that was never done. An eager survey asks for it at once.
+    pub fn first_duty(&mut self, one: Deadline) {
+        self.duty(if self.is_eager { Deadline { warning_ms: u64::MAX, ..one } } else { one });
     }
 
     /// Lists the end of something that people may also let lapse.

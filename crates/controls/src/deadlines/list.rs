@@ -3,6 +3,7 @@
 use super::deadline::{Deadline, Survey};
 use super::{access, papers};
 use api::ApiResult;
+use identity::Account;
 use machine::control::Control;
 use model::TenantId;
 use replica::Node;
@@ -17,6 +18,24 @@ pub(super) fn of(node: &Node, control: &Control, only: Option<TenantId>, now_ms:
         all.extend(survey.found);
     }
     all.sort_by_key(|one| one.due_ms);
+    Ok(all)
+}
+
+/// Returns the deadlines that a person can meet now, and the signatures that the measures lack from them.
+pub(super) fn of_person(node: &Node, control: &Control, account: &Account, now_ms: u64) -> ApiResult<Vec<Deadline>> {
+    // The platform's administrators also answer enquiries, and stand in for a tenant's approvers.
+    let mut all = if account.tenant == TenantId::PLATFORM { of_control(control, None, now_ms) } else { Vec::new() };
+    all.retain(|one| one.tenant != account.tenant);
+    if let Some(tenant) = control.tenants.get(&account.tenant) {
+        let mut survey = Survey { is_eager: true, ..Survey::new(control, tenant, now_ms) };
+        access::survey(&mut survey);
+        papers::survey(&mut survey);
+        if tenant.id == TenantId::PLATFORM {
+            papers::continuity(&mut survey, node)?;
+        }
+        all.extend(survey.found);
+    }
+    all.retain(|one| one.actors.contains(&account.id) && one.asked_ms() <= now_ms);
     Ok(all)
 }
 

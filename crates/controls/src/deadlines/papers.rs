@@ -4,6 +4,7 @@ use super::deadline::{Deadline, Report, Survey, is_person, people_with, quoted};
 use crate::continuity;
 use crate::registers::due::{self, Due};
 use crate::registers::kinds::{ANSWER, ENQUIRY, ENTRY_REVIEW, VULNERABILITY};
+use crate::types::InboxAct;
 use api::ApiResult;
 use identity::Role;
 use identity::access::REVIEW_MS;
@@ -35,7 +36,7 @@ pub(super) fn survey(survey: &mut Survey<'_>) {
     }
     for site in register.open(kind::SITE) {
         if site.field("type") == "server" && site.latest(ENTRY_REVIEW).is_none() {
-            survey.duty(visits(survey, site, site.created_ms.saturating_add(REVIEW_MS)));
+            survey.first_duty(visits(survey, site, site.created_ms.saturating_add(REVIEW_MS)));
         }
     }
     register.open(kind::POLICY).for_each(|policy| acknowledgements(survey, policy));
@@ -90,7 +91,7 @@ fn evidence(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
 fn visits(survey: &Survey<'_>, site: &Entry, due_ms: u64) -> Deadline {
     let (id, actors) = (quoted(&site.content.id), [&survey.auditors[..], &survey.administrators[..]].concat());
     let found = survey.deadline("evidence", format!("review the visits of the site {id}"), due_ms);
-    found.by(&actors, format!("holdfast sites review {id}"))
+    found.by(&actors, format!("holdfast sites review {id}")).signed(InboxAct::ReviewSite, &site.content.id, None)
 }
 
 /// Lists a required policy for everybody, and any other for those who have acknowledged it before.
@@ -101,7 +102,8 @@ fn acknowledgements(survey: &mut Survey<'_>, policy: &Entry) {
         let one =
             survey.deadline("acknowledgement", format!("acknowledge the policy {id} as {}", person.login), due_ms);
         let one = one.by(&[person.id], format!("holdfast registers acknowledge policy {id}"));
-        if policy.field("required") == "yes" {
+        let one = one.signed(InboxAct::AcknowledgePolicy, &policy.content.id, None);
+        if policy.field("required") == "yes" || survey.is_eager {
             survey.duty(one);
         } else if policy.acknowledged.contains_key(&person.id) {
             survey.end(one);

@@ -4,6 +4,7 @@ use super::deadline::Deadline;
 use super::list;
 use crate::registers::due::WARNING_MS;
 use crate::registers::require_complete_login;
+use crate::types::{Inbox, InboxItem};
 use api::ApiResult;
 use api::types::Who;
 use identity::Action;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 pub const WARNING_DAYS: u64 = WARNING_MS / DAY_MS;
 /// The highest number of lines with a command. Later deadlines are counted, and follow once these are met.
 const COMMANDS_MAX: usize = 100;
+const ITEMS_MAX: usize = 500;
 
 /// One deadline, or the earliest of several of a kind.
 pub struct Line {
@@ -36,6 +38,29 @@ pub fn sees_tenant(node: &Node, who: &Who) -> bool {
     [Action::UserManage, Action::AuditRead]
         .iter()
         .any(|action| capability.permits(*action, who.session.tenant()).is_ok())
+}
+
+/// Returns everything that waits for a session's user, and audits the read.
+pub async fn inbox(node: &Arc<Node>, who: &Who) -> ApiResult<Inbox> {
+    require_complete_login(who)?;
+    let (account, now_ms) = (who.session.account().clone(), node.world.clock.wall_ms());
+    let (control, reader) = (node.control(), Arc::clone(node));
+    let all = node.world.background.spawn_blocking(move || list::of_person(&reader, &control, &account, now_ms)).await;
+    let mut all = all.map_err(|error| internal("the deadlines could not be listed", &error))??;
+    all.sort_by_key(|one| (one.signature.is_none(), one.signature.as_ref().map(|signature| signature.act), one.due_ms));
+    all.truncate(ITEMS_MAX);
+    let others: BTreeSet<TenantId> =
+        all.iter().map(|one| one.tenant).filter(|id| *id != who.session.tenant()).collect();
+    node.viewed(who, "inbox").await?;
+    node.viewed_tenants(who, "inbox", others.into_iter().filter_map(|id| node.tenant_name(id)).collect()).await?;
+    let item = |one: Deadline| InboxItem {
+        kind: one.kind.to_owned(),
+        text: one.text(now_ms),
+        due_ms: one.due_ms,
+        next: one.next,
+        signature: one.signature,
+    };
+    Ok(Inbox { items: all.into_iter().map(item).collect() })
 }
 
 /// Returns the lines of a session, and audits the read. Of other tenants, the platform's people see only the deadlines

@@ -2,11 +2,11 @@
 //!
 //! Findings count accounts and never name one, because the platform's staff and its customers read each other's.
 
-use crate::condition::{Condition, Facts, Finding, Test, established_regions};
-use identity::Account;
-use identity::access::LogKind;
+use crate::condition::{Condition, Facts, Finding, Test, established_regions, people};
+use identity::access::{Attestation, LogKind};
 use identity::profile::CRITICAL_PASSWORD_MS_MAX;
 use identity::service_account::is_wide;
+use identity::{Account, Role};
 use machine::control::Control;
 use model::duration::DAY_MS;
 use model::register::safeguard;
@@ -58,21 +58,21 @@ pub(crate) const ALL: &[Condition] = &[
     },
     Condition {
         name: "identity-needed",
-        holds: "No role but an administrator's counts before the person's identity is attested.",
+        holds: "No role but an administrator's counts before the person's identity is attested, with a dated record.",
         next: "Add \"identity\" to `needs` in the access policy, and record each check with \
-               `holdfast access users change LOGIN --attest identity=HOW`.",
-        test: Test::TenantAndPlatform(|facts, tenant| needs(facts.control, tenant.id, "identity")),
+               `holdfast access users change LOGIN --document identity=FILE --dated DATE`.",
+        test: Test::TenantAndPlatform(|facts, tenant| needs(facts.control, tenant.id, "identity", facts.now_ms)),
     },
     Condition {
         name: "nda-needed",
         holds: "No role but an administrator's counts before the person has signed a non-disclosure agreement.",
-        next: "Record each agreement with `holdfast access users change LOGIN --attest nda=HOW`, and add \"nda\" to \
-               `needs` in the access policy.",
-        test: Test::TenantAndPlatform(|facts, tenant| needs(facts.control, tenant.id, "nda")),
+        next: "Record each agreement with `holdfast access users change LOGIN --document nda=FILE --dated DATE`, \
+               and add \"nda\" to `needs` in the access policy.",
+        test: Test::TenantAndPlatform(|facts, tenant| needs(facts.control, tenant.id, "nda", facts.now_ms)),
     },
     Condition {
         name: "everybody-in-a-group",
-        holds: "Each enabled person is a member of a group, has requested that, or is an administrator or approver.",
+        holds: "Each enabled person is a member of a group, or is an administrator or approver.",
         next: "People without a grant in `holdfast access list --all` run `holdfast access request`, or you run \
                `holdfast users disable`.",
         test: Test::TenantAndPlatform(everybody_in_a_group),
@@ -85,17 +85,16 @@ pub(crate) const ALL: &[Condition] = &[
     },
     Condition {
         name: "personal-accounts",
-        holds: "No enabled account names a function or several people, and nobody has two.",
-        next: "Replace accounts such as `acme-admin` in `holdfast users list` with personal ones, and delete them.",
-        test: Test::TenantAndPlatform(|facts, tenant| {
-            let mut names = BTreeSet::new();
-            let shared = people(facts.control, tenant.id).filter(|one| {
-                let name = facts.control.profile(one.id).identity(one);
-                one.login.names_function_in(&tenant.name)
-                    || name.is_some_and(|name| one.names_several() || !names.insert(name))
-            });
-            none_of(shared.count(), "shared or second accounts")
-        }),
+        holds: "Everybody with a role has a record of their identity check that no other account has.",
+        next: "Replace shared and second accounts with personal ones, and record each person's check with \
+               `holdfast access users change LOGIN --document identity=FILE --dated DATE`.",
+        test: Test::TenantAndPlatform(personal_accounts),
+    },
+    Condition {
+        name: "logs-apart",
+        holds: "Nobody who administers a tenant also reads its audit log.",
+        next: "Revoke one of the two grants, and add `apart = [[\"tenant-admin\", \"auditor\"]]` to the access policy.",
+        test: Test::Tenant(logs_apart),
     },
     Condition {
         name: "grants-reviewed",
@@ -134,6 +133,17 @@ fn strict(control: &Control, tenant: TenantId) -> Finding {
     }
 }
 
+fn logs_apart(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let has_both = |id: &UserId| {
+        let roles = facts.control.account(*id).map(|account| facts.control.roles(account, facts.now_ms));
+        roles.iter().flatten().any(|role| role.withheld.is_none() && role.grant.role == Role::Auditor)
+    };
+    none_of(
+        facts.control.administrators(tenant.id, facts.now_ms).filter(has_both).count(),
+        "administrators who are auditors",
+    )
+}
+
 fn narrow_networks(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let enabled = facts.control.accounts_in(tenant.id).filter(|account| !account.disabled);
     let services = enabled.filter_map(|account| facts.control.profiles.get(&account.id)?.program.as_ref());
@@ -164,35 +174,64 @@ fn access_policy(control: &Control, tenant: TenantId, now_ms: u64) -> Finding {
     }
 }
 
-fn needs(control: &Control, tenant: TenantId, attestation: &str) -> Finding {
-    // Any text counts as an attestation, so one that was meant as a denial gives access.
-
-    let given = people(control, tenant).filter_map(|one| control.profiles.get(&one.id)?.attested.get(attestation));
-    let denied = given.filter(|one| one.is_denial()).count();
-    match control.access.concepts.get(&tenant) {
-        _ if denied > 0 => Finding::failed(format!("attestations '{attestation}' whose text denies them: {denied}")),
-        None => Finding::missing("there is no access policy"),
-        Some(policy) if policy.needs.contains(attestation) => {
-            Finding::passed(format!("the access policy needs '{attestation}'"))
+/// Any text lets a person's roles count, also one that promises the paper for later. So only a document passes.
+fn needs(control: &Control, tenant: TenantId, attestation: &str, now_ms: u64) -> Finding {
+    let Some(policy) = control.access.concepts.get(&tenant) else {
+        return Finding::missing("there is no access policy");
+    };
+    if !policy.needs.contains(attestation) {
+        return Finding::failed(format!("the access policy does not need '{attestation}'"));
+    }
+    let is_text = |account: &Account| {
+        let given = control.profiles.get(&account.id).and_then(|profile| profile.attested.get(attestation));
+        given.is_some_and(|one| one.document().is_none()) && is_granted(control, account, now_ms)
+    };
+    match people(control, tenant).filter(|account| is_text(account)).count() {
+        0 => Finding::passed(format!("the access policy needs '{attestation}', and each has its document")),
+        count => {
+            Finding::failed(format!("people with a role whose attestation '{attestation}' has no document: {count}"))
         }
-        Some(_) => Finding::failed(format!("the access policy does not need '{attestation}'")),
     }
 }
 
-/// People without a group are no incident: each newcomer is one until the first request, and reaches nothing.
+/// Returns whether an account was given a role or a group, even if that is withheld for now.
+fn is_granted(control: &Control, account: &Account, now_ms: u64) -> bool {
+    !account.grants.is_empty() || control.access.of(account.id).any(|access| access.is_active(now_ms))
+}
+
+/// A team has no passport. A second account shows by its name or by its record.
+fn personal_accounts(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let (mut names, mut records) = (BTreeSet::new(), BTreeSet::new());
+    let (mut shared, mut unproved) = (0, 0);
+    for account in people(facts.control, tenant.id) {
+        let profile = facts.control.profile(account.id);
+        let record = profile.attested.get("identity").and_then(Attestation::document);
+        unproved += usize::from(record.is_none() && is_granted(facts.control, account, facts.now_ms));
+        let is_second = record.is_some_and(|record| !records.insert(record.sha256))
+            || profile.identity(account).is_some_and(|name| !names.insert(name));
+        shared += usize::from(is_second || account.login.names_function_in(&tenant.name));
+    }
+    match (shared, unproved) {
+        (0, 1..) => Finding::missing(format!("accounts with a role that no record ties to one person: {unproved}")),
+        _ => none_of(shared, "shared or second accounts"),
+    }
+}
+
+/// People without a group are no incident: each newcomer is one until the first grant, and reaches nothing.
 fn everybody_in_a_group(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let Facts { control, now_ms, .. } = *facts;
     let superiors = people(control, tenant.id).filter_map(|account| control.profiles.get(&account.id)?.superior);
     let mut approvers: BTreeSet<UserId> = superiors.collect();
     approvers.extend(control.access.concepts.get(&tenant.id).into_iter().flat_map(|one| one.approvers(Some(now_ms))));
-    let has_group = |account: &Account| {
-        account.grants.iter().any(|grant| grant.role.is_administrator())
-            || approvers.contains(&account.id)
-            || control.access.of(account.id).any(|access| access.is_active(now_ms) || access.is_waiting())
-    };
-    match people(control, tenant.id).filter(|account| !has_group(account)).count() {
-        0 => Finding::passed("nobody is without a group"),
-        count => Finding::missing(format!("people without a group: {count}")),
+    let is_member = |account: &&Account| control.access.of(account.id).any(|access| access.is_active(now_ms));
+    let (approving, others): (Vec<&Account>, Vec<&Account>) =
+        people(control, tenant.id).filter(|account| !is_member(account)).partition(|account| {
+            approvers.contains(&account.id) || account.grants.iter().any(|grant| grant.role.is_administrator())
+        });
+    match (others.len(), approving.len()) {
+        (0, 0) => Finding::passed("nobody is without a group"),
+        (0, count) => Finding::passed(format!("people who only approve or administer, and are in no group: {count}")),
+        (count, _) => Finding::missing(format!("people without a group: {count}")),
     }
 }
 
@@ -260,13 +299,6 @@ fn generated_password_changed(facts: &Facts<'_>) -> Finding {
     }
 }
 
-/// Returns a tenant's enabled accounts, without service accounts.
-fn people(control: &Control, tenant: TenantId) -> impl Iterator<Item = &Account> {
-    let is_service = move |id: UserId| control.profiles.get(&id).is_some_and(|profile| profile.program.is_some());
-    let accounts = control.accounts_in(tenant).map(|account| &**account);
-    accounts.filter(move |account| !account.disabled && !is_service(account.id))
-}
-
 fn none_of(count: usize, things: &str) -> Finding {
     match count {
         0 => Finding::passed(format!("there are no {things}")),
@@ -297,7 +329,7 @@ mod tests {
     #[test]
     fn a_policy_needs_an_office_and_names_its_attestations() {
         let mut control = Control::default();
-        assert_eq!([access_policy(&control, ACME, 0).state, needs(&control, ACME, "nda").state], [Missing; 2]);
+        assert_eq!([access_policy(&control, ACME, 0).state, needs(&control, ACME, "nda", 0).state], [Missing; 2]);
         let group = Group {
             owner: UserId::new(1),
             roles: Vec::new(),
@@ -309,7 +341,7 @@ mod tests {
         let (groups, needed) = ([("calls".to_owned(), group)].into(), ["identity".to_owned()].into());
         control.access.concepts.insert(ACME, Arc::new(AccessPolicy { groups, needs: needed, ..Default::default() }));
         assert_eq!(access_policy(&control, ACME, 0), Finding::failed("nobody holds the office of CIO or CTO"));
-        assert_eq!(["identity", "nda"].map(|name| needs(&control, ACME, name).state), [Passed, Failed]);
+        assert_eq!(["identity", "nda"].map(|name| needs(&control, ACME, name, 0).state), [Passed, Failed]);
     }
 
     #[test]

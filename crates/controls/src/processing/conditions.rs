@@ -1,10 +1,12 @@
 //! The conditions on agreements, recipients and the way to them.
 
 use crate::condition::{Condition, Facts, Finding, Test};
+use crate::types::CheckState;
+use identity::{Account, Role};
 use machine::control::Control;
-use machine::control::transfer::Recipient;
+use machine::control::transfer::{Recipient, SECURITY_EVENTS, has_adequacy_decision};
 use model::duration::DAY_MS;
-use model::register::{kind, safeguard};
+use model::register::{Content, Entry, kind, safeguard};
 use model::{Tenant, TenantId};
 
 pub(crate) const ALL: &[Condition] = &[
@@ -51,6 +53,12 @@ pub(crate) const ALL: &[Condition] = &[
         test: Test::Cluster(|facts| switch(facts, safeguard::AGREEMENTS)),
     },
     Condition {
+        name: "applications-declared",
+        holds: "Each service account that reads data is registered as internal, or as a recipient's.",
+        next: "Run `holdfast registers put application LOGIN purpose=PURPOSE` with `recipient=ID` or `internal=yes`.",
+        test: Test::Tenant(applications_declared),
+    },
+    Condition {
         name: "swapped-categories",
         holds: "The categories of each swapped table were written for its own fields.",
         next: "Classify the table again with `holdfast registers put categories`.",
@@ -71,17 +79,27 @@ pub(crate) const ALL: &[Condition] = &[
     Condition {
         name: "recipient-safeguards",
         holds: "Each recipient outside the EEA has an adequacy decision, or clauses or rules with an assessment.",
-        next: "Set `transfer_tool` and `assessment` with `holdfast registers put recipient`, or close the entry.",
+        next: "Set `transfer_tool`, `assessment` and `assessment_sha256` with `holdfast registers put recipient`.",
         test: Test::TenantAndPlatform(|facts, tenant| {
-            each(facts, tenant, |one| one.check_safeguard().and(one.check_adequacy()))
+            let is_assessed = |one: Recipient<'_>| {
+                !one.is_in_eea()
+                    && (one.entry.field("transfer_tool") != "adequacy"
+                        || !has_adequacy_decision(one.entry.field("country")))
+            };
+            let paper =
+                |one: Recipient<'_>| check_document(one, is_assessed(one).then_some(one.entry), "assessment_sha256");
+            documented(facts, tenant, |one| one.check_safeguard().and(one.check_adequacy()), paper)
         }),
     },
     Condition {
         name: "recipient-ndas",
         holds: "Each recipient has a valid NDA that covers all categories for which it is registered.",
-        next: "Register or renew the NDA with `holdfast registers put nda`, and name it in the recipient's `nda`.",
+        next: "Register or renew the NDA with its `sha256`, and name it in the recipient's `nda`.",
         test: Test::TenantAndPlatform(|facts, tenant| {
-            each(facts, tenant, |one| one.check_nda(&one.entry.list("categories").collect::<Vec<_>>(), facts.now_ms))
+            let check = |one: Recipient<'_>| one.check_nda(&Vec::from_iter(one.entry.list("categories")), facts.now_ms);
+            documented(facts, tenant, check, |one| {
+                check_document(one, one.register.get("nda", one.entry.field("nda")).map(|nda| &**nda), "sha256")
+            })
         }),
     },
     Condition {
@@ -93,8 +111,21 @@ pub(crate) const ALL: &[Condition] = &[
     Condition {
         name: "recipient-contracts",
         holds: "Each sub-processor has a written contract.",
-        next: "Set `contract` with `holdfast registers put recipient`, or close the entry.",
-        test: Test::TenantAndPlatform(|facts, tenant| each(facts, tenant, |one| one.check_contract())),
+        next: "Set `contract` and `contract_sha256` with `holdfast registers put recipient`, or close the entry.",
+        test: Test::TenantAndPlatform(|facts, tenant| {
+            documented(
+                facts,
+                tenant,
+                |one| one.check_contract(),
+                |one| {
+                    check_document(
+                        one,
+                        Some(one.entry).filter(|entry| entry.field("role") == "sub-processor"),
+                        "contract_sha256",
+                    )
+                },
+            )
+        }),
     },
     Condition {
         name: "transmission-protected",
@@ -111,11 +142,43 @@ pub(crate) const ALL: &[Condition] = &[
 ];
 
 fn agreement(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
-    let Some(agreement) = facts.control.agreement(tenant.id) else { return Finding::missing("it has no agreement") };
+    let Some(agreement) = facts.control.agreement(tenant.id) else {
+        return match facts.node.has_events(tenant.id) {
+            true => Finding::failed("its events are stored, and it has no agreement"),
+            false => Finding::missing("it has no agreement"),
+        };
+    };
+    if agreement.list("categories").all(|named| named != SECURITY_EVENTS) && facts.node.has_events(tenant.id) {
+        return Finding::failed(format!("its events are stored, and its agreement does not name {SECURITY_EVENTS}"));
+    }
     match ["controller", "sha256", "signed"].into_iter().find(|name| agreement.field(name).is_empty()) {
         _ if !agreement.is_valid(facts.now_ms) => Finding::failed("its agreement has ended"),
         Some(name) => Finding::missing(format!("its agreement lacks the field `{name}`")),
         None => Finding::passed(format!("version {}, signed on {}", agreement.version, agreement.field("signed"))),
+    }
+}
+
+/// The rules about recipients bind a service account only once it is known whose it is.
+fn applications_declared(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let control = facts.control;
+    let is_declared = |account: &Account| {
+        let entry = control.register(tenant.id).get(kind::APPLICATION, account.login.as_str());
+        entry.is_some_and(|one| !one.field("recipient").is_empty() || one.is_open() && one.field("internal") == "yes")
+    };
+    let reads = |account: &Account| {
+        control
+            .roles(account, facts.now_ms)
+            .iter()
+            .any(|role| role.withheld.is_none() && role.grant.role.includes(Role::Reader))
+    };
+    let is_service = |account: &Account| control.profiles.get(&account.id).is_some_and(|one| one.program.is_some());
+    match control
+        .accounts_in(tenant.id)
+        .filter(|one| !one.disabled && is_service(one) && !is_declared(one) && reads(one))
+        .count()
+    {
+        0 => Finding::passed("it is on record whose each service account is"),
+        count => Finding::missing(format!("service accounts that read data, and may be a recipient's: {count}")),
     }
 }
 
@@ -169,6 +232,32 @@ fn each(facts: &Facts<'_>, tenant: &Tenant, check: impl Fn(Recipient<'_>) -> Res
         }
     }
     Finding::passed(format!("recipients: {count}"))
+}
+
+/// Like [`each`]. If all pass, a recipient whose papers are only named in words lacks evidence.
+fn documented(
+    facts: &Facts<'_>,
+    tenant: &Tenant,
+    check: impl Fn(Recipient<'_>) -> Result<(), String>,
+    has_document: impl Fn(Recipient<'_>) -> Result<(), String>,
+) -> Finding {
+    let (found, papers) = (each(facts, tenant, check), each(facts, tenant, has_document));
+    if found.state == CheckState::Passed && papers.state != CheckState::Passed {
+        Finding::missing(papers.detail)
+    } else {
+        found
+    }
+}
+
+/// Checks that the entry which must name a document of a recipient, if any, has its hash in a field.
+fn check_document(recipient: Recipient<'_>, paper: Option<&Entry>, field: &str) -> Result<(), String> {
+    match paper.filter(|paper| paper.field(field).is_empty()).map(|paper| &paper.content) {
+        Some(Content { kind, id, .. }) => Err(format!(
+            "a paper of the recipient '{}' has no hash: set `{field}` of the {kind} {id}",
+            recipient.entry.content.id
+        )),
+        None => Ok(()),
+    }
 }
 
 fn transmission(facts: &Facts<'_>) -> Finding {

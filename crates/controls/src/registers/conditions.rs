@@ -1,12 +1,25 @@
 //! Conditions on the registers. Tenants see the findings about the platform, so these have numbers and no names.
 
 use super::due::is_answered;
+use super::evidence::is_undated;
 use super::kinds::{self, ENQUIRY, SCAN, SERVER, VULNERABILITY};
-use crate::condition::{Condition, Facts, Finding, Test};
-use model::register::{Register, kind};
+use crate::condition::{Condition, Facts, Finding, Test, people};
+use model::duration::DAY_MS;
+use model::register::{Entry, Evidence, Register, kind};
 use model::{Tenant, TenantId};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Three years, and half a year for a certificate that is issued before the last one ends.
+const CERTIFICATE_MS_MAX: u64 = 1_280 * DAY_MS;
 
 pub(crate) const ALL: &[Condition] = &[
+    Condition {
+        name: "certificate-terms",
+        holds: "No certificate of ISO/IEC 27001 is registered for longer than the three years for which one is issued.",
+        next: "Correct its end: `holdfast registers put certificate ID --expires DATE`.",
+        test: Test::Cluster(certificate_terms),
+    },
     Condition {
         name: "servers-registered",
         holds: "Every node runs on a registered server.",
@@ -25,6 +38,12 @@ pub(crate) const ALL: &[Condition] = &[
         holds: "Equipment is registered, and no leaver still has any.",
         next: "Register devices; collect those of leavers, and run `holdfast registers close device ID`.",
         test: Test::Cluster(equipment_returned),
+    },
+    Condition {
+        name: "devices-registered",
+        holds: "Everybody whose roles count, also an administrator, has an open entry of a device.",
+        next: "Register each person's device: `holdfast registers put device ID user=LOGIN`.",
+        test: Test::TenantAndPlatform(devices_registered),
     },
     Condition {
         name: "processes-owned",
@@ -54,11 +73,25 @@ fn has_left(facts: &Facts<'_>, login: &str) -> bool {
     facts.control.user(login).is_none_or(|account| account.disabled)
 }
 
+fn certificate_terms(facts: &Facts<'_>) -> Finding {
+    let latest_ms = facts.now_ms.saturating_add(CERTIFICATE_MS_MAX);
+    let certificates = platform(facts).open("certificate").filter(|one| one.field("standard") == "iso-27001");
+    match certificates.filter(|one| one.is_valid(latest_ms)).count() {
+        0 => Finding::passed("none ends later than it can"),
+        count => Finding::failed(format!("certificates that end in more than three years: {count}")),
+    }
+}
+
 fn servers_registered(facts: &Facts<'_>) -> Finding {
     let is_registered = |name: &str| platform(facts).open(SERVER).any(|server| server.field("node") == name);
     let nodes = facts.node.cluster().nodes().count();
-    match facts.node.cluster().nodes().filter(|(_, node)| !is_registered(&node.name)).count() {
+    let cluster = facts.node.cluster();
+    let lacking = Vec::from_iter(cluster.nodes().map(|(_, node)| &*node.name).filter(|name| !is_registered(name)));
+    match lacking.len() {
         0 => Finding::passed(format!("all {nodes} nodes are registered")),
+        _ if platform(facts).of_kind(SERVER).any(|server| lacking.contains(&server.field("node"))) => {
+            Finding::failed("a node runs on a server whose entry is closed")
+        }
         lacking => Finding::missing(format!("{lacking} of {nodes} nodes have no entry")),
     }
 }
@@ -68,11 +101,37 @@ fn vulnerabilities_in_time(facts: &Facts<'_>) -> Finding {
     let open = register.open(VULNERABILITY).count();
     // An empty register says nothing unless somebody has looked.
     let mut scans = register.open(SERVER).map(|server| server.latest(SCAN)).peekable();
-    let is_scanned = scans.peek().is_some() && scans.all(|scan| scan.is_some_and(|one| facts.now_ms < one.expires_ms));
+    let is_recent = |scan: &Evidence| facts.now_ms < scan.expires_ms && !is_undated(scan);
+    let is_scanned = scans.peek().is_some() && scans.all(|scan| scan.is_some_and(is_recent));
+    // Closing an overdue finding of a scanner mends nothing until the next scan agrees.
+    let is_hidden = |entry: &&Arc<Entry>| {
+        let server = entry.field("component").split(' ').next().and_then(|id| register.get(SERVER, id));
+        let scan = server.filter(|server| server.is_open()).and_then(|server| server.latest(SCAN));
+        let was_overdue = |closed_ms: &u64| entry.content.expires_ms.is_some_and(|due_ms| due_ms <= *closed_ms);
+        entry.closed_ms.filter(was_overdue).zip(scan).is_some_and(|(closed_ms, scan)| scan.arrived_ms < closed_ms)
+    };
+    let hidden = register.of_kind(VULNERABILITY).filter(is_hidden).count();
     match register.open(VULNERABILITY).filter(|entry| !entry.is_valid(facts.now_ms)).count() {
+        0 if hidden > 0 => {
+            Finding::failed(format!("overdue vulnerabilities that were closed without a new scan: {hidden}"))
+        }
         0 if is_scanned => Finding::passed(format!("{open} vulnerabilities are open, and none is overdue")),
         0 => Finding::missing("not every server is registered with a recent scan"),
         overdue => Finding::failed(format!("{overdue} of {open} open vulnerabilities are overdue")),
+    }
+}
+
+fn devices_registered(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
+    let (control, register) = (facts.control, facts.control.register(tenant.id));
+    let users: BTreeSet<&str> = register.open(kind::DEVICE).map(|device| device.field("user")).collect();
+    let without = people(control, tenant.id).filter(|one| !users.contains(one.login.as_str()) && facts.is_working(one));
+    let without: BTreeSet<&str> = without.map(|account| account.login.as_str()).collect();
+    match without.len() {
+        0 => Finding::passed("everybody who works has a registered device"),
+        _ if register.of_kind(kind::DEVICE).any(|closed| without.contains(closed.field("user"))) => {
+            Finding::failed("somebody works on although the entry of their device is closed")
+        }
+        count => Finding::missing(format!("people who work without a registered device: {count}")),
     }
 }
 

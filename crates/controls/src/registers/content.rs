@@ -133,11 +133,14 @@ fn fields(
             return Err(wrong(&name, "it is given twice"));
         }
     }
-    match kind.fields.iter().find(|field| field.is_required && !fields.contains_key(&field.name)) {
-        Some(field) if field.choices.is_empty() => Err(wrong(&field.name, format!("every {} needs it", kind.name))),
-        Some(field) => Err(wrong(&field.name, format!("give one of {}", field.choices.join(", ")))),
-        None => Ok(fields),
-    }
+    let missing = Vec::from_iter(kind.fields.iter().filter(|one| one.is_required && !fields.contains_key(&one.name)));
+    let Some((field, others)) = missing.split_first() else { return Ok(fields) };
+    let demand = match field.choices.is_empty() {
+        true => format!("every {} needs it", kind.name),
+        false => format!("give one of {}", field.choices.join(", ")),
+    };
+    let others: String = others.iter().map(|other| format!("; {} is missing too", other.name)).collect();
+    Err(wrong(&field.name, demand + &others))
 }
 
 fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {

@@ -43,6 +43,9 @@ pub struct Kind {
     pub published: Vec<String>,
     /// The values that an entry must have to be published.
     pub published_if: BTreeMap<String, String>,
+    /// Whether an entry stands for a document, and counts for the measures only with the field `sha256`.
+    #[serde(rename = "document")]
+    pub is_document: bool,
     pub expiry: Expiry,
     pub deadlines: Vec<Deadline>,
     /// Whether the names of the fields are not fixed.

@@ -8,6 +8,7 @@ pub(crate) mod conditions;
 mod content;
 pub mod dates;
 pub(crate) mod due;
+pub(crate) mod evidence;
 mod import;
 pub mod kinds;
 mod requests;

@@ -100,6 +100,9 @@ impl Registers {
         let expected = self.node.expect_tag(conditions, Tagged::Entry(tenant, (kind.name.clone(), id.into()))).await?;
         let control = self.node.control();
         let content = content::entry(&self.context(&control, who, tenant), kind, id, input).map_err(invalid)?;
+        if content.fields.get("user").map(String::as_str) != Some(who.session.account().login.as_str()) {
+            self.refuse_own_fault(who, kind, id, None).await?;
+        }
         self.change_in(who, tenant, vec![RegisterChange::Put(content)], expected).await?;
         self.changed(who, tenant, kind, id)
     }
@@ -107,6 +110,7 @@ impl Registers {
     pub(super) async fn close(&self, who: &Who, kind: &Kind, id: &str) -> ApiResult<RegisterEntryView> {
         self.permit_writing(who, kind).await?;
         let key = self.open_key(who.session.tenant(), kind, id)?;
+        self.refuse_own_fault(who, kind, id, None).await?;
         self.commit(who, who.session.tenant(), kind, RegisterChange::Close(key)).await
     }
 
@@ -122,6 +126,9 @@ impl Registers {
         let evidence = content::evidence(&self.context(&control, who, tenant), kind, input).map_err(invalid)?;
         if kind.name == ENQUIRY && evidence.text.is_empty() {
             return Err(invalid(wrong("text", "an answer needs a text")));
+        }
+        if evidence.is_passed {
+            self.refuse_own_fault(who, kind, id, Some(&evidence.topic)).await?;
         }
         self.commit(who, tenant, kind, RegisterChange::Attest(key, evidence)).await
     }

@@ -1,6 +1,7 @@
 //! The rights to read and write registers. Two things cross tenants: the platform's published entries, and enquiries.
 
 use super::Registers;
+use super::evidence::open_fault;
 use super::kinds::{ENQUIRY, Kind, Writers};
 use crate::permission::{permit_any, permit_reading};
 use api::ApiResult;
@@ -9,6 +10,7 @@ use api::types::Who;
 use identity::{Action, ScopeError};
 use model::TenantId;
 use model::register::Entry;
+use std::sync::Arc;
 
 /// The part of a register that a caller sees.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -110,6 +112,26 @@ impl Registers {
             self.permit_writing(who, kind).await?;
         }
         Ok(who.session.tenant())
+    }
+
+    /// Refuses to let people end a fault of their own device, on one topic or on any, under change control.
+    pub(super) async fn refuse_own_fault(
+        &self,
+        who: &Who,
+        kind: &Kind,
+        id: &str,
+        topic: Option<&str>,
+    ) -> ApiResult<()> {
+        let (control, account) = (self.node.control(), who.session.account());
+        let is_own = |entry: &&Arc<Entry>| entry.is_open() && entry.field("user") == account.login.as_str();
+        let Some(entry) = control.register(account.tenant).get(&kind.name, id).filter(is_own) else { return Ok(()) };
+        let mut topics = kind.topics.iter().filter(|one| topic.is_none_or(|topic| topic == one.name));
+        if topics.any(|topic| open_fault(entry, &topic.name).is_some()) && control.controls_changes(account.tenant) {
+            return Err(self
+                .refuse(who, kind, "nobody clears a finding about their own device: ask another administrator")
+                .await);
+        }
+        Ok(())
     }
 
     /// Checks that the caller is an administrator of the platform, and returns the tenant whose enquiries it names.

@@ -95,6 +95,8 @@ struct ImportQuery {
     /// The order in dates such as 01/02/2027: `day-first` or `month-first`. Without it they are refused.
     #[param(value_type = Option<String>)]
     dates: Option<DateOrder>,
+    /// The date of evidence that has none in the file, in Unix milliseconds. The measures count none without a date.
+    dated_ms: Option<u64>,
     /// Whether the entries are made up, for a sample company.
     sample: Option<bool>,
     /// Whether to check the rows and count the changes, and make none.
@@ -168,7 +170,8 @@ async fn import_register(
     let expected = OTHER_FILE_TYPES.into_iter().find(|one| is_of(request.headers(), one)).unwrap_or("text/csv");
     let file = body(request, expected).await?;
     let (is_sample, is_dry) = (query.sample == Some(true), query.dry_run == Some(true));
-    let options = import::Options { server: query.server, order: query.dates, is_sample, is_dry };
+    let options =
+        import::Options { server: query.server, order: query.dates, dated_ms: query.dated_ms, is_sample, is_dry };
     json(StatusCode::OK, &topic.import(&who, kind, &file, &options).await?)
 }
 

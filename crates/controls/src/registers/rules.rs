@@ -5,15 +5,11 @@ use super::kinds::{ENQUIRY, Kind, VULNERABILITY};
 use super::values::{Context, quoted, wrong};
 use api::problem::Violation;
 use machine::control::retention::agreed_period;
+use machine::control::transfer::is_in_eea;
 use model::TenantId;
 use model::duration::DAY_MS;
 use model::register::{Content, items, kind, safeguard};
 
-/// The countries of the European Economic Area.
-const EEA: [&str; 30] = [
-    "AT", "BE", "BG", "CY", "CZ", "DE", "DK", "EE", "ES", "FI", "FR", "GR", "HR", "HU", "IE", "IS", "IT", "LI", "LT",
-    "LU", "LV", "MT", "NL", "NO", "PL", "PT", "RO", "SE", "SI", "SK",
-];
 /// The longest time for which a measure can be excepted.
 const EXCEPTION_MS_MAX: u64 = 366 * DAY_MS;
 
@@ -28,6 +24,7 @@ pub fn apply(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<()
             Some(id) if ctx.control.recipient(ctx.tenant, id).is_none() => {
                 Err(wrong("recipient", format!("{} is not a registered recipient", quoted(id))))
             }
+            Some(_) if field(content, "internal") == "yes" => Err(wrong("internal", "it belongs to a recipient")),
             _ => Ok(()),
         },
         kind::BUDGET
@@ -141,7 +138,7 @@ fn exception(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
 
 fn recipient(content: &Content) -> Result<(), Violation> {
     match field(content, "transfer_tool") {
-        _ if EEA.contains(&field(content, "country")) => Ok(()),
+        _ if is_in_eea(field(content, "country")) => Ok(()),
         "" => Err(wrong("transfer_tool", "a recipient outside the EEA needs one of adequacy, scc, bcr")),
         "scc" | "bcr" if field(content, "assessment").is_empty() => {
             Err(wrong("assessment", "without an adequacy decision, name the transfer impact assessment"))

@@ -1,13 +1,13 @@
 //! The conditions on the right to sign releases off, and on their known errors.
 
-use crate::condition::{Condition, Facts, Finding, Test};
+use crate::condition::{Condition, Facts, Finding, Test, established_nodes};
 use model::TenantId;
 use model::register::{kind, safeguard};
 
 pub(crate) const ALL: &[Condition] = &[
     Condition {
         name: "known-errors",
-        holds: "No open known error blocks the latest release.",
+        holds: "No open known error blocks the latest release, or one that a node runs.",
         next: "Sign a mended release off, or close the known error.",
         test: Test::Cluster(known_errors),
     },
@@ -52,11 +52,15 @@ fn signers(facts: &Facts<'_>) -> Finding {
 fn known_errors(facts: &Facts<'_>) -> Finding {
     let register = facts.control.register(TenantId::PLATFORM);
     let latest = register.open(kind::RELEASE).max_by_key(|one| one.changed_ms).map_or("", |one| &one.content.id);
-    match register
-        .open("known-error")
-        .any(|one| one.field("blocks") == "yes" && ["", latest].contains(&one.field("release")))
-    {
-        true => Finding::failed("a blocking error of the latest release is open"),
-        false => Finding::passed("no blocking error of the latest release is open"),
+    // The finding of a node names the release that it runs.
+    let is_running = |release: &str| {
+        let findings = established_nodes(&facts.control.topology).into_iter();
+        let mut findings = findings.filter_map(|node| facts.node.observation("release", &node.name));
+        findings.any(|one| one.detail.starts_with(&format!("runs the release {release} ")))
+    };
+    let mut blocking = register.open("known-error").filter(|one| one.field("blocks") == "yes");
+    match blocking.any(|one| ["", latest].contains(&one.field("release")) || is_running(one.field("release"))) {
+        true => Finding::failed("a blocking error of the latest or of a running release is open"),
+        false => Finding::passed("no blocking error of the latest or of a running release is open"),
     }
 }

@@ -18,6 +18,7 @@ use replica::audit_log::record::described;
 use std::collections::BTreeSet;
 
 const RESOURCE: &str = "releases";
+const OBSTACLES_MAX: usize = 20;
 const DRILLS_MAX: usize = 20;
 const VERSION_BYTES_MAX: usize = 64;
 
@@ -82,14 +83,17 @@ impl Releases {
 
 /// Checks the reports, and returns the entry with their results and hashes.
 fn content(release: NewRelease, owner: &str) -> ApiResult<Content> {
-    let NewRelease { version, sha256: program, qa, staging, drills, sample } = release;
+    let NewRelease { version, sha256: program, search_sha256, qa, staging, drills, sample } = release;
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-+_~".contains(&byte);
     if !(1..=VERSION_BYTES_MAX).contains(&version.len()) || !version.bytes().all(is_allowed) {
         return Err(Problem::invalid("version", format!("1 to {VERSION_BYTES_MAX} letters, digits and . - + _ ~")));
     }
-    if !hex::decode(&program).is_ok_and(|hash| hash.len() == 32) {
-        return Err(Problem::invalid("sha256", "64 hexadecimal digits"));
+    let hashes = [("sha256", Some(&program)), ("search_sha256", search_sha256.as_ref())];
+    let is_hash = |text: &String| hex::decode(text).is_ok_and(|hash| hash.len() == 32);
+    if let Some((at, _)) = hashes.into_iter().find(|(_, hash)| hash.is_some_and(|text| !is_hash(text))) {
+        return Err(Problem::invalid(at, "64 hexadecimal digits"));
     }
+    let search = search_sha256.map(|hash| ("search_sha256", hash.to_lowercase()));
     if !(1..=DRILLS_MAX).contains(&drills.len()) {
         return Err(Problem::invalid("drills", format!("1 to {DRILLS_MAX} reports")));
     }
@@ -122,19 +126,21 @@ fn content(release: NewRelease, owner: &str) -> ApiResult<Content> {
         title: format!("Holdfast {version}"),
         id: version,
         owner: owner.into(),
-        fields: fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+        fields: fields.into_iter().chain(search).map(|(name, value)| (name.to_owned(), value)).collect(),
         expires_ms: None,
         is_sample: sample,
     })
 }
 
-/// Returns the entry that keeps releases from being signed off, in words.
+/// Returns the entries that keep releases from being signed off, in words.
 fn obstacle(control: &Control, now_ms: u64) -> Option<String> {
     let register = control.register(TenantId::PLATFORM);
-    let error = register.open("known-error").find(|error| error.field("blocks") == "yes");
-    let overdue = || register.open("vulnerability").find(|one| !one.is_valid(now_ms));
-    let error = error.map(|error| format!("the known error {} blocks it", error.content.id));
-    error.or_else(|| overdue().map(|one| format!("the vulnerability {} is overdue", one.content.id)))
+    let errors = register.open("known-error").filter(|error| error.field("blocks") == "yes");
+    let errors = errors.map(|one| format!("the known error {} blocks it ({})", one.content.id, one.content.owner));
+    let overdue = register.open("vulnerability").filter(|one| !one.is_valid(now_ms));
+    let overdue = overdue.map(|one| format!("the vulnerability {} is overdue ({})", one.content.id, one.content.owner));
+    let all: Vec<String> = errors.chain(overdue).take(OBSTACLES_MAX).collect();
+    (!all.is_empty()).then(|| all.join(", and "))
 }
 
 fn view(control: &Control, release: &Entry, now_ms: u64) -> ReleaseView {
@@ -148,6 +154,7 @@ fn view(control: &Control, release: &Entry, now_ms: u64) -> ReleaseView {
             .chain(release.list("tests"))
             .chain(release.list("drills"))
             .map(str::to_owned)
+            .chain(release.list("search_sha256").map(|hash| format!("holdfast-search sha256:{hash}")))
             .chain(release.list("testers").map(|tester| format!("signed by the tester {tester}")))
             .collect(),
         author: login(release.by).unwrap_or_default(),

@@ -1,5 +1,6 @@
 //! The facts about a period that the report, the assessment results and the evidence have in common.
 
+use super::overview::Overview;
 use super::reviews::{self, MissedReview};
 use crate::status::Assessor;
 use crate::types::{Assessment, MeasureGap};
@@ -36,6 +37,9 @@ pub(super) struct ThirdParty {
 pub(super) struct Dossier {
     #[serde(default)]
     pub parties: Parties,
+    /// Bundles of earlier releases have none.
+    #[serde(default)]
+    pub overview: Option<Overview>,
     /// The state at the time of the export.
     pub assessment: Assessment,
     #[serde(skip)]
@@ -102,6 +106,7 @@ impl Dossier {
         Ok(Self {
             assessment,
             parties,
+            overview: Some(Overview::gather(node, &control, tenant)),
             is_recorded: node.is_observed(),
             assessed_from_ms: assessor.first_ms(tenant)?.unwrap_or(period_ms.end),
             gaps,
@@ -139,6 +144,7 @@ pub(super) fn sample(text: &str) -> Dossier {
     Dossier {
         assessment: serde_json::from_value(assessment).unwrap(),
         period_ms: 0..180_000,
+        overview: Some(Overview { readers: vec![[text.into(), text.into()]], ..Overview::default() }),
         is_recorded: true,
         assessed_from_ms: 0,
         gaps: vec![serde_json::from_value(gap).unwrap()],

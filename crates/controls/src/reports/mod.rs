@@ -9,6 +9,7 @@ mod dossier;
 mod evidence;
 mod html;
 mod oscal;
+mod overview;
 mod report;
 mod reviews;
 pub mod routes;

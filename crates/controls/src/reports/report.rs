@@ -7,7 +7,7 @@ use crate::status::NOT_ASSESSED;
 use crate::types::{Assessment, CheckState, MeasureGap, MeasureState, MeasureView};
 use audit::evidence::{Bundle, Verdict};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const TITLE: &str = "Technical and organisational measures";
 const HEAD: &str = "<!doctype html>\n<html lang=en><head><meta charset=utf-8>\n\
@@ -73,6 +73,10 @@ pub(super) fn write(dossier: &Dossier, proof: &str) -> String {
     page.markup(HEAD).element("title", &format!("{mark}{TITLE}: {}", words::scope(&dossier.assessment)));
     page.markup("<style>\n").markup(include_str!("report.css")).markup("</style></head><body><main>\n");
     summary(&mut page, dossier, proof);
+    if let Some(overview) = &dossier.overview {
+        overview.write(page.element("h2 id=overview", "The data"));
+        processors(&mut page, dossier);
+    }
     page.element("h2 id=contents", "Contents").markup("<ol>");
     PARTS.iter().for_each(|(link, _, title)| _ = page.markup("<li>").element(link, title));
     page.markup("</ol>");
@@ -148,9 +152,25 @@ fn summary(page: &mut Html, dossier: &Dossier, proof: &str) {
     page.markup("</div>\n")
         .element("h3", &format!("Measures that failed or lacked evidence in the period: {}", failures.len()));
     page.table("None while they were assessed.", ["The longest", "Failed for", "No evidence for"], rows);
+    if period_ms.end < assessment.at_ms {
+        let lasts = |gap: &&MeasureGap| gap.until_ms.is_none_or(|until_ms| until_ms >= period_ms.end);
+        let open = BTreeSet::from_iter(dossier.gaps.iter().filter(lasts).map(|gap| &gap.id));
+        page.element("p", &format!("Not satisfied or not assessed at the end of the period: {}.", open.len()));
+    }
     let in_part = Vec::from_iter(assessment.measures.iter().filter(|one| one.in_part).map(titled));
     page.element("h3", &format!("Measures that hold in part: {}", in_part.len())).element("p", &in_part.join("; "));
     page.element("h3", &format!("Missed reviews: {}", dossier.missed_reviews.len()));
+}
+
+/// Names those who process the data at the time of the export.
+fn processors(page: &mut Html, dossier: &Dossier) {
+    let provider = Some(dossier.parties.provider.as_str()).filter(|name| !name.is_empty()).unwrap_or("The provider");
+    let others = dossier.sub_processors.iter().filter(|entry| entry.closed_ms.is_none()).map(|entry| {
+        let [purpose, country] = ["purpose", "country"].map(|name| entry.fields.get(name).map_or("", String::as_str));
+        format!("{} ({country}) for {purpose}", entry.title)
+    });
+    let all = Vec::from_iter([provider.to_owned()].into_iter().chain(others));
+    page.element("h3", "Who processes it").element("p", &format!("{}.", all.join("; ")));
 }
 
 fn length_ms(dossier: &Dossier, gap: &MeasureGap) -> u64 {

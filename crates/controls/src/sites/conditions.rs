@@ -2,11 +2,12 @@
 
 use super::absence::Absences;
 use super::review::reviewed_until;
-use super::roster::{self, BADGE, Roster, SERVER_PURPOSES, SITE, is_server};
+use super::roster::{self, BADGE, Roster, SENSOR, SERVER_PURPOSES, SITE, is_server};
 use super::{ledger, watch};
 use crate::condition::{Condition, Facts, Finding, Test, established_nodes};
 use crate::types::{CheckState, SiteDevice, SiteDeviceState};
 use api::ApiResult;
+use machine::control::transfer::{has_adequacy_decision, is_in_eea};
 use model::TenantId;
 use model::duration::{self, DAY_MS};
 use model::register::{Entry, Register};
@@ -15,12 +16,21 @@ use std::sync::Arc;
 /// The time within which the keys of an erasure have to be destroyed.
 const DESTRUCTION_MS: u64 = 30 * DAY_MS;
 
+/// The longest silence that a device may be allowed, and still count as watched.
+const SILENCE_MS_MAX: u64 = 7 * DAY_MS;
+
 pub(crate) const ALL: &[Condition] = &[
     Condition {
         name: "site-regions",
         holds: "Every region of the cluster is at a registered server site.",
         next: "Register each site: `holdfast registers put site ID type=server regions=REGION …`.",
         test: Test::Cluster(regions),
+    },
+    Condition {
+        name: "site-transfers",
+        holds: "Every site outside the EEA has an adequacy decision, or clauses or rules with an assessment.",
+        next: "Set each site's `country`, and outside the EEA `transfer_tool` and `assessment_sha256`.",
+        test: Test::Provider(|facts| each_site(facts, |_| true, |site| Ok(transfer(site)))),
     },
     Condition {
         name: "site-groups",
@@ -54,7 +64,7 @@ pub(crate) const ALL: &[Condition] = &[
     },
     Condition {
         name: "site-badges",
-        holds: "No badge is open for longer than an hour after its holder has left or has lost the grant.",
+        holds: "No leaver has an open badge, and nobody else for longer than an hour after losing the grant.",
         next: "Register the badges. Disable those in `holdfast sites show SITE`, then close their entries.",
         test: Test::Cluster(badges),
     },
@@ -137,7 +147,27 @@ fn regions(facts: &Facts<'_>) -> Finding {
         names.filter(|name| !sites().any(|site| site.list("regions").any(|at| at == *name))).collect();
     match lacking.is_empty() {
         true => Finding::passed(format!("{} server sites", sites().count())),
-        false => Finding::missing(format!("no valid server site names the region {}", lacking.join(", "))),
+        false => {
+            let detail = format!("no valid server site names the region {}", lacking.join(", "));
+            let has_ended =
+                register(facts).of_kind(SITE).any(|site| site.list("regions").any(|at| lacking.contains(&at)));
+            if has_ended { Finding::failed(detail) } else { Finding::missing(detail) }
+        }
+    }
+}
+
+/// Data goes to a server site, and is read at a terminal site, as it does to a recipient in that country.
+fn transfer(site: &Entry) -> Option<Finding> {
+    let country = site.field("country");
+    let is_assessed = !site.field("assessment_sha256").is_empty();
+    match site.field("transfer_tool") {
+        _ if country.is_empty() => Some(Finding::missing("it does not state its country")),
+        _ if is_in_eea(country) => None,
+        "" => Some(Finding::failed(format!("it is in {country}, outside the EEA, without a transfer safeguard"))),
+        "adequacy" if has_adequacy_decision(country) => None,
+        _ if is_assessed => None,
+        "adequacy" => Some(Finding::failed(format!("no adequacy decision is known for {country}"))),
+        _ => Some(Finding::failed(format!("it is in {country} without a transfer impact assessment"))),
     }
 }
 
@@ -183,6 +213,15 @@ fn sensors(facts: &Facts<'_>, quantities: &[&str]) -> Finding {
         let mut sensors = watch::sensors(facts.node, register(facts), site, facts.now_ms)?;
         sensors.retain(|sensor| quantities.is_empty() || quantities.iter().any(|one| measures(sensor, one)));
         let mut objections: Vec<Finding> = sensors.iter().filter_map(|sensor| fault("sensor", sensor)).collect();
+        for closed in register(facts).of_kind(SENSOR).filter(|one| one.field("site") == site.content.id) {
+            let is_sought = quantities.is_empty() || quantities.contains(&closed.field("quantity"));
+            if is_sought && watch::is_closed_but_alarming(facts.node, closed, facts.now_ms)? {
+                objections.push(Finding::failed(format!(
+                    "the sensor {} is closed, and still reports a fault",
+                    closed.content.id
+                )));
+            }
+        }
         objections.extend(sensors.is_empty().then(|| Finding::missing("no such sensor is registered")));
         for listed in site.list("sensors").filter(|_| quantities.is_empty()) {
             if !sensors.iter().any(|sensor| sensor.name == listed || measures(sensor, &listed.to_lowercase())) {
@@ -196,6 +235,9 @@ fn sensors(facts: &Facts<'_>, quantities: &[&str]) -> Finding {
 fn fault(kind: &str, device: &SiteDevice) -> Option<Finding> {
     let name = &device.name;
     match device.state {
+        SiteDeviceState::Ok if device.heard_ms.is_some_and(|ms| device.due_ms > ms.saturating_add(SILENCE_MS_MAX)) => {
+            Some(Finding::failed(format!("a {kind} may be silent for more than a week")))
+        }
         SiteDeviceState::Ok => None,
         SiteDeviceState::Waiting => Some(Finding::missing(format!("a {kind} has not reported yet"))),
         SiteDeviceState::Silent => Some(Finding::failed(format!("a {kind} is silent"))),
@@ -219,7 +261,8 @@ fn badges(facts: &Facts<'_>) -> Finding {
     };
     let roster = Roster { control: facts.control, absences: &absences };
     let all: Vec<_> = register.of_kind(BADGE).filter_map(|badge| roster.revocation(badge, facts.now_ms)).collect();
-    let overdue = all.iter().filter(|one| one.closed_ms.is_none() && one.due_ms <= facts.now_ms).count();
+    let overdue =
+        all.iter().filter(|one| one.closed_ms.is_none() && (one.leaver || one.due_ms <= facts.now_ms)).count();
     let delays = all.iter().filter(|one| one.closed_ms.is_some()).map(|one| one.delay_ms);
     match (overdue, delays.max()) {
         (0, None) => Finding::passed("no badge is overdue, and none had to be closed so far"),

@@ -65,6 +65,7 @@ impl<'a> Findings<'a> {
             door: swipe.door.clone(),
             direction: swipe.direction.clone(),
             opened: !swipe.is_refused,
+            outcome_unknown: swipe.is_unclear,
             verdict,
             grant,
         };
@@ -81,10 +82,13 @@ impl<'a> Findings<'a> {
     }
 
     fn reading(&mut self, name: &str, value: f64, at_ms: u64) -> ApiResult<()> {
-        let Some(sensor) = roster::find(self.roster.register(), SENSOR, name).filter(|sensor| sensor.is_open()) else {
+        let sensor = roster::find(self.roster.register(), SENSOR, name);
+        if let Some(sensor) = sensor {
+            self.batch.advance(ledger::sensor(&sensor.content.id), at_ms, Some(value))?;
+        }
+        let Some(sensor) = sensor.filter(|sensor| sensor.is_open()) else {
             return self.unknown(format!("sensors/{name}"), at_ms);
         };
-        self.batch.advance(ledger::sensor(&sensor.content.id), at_ms, Some(value))?;
         let sensor = self.roster.control.entry_at(sensor, at_ms);
         let Some(excess) = watch::excess(sensor, value) else { return Ok(()) };
         let resource = format!("sites/{}/sensors/{}", sensor.field("site"), sensor.content.id);

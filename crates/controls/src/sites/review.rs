@@ -93,7 +93,13 @@ impl Sites {
             return Err(Problem::invalid("until_ms", "must be after the last review, and not in the future"));
         }
         let seen = self.summarise(&site, from_ms..until_ms).await?;
-        let evidence = evidence(&seen, &request, who.session.account().login.as_str())?;
+        let login = who.session.account().login.as_str();
+        let is_own = seen.mismatches.iter().any(|visit| visit.person.as_deref() == Some(login));
+        if is_own && !request.objects && node.control().controls_changes(TenantId::PLATFORM) {
+            let why = "one of the mismatches is your own visit: another auditor or administrator signs this review";
+            return Err(node.deny(who, resource, why, Problem::forbidden(why)).await);
+        }
+        let evidence = evidence(&seen, &request, login)?;
         let values = serde_json::json!({"from_ms": from_ms, "until_ms": until_ms, "text": evidence.text});
         let draft = AuditDraft {
             fields: vec![format!("sha256:{}", seen.hash)],

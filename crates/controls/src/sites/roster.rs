@@ -123,6 +123,9 @@ impl<'a> Roster<'a> {
             (None, _) => (VisitVerdict::UnknownSite, None),
             (_, None) => (VisitVerdict::UnknownBadge, None),
             _ if swipe.is_refused => (VisitVerdict::Refused, None),
+            (Some(site), _) if badge.into_iter().chain([site]).any(|one| self.control.is_forgotten(one, at_ms)) => {
+                (VisitVerdict::Unknown, None)
+            }
             _ if is_closed => (VisitVerdict::ClosedBadge, None),
             (_, Some(person)) if named.is_some_and(|named| named.id != person.id) => (VisitVerdict::OtherHolder, None),
             (Some(site), Some(person)) => self.permission(site, person, at_ms),

@@ -25,6 +25,10 @@ pub(super) struct Swipe {
     pub door: Option<String>,
     pub direction: Option<String>,
     pub is_refused: bool,
+    /// Whether the reader has named an outcome that means neither an open door nor a shut one. It is no part of the
+    /// visit's key, which earlier releases have stored.
+    #[serde(skip)]
+    pub is_unclear: bool,
 }
 
 impl Signal {
@@ -52,6 +56,7 @@ impl Signal {
 /// Reads the names of the source `badge_csv`, or else the plain ones.
 fn swipe(event: &Event) -> Swipe {
     let outcome = text(event, &["outcome", "status"]).unwrap_or_default().to_lowercase();
+    let is_refused = ["denied", "refused", "failure"].contains(&outcome.as_str());
     Swipe {
         at_ms: event.time_ms,
         site: text(event, &["device.location.desc", "site"]).unwrap_or_default(),
@@ -59,7 +64,8 @@ fn swipe(event: &Event) -> Swipe {
         person: text(event, &["user.name", "person", "user"]),
         door: text(event, &["device.name", "door"]),
         direction: text(event, &["unmapped.direction", "direction"]),
-        is_refused: ["denied", "refused", "failure"].contains(&outcome.as_str()),
+        is_refused,
+        is_unclear: !is_refused && !["", "granted", "success", "allowed", "opened"].contains(&outcome.as_str()),
     }
 }
 

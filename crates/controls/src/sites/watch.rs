@@ -52,6 +52,14 @@ pub(super) fn sensors(node: &Node, register: &Register, site: &Entry, now_ms: u6
     Ok(sensors)
 }
 
+/// Returns whether a sensor has reported a value out of its range since its entry was closed, and within the last hour.
+pub(super) fn is_closed_but_alarming(node: &Node, sensor: &Entry, now_ms: u64) -> ApiResult<bool> {
+    let Some(closed_ms) = sensor.closed_ms else { return Ok(false) };
+    let since_ms = closed_ms.max(now_ms.saturating_sub(SENSOR_SILENCE_MS));
+    let latest = ledger::latest(node, &ledger::sensor(&sensor.content.id))?.filter(|latest| latest.at_ms > since_ms);
+    Ok(latest.and_then(|latest| excess(sensor, latest.value?)).is_some())
+}
+
 /// Describes a reading that is outside a sensor's range.
 pub(super) fn excess(sensor: &Entry, value: f64) -> Option<String> {
     let limit = |name: &str| sensor.field(name).parse::<f64>().ok();

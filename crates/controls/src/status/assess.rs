@@ -124,6 +124,10 @@ fn check_view(check: &Check, item: &Item, outcome: &Outcome, is_observed: bool) 
                 (if *of_tenants { "tenant" } else { "platform" }, if only.is_empty() { "" } else { " with" });
             let mut holds = format!("The {whose} has an entry `{register}`{with}{fields}, and each is valid");
             let mut next = format!("The {whose} adds or renews it: `holdfast registers put {register} ID{fields} …`");
+            if kinds::find(register).is_some_and(|kind| kind.is_document) {
+                holds.push_str(", names its document");
+                next = next.replace(" …`", " sha256=file:DOCUMENT …`");
+            }
             if let Some(topic) = topic {
                 let known = kinds::find(register).and_then(|kind| kind.topic(topic));
                 let days = item.freshness_ms.min(known.map_or(u64::MAX, |one| one.freshness_ms)).div_ceil(DAY_MS);

@@ -148,12 +148,13 @@ pub(super) fn key(scope: Scope, at_ms: u64, part: usize) -> String {
     format!("{}{at_ms:015}/{part}", scope.prefix())
 }
 
-/// Returns the marks as if everybody had requested a group and acknowledged the policies. Each newcomer and each new
-/// version of a policy leaves such a gap, which is no incident. Other checks notice a faulty policy.
+/// Returns the marks as if everybody had a group and had acknowledged the policies. Each newcomer, new service account
+/// and new version of a policy leaves such a gap, which is no incident. Other checks notice a faulty policy.
 fn without_newcomers(marks: &Marks) -> Marks {
     let mut marks = marks.clone();
     for (item, mark) in PLAN.items.iter().zip(&mut marks.0) {
-        let waits_for_people = item.key == "condition.everybody-in-a-group"
+        let waits_for_people = ["condition.everybody-in-a-group", "condition.applications-declared"]
+            .contains(&&*item.key)
             || matches!(item.check, Check::Register { acknowledged: true, .. });
         if waits_for_people && mark.is_some() {
             *mark = Some(Mark::Check(CheckState::Passed));

@@ -2,6 +2,8 @@
 
 use super::outcome::{Aggregate, NAMED_MAX, Outcome, date};
 use crate::condition::Finding;
+use crate::registers::evidence::{is_undated, open_fault};
+use crate::registers::kinds;
 use identity::Account;
 use model::register::{Entry, Register};
 use std::collections::BTreeMap;
@@ -42,12 +44,19 @@ impl Demand<'_> {
             let Some(evidence) = entry.latest(topic) else {
                 return Finding::missing(format!("no evidence of {topic}"));
             };
-            if !evidence.is_passed {
-                return Finding::failed(format!("the evidence of {} found a fault", date(evidence.dated_ms)));
+            if let Some(fault) = open_fault(entry, topic) {
+                let cleared = if evidence.is_passed { ", which only its own user has cleared" } else { "" };
+                return Finding::failed(format!("the evidence of {} found a fault{cleared}", date(fault.dated_ms)));
+            }
+            if is_undated(evidence) {
+                return Finding::missing("its evidence was imported without a date");
             }
             if now_ms >= evidence.expires_ms.min(evidence.dated_ms.saturating_add(self.freshness_ms)) {
                 return Finding::missing(format!("the evidence of {} is too old", date(evidence.dated_ms)));
             }
+        }
+        if kinds::find(self.kind).is_some_and(|kind| kind.is_document) && entry.field("sha256").is_empty() {
+            return Finding::missing("it does not name its document: set `sha256`");
         }
         self.readers.map_or_else(|| Finding::passed(""), |readers| acknowledgements(entry, readers, now_ms))
     }

@@ -23,6 +23,9 @@ mod topology;
 
 use backup::schedule::Scheduler;
 pub(crate) use gaps::NOT_ASSESSED;
+#[cfg(test)]
+pub(crate) use plan::name as check_name;
+
 pub use groups::register;
 use replica::Node;
 use siem::detection::Detection;

@@ -97,7 +97,7 @@ impl Item {
 }
 
 /// Returns the name of a check; of a register's, `site/type=server/fire` for example.
-pub(super) fn name(check: &Check) -> String {
+pub(crate) fn name(check: &Check) -> String {
     match check {
         Check::Probe { probe: name }
         | Check::Observed { observed: name, .. }

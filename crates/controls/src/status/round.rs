@@ -156,14 +156,17 @@ impl<'a> Round<'a> {
         if CONFIDENTIAL.contains(&name) { outcome.of_provider() } else { outcome }
     }
 
-    /// Returns one observation. A failure stays until something newer replaces it.
+    /// Returns one observation. The failure of a probe stays until something newer replaces it.
     fn observation(&self, name: &str, subject: &str, freshness_ms: u64) -> Outcome {
         let Some(found) = self.observations.iter().find(|one| one.name == name && one.subject == subject) else {
             return Finding::missing("no result yet").into();
         };
-        let finding = if !found.is_passed {
+        let is_old = self.facts.now_ms >= found.at_ms.saturating_add(freshness_ms);
+        let finding = if self.facts.node.is_superseded(found) {
+            Finding::missing("no result since the recipients were changed")
+        } else if !found.is_passed && (!is_old || name.starts_with("probe.")) {
             Finding::failed(found.detail.as_str())
-        } else if self.facts.now_ms >= found.at_ms.saturating_add(freshness_ms) {
+        } else if is_old {
             Finding::missing(format!("the result of {} is too old", date(found.at_ms)))
         } else {
             Finding::passed(found.detail.as_str())

@@ -1,12 +1,12 @@
-//! Routes for the state of the measures.
+//! Routes for the state of the measures, and for the signatures that they wait for.
 
 use super::Assessor;
 use crate::catalogue::{self, Check};
 use crate::permission::scope;
 use crate::probes;
-use crate::types::{Assessment, MeasureDetail, MeasureProbe};
+use crate::types::{Assessment, Inbox, MeasureDetail, MeasureProbe};
 use api::ApiResult;
-use api::extract::{Path, Query, State};
+use api::extract::{NoQuery, Path, Query, State};
 use api::problem::Problem;
 use api::response::json;
 use api::types::Who;
@@ -20,7 +20,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub fn router() -> OpenApiRouter<Arc<Assessor>> {
-    OpenApiRouter::new().routes(routes!(assess_measures)).routes(routes!(explain_measure))
+    OpenApiRouter::new().routes(routes!(assess_measures)).routes(routes!(explain_measure)).routes(routes!(inbox))
 }
 
 /// The parameters of an assessment.
@@ -63,6 +63,14 @@ async fn explain_measure(
     };
     let probes = known.checks.iter().filter_map(described).collect();
     json(StatusCode::OK, &MeasureDetail { tenant, sample, measure, probes })
+}
+
+/// List everything that waits for you
+///
+/// Policies to acknowledge, requests and proposals to decide on, reviews to sign, and deadlines that you can meet.
+#[utoipa::path(get, path = "/v1/inbox", tag = "controls", responses((status = 200, body = Inbox)))]
+async fn inbox(topic: State<Assessor>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &crate::deadlines::view::inbox(&topic.node, &who).await?)
 }
 
 /// Returns the state of the measures that a session may see.

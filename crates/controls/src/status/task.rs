@@ -53,7 +53,7 @@ struct Gauge<'a>(&'a Node);
 
 impl Drop for Gauge<'_> {
     fn drop(&mut self) {
-        self.0.metrics.measures.reset();
+        self.clear();
     }
 }
 
@@ -77,7 +77,7 @@ impl LeasedTask for Assessing {
             if node.serving_regions().first() != Some(&node.region.id) {
                 // Another region assesses, so the marks and counts of this one would grow old.
                 known = None;
-                node.metrics.measures.reset();
+                gauge.clear();
                 continue;
             }
             match assess(&mut lease, known.take()).await {
@@ -90,12 +90,20 @@ impl LeasedTask for Assessing {
 }
 
 impl Gauge<'_> {
+    fn clear(&self) {
+        self.0.metrics.measures.reset();
+        self.0.metrics.measures_in_part.reset();
+    }
+
     fn show(&self, snapshot: &Snapshot) {
         let Some(scope_marks) = snapshot.scope_marks(Scope::Customers) else { return };
         for state in STATES {
             let count = (0..PLAN.measures.len()).filter(|place| scope_marks.state(*place) == state).count();
             self.0.metrics.measures.with_label_values(&[word(&state).as_str()]).set(count as i64);
         }
+        let lowered = (0..PLAN.measures.len()).filter(|place| PLAN.measures[*place].measure.lowered.is_some());
+        let in_part = lowered.filter(|place| scope_marks.state(*place) == MeasureState::Satisfied).count();
+        self.0.metrics.measures_in_part.with_label_values::<&str>(&[]).set(in_part as i64);
     }
 }
 

@@ -119,7 +119,10 @@ fn each_enforced_measure_has_a_break_that_one_of_its_checks_must_notice() {
     let table: toml::Table = include_str!("../../../../cluster/controls/sample/breaks.toml").parse().unwrap();
     let mut unbroken: BTreeSet<_> =
         all().filter(|one| one.class == MeasureClass::Enforced).map(|one| &one.id).collect();
-    let stages = table["operator"].as_array().unwrap().iter().chain([&table["planted"]]);
+    let stages = ["careless", "operator"]
+        .into_iter()
+        .flat_map(|name| table[name].as_array().unwrap())
+        .chain([&table["planted"]]);
     for row in stages.flat_map(|stage| stage.as_array().unwrap()) {
         for id in row["measures"].as_str().unwrap().split(' ') {
             let measure = crate::catalogue::measure(id).unwrap();

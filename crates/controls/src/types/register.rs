@@ -200,6 +200,9 @@ pub struct RegisterImported {
     /// True if the file is not Unicode, and was taken for Windows-1252: check the accents of its entries.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encoding_guessed: bool,
+    /// True if evidence has no date. It counts for the safeguards from now, and for the measures not at all.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub undated: bool,
     /// The ids of the closed entries that are open again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reopened: Vec<String>,

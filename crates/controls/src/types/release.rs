@@ -11,6 +11,9 @@ pub struct NewRelease {
     pub version: String,
     /// The SHA-256 of the program `holdfast`, in hexadecimal.
     pub sha256: String,
+    /// The SHA-256 of the program `holdfast-search`. Without it, nodes that have that program fail their measures.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub search_sha256: Option<String>,
     /// The report of the tests in QA: JUnit XML, or the output of `cargo test`.
     pub qa: String,
     /// The report of the tests in staging, in the same formats.

@@ -140,6 +140,9 @@ pub struct SiteVisit {
     pub direction: Option<String>,
     /// Whether the door opened, or may have.
     pub opened: bool,
+    /// True if the reader's outcome is an unknown word, so that nobody knows whether the door opened.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outcome_unknown: bool,
     /// The result of the comparison.
     pub verdict: VisitVerdict,
     /// The number of the access request that permits it.
@@ -168,6 +171,8 @@ pub enum VisitVerdict {
     UnknownSite,
     /// The holder had left.
     Leaver,
+    /// The visit is older than the versions of its site or badge that are kept.
+    Unknown,
 }
 
 impl VisitVerdict {

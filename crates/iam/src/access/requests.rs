@@ -10,13 +10,13 @@ use super::policy::role_view;
 use super::uses::used_ms;
 use crate::types::{
     AccessAct, AccessDecision, AccessList, AccessOf, AccessPeople, AccessPerson, AccessPersonChanges, AccessStep,
-    AccessView, AccessWish, Attestation as AttestationView, ConceptView,
+    AccessView, AccessWish, Attestation as AttestationView, AttestedDocument, ConceptView,
 };
 use crate::view::user_view;
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated};
 use api::types::Who;
-use identity::access::{Access, AccessRequest, Act, Attestation, Refused, Stage};
+use identity::access::{Access, AccessRequest, Act, Attestation, Document, Refused, Stage};
 use identity::{Account, Action, Profile, ScopeError, Session};
 use machine::control::access::AccessOrder;
 use machine::control::{Control, ControlCommand, ControlOutcome};
@@ -182,8 +182,12 @@ impl Workflow {
             let found = of_tenant(superior).filter(|superior| superior.id != known.id);
             profile.superior = Some(found.ok_or_else(|| Problem::invalid("superior", "no such person"))?.id);
         }
+        if let Some(name) = changes.documents.keys().find(|name| !changes.attested.contains_key(*name)) {
+            return Err(Problem::invalid(format!("documents.{name}"), "attest this fact too"));
+        }
         for (name, attestation) in &changes.attested {
-            attest(&mut profile, name, attestation)?;
+            let document = changes.documents.get(name).map(|one| document(name, one, self.node.world.clock.wall_ms()));
+            attest(&mut profile, name, attestation, document.transpose()?.as_ref())?;
         }
         profile.attested.retain(|name, _| !changes.withdrawn.contains(name));
         let mut account = Account::clone(known);
@@ -331,8 +335,13 @@ impl Workflow {
 
     fn access_person(&self, control: &Control, account: &Account) -> AccessPerson {
         let profile = control.profile(account.id);
-        let attested = profile.attested.iter().map(|(name, Attestation { how, until_ms })| {
-            (name.clone(), AttestationView { how: how.clone(), until_ms: *until_ms })
+        let attested = profile
+            .attested
+            .iter()
+            .map(|(name, one)| (name.clone(), AttestationView { how: one.text().to_owned(), until_ms: one.until_ms }));
+        let documents = profile.attested.iter().filter_map(|(name, one)| {
+            let Document { sha256, dated_ms } = one.document()?;
+            Some((name.clone(), AttestedDocument { sha256, dated_ms }))
         });
         let superior = profile.superior.and_then(|id| control.users.get(&id));
         let view = user_view(&self.node, account);
@@ -341,19 +350,36 @@ impl Workflow {
             person: view.person,
             superior: superior.map(|superior| superior.login.as_str().to_owned()),
             attested: attested.collect(),
+            documents: documents.collect(),
             direct_roles: view.grants,
             reviewed_ms: profile.reviewed_ms,
         }
     }
 }
 
-fn attest(profile: &mut Profile, name: &str, AttestationView { how, until_ms }: &AttestationView) -> ApiResult<()> {
+fn document(name: &str, AttestedDocument { sha256, dated_ms }: &AttestedDocument, now_ms: u64) -> ApiResult<Document> {
+    if !hex::decode(sha256).is_ok_and(|hash| hash.len() == 32) {
+        return Err(Problem::invalid(format!("documents.{name}.sha256"), "64 hexadecimal digits"));
+    }
+    // East of UTC the next day has begun.
+    if *dated_ms > now_ms.saturating_add(model::duration::DAY_MS) {
+        return Err(Problem::invalid(format!("documents.{name}.dated_ms"), "the date is in the future"));
+    }
+    Ok(Document { sha256: sha256.to_lowercase(), dated_ms: *dated_ms })
+}
+
+fn attest(
+    profile: &mut Profile,
+    name: &str,
+    AttestationView { how, until_ms }: &AttestationView,
+    document: Option<&Document>,
+) -> ApiResult<()> {
     let at = format!("attested.{name}");
     model::schema::check_name(name).map_err(|error| Problem::invalid(&at, error.to_string()))?;
     if how.trim().is_empty() || how.len() > HOW_BYTES_MAX {
         return Err(Problem::invalid(format!("{at}.how"), format!("1 to {HOW_BYTES_MAX} bytes")));
     }
-    profile.attested.insert(name.to_owned(), Attestation { how: how.clone(), until_ms: *until_ms });
+    profile.attested.insert(name.to_owned(), Attestation::new(how, document, *until_ms));
     if profile.attested.len() > ATTESTED_MAX {
         return Err(Problem::invalid("attested", format!("at most {ATTESTED_MAX} attestations for each person")));
     }

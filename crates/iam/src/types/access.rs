@@ -294,6 +294,9 @@ pub struct AccessPerson {
     pub superior: Option<String>,
     /// The attestations of the person, by name.
     pub attested: BTreeMap<String, Attestation>,
+    /// The documents of those attestations that have one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub documents: BTreeMap<String, AttestedDocument>,
     /// The roles that the person holds directly: granted before the workflow, or to begin with.
     pub direct_roles: Vec<super::Grant>,
     /// The time of the last review of the direct roles; `null` if they have to be reviewed now.
@@ -312,6 +315,21 @@ pub struct Attestation {
     pub until_ms: Option<u64>,
 }
 
+/// The paper behind an attestation, such as a signed NDA or the record of an identity check.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AttestedDocument {
+    /// The SHA-256 of the file, in hexadecimal.
+    #[schema(
+        pattern = "^[0-9a-fA-F]{64}$",
+        example = "0d465c2791962cef2b85f4939144d1813744b96dc2a9e0411da755ff952e8629"
+    )]
+    pub sha256: String,
+    /// The time at which it was signed or made, in Unix milliseconds.
+    #[serde(deserialize_with = "api::number::a_moment")]
+    pub dated_ms: u64,
+}
+
 /// A list of people.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AccessPeople {
@@ -328,6 +346,9 @@ pub struct AccessPersonChanges {
     pub superior: Option<String>,
     /// The attested facts, by name, such as `identity` and `nda`.
     pub attested: BTreeMap<String, Attestation>,
+    /// The documents of facts in `attested`. The measures count `identity` and `nda` only with one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub documents: BTreeMap<String, AttestedDocument>,
     /// The names of what is no longer valid.
     pub withdrawn: Vec<String>,
     /// Whether the direct roles are kept (`true`) or taken away (`false`).

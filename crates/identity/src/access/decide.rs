@@ -109,13 +109,18 @@ impl Access {
     /// Checks that the policy allows the request, and that the requester has all required attestations.
     fn check_eligible(&self, context: &Context<'_>) -> Result<(), Refused> {
         self.group(context)?;
-        match context.concept.needs.iter().find(|name| !context.attested.contains(name.as_str())) {
-            None => Ok(()),
-            Some(missing) => {
-                let message = format!("'{missing}' of the person is not on record, or has expired");
-                Err(Refused::Policy { at: "user", message })
-            }
+        let missing = context.concept.needs.iter().filter(|name| !context.attested.contains(name.as_str()));
+        let missing: Vec<String> = missing.map(|name| format!("'{name}'")).collect();
+        if missing.is_empty() {
+            return Ok(());
         }
+        let superior = if context.superior.is_none() { ", nor is a superior" } else { "" };
+        let message = format!(
+            "{} of the person is not on record, or has expired{superior}: another administrator records that with \
+             `holdfast access users change`",
+            missing.join(" and ")
+        );
+        Err(Refused::Policy { at: "user", message })
     }
 
     /// Validates a new request. Emergency access is granted at once, for at most the group's `emergency_hours`.

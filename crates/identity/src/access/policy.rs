@@ -88,13 +88,41 @@ pub struct GroupRole {
 /// A verified fact about a person, such as a checked passport or a signed agreement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attestation {
-    /// The document, and who has seen it.
+    /// The words of the person who has recorded it, and then its [`Document`] if it has one.
     pub how: String,
     /// The time at which it expires, in Unix milliseconds; `None` for never.
     pub until_ms: Option<u64>,
 }
 
+/// The paper behind an attestation, such as a signed NDA or the record of an identity check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Document {
+    /// The SHA-256, in hexadecimal.
+    pub sha256: String,
+    /// The time at which it was signed or made, in Unix milliseconds.
+    pub dated_ms: u64,
+}
+
+/// The beginning of a document in [`Attestation::how`]. Profiles thus keep the form that all releases read.
+const DOCUMENT: &str = "\ndocument ";
+
 impl Attestation {
+    pub fn new(text: &str, document: Option<&Document>, until_ms: Option<u64>) -> Self {
+        let text = text.replace(DOCUMENT, " document ");
+        let suffix = document.map(|one| format!("{DOCUMENT}{} {}", one.sha256, one.dated_ms)).unwrap_or_default();
+        Self { how: text + &suffix, until_ms }
+    }
+
+    /// Returns the words without the document.
+    pub fn text(&self) -> &str {
+        self.how.split_once(DOCUMENT).filter(|_| self.document().is_some()).map_or(&self.how, |(text, _)| text)
+    }
+
+    pub fn document(&self) -> Option<Document> {
+        let (sha256, dated_ms) = self.how.split_once(DOCUMENT)?.1.split_once(' ')?;
+        Some(Document { sha256: sha256.to_owned(), dated_ms: dated_ms.parse().ok()? })
+    }
+
     /// Returns whether its text begins by saying that the fact does not hold.
     pub fn is_denial(&self) -> bool {
         let first = self.how.split_whitespace().next().unwrap_or_default().trim_end_matches([',', ':', ';', '!']);

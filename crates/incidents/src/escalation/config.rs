@@ -216,11 +216,25 @@ impl EscalationConfig {
     /// Returns warnings about policies that are valid but may leave an incident without notification.
     pub fn warnings(&self) -> Vec<String> {
         let without_fallback = self.policies.iter().filter(|policy| policy.fallback.is_empty());
-        without_fallback
-            .map(|policy| {
-                format!("policy {} has no fallback: nobody is paged if its last step is not acknowledged", policy.name)
-            })
-            .collect()
+        let warnings = without_fallback.map(|policy| {
+            format!("policy {} has no fallback: nobody is paged if its last step is not acknowledged", policy.name)
+        });
+        let general = self.policy("", Severity::High).filter(|_| !self.always_pages("", Severity::High));
+        let conditional = general.map(|policy| {
+            format!(
+                "policy {} has conditions, and no policy follows for the severe incidents that miss them",
+                policy.name
+            )
+        });
+        warnings.chain(conditional).collect()
+    }
+
+    /// Returns whether a new incident of a tenant and severity gets a policy even at a medium priority and any risk.
+    pub fn always_pages(&self, tenant: &str, severity: Severity) -> bool {
+        let is_unconditional = |policy: &Policy| {
+            policy.conditions.risk_min == 0 && policy.conditions.priority_min <= Some(Priority::Medium)
+        };
+        self.policies_of(tenant, severity).any(is_unconditional)
     }
 
     /// Resolves a target at a time. Returns nothing if nobody is on call.

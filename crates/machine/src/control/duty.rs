@@ -12,24 +12,33 @@ use std::sync::Arc;
 pub const DEVICE_TOPICS: [&str; 2] = ["encryption", "malware-protection"];
 
 impl Control {
-    /// Returns the first duty that a person has not met. Service accounts have none.
+    /// Returns the duties that a person has not met, as one reason. Service accounts have none.
     pub fn unmet_duty(&self, account: &Account, now_ms: u64) -> Option<Withheld> {
+        Withheld::all(self.unmet_duties(account, now_ms))
+    }
+
+    pub(super) fn unmet_duties(&self, account: &Account, now_ms: u64) -> Vec<Withheld> {
         if !self.registers.contains_key(&account.tenant) || self.profile(account.id).program.is_some() {
-            return None;
+            return Vec::new();
         }
-        if let Some(policy) = self.required_policies(account).find(|one| one.acknowledged_until(account.id) <= now_ms) {
-            return Some(Withheld::Unacknowledged(policy.content.id.clone()));
+        let unread = self.required_policies(account).filter(|one| one.acknowledged_until(account.id) <= now_ms);
+        let mut unmet: Vec<Withheld> = unread.map(|one| Withheld::Unacknowledged(one.content.id.clone())).collect();
+        if self.safeguard(account.tenant, safeguard::DEVICES).is_none() {
+            return unmet;
         }
-        self.safeguard(account.tenant, safeguard::DEVICES)?;
-        let mut devices = self.devices(account).peekable();
-        if devices.peek().is_none() {
-            return Some(Withheld::Device("no device of the person is registered".into()));
+        if self.devices(account).next().is_none() {
+            unmet.push(Withheld::Device("no device of the person is registered: ask an administrator".into()));
         }
-        let lack = |device: &Arc<Entry>| {
-            let topic = DEVICE_TOPICS.into_iter().find(|topic| !device.is_attested(topic, now_ms))?;
-            Some(Withheld::Device(format!("the device {} lacks recent evidence of {topic}", device.content.id)))
-        };
-        devices.find_map(lack)
+        for device in self.devices(account) {
+            let topics: Vec<&str> = DEVICE_TOPICS.into_iter().filter(|one| !device.is_attested(one, now_ms)).collect();
+            if !topics.is_empty() {
+                let (id, topics) = (&device.content.id, topics.join(" and "));
+                unmet.push(Withheld::Device(format!(
+                    "the device {id} lacks recent evidence of {topics}: ask an administrator"
+                )));
+            }
+        }
+        unmet
     }
 
     /// Returns the times at which the register can change an account's rights by the clock alone.
@@ -48,7 +57,8 @@ impl Control {
         self.register(account.tenant).open(kind::POLICY).filter(|policy| policy.field("required") == "yes")
     }
 
-    fn devices<'a>(&'a self, account: &'a Account) -> impl Iterator<Item = &'a Arc<Entry>> {
+    /// Returns the open devices of a person.
+    pub fn devices<'a>(&'a self, account: &'a Account) -> impl Iterator<Item = &'a Arc<Entry>> {
         self.register(account.tenant).open(kind::DEVICE).filter(|device| device.field("user") == account.login.as_str())
     }
 }

@@ -61,9 +61,18 @@ impl Control {
     /// narrow them.
     pub fn roles<'a>(&'a self, account: &'a Account, now_ms: u64) -> Vec<Held<'a>> {
         let mut roles = self.instruct(account, self.holder(account, now_ms).roles(), now_ms);
-        if let Some(unmet) = self.unmet_duty(account, now_ms) {
-            let is_bound = |role: &&mut Held<'_>| role.withheld.is_none() && !role.grant.role.is_administrator();
-            roles.iter_mut().filter(is_bound).for_each(|role| role.withheld = Some(unmet.clone()));
+        let duties = self.unmet_duties(account, now_ms);
+        for role in roles.iter_mut().filter(|role| !role.grant.role.is_administrator()) {
+            match role.withheld {
+                None => role.withheld = Withheld::all(duties.clone()),
+                Some(Withheld::Unattested(_)) => {
+                    let (profile, policy) = (self.profile_of(account.id), self.access.concept(account.tenant));
+                    let missing = policy.needs.iter().filter(|name| !profile.is_attested(name, now_ms)).cloned();
+                    let all = Withheld::all(missing.map(Withheld::Unattested).chain(duties.clone()).collect());
+                    role.withheld = all.or(role.withheld.take());
+                }
+                Some(_) => {}
+            }
         }
         roles
     }

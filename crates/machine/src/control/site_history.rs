@@ -19,6 +19,12 @@ impl Control {
         earlier.and_then(|all| all.iter().rfind(|one| one.changed_ms <= at_ms).or(all.first())).unwrap_or(present)
     }
 
+    /// Returns whether [`Self::entry_at`] has given this version only because that of the time was dropped.
+    pub fn is_forgotten(&self, version: &Entry, at_ms: u64) -> bool {
+        let is_full = || self.earlier_entries.get(&version.content.key()).is_some_and(|all| all.len() >= VERSIONS_MAX);
+        at_ms < version.changed_ms && version.version > 1 && is_full()
+    }
+
     /// Returns the time since which a person of the platform lacked a required attestation at `at_ms`.
     pub fn unattested_since(&self, user: UserId, at_ms: u64) -> Option<u64> {
         let changes = self.earlier_attestations.get(&user).map_or(&[][..], |all| all.as_slice());

@@ -20,6 +20,15 @@ const EEA: [&str; 30] = [
 /// The countries with an adequacy decision of the European Commission (GDPR article 45).
 const ADEQUATE: [&str; 15] = ["AD", "AR", "CA", "CH", "FO", "GB", "GG", "IL", "IM", "JE", "JP", "KR", "NZ", "US", "UY"];
 
+/// Returns whether a country, by its code, is in the European Economic Area.
+pub fn is_in_eea(country: &str) -> bool {
+    EEA.iter().any(|known| known.eq_ignore_ascii_case(country))
+}
+
+pub fn has_adequacy_decision(country: &str) -> bool {
+    ADEQUATE.contains(&country)
+}
+
 /// A recipient, with the register that has it and its NDA.
 #[derive(Clone, Copy)]
 pub struct Recipient<'a> {
@@ -84,28 +93,44 @@ impl Control {
         let found = found.ok_or_else(|| {
             format!("the recipient '{recipient}' is not registered: see `holdfast registers list recipient`")
         })?;
-        found.check_validity(now_ms)?;
-        found.check_security(now_ms)?;
-        found.check_safeguard()?;
-        if self.has_baseline() {
-            found.check_adequacy()?;
+        let unregistered = first_missing(found.entry, categories)
+            .map(|category| found.reason(&format!("is not registered for the category '{category}'")));
+        let checks = [
+            found.check_validity(now_ms),
+            found.check_security(now_ms),
+            found.check_safeguard(),
+            if self.has_baseline() { found.check_adequacy() } else { Ok(()) },
+            found.check_contract(),
+            unregistered.map_or(Ok(()), Err),
+            found.check_nda(categories, now_ms),
+            self.check_instructed(tenant, found, categories, now_ms),
+        ];
+        let reasons: Vec<String> = checks.into_iter().filter_map(Result::err).collect();
+        if reasons.is_empty() { Ok(found) } else { Err(reasons.join("; ")) }
+    }
+
+    /// Checks that the tenant's agreement names a recipient, and allows its purpose these categories.
+    fn check_instructed(
+        &self,
+        tenant: TenantId,
+        found: Recipient<'_>,
+        categories: &[&str],
+        now_ms: u64,
+    ) -> Result<(), String> {
+        if !self.needs_instructions(tenant) {
+            return Ok(());
         }
-        found.check_contract()?;
-        if let Some(category) = first_missing(found.entry, categories) {
-            return Err(found.reason(&format!("is not registered for the category '{category}'")));
+        let (recipient, purpose) = (&found.entry.content.id, found.purpose());
+        let instructed = self.instructed(tenant, purpose, now_ms).map_err(|why| format!("{recipient}: {why}"))?;
+        if self.agreement(tenant).is_none_or(|agreement| agreement.list("recipients").all(|id| id != recipient)) {
+            return Err(found.reason("is not named in the processing agreement"));
         }
-        found.check_nda(categories, now_ms)?;
-        if self.needs_instructions(tenant) {
-            let purpose = found.purpose();
-            let instructed = self.instructed(tenant, purpose, now_ms).map_err(|why| format!("{recipient}: {why}"))?;
-            if self.agreement(tenant).is_none_or(|agreement| agreement.list("recipients").all(|id| id != recipient)) {
-                return Err(found.reason("is not named in the processing agreement"));
+        match categories.iter().find(|category| !instructed.contains(**category)) {
+            Some(category) => {
+                Err(found.reason(&format!("has the purpose '{purpose}', which may not use '{category}'")))
             }
-            if let Some(category) = categories.iter().find(|category| !instructed.contains(**category)) {
-                return Err(found.reason(&format!("has the purpose '{purpose}', which may not use '{category}'")));
-            }
+            None => Ok(()),
         }
-        Ok(found)
     }
 }
 
@@ -115,7 +140,7 @@ impl<'a> Recipient<'a> {
     }
 
     pub fn is_in_eea(self) -> bool {
-        EEA.iter().any(|country| country.eq_ignore_ascii_case(self.entry.field("country")))
+        is_in_eea(self.entry.field("country"))
     }
 
     /// Checks that the registration has not ended, and says what the data is for.
@@ -144,7 +169,7 @@ impl<'a> Recipient<'a> {
 
     /// Checks that a claimed adequacy decision is known, or named.
     pub fn check_adequacy(self) -> Result<(), String> {
-        let is_known = self.is_in_eea() || ADEQUATE.contains(&self.entry.field("country"));
+        let is_known = self.is_in_eea() || has_adequacy_decision(self.entry.field("country"));
         let holds =
             is_known || self.entry.field("transfer_tool") != "adequacy" || !self.entry.field("assessment").is_empty();
         self.require(holds, "is in a country without a known adequacy decision: name a newer one in `assessment`")

@@ -7,7 +7,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::{TcpStream, UdpSocket};
 
@@ -28,6 +28,8 @@ const KERNEL: [(&str, &[i64]); 8] = [
 /// The size of a file that may have a key, and the number of files of a folder that are searched.
 const KEY_BYTES_MAX: u64 = 64 << 10;
 const FILES_MAX: usize = 1_000;
+const PLAIN_FORMATS: [&str; 12] =
+    ["csv", "gz", "jsonl", "mp3", "ndjson", "parquet", "sql", "tar", "tsv", "wav", "xlsx", "zip"];
 /// The silence after which a connection counts as dropped. It covers two repetitions of the first packet.
 const DROPPED_AFTER: Duration = Duration::from_secs(4);
 
@@ -73,7 +75,8 @@ fn number(path: &Path) -> Option<i64> {
     fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
-pub(super) fn root_key(config: &Config) -> io::Result<Finding> {
+/// `others` are the further folders in which no copy may be.
+pub(super) fn root_key(config: &Config, others: &[PathBuf]) -> io::Result<Finding> {
     Ok(match &config.keys.root {
         None => Err("the node has no root key".into()),
         Some(RootKeyLocation::Command(_)) => Ok("a command fetches the root key".into()),
@@ -84,9 +87,9 @@ pub(super) fn root_key(config: &Config) -> io::Result<Finding> {
             Ok(key) if key.mode() & 0o007 != 0 => Err("every program of the machine may read the root key".into()),
             Ok(_)
                 if fs::read_to_string(path)
-                    .is_ok_and(|key| has_file(config, path, &|text| text.contains(key.trim()))) =>
+                    .is_ok_and(|key| has_file(config, others, path, &|text| text.contains(key.trim()))) =>
             {
-                Err("a copy of the root key is beside the data or the configuration".into())
+                Err("a copy of the root key is beside the data, the configuration or the backups".into())
             }
             Ok(_) => Ok("the root key is on another file system than the data".into()),
             Err(error) => Err(format!("the root key cannot be read: {}", error.kind())),
@@ -94,12 +97,14 @@ pub(super) fn root_key(config: &Config) -> io::Result<Finding> {
     })
 }
 
-/// Searches the small files in the folders of the data and the configuration, and in their subfolders, apart from one.
-pub(super) fn has_file(config: &Config, except: &Path, is_sought: &dyn Fn(&str) -> bool) -> bool {
+/// Searches the small files in the folders of the data and the configuration, in `others`, and in their subfolders,
+/// apart from one.
+pub(super) fn has_file(config: &Config, others: &[PathBuf], except: &Path, is_sought: &dyn Fn(&str) -> bool) -> bool {
     // A file that the node cannot read gives it no key.
     let list =
         |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().take(FILES_MAX).map(|entry| entry.path());
-    let top = list(&config.data).chain(list(&config.path.with_file_name(".")));
+    let top =
+        list(&config.data).chain(list(&config.path.with_file_name("."))).chain(others.iter().flat_map(|one| list(one)));
     let all = top.flat_map(|path| list(&path).chain([path.clone()]));
     // Closing a lock file would release this process's lock on it. Those are empty.
     let small =
@@ -108,6 +113,17 @@ pub(super) fn has_file(config: &Config, except: &Path, is_sought: &dyn Fn(&str) 
         .filter(|path| path.canonicalize().ok() != except.canonicalize().ok())
         .flat_map(fs::read_to_string)
         .any(|text| is_sought(&text))
+}
+
+/// Looks for exports and recordings that somebody has left in the data folder. The node writes no such file there.
+pub(super) fn stray_files(data: &Path) -> io::Result<Finding> {
+    let is_stray = |entry: &fs::DirEntry| {
+        entry.path().extension().is_some_and(|found| PLAIN_FORMATS.iter().any(|one| found.eq_ignore_ascii_case(one)))
+    };
+    Ok(match fs::read_dir(data)?.flatten().filter(is_stray).count() {
+        0 => Ok("nobody has left an export or a recording in the data folder".into()),
+        count => Err(format!("files in the data folder that the node has not written: {count}")),
+    })
 }
 
 /// Returns whether every user of the machine can enter a folder.

@@ -10,6 +10,7 @@ pub(crate) mod folders;
 mod handshakes;
 mod journals;
 mod label;
+mod last_contact;
 pub mod leaving;
 mod listeners;
 mod machine;

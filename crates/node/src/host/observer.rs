@@ -14,6 +14,7 @@ use pipeline::topology::Topology;
 use replica::Node;
 use replica::observation::REFRESH_MS;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -42,10 +43,11 @@ enum Check {
     Events,
     Proxies,
     SinkFolders,
+    StrayFiles,
 }
 
 impl Check {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 17] = [
         Self::Encryption,
         Self::Exposure,
         Self::ApiTls,
@@ -62,6 +64,7 @@ impl Check {
         Self::Events,
         Self::Proxies,
         Self::SinkFolders,
+        Self::StrayFiles,
     ];
 
     /// Returns the name of the observation in the catalogue.
@@ -83,6 +86,7 @@ impl Check {
             Self::Events => "event-retention",
             Self::Proxies => "proxies",
             Self::SinkFolders => "sink-folders",
+            Self::StrayFiles => "stray-files",
         }
     }
 
@@ -162,8 +166,8 @@ impl Observer {
             Check::Algorithms => self.algorithms()?,
             Check::BackupKey => self.backup_key().await?,
             Check::RootKey => {
-                let config = self.config.clone();
-                blocking(move || machine::root_key(&config)).await??
+                let (config, others) = (self.config.clone(), self.backup_folders());
+                blocking(move || machine::root_key(&config, &others)).await??
             }
             Check::Kernel => machine::kernel("/proc/sys".as_ref()),
             Check::Sensors => blocking(|| machine::sensors("/sys/class/hwmon".as_ref())).await?,
@@ -178,6 +182,7 @@ impl Observer {
             Check::Proxies if self.config.api.proxies.are_wide() => Err("too wide a network may name clients".into()),
             Check::Proxies => Ok("only narrow networks of proxies may name clients".into()),
             Check::SinkFolders => self.sink_folders(),
+            Check::StrayFiles => machine::stray_files(&self.config.data)?,
         };
         let is_passed = finding.is_ok();
         self.node.observe(check.name(), &self.node.local.name, finding).await?;
@@ -224,15 +229,24 @@ impl Observer {
         Ok(blocking(move || census::take(&data)).await??)
     }
 
+    /// Returns the folder of the backups, unless they are in a bucket.
+    fn backup_folders(&self) -> Vec<PathBuf> {
+        let config = self.effective.borrow();
+        let folders = config.backup.iter().filter(|backup| !backup.to.starts_with("s3://"));
+        folders.map(|backup| config.path.with_file_name(".").join(&backup.to)).collect()
+    }
+
     async fn backup_key(&self) -> anyhow::Result<Finding> {
         let recipients = self.effective.borrow().backup.as_ref().map(|one| one.recipients.clone()).unwrap_or_default();
-        let config = self.config.clone();
+        let (config, others) = (self.config.clone(), self.backup_folders());
         let search = move || {
-            machine::has_file(&config, &config.data, &|text| backup::cipher::has_private_key(text, &recipients))
+            machine::has_file(&config, &others, &config.data, &|text| {
+                backup::cipher::has_private_key(text, &recipients)
+            })
         };
         Ok(match blocking(search).await? {
             true => Err("the node has a private key of the backups".into()),
-            false => Ok("no private key of the backups is beside the data or the configuration".into()),
+            false => Ok("no private key of the backups is beside the data, the configuration or the backups".into()),
         })
     }
 

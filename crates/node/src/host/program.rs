@@ -8,6 +8,7 @@ use model::TenantId;
 use model::cluster::Environment;
 use model::register::{Entry, kind, safeguard};
 use replica::Node;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,6 +64,7 @@ fn require_sign_off(node: &Node, own: &str) -> anyhow::Result<()> {
 pub(super) async fn run(node: Arc<Node>, data: PathBuf) -> anyhow::Error {
     let started_ms = node.world.clock.wall_ms();
     let (mut changes, mut is_noted) = (node.control.machine.changes(), false);
+    let mut search = SearchProgram::default();
     loop {
         if !is_noted && (data.join(LAST).exists() || is_required(&node) && node.confirmed_now().await.is_some()) {
             if !data.join(LAST).exists()
@@ -77,7 +79,10 @@ pub(super) async fn run(node: Arc<Node>, data: PathBuf) -> anyhow::Error {
                 Ok((_, Some(release))) if !is_tested(&node, &release) => {
                     Err(format!("no registered tester has signed the reports of {}", release.content.id))
                 }
-                Ok((own, Some(release))) => Ok(format!("runs the release {} (sha256:{own})", release.content.id)),
+                Ok((own, Some(release))) => search
+                    .compare(&release)
+                    .await
+                    .map(|()| format!("runs the release {} (sha256:{own})", release.content.id)),
                 Ok((own, None)) => Err(format!("runs sha256:{own}, which has no valid sign-off")),
                 Err(error) => Err(format!("{error:#}")),
             };
@@ -88,6 +93,33 @@ pub(super) async fn run(node: Arc<Node>, data: PathBuf) -> anyhow::Error {
             }
         }
         let _ = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await;
+    }
+}
+
+/// The `holdfast-search` that this node starts. It gets the records of each query, and can be replaced at any time.
+#[derive(Default)]
+struct SearchProgram {
+    /// The inode and the time of the last change of the file that was hashed.
+    file: Option<(u64, i64, i64)>,
+    sha256: String,
+}
+
+impl SearchProgram {
+    async fn compare(&mut self, release: &Entry) -> Result<(), String> {
+        let Some(path) = archive::searcher::program() else { return Ok(()) };
+        let unread = |error: std::io::Error| format!("holdfast-search cannot be read: {}", error.kind());
+        let found = path.metadata().map_err(unread)?;
+        let file = Some((found.ino(), found.ctime(), found.ctime_nsec()));
+        if self.file != file {
+            let hash = tokio::task::spawn_blocking(move || audit::sha256_of(std::fs::File::open(path)?)).await;
+            self.sha256 = hex::encode(hash.map_err(|error| unread(error.into()))?.map_err(unread)?);
+            self.file = file;
+        }
+        match (release.field("search_sha256"), &release.content.id) {
+            (signed, _) if signed == self.sha256 => Ok(()),
+            ("", id) => Err(format!("the sign-off of {id} does not cover holdfast-search: propose the release again")),
+            (_, id) => Err(format!("holdfast-search is sha256:{}, which is not that of the release {id}", self.sha256)),
+        }
     }
 }
 

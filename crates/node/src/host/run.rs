@@ -95,7 +95,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let is_safe = prepared.bootstrap.as_ref().is_some_and(|first| !first.settings.is_empty());
     if is_safe
         && prepared.cluster.environment == model::cluster::Environment::Production
-        && let Err(why) = super::machine::root_key(&prepared.config)?
+        && let Err(why) = super::machine::root_key(&prepared.config, &[])?
     {
         bail!("keys.root: {why}: move it to another disk, or name a command");
     }
@@ -207,7 +207,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     folder_state.mark_started(&node.cluster(), &config.node)?;
     let lacks_events = is_joining || folder_state.mode == StartMode::Lost;
     open_archive(&topics, &config, &files, lacks_events).context("the archive of events")?;
-    node.auth.confirmation.get_or_init(|| Confirmation::new(config.sessions.when_cut_off));
+    let unconfirmed = super::last_contact::elapsed(&config.data, node.world.clock.wall_ms());
+    node.auth.confirmation.get_or_init(|| Confirmation::new(config.sessions.when_cut_off).after(unconfirmed));
     if let Some(socket) = &config.recordings.scanner {
         topics.recordings.scanner.get_or_init(|| config.path.with_file_name(socket));
     }
@@ -298,6 +299,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     tasks.spawn(store::retention::platform::run(Arc::clone(&node)));
     tasks.spawn(super::user_recovery::run(Arc::clone(&topics.accounts), config.data.clone()));
     tasks.spawn(tasks::notify(Arc::clone(&node), topics.incidents.sinks.clone()));
+    tasks.spawn(super::last_contact::run(Arc::clone(&node), config.data.clone()));
     let mut admission = JoinSet::new();
     admission.spawn(super::program::run(Arc::clone(&node), config.data.clone()));
     tasks.spawn(restore::record_restore(Arc::clone(&node), config.data.clone()));

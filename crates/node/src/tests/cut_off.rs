@@ -66,7 +66,12 @@ async fn a_strict_region_that_is_cut_off_refuses_everybody() {
 #[tokio::test(start_paused = true)]
 async fn with_the_baseline_trust_ends_after_an_hour_unless_nobody_else_can_revoke() {
     use model::register::{Content, RegisterChange};
-    for (regions, expected) in [(&[1, 1, 1][..], Honoured::None), (&[1, 1], Honoured::Local)] {
+    // The last node had been cut off for 40 minutes when it started.
+    for (regions, before, expected) in [
+        (&[1, 1, 1][..], 0, [Honoured::Local, Honoured::None]),
+        (&[1, 1], 0, [Honoured::Local; 2]),
+        (&[1, 1, 1], 40, [Honoured::None; 2]),
+    ] {
         let machines = Machines::start(regions).await;
         let node = machines.node(1);
         let changes = vec![RegisterChange::Put(Content {
@@ -77,8 +82,8 @@ async fn with_the_baseline_trust_ends_after_an_hour_unless_nobody_else_can_revok
         let (tenant, draft) = (model::TenantId::PLATFORM, AuditDraft::new(audit::Action::RegisterPut));
         node.propose_control(&ControlCommand::Register { tenant, changes, draft }).await.unwrap();
         // Nothing renews it.
-        node.auth.confirmation.get_or_init(|| Confirmation::new(Honoured::Local));
-        for honoured in [Honoured::Local, expected] {
+        node.auth.confirmation.get_or_init(|| Confirmation::new(Honoured::Local).after(before * MINUTE));
+        for honoured in expected {
             tokio::time::advance(31 * MINUTE).await;
             assert_eq!(node.honoured(), honoured);
         }

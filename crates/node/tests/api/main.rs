@@ -14,6 +14,7 @@ mod deadlines;
 mod directory;
 mod duties;
 mod events;
+mod facts;
 mod feed;
 mod fields;
 mod filters;

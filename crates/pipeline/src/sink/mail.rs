@@ -4,6 +4,7 @@
 //! recipients, the others still receive the mail. The content of a notification cannot add headers or SMTP commands.
 
 mod login;
+mod server;
 
 pub use login::OauthConfig;
 
@@ -12,13 +13,13 @@ use crate::resource::{Invalid, OpenError, resolve};
 use async_trait::async_trait;
 use lettre::message::header::{ContentType, Header, HeaderName, HeaderValue};
 use lettre::message::{Mailbox, Message};
-use lettre::transport::smtp::AsyncSmtpTransportBuilder;
+use lettre::transport::smtp::authentication::{Credentials, Mechanism};
 use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
-use lettre::{AsyncSmtpTransport, AsyncTransport, Tokio1Executor};
 use login::Login;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use server::Server;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -134,10 +135,8 @@ pub struct Mail {
     name: String,
     from: Mailbox,
     to: Vec<Mailbox>,
-    /// The connection without its login, because tokens change.
-    transport: AsyncSmtpTransportBuilder,
+    server: Server,
     login: Option<(String, Login)>,
-    timeout: Duration,
     wants: Wants,
     /// For each partly delivered notification, by key, the addresses that have received it.
     delivered: Mutex<BTreeMap<String, BTreeSet<String>>>,
@@ -162,11 +161,8 @@ impl Mail {
         let from = address("from", &config.from)?;
         // The library greets as `[127.0.0.1]`, which Google's relay refuses.
         let hello_name = config.hello_name.clone().unwrap_or_else(|| ascii_domain(from.email.domain()));
-        let transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(&config.host)
-            .port(config.port)
-            .tls(tls)
-            .hello_name(ClientId::Domain(hello_name))
-            .timeout(Some(timeout));
+        let hello_name = ClientId::Domain(hello_name);
+        let server = Server { host: config.host.clone(), port: config.port, tls, hello_name, timeout };
         let login = match (&config.password, &config.token, &config.oauth) {
             (Some(path), ..) => Some(Login::password(path)?),
             (_, Some(path), _) => Some(Login::TokenFile(path.clone())),
@@ -177,9 +173,8 @@ impl Mail {
             name: name.to_owned(),
             from,
             to: config.to.iter().map(|to| address("to", to)).collect::<Result<_, _>>()?,
-            transport,
+            server,
             login: config.username.clone().zip(login),
-            timeout,
             wants: config.wants.clone(),
             delivered: Mutex::default(),
         })
@@ -258,13 +253,21 @@ impl Mail {
     async fn send(&self, notification: &Notification, to: &[Mailbox]) -> Result<(), Failure> {
         let other_failure = |refused| Failure { refused, is_rejection: false };
         let message = message(notification, &self.from, to).map_err(other_failure)?;
-        let mut builder = self.transport.clone();
-        if let Some((username, login)) = &self.login {
-            builder = login.apply(username, builder).await.map_err(other_failure)?;
-        }
-        let transport = builder.build::<Tokio1Executor>();
-        match tokio::time::timeout(self.timeout, transport.send(message)).await {
-            Ok(Ok(_)) => Ok(()),
+        let login = self.credentials().await.map_err(other_failure)?;
+        self.in_time(self.server.send(login, &message)).await
+    }
+
+    async fn credentials(&self) -> Result<Option<(Credentials, Vec<Mechanism>)>, Refused> {
+        let Some((username, login)) = &self.login else { return Ok(None) };
+        login.credentials(username).await.map(Some)
+    }
+
+    async fn in_time(
+        &self,
+        exchange: impl Future<Output = Result<(), lettre::transport::smtp::Error>>,
+    ) -> Result<(), Failure> {
+        match tokio::time::timeout(self.server.timeout, exchange).await {
+            Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => {
                 let failed = failure(&error);
                 if !failed.is_rejection {
@@ -272,7 +275,10 @@ impl Mail {
                 }
                 Err(failed)
             }
-            Err(_) => Err(other_failure(Refused::Later(format!("nothing within {} seconds", self.timeout.as_secs())))),
+            Err(_) => {
+                let refused = Refused::Later(format!("nothing within {} seconds", self.server.timeout.as_secs()));
+                Err(Failure { refused, is_rejection: false })
+            }
         }
     }
 }
@@ -383,17 +389,11 @@ impl Sink for Mail {
     fn can_page(&self) -> bool {
         true
     }
-    /// Connects and logs in.
-    async fn test(&self, _: &Notification) -> Result<(), Refused> {
-        let mut builder = self.transport.clone();
-        if let Some((username, login)) = &self.login {
-            builder = login.apply(username, builder).await?;
-        }
-        match tokio::time::timeout(self.timeout, builder.build::<Tokio1Executor>().test_connection()).await {
-            Ok(Ok(true)) => Ok(()),
-            Ok(Err(error)) => Err(failure(&error).refused),
-            _ => Err(Refused::Later("the server does not respond".into())),
-        }
+    /// Asks whether the server would take the page for its recipients, and sends nothing.
+    async fn test(&self, page: &Notification) -> Result<(), Refused> {
+        let message = message(page, &self.from, &self.recipients(page)?)?;
+        let offer = self.server.offer(self.credentials().await?, message.envelope());
+        self.in_time(offer).await.map_err(|failure| failure.refused)
     }
 
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {

@@ -254,6 +254,8 @@ async fn a_mail_reaches_those_who_exist_and_nobody_else() {
     assert_eq!(server.mails()[0].to, ["<ann@example.org>"]);
     assert_eq!(never(sink.deliver(&[to(&["nobody@example.org"])]).await), 0);
     assert_eq!(never(sink.deliver(&[to(&["ann@example.org\r\nRCPT TO:<eve@example.org>"])]).await), 0);
+    sink.test(&to(&["ann@example.org"])).await.unwrap();
+    assert!(sink.test(&to(&["ann@example.org", "nobody@example.org"])).await.is_err());
     assert_eq!(server.mails().len(), 1);
 }
 

@@ -4,7 +4,8 @@
 //! sessions that its configuration excludes. `session::confirm` renews the confirmation; requests never wait for it.
 
 use serde::Deserialize;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// The sessions that a node accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -23,10 +24,27 @@ pub struct Confirmation {
     pub(super) when_cut_off: Honoured,
     /// The monotonic time up to which every change is known. The start of the node counts as a confirmation.
     pub(super) at_ms: AtomicU64,
+    /// The time from the last confirmation before the node's start to that start.
+    pub(super) unconfirmed: Duration,
 }
 
 impl Confirmation {
     pub const fn new(when_cut_off: Honoured) -> Self {
-        Self { when_cut_off, at_ms: AtomicU64::new(0) }
+        Self { when_cut_off, at_ms: AtomicU64::new(0), unconfirmed: Duration::ZERO }
+    }
+
+    /// Sets the time for which the node had been without a confirmation when it started.
+    #[must_use]
+    pub const fn after(mut self, unconfirmed: Duration) -> Self {
+        self.unconfirmed = unconfirmed;
+        self
+    }
+
+    /// Returns the time since the last confirmation, also if that was before the start.
+    pub fn age(&self, monotonic: Duration) -> Duration {
+        match self.at_ms.load(Ordering::Relaxed) {
+            0 => monotonic.saturating_add(self.unconfirmed),
+            at_ms => monotonic.saturating_sub(Duration::from_millis(at_ms)),
+        }
     }
 }

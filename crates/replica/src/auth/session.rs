@@ -189,10 +189,12 @@ impl Node {
         else {
             return Honoured::All;
         };
-        let Confirmation { when_cut_off, at_ms } = confirmation;
-        match self.world.clock.monotonic().saturating_sub(Duration::from_millis(at_ms.load(Ordering::Relaxed))) {
+        let (Confirmation { when_cut_off, at_ms, .. }, now) = (confirmation, self.world.clock.monotonic());
+        match now.saturating_sub(Duration::from_millis(at_ms.load(Ordering::Relaxed))) {
             age if age < VALIDITY => Honoured::All,
-            age if age >= TRUST_MAX && self.control().has_baseline() && self.can_be_outvoted() => Honoured::None,
+            _ if confirmation.age(now) >= TRUST_MAX && self.control().has_baseline() && self.can_be_outvoted() => {
+                Honoured::None
+            }
             _ => *when_cut_off,
         }
     }
@@ -254,7 +256,7 @@ pub async fn confirm(node: Arc<Node>) {
     loop {
         let started = node.world.clock.monotonic();
         if tokio::time::timeout(CONFIRM_INTERVAL, is_current(&node)).await == Ok(true) {
-            confirmation.at_ms.store(started.as_millis() as u64, Ordering::Relaxed);
+            confirmation.at_ms.store((started.as_millis() as u64).max(1), Ordering::Relaxed);
         }
         let honoured = node.honoured();
         match honoured {

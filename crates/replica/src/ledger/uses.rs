@@ -13,6 +13,7 @@ use identity::{Action, Role, Session};
 use machine::command::Condition;
 use machine::control::Control;
 use machine::control::platform::PROCESSING;
+use machine::control::transfer::SECURITY_EVENTS;
 use model::duration::DAY_MS;
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::register::safeguard;
@@ -21,6 +22,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The time that people have for the papers of a new cluster or tenant, before their lack raises an alert.
 pub const SET_UP_MS: u64 = 7 * DAY_MS;
+
+/// The name and the purpose of a tenant's events in the record of processing. No table can have that name.
+const EVENTS: &str = "(events)";
+const EVENTS_PURPOSE: &str = "security";
 
 /// The maximum size of each set in memory. Further uses are noted after the next flush.
 const USES_MAX: usize = 100_000;
@@ -60,7 +65,26 @@ impl Node {
         }
     }
 
-    /// Returns whether a tenant holds no data yet: no account was ever let write any, and no table was used. Uses are
+    /// Notes that events of other systems were stored for a customer, if the probes are set up.
+    pub fn note_events(&self, tenant: &str) {
+        let control = self.control();
+        let is_customer =
+            |id: &TenantId| *id != TenantId::PLATFORM && control.probe_tenant.is_some_and(|probes| probes != *id);
+        let Some(tenant) = control.tenant_ids.get(tenant).copied().filter(is_customer) else { return };
+        let mut pending = self.ledger.uses.lock();
+        if pending.found.len() < USES_MAX {
+            let (table, purpose, category) = (EVENTS.into(), EVENTS_PURPOSE.into(), SECURITY_EVENTS.into());
+            let found = Use { tenant, table, purpose, is_write: true, category, region: self.region.name.clone() };
+            pending.found.insert(found, self.world.clock.wall_ms() / DAY_MS);
+        }
+    }
+
+    /// Returns whether a region has noted events of a tenant.
+    pub fn has_events(&self, tenant: TenantId) -> bool {
+        matches!(self.first_json_record::<(Use, Days)>(PROCESSING, &key(tenant, &[EVENTS])), Ok(Some(_)))
+    }
+
+    /// Returns whether a tenant holds no data yet: no account was ever let write any, and neither tables nor events were used. Uses are
     /// complete only for a tenant that is younger than the probes.
     pub fn is_being_set_up(&self, control: &Control, tenant: &Tenant) -> bool {
         control.has_had_no_writer(tenant.id)

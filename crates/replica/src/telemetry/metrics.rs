@@ -113,6 +113,8 @@ pub struct Metrics {
     pub transport: GaugeVec,
     /// The measures of the specification, by state; set on the node that assesses them.
     pub measures: IntGaugeVec,
+    /// Those of the satisfied measures that hold only in part.
+    pub measures_in_part: IntGaugeVec,
 }
 
 impl Metrics {
@@ -318,6 +320,7 @@ impl Metrics {
             ),
             transport: gauge("holdfast_transport", "Links between nodes, by what is counted.", &["what"]),
             measures: int_gauge("holdfast_measures", "Measures of the specification, by state.", &["state"]),
+            measures_in_part: int_gauge("holdfast_measures_in_part", "Satisfied measures that hold only in part.", &[]),
             registry,
         };
         metrics.register();
@@ -388,6 +391,7 @@ impl Metrics {
             Box::new(self.certificates.clone()),
             Box::new(self.transport.clone()),
             Box::new(self.measures.clone()),
+            Box::new(self.measures_in_part.clone()),
         ];
         for instrument in instruments {
             self.registry.register(instrument).expect("every name is registered once");

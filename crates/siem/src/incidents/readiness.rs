@@ -2,11 +2,12 @@
 
 use super::Incidents;
 use super::escalation::policy::{active_mutes, policy_document};
-use super::escalation::reach::{is_needed, unreached};
+use super::escalation::reach::{served, unreached};
 use super::outbox::page::PAGE;
 use crate::rules::canary::required;
 use api::ApiResult;
 use detection::Severity;
+use incidents::escalation::{Policy, Target};
 use incidents::mute::Subject;
 use model::TenantId;
 use model::duration::MINUTE_MS;
@@ -58,9 +59,10 @@ impl Incidents {
             body: r#"{"test":true}"#.into(),
         };
         for sink in self.sinks.current().iter() {
+            let Some(to) = served(&config, &**sink) else { continue };
+            let page = Notification { to, ..page.clone() };
             // One failed request is no broken measure.
-            if is_needed(&config, &**sink)
-                && sink.test(&page).await.is_err()
+            if sink.test(&page).await.is_err()
                 && let Err(refused) = sink.test(&page).await
             {
                 tracing::warn!(sink = sink.name(), ?refused, "a test page was not delivered");
@@ -94,14 +96,35 @@ impl Incidents {
             return Ok(Err("there is no escalation policy".into()));
         };
         let config = document.config().unwrap_or_default();
-        let general = config.policies.iter().find(|one| one.tenants.is_empty() && one.severity_min <= Severity::High);
-        Ok(match (general, unreached(&config, &self.sinks.current()).len()) {
-            (None, _) => Err("no policy covers the incidents of high severity of all tenants".into()),
-            (Some(policy), _) if policy.steps.len() < 2 && policy.fallback.is_empty() => {
-                Err("nobody else is paged if the first step is not acknowledged".into())
+        if !config.always_pages("", Severity::High) {
+            return Ok(Err(
+                "no policy covers the incidents of high severity of all tenants, whatever their risk".into()
+            ));
+        }
+        // A policy for some tenants, or for critical incidents only, comes before the general one.
+        let severe = Vec::from_iter(config.policies.iter().filter(|policy| {
+            let mut tenants = policy.tenants.iter().map(|name| &**name).chain([""]);
+            let is_first =
+                |tenant, severity| config.policy(tenant, severity).is_some_and(|one| one.name == policy.name);
+            tenants.any(|tenant| is_first(tenant, Severity::High) || is_first(tenant, Severity::Critical))
+        }));
+        let (control, now_ms) = (self.node.control(), self.node.now_ms());
+        let has_left = |login: &str| control.user(login).is_some_and(|account| account.disabled);
+        let is_manned = |targets: &[Target]| {
+            let mut recipients = targets.iter().flat_map(|target| config.resolve(target, now_ms));
+            recipients.any(|one| !one.channels.is_empty() && !one.person.as_deref().is_some_and(has_left))
+        };
+        let levels = |policy: &Policy| {
+            let all = policy.steps.iter().map(|step| &step.notify).chain([&policy.fallback]);
+            all.filter(|targets| is_manned(targets)).count()
+        };
+        Ok(match (severe.into_iter().map(levels).min(), unreached(&config, &self.sinks.current()).len()) {
+            (None | Some(0), _) => {
+                Err("a policy would page nobody now: its people have left, or none is on call".into())
             }
-            (Some(_), 0) => Ok(format!("revision {} of the policy has a sink for each contact", document.revision)),
-            (Some(_), count) => Err(format!("contacts that no sink can page: {count}")),
+            (Some(1), _) => Err("nobody else is paged if the first step is not acknowledged".into()),
+            (_, 0) => Ok(format!("revision {} of the policy has a sink for each contact", document.revision)),
+            (_, count) => Err(format!("contacts that no sink can page: {count}")),
         })
     }
 

@@ -9,6 +9,7 @@ use model::codec::{CodecError, decode, encode};
 use replica::Node;
 use replica::problems::{failed, internal};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// A command takes no further event once it has this many bytes.
@@ -57,6 +58,11 @@ pub(crate) enum Dedup<'a> {
 pub(crate) async fn append(node: &Node, events: Vec<Taken>, dedup: Dedup<'_>, draft: &AuditDraft) -> ApiResult<u64> {
     let count = events.len() as u64;
     let mut new_count = 0;
+    let owners = events.iter().filter_map(|event| match event.owner() {
+        Owner::Tenant(tenant) => Some(tenant),
+        _ => None,
+    });
+    BTreeSet::from_iter(owners).into_iter().for_each(|tenant| node.note_events(tenant));
     for (number, (part, indexes)) in parts(events).into_iter().enumerate() {
         let key = match &dedup {
             Dedup::Position(stream) => DedupKey::Positions((*stream).to_owned(), part.sequences),

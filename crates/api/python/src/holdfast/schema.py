@@ -12,6 +12,15 @@ ClockKind: TypeAlias = Literal["gdpr_authority", "nis2_early_warning", "nis2_not
 Durable: TypeAlias = Literal["as_asked", "locally"]
 Etag: TypeAlias = str
 EventList: TypeAlias = list[dict[str, Any]]
+InboxAct: TypeAlias = Literal[
+    "acknowledge-policy",
+    "approve-request",
+    "grant-request",
+    "approve-proposal",
+    "keep-grant",
+    "review-log",
+    "review-site",
+]
 IncidentStatus: TypeAlias = Literal["new", "in_progress", "on_hold", "resolved", "closed"]
 IncidentVerdict: TypeAlias = Literal["true_positive", "benign", "false_positive"]
 JobState: TypeAlias = Literal["running", "done", "failed", "cancelled"]
@@ -46,6 +55,7 @@ VisitVerdict: TypeAlias = Literal[
     "unknown-badge",
     "unknown-site",
     "leaver",
+    "unknown",
 ]
 
 
@@ -111,6 +121,8 @@ class AccessPerson(TypedDict):
     """The attestations of the person, by name."""
     direct_roles: list[Grant]
     """The roles that the person holds directly: granted before the workflow, or to begin with."""
+    documents: NotRequired[dict[str, AttestedDocument]]
+    """The documents of those attestations that have one."""
     login: str
     """The login."""
     person: str
@@ -126,6 +138,8 @@ class AccessPersonChanges(TypedDict):
 
     attested: NotRequired[dict[str, Attestation]]
     """The attested facts, by name, such as `identity` and `nda`."""
+    documents: NotRequired[dict[str, AttestedDocument]]
+    """The documents of facts in `attested`. The measures count `identity` and `nda` only with one."""
     keep_direct_roles: NotRequired[bool | None]
     """Whether the direct roles are kept (`true`) or taken away (`false`)."""
     superior: NotRequired[str | None]
@@ -427,6 +441,15 @@ class Attestation(TypedDict):
     """The document, and who has seen it. Not its content."""
     until_ms: NotRequired[int | None]
     """The time at which it expires; never if absent."""
+
+
+class AttestedDocument(TypedDict):
+    """The paper behind an attestation, such as a signed NDA or the record of an identity check."""
+
+    dated_ms: int
+    """The time at which it was signed or made, in Unix milliseconds."""
+    sha256: str
+    """The SHA-256 of the file, in hexadecimal."""
 
 
 class AuditEntry(TypedDict):
@@ -1551,6 +1574,19 @@ class ErasureList(TypedDict):
 
     erasures: list[ErasureView]
     """The erasures, newest first."""
+    places: NotRequired[list[ErasurePlace]]
+    """Every place where a tenant's data can be, and what the erasure of a person does there."""
+
+
+class ErasurePlace(TypedDict):
+    """The effect of erasures on one place."""
+
+    detail: str
+    """The way in which it is removed, or the reason why it stays."""
+    erased: bool
+    """Whether the person's data is removed from it."""
+    place: str
+    """The place, such as `versions`."""
 
 
 class ErasureView(TypedDict):
@@ -1825,6 +1861,38 @@ class HeldRole(TypedDict):
     """The tables, such as `invoices`, or `contacts:name,city` for some of the fields; `null` for all."""
     withheld: NotRequired[str | None]
     """The reason why it does not count now."""
+
+
+class Inbox(TypedDict):
+    """The things that wait for the caller."""
+
+    items: list[InboxItem]
+    """The items: first those that need only a signature, and then by their deadline. At most 500."""
+
+
+class InboxItem(TypedDict):
+    """Something that the caller can do now."""
+
+    due_ms: int
+    """The deadline, in Unix milliseconds."""
+    kind: str
+    """The kind of deadline, as in the status."""
+    next: NotRequired[str | None]
+    """The command that does it. Words in capitals stand for what a person must supply."""
+    signature: NotRequired[InboxSignature | None]
+    text: str
+    """The work, with its deadline."""
+
+
+class InboxSignature(TypedDict):
+    """The thing that is to be signed."""
+
+    act: InboxAct
+    """The act."""
+    id: str
+    """The id of the policy or site, the number of the request, grant or proposal, or the name of the log."""
+    region: NotRequired[str | None]
+    """The region of a log."""
 
 
 class IncidentList(TypedDict):
@@ -2731,6 +2799,8 @@ class NewRelease(TypedDict):
     """The report of the tests in QA: JUnit XML, or the output of `cargo test`."""
     sample: NotRequired[bool]
     """Whether it belongs to a sample company."""
+    search_sha256: NotRequired[str | None]
+    """The SHA-256 of the program `holdfast-search`. Without it, nodes that have that program fail their measures."""
     sha256: str
     """The SHA-256 of the program `holdfast`, in hexadecimal."""
     staging: str
@@ -3902,6 +3972,8 @@ class RegisterImported(TypedDict):
     """The ids of the closed entries that are open again."""
     unchanged: int
     """The number of entries that were there already."""
+    undated: NotRequired[bool]
+    """True if evidence has no date. It counts for the safeguards from now, and for the measures not at all."""
 
 
 class RegisterKindList(TypedDict):
@@ -4659,6 +4731,8 @@ class SiteVisit(TypedDict):
     """The number of the access request that permits it."""
     opened: bool
     """Whether the door opened, or may have."""
+    outcome_unknown: NotRequired[bool]
+    """True if the reader's outcome is an unknown word, so that nobody knows whether the door opened."""
     person: NotRequired[str | None]
     """The holder's login, or else the name that the reader states."""
     recorded_ms: int

@@ -4,6 +4,7 @@
 
 use super::people::OPERATOR;
 use crate::connection::Client;
+use crate::controls::template;
 use anyhow::{Context as _, Result, ensure};
 use backup::cipher::Identities;
 use encryption::key_file::replace_secret;
@@ -11,22 +12,6 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-macro_rules! sample {
-    ($($path:literal),*) => {
-        [$(($path, include_str!(concat!("../../../../../cluster/controls/sample/", $path)))),*]
-    };
-}
-
-const COMPANY: [(&str, &str); 3] = sample!("company.toml", "reports/scan.sarif", "platform/events.ndjson");
-const EVIDENCE: [(&str, &str); 7] = sample!(
-    "platform/evidence/certificate.csv",
-    "platform/evidence/device.csv",
-    "platform/evidence/policy.csv",
-    "platform/evidence/process.csv",
-    "platform/evidence/recipient.csv",
-    "platform/evidence/server.csv",
-    "platform/evidence/site.csv"
-);
 const BACKUP_KEY: &str = "backup.key";
 
 /// Runs commands of this program in the cluster's folder, in one session.
@@ -72,17 +57,22 @@ pub(super) fn configure_backups(folder: &Path, config: &Path) -> Result<()> {
 
 /// Fills the registers, turns the probes on, and makes a backup.
 pub(super) async fn file(operator: &Shell<'_>) -> Result<()> {
-    let [company, scan, (_, events)] = COMPANY;
-    operator.run_on("apply --yes", company.0, &registers(company.1)?).await?;
-    for (name, text) in EVIDENCE {
-        let kind = Path::new(name).file_stem().unwrap_or_default().display();
-        operator.run_on(&format!("registers import --sample {kind}"), name, &in_europe(text)).await?;
-    }
-    operator.run_on("registers import --sample --server eu-1 vulnerability", scan.0, scan.1).await?;
-    let events: Vec<Value> = in_europe(events).lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+    operator.run_on("apply --yes", "company.toml", &registers(&template::text("company.toml"))?).await?;
+    operator.run_on("controls attest", "evidence.csv", &evidence(&template::text("evidence.csv"))).await?;
+    let today = controls::registers::dates::day(crate::terminal::show::now_ms());
+    let import = format!("registers import --sample --dated {today} --server eu-1 vulnerability");
+    operator.run_on(&import, "scan.sarif", &template::text("scan.sarif")).await?;
+    let events = in_europe(&template::text("events.ndjson"));
+    let events: Vec<Value> = events.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
     let readings = Vec::from_iter(events.iter().filter(|event| event["product"] == "sensor"));
     operator.session.post("/v1/events?source=sample-sites", &readings).await?;
-    operator.run_on("bia apply", "bia.toml", &operator.run("bia template").await?).await?;
+    operator
+        .run_on(
+            "bia apply",
+            "bia.toml",
+            &template::text("bia.toml").replacen("description = \"The", "description = \"Sample: the", 1),
+        )
+        .await?;
     operator.run("controls setup").await?;
     operator.run("controls probe").await?;
     operator.run("backups create").await.map(drop)
@@ -102,6 +92,12 @@ fn is_american(text: &str) -> bool {
 
 fn in_europe(text: &str) -> String {
     text.lines().filter(|line| !is_american(line)).flat_map(|line| [line, "\n"]).collect()
+}
+
+/// Returns the company's evidence without that about its people and its plan, which the trial lacks.
+fn evidence(company: &str) -> String {
+    let fits = |line: &&str| !["person,", "plan,"].iter().any(|kind| line.starts_with(kind));
+    in_europe(company).lines().filter(fits).flat_map(|line| [line, "\n"]).collect()
 }
 
 /// Returns the company's file with only the registers that fit the trial. Its operator stands for all the staff.

@@ -10,6 +10,7 @@ import { Button, Check, oneOf } from "../../ui/form";
 import { Card, Empty, Heading, Loaded, Tabs } from "../../ui/parts";
 import { forEach, toast } from "../../ui/toast";
 import { Withheld } from "../account/withheld";
+import { Inbox } from "./inbox";
 import { Policies } from "./policies";
 import { Proposals } from "./proposals";
 import { decide, nextAct, Request } from "./request";
@@ -17,7 +18,7 @@ import { showRequestDialog } from "./request-dialog";
 import { DirectRoles, LogReviews, rolesOf } from "./reviews";
 
 const LISTS = ["mine", "waiting", "review", "all"] as const;
-const TABS = [...LISTS, "proposals"] as const;
+const TABS = [...LISTS, "proposals", "inbox"] as const;
 const NOTHING = {
   mine: "You have not requested any access.",
   waiting: "No request is waiting for your signature.",
@@ -33,6 +34,7 @@ export function Access({ params }: { params: Params }) {
   const of = oneOf(TABS, params.of) ?? first;
   const seesAll = may("user.manage") || may("audit.read");
   const tabs = {
+    inbox: "Inbox",
     mine: "My access",
     waiting: `To sign (${me.access_waiting})`,
     proposals: `Proposals (${proposals})`,
@@ -59,7 +61,9 @@ export function Access({ params }: { params: Params }) {
         </Card>
       )}
       {of === "mine" && <Policies />}
-      {of === "proposals" ? <Proposals /> : <Requests key={of + requested} of={of} />}
+      {of === "inbox" && <Inbox requests={<Requests of="waiting" />} reviews={<Requests of="review" />} />}
+      {of === "proposals" && <Proposals />}
+      {of !== "inbox" && of !== "proposals" && <Requests key={of + requested} of={of} />}
       {of === "review" && seesAll && <DirectRoles />}
       {of === "review" && may("audit.read") && <LogReviews />}
     </>

@@ -33,12 +33,17 @@ export function Vetting({ login }: { login: string }) {
         <>
           <Select label="Fact" name="fact" options={names} initial={names.find((name) => !person.attested[name])} />
           <Input label="Document, and who has seen it" name="how" placeholder="passport, seen by Olga" required />
+          <Input label="SHA-256 of the file, which the measures need" name="sha256" pattern="[0-9a-fA-F]{64}" />
+          <Input label="Date of that file" name="dated" type="date" />
           <Input label="Expires (optional)" name="until" type="date" />
         </>
       ),
       submit: "Save",
-      send: ({ fact = "", how = "", until }) =>
-        change({ attested: { [fact]: { how, until_ms: until ? Date.parse(until) : undefined } } }),
+      send: ({ fact = "", how = "", sha256, dated = "", until }) =>
+        change({
+          attested: { [fact]: { how, until_ms: until ? Date.parse(until) : undefined } },
+          documents: sha256 ? { [fact]: { sha256, dated_ms: Date.parse(dated) } } : undefined,
+        }),
     });
   const attestations = names.map((name) => [`Attested: ${name}`, describe(person.attested[name])]);
   return (

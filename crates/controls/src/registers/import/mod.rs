@@ -8,6 +8,7 @@ mod sarif;
 mod scan;
 mod severity;
 
+use super::evidence::{UNDATED, is_undated};
 use super::kinds::{self, ENQUIRY, Kind, SCAN, SERVER, VULNERABILITY};
 use super::values::{Context, quoted, wrong};
 use super::{content, dates};
@@ -23,6 +24,8 @@ pub struct Options {
     /// The server that a scanner's report is about.
     pub server: Option<String>,
     pub order: Option<DateOrder>,
+    /// The date of the evidence that has none of its own, in Unix milliseconds.
+    pub dated_ms: Option<u64>,
     pub is_sample: bool,
     /// Whether the changes are only counted.
     pub is_dry: bool,
@@ -49,6 +52,10 @@ pub fn plan(
     let (mut plan, mut faults) = (Plan::default(), Vec::new());
     for (line, row) in rows {
         let row = row.map(|row| Row { is_sample: options.is_sample.then_some(true).or(row.is_sample), ..row });
+        let row = row.map(|mut row| {
+            row.evidence.iter_mut().for_each(|evidence| date(evidence, options.dated_ms));
+            row
+        });
         let explained = |fault: Violation| format!("{}: {}", fault.at, fault.message);
         if let Err(reason) = row.and_then(|row| plan.add(ctx, kind, line, row).map_err(explained)) {
             faults.push(wrong(&format!("line {line}"), reason));
@@ -61,7 +68,18 @@ pub fn plan(
     plan.counts.evidence += u32::from(scan.is_some());
     plan.counts.encoding_guessed = !Encoding::detect(file).is_ok_and(Encoding::is_unicode);
     plan.changes.extend(scan);
+    let mut undated =
+        plan.changes.iter().filter(|change| matches!(change, RegisterChange::Attest(_, one) if is_undated(one)));
+    plan.counts.undated = undated.next().is_some();
     if faults.is_empty() { Ok((plan.changes, plan.counts)) } else { Err(faults) }
+}
+
+/// Gives evidence without a date that of its file, or else marks it.
+fn date(evidence: &mut RegisterEvidenceInput, of_file_ms: Option<u64>) {
+    evidence.dated_ms = evidence.dated_ms.or(of_file_ms);
+    if evidence.dated_ms.is_none() {
+        evidence.text = format!("{} {UNDATED}", evidence.text);
+    }
 }
 
 /// Returns the rows of a file, and the evidence of a scan that it gives.
@@ -88,7 +106,7 @@ fn read(
     if report.is_full() {
         return Err(too_long());
     }
-    let (server, dated_ms) = (options.server.as_deref(), report.dated_ms);
+    let (server, dated_ms) = (options.server.as_deref(), report.dated_ms.or(options.dated_ms));
     if server.is_some() && !report.is_scan && report.findings.iter().all(|(_, finding)| finding.is_ok()) {
         return Err(wrong("server", "a list of advisories shows no scan: import the report of a scanner"));
     }
@@ -114,13 +132,14 @@ fn scanned(
     let (server, kind) = found.ok_or_else(|| wrong("server", format!("{} is not a registered server", quoted(id))))?;
     let severities = rows.iter().filter_map(|(_, row)| row.as_ref().ok()?.fields.get("severity"));
     let critical = severities.filter(|severity| severity.as_str() == "critical").count();
-    let input = RegisterEvidenceInput {
+    let mut input = RegisterEvidenceInput {
         topic: SCAN.to_owned(),
         text: format!("{} findings, {critical} of them critical", rows.len()),
         passed: Some(critical == 0),
         dated_ms,
         sha256: Some(hex::encode(keyring::mac::sha256(file))),
     };
+    date(&mut input, None);
     Ok(RegisterChange::Attest(server.content.key(), content::evidence(ctx, kind, &input)?))
 }
 

@@ -2,18 +2,45 @@
 
 use super::*;
 
+/// Starts a daemon with these limits, whose socket is `clamd` in the folder.
+fn start_daemon(folder: &std::path::Path, limits: &str) -> tokio::process::Child {
+    let root = folder.display();
+    // The second signature matches only at the beginning of a file, as ClamAV's own does.
+    let signatures = [("*", "forbidden tune"), ("0", "X5O!P%@AP")]
+        .map(|(at, text)| format!("Made.Up:0:{at}:{}\n", hex::encode(text)));
+    std::fs::write(folder.join("own.ndb"), signatures.concat()).unwrap();
+    let config = format!("Foreground yes\nLocalSocket {root}/clamd\nDatabaseDirectory {root}\n{limits}\n");
+    std::fs::write(folder.join("conf"), config).unwrap();
+    let mut command = tokio::process::Command::new("/usr/sbin/clamd");
+    command.arg(format!("--config-file={root}/conf")).stdout(std::process::Stdio::null()).kill_on_drop(true);
+    command.spawn().expect("./dev test installs clamav-daemon")
+}
+
+#[tokio::test]
+async fn a_scanner_that_passes_large_files_unread_fails_its_test() {
+    let (folder, pbx) = (tempfile::tempdir().unwrap(), Exchange::start(1, BucketSettings::default()).await);
+    pbx.topic(0).scanner.set(folder.path().join("clamd")).unwrap();
+    for (limits, finding) in [
+        ("MaxFileSize 25M", "26 MiB pass unread"),
+        ("MaxFileSize 25M\nAlertExceedsMax yes", "no large file unread"),
+        ("MaxFileSize 30M", "no large file unread"),
+    ] {
+        let mut daemon = start_daemon(folder.path(), &format!("StreamMaxLength 30M\n{limits}"));
+        let verdict = async || {
+            let (Ok(text) | Err(text)) = pbx.topic(0).test_scanner().await;
+            (!text.contains("no verdict")).then_some(text)
+        };
+        let found = until("the scanner gives a verdict", verdict).await;
+        assert!(found.contains(finding), "{limits}: {found}");
+        daemon.kill().await.unwrap();
+    }
+    pbx.stop().await;
+}
+
 #[tokio::test]
 async fn only_uploads_that_the_scanner_has_cleared_become_versions() {
     let folder = tempfile::tempdir().unwrap();
-    let (root, socket) = (folder.path().display(), folder.path().join("clamd"));
-    let signatures = ["forbidden tune", "EICAR-STANDARD"].map(|text| format!("Made.Up:0:*:{}\n", hex::encode(text)));
-    std::fs::write(folder.path().join("own.ndb"), signatures.concat()).unwrap();
-    let config = format!("Foreground yes\nLocalSocket {root}/clamd\nDatabaseDirectory {root}\nStreamMaxLength 6M\n");
-    std::fs::write(folder.path().join("conf"), config).unwrap();
-    let mut command = tokio::process::Command::new("/usr/sbin/clamd");
-    command.arg(format!("--config-file={root}/conf")).stdout(std::process::Stdio::null()).kill_on_drop(true);
-    let mut daemon = command.spawn().expect("./dev test installs clamav-daemon");
-
+    let (mut daemon, socket) = (start_daemon(folder.path(), "StreamMaxLength 6M"), folder.path().join("clamd"));
     let pbx = Exchange::start(1, BucketSettings::default()).await;
     let (topic, who, bucket) = (pbx.topic(0), &pbx.agents[0], pbx.open(0, Action::RecordWrite).await);
     assert!(topic.test_scanner().await.is_err());

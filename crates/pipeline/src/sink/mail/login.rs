@@ -7,8 +7,7 @@ use super::super::http::{self, Secrets};
 use super::super::webhook::open_proxy;
 use crate::resource::{Invalid, OpenError, resolve, secret};
 use crate::tls::ClientTls;
-use lettre::transport::smtp::AsyncSmtpTransportBuilder;
-use lettre::transport::smtp::authentication::{Credentials, Mechanism};
+use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS, Mechanism};
 use parking_lot::Mutex;
 use reqwest::header::CONTENT_TYPE;
 use serde::{Deserialize, Serialize};
@@ -99,20 +98,16 @@ impl Login {
         }))
     }
 
-    /// Adds the present credentials to a connection.
-    pub(super) async fn apply(
-        &self,
-        username: &str,
-        builder: AsyncSmtpTransportBuilder,
-    ) -> Result<AsyncSmtpTransportBuilder, Refused> {
+    /// Returns the present credentials, and the mechanisms by which they may be sent.
+    pub(super) async fn credentials(&self, username: &str) -> Result<(Credentials, Vec<Mechanism>), Refused> {
         let credentials = |secret: String| Credentials::new(username.to_owned(), secret);
         let token = match self {
-            Self::Password(password) => return Ok(builder.credentials(credentials(password.clone()))),
+            Self::Password(password) => return Ok((credentials(password.clone()), DEFAULT_MECHANISMS.to_vec())),
             Self::TokenFile(path) => secret(path).map_err(|error| error.to_string()),
             Self::Client(client) => client.token().await,
         };
         let token = token.map_err(|why| Refused::Later(format!("no access token: {why}")))?;
-        Ok(builder.credentials(credentials(token)).authentication(vec![Mechanism::Xoauth2]))
+        Ok((credentials(token), vec![Mechanism::Xoauth2]))
     }
 
     /// Makes the next mail fetch a new token.

@@ -4,6 +4,7 @@
 use incidents::escalation::{Channel, EscalationConfig, Policy};
 use pipeline::sink::{Notification, Sink, Topic};
 use replica::Node;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Returns the contacts that no sink can page, each with the name of its policy.
@@ -22,16 +23,15 @@ pub(crate) fn unreached(config: &EscalationConfig, sinks: &[Arc<dyn Sink>]) -> V
     found
 }
 
-/// Returns whether a sink pages any contact.
-pub(crate) fn is_needed(config: &EscalationConfig, sink: &dyn Sink) -> bool {
-    let is_served = |policy: &Policy| {
-        config
-            .reaches(policy)
-            .into_iter()
-            .flat_map(|(_, channel)| probes(policy, &channel))
-            .any(|probe| sink.wants(&probe))
-    };
-    sink.can_page() && config.policies.iter().any(is_served)
+/// Returns the e-mail addresses of the contacts that a sink pages, or `None` if it pages no contact.
+pub(crate) fn served(config: &EscalationConfig, sink: &dyn Sink) -> Option<Vec<String>> {
+    let all = config
+        .policies
+        .iter()
+        .flat_map(|policy| config.reaches(policy).into_iter().flat_map(move |(_, channel)| probes(policy, &channel)));
+    let wanted: Vec<Notification> = all.filter(|probe| sink.can_page() && sink.wants(probe)).collect();
+    let addresses: BTreeSet<&String> = wanted.iter().flat_map(|probe| &probe.to).collect();
+    (!wanted.is_empty()).then(|| addresses.into_iter().cloned().collect())
 }
 
 fn channel_name(channel: &Channel) -> &'static str {

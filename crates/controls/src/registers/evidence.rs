@@ -1,0 +1,35 @@
+//! Whether evidence counts for the measures. The safeguards take any that has passed, so that no import locks people out.
+
+use model::register::{Entry, Evidence};
+
+/// The end of the text of evidence that was imported without a date. Its stored form has no room for a flag.
+pub(super) const UNDATED: &str = "[undated]";
+
+/// Returns whether the date of evidence is only that of its import, so that it may be of any age.
+pub(crate) fn is_undated(evidence: &Evidence) -> bool {
+    evidence.text.ends_with(UNDATED)
+}
+
+/// Returns the latest evidence on a topic that has found a fault, unless somebody else than the entry's user has
+/// cleared it since.
+pub(crate) fn open_fault<'a>(entry: &'a Entry, topic: &str) -> Option<&'a Evidence> {
+    let counts = |one: &&Evidence| one.topic == topic && (!one.is_passed || one.by != entry.field("user"));
+    entry.evidence.iter().rfind(counts).filter(|one| !one.is_passed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_somebody_else_clears_a_fault_of_a_device() {
+        let mut device = Entry::default();
+        device.content.fields.insert("user".into(), "ann".into());
+        let mut attest = |by: &str, is_passed| {
+            device.evidence.push(Evidence { topic: "patches".into(), is_passed, by: by.into(), ..Evidence::default() });
+            open_fault(&device, "patches").is_some()
+        };
+        let open = [("ann", true), ("bob", false), ("ann", true), ("bob", true)].map(|(by, passed)| attest(by, passed));
+        assert_eq!(open, [false, true, true, false]);
+    }
+}

@@ -1,0 +1,147 @@
+//! The answers to a customer's first questions: where its data is, who can read it, and for how long it is kept.
+//!
+//! The platform's staff export it too, so it counts a tenant's people and names none.
+
+use super::html::Html;
+use super::words::span;
+use crate::periods::Period;
+use identity::Role;
+use identity::strict::Scope;
+use machine::control::Control;
+use machine::control::transfer::is_in_eea;
+use machine::inventory::Place;
+use model::register::{Entry, kind};
+use model::{Tenant, TenantId};
+use replica::Node;
+use serde::{Deserialize, Serialize};
+
+const UNKNOWN: &str = "not on record";
+/// The places with a period of their own that a customer asks about, each with its name in the report.
+const PLACES: [(Place, &str); 6] = [
+    (Place::Versions, "Earlier versions of records"),
+    (Place::Copies, "Dropped tables"),
+    (Place::Events, "Security events"),
+    (Place::AuditValues, "Values in the audit log"),
+    (Place::AuditEntries, "Entries of the audit log"),
+    (Place::Backups, "Backups"),
+];
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Overview {
+    pub locations: Vec<Location>,
+    /// Each kind of reader, with their number or the extent of their access. Empty for the whole cluster.
+    pub readers: Vec<[String; 2]>,
+    /// Each kind of data, the time for which it is kept, and the agreed one. Empty for the whole cluster.
+    pub periods: Vec<[String; 3]>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Location {
+    /// The data that is there.
+    pub data: String,
+    pub site: String,
+    pub country: String,
+    pub safeguard: String,
+}
+
+impl Overview {
+    pub(super) fn gather(node: &Node, control: &Control, tenant: Option<&Tenant>) -> Self {
+        let cluster = node.cluster();
+        let regions = cluster.regions.iter().filter(|region| tenant.is_none_or(|tenant| tenant.allows(region.id)));
+        let register = control.register(TenantId::PLATFORM);
+        let (mut locations, mut backups) = (Vec::new(), Vec::new());
+        for region in regions.map(|region| region.name.as_str()) {
+            let sites = register.open(kind::SITE).filter(|site| site.list("regions").any(|name| name == region));
+            let mut sites: Vec<Option<&Entry>> = sites.map(|site| Some(&**site)).collect();
+            sites.resize(sites.len().max(1), None);
+            locations.extend(sites.into_iter().map(|site| Location::new(format!("Region {region}"), site)));
+            let keeper = backup::schedule::recipient::of_region(node, region);
+            let keeper = keeper.and_then(|id| control.recipient(TenantId::PLATFORM, &id));
+            backups.push(Location::new(format!("Backups of {region}"), keeper.map(|keeper| keeper.entry)));
+        }
+        locations.extend(backups);
+        let Some(tenant) = tenant else { return Self { locations, ..Self::default() } };
+        let readers = readers(control, tenant, node.world.clock.wall_ms());
+        Self { locations, readers, periods: periods(node, control, tenant) }
+    }
+
+    pub(super) fn write(&self, page: &mut Html) {
+        let rows =
+            self.locations.iter().map(|one| [&one.data, &one.site, &one.country, &one.safeguard].map(String::clone));
+        page.element("h3", "Where the data and its backups are");
+        page.table("There is no region.", ["Data", "Site", "Country", "Safeguard"], rows);
+        let per_tenant = "That differs by customer: see the report on each.";
+        page.element("h3", "Who can read it").table(per_tenant, ["Reader", "Access"], self.readers.iter().cloned());
+        page.element("h3", "How long it is kept");
+        page.table(per_tenant, ["Data", "Kept for", "Agreed"], self.periods.iter().cloned());
+    }
+}
+
+impl Location {
+    /// Describes a site or a recipient.
+    fn new(data: String, entry: Option<&Entry>) -> Self {
+        let stated = |text: Option<&str>| text.filter(|text| !text.is_empty()).unwrap_or(UNKNOWN).to_owned();
+        let country = stated(entry.map(|entry| entry.field("country")));
+        let safeguard = match entry.map(|entry| entry.field("transfer_tool")) {
+            _ if is_in_eea(&country) => "inside the EEA",
+            Some("adequacy") => "adequacy decision",
+            Some("scc") => "standard contractual clauses",
+            Some("bcr") => "binding corporate rules",
+            _ => UNKNOWN,
+        };
+        Self { data, site: stated(entry.map(|entry| &*entry.content.title)), country, safeguard: safeguard.to_owned() }
+    }
+}
+
+fn readers(control: &Control, tenant: &Tenant, now_ms: u64) -> Vec<[String; 2]> {
+    let (mut people, mut services, mut auditors, mut recipients) = (0, 0, 0, 0);
+    for account in control.accounts_in(tenant.id).filter(|account| !account.disabled) {
+        let roles = control.roles(account, now_ms);
+        let has = |role| usize::from(roles.iter().any(|one| one.withheld.is_none() && one.grant.role.includes(role)));
+        auditors += has(Role::Auditor);
+        match control.profile(account.id).program {
+            _ if control.recipient_of(account).is_some() => recipients += has(Role::Reader),
+            Some(_) => services += has(Role::Reader),
+            None => people += has(Role::Reader),
+        }
+    }
+    let is_delegated = |scope| control.strict_mode(tenant.id).delegated_until(scope, now_ms).is_some();
+    let provider = match (control.is_strict(tenant.id), is_delegated(Scope::Accounts), is_delegated(Scope::Values)) {
+        (false, ..) => "events and values in the audit log, and records through accounts that they can create",
+        (_, true, _) => "the customer has delegated the management of its accounts to them",
+        (_, _, true) => "events and values in the audit log, while the customer delegates that",
+        _ => "none through the platform; those who run the servers hold the keys of the disks",
+    };
+    let rows = [
+        ("The customer's people", format!("{people} can read records or recordings")),
+        ("The customer's applications", format!("{services} can read records or recordings")),
+        ("The customer's auditors", format!("{auditors} can read the audit log with its values")),
+        ("Accounts of recipients", format!("{recipients} can read the categories for which they are registered")),
+        ("The provider's staff", provider.to_owned()),
+    ];
+    rows.map(|(reader, access)| [reader.to_owned(), access]).to_vec()
+}
+
+fn periods(node: &Node, control: &Control, tenant: &Tenant) -> Vec<[String; 3]> {
+    let agreed = control.agreement(tenant.id).map(|one| one.field("retention")).filter(|text| !text.is_empty());
+    let kept = tenant.tables.iter().map(|table| control.retention_ms(tenant.id, table.id).unwrap_or(u64::MAX));
+    let longest = match kept.max() {
+        None => "there are none".to_owned(),
+        Some(u64::MAX) => "until they are deleted".to_owned(),
+        Some(kept_ms) => format!("up to {}", span(kept_ms)),
+    };
+    let agreed =
+        agreed.map_or_else(String::new, |text| model::duration::parse(text).map_or_else(|_| text.to_owned(), span));
+    let mut rows = vec![["Records and recordings".to_owned(), longest, agreed]];
+    for (place, name) in PLACES {
+        let Period { kept_ms, allowed_ms } = Period::new(node, control, tenant, place);
+        let kept = match kept_ms {
+            Some(0) => "not kept".to_owned(),
+            Some(kept_ms) => span(kept_ms),
+            None if place == Place::Events => "the period of each node's archive".to_owned(),
+            None => UNKNOWN.to_owned(),
+        };
+        rows.push([name.to_owned(), kept, allowed_ms.map(span).unwrap_or_default()]);
+    }
+    rows
+}

@@ -1,0 +1,32 @@
+//! Stores the time at which the control group last confirmed this node's accounts, so that a restart does not renew the
+//! hour for which a node that is cut off may serve.
+
+use encryption::key_file;
+use replica::Node;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+const FILE: &str = "confirmed";
+const INTERVAL: Duration = Duration::from_secs(60);
+
+/// Returns the time since the stored confirmation, or zero without one.
+pub(super) fn elapsed(data: &Path, now_ms: u64) -> Duration {
+    let at_ms = std::fs::read_to_string(data.join(FILE)).ok().and_then(|text| text.trim().parse().ok());
+    Duration::from_millis(now_ms.saturating_sub(at_ms.unwrap_or(now_ms)))
+}
+
+/// Runs until the node stops.
+pub(super) async fn run(node: Arc<Node>, data: PathBuf) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let (clock, path) = (&node.world.clock, data.join(FILE));
+        let age = node.auth.confirmation.get().map(|confirmation| confirmation.age(clock.monotonic()));
+        if let Some(age) = age.filter(|age| *age < INTERVAL && node.control().has_baseline()) {
+            let text = clock.wall_ms().saturating_sub(age.as_millis() as u64).to_string();
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || key_file::replace_secret(&path, text)).await {
+                tracing::warn!(%error, "the time of the last confirmation cannot be stored");
+            }
+        }
+    }
+}
