@@ -9,7 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import clock
-from company import PLATFORM
+from company import HERE
 from stage import SampleError
 
 ROUNDS_MAX = 12
@@ -62,15 +62,16 @@ def findings(person):
 
 def supplied(word):
     """Replace the placeholder for something that only a person can supply."""
-    answers = {"FILE": PLATFORM / "handbook.txt", "DATE": clock.date(360), "TIME": f"{clock.date(360)}T00:00:00Z"}
-    return answers.get(word) or word.replace("=EVIDENCE", "=Sample document")
+    file, later = HERE / "platform/handbook.txt", clock.date(360)
+    answers = {"FILE": file, "DAY": clock.date(0), "DATE": later, "TIME": f"{later}T00:00:00Z"}
+    return answers.get(word) or word.replace("=FILE", f"={file}")
 
 
 def carry_out(person, line):
     program, *words = map(supplied, shlex.split(line))
     assert program == "holdfast", f"{person.login} is told: {line}"
     if words[:2] == ["bia", "apply"]:
-        words[2] = person.cluster.folder / "bia.toml"
+        words[2] = person.cluster.folder / "papers/bia.toml"
     if words == ["account", "change-password"]:
         new = f"{secrets.token_urlsafe(18)}-Aa1"
         person(*words, "--second-totp", code(person), HOLDFAST_PASSWORD=person.password, HOLDFAST_NEW_PASSWORD=new)

@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import boto3
+import clock
 from botocore.config import Config
-from company import CUSTOMER, PLATFORM
 from stage import run
 
 HERE = Path(__file__).parent
@@ -135,17 +135,27 @@ class Inventory(Party):
     def __init__(self, provider, tenant):
         is_provider = tenant == "sample"
         super().__init__(provider, tenant, "security" if is_provider else "inventory", "security")
-        self.evidence, self.servers = (PLATFORM, provider.cluster.configs) if is_provider else (CUSTOMER, [])
+        self.files, self.servers = provider.files, provider.cluster.configs if is_provider else []
+        laptops = range(101, 109) if is_provider else range(201, 208)
+        self.devices, self.hardened = (
+            provider.cluster.folder / f"{tenant}-{kind}.csv" for kind in ["device", "server"]
+        )
+        rows = "".join(f"laptop-{number},yes,yes,yes\n" for number in laptops)
+        self.devices.write_text(f"id,encryption,malware-protection,patches\n{rows}")
+        self.hardened.write_text(
+            "id,hardening,malware-protection\n" + "".join(f"{one},yes,yes\n" for one in self.servers)
+        )
         self.scan = provider.cluster.folder / "scan.sarif"
         self.scan.write_text(json.dumps(CLEAN_SCAN))
 
     def report(self):
-        self.holdfast("registers", "import", "device", self.evidence / "evidence/device.csv", "--sample")
+        options = ["--dated", clock.date(0), "--sample"]
+        self.holdfast("registers", "import", "device", self.devices, *options)
         for server in self.servers:
-            self.holdfast("registers", "import", "vulnerability", self.scan, "--server", server, "--sample")
+            self.holdfast("registers", "import", "vulnerability", self.scan, "--server", server, *options)
         if self.servers:
-            self.holdfast("registers", "import", "server", PLATFORM / "evidence/server.csv", "--sample")
+            self.holdfast("registers", "import", "server", self.hardened, *options)
             # Nobody visits the halls.
-            events = map(json.loads, (PLATFORM / "events.ndjson").read_text().splitlines())
+            events = map(json.loads, (self.files / "events.ndjson").read_text().splitlines())
             alive = [{key: one[key] for key in one.keys() - {"badge", "direction", "outcome"}} for one in events]
             self.curl("POST", "/v1/events?source=sample-sites", alive)

@@ -83,7 +83,7 @@ class Provider(Company):
         super().__init__(cluster, [])
 
     def steps(self):
-        return [self.staff, self.customers, self.pipeline, self.continuity, self.backups, self.exceptions]
+        return [self.analysis, self.staff, self.customers, self.pipeline, self.backups]
 
     def pipeline(self):
         settings, secret = self.cluster.folder / "settings", secrets.token_hex(32)
@@ -103,16 +103,18 @@ class Provider(Company):
         for tenant in CUSTOMERS:
             file = self.cluster.folder / f"{tenant}.toml"
             file.write_text(plain.replace("customer", tenant))
-            self.admit(tenant, file)
+            evidence = file.with_suffix(".csv")
+            evidence.write_text((self.files / "customer.csv").read_text().replace("customer", tenant))
+            self.admit(tenant, file, evidence)
             file.write_text((plain + more).replace("customer", tenant))
             self.people[f"{tenant}-it"].with_approval(self.people[f"{tenant}-cto"], "apply", file)
         self.grant("acme-clerk", "privacy", "billing")
         return "two customers have their agreements, tables and buckets"
 
-    def grant(self, login, group, *more):
+    def request(self, login, group, *more):
         # Nobody visits the halls.
         if group != "halls":
-            super().grant(login, group, *more)
+            super().request(login, group, *more)
 
     def service(self, company, group, purpose):
         """Create a service account with a group's roles, and return its secret."""

@@ -41,43 +41,46 @@ def refused(attempt: Callable[[], object], reason: str) -> None:
 class Breaks:
     """The violations of breaks.toml. They stay in force together, so each names the check that must notice it."""
 
+    TABLE = "operator"
+
     def __init__(self, cluster: Cluster, people: dict[str, Person]) -> None:
         """Take over a company that is set up."""
         self.cluster, self.people, self.it, self.admin = cluster, people, people["sample-it"], people["customer-it"]
+        # The acts that end violations after their stage, so that a later one can break the same check.
+        self.undo: list[Callable[[], object]] = []
 
     def run(self) -> None:
         """Try the violations that safeguards refuse, and then commit all others."""
         self.try_safeguards()
-        for entry in self.it.json("registers", "list", "exception")["entries"]:
-            self.it("registers", "close", "exception", entry["id"])
-        for stage in tomllib.loads(Path(__file__).with_suffix(".toml").read_text())["operator"]:
-            checks = {(f"tom-{one}", row["check"]) for row in stage for one in row["measures"].split()}
-            self.wait(checks, "passed", time.monotonic())
+        for stage in self.stages():
+            checks = {(f"tom-{one}", row["check"]): row for row in stage for one in row["measures"].split()}
+            self.wait(dict.fromkeys(checks, "passed"), time.monotonic())
             began = time.monotonic()
             for name in dict.fromkeys(row["by"] for row in stage):
                 getattr(self, name)()
-            self.wait(checks, "failed", began)
+            self.wait({check: row.get("state", "failed") for check, row in checks.items()}, began)
+            while self.undo:
+                self.undo.pop()()
 
-    def wait(self, checks: set[tuple[str, str]], state: str, began: float) -> None:
-        """Wait until each check of a measure has had a state."""
-        pending = set(checks)
+    def stages(self) -> list[list[dict[str, str]]]:
+        """Return the stages of this class."""
+        return list(tomllib.loads(Path(__file__).with_suffix(".toml").read_text())[self.TABLE])
+
+    def wait(self, checks: dict[tuple[str, str], str], began: float) -> None:
+        """Wait until each check of a measure has had its state."""
+        pending = dict(checks)
 
         def look() -> None:
             for one in self.it.json("controls", "status")["measures"]:
                 for check in one["checks"]:
-                    if (
-                        check["state"] == state
-                        and (one["id"], check["name"]) in pending
-                        and state in {"passed", one["state"]}
-                    ):
-                        pending.remove((one["id"], check["name"]))
-                        if state == "failed":
-                            print(
-                                f"{one['id']} failed after {time.monotonic() - began:.0f} s: {check['detail']}",
-                                flush=True,
-                            )
+                    state = pending.get((one["id"], check["name"]))
+                    if check["state"] == state and (state == "passed" or one["state"] in {"failed", "no-evidence"}):
+                        del pending[one["id"], check["name"]]
+                        if state != "passed":
+                            seconds = time.monotonic() - began
+                            print(f"{one['id']} {state} after {seconds:.0f} s: {check['detail']}", flush=True)
             if pending:
-                message = f"these have not {state}: {sorted(pending)}"
+                message = f"these checks lack their states: {pending}"
                 raise SampleError(message)
 
         eventually(look, began + WITHIN_SECONDS - time.monotonic())

@@ -3,48 +3,36 @@
 """Creates a cluster on this machine, sets the sample company up in it, and prints the count of the measures."""
 
 import argparse
+import atexit
 import base64
-import hashlib
 import json
 import secrets
 import shutil
 import signal
 import sys
+import tempfile
 import time
-import tomllib
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
 from breaks import Breaks
+from careless import Careless
 from stage import REGIONS, Cluster, Person, SampleError, eventually, run
 
 HERE = Path(__file__).resolve().parent
-PLATFORM, CUSTOMER, REPORTS = HERE / "platform", HERE / "customer", HERE / "reports"
 # Nodes read the events of sites, and renew their observations, once a minute.
 OBSERVED_WITHIN_SECONDS = 150
+# The commands of the platform's first administrator. Six come before the steps: `init`, two nodes' `start`, `login`,
+# `account change-password` and `controls template`.
+COMMANDS_BEFORE, COMMANDS_MAX = 6, 20
 
-# The measures that one shared machine cannot meet, or that depend on how its owner has set it up.
-EXCEPTIONS = {
-    "3.0.d": "the nodes share a machine, so no firewall is between them",
-    "5.6": "the machine runs other programs too",
-    "8.0.a": "each region has one node",
-    "9.c": "the backups are in a folder, which has no object lock",
-    "9.g": "the backup zone runs on the machine of the nodes",
-    "12.3": "the kernel settings are not the company's to change",
-}
-CHECKS = ["--attest", "identity=Sample passport", "--attest", "nda=Sample NDA"]
 PAGER = """
 [detection.webhook]
 url = "{pager}"
 secret = "secrets/pager"
 recipient = "pager"
 """
-
-
-def sha256(path: Path) -> str:
-    """Return the hash by which a register names a document."""
-    return hashlib.sha256(path.read_bytes()).hexdigest()
 
 
 class Company:
@@ -55,12 +43,19 @@ class Company:
         self.cluster, self.drills, made = cluster, drills, cluster.made
         self.it = Person(cluster, made["login"], made["password"], made["totp"])
         self.it.first_login()
-        self.people = {self.it.login: self.it}
+        self.people, self.files = {self.it.login: self.it}, cluster.folder / "papers"
+        self.it("controls", "template", self.files)
 
     def steps(self) -> list[Callable[[], str]]:
         """Return the steps in order. Each returns a line about its result."""
-        papers = [self.pager, self.staff, self.registers, self.customer, self.release, self.continuity]
-        return [*papers, self.backups, self.keys, self.exceptions, self.probes, self.reviews]
+        papers = [self.pager, self.analysis, self.staff, self.registers, self.customer, self.release]
+        return [*papers, self.backups, self.keys, self.reviews]
+
+    def edit(self, name: str, old: str, new: str) -> Path:
+        """Replace a text in one of the template's files."""
+        path = self.files / name
+        path.write_text(path.read_text().replace(old, new))
+        return path
 
     def apply(self, admin: Person, file: Path) -> None:
         """Apply a file, and let the new people log in."""
@@ -69,29 +64,36 @@ class Company:
             person.first_login()
             self.people[person.login] = person
 
-    def attest(self, admin: Person, file: Path, folder: Path) -> None:
-        """State that the people of a file were checked, and give the evidence for its registers."""
-        for login in tomllib.loads(file.read_text())["people"].keys() - {admin.login}:
-            admin("access", "users", "change", login, *CHECKS)
-        for evidence in sorted(folder.glob("evidence/*.csv")):
-            admin("registers", "import", evidence.stem, evidence, "--sample")
+    def request(self, login: str, group: str, purpose: str, *more: str) -> None:
+        """Request a group."""
+        request = ["--purpose", purpose, "--reason", "Sample request", "--for", "30d" if group == "halls" else "180d"]
+        self.people[login]("access", "request", group, *request, *more)
+
+    def approve(self, company: str) -> None:
+        """Let the superior sign all requests, the CTO approve them, and the owner grant them."""
+        for approver in ("lead", "cto", "owner"):
+            self.people[f"{company}-{approver}"].sign()
 
     def grant(self, login: str, group: str, purpose: str, *more: str) -> None:
-        """Request a group: the superior signs, the CTO approves, and the owner grants."""
-        request = ["--purpose", purpose, "--reason", "Sample request", "--for", "30d" if group == "halls" else "180d"]
-        number = str(self.people[login].json("access", "request", group, *request, *more)["id"])
-        company = login.split("-", maxsplit=1)[0]
-        self.people[f"{company}-lead"]("access", "approve", number)
-        self.people[f"{company}-cto"]("access", "approve", number)
-        self.people[f"{company}-owner"]("access", "grant", number)
+        """Request a group, and have that approved."""
+        self.request(login, group, purpose, *more)
+        self.approve(login.split("-", maxsplit=1)[0])
 
-    def appoint(self, company: str) -> None:
+    def appoint(self, company: str, evidence: Path) -> None:
         """Replace the first administrator's direct roles with a grant. Only a second one can vouch for the first."""
-        self.grant(f"{company}-deputy", "admins", "operations")
-        self.people[f"{company}-deputy"](
-            "access", "users", "change", f"{company}-it", "--superior", f"{company}-lead", *CHECKS
-        )
+        deputy = self.people[f"{company}-deputy"]
+        self.grant(deputy.login, "admins", "operations")
+        deputy("controls", "attest", evidence)
+        deputy("access", "users", "change", f"{company}-it", "--superior", f"{company}-lead")
         self.grant(f"{company}-it", "admins", "operations")
+
+    def signed(self, stage: str, report: Path) -> Path:
+        """Sign a report as the system that has tested the program."""
+        program, key, copy = self.cluster.program, self.cluster.folder / "tester.key", self.cluster.folder / report.name
+        if not key.exists():
+            key.write_bytes(base64.b64encode(secrets.token_bytes(32)))
+        copy.write_text(run(program, "releases", "sign", report, "--stage", stage, "--program", program, "--key", key))
+        return copy
 
     def pager(self) -> str:
         """Give each node the secret of the paging service, and add that to the stored settings."""
@@ -104,127 +106,83 @@ class Company:
         self.it("settings", "push", settings)
         return "all nodes can page"
 
+    def analysis(self) -> str:
+        """Apply the impact analysis. The unedited template does not count."""
+        self.it("bia", "apply", self.edit("bia.toml", "The cluster that stores", "The sample's cluster, which stores"))
+        return "the impact analysis is applied"
+
     def staff(self) -> str:
-        """Apply the company's file, and let its people acknowledge the policies and get their grants."""
-        self.apply(self.it, HERE / "company.toml")
-        self.attest(self.it, HERE / "company.toml", PLATFORM)
-        policies = tomllib.loads((HERE / "company.toml").read_text())["registers"]["policy"]
-        for person in self.people.values():
-            for policy in policies:
-                person("registers", "acknowledge", "policy", policy)
-        self.appoint("sample")
-        self.grant("sample-auditor", "audit", "audit")
-        self.grant("sample-analyst", "security", "security")
-        self.grant("sample-engineer", "halls", "maintenance")
-        self.grant("sample-engineer", "signers", "sign-off")
+        """Apply the company's files, and let its people acknowledge the policies and get their grants."""
+        self.apply(self.it, self.files / "company.toml")
+        signature = self.signed("qa", self.files / "qa.xml").read_text().rsplit("holdfast-signature:")[-1]
+        approvals = self.edit("approvals.toml", '"KEY"', json.dumps(json.loads(signature)["key"]))
+        self.it.waiting_for(self.people["sample-cto"], "apply", approvals)
+        self.it("controls", "attest", self.files / "evidence.csv")
+        self.it.sign()
+        for name in ("deputy", "auditor", "analyst", "engineer"):
+            self.people[f"sample-{name}"].sign()
+        self.request("sample-auditor", "audit", "audit")
+        self.request("sample-analyst", "security", "security")
+        self.request("sample-engineer", "halls", "maintenance")
+        self.request("sample-engineer", "signers", "sign-off")
+        self.appoint("sample", self.files / "evidence.csv")
         return f"{len(self.people)} people acknowledged the policies; three others approved each grant"
 
     def registers(self) -> str:
         """Import a scan of the servers, and send the events of the sites."""
-        analyst = self.people["sample-analyst"]
+        analyst, scan = self.people["sample-analyst"], self.files / "scan.sarif"
+        today = time.strftime("%Y-%m-%d", time.gmtime())
         for node in self.cluster.configs:
-            analyst("registers", "import", "vulnerability", REPORTS / "scan.sarif", "--server", node, "--sample")
-        analyst.request("POST", "/v1/events?source=sample-sites", (PLATFORM / "events.ndjson").read_bytes())
+            analyst("registers", "import", "vulnerability", scan, "--server", node, "--dated", today, "--sample")
+        analyst.request("POST", "/v1/events?source=sample-sites", (self.files / "events.ndjson").read_bytes())
         return "a scan is registered; readers and sensors reported"
 
-    def admit(self, tenant: str, file: Path) -> None:
+    def admit(self, tenant: str, file: Path, evidence: Path) -> None:
         """Set up a customer with its agreement, its administrators and its auditor."""
         self.apply(self.it, file)
         admin = self.people[f"{tenant}-it"]
         self.apply(admin, file)
-        self.attest(admin, file, CUSTOMER)
-        admin("registers", "attest", "agreement", "dpa", "review", "--text", "Sample review")
-        self.appoint(tenant)
-        self.grant(f"{tenant}-reviewer", "audit", "audit")
+        admin("controls", "attest", evidence)
+        self.request(f"{tenant}-reviewer", "audit", "audit")
+        self.appoint(tenant, evidence)
 
     def customer(self) -> str:
         """Admit a customer, and let its clerk write and export records."""
-        self.admit("customer", HERE / "customer.toml")
+        self.admit("customer", self.files / "customer.toml", self.files / "customer.csv")
         clerk = self.people["customer-clerk"]
         self.grant("customer-clerk", "support", "billing")
-        clerk("records", "import", "customer/calls", CUSTOMER / "calls.csv", "--key", "key")
+        clerk("records", "import", "customer/calls", self.files / "calls.csv", "--key", "key")
         export = ("--fields", "number,seconds", "--output", self.cluster.folder / "export.csv")
         clerk("records", "export", "customer/calls", "--recipient", "print-shop", *export)
         return "a customer has an agreement; its clerk wrote records, and exported them to a registered recipient"
 
     def release(self) -> str:
-        """Have the program that the nodes run signed off."""
+        """Have the program that the nodes run signed off, and register its drills."""
         program = self.cluster.program
         version = run(program, "--version").split()[1]
-        key = self.cluster.folder / "tester.key"
-        key.write_bytes(base64.b64encode(secrets.token_bytes(32)))
-
-        def signed(stage: str, report: Path) -> Path:
-            copy = self.cluster.folder / report.name
-            copy.write_text(
-                run(program, "releases", "sign", report, "--stage", stage, "--program", program, "--key", key)
-            )
-            return copy
-
-        tests = [f"--{stage}={signed(stage, REPORTS / f'{stage}.xml')}" for stage in ("qa", "staging")]
-        self.drills = [signed("drill", drill) for drill in self.drills]
-        public = json.loads(self.drills[0].read_text().rsplit("holdfast-signature:")[-1])["key"]
-        self.it.with_approval(
-            self.people["sample-cto"], "registers", "put", "tester", "ci", f"key={public}", "--sample"
-        )
-        drills = [f"--drill={drill}" for drill in self.drills]
+        tests = [f"--{stage}={self.signed(stage, self.files / f'{stage}.xml')}" for stage in ("qa", "staging")]
+        drills = [self.signed("drill", drill) for drill in self.drills]
+        reports = [*tests, *(f"--drill={drill}" for drill in drills)]
         signer = self.people["sample-engineer"]
-        self.it.with_approval(signer, "releases", "propose", version, "--program", program, *tests, *drills, "--sample")
-        return f"the running program is signed off as the release {version}"
-
-    def continuity(self) -> str:
-        """Apply the impact analysis, and register the plan, the drills and the firewall rules that follow from it."""
-        bia = self.cluster.folder / "bia.toml"
-        bia.write_text(self.it("bia", "template"))
-        self.it("bia", "apply", bia)
-        plan = (
-            "--title",
-            "Sample continuity plan",
-            f"bia={sha256(bia)}",
-            f"sha256={sha256(PLATFORM / 'handbook.txt')}",
-        )
-        self.it.with_approval(self.people["sample-cto"], "registers", "put", "plan", "recovery", *plan, "--sample")
-        self.it("registers", "attest", "plan", "recovery", "exercise", "--text", "Sample exercise")
-        if self.drills:
-            self.it("bia", "drills", "import", *self.drills)
-        for node in self.cluster.configs:
-            rules = self.cluster.folder / f"{node}.nft"
-            rules.write_text(self.it("bia", "firewall", "--node", node))
-            evidence = ("--file", rules, "--text", "Sample: the rules were generated, and not loaded")
-            self.it("registers", "attest", "server", node, "firewall", *evidence)
-        return f"the impact analysis is applied, with an approved plan and {len(self.drills)} drill reports"
+        self.it.waiting_for(signer, "releases", "propose", version, "--program", program, *reports, "--sample")
+        self.it("bia", "drills", "import", *drills)
+        return f"the running program is signed off as the release {version}, with {len(drills)} drill reports"
 
     def backups(self) -> str:
         """Start the backup zone, which restores each region for a test."""
         cluster = self.cluster
         cluster.spawn("backup-zone", cluster.program, "start", "--config", cluster.folder / "backup-zone/node.toml")
+        self.it.commands += 1
         return "the backup zone tests the backups of each region"
 
     def keys(self) -> str:
         """Replace the nodes' keys, as after an erasure."""
-        self.it.with_approval(self.people["sample-cto"], "keys", "destroy")
+        self.it.waiting_for(self.people["sample-cto"], "keys", "destroy")
         return "each node destroyed the keys that open deleted data"
-
-    def exceptions(self) -> str:
-        """Accept the risks of running on one machine."""
-        end = time.strftime("%Y-%m-%d", time.gmtime(time.time() + 30 * 86_400))
-        for measure, reason in EXCEPTIONS.items():
-            entry = (f"tom-{measure}", "--expires", end, "decision=risk-accepted", f"reason=Sample: {reason}")
-            self.it.with_approval(self.people["sample-cto"], "registers", "put", "exception", *entry, "--sample")
-        return f"{len(EXCEPTIONS)} measures need machines of their own, and have an approved exception"
-
-    def probes(self) -> str:
-        """Run the probes now, instead of waiting for their next round."""
-        results = [self.it.json("controls", "probe", region=region)["results"] for region in REGIONS][-1]
-        return f"{len(results)} probes passed in each region"
 
     def reviews(self) -> str:
         """Let the auditor sign the logs of each region, and the visits of each hall."""
         auditor = self.people["sample-auditor"]
-        for region in REGIONS:
-            for log in ("failed-logins", "access-log"):
-                review = auditor.json("access", "logs", log, region=region)
-                auditor("access", "logs", log, "--sign", f"{review['until_ms']}-{review['hash']}", region=region)
 
         def check_visit() -> None:
             if not auditor.json("sites", "reconcile", "hall-eu")["visits"]:
@@ -232,8 +190,7 @@ class Company:
                 raise SampleError(message)
 
         eventually(check_visit, OBSERVED_WITHIN_SECONDS)
-        for region in REGIONS:
-            auditor("sites", "review", f"hall-{region}", "--reason", "Sample review", "--yes")
+        auditor.sign()
         return "the auditor signed the failed logins, the access log and the visits of the halls"
 
     def count(self) -> str:
@@ -270,12 +227,16 @@ def set_up(cluster: Cluster, drills: list[Path], *, violate: bool) -> bool:
     cluster.start("--first", "--bootstrap", cluster.folder / "bootstrap.toml")
     company = Company(cluster, drills)
     print(f"before: {company.count()}")
+    company.it.commands = COMMANDS_BEFORE
     for step in company.steps():
         began = time.monotonic()
         print(f"{step()} ({time.monotonic() - began:.0f} s)", flush=True)
-    is_complete = company.settle()
+    commands = company.it.commands
+    print(f"the platform's administrator has run {commands} commands")
+    is_complete = company.settle() and commands <= COMMANDS_MAX
     if violate and is_complete:
         print(f"set up: {company.count()}")
+        Careless(cluster, company.people).run()
         Breaks(cluster, company.people).run()
     if cluster.is_kept:
         company.hand_over()
@@ -301,6 +262,12 @@ def main() -> int:
         if not drill.is_file():
             parser.error(f"{drill}: no such file; `./dev chaos SCENARIO --short` writes it into chaos/reports")
     program = Path(shutil.which(options.holdfast) or "").resolve()
+    if options.violate:
+        # One of the violations replaces a program.
+        copies = Path(tempfile.mkdtemp(prefix="holdfast-programs-"))
+        atexit.register(shutil.rmtree, copies)
+        shutil.copy(program.with_name("holdfast-search"), copies)
+        program = Path(shutil.copy(program, copies))
     cluster = Cluster(program, options.folder.resolve(), "sample-it", is_kept=options.keep)
     try:
         is_complete = set_up(cluster, options.drill, violate=options.violate)

@@ -15,6 +15,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -136,16 +137,30 @@ class Person:
     password: str
     totp: str = ""
     token: str = ""
+    commands: int = 0
 
     def __call__(self, *words: Word, region: str = REGIONS[0], **variables: str) -> str:
         """Run `holdfast` as this person, and return its output."""
         cluster = self.cluster
+        self.commands += 1
         env = {"HOLDFAST_API": cluster.apis[region], "HOLDFAST_CA": str(cluster.ca), "HOLDFAST_TOKEN": self.token}
         return run(cluster.program, *words, env=env | variables)
 
     def json(self, *words: Word, region: str = REGIONS[0]) -> Any:  # noqa: ANN401
         """Run `holdfast --json` as this person, and return the response."""
         return json.loads(self(*words, "--json", region=region))
+
+    def sign(self) -> int:
+        """Sign everything in the inbox, and return the number of signatures."""
+        return int(self.json("inbox", "--sign", "--yes")["signed"])
+
+    def waiting_for(self, approver: "Person", *words: Word) -> str:
+        """Run a command that waits until a second person has approved it, and return its output."""
+        with ThreadPoolExecutor() as pool:
+            command = pool.submit(self, *words, "--wait-for-approval")
+            while not wait([command], timeout=0.5).done:
+                approver.sign()
+            return command.result()
 
     def with_approval(self, approver: "Person", *words: Word) -> str:
         """Run a command that must open a proposal, have that approved, repeat the command, and return its output."""
