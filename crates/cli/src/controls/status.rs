@@ -203,6 +203,7 @@ mod tests {
             listed.lines().skip(1).collect::<Vec<_>>(),
             [
                 SAMPLE,
+                "`holdfast controls next` lists the steps in an order that works.",
                 "",
                 "Availability",
                 "  tom-8.3.1  no-evidence    evidenced (attested)      Fire detection [SAMPLE]",

@@ -69,9 +69,22 @@ impl Globex {
                 let body = json!({"until_ms": review["until_ms"], "hash": review["hash"], "decisions": decisions});
                 (format!("POST /v1/access/logs/{log}"), body)
             }
-            ["access", "users", "change", login, "--attest", "identity=EVIDENCE", "--until", "TIME"] => {
+            [
+                "access",
+                "users",
+                "change",
+                login,
+                "--document",
+                "identity=FILE",
+                "--dated",
+                "DAY",
+                "--until",
+                "TIME",
+            ] => {
                 let attested = json!({"identity": {"how": "passport", "until_ms": self.after(300)}});
-                (format!("PATCH /v1/access/people/{login}"), json!({"attested": attested}))
+                let sha256 = blake3::hash(login.as_bytes()).to_string();
+                let documents = json!({"identity": {"sha256": sha256, "dated_ms": self.after(0)}});
+                (format!("PATCH /v1/access/people/{login}"), json!({"attested": attested, "documents": documents}))
             }
             ["registers", "acknowledge", "policy", id] => {
                 (format!("POST /v1/registers/policy/{id}/acknowledgement"), json!({"version": 1}))

@@ -340,6 +340,7 @@ async fn the_agreement_and_a_legal_hold_reach_the_archive_and_dead_letters() {
     };
     let letters = DeadLetterAudit(Arc::clone(&alice.node));
     assert_eq!(letters.cutoff_ms("acme"), 0);
+    put(&alice, "acme", ("safeguard", "retention"), "").await;
     put(&alice, "acme", ("agreement", "dpa"), "purposes=work categories=contact regions=eu event_retention=5d").await;
     assert_eq!(archive.policy(&alice.node).tenants["acme"], 5);
     assert_eq!((alice.node.now_ms() - letters.cutoff_ms("acme")) / DAY_MS, 5);
@@ -355,8 +356,9 @@ async fn a_search_counts_events_keys_and_alerts_that_a_hold_keeps() {
     crate::incidents::raise_in(&alice.of("carol"), "acme", 1, detection::Severity::High).await;
     wait_days(&alice, 10).await;
     write(&alice, "user1", "x").await;
-    let (alice, events) = (alice.of("alice"), "{\"user\":\"user1\"}\n{\"user\":\"user2\"}");
-    accepted(&alice.send("POST", "/v1/events", &[("content-type", "application/x-ndjson")], events).await);
+    let (alice, sue) = (alice.of("alice"), alice.add_user("sue", "acme", Grant::whole(Role::Soc)).await);
+    let events = "{\"user\":\"user1\"}\n{\"user\":\"user2\"}";
+    accepted(&sue.send("POST", "/v1/events", &[("content-type", "application/x-ndjson")], events).await);
     ok(&alice, "POST /v1/subject-requests", json!({"id": "t-1", "right": "access"})).await;
     let found = ok(&alice, "POST /v1/subject-requests/t-1", json!({"step": "find", "values": ["user1"]})).await;
     let counted = found["search"]["remains"].as_array().unwrap().iter().filter(|one| one["count"] == 1);

@@ -101,7 +101,7 @@ async fn a_file_is_imported_whole_or_not_at_all() {
     assert!(ids(&get(&alice, "device").await).is_empty());
 
     let file = "ID;User;Encryption\na;Bob;yes\nb;alice;\nc;;\n";
-    let counts = json!({"created": 3, "changed": 0, "unchanged": 0, "closed": 0, "evidence": 1});
+    let counts = json!({"created": 3, "changed": 0, "unchanged": 0, "closed": 0, "evidence": 1, "undated": true});
     assert_eq!(accepted(&import(&alice, "device", file).await), counts);
     assert_eq!(accepted(&import(&alice, "device", file).await)["unchanged"], 3);
     accepted(&import(&alice, "device", "id,serial,closed\na,S1,no\nb,S2,yes\n").await);

@@ -511,6 +511,11 @@ async fn the_token_for_a_mail_is_asked_for_through_the_proxy() {
         address.port(),
         authority.path("secret").display()
     ));
-    let (page, asked) = (notice("k"), async { proxy.accept().await.unwrap().0.read_u64().await.unwrap() });
-    assert_eq!(&tokio::join!(sink.test(&page), asked).1.to_be_bytes(), b"CONNECT ");
+    let page = Notification { to: vec!["ann@example.org".into()], ..notice("k") };
+    tokio::select! {
+        done = sink.test(&page) => panic!("the proxy was not asked: {done:?}"),
+        first = async { proxy.accept().await.unwrap().0.read_u64().await.unwrap() } => {
+            assert_eq!(&first.to_be_bytes(), b"CONNECT ");
+        }
+    }
 }
