@@ -93,6 +93,16 @@ pub const fn is_broad(kind: EntityKind) -> bool {
     matches!(kind, EntityKind::Host | EntityKind::Tenant | EntityKind::Node | EntityKind::Region)
 }
 
+/// Returns whether an address is the same machine in every network.
+pub fn is_public_address(name: &str) -> bool {
+    match name.parse::<IpAddr>() {
+        // 100.64.0.0/10 is for carriers' NAT, and overlay networks use it too.
+        Ok(IpAddr::V4(ip)) => !(ip.is_private() || ip.is_link_local() || matches!(ip.octets(), [100, 64..=127, _, _])),
+        Ok(IpAddr::V6(ip)) => !(ip.is_unique_local() || ip.is_unicast_link_local()),
+        Err(_) => false,
+    }
+}
+
 /// Returns whether an entity never joins alerts, because every host has it.
 pub fn joins_nothing(entity: &Entity) -> bool {
     let loopback = |address: IpAddr| address.is_loopback();

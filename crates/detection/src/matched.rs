@@ -6,6 +6,7 @@
 use crate::id::{Digest, EventId};
 use crate::sigma::view::whole;
 use events::normalise::audit::AuditFields;
+use events::normalise::products::ignores_case;
 use events::{Event, RawEvent};
 use serde_json::Value;
 use std::borrow::Cow;
@@ -87,10 +88,14 @@ impl Matched for AuditEntry<'_> {
 }
 
 /// Returns the text of a field that is counted or grouped by. A long text is cut and gets its hash, to stay distinct.
+/// The names of an account are equal if its product takes them for equal.
 pub(crate) fn text_of(event: &impl Matched, name: &str) -> Option<String> {
     let text = match event.value(name)?.into_owned() {
         Value::Null => return None,
         Value::String(text) if text.is_empty() => return None,
+        Value::String(text) if name == "user.name" && ignores_case(event.text("service.name"), &text) => {
+            text.to_lowercase()
+        }
         Value::String(text) => text,
         Value::Number(number) => whole(&number).unwrap_or_else(|| number.to_string()),
         other => other.to_string(),

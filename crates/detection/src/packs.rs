@@ -31,7 +31,7 @@ pub fn load(path: &Path) -> Result<(RuleSet, Vec<RuleError>), RuleError> {
 }
 
 /// Reads rules as [`load`] does, if there is a path, together with the built-in files and further ones of the user. If
-/// there is a `packs.toml`, those two are a separate pack for the platform.
+/// there is a `packs.toml`, those two are a separate pack for the platform, together with its pack of the folder `.`.
 ///
 /// # Errors
 /// Returns the error with file and line if the `packs.toml` is invalid.
@@ -52,8 +52,19 @@ pub fn load_with(
     let text = read_file(&file, PACKS_FILE_BYTES_MAX).map_err(error)?;
     let document = document::read(&name, &text)?;
     let folder = file.parent().unwrap_or(Path::new("")).to_owned();
-    builder.add_with_built_in(built_in, further);
-    Loader { name, text: &text, folder, builder }.load(&document)
+    // A copy of a built-in file and a filter on a built-in rule mean the same with and without `packs.toml`.
+    let mut packs = document.pack.iter().map(Spanned::get_ref).filter(|_| !built_in.is_empty());
+    let own_pack = packs.find(|pack| is_own_folder(pack)).map(|pack| pack.name.clone());
+    let (own, errors) = if own_pack.is_some() { read_folder(&folder.join("."), false) } else { Default::default() };
+    builder.errors = errors;
+    builder.add_with_built_in(built_in, [further, own].concat());
+    Loader { name, text: &text, folder, builder, own_pack }.load(&document)
+}
+
+/// Returns whether a pack is just the folder of `packs.toml`, as it would be read without that file.
+fn is_own_folder(pack: &Pack) -> bool {
+    let is_plain = pack.tenants.is_none() && !pack.shadow && !pack.nested && pack.pipelines.is_empty();
+    is_plain && matches!(pack.folders.as_slice(), [folder] if folder == Path::new("."))
 }
 
 /// Returns the `packs.toml` that a path means, or `None` for a folder without one.
@@ -89,6 +100,8 @@ struct Loader<'a> {
     text: &'a str,
     folder: PathBuf,
     builder: Builder,
+    /// The pack that was read together with the built-in files.
+    own_pack: Option<String>,
 }
 
 /// A pack and the rules that were read from it.
@@ -118,7 +131,9 @@ impl Loader<'_> {
             if !names.insert(&pack.get_ref().name) {
                 return Err(self.error(&pack.span(), format!("two packs are called {}", pack.get_ref().name)));
             }
-            packs.push(self.pack(pack)?);
+            if self.own_pack.as_ref() != Some(&pack.get_ref().name) {
+                packs.push(self.pack(pack)?);
+            }
         }
         let mut tenancy = Tenancy { others: Some(self.view(&packs, None, &document.tenants)), ..Tenancy::default() };
         let mut named: BTreeMap<&str, Option<&Spanned<Tenant>>> = BTreeMap::new();

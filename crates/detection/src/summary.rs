@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 /// A short form of an event, as listed in alerts and incidents.
 ///
 /// It is the only part of an event that is replicated with its alert. If the tenant's events must stay in their region,
-/// `text` is left out ([`EventSummary::without_text`]), so that no text of a raw event leaves it.
+/// `text` is empty or one of our own phrases ([`EventSummary::without_text`]), so that no text of a raw event leaves it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventSummary {
     pub id: EventId,
@@ -29,7 +29,8 @@ impl EventSummary {
     /// Returns the summary of an event whose text must not leave its region.
     pub fn without_text(event: &impl Matched, entity_cache: &mut EntityCache) -> Self {
         let Head { id, time_ms, class_uid, activity_id, .. } = event.head();
-        Self { id, time_ms, class_uid, activity_id, text: String::new(), entities: entity_cache.entities(event) }
+        let text = phrase(event).unwrap_or_default().to_owned();
+        Self { id, time_ms, class_uid, activity_id, text, entities: entity_cache.entities(event) }
     }
 
     /// Returns the summary of an event. Its text is the message, else the action in words, else the raw event.
@@ -41,6 +42,24 @@ impl EventSummary {
         }
         Self { text, ..Self::without_text(event, entity_cache) }
     }
+}
+
+/// Describes a login or a call with its outcome, in words that quote nothing.
+fn phrase(event: &impl Matched) -> Option<&'static str> {
+    use events::normalise::class::{AUTHENTICATION, DATASTORE};
+    let status_id = || event.value("status_id")?.as_u64();
+    Some(match (event.head().class_uid, event.head().activity_id) {
+        (DATASTORE, _) => return None,
+        (AUTHENTICATION, 1) if status_id()? == 1 => "Login succeeded",
+        (AUTHENTICATION, 1 | 99) if status_id()? == 2 => "Login failed",
+        _ => match (event.text("call.direction")?, event.text("call.outcome")? == "answered") {
+            ("outbound", true) => "Outbound call, answered",
+            ("outbound", false) => "Outbound call, not answered",
+            ("inbound", true) => "Inbound call, answered",
+            ("inbound", false) => "Inbound call, not answered",
+            _ => "Internal call",
+        },
+    })
 }
 
 /// Describes an audit event in words: `role.grant auditor, soc to sam by root from 192.0.2.7`.

@@ -102,7 +102,7 @@ impl Detector {
         self.usage = self.correlators.iter().map(Correlator::usage).sum();
         self.feeds = rules.feeds();
         self.reaches = crate::rules::reaches(&rules);
-        self.worker = rules.program.worker();
+        self.worker.actions = std::mem::replace(&mut self.worker, rules.program.worker()).actions;
         self.rules = rules;
         reloaded
     }

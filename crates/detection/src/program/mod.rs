@@ -87,6 +87,8 @@ pub struct ProgramSize {
 /// The mutable state of a program in one thread. A worker fits only the program that made it.
 #[derive(Debug, Default)]
 pub struct Worker {
+    /// The latest records of auditd, which complete those that follow.
+    pub(crate) actions: events::normalise::products::Actions,
     slots: Slots,
     /// The last result of each predicate.
     results: Vec<CachedResult>,
@@ -254,7 +256,8 @@ impl Program {
             Err(SlowPath) => {
                 worker.hits.clear();
                 worker.read_slowly += 1;
-                let event = normalise_for(raw, owner)?;
+                let mut event = normalise_for(raw, owner)?;
+                worker.actions.merge(&mut event);
                 self.run(worker, &event);
                 Ok(Scanned { time_ms: event.time_ms, event: Some(event) })
             }

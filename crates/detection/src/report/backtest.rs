@@ -146,7 +146,11 @@ impl<'a> Run<'a> {
             *first_ms = time_ms.min(*first_ms);
             *last_ms = time_ms.max(*last_ms);
         }
-        if self.worker.hits().len() > 0 && self.detector.raw_for(NOW_MS, raw, owner, &mut self.effects).is_ok() {
+        // The detector merges the records of auditd itself, so it needs those too that match no rule.
+        let is_part = scanned.event.is_some_and(|event| event.text(events::event::PARSER_FIELD) == Some("auditd"));
+        if (is_part || self.worker.hits().len() > 0)
+            && self.detector.raw_for(NOW_MS, raw, owner, &mut self.effects).is_ok()
+        {
             self.make_room(time_ms);
             self.alerts.take(&mut self.effects);
         }

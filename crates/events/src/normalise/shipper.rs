@@ -70,10 +70,30 @@ pub(super) fn parsed(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReas
 /// Lets the parsers of products read an object, or the message that it carries. An event that is classified already is
 /// left alone, so that a field which a pipeline has removed or replaced is not derived again.
 pub(super) fn recognised(mut draft: Draft) -> Draft {
-    if draft.is_understood() || products::of_object(&mut draft) || draft.is_windows {
+    if draft.is_understood() {
+        return draft;
+    }
+    if let Some(inner) = wrapped(&draft) {
+        return inner.over(draft);
+    }
+    if products::of_object(&mut draft) || draft.is_windows {
         return draft;
     }
     unwrapped(draft)
+}
+
+/// Returns the event of a product that a collector has put into one of its own fields.
+fn wrapped(outer: &Draft) -> Option<Draft> {
+    let (prefix, _) = products::WRAPPERS.iter().find(|(_, marker)| outer.fields.contains_key(*marker))?;
+    if let Some(text) = outer.get(prefix) {
+        // The logs of containers have this field too, and anybody can write to those.
+        let is_audit = outer.get("category").is_some_and(|category| category.starts_with("kube-audit"));
+        return syslog::in_text(text, outer.received_ms).filter(|inner| is_audit && inner.is_understood());
+    }
+    let below =
+        outer.fields.iter().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.into(), value.clone())));
+    let mut inner = json::of_object(&below.collect(), outer.received_ms, true).ok()?;
+    products::of_object(&mut inner).then_some(inner)
 }
 
 /// Returns the event that an object carries, with the object's fields beside its own. An object whose message is

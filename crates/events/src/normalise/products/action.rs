@@ -121,3 +121,16 @@ pub(super) fn label(draft: &mut Draft, product: &str, category: Option<&str>, se
     draft.text("metadata.version", Some(OCSF_VERSION));
     draft.text("metadata.product.name", Some(product));
 }
+
+/// Sets the sender's id of the event, by which detection recognises it when a poll fetches it again.
+pub(super) fn identify(draft: &mut Draft, parts: &[&str]) {
+    let Some(id) = super::fields::first(draft, &parts[..1]) else { return };
+    let all: Vec<String> =
+        [id].into_iter().chain(parts[1..].iter().filter_map(|part| super::fields::first(draft, &[part]))).collect();
+    draft.text("metadata.uid", Some(&all.join("/")));
+}
+
+/// Marks a step of a login as a prompt on the user's phone.
+pub(super) fn push_prompt(draft: &mut Draft) {
+    draft.set("auth_factors.factor_type_id", 5);
+}

@@ -1,11 +1,15 @@
 //! Records of Linux's audit system, as auditd, its syslog plugin, the kernel and journald write them.
 //!
 //! Each record is an event, and its fields keep their names and stay texts, as public rules expect. The records of one
-//! action share `metadata.correlation_uid`.
+//! action share `metadata.correlation_uid`, by which [`Actions`] merges them.
 
+mod actions;
 mod names;
 mod pairs;
 
+pub use actions::Actions;
+
+use super::fields::alias;
 use crate::normalise::draft::{Draft, LOGOFF, LOGON, OTHER};
 use crate::normalise::ocsf::class;
 use crate::source::syslog::Syslog;
@@ -65,6 +69,7 @@ pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
     fields(kind, header.body, draft);
     process(draft);
     login(kind, draft);
+    categorise(kind, draft);
     true
 }
 
@@ -146,6 +151,17 @@ fn process(draft: &mut Draft) {
     }
     let actor = draft.get("AUID").filter(|name| *name != "unset").map(str::to_owned);
     draft.text("actor.user.name", actor.as_deref());
+}
+
+/// Gives new processes and files the category and the names that rules for any sensor use.
+fn categorise(kind: &str, draft: &mut Draft) {
+    if kind == "EXECVE" {
+        draft.label(None, Some("process_creation"), &[]);
+        alias(draft, &[("CommandLine", "process.cmd_line")]);
+    } else if kind == "PATH" && draft.get("nametype") == Some("CREATE") {
+        draft.label(None, Some("file_event"), &[]);
+        alias(draft, &[("TargetFilename", "name")]);
+    }
 }
 
 /// Classifies the records of authentication.

@@ -12,13 +12,16 @@ mod freeswitch;
 mod kamailio;
 mod logins;
 mod objects;
+mod servers;
 pub mod telephony;
 mod template;
 #[cfg(test)]
 mod tests;
 mod web;
 
+pub use auditd::Actions;
 pub(super) use freeswitch::restore_call;
+pub(super) use objects::WRAPPERS;
 pub use objects::{WINDOWS_LOGONS, markers};
 pub use telephony::DialPlan;
 
@@ -27,7 +30,7 @@ use crate::event::PARSER_FIELD;
 use crate::source::syslog::Syslog;
 
 /// The parsers of lines, by name. A line from a program's own file has no program, and its whole text as the message.
-const OF_LINES: [(&str, fn(&Syslog, &mut Draft) -> bool); 7] = [
+const OF_LINES: [(&str, fn(&Syslog, &mut Draft) -> bool); 8] = [
     ("logins", logins::read),
     ("auditd", auditd::read),
     ("web", web::read),
@@ -35,6 +38,7 @@ const OF_LINES: [(&str, fn(&Syslog, &mut Draft) -> bool); 7] = [
     ("freeswitch", freeswitch::read),
     ("kamailio", kamailio::read),
     ("devices", devices::read),
+    ("servers", servers::read),
 ];
 
 /// Fills an empty draft from a line's message. Returns whether a parser knew it.
@@ -50,4 +54,12 @@ pub(super) fn of_object(draft: &mut Draft) -> bool {
     draft.set(PARSER_FIELD, name);
     draft.add_containers();
     true
+}
+
+/// The services that take `Ann` and `ann` for one account.
+const IGNORING_CASE: [&str; 7] = ["aws", "entra", "google", "keycloak", "microsoft 365", "okta", "windows"];
+
+/// Returns whether a service ignores the case of an account's name. All do for mail addresses.
+pub fn ignores_case(service: Option<&str>, name: &str) -> bool {
+    name.contains('@') || service.is_some_and(|service| IGNORING_CASE.contains(&service))
 }

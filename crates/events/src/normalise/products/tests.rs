@@ -1,4 +1,4 @@
-//! The refusals in the sources of Asterisk, FreeSWITCH, Kamailio, OpenSSH, PAM, Apache and nginx.
+//! The refusals in the logs of exchanges, servers and firewalls.
 
 use crate::normalise::syslog;
 use crate::source::time::ANY_MS;

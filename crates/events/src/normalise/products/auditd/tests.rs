@@ -63,6 +63,27 @@ fn a_login_has_user_address_and_outcome_and_counts_once() {
     assert_eq!((draft.class_uid, draft.activity_id), (3002, 1));
 }
 
+#[test]
+fn a_process_gets_its_program_and_parent_from_earlier_records_of_its_host() {
+    let mut actions = super::Actions::default();
+    let mut merged = |host: &str, serial: u32, kind: &str, body: &str| {
+        let line = format!("node={host} type={kind} msg=audit(1781488499.754:{serial}): {body}");
+        let (source, received_ms) = (crate::SourceKind::Syslog, 1_781_489_104_000);
+        let raw = crate::RawEvent { source, received_ms, position: None, bytes: line.into() };
+        let mut event = crate::normalise::normalise(&raw).unwrap();
+        actions.merge(&mut event);
+        let category = event.logsource.category.as_deref().unwrap_or_default();
+        let values = ["Image", "User", "ParentCommandLine"].map(|name| event.text(name).unwrap_or("-"));
+        format!("{category}: {}", values.join(", "))
+    };
+    merged("web", 1, "SYSCALL", r#"ppid=1 pid=2 uid=33 exe="/usr/bin/bash""#);
+    merged("web", 1, "EXECVE", r#"argc=2 a0="sh" a1="job""#);
+    merged("web", 2, "SYSCALL", r#"ppid=2 pid=3 uid=0 exe="/usr/bin/nc""#);
+    assert_eq!(merged("db", 2, "EXECVE", r#"argc=1 a0="ls""#), "process_creation: ?/ls, -, -");
+    assert_eq!(merged("web", 2, "EXECVE", r#"argc=1 a0="x""#), "process_creation: /usr/bin/nc, root, sh job");
+    assert_eq!(merged("web", 2, "PATH", r#"name="/tmp/a" nametype=CREATE"#), "file_event: /usr/bin/nc, root, -");
+}
+
 proptest! {
     #[test]
     fn any_body_is_a_record(kind in "(EXECVE|USER_AUTH|[0-9]{4})", body in "(a0|key|=|\"|'| |#035|\\[|41|\\PC){0,24}") {

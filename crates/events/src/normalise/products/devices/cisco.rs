@@ -59,7 +59,9 @@ fn login(kind: &str, text: &str) -> Option<(Action, bool)> {
     };
     let has_failed =
         kind.ends_with("FAILED") || matches!(kind, "SYSTEM_MSG" | "113005" | "113015" | "716039" | "605004" | "611102");
-    let is_repeated = matches!(kind, "113004" | "113012" | "716038" | "716039" | "611101" | "611102");
+    // A refused administrator who has given a name was checked by AAA, which reports that itself.
+    let is_repeated = matches!(kind, "113004" | "113012" | "716038" | "716039" | "611101" | "611102")
+        || kind == "605004" && user.as_deref().is_some_and(|user| !user.is_empty());
     // A firewall writes stars for a name that it does not know, which may be a mistyped password.
     let user = user.map(|user| user.trim_matches(['<', '>']).to_owned()).filter(|user| !user.starts_with("***"));
     Some((Action { user, address, has_succeeded: Some(!has_failed), ..Action::default() }, !is_repeated))

@@ -3,6 +3,7 @@
 use super::text::{address, between, filtered_by_fields, keep, pairs};
 use crate::event::{Fields, HOST_FIELD};
 use crate::normalise::draft::Draft;
+use crate::normalise::ocsf::class;
 use crate::normalise::products::action::Action;
 use crate::normalise::products::fields::{first, outcome_of};
 
@@ -123,6 +124,11 @@ pub(super) fn palo_alto(message: &str, draft: &mut Draft) -> bool {
             action.describe(draft);
             filtered_by_fields(draft, ["src", "sport", "dst", "dport", "action"]);
         }
+    }
+    // The system's log, the portal and the gateway each report one login, and have no id in common.
+    if draft.class_uid == class::AUTHENTICATION {
+        let parts = [action.user.unwrap_or_default(), action.address.unwrap_or_default()];
+        draft.set("metadata.uid", format!("{}/{}", parts.join("/"), action.has_succeeded == Some(true)));
     }
     draft.label(Some("paloalto"), None, &[&kind.to_ascii_lowercase()]);
     true

@@ -5,8 +5,11 @@
 
 mod cef;
 mod cisco;
+mod filters;
 mod firewalls;
 mod text;
+
+pub(super) use text::pairs;
 
 use crate::event::HOST_FIELD;
 use crate::normalise::draft::Draft;
@@ -17,7 +20,7 @@ use std::borrow::Cow;
 const SIGNS: [&str; 7] = [" %", "CEF:", "logid=", "1,20", "origin:\"", " src=", "_vpn_"];
 
 pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
-    if read_message(line, draft) {
+    if read_message(line, draft) || filters::read(line.base_program(), &line.message, draft) {
         return true;
     }
     // Shippers and relays leave the device's header in the message. Relays take a Cisco line's number for its program.

@@ -37,7 +37,7 @@ pub(super) fn is_name(word: &str) -> bool {
 }
 
 /// Reads `name=value name="a value"`, with `separator` in place of `=`. The first value of a name counts.
-pub(super) fn pairs(text: &str, separator: char) -> Fields {
+pub fn pairs(text: &str, separator: char) -> Fields {
     let (mut fields, mut rest) = (Fields::new(), text);
     while let Some((before, after)) = rest.split_once(separator).filter(|_| fields.len() < FIELDS_MAX) {
         let name = before.rsplit([' ', ',', ';', '[']).next().unwrap_or_default();

@@ -1,7 +1,7 @@
 //! AWS CloudTrail.
 
 use crate::normalise::draft::Draft;
-use crate::normalise::products::action::{Action, label};
+use crate::normalise::products::action::{Action, identify, label};
 use crate::normalise::products::fields::{add, alias, first, gathered, has, outcome_of};
 
 /// The user's name in a failed login to an account that does not exist.
@@ -37,6 +37,7 @@ pub(super) fn read(draft: &mut Draft) -> bool {
         "CredentialVerification" => action.login(draft, "aws", action.has_succeeded == Some(false)),
         _ => action.call(draft),
     }
+    identify(draft, &["eventID"]);
     label(draft, "aws", None, &["cloudtrail"]);
     alias(draft, &[("actor.user.uid", "userIdentity.arn"), ("src_ip", "src_endpoint.ip")]);
     if SEARCHED.contains(&name.as_str()) {

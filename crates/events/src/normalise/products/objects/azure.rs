@@ -5,7 +5,7 @@
 
 use crate::normalise::draft::Draft;
 use crate::normalise::flat::flatten;
-use crate::normalise::products::action::{Action, label};
+use crate::normalise::products::action::{Action, identify, label, push_prompt};
 use crate::normalise::products::fields::{add, alias, beside, first, gathered, has, outcome_of, values};
 use crate::source::time;
 use serde_json::{Map, Value};
@@ -28,6 +28,10 @@ const INTERRUPTS: [u32; 22] = [
     16_000, 16_001, 50_055, 50_058, 50_072, 50_074, 50_076, 50_078, 50_079, 50_097, 50_125, 50_133, 50_140, 50_144,
     50_158, 50_173, 50_199, 65_001, 70_008, 70_043, 70_044, 700_082,
 ];
+/// The results that mean a wrong password, name or secret of an application. A policy's refusal is no guess.
+const WRONG_SECRETS: [&str; 5] = ["50034", "50056", "50064", "50126", "7000215"];
+/// The result of a second factor that was denied or not answered.
+const PROMPT_FAILED: &str = "500121";
 /// The columns that Log Analytics may export as JSON inside a text.
 const ENCODED: [&str; 5] = ["Status", "DeviceDetail", "InitiatedBy", "TargetResources", "AdditionalDetails"];
 
@@ -117,6 +121,10 @@ pub(super) fn read(draft: &mut Draft) -> bool {
         draft.time(time_ms);
     }
     read(draft, operation);
+    // The steps of one sign-in share its id.
+    if let Some(id) = ["eventDataId", "id"].into_iter().find_map(|name| spelling(draft, name)) {
+        identify(draft, &[&id, "ResultType"]);
+    }
     true
 }
 
@@ -126,16 +134,28 @@ pub(super) fn sign_in_outcome(code: &str) -> Option<bool> {
     (!INTERRUPTS.contains(&code)).then_some(code == 0)
 }
 
+/// Reports a sign-in, with its result if the log has one.
+pub(super) fn report_sign_in(draft: &mut Draft, action: &Action, service: &str, code: Option<&str>) {
+    let is_guess = code.is_none_or(|code| WRONG_SECRETS.contains(&code) || code.parse::<u32>().is_err());
+    action.login(draft, service, is_guess || action.has_succeeded == Some(true));
+    if code == Some(PROMPT_FAILED) {
+        push_prompt(draft);
+    }
+}
+
 fn sign_in(draft: &mut Draft, _operation: String) {
+    let code = text(draft, &["resultType", "status.errorCode"]);
     let action = Action {
         user: text(draft, &["userPrincipalName", "servicePrincipalName", "identity", "userId"]),
         address: text(draft, &["ipAddress", "IPAddress", "callerIpAddress"]),
         operation: Some("sign-in".to_owned()),
-        has_succeeded: text(draft, &["resultType", "status.errorCode"]).and_then(|code| sign_in_outcome(&code)),
+        has_succeeded: code.as_deref().and_then(sign_in_outcome),
         detail: text(draft, &["resultDescription", "status.failureReason"]),
         resource: None,
     };
-    action.login(draft, "entra", true);
+    report_sign_in(draft, &action, "entra", code.as_deref());
+    let country = text(draft, &["location.countryOrRegion", "location"]).filter(|code| code.len() == 2);
+    draft.text("src_endpoint.location.country", country.as_deref());
     label(draft, "azure", None, &["signinlogs"]);
     copy(draft, OF_SIGN_INS);
     let status = [values(draft, "status"), list(draft, "status.additionalDetails")].concat();

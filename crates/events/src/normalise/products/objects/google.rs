@@ -1,7 +1,7 @@
 //! Google Cloud's audit logs, and those of Google Workspace through Cloud Logging or from its reports API.
 
 use crate::normalise::draft::Draft;
-use crate::normalise::products::action::{Action, label};
+use crate::normalise::products::action::{Action, identify, label};
 use crate::normalise::products::fields::{add, alias, beside, first, values};
 
 const EVENT_NAME: &str = "protoPayload.metadata.event.eventName";
@@ -35,6 +35,7 @@ pub(super) fn read(draft: &mut Draft) -> bool {
         Some("admin.googleapis.com") => workspace(draft, action, "admin", "protoPayload.metadata.event.parameter"),
         _ => action.call(draft),
     }
+    identify(draft, &["insertId", "logName"]);
     label(draft, "gcp", None, &["gcp.audit"]);
     alias(draft, &ALIASES);
     if let Some(log) = draft.get("logName").and_then(|name| name.split_once("/logs/")).map(|(_, log)| log.to_owned()) {
@@ -56,6 +57,7 @@ pub(super) fn read_report(draft: &mut Draft) -> bool {
         has_succeeded: Some(true),
         ..Action::default()
     };
+    identify(draft, &["id.uniqueQualifier", "id.applicationName"]);
     draft.optional(SERVICE_NAME, format!("{application}.googleapis.com"));
     alias(draft, &[(EVENT_NAME, "events.name")]);
     workspace(draft, action, &application, "events.parameters");
@@ -68,7 +70,12 @@ fn workspace(draft: &mut Draft, action: Action, application: &str, parameters: &
     match name.rsplit('.').next().unwrap_or_default() {
         "login_success" | "loginSuccess" => action.login(draft, "google", true),
         "login_failure" | "loginFailure" => {
-            Action { has_succeeded: Some(false), ..action }.login(draft, "google", true)
+            let reasons = values(draft, &format!("{parameters}.value"));
+            let is_refusal = |reason: &str| {
+                matches!(reason, "login_failure_access_code_disallowed" | "login_failure_account_disabled")
+            };
+            let is_guess = !reasons.iter().filter_map(|reason| reason.as_str()).any(is_refusal);
+            Action { has_succeeded: Some(false), ..action }.login(draft, "google", is_guess);
         }
         "login_challenge" | "loginChallenge" | "login_verification" | "loginVerification" => {
             Action { has_succeeded: None, ..action }.login(draft, "google", false);

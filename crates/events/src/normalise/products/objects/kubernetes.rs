@@ -5,7 +5,7 @@
 
 use crate::normalise::draft::{Draft, OTHER};
 use crate::normalise::ocsf::class;
-use crate::normalise::products::action::{Action, label};
+use crate::normalise::products::action::{Action, identify, label};
 use crate::normalise::products::fields::{alias, first, gathered, values};
 
 /// Names in rules, with the end of the names that hold their values in a request. Dropped capabilities grant nothing.
@@ -32,6 +32,7 @@ pub(super) fn read(draft: &mut Draft) -> bool {
     if !is_last {
         draft.classify(class::API_ACTIVITY, OTHER);
     }
+    identify(draft, &["auditID", "stage"]);
     label(draft, "kubernetes", Some("application"), &[if is_for_rules { "audit" } else { "audit_stage" }]);
     alias(draft, &[("apiGroup", "objectRef.apiGroup")]);
     for (name, suffix) in IN_REQUEST {

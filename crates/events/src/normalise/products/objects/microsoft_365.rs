@@ -2,7 +2,7 @@
 
 use super::azure;
 use crate::normalise::draft::Draft;
-use crate::normalise::products::action::{Action, label};
+use crate::normalise::products::action::{Action, identify, label};
 use crate::normalise::products::fields::{add, alias, beside, first, gathered, outcome_of, values};
 
 pub(super) fn read(draft: &mut Draft) -> bool {
@@ -20,8 +20,13 @@ pub(super) fn read(draft: &mut Draft) -> bool {
         // The status of a login says only that the request was answered.
         let has_succeeded = operation == "UserLoggedIn" && action.detail.is_none();
         let code = first(draft, &["ErrorNumber"]).filter(|code| code != "0");
-        action.has_succeeded = code.map_or(Some(has_succeeded), |code| azure::sign_in_outcome(&code));
-        action.login(draft, "microsoft 365", true);
+        action.has_succeeded = code.as_deref().map_or(Some(has_succeeded), azure::sign_in_outcome);
+        let is_wrong = |error: &str| matches!(error, "InvalidUserNameOrPassword" | "UserAccountNotFound");
+        if code.is_some() || action.detail.as_deref().is_none_or(is_wrong) {
+            azure::report_sign_in(draft, &action, "microsoft 365", code.as_deref());
+        } else {
+            action.login(draft, "microsoft 365", false);
+        }
     } else {
         action.call(draft);
     }
@@ -30,6 +35,7 @@ pub(super) fn read(draft: &mut Draft) -> bool {
         Some("SecurityComplianceCenter") => &["audit", "threat_management", "threat_detection"],
         _ => &["audit"],
     };
+    identify(draft, &["Id"]);
     label(draft, "m365", None, services);
     let name = if operation.starts_with("Alert") { "Name" } else { "Operation" };
     alias(draft, &[("eventSource", "Workload"), ("eventName", name)]);

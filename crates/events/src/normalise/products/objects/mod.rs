@@ -36,12 +36,27 @@ const PRODUCTS: &[Product] = &[
     Product { name: "asterisk", markers: super::asterisk::MARKERS, read: super::asterisk::read_object },
     Product { name: "freeswitch", markers: super::freeswitch::MARKERS, read: super::freeswitch::read_object },
     Product { name: "kamailio", markers: super::kamailio::MARKERS, read: super::kamailio::read_object },
+    Product { name: "servers", markers: &["error_severity"], read: super::servers::read_postgres_object },
     Product { name: "web", markers: super::web::MARKERS, read: super::web::read_object },
+];
+
+/// The objects in which EventBridge, Wazuh and Filebeat wrap a product's event, each with a field that shows it.
+/// AKS has Kubernetes' event as a text.
+pub const WRAPPERS: [(&str, &str); 9] = [
+    ("detail.", "detail.eventSource"),
+    ("aws.", "aws.eventSource"),
+    ("data.aws.", "data.aws.eventSource"),
+    ("office365.", "office365.Workload"),
+    ("data.office365.", "data.office365.Workload"),
+    ("o365audit.", "o365audit.Workload"),
+    ("gcp.", "gcp.protoPayload.methodName"),
+    ("data.gcp.", "data.gcp.protoPayload.methodName"),
+    ("properties.log", "properties.log"),
 ];
 
 /// Returns the fields without which no parser knows an object, apart from Windows' logons.
 pub fn markers() -> impl Iterator<Item = &'static str> {
-    PRODUCTS.iter().flat_map(|product| product.markers.iter().copied())
+    PRODUCTS.iter().flat_map(|product| product.markers.iter().copied()).chain(WRAPPERS.map(|(_, marker)| marker))
 }
 
 /// Returns the name of the parser that knew the object.

@@ -29,6 +29,36 @@ fn login(user: &str, status_id: u32) -> Value {
 }
 
 #[test]
+fn only_a_wrong_secret_is_an_attempt() {
+    for (code, activity_id) in [(50_126, 1), (0, 1), (53_003, 99), (50_105, 99), (500_121, 99)] {
+        let object = json!({"id": "7", "userPrincipalName": "ann", "status": {"errorCode": code}});
+        check(&object, "azure signinlogs", &json!({"activity_id": activity_id, "metadata.uid": format!("7/{code}")}));
+    }
+    for (reason, activity_id) in [("INVALID_CREDENTIALS", 1), ("LOCKED_OUT", 99)] {
+        let outcome = json!({"result": "FAILURE", "reason": reason});
+        let object = json!({"uuid": "7", "eventType": "user.session.start", "published": "x", "outcome": outcome});
+        check(&object, "okta okta", &json!({"activity_id": activity_id, "status_id": 2, "metadata.uid": "7"}));
+    }
+    for (code, activity_id) in [(json!("0xC000006A"), 1), (json!(-1_073_741_718), 1), (json!("0xc0000071"), 99)] {
+        let object = json!({"Channel": "Security", "EventID": 4625, "TargetUserName": "ann", "SubStatus": code});
+        check(&object, "windows security", &json!({"activity_id": activity_id, "status_id": 2}));
+    }
+}
+
+#[test]
+fn wrapped_events_are_unwrapped() {
+    let inner = json!({"Workload": "AzureActiveDirectory", "Operation": "UserLoginFailed", "UserId": "ann", "ClientIP": ADDRESS});
+    check(&json!({"integration": "office365", "office365": inner}), "m365 audit", &login("ann", 2));
+    let inner = json!({"eventSource": "s3.amazonaws.com", "eventName": "DeleteBucket"});
+    check(&json!({"detail": inner}), "aws cloudtrail", &json!({"eventName": "DeleteBucket"}));
+    let log = json!({"auditID": "7", "verb": "delete", "user": {"username": "ann"}}).to_string();
+    let operation = "Microsoft.ContainerService/managedClusters/diagnosticLogs/Read";
+    let outer = |category| json!({"category": category, "operationName": operation, "properties": {"log": log}});
+    check(&outer("kube-audit"), "kubernetes audit", &json!({"user.name": "ann", "api.operation": "delete"}));
+    check(&outer("containers"), "azure activitylogs", &json!({"user.name": null}));
+}
+
+#[test]
 fn cloudtrail_names_every_kind_of_caller() {
     for (identity, user) in [
         (json!({"type": "IAMUser", "userName": "ann"}), "ann"),

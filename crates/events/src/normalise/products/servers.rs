@@ -1,0 +1,119 @@
+//! Logins at Keycloak, PostgreSQL and MySQL or MariaDB.
+//!
+//! A message counts only if it begins as the server writes it, so that a text which another program quotes is none.
+
+use super::action::{Action, label};
+use super::devices::pairs;
+use super::fields::first;
+use crate::normalise::draft::Draft;
+use crate::source::syslog::Syslog;
+use crate::source::time;
+use std::net::IpAddr;
+
+/// Keycloak's errors that mean a wrong secret or name.
+const WRONG_SECRETS: [&str; 3] = ["invalid_user_credentials", "user_not_found", "invalid_client_credentials"];
+
+pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
+    let (message, program) = (line.message.as_str(), line.base_program());
+    let is_dated = matches!(message.as_bytes(), [b'2', b'0', _, _, b'-', ..]);
+    let is_known = (is_dated || message.starts_with("type=") || message.starts_with(['W', 'I', 'D']))
+        && keycloak(message, draft).is_some()
+        || (is_dated || program.starts_with("postgres")) && postgres_line(message, draft).is_some()
+        || (is_dated || matches!(program, "mysqld" | "mariadbd")) && mysql(message, draft).is_some();
+    if is_known && is_dated {
+        read_time(message, draft);
+    }
+    is_known
+}
+
+/// Reads `DATE TIME ZONE`, `DATE TIME` or one word at the beginning of a message.
+fn read_time(message: &str, draft: &mut Draft) {
+    let words: Vec<&str> = message.split_whitespace().take(3).collect();
+    let read = |count: usize| time::of_text(&words.get(..count)?.join(" ").replace(',', "."), draft.received_ms.into());
+    let has_offset = words[0].contains('T');
+    let has_zone = words.get(2).is_some_and(|zone| matches!(*zone, "UTC" | "GMT") || zone.starts_with(['+', '-']));
+    match (read(if has_offset { 1 } else { 2 + usize::from(has_zone) }), has_offset || has_zone) {
+        (Some(time_ms), true) => draft.time(time_ms),
+        (Some(time_ms), false) => draft.local_time(time_ms),
+        (None, _) => {}
+    }
+}
+
+/// Reads `[TIME LEVEL [org.keycloak.events] (THREAD) ]type="LOGIN_ERROR", realmId="…", …`.
+fn keycloak(message: &str, draft: &mut Draft) -> Option<()> {
+    let values = match message.starts_with("type=") {
+        true => message,
+        false => {
+            message.split_once(" [org.keycloak.events] (").filter(|(head, _)| head.len() < 40)?.1.split_once(") ")?.1
+        }
+    };
+    let fields = values.contains(", realmId=").then(|| pairs(values, '='))?;
+    let text = |name: &str| fields.get(name)?.as_str().filter(|text| *text != "null").map(str::to_owned);
+    let (kind, error) = (text("type")?, text("error"));
+    let is_attempt = error.as_deref().is_none_or(|error| WRONG_SECRETS.contains(&error));
+    let action = Action {
+        user: text("username").or_else(|| text("userId")).or_else(|| text("clientId")),
+        address: text("ipAddress"),
+        operation: Some(kind.clone()),
+        has_succeeded: Some(error.is_none()),
+        detail: error,
+        resource: text("resourcePath"),
+    };
+    match kind.trim_end_matches("_ERROR") {
+        "LOGIN" | "CLIENT_LOGIN" => action.login(draft, "keycloak", is_attempt),
+        _ => action.call(draft),
+    }
+    draft.text("user.domain", text("realmName").or_else(|| text("realmId")).as_deref());
+    label(draft, "keycloak", None, &[]);
+    Some(())
+}
+
+/// Reads `PREFIX SEVERITY:  MESSAGE`. The prefix has the address only if `log_line_prefix` has `%h` or `%r`.
+fn postgres_line(line: &str, draft: &mut Draft) -> Option<()> {
+    let (head, message) = line.split_once(":  ")?;
+    let prefix = head.strip_suffix("FATAL").or_else(|| head.strip_suffix("LOG"))?;
+    // The client chooses the names of user and database, which usual prefixes put before the address or around `@`.
+    let words = prefix.split([' ', ',', '=', '(', '[', ']']).filter(|word| !word.contains('@'));
+    let address = |word: &str| word.parse::<IpAddr>().ok().or_else(|| word.rsplit(':').next()?.parse().ok());
+    postgres(message, words.filter_map(address).next_back().map(|address| address.to_string()), draft)
+}
+
+/// Reads an object of PostgreSQL's `jsonlog`.
+pub(super) fn read_postgres_object(draft: &mut Draft) -> bool {
+    let address = first(draft, &["remote_host"]).filter(|host| host != "[local]");
+    first(draft, &["message"]).and_then(|message| postgres(&message, address, draft)).is_some()
+}
+
+fn postgres(message: &str, address: Option<String>, draft: &mut Draft) -> Option<()> {
+    let mut action = Action { address, has_succeeded: Some(false), ..Action::default() };
+    let mut is_attempt = true;
+    if let Some(rest) = message.strip_prefix("connection authorized: user=") {
+        (action.user, action.has_succeeded) = (rest.split(' ').next().map(str::to_owned), Some(true));
+    } else if let Some(rest) = message.strip_prefix("no pg_hba.conf entry for host \"") {
+        let (host, rest) = rest.split_once("\", user \"")?;
+        (action.address, action.user) = (Some(host.to_owned()), rest.split('"').next().map(str::to_owned));
+        (action.detail, is_attempt) = (Some("no pg_hba.conf entry".into()), false);
+    } else {
+        let (method, user) = message.split_once(" authentication failed for user \"")?;
+        (!method.contains(' ')).then_some(())?;
+        action.user = Some(user.strip_suffix('"').unwrap_or(user).to_owned());
+        is_attempt = matches!(method, "password" | "LDAP" | "PAM" | "RADIUS");
+    }
+    action.login(draft, "postgresql", is_attempt);
+    label(draft, "postgresql", None, &[]);
+    Some(())
+}
+
+/// Reads `TIME THREAD [LEVEL] … Access denied for user 'ann'@'HOST' (using password: YES)`.
+fn mysql(message: &str, draft: &mut Draft) -> Option<()> {
+    let (head, rest) = message.split_once("Access denied for user '")?;
+    (head.is_empty() || ["[Note] ", "[Warning] ", "[Server] "].iter().any(|end| head.ends_with(end))).then_some(())?;
+    let (user, rest) = rest.rsplit_once("'@'")?;
+    let (host, reason) = rest.split_once('\'')?;
+    let action =
+        Action { user: Some(user.into()), address: Some(host.into()), has_succeeded: Some(false), ..Action::default() };
+    // Clients try without a password before they ask for one.
+    action.login(draft, "mysql", reason == " (using password: YES)");
+    label(draft, "mysql", None, &[]);
+    Some(())
+}
