@@ -41,6 +41,9 @@ pub enum ChangeKind {
         score_millibits: u32,
         /// The summary of the alert.
         line: Box<AlertLine>,
+        /// Whether people had stopped the paging, and the alert has an attacker or target that they have not seen.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_unseen: bool,
     },
     /// A late event changed the set of events behind an alert, so another alert replaced it.
     AlertSuperseded {
@@ -59,6 +62,9 @@ pub enum ChangeKind {
         /// The event counts by entity, as far as they are new or higher than those recorded.
         #[serde(default, skip_serializing_if = "EntityCounts::is_empty")]
         whom: EntityCounts,
+        /// As for [`Self::AlertJoined`].
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_unseen: bool,
     },
     /// A person acknowledged the incident.
     Acknowledged,

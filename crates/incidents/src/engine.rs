@@ -10,11 +10,11 @@ use crate::command::{Effect, IncidentCommand, Input};
 use crate::index::IncidentIndex;
 use crate::link::{Presence, joining, score};
 use crate::refusal::Refusal;
-use crate::sharing::is_shared;
+use crate::sharing::{is_shared, is_unseen};
 use crate::state::Incident;
 use crate::status::Status;
 use crate::{ALERTS_MAX, ALERTS_MERGED_MAX, ENTITIES_MAX, HISTORY_MAX, LOG_MAX, SPAN_MAX_MS};
-use detection::alert::{Alert, Entity};
+use detection::alert::{Alert, Entity, Severity};
 use detection::entity_counts::EntityCounts;
 use detection::id::{AlertId, ChangeId, Digest, IncidentId};
 use model::{Hlc, RegionId};
@@ -136,10 +136,17 @@ impl IncidentEngine {
             }
             // More events of an alert's burst. Of the counts by entity (`whom`), only new or higher ones are recorded.
             Input::Extended { alert, count, last_ms, whom } => {
-                let line = self.incidents.home(alert).and_then(|id| self.incidents.get(id)?.alerts.get(&alert));
+                let incident = self.incidents.home(alert).and_then(|id| self.incidents.get(id));
+                let line = incident.and_then(|incident| incident.alerts.get(&alert));
                 let whom = line.map_or_else(EntityCounts::default, |line| whom.newer_than(&line.whom()));
                 whom.iter().for_each(|(entity, _)| self.presence.note(entity, last_ms));
-                self.update_alert(now_ms, alert, ChangeKind::AlertExtended { alert, count, last_ms, whom }, effects);
+                // A scan finds new targets all the time. A critical burst grows only if the attacker gets in again.
+                let is_unseen = incident.zip(line).is_some_and(|(incident, line)| {
+                    line.severity == Severity::Critical
+                        && is_unseen(incident, line.severity, whom.iter().map(|(entity, _)| entity), now_ms)
+                });
+                let kind = ChangeKind::AlertExtended { alert, count, last_ms, whom, is_unseen };
+                self.update_alert(now_ms, alert, kind, effects);
             }
             Input::Command { incident, by, why, seen, command } => {
                 // `seen` works like `If-Match`. For a missing incident, `command` reports `Unknown` instead.
@@ -177,7 +184,9 @@ impl IncidentEngine {
         let (id, kind) = match &best {
             Some(Link { score, incident, shared }) => {
                 let (shared, score_millibits) = (shared.clone(), *score);
-                (*incident, ChangeKind::AlertJoined { alert: alert.id, shared, score_millibits, line })
+                let is_unseen =
+                    self.get(*incident).is_some_and(|one| is_unseen(one, line.severity, &line.entities, now_ms));
+                (*incident, ChangeKind::AlertJoined { alert: alert.id, shared, score_millibits, line, is_unseen })
             }
             None => {
                 let id = incident_id_for(alert.id);
@@ -190,7 +199,7 @@ impl IncidentEngine {
             Err(reason @ Refusal::TextTooLong) => return effects.push(Effect::Refused { incident: id, reason }),
             Err(_) => return,
         }
-        let other = links.find(|link| self.may_merge(id, link));
+        let other = links.find(|link| self.may_merge(id, link, now_ms));
         if let Some(Link { incident: from, .. }) = other {
             let _ = self.auto_change(now_ms, id, ChangeKind::Merged { from }, effects);
         }
@@ -229,14 +238,15 @@ impl IncidentEngine {
     }
 
     /// Returns whether the incident of `link` may be merged into `id`: only if nobody has worked on it, no person
-    /// separated the two, and the result stays within the limits.
-    fn may_merge(&self, id: IncidentId, link: &Link) -> bool {
+    /// separated the two, its paging does not end unseen, and the result stays within the limits.
+    fn may_merge(&self, id: IncidentId, link: &Link, now_ms: u64) -> bool {
         let (Some(one), Some(other)) = (self.incidents.get(id), self.incidents.get(link.incident)) else {
             return false;
         };
         link.score >= self.options.merge_score_min
             && other.status == Status::New
             && other.assignee.is_none()
+            && !other.alerts.values().any(|line| is_unseen(one, line.severity, &line.entities, now_ms))
             && one.alerts.len() + other.alerts.len() <= ALERTS_MAX.min(ALERTS_MERGED_MAX)
             && one.entities.union(&other.entities).count() <= ENTITIES_MAX
             && !one.was_parted_from(other.id)

@@ -6,7 +6,7 @@
 use crate::alert_line::AlertLine;
 use crate::state::Incident;
 use crate::{REASON_SIZE_BYTES_MAX, SUPPRESSION_MAX_MS};
-use detection::alert::Entity;
+use detection::alert::{Entity, Severity};
 use detection::entity;
 use detection::id::{Digest, MuteId};
 use serde::{Deserialize, Serialize};
@@ -83,7 +83,11 @@ impl Mute {
 
     fn covers(&self, tenant: &str, line: &AlertLine) -> bool {
         let is_subject = match &self.subject {
-            Subject::Entity(entity) => line.entities.contains(entity),
+            // A serious alert about Ann and Bob is news about Bob.
+            Subject::Entity(entity) => {
+                let has_other = || line.entities.iter().any(|other| other.kind == entity.kind && other != entity);
+                line.entities.contains(entity) && (line.severity < Severity::High || !has_other())
+            }
             Subject::Rule(rule) => line.rule == *rule,
         };
         is_subject && self.tenant.as_deref().is_none_or(|own| own == tenant)

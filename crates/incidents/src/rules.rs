@@ -24,12 +24,13 @@ impl Folded {
         }
         let id = self.survivor(change.incident).ok_or(Refusal::Unknown)?;
         match &change.kind {
-            ChangeKind::AlertJoined { alert, line, .. } => {
+            ChangeKind::AlertJoined { alert, line, is_unseen, .. } => {
                 if self.home.contains_key(alert) {
                     return Err(Refusal::NoEffect);
                 }
                 self.home.insert(*alert, id);
                 self.get_mut(id)?.add_alert(order, *alert, line);
+                self.get_mut(id)?.page_again_if(*is_unseen, order);
                 Ok(())
             }
             ChangeKind::AlertSuperseded { old, by } => {
@@ -37,9 +38,11 @@ impl Folded {
                 self.get_mut(id)?.superseded.insert(*old, *by);
                 Ok(())
             }
-            ChangeKind::AlertExtended { alert, count, last_ms, whom } => {
+            ChangeKind::AlertExtended { alert, count, last_ms, whom, is_unseen } => {
                 let id = self.home.get(alert).copied().ok_or(Refusal::Unknown)?;
-                self.get_mut(id)?.extend(order, *alert, (*count, *last_ms), whom)
+                self.get_mut(id)?.extend(order, *alert, (*count, *last_ms), whom)?;
+                self.get_mut(id)?.page_again_if(*is_unseen, order);
+                Ok(())
             }
             ChangeKind::Merged { from } => self.merge(order, id, *from),
             ChangeKind::Split { alerts, into } => self.split(order, id, alerts, *into),
@@ -193,6 +196,14 @@ impl Incident {
         } else if line.severity > self.alarm.severity {
             let cause = Cause::Graver { severity: line.severity };
             self.raise_alarm(order, cause);
+        }
+    }
+
+    /// Ends the acknowledgement and the suppression, which cover only what people have seen.
+    fn page_again_if(&mut self, is_unseen: bool, order: &Order) {
+        if is_unseen {
+            self.suppression = None;
+            self.reopen(order);
         }
     }
 

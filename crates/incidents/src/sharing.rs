@@ -1,12 +1,11 @@
-//! Decides whether an equal name in an alert and in an incident is a reason to join them.
+//! Decides whether an equal name in an alert and in an incident is a reason to join them, and whether an alert is news.
 //!
 //! Only the engine asks, before it makes a change. The fold never does, so stored incidents do not depend on it.
 
 use crate::alert_line::AlertLine;
 use crate::state::Incident;
-use detection::alert::{Entity, EntityKind};
-use detection::entity::is_broad;
-use std::net::IpAddr;
+use detection::alert::{Entity, EntityKind, Severity};
+use detection::entity::{is_broad, is_public_address};
 
 /// The name of the platform's own tenant. Events without a tenant are the platform's too.
 const PLATFORM: &str = "platform";
@@ -22,10 +21,36 @@ pub(super) fn is_shared(entity: &Entity, new: &AlertLine, incident: &Incident) -
     naming.any(|old| !(grants_to_others && is_grant(old)) && connects(entity, new, old))
 }
 
+/// Returns whether a serious alert would reach nobody in this incident, although it names a user, address or host
+/// that no alert of its severity has named. A lesser alert does not count: it may have joined without a page.
+pub(super) fn is_unseen<'a>(
+    incident: &Incident,
+    severity: Severity,
+    entities: impl IntoIterator<Item = &'a Entity>,
+    now_ms: u64,
+) -> bool {
+    let is_quiet = incident.alarm.acknowledged.is_some() || incident.quiet_until_ms(now_ms).is_some();
+    let is_party = |entity: &Entity| matches!(entity.kind, EntityKind::User | EntityKind::Address | EntityKind::Host);
+    let is_known =
+        |entity: &Entity| incident.alerts.values().any(|old| old.severity >= severity && old.entities.contains(entity));
+    // A more severe alert pages anyway.
+    is_quiet
+        && (Severity::High..=incident.alarm.severity).contains(&severity)
+        && entities.into_iter().any(|entity| is_party(entity) && !is_known(entity))
+}
+
+/// Returns whether two alerts are about other hosts, and come from other addresses. Many machines have an `admin`.
+fn are_apart(new: &AlertLine, old: &AlertLine) -> bool {
+    [EntityKind::Address, EntityKind::Host].into_iter().all(|kind| {
+        has(new, kind) && has(old, kind) && names(new, kind).all(|name| names(old, kind).all(|other| other != name))
+    })
+}
+
 fn connects(entity: &Entity, new: &AlertLine, old: &AlertLine) -> bool {
     match entity.kind {
         EntityKind::Session => true,
-        EntityKind::Address if is_public(&entity.name) => true,
+        EntityKind::Address if is_public_address(&entity.name) => true,
+        EntityKind::User if are_apart(new, old) => false,
         // Each tenant may have its own extension 100, its own 10.0.0.1 and its own host `pbx`.
         EntityKind::User | EntityKind::Address | EntityKind::Host | EntityKind::Badge => have_same_names(new, old),
         // Unrelated agents dial the same service number. A caller and the extension that calls back are related.
@@ -59,14 +84,4 @@ fn has(line: &AlertLine, kind: EntityKind) -> bool {
 
 fn names(line: &AlertLine, kind: EntityKind) -> impl Iterator<Item = &str> {
     line.entities.iter().filter(move |entity| entity.kind == kind).map(|entity| &*entity.name)
-}
-
-/// Returns whether an address is the same machine in every network.
-fn is_public(name: &str) -> bool {
-    match name.parse::<IpAddr>() {
-        // 100.64.0.0/10 is for carriers' NAT, and overlay networks use it too.
-        Ok(IpAddr::V4(ip)) => !(ip.is_private() || ip.is_link_local() || matches!(ip.octets(), [100, 64..=127, _, _])),
-        Ok(IpAddr::V6(ip)) => !(ip.is_unique_local() || ip.is_unicast_link_local()),
-        Err(_) => false,
-    }
 }

@@ -7,7 +7,8 @@ use crate::EVENTS_MAX;
 use crate::breach::Clock;
 use crate::change::{Change, ChangeKind};
 use crate::refusal::Refusal;
-use detection::alert::{Entity, EventSummary, Severity};
+use detection::alert::{Entity, EntityKind, EventSummary, Severity};
+use detection::entity::is_public_address;
 use detection::entity_counts::EntityCounts;
 use detection::id::{AlertId, ChangeId, Digest, IncidentId, NotificationId};
 use serde::{Deserialize, Serialize};
@@ -25,7 +26,7 @@ pub enum Cause {
         /// The new severity.
         severity: Severity,
     },
-    /// The incident continued after it was resolved or closed.
+    /// The incident continued after it was resolved or closed, or got a new attacker or target.
     Reopened {
         /// The change that reopened it.
         change: ChangeId,
@@ -68,7 +69,7 @@ pub struct Entry {
     pub change: Arc<Change>,
     /// The reason why the change has no effect, if it has none: an earlier change in the order forbids it.
     pub void: Option<Refusal>,
-    /// Whether the change reopened a resolved or closed incident.
+    /// Whether the change reopened the incident.
     pub reopens: bool,
 }
 
@@ -134,6 +135,10 @@ impl Incident {
     /// Returns whether the incident is closed or merged into another one.
     pub fn is_settled(&self) -> bool {
         self.status == Status::Closed || self.merged_into.is_some()
+    }
+    /// Returns whether an alert names an address of the internet.
+    pub fn has_public_address(&self) -> bool {
+        self.entities.iter().any(|entity| entity.kind == EntityKind::Address && is_public_address(&entity.name))
     }
     /// Returns the highest severity of the alerts, whatever a person set.
     pub fn gravest(&self) -> Severity {

@@ -9,6 +9,7 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::{Value, json};
 use siem::types::{IncidentList, IncidentView};
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Args)]
 pub struct One {
@@ -23,7 +24,7 @@ pub struct Many {
     /// Other incidents to apply this to, separated by commas.
     #[arg(long, value_delimiter = ',')]
     pub also: Vec<String>,
-    /// Also apply this to all incidents that `list` shows in the same row.
+    /// Also apply this to the incidents that `list` shows in the same row, except those that were opened later.
     #[arg(long)]
     alike: bool,
 }
@@ -49,12 +50,13 @@ impl Many {
             ids.push(find(client, id).await?);
         }
         if self.alike {
-            let all = client.pages("/v1/incidents?alike=true", usize::MAX, |page: IncidentList| page.next).await?;
-            let mut rows =
-                all.read::<IncidentList>()?.incidents.into_iter().map(|row| [vec![row.id], row.alike].concat());
-            ids.extend(rows.find(|row| row.contains(&ids[0])).unwrap_or_default());
+            let (seen, later) = row_of(client, &ids[0]).await?;
+            if !later.is_empty() {
+                eprintln!("Left out, because they were opened later: {}. Name them with --also.", later.join(","));
+            }
+            ids.extend(seen);
         }
-        let mut seen = std::collections::BTreeSet::new();
+        let mut seen = BTreeSet::new();
         ids.retain(|id| seen.insert(id.clone()));
         if let [id] = ids.as_slice() {
             return One { id: id.clone() }.act(remote, client, action, body).await;
@@ -75,4 +77,16 @@ impl Many {
         ensure!(failed.is_empty(), "{} of {} were refused:\n{}", failed.len(), ids.len(), show::lines(&failed));
         Ok(())
     }
+}
+
+/// Returns the incidents in the row of one: those that a list with its id has shown, and those opened since.
+async fn row_of(client: &Client, id: &String) -> Result<(Vec<String>, Vec<String>)> {
+    let list = async |path: &str| {
+        let pages = client.pages(path, usize::MAX, |page: IncidentList| page.next).await?;
+        anyhow::Ok(pages.read::<IncidentList>()?.incidents.into_iter())
+    };
+    let mut rows = list("/v1/incidents?alike=true").await?.map(|row| [vec![row.id], row.alike].concat());
+    let row = rows.find(|row| row.contains(id)).unwrap_or_default();
+    let opened: BTreeMap<String, u64> = list("/v1/incidents").await?.map(|one| (one.id, one.opened_ms)).collect();
+    Ok(row.into_iter().partition(|other| opened.get(other) <= opened.get(id)))
 }

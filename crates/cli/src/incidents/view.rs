@@ -89,6 +89,7 @@ pub fn describe(one: IncidentView) -> String {
         let left = show::left(is_open(one).then_some(one.due_ms), now_ms());
         cells![one.clock, one.subject, one.state, time(one.due_ms), left, one.reference]
     });
+    let blocks = one.blocks.iter().map(|one| cells![one.address, time(one.until_ms), one.tenant]);
     let related = one
         .related
         .iter()
@@ -105,6 +106,7 @@ pub fn describe(one: IncidentView) -> String {
         entities(&one.graph),
         section("Risk by rule, before factors", ["rule", "points"], risks),
         section("Deadlines", ["kind", "subject", "state", "due", "left", "reference"], deadlines),
+        section("Blocks", ["address", "until", "list of"], blocks),
         section("Related incidents", ["id", "last event", "status", "title", "shared entities"], related),
         one.post_mortem.iter().map(|text| format!("\n\nPost-mortem\n{}", show::lines(text.lines()))).collect(),
         format!("\n\nHistory\n{}", show::lines(history(&one.history))),
@@ -193,5 +195,22 @@ pub fn timeline(found: Timeline) -> String {
         Moment::Act { time_ms, note: one, .. } => format!("{}  action {}  ({})", time(*time_ms), note(one), one.id),
     };
     let more = (found.left_out > 0).then(|| format!("and {} more events", found.left_out));
-    show::lines(found.moments.iter().map(line).chain(more))
+    let is_repeated = |one: &Moment, next: &Moment| match (one, next) {
+        (Moment::Event { text, entities, .. }, Moment::Event { text: again, entities: same, .. }) => {
+            entities == same && without_digits(text) == without_digits(again)
+        }
+        _ => false,
+    };
+    let fold = |run: &[Moment]| match run {
+        [first, .., Moment::Event { time_ms, .. }] => {
+            format!("{}  ({} times, until {})", line(first), run.len(), time(*time_ms))
+        }
+        _ => line(&run[0]),
+    };
+    show::lines(found.moments.chunk_by(is_repeated).map(fold).chain(more))
+}
+
+/// Repeated events differ in their ports and process ids.
+fn without_digits(text: &str) -> String {
+    text.replace(|character: char| character.is_ascii_digit(), "")
 }

@@ -1,6 +1,6 @@
 //! `holdfast blocks`: the addresses that firewalls and SIP proxies keep out for a while.
 
-use crate::connection::{Remote, Response};
+use crate::connection::{Remote, Response, query};
 use crate::terminal::show::{self, cells, now_ms, parse_span, time};
 use clap::Subcommand;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use std::io::Write as _;
 use std::net::IpAddr;
 
 #[derive(Subcommand)]
-#[command(after_help = "Each tenant has its own list, and so has the platform.\n\n\
+#[command(after_help = "Each tenant has its own list, and so has the platform, whose analysts see and change all.\n\n\
     Example:\n  holdfast blocks add 203.0.113.7 --for 12h --reason 'scans extensions'")]
 pub enum Command {
     /// List the blocks that are in force.
@@ -17,6 +17,9 @@ pub enum Command {
         /// Print the addresses for another program: plain, nftables or kamailio.
         #[arg(long, value_parser = show::word::<BlockFormat>)]
         format: Option<BlockFormat>,
+        /// Only the list of this tenant.
+        #[arg(long, conflicts_with = "format")]
+        tenant: Option<String>,
     },
     /// Block an address.
     Add {
@@ -28,36 +31,63 @@ pub enum Command {
         /// The reason.
         #[arg(long)]
         reason: String,
+        /// The tenant whose list changes [default: your own]
+        #[arg(long)]
+        tenant: Option<String>,
     },
     /// End the blocks of an address.
     Lift {
         /// The IP address.
         address: IpAddr,
+        /// The tenant whose list changes [default: your own]
+        #[arg(long)]
+        tenant: Option<String>,
     },
 }
 
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
     let client = remote.connect().await?;
     match command {
-        Command::List { format: Some(format) } => {
+        Command::List { format: Some(format), .. } => {
             anyhow::ensure!(!remote.json, "--format and --json exclude each other: give one of them");
             let list = client.bytes(&format!("/v1/blocklist?format={}", show::text(&format))).await?;
             Ok(std::io::stdout().write_all(&list)?)
         }
-        Command::List { format: None } => remote.print(&client.get("/v1/blocks").await?, |found: BlockList| {
-            let row = |one: &BlockView| cells![one.address, time(one.until_ms), one.alert, one.by, one.why];
-            let header = ["address", "until", "alert", "by", "rule or reason"];
-            show::table_or("No address is blocked.", header, found.blocks.iter().map(row))
-        }),
-        Command::Add { address, span_ms, reason: why } => {
-            let block = NewBlock { address: address.to_string(), until_ms: now_ms().saturating_add(span_ms), why };
-            let added = client.post("/v1/blocks", &block).await?;
-            remote.print(&added, |one: BlockView| format!("{address} is blocked until {}.", time(one.until_ms)))
+        Command::List { format: None, tenant } => {
+            // Programs feed firewalls from the JSON, which must not get the lists of others.
+            let tenant = tenant.or_else(|| (!remote.json).then(|| "*".into()));
+            remote.print(&client.get(&path("", tenant)).await?, |found: BlockList| {
+                let row =
+                    |one: &BlockView| cells![one.address, time(one.until_ms), one.alert, one.by, one.why, one.tenant];
+                let header = ["address", "until", "alert", "by", "rule or reason", "list of"];
+                show::table_or("No address is blocked.", header, found.blocks.iter().map(row))
+            })
         }
-        Command::Lift { address } => {
-            client.delete(&format!("/v1/blocks/{address}")).await?;
-            let lifted = Response(json!({ "address": address }));
-            remote.print(&lifted, |_: Value| format!("{address} is no longer blocked."))
+        Command::Add { address, span_ms, reason: why, tenant } => {
+            let block = NewBlock { address: address.to_string(), until_ms: now_ms().saturating_add(span_ms), why };
+            remote.print(&client.post(&path("", tenant), &block).await?, |one: BlockView| {
+                let list = one.tenant.map(|name| format!(" It is on the list of {name}.")).unwrap_or_default();
+                format!("{address} is blocked until {}.{list}", time(one.until_ms))
+            })
+        }
+        Command::Lift { address, tenant } => {
+            let lifted = client.delete(&path(&format!("/{address}"), tenant)).await;
+            let others = match client.get(&path("", Some("*".into()))).await {
+                Ok(all) => all.read::<BlockList>()?.blocks,
+                Err(_) => Vec::new(),
+            };
+            if let Some(name) =
+                others.into_iter().find(|one| one.address == address.to_string()).and_then(|one| one.tenant)
+            {
+                eprintln!("The list of {name} has {address}: lift it there with --tenant {name}.");
+            }
+            lifted?;
+            remote
+                .print(&Response(json!({ "address": address })), |_: Value| format!("{address} is no longer blocked."))
         }
     }
+}
+
+fn path(rest: &str, tenant: Option<String>) -> String {
+    query(&format!("/v1/blocks{rest}"), [("tenant", tenant)])
 }

@@ -10,5 +10,6 @@ mod incident_merge;
 mod incident_quiet;
 mod incident_sharing;
 mod incident_support;
+mod incident_unseen;
 mod incidents;
 mod tickets;

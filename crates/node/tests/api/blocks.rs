@@ -248,3 +248,30 @@ async fn an_erased_tenant_leaves_no_saved_search_and_no_blocked_address_in_the_a
     tokio::time::sleep(Duration::from_secs(240)).await;
     assert_eq!(left(), (0, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_platform_s_analyst_sees_and_changes_the_list_of_a_tenant() {
+    let [carol] = start(["eu"], ON).await;
+    let sue = carol.add_user("sue", "acme", Grant::whole(Role::Soc)).await;
+    block(&sue, BAD).await;
+    let blocks = async |client: &Client, path: &str| {
+        let all = client.get(path).await.json()["blocks"].take();
+        Value::from_iter(all.as_array().unwrap().iter().map(|one| json!([one["tenant"], one["address"]])))
+    };
+    let incident = until(async || carol.get("/v1/incidents").await.json()["incidents"].get(0).cloned()).await;
+    for path in ["/v1/blocks?tenant=*", &format!("/v1/incidents/{}", incident["id"].as_str().unwrap())] {
+        assert_eq!(blocks(&carol, path).await, json!([["acme", BAD]]), "{path}");
+    }
+    assert_eq!(carol.post("/v1/blocks?tenant=acme", by_hand(&carol, LAST)).await.status, 201);
+    assert_eq!(carol.send("DELETE", &format!("/v1/blocks/{BAD}?tenant=acme"), &[], "").await.status, 204);
+    assert_eq!((listed(&sue).await, listed(&carol).await), (vec![LAST.to_owned()], Vec::new()));
+
+    assert_eq!(carol.post("/v1/blocks", by_hand(&carol, BAD)).await.status, 201);
+    assert_eq!(blocks(&sue, "/v1/blocks?tenant=*").await, json!([["acme", LAST]]));
+    let edge = carol.add_user("edge", "platform", Grant::whole(Role::Firewall)).await;
+    for (client, tenant) in [(&sue, "platform"), (&sue, "nobody"), (&edge, "acme")] {
+        let path = format!("/v1/blocks?tenant={tenant}");
+        assert!(client.get(&path).await.status.is_client_error(), "{tenant}");
+        assert!(client.post(&path, by_hand(&carol, BAD)).await.status.is_client_error(), "{tenant}");
+    }
+}

@@ -6,7 +6,7 @@
 mod formats;
 mod requests;
 pub mod routes;
-mod stored;
+pub(crate) mod stored;
 mod target;
 pub mod task;
 

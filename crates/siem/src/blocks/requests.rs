@@ -1,51 +1,67 @@
-//! Requests for blocks. A session reaches only the list of its own tenant, and only in that tenant's regions.
+//! Requests for blocks. A session reaches the list of its own tenant, and the platform's analysts those of all, since
+//! they have the incidents. A list is reached only in its tenant's regions.
 
 use super::Blocks;
 use super::formats::{self, Ends};
 use super::stored::{self, BLOCKS_MAX, Block, Cause};
 use crate::config::BLOCK_MINUTES_MAX;
 use crate::list::resource;
-use crate::permission::may_store_everywhere;
+use crate::permission::{may_see, may_store_everywhere};
 use crate::types::{BlockFormat, BlockList, BlockView, NewBlock};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
-use model::Tenant;
+use machine::draft::AuditDraft;
 use model::duration::MINUTE_MS;
 use model::id::Hex;
 use model::limit::TRANSACTION_OPERATIONS_MAX;
+use model::{Tenant, TenantId};
 use replica::audit_log::record::described;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 const RESOURCE: &str = "blocks";
+const ALL: &str = "*";
 const REASON_CHARACTERS_MAX: usize = 256;
 
 impl Blocks {
-    pub async fn list(&self, who: &Who) -> ApiResult<BlockList> {
-        Ok(BlockList { blocks: self.viewed(who).await?.into_iter().map(view).collect() })
+    /// Returns the blocks of the session's tenant, or of the named one. `*` means all that the session may see.
+    pub async fn list(&self, who: &Who, tenant: Option<&str>) -> ApiResult<BlockList> {
+        let may_see_all = self.node.capability(&who.session).permits(Action::IncidentRead, TenantId::PLATFORM).is_ok();
+        let blocks = match tenant {
+            Some(ALL) if may_see_all => {
+                may_see(&self.node, who, RESOURCE).await?;
+                let mut blocks = stored::in_force(&self.node, None)?;
+                blocks.retain(|block| !self.is_spared(block.address));
+                let tenants = blocks.iter().filter_map(|block| self.node.tenant_name(block.tenant)).collect();
+                self.node.viewed_tenants(who, RESOURCE, tenants).await?;
+                blocks
+            }
+            _ => self.viewed(who, tenant.filter(|name| *name != ALL)).await?,
+        };
+        Ok(BlockList { blocks: blocks.into_iter().map(|block| block.view(&self.node)).collect() })
     }
 
     /// Returns the blocked addresses in the form that another program loads.
     pub async fn export(&self, who: &Who, format: BlockFormat) -> ApiResult<String> {
         let mut ends = Ends::new();
-        for block in self.viewed(who).await? {
+        for block in self.viewed(who, None).await? {
             let end = ends.entry(block.address).or_default();
             *end = block.until_ms.max(*end);
         }
         Ok(formats::write(format, &ends, self.node.world.clock.wall_ms()))
     }
 
-    pub async fn add(&self, who: &Who, request: NewBlock) -> ApiResult<BlockView> {
-        let tenant = self.permitted(who, Action::IncidentManage, RESOURCE).await?;
+    pub async fn add(&self, who: &Who, tenant: Option<&str>, request: NewBlock) -> ApiResult<BlockView> {
+        let tenant = self.permitted(who, tenant, Action::IncidentManage, RESOURCE).await?;
         let done = self.store(who, &tenant, request).await;
         self.node.audit_refusal(who, audit::Action::BlockSet, RESOURCE.to_owned(), done).await
     }
 
     /// Ends all blocks of an address.
-    pub async fn lift(&self, who: &Who, address: &str) -> ApiResult<()> {
-        let tenant = self.permitted(who, Action::IncidentManage, &resource(RESOURCE, address)).await?;
+    pub async fn lift(&self, who: &Who, tenant: Option<&str>, address: &str) -> ApiResult<()> {
+        let tenant = self.permitted(who, tenant, Action::IncidentManage, &resource(RESOURCE, address)).await?;
         let (address, now_ms) = (parse(address)?, self.node.world.clock.wall_ms());
         let mut blocks = stored::read(&self.node, Some(tenant.id))?;
         blocks.retain(|block| block.address == address && block.until_ms > now_ms);
@@ -54,32 +70,43 @@ impl Blocks {
         }
         for some in blocks.chunks(TRANSACTION_OPERATIONS_MAX) {
             let operations = some.iter().map(|block| block.lift(now_ms)).collect();
-            self.node.keep_all(operations, self.node.draft(who, audit::Action::BlockLift)).await?;
+            self.node.keep_all(operations, self.draft(who, &tenant, audit::Action::BlockLift)).await?;
         }
         Ok(())
     }
 
-    /// Checks a permission, and returns the session's tenant.
-    async fn permitted(&self, who: &Who, action: Action, resource: &str) -> ApiResult<Arc<Tenant>> {
-        let id = who.session.tenant();
+    /// Checks a permission, and returns the named tenant or else the session's.
+    async fn permitted(&self, who: &Who, name: Option<&str>, action: Action, resource: &str) -> ApiResult<Arc<Tenant>> {
+        let (id, control) = (who.session.tenant(), self.node.control());
         self.node.permit(who, action, id, resource).await?;
-        let tenant = self.node.control().tenants.get(&id).cloned().ok_or(Problem::not_found("tenant"))?;
+        let mut tenant = control.tenants.get(&id);
+        if let Some(name) = name.filter(|name| tenant.is_none_or(|own| own.name != *name)) {
+            // The platform's firewall reads only its own list.
+            let action = if action == Action::BlockRead { Action::IncidentRead } else { action };
+            self.node.permit(who, action, TenantId::PLATFORM, resource).await?;
+            tenant = control.tenant(name);
+        }
+        let tenant = Arc::clone(tenant.ok_or(Problem::not_found("tenant"))?);
         self.node.resident(&tenant)?;
         Ok(tenant)
     }
 
+    /// Returns an entry for the audit log of the tenant whose list changes.
+    fn draft(&self, who: &Who, tenant: &Tenant, action: audit::Action) -> AuditDraft {
+        AuditDraft { tenant: Some(tenant.name.clone()), ..self.node.draft(who, action) }
+    }
+
     /// Checks and audits a read, and returns the blocks in force.
-    async fn viewed(&self, who: &Who) -> ApiResult<Vec<Block>> {
-        let tenant = self.permitted(who, Action::BlockRead, RESOURCE).await?;
+    async fn viewed(&self, who: &Who, name: Option<&str>) -> ApiResult<Vec<Block>> {
+        let tenant = self.permitted(who, name, Action::BlockRead, RESOURCE).await?;
         self.node.viewed(who, RESOURCE).await?;
+        self.node.viewed_tenants(who, RESOURCE, [tenant.name.clone()].into()).await?;
         self.in_force(&tenant)
     }
 
     fn in_force(&self, tenant: &Tenant) -> ApiResult<Vec<Block>> {
-        let now_ms = self.node.world.clock.wall_ms();
-        let mut blocks = stored::read(&self.node, Some(tenant.id))?;
-        blocks.retain(|block| block.until_ms > now_ms && !self.is_spared(block.address));
-        blocks.sort_by_key(|block| (block.address, block.until_ms));
+        let mut blocks = stored::in_force(&self.node, Some(tenant.id))?;
+        blocks.retain(|block| !self.is_spared(block.address));
         Ok(blocks)
     }
 
@@ -95,11 +122,12 @@ impl Blocks {
         // The record goes to all regions, like an alert, and the audit log stays in this one.
         if !node.cluster().regions.iter().all(|region| tenant.allows(region.id)) {
             let why = block.cause.why.take();
-            let (draft, values) = (node.draft(who, audit::Action::BlockReason), serde_json::json!({ "why": why }));
+            let (draft, values) =
+                (self.draft(who, tenant, audit::Action::BlockReason), serde_json::json!({ "why": why }));
             node.record(tenant.id, described(draft, block.resource(), &values)).await?;
         }
-        node.keep_all(vec![block.set()], node.draft(who, audit::Action::BlockSet)).await?;
-        Ok(view(block))
+        node.keep_all(vec![block.set()], self.draft(who, tenant, audit::Action::BlockSet)).await?;
+        Ok(block.view(node))
     }
 
     /// Checks a request, and returns its address.
@@ -123,9 +151,4 @@ impl Blocks {
 fn parse(text: &str) -> ApiResult<IpAddr> {
     let address = text.trim().parse::<IpAddr>().map(|address| address.to_canonical());
     address.map_err(|_| Problem::invalid("address", "must be one IP address, such as 203.0.113.7"))
-}
-
-fn view(block: Block) -> BlockView {
-    let Cause { alert, by, why } = block.cause;
-    BlockView { address: block.address.to_string(), until_ms: block.until_ms, alert, by, why }
 }

@@ -3,7 +3,7 @@
 use super::Blocks;
 use crate::types::{BlockFormat, BlockList, BlockView, NewBlock};
 use api::ApiResult;
-use api::extract::{Json, NoQuery, Path, Query, State};
+use api::extract::{Json, Path, Query, State};
 use api::response::{empty, json, raw};
 use api::types::Who;
 use axum::response::Response;
@@ -28,27 +28,47 @@ pub(crate) struct BlocklistQuery {
     format: Option<BlockFormat>,
 }
 
-/// List the blocks of your tenant
-#[utoipa::path(get, path = "/v1/blocks", tag = "detection", responses((status = 200, body = BlockList)))]
-async fn blocks(topic: State<Blocks>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    json(StatusCode::OK, &topic.list(&who).await?)
+/// The list that a request is about.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct BlocksQuery {
+    /// The tenant, by default your own. The platform's `soc` may name any, and list the blocks of all with `*`.
+    tenant: Option<String>,
+}
+
+/// List the blocks of a tenant
+#[utoipa::path(get, path = "/v1/blocks", tag = "detection", params(BlocksQuery),
+    responses((status = 200, body = BlockList)))]
+async fn blocks(topic: State<Blocks>, who: Who, Query(query): Query<BlocksQuery>) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.list(&who, query.tenant.as_deref()).await?)
 }
 
 /// Block an address for a while
-#[utoipa::path(post, path = "/v1/blocks", tag = "detection", request_body = NewBlock,
+#[utoipa::path(post, path = "/v1/blocks", tag = "detection", params(BlocksQuery), request_body = NewBlock,
     responses((status = 201, body = BlockView)))]
-async fn add_block(topic: State<Blocks>, who: Who, _: NoQuery, request: Json<NewBlock>) -> ApiResult<Response> {
-    json(StatusCode::CREATED, &topic.add(&who, request.value).await?)
+async fn add_block(
+    topic: State<Blocks>,
+    who: Who,
+    Query(query): Query<BlocksQuery>,
+    request: Json<NewBlock>,
+) -> ApiResult<Response> {
+    json(StatusCode::CREATED, &topic.add(&who, query.tenant.as_deref(), request.value).await?)
 }
 
 /// Lift the blocks of an address
 ///
 /// Only an alert with later events blocks it again.
 #[utoipa::path(delete, path = "/v1/blocks/{address}", tag = "detection",
-    params(("address" = String, Path, description = "The IP address.", example = "203.0.113.7")),
+    params(("address" = String, Path, description = "The IP address.", example = "203.0.113.7"), BlocksQuery),
     responses((status = 204)))]
-async fn lift_block(topic: State<Blocks>, who: Who, Path(address): Path<String>, _: NoQuery) -> ApiResult<Response> {
-    topic.lift(&who, &address).await?;
+async fn lift_block(
+    topic: State<Blocks>,
+    who: Who,
+    Path(address): Path<String>,
+    Query(query): Query<BlocksQuery>,
+) -> ApiResult<Response> {
+    topic.lift(&who, query.tenant.as_deref(), &address).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 

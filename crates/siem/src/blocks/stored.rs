@@ -3,7 +3,9 @@
 //! The id is that of the alert or request. The end is a field of its own in which the smallest value wins, and lifting
 //! moves it to the present. So a region that sets the same block concurrently cannot undo the lifting.
 
+use crate::types::BlockView;
 use api::ApiResult;
+use detection::{Entity, EntityKind};
 use machine::command::{Condition, OperationChange, RecordOperation};
 use machine::control::platform::{BLOCKS, ONLY};
 use model::{FieldId, FieldState, Merge, Record, TenantId, Value};
@@ -37,6 +39,11 @@ pub(super) struct Block {
 impl Block {
     pub fn key(&self) -> String {
         format!("{}/{}/{}", self.tenant.get(), self.address, self.id)
+    }
+
+    pub fn view(self, node: &Node) -> BlockView {
+        let (Cause { alert, by, why }, tenant) = (self.cause, node.tenant_name(self.tenant));
+        BlockView { address: self.address.to_string(), tenant, until_ms: self.until_ms, alert, by, why }
     }
 
     /// Returns its name in the audit log. A tenant's address is only among the values, which its erasure removes.
@@ -95,5 +102,27 @@ pub(super) fn read(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block
     let prefix = tenant.map(|tenant| format!("{}/", tenant.get())).unwrap_or_default();
     let mut blocks = Vec::new();
     node.each_record(BLOCKS, &prefix, |key, record| blocks.extend(Block::of(&key, &record)))?;
+    Ok(blocks)
+}
+
+/// Returns the blocks that have not ended, by address. Those of tenants that must not be in this region are left out.
+pub(super) fn in_force(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block>> {
+    let (mut blocks, control) = (read(node, tenant)?, node.control());
+    let is_here = |block: &Block| control.tenants.get(&block.tenant).is_some_and(|of| of.allows(node.region.id));
+    blocks.retain(|block| block.until_ms > node.world.clock.wall_ms() && is_here(block));
+    blocks.sort_by_key(|block| (block.address, block.until_ms));
+    Ok(blocks)
+}
+
+/// Returns the blocks of an incident's addresses, on the lists of the platform and of the tenants that it names.
+pub(crate) fn of_incident(node: &Node, incident: &incidents::Incident) -> ApiResult<Vec<BlockView>> {
+    let has = |kind, name: &str| incident.entities.contains(&Entity { kind, name: name.into() });
+    let (control, mut blocks) = (node.control(), Vec::new());
+    let named =
+        control.tenants.values().filter(|one| one.id == TenantId::PLATFORM || has(EntityKind::Tenant, &one.name));
+    for tenant in named {
+        let all = in_force(node, Some(tenant.id))?.into_iter().map(|block| block.view(node));
+        blocks.extend(all.filter(|block| has(EntityKind::Address, &block.address)));
+    }
     Ok(blocks)
 }

@@ -83,17 +83,24 @@ pub(super) fn related(incidents: &IncidentIndex, incident: &Incident) -> Vec<Rel
     found.into_iter().take(RELATED_MAX).map(view).collect()
 }
 
-/// Combines incidents that look the same to people into one row, at the position of the first.
-pub(super) fn alike(incidents: Vec<IncidentSummary>) -> Vec<IncidentSummary> {
+/// Combines incidents that look the same to people into one row, at the position of the first. The row has the id of
+/// the newest, which tells a later command what the list has shown.
+pub(super) fn alike(index: &IncidentIndex, incidents: Vec<IncidentSummary>) -> Vec<IncidentSummary> {
     let mut rows: Vec<IncidentSummary> = Vec::new();
     let mut indexes = BTreeMap::new();
-    for one in incidents {
+    for mut one in incidents {
         let is_quiet = one.quiet_until_ms.is_some();
-        let key = (one.title.clone(), one.severity, one.status, one.tenant.clone(), one.assignee.clone(), is_quiet);
+        let is_external = one.id.parse().ok().and_then(|id| index.get(id)).is_some_and(Incident::has_public_address);
+        let handling = (one.status, one.assignee.clone(), is_quiet);
+        let key = (one.title.clone(), one.severity, one.tenant.clone(), is_external, handling);
         match indexes.get(&key) {
-            Some(index) => {
-                let row: &mut IncidentSummary = &mut rows[*index];
+            Some(position) => {
+                let row: &mut IncidentSummary = &mut rows[*position];
                 if row.alike.len() < ALIKE_MAX {
+                    if one.opened_ms > row.opened_ms {
+                        std::mem::swap(&mut row.id, &mut one.id);
+                        row.opened_ms = one.opened_ms;
+                    }
                     row.alike.push(one.id);
                 }
                 (row.first_ms, row.last_ms) = (row.first_ms.min(one.first_ms), row.last_ms.max(one.last_ms));

@@ -31,7 +31,7 @@ impl Incidents {
             let summaries = all.map(|incident| view::summary(incident, &context));
             let mut found: Vec<_> = summaries.filter(|summary| matcher.matches_priority(summary)).collect();
             view::sort(&mut found, filter.sort);
-            let rows = if filter.alike { about::alike(found) } else { found };
+            let rows = if filter.alike { about::alike(engine.incidents(), found) } else { found };
             let total = rows.len() as u64;
             let (mut incidents, next) = paged(rows, &filter.page)?;
             incidents.iter_mut().for_each(|row| about::summarise(engine.incidents(), row));
@@ -116,6 +116,7 @@ impl Incidents {
                 let alerts = self.alerts_of(incident)?;
                 let version = index.version(id).ok_or(Problem::not_found("incident"))?;
                 let mut view = view::incident(index, incident, &alerts, &rules, version, &context)?;
+                view.blocks = crate::blocks::stored::of_incident(&self.node, incident)?;
                 for (note, entry) in view.history.iter_mut().zip(&incident.history) {
                     if let ChangeKind::Notified { notification, .. } = &entry.change.kind {
                         note.outcome = Some(escalation::task::outcome(&self.node, *notification).to_owned());

@@ -181,6 +181,7 @@ pub(super) fn incident(
         alerts: alerts.iter().map(of).collect(),
         rules: rule_notes(rules, incident.alerts.values().map(|line| (&*line.rule, &*line.title))),
         related: related(incidents, incident),
+        blocks: Vec::new(),
         events: events.into_iter().take(EVENTS_MAX).map(json).collect(),
         history: incident.history.iter().map(note).collect(),
         etag: Etag::new(version.to_string()).ok_or(Problem::Internal)?,

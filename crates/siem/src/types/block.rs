@@ -23,6 +23,8 @@ pub struct NewBlock {
 pub struct BlockView {
     /// The IP address.
     pub address: String,
+    /// The tenant whose list has the block.
+    pub tenant: Option<String>,
     /// The time at which the block ends, in Unix milliseconds.
     pub until_ms: u64,
     /// The id of the alert that set it.

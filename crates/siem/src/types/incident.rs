@@ -160,6 +160,9 @@ pub struct IncidentView {
     /// At most ten other incidents of the same tenant that involve the same user, address, session or badge, including
     /// closed ones, most recent first.
     pub related: Vec<RelatedIncident>,
+    /// The blocks of its addresses that are in force.
+    #[serde(default)]
+    pub blocks: Vec<super::block::BlockView>,
     /// The normalised (OCSF) events, oldest first. The number is limited.
     pub events: Vec<Value>,
     /// The history of actions and comments, oldest first.

@@ -35,21 +35,36 @@ const VERBS: Record<string, string> = {
 const isEcho = (moment: Schema<"Moment">) =>
   moment.kind === "act" && moment.note.act.startsWith("alert_") && !moment.note.reopened;
 
+/** What repeated events have in common: they differ in their ports and process ids. */
+const shapeOf = (moment: Schema<"Moment">) =>
+  moment.kind === "event" ? [moment.text.replace(/\d/g, ""), ...moment.entities].join(" ") : undefined;
+
+/** Folds each run of repeated events into its first. */
+function fold(moments: Schema<"Moment">[]) {
+  const runs: { moment: Schema<"Moment">; times: number }[] = [];
+  for (const moment of moments) {
+    const last = runs.at(-1);
+    if (last && moment.kind === "event" && shapeOf(moment) === shapeOf(last.moment)) last.times += 1;
+    else runs.push({ moment, times: 1 });
+  }
+  return runs;
+}
+
 export function Timeline({ timeline, done }: { timeline: Schema<"Timeline">; done: () => void }) {
   const [hasEvents, setEvents] = useState(true);
   const [rows, setRows] = useState(PAGE_ROWS);
-  const moments = timeline.moments
-    .filter((moment) => !isEcho(moment) && (hasEvents || moment.kind !== "event"))
-    .reverse();
+  const moments = fold(
+    timeline.moments.filter((moment) => !isEcho(moment) && (hasEvents || moment.kind !== "event")),
+  ).reverse();
   return (
     <Card title="Timeline" tools={<Check label="With events" checked={hasEvents} onChange={setEvents} />}>
       <Table class="timeline stacked" columns={["Time", "What", "User", "From", "Host"]}>
-        {moments.slice(0, rows).map((moment, index) => (
+        {moments.slice(0, rows).map(({ moment, times }, index) => (
           <tr key={moments.length - index} data-kind={moment.kind}>
             <td class="muted">
               <Time ms={moment.time_ms} />
             </td>
-            {moment.kind === "event" && <Event event={moment} />}
+            {moment.kind === "event" && <Event event={moment} times={times} />}
             {moment.kind === "alert" && (
               <td colSpan={4}>
                 <Badge tone={moment.severity} /> <b>{moment.title}</b>
@@ -71,9 +86,9 @@ export function Timeline({ timeline, done }: { timeline: Schema<"Timeline">; don
   );
 }
 
-const Event = ({ event }: { event: Schema<"MomentOfEvent"> }) => (
+const Event = ({ event, times }: { event: Schema<"MomentOfEvent">; times: number }) => (
   <>
-    <td class="message">{event.text}</td>
+    <td class="message">{times > 1 ? `${times} × ${event.text}` : event.text}</td>
     {["user:", "address:", "host:"].map((kind) => (
       <td key={kind}>
         {event.entities
