@@ -15,6 +15,7 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::expr::Like;
 use datafusion::logical_expr::{Expr, Operator, binary_expr, lit, try_cast};
 use datafusion::prelude::col;
+use detection::{EntityKind, entity};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
@@ -306,6 +307,11 @@ impl Parser<'_> {
 /// Matches events that contain a text. An IPv4 address is not found inside another one.
 fn contains(text: &str) -> Expr {
     let anywhere = like(col("raw"), &format!("*{text}*"));
+    // Incidents show telephone numbers in international form, and records have them as they were dialled.
+    if text.strip_prefix('+').is_some_and(|digits| digits.len() > 6 && digits.bytes().all(|byte| byte.is_ascii_digit()))
+    {
+        return anywhere.or(any_field(EntityKind::Number, text));
+    }
     if text.parse::<std::net::Ipv4Addr>().is_err() {
         return anywhere;
     }
@@ -324,7 +330,11 @@ fn term(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr, ArchiveEr
     }
     let column = column_of(name);
     let schema = schema();
-    let Ok(field) = schema.field_with_name(column) else { return json_field_term(name, op, value, quoted) };
+    let Ok(field) = schema.field_with_name(column) else {
+        let own = json_field_term(name, op, value, quoted)?;
+        let entity = entity::parse(name, value).filter(|_| op == Op::Is);
+        return Ok(entity.map_or(own.clone(), |entity| own.or(any_field(entity.kind, &entity.name))));
+    };
     if value == "*" && !quoted && op == Op::Is {
         return Ok(col(column).is_not_null());
     }
@@ -346,6 +356,13 @@ fn term(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr, ArchiveEr
             Ok(compare(col(column), op, lit(number)))
         }
     }
+}
+
+/// Matches events that name an entity of an incident, in any field for its kind.
+fn any_field(kind: EntityKind, name: &str) -> Expr {
+    let terms =
+        entity::fields_of(kind).map(|field| functions::matches().call(vec![col("fields"), lit(field), lit(name)]));
+    terms.reduce(Expr::or).unwrap_or(lit(false))
 }
 
 fn compare(left: Expr, op: Op, right: Expr) -> Expr {
@@ -408,6 +425,15 @@ fn json_field_term(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn entities_of_incidents_are_searched_in_their_fields() {
+        for (query, field) in
+            [("+5352345670", "call.caller"), ("number:+535", "call.destination"), ("session:7", "session.uid")]
+        {
+            assert!(parse(query).unwrap().unwrap().to_string().contains(field), "{query}");
+        }
+    }
 
     #[test]
     fn terms_stand_side_by_side() {

@@ -173,16 +173,19 @@ impl<'de> Visitor<'de> for Field<'_> {
     }
 }
 
-/// A pattern in which `*` matches any text and `?` any character. Case does not matter.
-struct Pattern(Vec<char>);
+/// A pattern in which `*` matches any text and `?` any character. Case does not matter. A network also matches its
+/// addresses.
+struct Pattern(Vec<char>, Option<Network>);
 
 impl Pattern {
     fn new(text: &str) -> Self {
-        Self(text.to_lowercase().chars().collect())
+        Self(text.to_lowercase().chars().collect(), Network::with_prefix(text))
     }
     fn matches_any(&self, value: &Value) -> bool {
         match value {
-            Value::String(text) => self.matches(text),
+            Value::String(text) => {
+                self.matches(text) || self.1.is_some_and(|network| text.parse().is_ok_and(|one| is_in(network, one)))
+            }
             Value::Array(values) => values.iter().any(|value| !value.is_array() && self.matches_any(value)),
             other => self.matches(&other.to_string()),
         }
@@ -229,6 +232,12 @@ mod tests {
         ] {
             assert_eq!(Pattern::new(pattern).matches(text), fits, "{pattern} on {text}");
         }
+    }
+
+    #[test]
+    fn a_network_matches_its_addresses_and_its_own_text() {
+        let fits = |value: Value| Pattern::new("10.0.0.0/8").matches_any(&value);
+        assert!(fits("10.0.0.0/8".into()) && fits(vec!["192.0.2.1", "10.1.2.3"].into()) && !fits("11.0.0.1".into()));
     }
 
     #[test]
