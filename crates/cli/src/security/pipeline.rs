@@ -172,10 +172,11 @@ fn check(file: &Path, check_secrets: bool, as_json: bool) -> Result<()> {
     }
     let (sources, transforms, sinks) = (topology.sources.len(), topology.transforms.len(), topology.sinks.len());
     if as_json {
-        let report = json!({"findings": findings, "sources": sources, "transforms": transforms, "sinks": sinks});
+        let report = json!({"findings": findings, "warnings": topology.warnings(), "sources": sources, "transforms": transforms, "sinks": sinks});
         println!("{}", serde_json::to_string_pretty(&report)?);
     } else {
         findings.iter().for_each(|finding| println!("{finding}"));
+        topology.warnings().iter().for_each(|warning| eprintln!("{}:{warning}", file.display()));
         println!("{}: {sources} sources, {transforms} transforms, {sinks} sinks", file.display());
     }
     if findings.is_empty() { Ok(()) } else { bail!("the topology has {} errors", findings.len()) }

@@ -18,6 +18,7 @@ pub use parts::{
 pub(crate) use read::tests;
 
 use crate::resource::OpenError;
+use crate::source::SourceConfig;
 use crate::transform::enrich::Lists;
 use model::time::Clock;
 use parts::Lines;
@@ -81,6 +82,27 @@ impl Topology {
                 });
             }
         }
+    }
+
+    /// Returns the settings that work, but may lose events or keep them from detection. Each begins with its line.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for source in &self.sources {
+            let mut warn = |text: &str| warnings.push(format!("{}: warning: {} {text}", source.line, source.name));
+            let SourceConfig::Http(config) = &source.config else { continue };
+            if config.retries.is_none() {
+                warn(
+                    "takes equal requests for retries, so six equal failed logins of one second count as one: set retries = \"by_key\", or \"by_content\" to keep that",
+                );
+            }
+            if config.token.is_none()
+                && config.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none())
+                && !config.address.ip().is_loopback()
+            {
+                warn("takes events from everybody who reaches it: set token or client_ca");
+            }
+        }
+        warnings
     }
 
     /// Returns all transforms and sinks with their inputs.

@@ -198,6 +198,7 @@ impl Normalise {
         for (name, origin) in &config.map {
             let Some(value) = from.get(origin) else { continue };
             let value = match (config.translate.get(name), value) {
+                (None, Value::String(text)) if name.ends_with("seconds") && text.contains(':') => seconds(text),
                 (None, value) => Some(value.clone()),
                 (Some(table), Value::String(text)) => table.get(text).cloned(),
                 (Some(table), value) => table.get(&value.to_string()).cloned(),
@@ -225,6 +226,12 @@ impl Normalise {
         }
         fields
     }
+}
+
+/// Reads a duration such as `00:10:00` or `10:00.5`, without its fraction.
+fn seconds(text: &str) -> Option<Value> {
+    let mut parts = text.trim().split('.').next()?.split(':');
+    parts.try_fold(0_u64, |sum, part| sum.checked_mul(60)?.checked_add(part.parse().ok()?)).map(Value::from)
 }
 
 /// Normalises a known format as detection does it. Also returns the time, if the event has a readable timestamp, and
@@ -287,6 +294,13 @@ mod tests {
         let raw = raw.to_owned().into();
         let record = Record { source, received_ms: 1_795_467_600_000, position: None, tenant: None, raw, fields };
         normalise.fields(&record).map(|(fields, _)| fields)
+    }
+
+    #[test]
+    fn a_duration_with_colons_becomes_seconds() {
+        let config = "class = 0\nmap = { 'call.seconds' = 'talk' }";
+        let fields = run(config, SourceKind::Syslog, "", Some(json!({"talk": "01:10:02.5"}))).unwrap();
+        assert_eq!(fields["call.seconds"], 4_202);
     }
 
     const FIREWALL: &str = r#"

@@ -135,7 +135,10 @@ impl Transform for Parse {
         // The field to parse may be one that only the view has, such as a syslog line's `message`.
         if let Some(field) = &self.field
             && record.text(field).is_none()
-            && record.view().get(field).is_some_and(Value::is_string)
+            && record
+                .view()
+                .iter()
+                .any(|(name, value)| name == field && value.is_string() || below(name, field).is_some())
         {
             record.adopt_view();
         }
@@ -154,6 +157,15 @@ impl Transform for Parse {
 impl Parse {
     /// Returns the parsed fields, without the prefix. Counts in `out` if some were left out.
     fn extract(&self, record: &Record, out: &mut Outputs) -> Result<Fields, Refusal> {
+        // An object inside an object is parsed already.
+        if let (Some(field), Parser::Json) = (&self.field, &self.parser) {
+            let inner =
+                record.fields().iter().filter_map(|(name, value)| Some((below(name, field)?.into(), value.clone())));
+            let inner: Fields = inner.take(FIELDS_MAX.saturating_sub(record.fields().len())).collect();
+            if record.text(field).is_none() && !inner.is_empty() {
+                return Ok(inner);
+            }
+        }
         let text = match &self.field {
             Some(field) => Cow::Borrowed(record.text(field).ok_or_else(|| Refusal::NoText(field.clone()))?),
             None => text::line(&record.raw),
@@ -186,6 +198,11 @@ impl Parser {
             }
         }
     }
+}
+
+/// Returns the rest of a field's name, if it is inside an object.
+fn below<'a>(name: &'a str, object: &str) -> Option<&'a str> {
+    name.strip_prefix(object)?.strip_prefix('.')
 }
 
 fn csv(text: &str, columns: &[String], delimiter: u8) -> Result<Fields, Refusal> {
@@ -259,6 +276,16 @@ mod tests {
     #[track_caller]
     fn check(config: &str, line: &str, expect: Value) {
         assert_eq!(run(config, line.as_bytes()), Ok(expect), "{config}");
+    }
+
+    #[test]
+    fn an_object_is_lifted_out_of_its_wrapper() {
+        let parse = toml::from_str::<ParseConfig>("format = 'json'\nfield = 'inner'").unwrap().open().unwrap();
+        let bytes = r#"{"inner":{"a":{"b":1}},"inner2":2}"#.into();
+        let raw = events::RawEvent { source: SourceKind::Ndjson, received_ms: 1, position: None, bytes };
+        let mut out = Outputs::default();
+        parse.apply(raw.into(), &mut out);
+        assert_eq!(out.passed[0].1.fields()["a.b"], 1);
     }
 
     #[test]

@@ -321,3 +321,15 @@ async fn a_repeated_request_of_a_shipper_counts_once() {
         assert_ne!(post(elsewhere, body).await, first);
     }
 }
+
+#[tokio::test]
+async fn equal_requests_without_a_key_are_separate_if_the_source_says_so() {
+    let (authority, mut running) = (Authority::new(), Running::start("retries = 'by_key'").await);
+    let mut ids = Vec::new();
+    for _ in 0..2 {
+        let request = client(&authority, false).post(format!("http://{}/v1/events", running.address));
+        let request = request.header("content-type", "application/json").body(r#"{"time":1781489099}"#);
+        ids.push(tokio::join!(request.send(), async { running.batches.recv().await.unwrap().events[0].id() }).1);
+    }
+    assert_ne!(ids[0], ids[1]);
+}

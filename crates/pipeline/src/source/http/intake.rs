@@ -79,6 +79,8 @@ pub(super) struct Intake {
     batcher: Batcher,
     token: Option<blake3::Hash>,
     limit: usize,
+    /// Whether equal requests count as one although they have no key.
+    is_by_content: bool,
     budget: Arc<Budget>,
     receipts: Arc<AtomicU64>,
 }
@@ -92,10 +94,10 @@ pub(super) struct Posted {
 }
 
 impl Intake {
-    pub(super) fn new(batcher: Batcher, token: Option<blake3::Hash>, limit: usize) -> Self {
+    pub(super) fn new(batcher: Batcher, token: Option<blake3::Hash>, limit: usize, is_by_content: bool) -> Self {
         // Starting from the time keeps the numbers of restarts and of other nodes apart.
         let receipts = Arc::new(AtomicU64::new(batcher.clock.wall_ms().saturating_mul(1_000)));
-        Self { batcher, token, limit, budget: Budget::new(IN_FLIGHT_MAX * limit), receipts }
+        Self { batcher, token, limit, is_by_content, budget: Budget::new(IN_FLIGHT_MAX * limit), receipts }
     }
 
     /// Returns a number that no other request gets.
@@ -153,7 +155,7 @@ impl Intake {
         posted.reservation.lock().grow(frames.len() * EVENT_BYTES).map_err(BadBody::from)?;
         // `for_request` derives event ids from key and body, so that a repeated request counts once. Without a key, the
         // peer serves as one if an event has a timestamp; otherwise equal requests may report separate events.
-        let is_timed = || frames.iter().flatten().any(|event| has_timestamp(event));
+        let is_timed = || self.is_by_content && frames.iter().flatten().any(|event| has_timestamp(event));
         let key = posted.key.clone().or_else(|| is_timed().then(|| format!("{:?}", posted.peer).into_bytes()));
         let batcher = match (key, scope) {
             (Some(key), None) => self.batcher.for_request(&[&key[..], &posted.body[..]]),

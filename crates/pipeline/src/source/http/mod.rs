@@ -55,6 +55,19 @@ pub struct HttpConfig {
     /// The maximum number of connections of one peer.
     #[serde(default = "peer_connections_max")]
     pub peer_connections_max: usize,
+    /// The way to tell a retry from a new request. Sources that were written before this key compare the content.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retries: Option<Retries>,
+}
+
+/// The evidence that a request repeats an earlier one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Retries {
+    /// Both have the same `Idempotency-Key` and body.
+    ByKey,
+    /// As before, or they come from one address with the same body, which has a time.
+    ByContent,
 }
 
 impl HttpConfig {
@@ -100,8 +113,9 @@ impl HttpConfig {
         let bound = Listener::bind(self.address, self.tls.as_ref(), protocols, Arc::clone(&clock), counters.clone());
         let mut listener = bound.await?;
         listener.peer_connections_max(self.peer_connections_max);
+        let is_by_content = self.retries != Some(Retries::ByKey);
         let (name, limit) = (name.to_owned(), self.body_size_bytes_max);
-        Ok(Box::new(Http { name, listener, token, limit, clock, counters }))
+        Ok(Box::new(Http { name, listener, token, limit, is_by_content, clock, counters }))
     }
 }
 
@@ -110,6 +124,7 @@ struct Http {
     listener: Listener,
     token: Option<blake3::Hash>,
     limit: usize,
+    is_by_content: bool,
     clock: Arc<dyn Clock>,
     counters: Arc<Counters>,
 }
@@ -123,9 +138,9 @@ impl Source for Http {
     }
     fn run(self: Box<Self>, out: Sender<Batch>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
-            let Self { name, listener, token, limit, clock, counters } = *self;
+            let Self { name, listener, token, limit, is_by_content, clock, counters } = *self;
             let batcher = Batcher::new(SourceKind::Ndjson, &name, clock, counters, out.clone());
-            let intake = Intake::new(batcher, token, limit);
+            let intake = Intake::new(batcher, token, limit, is_by_content);
             let serve = move |stream, peer| {
                 let intake = intake.clone();
                 let service = service_fn(move |request| respond(intake.clone(), peer, request));
