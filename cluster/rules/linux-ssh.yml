@@ -57,7 +57,8 @@ name: ssh_keys_failed
 correlation:
   type: temporal
   rules: [ssh_key_refused, ssh_login_succeeded]
-  group-by: [src_endpoint.name, user.name, src_endpoint.port]
+  group-by: [metadata.tenant_uid, src_endpoint.name, user.name, src_endpoint.port]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 1m
   condition: ssh_key_refused and not ssh_login_succeeded
 level: informational
@@ -67,8 +68,8 @@ name: ssh_failures_by_password
 correlation:
   type: event_count
   rules: [ssh_login_failed]
-  group-by: [src_endpoint.name, user.name]
-  defaults: {user.name: '-'}
+  group-by: [metadata.tenant_uid, src_endpoint.name, user.name]
+  defaults: {metadata.tenant_uid: platform, user.name: '-'}
   timespan: 5m
   condition: {gte: 5}
 level: informational
@@ -78,8 +79,8 @@ name: ssh_failures_by_port
 correlation:
   type: value_count
   rules: [ssh_connection_failed, ssh_keys_failed]
-  group-by: [src_endpoint.name, user.name]
-  defaults: {user.name: '-'}
+  group-by: [metadata.tenant_uid, src_endpoint.name, user.name]
+  defaults: {metadata.tenant_uid: platform, user.name: '-'}
   timespan: 5m
   condition: {field: src_endpoint.port, gte: 5}
 level: informational
@@ -89,8 +90,8 @@ name: ssh_failures_by_process
 correlation:
   type: value_count
   rules: [ssh_connection_failed]
-  group-by: [src_endpoint.name, user.name]
-  defaults: {user.name: '-'}
+  group-by: [metadata.tenant_uid, src_endpoint.name, user.name]
+  defaults: {metadata.tenant_uid: platform, user.name: '-'}
   timespan: 5m
   condition: {field: process.pid, gte: 5}
 level: informational
@@ -101,7 +102,8 @@ name: ssh_account_guessed
 correlation:
   type: temporal
   rules: [ssh_failures_by_password, ssh_failures_by_port, ssh_failures_by_process]
-  group-by: [src_endpoint.name, user.name]
+  group-by: [metadata.tenant_uid, src_endpoint.name, user.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 5m
   condition: {gte: 1}
 level: informational
@@ -111,7 +113,8 @@ name: ssh_address_shared
 correlation:
   type: value_count
   rules: [ssh_login_succeeded]
-  group-by: [src_endpoint.name]
+  group-by: [metadata.tenant_uid, src_endpoint.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 10m
   condition: {field: user.name, gte: 3}
 level: informational
@@ -121,7 +124,8 @@ name: ssh_address_failed
 correlation:
   type: value_count
   rules: [ssh_login_failed, ssh_connection_failed, ssh_keys_failed]
-  group-by: [src_endpoint.name]
+  group-by: [metadata.tenant_uid, src_endpoint.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 5m
   condition: {field: src_endpoint.port, gte: 5}
 level: informational
@@ -131,7 +135,8 @@ name: ssh_address_failed_or_shared
 correlation:
   type: first_seen
   rules: [ssh_address_failed, ssh_address_shared]
-  group-by: [src_endpoint.name]
+  group-by: [metadata.tenant_uid, src_endpoint.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 10m
 level: informational
 ---
@@ -140,7 +145,8 @@ name: ssh_address_failed_first
 correlation:
   type: temporal
   rules: [ssh_address_failed_or_shared, ssh_address_failed]
-  group-by: [src_endpoint.name]
+  group-by: [metadata.tenant_uid, src_endpoint.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 1s
 level: informational
 ---
@@ -149,7 +155,8 @@ name: ssh_stranger_failed
 correlation:
   type: temporal
   rules: [ssh_address_failed, ssh_address_shared]
-  group-by: [src_endpoint.name]
+  group-by: [metadata.tenant_uid, src_endpoint.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 1m
   condition: ssh_address_failed and not ssh_address_shared
 level: informational
@@ -159,7 +166,8 @@ name: ssh_name_uncorrected
 correlation:
   type: temporal_ordered
   rules: [ssh_login_failed, ssh_connection_failed, ssh_login_succeeded]
-  group-by: [src_endpoint.name, user.name]
+  group-by: [metadata.tenant_uid, src_endpoint.name, user.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 2m
   condition: (ssh_login_failed or ssh_connection_failed) and not ssh_login_succeeded
 level: informational
@@ -169,7 +177,8 @@ name: ssh_names_uncorrected
 correlation:
   type: value_count
   rules: [ssh_name_uncorrected]
-  group-by: [src_endpoint.name]
+  group-by: [metadata.tenant_uid, src_endpoint.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 10m
   condition: {field: user.name, gte: 20}
 level: informational
@@ -183,7 +192,8 @@ tags: [attack.credential-access, attack.t1110.001]
 correlation:
   type: temporal
   rules: [ssh_account_guessed, ssh_address_failed_first, ssh_stranger_failed, ssh_names_uncorrected]
-  group-by: [src_endpoint.name]
+  group-by: [metadata.tenant_uid, src_endpoint.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 5m
   condition: {gte: 1}
 level: high
@@ -193,7 +203,8 @@ name: ssh_guessed_account_entered
 correlation:
   type: temporal_ordered
   rules: [ssh_account_guessed, ssh_login_succeeded]
-  group-by: [src_endpoint.name, user.name]
+  group-by: [metadata.tenant_uid, src_endpoint.name, user.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 10m
 level: informational
 ---
@@ -202,7 +213,8 @@ name: ssh_tried_account_entered
 correlation:
   type: temporal_ordered
   rules: [ssh_login_failed, ssh_login_succeeded]
-  group-by: [src_endpoint.name, user.name]
+  group-by: [metadata.tenant_uid, src_endpoint.name, user.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 10m
 level: informational
 ---
@@ -214,7 +226,8 @@ tags: [attack.credential-access, attack.t1110.001, attack.initial-access, attack
 correlation:
   type: temporal_ordered
   rules: [ssh_guessed_account_entered, ssh_address_failed_first, ssh_stranger_failed, ssh_tried_account_entered]
-  group-by: [src_endpoint.name]
+  group-by: [metadata.tenant_uid, src_endpoint.name]
+  defaults: {metadata.tenant_uid: platform}
   timespan: 10m
   condition: ssh_guessed_account_entered or ((ssh_address_failed_first or ssh_stranger_failed) and ssh_tried_account_entered)
 level: critical

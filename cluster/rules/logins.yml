@@ -1,4 +1,4 @@
-# Logins on every product without rules of its own: all but sshd, SIP and the platform's API.
+# Logins on every product. sshd, SIP and the platform's API have their own rules on guessing from one address.
 # README.md says how the rules tell an office's typing errors from an attack.
 title: Login failed
 name: login_failed
@@ -52,7 +52,7 @@ correlation:
   type: event_count
   rules: [login_failed]
   group-by: [metadata.tenant_uid, src_endpoint.ip, user.name]
-  defaults: {metadata.tenant_uid: platform, src_endpoint.ip: '-'}
+  defaults: {metadata.tenant_uid: platform, src_endpoint.ip: '-', user.name: '-'}
   timespan: 5m
   condition: {gte: 10}
 level: medium
@@ -154,3 +154,110 @@ correlation:
   timespan: 10m
   condition: {gte: 1}
 level: medium
+---
+title: Login failed, on any product
+name: any_login_failed
+logsource: {}
+detection:
+  selection:
+    class_uid: 3002
+    activity_id: 1
+    status_id: 2
+  # Phones have `sip_guessing_spread`, and a client learns from this refusal that it has to ask for the code.
+  other:
+    - category: sip
+    - unmapped.parser: [asterisk, freeswitch, kamailio]
+    - status_detail|startswith: second factor missing
+    - auth_protocol: [publickey, none, hostbased, gssapi-with-mic, gssapi-keyex]
+  condition: selection and not other
+level: informational
+---
+title: Login succeeded, on any product
+name: any_login_succeeded
+logsource: {}
+detection:
+  selection:
+    class_uid: 3002
+    activity_id: 1
+    status_id: 1
+  phone:
+    - category: sip
+    - unmapped.parser: [asterisk, freeswitch, kamailio]
+  condition: selection and not phone
+level: informational
+---
+title: Password guessing from many addresses
+name: password_guessing_spread
+references: [runbooks/password_guessing_spread.md]
+description: One account failed to log in from ten addresses within ten minutes.
+tags: [attack.credential-access, attack.t1110.001, holdfast.shared]
+alerts: true
+correlation:
+  type: value_count
+  rules: [any_login_failed]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 10m
+  condition: {field: src_endpoint.ip, gte: 10}
+level: medium
+---
+title: Login from a new address
+name: login_address_new
+correlation:
+  type: first_seen
+  rules: [any_login_succeeded]
+  group-by: [metadata.tenant_uid, user.name, src_endpoint.ip]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 7d
+level: informational
+---
+title: Password guessing from many addresses succeeded
+name: password_guessing_spread_succeeded
+references: [runbooks/password_guessing_spread_succeeded.md]
+description: An account that many addresses were guessing at logged in from an address that it has not used for a week.
+tags: [attack.credential-access, attack.t1110.001, attack.initial-access, attack.t1078, holdfast.shared]
+correlation:
+  type: temporal_ordered
+  rules: [password_guessing_spread, login_address_new]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 10m
+level: critical
+---
+title: Prompt for a second factor refused
+name: push_refused
+logsource: {}
+detection:
+  selection:
+    auth_factors.factor_type_id: 5
+    status_id: 2
+  condition: selection
+level: informational
+---
+title: Many prompts for a second factor refused
+name: push_storm
+references: [runbooks/push_storm.md]
+description: An account denied or ignored five prompts within 15 minutes.
+tags: [attack.credential-access, attack.t1621, holdfast.shared]
+alerts: true
+correlation:
+  type: event_count
+  rules: [push_refused]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 15m
+  condition: {gte: 5}
+level: high
+---
+title: Login after many refused prompts
+name: push_storm_accepted
+references: [runbooks/push_storm_accepted.md]
+description: An account logged in just after it had refused many prompts.
+tags: [attack.credential-access, attack.t1621, attack.initial-access, attack.t1078, holdfast.shared]
+correlation:
+  type: temporal_ordered
+  rules: [push_storm, any_login_succeeded]
+  group-by: [metadata.tenant_uid, user.name]
+  defaults: {metadata.tenant_uid: platform}
+  timespan: 15m
+level: critical

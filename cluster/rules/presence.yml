@@ -49,17 +49,58 @@ detection:
   condition: selection
 level: informational
 ---
-title: Impossible travel
-name: impossible_travel
-references: [runbooks/impossible_travel.md]
-description: One user logs in from two countries within an hour.
-tags: [attack.initial-access, attack.t1078]
+title: Login to another product from a known country
+name: product_login_located
+logsource: {}
+detection:
+  selection:
+    class_uid: 3002
+    activity_id: 1
+    status_id: 1
+    src_endpoint.location.country|re: '.'
+  own_api:
+    metadata.product.name: Holdfast
+  # Programs run in several regions of a cloud, and each trunk or branch has its own country.
+  program:
+    - category: sip
+    - servicePrincipalName|re: '.'
+    - properties.servicePrincipalName|re: '.'
+  condition: selection and not own_api and not program
+level: informational
+---
+# Products spell countries differently, so each is compared with itself.
+title: One account in two countries on another product
+name: product_two_countries
+correlation:
+  type: value_count
+  rules: [product_login_located]
+  group-by: [metadata.tenant_uid, user.name, service.name]
+  defaults: {metadata.tenant_uid: platform, service.name: '-'}
+  timespan: 1h
+  condition: {field: src_endpoint.location.country, gte: 2}
+level: informational
+---
+title: One account in two countries on the API
+name: api_two_countries
 correlation:
   type: value_count
   rules: [login_located]
   group-by: [metadata.tenant_uid, user.name]
   timespan: 1h
   condition: {field: src_endpoint.location.country, gte: 2}
+level: informational
+---
+title: Impossible travel
+name: impossible_travel
+references: [runbooks/impossible_travel.md]
+description: One user logs in from two countries within an hour.
+tags: [attack.initial-access, attack.t1078]
+correlation:
+  type: temporal
+  rules: [api_two_countries, product_two_countries]
+  group-by: [metadata.tenant_uid, user.name]
+  timespan: 1h
+  condition: {gte: 1}
 level: high
 ---
 title: Somebody of a tenant in two countries

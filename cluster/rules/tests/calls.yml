@@ -157,3 +157,13 @@
     - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "33", call.seconds: 1200, call.cost: 3}}
     - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "34", call.seconds: 1200, call.cost: 3}}
     - {json: {category: call, call.direction: outbound, user.name: "100", call.outcome: answered, call.country: "39", call.seconds: 1200, call.cost: 3}}
+- name: landlines in Dublin and Luxembourg
+  expect: []
+  near: [costly_destination_called]
+  events:
+    - {count: 3, json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+3531500000{n}", call.outcome: answered}}
+    - {json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+352908123", call.outcome: answered}}
+- name: a premium number in Ireland
+  expect: [costly_destination_called]
+  events:
+    - {json: {category: call, call.direction: outbound, user.name: "100", call.destination: "+3531550123456", call.outcome: answered}}

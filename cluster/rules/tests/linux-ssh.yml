@@ -89,3 +89,8 @@
     - {count: 40, syslog: "<38>1 {time} host1 sshd 3{n} - - Accepted password for agent{n} from 203.0.113.9 port 3{n} ssh2"}
     - {count: 20, syslog: "<38>1 {time} host1 sshd 4{n} - - Failed password for user{n} from 203.0.113.9 port 4{n} ssh2"}
     - {count: 40, syslog: "<38>1 {time} host1 sshd 5{n} - - Accepted password for late{n} from 203.0.113.9 port 5{n} ssh2"}
+- name: a tenant's private address is not the platform's
+  expect: [ssh_brute_force]
+  events:
+    - {count: 5, json: {"product": "linux", "service": "sshd", "class_uid": 3002, "activity_id": 1, "status_id": 2, "user.name": "root", "src_endpoint.name": "10.0.0.5", "metadata.tenant_uid": "acme"}}
+    - {json: {"product": "linux", "service": "sshd", "class_uid": 3002, "activity_id": 1, "status_id": 1, "user.name": "root", "src_endpoint.name": "10.0.0.5"}}
