@@ -48,6 +48,9 @@ pub(super) async fn require_roles(client: &Client, tenant: &str) -> Result<()> {
     let is_whole = |role: &iam::types::HeldRole| role.tables.is_none() && role.withheld.is_none();
     let mut agents = me.roles.iter().filter(|held| held.role == "agent").peekable();
     let writes = if agents.peek().is_some() { agents.any(is_whole) } else { may("record.write") };
+    if let Some(reason) = me.roles.iter().find_map(|held| held.withheld.as_ref()).filter(|_| !writes) {
+        anyhow::bail!("a restore needs the role `agent` for all tables, and a role of yours is withheld: {reason}");
+    }
     anyhow::ensure!(
         me.user.tenant.as_deref() == Some(tenant) && may("table.manage") && writes,
         "log in as a user of {tenant} with the roles `tenant-admin` and `agent`, both for all tables"

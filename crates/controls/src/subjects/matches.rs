@@ -163,7 +163,7 @@ impl Matches {
             0 => Ok(()),
             count => Err(Problem::conflict(format!(
                 "{count} matches are undecided: `holdfast subjects find` lists them, and `add` or `remove` decides; \
-                 those in the fields of `holdfast registers put identifiers TABLE fields=...` need no decision"
+                 an exact match in a field of `holdfast registers put identifiers TABLE fields=...` needs none"
             ))),
         }
     }

@@ -132,7 +132,11 @@ impl Rows<'_> {
         let is_locked =
             lock.is_held || lock.retention.is_some_and(|one| one.until_ms > self.node.world.clock.wall_ms());
         let is_of = |person| described.matches(person, self.table).any(|(_, degree)| degree == Degree::Whole);
-        !is_locked && covering(&control, self.tenant.id, self.table, &described.id, described.created_ms).any(is_of)
+        // A version that was removed from the request is spared under its own bucket, and keeps its id in any other.
+        let mut buckets = control.all_tables(self.tenant.id).filter(|table| table.is_bucket());
+        !is_locked
+            && buckets
+                .all(|one| covering(&control, self.tenant.id, one.id, &described.id, described.created_ms).any(is_of))
     }
 }
 

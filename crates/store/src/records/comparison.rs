@@ -11,7 +11,7 @@ use identity::Action;
 use machine::command::{Difference, Written};
 use machine::control::Control;
 use machine::control::erasure::Subject;
-use machine::control::follow_up::contains;
+use machine::control::follow_up::{Fingerprints, contains};
 use machine::draft::AuditDraft;
 use model::{Field, Tenant, Value};
 use replica::auth::authorize::Target;
@@ -99,15 +99,18 @@ pub(super) fn is_erased(control: &Control, owner: &Tenant, operation: &Operation
     };
     let (relatives, identifiers) =
         (control.relatives(owner.id, table.id), Identifiers::of(control, owner.id, table.id));
-    let text = |(name, json): (&String, &serde_json::Value)| {
-        let value = Value::written(table.field(name)?.kind, json).ok().filter(|value| identifiers.has(name, value))?;
-        Some(if let Value::Text(text) = value { text } else { json.to_string() })
+    let identifying = |(name, json): (&String, &serde_json::Value)| {
+        Value::written(table.field(name)?.kind, json).ok().filter(|value| identifiers.has(name, value))
     };
-    let texts = Vec::from_iter(fields.iter().filter_map(text).chain([operation.key.clone()]));
+    let values = Vec::from_iter(fields.iter().filter_map(identifying));
+    // This only warns, so a name in another order counts too.
+    let is_of = |person: &Fingerprints| {
+        terms::is_value(person, &operation.key) || values.iter().any(|value| terms::in_value(person, value).is_some())
+    };
     erasures.any(|erasure| {
         let has_key = |keys| relatives.iter().any(|table| contains(keys, *table, &operation.key));
         matches!(&erasure.subject, Subject::Records(keys) if has_key(keys))
-            || erasure.follow_up.iter().any(|search| texts.iter().any(|text| terms::is_value(&search.person, text)))
+            || erasure.follow_up.iter().any(|search| is_of(&search.person))
     })
 }
 

@@ -31,8 +31,12 @@ impl Counts {
     pub(super) fn erased(&self) -> Option<String> {
         let (count, keys) = &self.erased;
         let rest = if *count > keys.len() as u64 { ", ..." } else { "" };
-        (*count > 0)
-            .then(|| format!("{count} of the new records are of people who were erased: {}{rest}", keys.join(", ")))
+        (*count > 0).then(|| {
+            format!(
+                "{count} of the new records have the key or a value of a person who was erased: {}{rest}",
+                keys.join(", ")
+            )
+        })
     }
 
     pub(super) fn add(&mut self, other: &Self) {

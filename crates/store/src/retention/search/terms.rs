@@ -147,14 +147,26 @@ fn sorted(words: &[&str]) -> String {
 /// Returns whether a text is a name of the person in another order or spelling, or has a short one inside.
 fn resembles_name(person: &Fingerprints, text: &str) -> bool {
     let text = folded(text);
-    let words = words(&text);
+    let mut words = words(&text);
     let is_name = |words: &[&str], bytes_min: usize| {
         words.iter().map(|word| word.len()).sum::<usize>() >= bytes_min
             && !words.iter().any(|word| word.contains(is_digit))
             && has(person, Form::Folded, &sorted(words))
     };
-    is_name(&words, 1)
-        || (1..=BEGINNING_WORDS).any(|count| words.windows(count).any(|some| is_name(some, MENTION_BYTES_MIN)))
+    let has_name = |words: &[&str]| {
+        is_name(words, 1)
+            || (1..=BEGINNING_WORDS).any(|count| words.windows(count).any(|some| is_name(some, MENTION_BYTES_MIN)))
+    };
+    let (is_found, count) = (has_name(&words), words.len());
+    // A middle initial may be there or not.
+    words.retain(|word| word.len() > 1);
+    is_found || words.len() < count && has_name(&words)
+}
+
+/// Returns whether a text is a mail address of the person with a tag, such as `ann+shop@example.com`.
+fn resembles_address(person: &Fingerprints, text: &str) -> bool {
+    let untagged = text.split_once('+').and_then(|(name, rest)| Some(format!("{name}@{}", rest.split_once('@')?.1)));
+    untagged.is_some_and(|address| has(person, Form::Text, &plain(&address)))
 }
 
 /// Returns whether a text has a telephone number of the person with digits around it, as exchanges add them for an
@@ -270,7 +282,8 @@ pub fn in_text(person: &Fingerprints, text: &str) -> Option<Degree> {
     if is_value(person, text) {
         return Some(Degree::Whole);
     }
-    let resembles = || resembles_number(person, text) || !text.contains('@') && resembles_name(person, text);
+    let resembles_words = if text.contains('@') { resembles_address } else { resembles_name };
+    let resembles = || resembles_number(person, text) || resembles_words(person, text);
     inside(person, text).or_else(|| resembles().then_some(Degree::Mention))
 }
 
@@ -334,6 +347,13 @@ mod tests {
         for text in texts.split('|') {
             assert_eq!(in_text(&person, text), expected, "{value} in {text}");
         }
+    }
+
+    #[test]
+    fn an_initial_or_a_tag_leaves_a_doubt() {
+        assert_all("Änne Müller", Some(Degree::Mention), "Änne B. Müller|Mueller, Aenne B");
+        assert_all("ann@example.com", Some(Degree::Mention), "Ann+shop@example.com");
+        assert_all("ann@example.com", None, "bob+ann@example.org");
     }
 
     #[test]
