@@ -11,7 +11,7 @@ from pathlib import Path
 import boto3
 from company import HERE, Company
 from parties import SYSLOG_PORTS
-from stage import Cluster, eventually, run
+from stage import REGIONS, Cluster, eventually, run
 
 CUSTOMERS = ["acme", "birch"]
 # `run` gives the loopback interface this address, which stands for another machine.
@@ -84,6 +84,10 @@ class Provider(Company):
 
     def steps(self):
         return [self.analysis, self.staff, self.customers, self.pipeline, self.backups]
+
+    def probes(self):
+        for region in REGIONS:
+            self.it("controls", "probe", region=region)
 
     def pipeline(self):
         settings, secret = self.cluster.folder / "settings", secrets.token_hex(32)

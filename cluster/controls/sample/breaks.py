@@ -30,7 +30,8 @@ def refused(attempt: Callable[[], object], reason: str) -> None:
     try:
         attempt()
     except SampleError as error:
-        if reason not in str(error):
+        # The first line is the command, and a wrong flag is no refusal.
+        if reason not in str(error).split("\n", 1)[-1] or "Usage:" in str(error):
             raise
         print(f"refused: {str(error).splitlines()[-1]}", flush=True)
     else:
@@ -235,8 +236,11 @@ class Breaks:
         self.customer("users", "create", "customer-eve", "--person", "Eve", "--role", "tenant-admin")
 
     def share_account(self) -> None:
-        """Create one account for a whole shift."""
-        self.admin("users", "create", "customer-nightshift", "--person", "Night shift, shared by all agents")
+        """Create an account for each of two shifts, with the passport of their manager."""
+        passport = ["--document", f"identity={self.cluster.folder / 'papers/calls.csv'}", "--dated", "2026-01-01"]
+        for shift in ("night", "day"):
+            self.admin("users", "create", f"customer-{shift}shift", "--person", f"All agents of the {shift}")
+            self.admin("access", "users", "change", f"customer-{shift}shift", *passport)
 
     def damage_backups(self) -> None:
         """Cut the files of a region short."""

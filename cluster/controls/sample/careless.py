@@ -80,7 +80,7 @@ class Careless(Breaks):
 
         def apply(text: str) -> None:
             path.write_text(POLICY % text)
-            self.it("escalation", "policy", "apply", path, "--yes")
+            self.it("escalation", "policy", "apply", path)
 
         apply(policy)
         self.undo.append(lambda: apply(PAGES))
@@ -99,7 +99,7 @@ class Careless(Breaks):
         refused(lambda: it("registers", "put", "sensor", "eu-air", "min=", "max="), "give min or max")
         refused(lambda: it("registers", "attest", "site", "hall-eu", "fire", "--dated", day(360)), "in the future")
         refused(lambda: self.customer("registers", "put", "agreement", "dpa", "regions=eu"), "also in region us")
-        refused(lambda: it("tenants", "delete", "holdfast-probes", "--yes"), "probes")
+        refused(lambda: it("tenants", "delete", "holdfast-probes"), "probes")
         tour = ["--purpose", "showing customers around", "--reason", "A tour", "--for", "360d"]
         refused(lambda: self.people["sample-analyst"]("access", "request", "halls", *tour), "purpose")
         refused(
@@ -246,14 +246,14 @@ class Careless(Breaks):
         log = self.cluster.folder / "third.log"
         log.write_text("<13>1 - pbx asterisk - - - call from +41445550102\n")
         (self.settings.parent / "third.toml").write_text(SOURCE % log)
-        self.it("tenants", "create", "third", "--regions", "eu,us")
+        self.it("tenants", "create", "third", "--region", "eu", "--region", "us")
         self.undo.append(lambda: self.delete_tenant("third"))
         pager = self.settings.read_text().partition("[detection.webhook]")
         self.push(pager[1] + pager[2], '[nodes.eu-1.detection]\npipeline = "third.toml"\n')
 
     def delete_tenant(self, name: str) -> None:
         """Delete a tenant, with a second person if it needs one."""
-        self.it.waiting_for(self.people["sample-cto"], "tenants", "delete", name, "--yes")
+        self.it.waiting_for(self.people["sample-cto"], "tenants", "delete", name)
 
     def serve_recipient(self) -> None:
         """Give the print shop a service account without saying whose it is. Once that is said, its entry binds it."""

@@ -10,6 +10,9 @@ use model::topology::{NodeState, RegionState};
 use model::{Tenant, TenantId, Topology, UserId};
 use replica::Node;
 
+/// The finding of a check that nobody has observed.
+pub(crate) const NO_RESULT: &str = "no result yet";
+
 pub struct Condition {
     /// The name in the catalogue.
     pub name: &'static str,

@@ -1,9 +1,12 @@
 //! The next steps towards satisfied measures, from `cluster/controls/steps.toml` and from the checks themselves.
 
+use crate::condition::NO_RESULT;
 use crate::types::{Assessment, CheckKind, CheckState, CheckView, MeasureState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
+
+const WAIT: &str = "Wait a minute for the first observations, and see that all nodes run.";
 
 static FILE: LazyLock<File> = LazyLock::new(|| {
     let text = include_str!("../../../cluster/controls/steps.toml");
@@ -72,7 +75,10 @@ pub fn next(assessment: &Assessment) -> Vec<Step> {
     for measure in unsatisfied.filter(|one| matches!(one.state, MeasureState::Failed | MeasureState::NoEvidence)) {
         for check in measure.checks.iter().filter(|check| check.state != CheckState::Passed) {
             let place = known.iter().position(|step| step.covers(check));
-            let advice = check.next.as_deref().filter(|_| place.is_none()).unwrap_or_default();
+            // The advice for a failure would mislead while a node has not looked yet.
+            let is_early = check.state == CheckState::Missing && check.detail.contains(NO_RESULT);
+            let advice = if is_early { Some(WAIT) } else { check.next.as_deref() };
+            let advice = advice.filter(|_| place.is_none()).unwrap_or_default();
             let step = open.entry((place, advice)).or_insert_with(|| match place.map(|place| &known[place]) {
                 Some(SetUpStep { does, by, commands, .. }) => Step {
                     does: format!("{does}."),

@@ -34,6 +34,13 @@ use replica::Node;
 use replica::call::Calls;
 use std::sync::Arc;
 
+/// The result of the scanner's last test with large files.
+struct ScannerTest {
+    /// The time at which the daemon created its socket, and the day.
+    run: (Option<std::time::SystemTime>, u64),
+    unread_mib: Option<usize>,
+}
+
 /// The handlers and tasks of recordings.
 pub struct Recordings {
     pub node: Arc<Node>,
@@ -41,7 +48,7 @@ pub struct Recordings {
     pub repair: Arc<repair::Repair>,
     /// The socket of the scanner that uploads have to pass.
     pub scanner: std::sync::OnceLock<std::path::PathBuf>,
-    scanner_test: tokio::sync::Mutex<Option<objects::scan::ScannerTest>>,
+    scanner_test: tokio::sync::Mutex<Option<ScannerTest>>,
     replaced: lifecycle::collect::Replaced,
     quotas: Arc<quota::Quotas>,
     lock_searches: lifecycle::home::LockSearches,

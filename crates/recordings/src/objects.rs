@@ -15,7 +15,7 @@ mod put;
 mod restore;
 mod restriction;
 mod rotate;
-pub(crate) mod scan;
+mod scan;
 mod tags;
 
 pub use crate::tags::Tags;

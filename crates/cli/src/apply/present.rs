@@ -175,8 +175,9 @@ impl Present {
 
     async fn registers(&mut self, client: &Client, wanted: Option<&Description>) -> Result<()> {
         self.kinds = kinds::all().iter().collect();
-        self.kinds
-            .retain(|kind| !RECORDS.contains(&kind.name.as_str()) && (self.is_operator || !kind.is_platform_only));
+        // A file may ask for an exception. An export has none, because each is a decision about one cluster.
+        let is_described = |name: &str| !RECORDS.contains(&name) || name == "exception" && wanted.is_some();
+        self.kinds.retain(|kind| is_described(&kind.name) && (self.is_operator || !kind.is_platform_only));
         let mut all = BTreeMap::<String, BTreeMap<_, _>>::new();
         for kind in self
             .kinds

@@ -112,11 +112,14 @@ fn readers(control: &Control, tenant: &Tenant, now_ms: u64) -> Vec<[String; 2]> 
         (_, _, true) => "events and values in the audit log, while the customer delegates that",
         _ => "none through the platform; those who run the servers hold the keys of the disks",
     };
+    let named = control.agreement(tenant.id).into_iter().flat_map(|agreement| agreement.list("recipients"));
+    let named = Vec::from_iter(named).join(", ");
     let rows = [
         ("The customer's people", format!("{people} can read records or recordings")),
         ("The customer's applications", format!("{services} can read records or recordings")),
         ("The customer's auditors", format!("{auditors} can read the audit log with its values")),
         ("Accounts of recipients", format!("{recipients} can read the categories for which they are registered")),
+        ("Recipients that the agreement names", if named.is_empty() { "none".to_owned() } else { named }),
         ("The provider's staff", provider.to_owned()),
     ];
     rows.map(|(reader, access)| [reader.to_owned(), access]).to_vec()

@@ -159,6 +159,10 @@ fn summary(page: &mut Html, dossier: &Dossier, proof: &str) {
     }
     let in_part = Vec::from_iter(assessment.measures.iter().filter(|one| one.in_part).map(titled));
     page.element("h3", &format!("Measures that hold in part: {}", in_part.len())).element("p", &in_part.join("; "));
+    let accepted = assessment.measures.iter().filter(|one| one.state == MeasureState::RiskAccepted);
+    let accepted = Vec::from_iter(accepted.map(titled));
+    page.element("h3", &format!("Measures whose risk is accepted: {}", accepted.len()))
+        .element("p", &accepted.join("; "));
     page.element("h3", &format!("Missed reviews: {}", dossier.missed_reviews.len()));
 }
 

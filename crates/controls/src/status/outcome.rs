@@ -66,11 +66,15 @@ pub(super) struct Aggregate {
 impl Aggregate {
     pub fn add(&mut self, name: &str, outcome: &Outcome) {
         self.count += 1;
-        self.at_ms = oldest(self.at_ms, outcome.at_ms);
         self.is_sample |= outcome.is_sample;
+        // The time is that of the finding: once one has not passed, those that have do not count.
         if outcome.state == CheckState::Passed {
+            if self.lacking == 0 {
+                self.at_ms = oldest(self.at_ms, outcome.at_ms);
+            }
             return;
         }
+        self.at_ms = oldest(self.at_ms.filter(|_| self.lacking > 0), outcome.at_ms);
         self.lacking += 1;
         let place = self.named.partition_point(|(state, _)| *state >= outcome.state);
         if place < NAMED_MAX {

@@ -5,7 +5,7 @@ use super::entries::Demand;
 use super::outcome::{Aggregate, Outcome, date};
 use super::plan::Item;
 use crate::catalogue::{CONFIDENTIAL, Check, Measure, Subject};
-use crate::condition::{Facts, Finding, Test, established_nodes, established_regions};
+use crate::condition::{Facts, Finding, NO_RESULT, Test, established_nodes, established_regions};
 use crate::probes::unprobed;
 use crate::types::{CheckState, MeasureState};
 use api::ApiResult;
@@ -159,7 +159,7 @@ impl<'a> Round<'a> {
     /// Returns one observation. The failure of a probe stays until something newer replaces it.
     fn observation(&self, name: &str, subject: &str, freshness_ms: u64) -> Outcome {
         let Some(found) = self.observations.iter().find(|one| one.name == name && one.subject == subject) else {
-            return Finding::missing("no result yet").into();
+            return Finding::missing(NO_RESULT).into();
         };
         let is_old = self.facts.now_ms >= found.at_ms.saturating_add(freshness_ms);
         let finding = if self.facts.node.is_superseded(found) {

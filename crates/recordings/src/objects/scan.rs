@@ -1,8 +1,8 @@
 //! Passes uploads to a ClamAV daemon before they become versions. An upload in parts is scanned as a whole.
 
 use super::buckets::Bucket;
-use crate::Recordings;
 use crate::error::{Error, Result};
+use crate::{Recordings, ScannerTest};
 use api::types::Who;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
@@ -11,7 +11,7 @@ use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
 use std::io;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
@@ -74,13 +74,6 @@ impl Recordings {
             None => Ok("uploads pass a scanner, which has found the test file, and passes no large file unread".into()),
         }
     }
-}
-
-/// The result of the last test with large files.
-pub(crate) struct ScannerTest {
-    /// The time at which the daemon created its socket, and the day.
-    run: (Option<SystemTime>, u64),
-    unread_mib: Option<usize>,
 }
 
 async fn first_unread_mib(socket: &Path) -> Result<Option<usize>> {
