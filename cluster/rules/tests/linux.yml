@@ -34,18 +34,18 @@
   near: [linux_secrets_copied]
   events:
     - {syslog: "<14>1 {time} web audit - - - type=SYSCALL msg=audit(:8): ppid=1 pid=7 uid=0 exe=\"/usr/bin/cat\""}
-    - {syslog: "<14>1 {time} web audit - - - type=EXECVE msg=audit(:8): a0=\"cat\" a1=\"/root/.ssh/id_ed25519.pub\""}
+    - {syslog: "<14>1 {time} web audit - - - type=EXECVE msg=audit(:8): a0=\"cat\" a1=\"/var/lib/asterisk/.ssh/id_ed25519.pub\""}
 - name: a key is appended
   expect: [linux_login_key_added]
   events:
     - {syslog: "<14>1 {time} web audit - - - type=SYSCALL msg=audit(:9): ppid=1 pid=7 uid=0 exe=\"/usr/bin/tee\""}
-    - {syslog: "<14>1 {time} web audit - - - type=EXECVE msg=audit(:9): a0=\"tee\" a1=\"-a\" a2=\"/root/.ssh/authorized_keys\""}
+    - {syslog: "<14>1 {time} web audit - - - type=EXECVE msg=audit(:9): a0=\"tee\" a1=\"-a\" a2=\"/var/lib/asterisk/.ssh/authorized_keys\""}
 - name: the keys are counted
   expect: []
   near: [linux_login_key_added]
   events:
     - {syslog: "<14>1 {time} web audit - - - type=SYSCALL msg=audit(:10): ppid=1 pid=7 uid=0 exe=\"/usr/bin/wc\""}
-    - {syslog: "<14>1 {time} web audit - - - type=EXECVE msg=audit(:10): a0=\"wc\" a1=\"/root/.ssh/authorized_keys\""}
+    - {syslog: "<14>1 {time} web audit - - - type=EXECVE msg=audit(:10): a0=\"wc\" a1=\"/var/lib/asterisk/.ssh/authorized_keys\""}
 - name: a second root
   expect: [linux_second_root]
   events:

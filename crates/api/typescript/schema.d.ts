@@ -566,7 +566,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** List the blocks of your tenant */
+        /** List the blocks of a tenant */
         get: operations["blocks"];
         put?: never;
         /** Block an address for a while */
@@ -4439,6 +4439,8 @@ export interface components {
             alert?: string | null;
             /** @description The login of the account that set it by hand. */
             by?: string | null;
+            /** @description The tenant whose list has the block. */
+            tenant?: string | null;
             /**
              * Format: int64
              * @description The time at which the block ends, in Unix milliseconds.
@@ -6019,6 +6021,8 @@ export interface components {
             alerts: components["schemas"]["AlertView"][];
             /** @description The MITRE ATT&CK tactics and techniques. */
             attack: components["schemas"]["AttackView"];
+            /** @description The blocks of its addresses that are in force. */
+            blocks?: components["schemas"]["BlockView"][];
             /** @description The legal and contractual reporting deadlines. */
             clocks: components["schemas"]["ClockView"][];
             /** @description All stored entities with the least number of events for each, including those that the graph omits. */
@@ -12552,7 +12556,10 @@ export interface operations {
     };
     blocks: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description The tenant, by default your own. The platform's `soc` may name any, and list the blocks of all with `*`. */
+                tenant?: string;
+            };
             header?: never;
             path?: never;
             cookie?: never;
@@ -12571,6 +12578,7 @@ export interface operations {
             400: components["responses"]["Malformed"];
             401: components["responses"]["Unauthenticated"];
             403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
             422: components["responses"]["Invalid"];
             429: components["responses"]["TooMany"];
             500: components["responses"]["Internal"];
@@ -12588,7 +12596,10 @@ export interface operations {
     };
     add_block: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description The tenant, by default your own. The platform's `soc` may name any, and list the blocks of all with `*`. */
+                tenant?: string;
+            };
             header?: never;
             path?: never;
             cookie?: never;
@@ -12632,7 +12643,10 @@ export interface operations {
     };
     lift_block: {
         parameters: {
-            query?: never;
+            query?: {
+                /** @description The tenant, by default your own. The platform's `soc` may name any, and list the blocks of all with `*`. */
+                tenant?: string;
+            };
             header?: never;
             path: {
                 /**

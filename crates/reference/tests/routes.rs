@@ -11,6 +11,7 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("shows sizes and times, without keys or values", &["GET /v1/cluster/usage"]),
     ("shows settings", &["GET /v1/tenants/{tenant}"]),
     ("acts only in the tenant of the probes", &["POST /v1/controls/setup", "POST /v1/controls/probes"]),
+    ("lists what other routes show and sign", &["GET /v1/inbox"]),
     ("shows the state of the measures", &["GET /v1/controls", "GET /v1/controls/{id}"]),
     (
         "keeps registers, which hold no records",

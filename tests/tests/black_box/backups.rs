@@ -266,7 +266,8 @@ async fn a_restored_table_takes_the_living_one_s_place_with_its_rules_and_withou
     for dry_run in [&["--dry-run"][..], &[]] {
         fails(&restore(dry_run), "holds another moment");
     }
-    assert_eq!(erase("contacts", "late").await["keys"], json!({"contacts": ["late"], "contacts-restored": ["late"]}));
+    erase("contacts", "late").await;
+    owner.get(&format!("{CONTACTS}-restored/records/late")).await.is(404);
     assert!(done(&restore(&["--at", &before])).contains("1 records"));
     owner.get(&format!("{CONTACTS}-restored/records/late")).await.is(404);
     done(&run(&bed, &owner, &["tables", "swap", "acme/contacts", "contacts-restored"]));

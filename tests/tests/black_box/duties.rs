@@ -63,5 +63,5 @@ async fn the_dead_letters_of_an_erased_tenant_go_with_it() {
     site.admin.patch("/v1/retention", json!({"logs": {"deleted-tenants": 1}})).await.is(200);
     site.admin.ask(Method::DELETE, "/v1/tenants/acme").send().await.is(202);
     let left = until("one has expired", async || letters(1).await).await;
-    assert_eq!((&left["letters"][0]["tenant"], &left["unreadable"]), (&json!("platform"), &json!(0)));
+    assert_eq!((&left["letters"][0]["tenant"], &left["unreadable"]), (&json!(null), &json!(0)));
 }

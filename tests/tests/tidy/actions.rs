@@ -36,6 +36,8 @@ fn unknown(tree: &Tree) -> Vec<String> {
     let pack = || tree.files("cluster/rules/", ".yml");
     let rules = pack().filter(|(path, _)| !is_case(path));
     let rules = rules.flat_map(|(path, text)| text.split("\n---\n").map(move |rule| (path, rule)));
+    // The rules on clouds name the operations of those.
+    let rules = rules.filter(|(_, rule)| !rule.contains("{product: ") || rule.contains("{product: holdfast"));
     let (waiting, rules): (Vec<_>, Vec<_>) = rules.partition(|(_, rule)| rule.contains("\nstatus: experimental\n"));
     let written: BTreeSet<&str> = catalogue(tree).into_iter().map(|(_, name)| name).collect();
     let awaited: BTreeSet<&str> = waiting.iter().flat_map(|(_, rule)| named(rule)).collect();

@@ -149,7 +149,7 @@ async fn doing_what_the_status_says_once_a_month_keeps_services_working_for_over
     let router = globex.with_approval("ada", "POST /v1/programs", router).await["secret"].as_str().unwrap().to_owned();
     globex.grant_for("sam", "calls", 120, Some("router")).await;
     globex.grant_for("ivy", "auditors", 90, None).await;
-    globex.run("ada", "holdfast access users change sam --attest identity=EVIDENCE --until TIME").await;
+    globex.run("ada", "holdfast access users change sam --document identity=FILE --dated DAY --until TIME").await;
     globex.run("ada", "holdfast registers put nda shop --expires DATE").await;
     globex.ok("ada", "PUT /v1/registers/policy/p", json!({"fields": {"subject": "other", "required": "yes"}})).await;
     globex.run("ada", "holdfast registers attest policy p review --file FILE").await;

@@ -340,7 +340,7 @@ async fn the_agreement_and_a_legal_hold_reach_the_archive_and_dead_letters() {
     };
     let letters = DeadLetterAudit(Arc::clone(&alice.node));
     assert_eq!(letters.cutoff_ms("acme"), 0);
-    put(&alice, "acme", ("safeguard", "retention"), "").await;
+    put(&alice, "platform", ("safeguard", "retention"), "").await;
     put(&alice, "acme", ("agreement", "dpa"), "purposes=work categories=contact regions=eu event_retention=5d").await;
     assert_eq!(archive.policy(&alice.node).tenants["acme"], 5);
     assert_eq!((alice.node.now_ms() - letters.cutoff_ms("acme")) / DAY_MS, 5);

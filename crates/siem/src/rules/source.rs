@@ -357,8 +357,8 @@ mod tests {
         let replaced = ids(&source(true));
         assert!(replaced.contains("mine") && !replaced.contains("ssh_brute_force") && pack.contains("ssh_brute_force"));
 
-        // With a packs.toml in the folder, the program's pack is one more pack.
+        // A packs.toml in the folder changes nothing about that.
         std::fs::write(folder.path().join("packs.toml"), "[[pack]]\nname = \"ours\"\nfolders = [\".\"]\n").unwrap();
-        assert_eq!(ids(&source(true)), pack.iter().cloned().chain(["own".to_owned(), "mine".to_owned()]).collect());
+        assert_eq!(ids(&source(true)), replaced);
     }
 }

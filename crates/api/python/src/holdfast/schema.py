@@ -719,6 +719,8 @@ class BlockView(TypedDict):
     """The id of the alert that set it."""
     by: NotRequired[str | None]
     """The login of the account that set it by hand."""
+    tenant: NotRequired[str | None]
+    """The tenant whose list has the block."""
     until_ms: int
     """The time at which the block ends, in Unix milliseconds."""
     why: NotRequired[str | None]
@@ -1987,6 +1989,8 @@ class IncidentView(IncidentSummary):
     """The alerts, oldest first."""
     attack: AttackView
     """The MITRE ATT&CK tactics and techniques."""
+    blocks: NotRequired[list[BlockView]]
+    """The blocks of its addresses that are in force."""
     clocks: list[ClockView]
     """The legal and contractual reporting deadlines."""
     concerned: list[Concerned]
