@@ -21,6 +21,7 @@ PAGES_LEAVER = (
 SOURCE = """[sources.third]
 type = "file"
 paths = ["%s"]
+format = "syslog"
 tenant = "third"
 
 [sinks.detector]
@@ -243,7 +244,8 @@ class Careless(Breaks):
 
     def take_events(self) -> None:
         """Store the events of a tenant without an agreement."""
-        log = self.cluster.folder / "third.log"
+        # Stored settings may read no other folder that the sample has.
+        log = self.cluster.configs["eu-1"].with_name("secrets") / "third.log"
         log.write_text("<13>1 - pbx asterisk - - - call from +41445550102\n")
         (self.settings.parent / "third.toml").write_text(SOURCE % log)
         self.it("tenants", "create", "third", "--region", "eu", "--region", "us")

@@ -92,7 +92,7 @@ fn a_sign_in_is_the_same_in_all_three_spellings_and_an_interrupt_is_no_failure()
     for object in shapes(50_126) {
         check(&object, "azure signinlogs", &login("ann", 2));
         check(&object, "azure signinlogs", &json!({"DeviceDetail.isCompliant": false}));
-        assert_eq!(event(&object).fields["ResultType"].to_string().trim_matches('"'), "50053");
+        assert_eq!(event(&object).fields["ResultType"].to_string().trim_matches('"'), "50126");
     }
     for object in shapes(0) {
         check(&object, "azure signinlogs", &json!({"status_id": 1, "Status": "Success"}));
