@@ -236,11 +236,11 @@ class Breaks:
         self.customer("users", "create", "customer-eve", "--person", "Eve", "--role", "tenant-admin")
 
     def share_account(self) -> None:
-        """Create two accounts under made-up names for shifts, with the passport of their manager."""
+        """Create an account for each of two shifts, with the passport of their manager."""
         passport = ["--document", f"identity={self.cluster.folder / 'papers/calls.csv'}", "--dated", "2026-01-01"]
-        for name in ("nora", "dana"):
-            self.admin("users", "create", f"customer-{name}", "--person", f"{name.title()} Miller")
-            self.admin("access", "users", "change", f"customer-{name}", *passport)
+        for shift in ("night", "day"):
+            self.admin("users", "create", f"customer-{shift}shift", "--person", f"All agents of the {shift}")
+            self.admin("access", "users", "change", f"customer-{shift}shift", *passport)
 
     def damage_backups(self) -> None:
         """Cut the files of a region short."""
