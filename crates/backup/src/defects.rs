@@ -2,6 +2,8 @@
 
 use model::Defect;
 
+/// A restore takes a region to know all tables, although its chain begins anew before it has learned of them.
+pub const BREAK_IGNORED: Defect = Defect::named("break-ignored");
 /// A restore keeps objects of the control plane that were deleted after the full backup.
 pub const DELETION_NOT_RESTORED: Defect = Defect::named("deletion-not-restored");
 /// A backup keeps asking a holder that has no destination.

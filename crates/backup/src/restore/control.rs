@@ -38,6 +38,8 @@ pub(super) struct Plane {
     pub(super) left: BTreeSet<TenantId>,
     /// The size of the audit log at which damage or a rollback has kept the objects from reaching the point in time.
     pub(super) stopped_at: Option<u64>,
+    /// The number of entries that the audit log has up to the point in time. A region that was cut off has fewer.
+    pub(super) entries_until: u64,
     /// The changes of that retention, by the index of the first link of the chain that they apply to.
     pub(super) history: BTreeMap<usize, History>,
 }
@@ -110,6 +112,10 @@ impl Source {
             }
             _ => {}
         }
+        let mut entries_until = Summary::of(&**space)?.audit_size;
+        while entries_until > 0 && entry_ms(&**space, entries_until - 1)? > Some(cut_ms.unwrap_or(u64::MAX)) {
+            entries_until -= 1;
+        }
         if let Some(covered) = chain.links.iter().rfind(|link| Some(link.moment_ms) <= cut_ms) {
             keep_earlier(&**space, covered, earlier_entries)?;
         }
@@ -137,7 +143,7 @@ impl Source {
             tables.retain(|(tenant, table)| control.gap(here, *tenant, *table) != Some(Gap::All));
         }
         tables.retain(|(tenant, _)| !chain.copied.contains(tenant));
-        Ok(Plane { control, cluster, tables, left, stopped_at, history: histories.changes })
+        Ok(Plane { control, cluster, tables, left, stopped_at, entries_until, history: histories.changes })
     }
 
     /// Replays later backups until the control plane is past the point in time, since a region that was cut off learns
@@ -171,6 +177,7 @@ impl Source {
             if !continues(&before, &next) {
                 // A region that was rolled back begins a new chain, and may have learned only then what it had missed.
                 is_broken = next.timeline == before.timeline && !has_control_changes(&before, &next);
+                is_broken &= !self.defect.has(defects::BREAK_IGNORED);
                 break;
             }
             // Read whole before any row is stored, so that damage leaves the state of the backup before.

@@ -102,7 +102,12 @@ pub fn rebuild(
         target.entropy.fill(&mut id);
     }
     // A summary by which `misfit` later tells whether another region's backups know more than these.
-    let entries = plane.stopped_at.unwrap_or(latest.manifest.parts[CONTROL].state.audit_size);
+    let mut entries = plane.stopped_at.unwrap_or(latest.manifest.parts[CONTROL].state.audit_size);
+    // After an earlier restore all regions share a later log, whose size does not tell what each knew at the point in
+    // time. So that counts first, and the later log only among equals.
+    if latest.manifest.timeline != chain.last.timeline {
+        entries = plane.entries_until << u32::BITS | entries.min(u32::MAX.into());
+    }
     let knowledge = Knowledge::of(&plane.control, &latest.control, entries);
     // The id 0 stands for a cluster that was never restored.
     let restore =

@@ -494,7 +494,8 @@ pub struct Restore {
 /// backups that lack nothing which those of another region have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Knowledge {
-    /// The number of restores, and of entries in the control plane's audit log, in the last backup.
+    /// The number of restores, and of entries in the control plane's audit log, in the last backup. For a point in time
+    /// before the last restore, the upper half of the second number counts the entries up to that point.
     pub progress: (u64, u64),
     /// The digest of the tenants and tables at the point in time, and of the last erasures, holds and incarnations.
     pub digest: [u8; 32],
