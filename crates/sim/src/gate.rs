@@ -2,8 +2,9 @@
 //! check.
 
 use crate::batch::{Budget, Job, Output, run_all};
-use reference::{MIXED_FROM, PASTS, PROTECTIONS_FROM, QUERIES_FROM, RECORDINGS_FROM, Route};
+use reference::{MIXED_FROM, PROTECTIONS_FROM, QUERIES_FROM, RECORDINGS_FROM, Route};
 use sim::Load;
+use sim::nemesis::ADDRESSES_FROM;
 use sim::scenario::{Scenario, Script};
 use sim::trial::{TRIALS, Trial};
 use std::collections::BTreeSet;
@@ -195,7 +196,7 @@ pub fn slice(number: u64, count: u64, seconds: Option<u64>) -> anyhow::Result<bo
         (Load::Model, RECORDINGS_FROM, own, &unlimited, 1),
         (Load::Model, QUERIES_FROM, own, &unlimited, 1),
         (Load::Model, PROTECTIONS_FROM, logs, &unlimited, 1),
-        (Load::Model, PASTS.start, own, &unlimited, 1),
+        (Load::Model, ADDRESSES_FROM, own, &unlimited, 1),
         (Load::Subjects, 1, own, &unlimited, 1),
         (Load::Model, 1, count, &budget, repeated),
         (Load::Logs, 1, logs, &unlimited, repeated),

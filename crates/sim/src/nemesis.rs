@@ -4,6 +4,7 @@
 //! Each `step` injects one fault. Later steps restart crashed nodes (`restarts`) and repair the network (`heal_at`);
 //! `heal` ends all faults. `Sever`, `LostDisk` and `LostRegion` occur at most once in a run without a [`Focus`].
 
+mod addresses;
 mod pasts;
 pub mod storm;
 
@@ -58,9 +59,18 @@ pub enum Fault {
     RolledBackRegion,
     /// A node starts with its clock minutes or days off.
     WrongStart,
+    /// A snapshot of a node starts while the node runs.
+    Cloned,
+    /// Two nodes restart, each with the address that the other's name still has.
+    ExchangedAddresses,
+    /// Nodes restart while no name can be looked up.
+    SilentNameServer,
 }
 
 const PAST_FAULTS: [Fault; 3] = [Fault::RolledBackNode, Fault::RolledBackRegion, Fault::WrongStart];
+const ADDRESS_FAULTS: [Fault; 3] = [Fault::Cloned, Fault::ExchangedAddresses, Fault::SilentNameServer];
+/// The first seed of [`PASTS`] with the [`ADDRESS_FAULTS`] too.
+pub const ADDRESSES_FROM: u64 = 850_001;
 
 /// The faults that any seed may have, with the percentage of seeds that have it.
 const ALL: [(Fault, u64); 18] = [
@@ -134,10 +144,9 @@ impl Nemesis {
         if PASTS.contains(&seed) {
             // A snapshot from before a lost disk would be of a region that has begun anew since.
             faults.retain(|fault| !matches!(fault, Fault::LostDisk | Fault::LostRegion));
-            let certain = random.index(PAST_FAULTS.len());
-            pasts.extend(
-                (0..).zip(PAST_FAULTS).filter(|(at, _)| *at == certain || random.percent(25)).map(|(_, one)| one),
-            );
+            let all = if seed < ADDRESSES_FROM { PAST_FAULTS.to_vec() } else { [PAST_FAULTS, ADDRESS_FAULTS].concat() };
+            let certain = random.index(all.len());
+            pasts.extend((0..).zip(all).filter(|(at, _)| *at == certain || random.percent(25)).map(|(_, one)| one));
         }
         Self {
             pasts,

@@ -14,6 +14,8 @@ use crate::logging;
 use crate::trace::Trace;
 use crate::world::{World, groups_of};
 pub use model::nodes_of;
+#[cfg(test)]
+pub(crate) use model::shape;
 use options::{Load, Options, Report};
 use parking_lot::Mutex;
 use reference::topology::Course;
@@ -30,20 +32,25 @@ static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 pub fn run(options: Options) -> Report {
     // A panic in a task of the node would end only that task. Here it is a finding.
     std::panic::set_hook(Box::new(|panic| PANICS.lock().push(panic.to_string())));
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    logging::follow_tasks(&mut builder);
-    let runtime = builder
-        .enable_time()
-        .start_paused(true)
-        .rng_seed(tokio::runtime::RngSeed::from_bytes(&options.seed.to_le_bytes()))
-        .build()
-        .expect("a runtime without input and output always builds");
+    let runtime = runtime(options.seed);
     let performed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runtime.block_on(perform(options))));
     let mut report = performed.unwrap_or_else(|_| Report { seed: options.seed, ..Report::default() });
     drop(runtime);
     let _ = std::panic::take_hook();
     report.findings.extend(PANICS.lock().drain(..).map(|panic| format!("panic: {panic}")));
     report
+}
+
+/// Returns a runtime with virtual time, whose scheduling follows from the seed.
+pub(crate) fn runtime(seed: u64) -> tokio::runtime::Runtime {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    logging::follow_tasks(&mut builder);
+    builder
+        .enable_time()
+        .start_paused(true)
+        .rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()))
+        .build()
+        .expect("a runtime without input and output always builds")
 }
 
 /// Runs inside the runtime, where the virtual clocks start.
@@ -95,7 +102,7 @@ async fn perform(options: Options) -> Report {
 }
 
 /// Starts all nodes of a new cluster, and waits until they serve.
-async fn bootstrap(world: &mut World) -> Result<(), String> {
+pub(crate) async fn bootstrap(world: &mut World) -> Result<(), String> {
     for node in world.all() {
         world.start(node, true).await;
     }

@@ -137,6 +137,10 @@ pub const TRIALS: &[Trial] = {
             features: &[Backups],
             ..past(replica::defects::BACKUPS_UNCOMPARED, "pasts", &[Fault::RolledBackRegion], 800_019)
         },
+        Trial {
+            features: &[Backups],
+            ..past(backup::defects::BREAK_IGNORED, "backups", &[Fault::RolledBackNode], 800_163)
+        },
         past(consensus::defects::VOTERS_UNASKED, "stop", &[Fault::RolledBackNode], 800_017).in_raft(),
         model(Inside(machine::defects::VALUES_UNHASHED), "status", &[]).in_raft().at(9),
         model(Inside(replica::defects::REGIONS_UNCOMPARED), "status", &[]).at(10),

@@ -3,12 +3,15 @@
 //! A crashed node sends nothing more. Its disk keeps everything that was synced, and as many of the queued writes as
 //! the caller says.
 
+mod disk;
 mod elastic;
 mod files;
 mod images;
 mod restore;
+mod twins;
 
 pub use images::Image;
+pub use twins::SPARE;
 
 use crate::backups::Vault;
 use crate::clock::SimulatedClock;
@@ -25,6 +28,7 @@ use backup::schedule::destination::Destination;
 use blobs::BlobName;
 use blobs::files::Memory;
 use consensus::{Group, Timing};
+use disk::Disk;
 use keyring::SigningKey;
 use machine::state::known_topology::KnownTopology;
 use model::cluster::Cluster;
@@ -391,12 +395,22 @@ impl World {
     /// Crashes a node. The first `kept` queued writes reached the disk, though they were never acknowledged.
     pub async fn crash(&mut self, id: NodeId, kept: u64) {
         let Some(process) = self.processes.remove(&id) else { return };
-        self.crashes.push((self.conditions.region_of(id), self.trace.now_us()));
         self.handles.lock().remove(&id);
         self.network.kill(id);
+        self.machine(id).blobs.crash();
+        let disk = self.end(id, process, kept).await;
+        let machine = self.machines.get_mut(&id).expect("machines are those of the description");
+        machine.disk = Some(disk);
+        if self.plant == Some(Plant::ReadsForgotten) {
+            machine.journals.clear();
+        }
+    }
+
+    /// Ends a process that has left the network, and returns its disk.
+    async fn end(&mut self, id: NodeId, process: Process, kept: u64) -> MemoryEngine {
+        self.crashes.push((self.conditions.region_of(id), self.trace.now_us()));
         let kept = usize::try_from(kept).unwrap_or(0).min(process.engine.pending());
         let disk = process.engine.crash_keeping(kept);
-        self.machine(id).blobs.crash();
         drop(process.tasks);
         process.ended.send_replace(true);
         let groups = groups_of(&process.node);
@@ -405,11 +419,7 @@ impl World {
         for group in groups {
             let _ = tokio::time::timeout(END_WAIT, group.shutdown()).await;
         }
-        let machine = self.machines.get_mut(&id).expect("machines are those of the description");
-        machine.disk = Some(disk);
-        if self.plant == Some(Plant::ReadsForgotten) {
-            machine.journals.clear();
-        }
+        disk
     }
 
     /// Turns the crash of nodes into a power cut: their journals of reads lose what is not synced.
@@ -494,31 +504,4 @@ fn destination(vault: &Vault) -> Arc<Destination> {
 /// Returns all Raft groups of a node.
 pub fn groups_of(node: &Node) -> Vec<Group> {
     node.data.values().map(|data| data.group.clone()).chain([node.control.group.clone()]).collect()
-}
-
-/// A disk that syncs queued writes after a short random delay.
-struct Disk {
-    node: NodeId,
-    engine: MemoryEngine,
-    queued: Arc<Notify>,
-    slow_until: Arc<AtomicU64>,
-    conditions: Arc<Conditions>,
-    random: Random,
-    trace: Arc<Trace>,
-}
-
-impl Disk {
-    async fn run(mut self) {
-        loop {
-            let waiting = self.engine.pending();
-            if waiting == 0 {
-                self.queued.notified().await;
-                continue;
-            }
-            let is_slow = self.slow_until.load(Ordering::Relaxed) > self.trace.now_us() || self.random.below(200) == 0;
-            let pause = if is_slow { self.random.micros(5_000, 80_000) } else { self.random.micros(50, 1_500) };
-            tokio::time::sleep(pause + self.conditions.stall_left(self.node)).await;
-            self.engine.sync_some(waiting);
-        }
-    }
 }

@@ -16,7 +16,7 @@ use model::NodeId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use world::{Process, State, World};
@@ -38,6 +38,8 @@ impl MemoryNetwork {
             conditions: Arc::new(|_: NodeId, _: NodeId| Leg::default()),
             cuts: BTreeMap::new(),
             processes: BTreeMap::new(),
+            names: BTreeMap::new(),
+            is_name_server_silent: false,
             traffic: Traffic::default(),
         };
         Self { world: Arc::new(World { state: Mutex::new(state), changed: Notify::new() }) }
@@ -46,6 +48,10 @@ impl MemoryNetwork {
     /// Starts or restarts a node. The previous process of the node ends, and its pending messages are dropped.
     pub fn join(&self, peer: Peer) -> Arc<MemoryLink> {
         let process = Arc::new(Process {
+            host: Mutex::new(peer.node),
+            answers: Mutex::default(),
+            connections: Mutex::default(),
+            is_twin: watch::Sender::new(false),
             peer,
             ended: Mutex::new(None),
             handler: Mutex::new(None),
@@ -66,6 +72,31 @@ impl MemoryNetwork {
             process.end(false);
             self.world.changed.notify_waiters();
         }
+    }
+
+    /// Gives a running process's machine another id, so that a clone can [join](Self::join) as its node. The process
+    /// keeps its connections. [`Self::kill`] and cuts name machines.
+    pub fn rename_host(&self, from: NodeId, to: NodeId) {
+        let mut state = self.world.state();
+        if let Some(process) = state.processes.remove(&from) {
+            *process.host.lock().expect("no holder panics") = to;
+            state.processes.insert(to, process);
+        }
+    }
+
+    /// Lets the name of a node stand for a machine's address. Existing connections stay.
+    pub fn point_name(&self, node: NodeId, host: NodeId) {
+        self.world.state().names.insert(node, host);
+    }
+
+    /// Sets whether look-ups fail. A process then dials the last answer that it got, if it has one.
+    pub fn silence_name_server(&self, is_silent: bool) {
+        self.world.state().is_name_server_silent = is_silent;
+    }
+
+    /// Returns a signal for the process on a machine: that a peer has refused it, because its node runs already.
+    pub fn twin_signal(&self, host: NodeId) -> Option<watch::Receiver<bool>> {
+        self.world.state().processes.get(&host).map(|process| process.is_twin.subscribe())
     }
 
     /// Sets the quality of the network for later messages.

@@ -24,7 +24,7 @@ type Heads = Vec<(PartitionId, Origin, Position)>;
 impl Nemesis {
     /// Takes snapshots of all machines at the first call, and injects the fault at a later one.
     pub(super) async fn change_past(&mut self, world: &mut World, fault: Fault, model: Option<&Workload>) {
-        if fault != Fault::WrongStart && self.images.is_empty() {
+        if matches!(fault, Fault::RolledBackNode | Fault::RolledBackRegion | Fault::Cloned) && self.images.is_empty() {
             world.trace.log("snapshots of all machines are taken".into());
             self.images = world.all().into_iter().filter_map(|id| Some((id, world.image(id)?))).collect();
             self.backups = world.regions().into_iter().map(|region| world.last_backup(region)).collect();
@@ -36,6 +36,9 @@ impl Nemesis {
         let node = self.pick_node(world);
         match fault {
             Fault::WrongStart => self.start_wrongly(world, node, model).await,
+            Fault::Cloned => self.clone_node(world, node).await,
+            Fault::ExchangedAddresses => self.exchange_addresses(world, node).await,
+            Fault::SilentNameServer => self.silence_name_server(world, node).await,
             Fault::RolledBackNode if world.of_region(0).len() > 1 => self.roll_node_back(world, node).await,
             _ => self.roll_region_back(world, world.region_of(node), model).await,
         }

@@ -29,7 +29,7 @@ pub fn nodes_of(seed: u64) -> u64 {
     if Random::new(seed, 0x40de).percent(35) && reference::Focus::of(seed).is_none() { NODES } else { 1 }
 }
 
-pub(super) fn shape(swarm: &Swarm) -> Shape {
+pub(crate) fn shape(swarm: &Swarm) -> Shape {
     let seed = swarm.seed;
     Shape {
         regions: REGIONS.len(),

@@ -178,3 +178,6 @@ fn clear_control(engine: &MemoryEngine) -> std::io::Result<()> {
     (0..).take(KEYSPACES.len()).for_each(|keyspace| batch.delete_range(Keyspace(keyspace), [0], [u8::MAX; 9]));
     space.write(batch).and_then(|()| space.flush())
 }
+
+#[cfg(test)]
+mod tests;

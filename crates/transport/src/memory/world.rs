@@ -3,9 +3,9 @@
 use crate::link::{Handler, Peer};
 use model::NodeId;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -52,6 +52,14 @@ pub(super) struct Process {
     pub(super) ended: Mutex<Option<Ended>>,
     pub(super) handler: Mutex<Option<Arc<dyn Handler>>>,
     pub(super) tasks: Mutex<JoinSet<()>>,
+    /// The machine that it runs on. A machine has the id of its node, unless it is a spare one.
+    pub(super) host: Mutex<NodeId>,
+    /// The name server's last answer for each peer.
+    pub(super) answers: Mutex<BTreeMap<NodeId, NodeId>>,
+    /// The process of each peer with which it has a connection, whichever of them has dialled.
+    pub(super) connections: Mutex<BTreeMap<NodeId, Weak<Process>>>,
+    /// Whether a peer has refused it, because it knows another process of this node.
+    pub(super) is_twin: watch::Sender<bool>,
 }
 
 #[derive(Clone, Copy)]
@@ -62,6 +70,23 @@ pub(super) struct Ended {
 }
 
 impl Process {
+    fn host(&self) -> NodeId {
+        *self.host.lock().expect("no holder panics")
+    }
+
+    fn connection(&self, to: NodeId) -> Option<Arc<Self>> {
+        self.connections.lock().expect("no holder panics").get(&to)?.upgrade()
+    }
+
+    /// Returns the other running process of this node, if a peer is connected to one.
+    fn rival_at(&self, peer: &Self) -> Option<Arc<Self>> {
+        peer.connection(self.peer.node).filter(|known| !std::ptr::eq(&**known, self) && known.ended().is_none())
+    }
+
+    fn connect(&self, to: &Arc<Self>) {
+        self.connections.lock().expect("no holder panics").insert(to.peer.node, Arc::downgrade(to));
+    }
+
     pub(super) fn end(&self, graceful: bool) {
         self.ended.lock().expect("no holder panics").get_or_insert_with(|| Ended { at: Instant::now(), graceful });
         let handler = self.handler.lock().expect("no holder panics").take();
@@ -98,7 +123,11 @@ pub(super) struct State {
     pub(super) conditions: Arc<dyn Conditions>,
     /// The blocked directions as (from, to), each with the time at which it was cut.
     pub(super) cuts: BTreeMap<(NodeId, NodeId), Instant>,
+    /// The last process of each machine.
     pub(super) processes: BTreeMap<NodeId, Arc<Process>>,
+    /// The names that stand for another machine than their node's.
+    pub(super) names: BTreeMap<NodeId, NodeId>,
+    pub(super) is_name_server_silent: bool,
     pub(super) traffic: Traffic,
 }
 
@@ -126,15 +155,45 @@ impl World {
 
     /// Returns the node `to` and its handler, if a connection exists or can be made.
     pub(super) fn route(&self, from: &Arc<Process>, to: NodeId) -> Option<(Arc<Process>, Arc<dyn Handler>)> {
-        let callee = self.state().processes.get(&to).filter(|callee| !Arc::ptr_eq(callee, from))?.clone();
-        if from.ended().is_some() || callee.ended().is_some() {
+        let is_intact = |callee: &Arc<Process>| {
+            callee.ended().is_none() && self.breaks_at(from, callee).is_none_or(|at| at > Instant::now())
+        };
+        if from.ended().is_some() || to == from.peer.node {
             return None;
         }
-        if self.breaks_at(from, &callee).is_some_and(|at| at <= Instant::now()) {
-            return None;
-        }
+        let known = from.connection(to).filter(is_intact);
+        let is_new = known.is_none();
+        let callee = known.or_else(|| self.look_up(from, to).filter(is_intact))?;
         let handler = callee.handler.lock().expect("no holder panics").clone()?;
-        Some((callee, handler))
+        (!is_new || self.admit(from, &callee)).then_some((callee, handler))
+    }
+
+    /// Returns the process at the address of a node's name, unless it has another node's certificate.
+    fn look_up(&self, from: &Process, to: NodeId) -> Option<Arc<Process>> {
+        let state = self.state();
+        let mut answers = from.answers.lock().expect("no holder panics");
+        if !state.is_name_server_silent {
+            answers.insert(to, state.names.get(&to).copied().unwrap_or(to));
+        }
+        state.processes.get(answers.get(&to)?).filter(|found| found.peer.node == to).cloned()
+    }
+
+    /// Connects two processes. Returns false if the callee still reaches another process of the caller's node.
+    fn admit(&self, caller: &Arc<Process>, callee: &Arc<Process>) -> bool {
+        // The handshake cannot end. The message is lost like any other on that path.
+        if !self.is_up(caller, callee) {
+            return caller.rival_at(callee).is_none();
+        }
+        if caller.rival_at(callee).is_some_and(|rival| self.is_up(&rival, callee)) {
+            caller.is_twin.send_replace(true);
+            return false;
+        }
+        if let Some(replaced) = caller.rival_at(callee) {
+            replaced.connections.lock().expect("no holder panics").remove(&callee.peer.node);
+        }
+        caller.connect(callee);
+        callee.connect(caller);
+        true
     }
 
     /// Returns the delay of a message that leaves now, or `None` if it is lost.
@@ -158,7 +217,8 @@ impl World {
 
     /// Returns whether a message that arrives now is delivered.
     pub(super) fn can_deliver(&self, from: &Process, to: &Process) -> bool {
-        let cut = self.state().cuts.contains_key(&(from.peer.node, to.peer.node));
+        let path = (from.host(), to.host());
+        let cut = self.state().cuts.contains_key(&path);
         !cut && from.ended().is_none() && to.ended().is_none()
     }
 
@@ -168,7 +228,7 @@ impl World {
 
     /// Returns when the connection between two nodes will break if nothing changes, or `None` if it is intact.
     pub(super) fn breaks_at(&self, one: &Process, other: &Process) -> Option<Instant> {
-        let (a, b) = (one.peer.node, other.peer.node);
+        let (a, b) = (one.host(), other.host());
         let cuts = {
             let state = self.state();
             [state.cuts.get(&(a, b)).copied(), state.cuts.get(&(b, a)).copied()]

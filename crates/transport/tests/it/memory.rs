@@ -156,3 +156,41 @@ async fn a_seed_decides_loss_and_order() {
     assert!((60..95).contains(&answered), "{answered} of 100 answered at 10 % loss each way");
     assert!(!first.is_sorted_by_key(|event| event.0), "calls overtake one another");
 }
+
+async fn reaches(link: &MemoryLink, to: NodeId) -> bool {
+    link.call(to, Service::Raft, body(3), DEADLINE).await.is_ok()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_process_is_refused_while_the_first_responds() {
+    let (network, original, _b) = two_nodes(1);
+    assert!(reaches(&original, TWO).await);
+    let spare = NodeId::new(99);
+    network.rename_host(ONE, spare);
+    let clone = network.join(peer(1));
+    let is_twin = |host| *network.twin_signal(host).unwrap().borrow();
+    assert!(!reaches(&clone, TWO).await && is_twin(ONE));
+    assert!(reaches(&original, TWO).await && !is_twin(spare));
+
+    network.partition(&[spare], &[TWO]);
+    assert!(reaches(&clone, TWO).await);
+    network.heal_all();
+    assert!(!reaches(&original, TWO).await && is_twin(spare));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_the_right_address_waits_to_be_dialled() {
+    for is_silent in [true, false] {
+        let (network, a, b) = two_nodes(1);
+        assert!(reaches(&a, TWO).await);
+        drop(b);
+        let restarted = network.join(peer(2));
+        restarted.serve(Arc::new(Echo::default()));
+        match is_silent {
+            true => network.silence_name_server(true),
+            false => network.point_name(ONE, TWO),
+        }
+        assert!(!reaches(&restarted, ONE).await);
+        assert!(reaches(&a, TWO).await && reaches(&restarted, ONE).await);
+    }
+}

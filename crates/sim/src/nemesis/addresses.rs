@@ -1,0 +1,87 @@
+//! Faults of who runs where: a clone, exchanged addresses, and a silent name server.
+//!
+//! The network in memory looks up names and admits processes by the rules of QUIC's links, whose own code runs only
+//! in the drills. Here the model checks what the nodes make of these faults.
+
+use super::{Nemesis, others};
+use crate::world::{SPARE, World};
+use model::NodeId;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The time from the first contact within which one of a node's two processes must be refused.
+const REFUSED_WITHIN: Duration = Duration::from_secs(10);
+/// The time for which clients use one of the two processes.
+const TURN: Duration = Duration::from_millis(150);
+
+impl Nemesis {
+    /// Starts a clone beside its original, or while that is cut off. Clients reach both, and nothing may be lost.
+    pub(super) async fn clone_node(&mut self, world: &mut World, node: NodeId) {
+        let Some(image) = self.images.remove(&node) else { return };
+        // A clone that replaces a region's only node is a region that was rolled back.
+        let is_cut_off = world.of_region(world.region_of(node)).len() > 1 && self.random.percent(50);
+        world.trace.log(format!("{node} is cloned; the original is cut off: {is_cut_off}"));
+        let contact = Instant::now() + if is_cut_off { self.random.millis(500, 9_000) } else { Duration::ZERO };
+        if is_cut_off {
+            world.network.partition(&[SPARE], &world.all());
+        } else {
+            world.network.point_name(node, SPARE);
+        }
+        let mut twin = world.start_clone(node, image).await;
+        let [mut original, mut clone] = [SPARE, node].map(|host| world.network.twin_signal(host).expect("it runs"));
+        let keeps_original = loop {
+            world.divert_clients(&mut twin);
+            if Instant::now() >= contact {
+                world.network.heal_all();
+            }
+            if Instant::now() >= contact + REFUSED_WITHIN {
+                world.trace.finding(format!("pasts: {node} still runs twice"));
+                break true;
+            }
+            // The program exits as soon as a peer refuses it.
+            tokio::select! {
+                biased;
+                _ = clone.wait_for(|is_twin| *is_twin) => break true,
+                _ = original.wait_for(|is_twin| *is_twin) => break false,
+                () = sleep(TURN) => {}
+            }
+        };
+        world.trace.log(format!("a process of {node} exits; the original stays: {keeps_original}"));
+        world.network.point_name(node, node);
+        match keeps_original {
+            true => world.keep_original(twin).await,
+            false => world.keep_clone(twin).await,
+        }
+        self.heal_network(world);
+    }
+
+    /// The two nodes reach the others, but not each other, until their names are corrected.
+    pub(super) async fn exchange_addresses(&mut self, world: &mut World, node: NodeId) {
+        let other = *self.random.pick(&others(world, &[node])).expect("the cluster has other nodes");
+        world.trace.log(format!("{node} and {other} exchange their addresses"));
+        world.network.point_name(node, other);
+        world.network.point_name(other, node);
+        self.restart_for_a_while(world, &[node, other]).await;
+        world.network.point_name(node, node);
+        world.network.point_name(other, other);
+    }
+
+    /// Nodes that restart have no addresses, so they reach only the peers that dial them.
+    pub(super) async fn silence_name_server(&mut self, world: &mut World, node: NodeId) {
+        let nodes = if self.random.percent(50) { world.of_region(world.region_of(node)) } else { vec![node] };
+        world.trace.log(format!("{nodes:?} restart while the name server is silent"));
+        world.network.silence_name_server(true);
+        self.restart_for_a_while(world, &nodes).await;
+        world.network.silence_name_server(false);
+    }
+
+    async fn restart_for_a_while(&mut self, world: &mut World, nodes: &[NodeId]) {
+        for node in nodes {
+            world.crash(*node, 0).await;
+        }
+        for node in nodes {
+            world.start(*node, false).await;
+        }
+        sleep(self.random.millis(1_000, 8_000)).await;
+    }
+}
