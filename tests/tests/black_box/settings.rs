@@ -161,16 +161,39 @@ async fn a_pipeline_is_checked_by_all_nodes_and_one_that_lacks_its_secret_says_s
     assert_eq!(site.run("status").status.code(), Some(3));
 }
 
-#[tokio::test]
-async fn a_rule_in_shadow_and_a_rejected_one_stay_off_after_a_crash_and_an_analyst_saves_an_exception() {
+/// Starts a node with stored settings, on which a changed rule may raise three alerts.
+async fn with_strict_rollout() -> Site {
     let with_rule = |bed: &Bed| {
         append(&bed.path("nodes/eu-1/own/pack/marked.yml"), &rule("old"));
         append(&bed.path("nodes/eu-1/own/packs.toml"), "[[pack]]\nname = 'own'\nfolders = ['pack']\n");
         append(&bed.config("eu-1"), "\n[detection]\nrules = 'own'\nrollout = { alerts_free = 3 }\n");
     };
-    let mut site = Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "1"], with_rule).await, &["eu"]).await;
+    let site = Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "1"], with_rule).await, &["eu"]).await;
     import(&site.bed, &site.admin).await;
     site.shards_report("steady", true).await;
+    site
+}
+
+#[tokio::test]
+async fn a_watched_rule_is_rolled_back_for_a_flood_after_a_crash() {
+    let mut site = with_strict_rollout().await;
+    fs::write(site.bed.path("git/rules/pack/marked.yml"), rule("new")).unwrap();
+    done(&site.push(&[]));
+    site.shards_report("\"phase\":\"shadow\"", true).await;
+    done(&site.run("rules promote marked --reason ours"));
+    site.shards_report("\"phase\":\"watched\"", true).await;
+    site.alerts_after(&[("new", "user-a")]).await;
+    site.bed.kill("eu-1");
+    site.bed.restart("eu-1").await;
+    let users = Vec::from_iter((0..50).map(|number| format!("noisy-{number}")));
+    site.alerts_after(&Vec::from_iter(users.iter().map(|user| ("new", user.as_str())))).await;
+    site.shards_report("would have raised", true).await;
+    site.alerts_after(&[("old", "user-b")]).await;
+}
+
+#[tokio::test]
+async fn a_rule_in_shadow_and_a_rejected_one_stay_off_after_a_crash_and_an_analyst_saves_an_exception() {
+    let mut site = with_strict_rollout().await;
     let file = site.bed.path("git/rules/pack/marked.yml");
     edit(&file, "condition: one", "condition: two");
     fails(&site.push(&[]), "marked.yml:");

@@ -215,8 +215,12 @@ impl KeyState {
     /// Returns whether [`Self::add_late`] leaves nothing to reprocess for an entry that was not awaited: its window is
     /// still open. A baseline also does without a few entries at the end of a window that has thousands.
     pub(super) fn absorbs(&self, plan: &CorrelationPlan, key: &OrderKey) -> bool {
-        let is_open = matches!(&self.folded.window_state, WindowState::Window(window) if window.begins_before(key));
-        is_open || (plan.shape.times_usual().is_some() && key.time_ms.saturating_add(BUSY_MS) >= self.hurried_until_ms)
+        let is_recent = key.time_ms.saturating_add(BUSY_MS) >= self.hurried_until_ms;
+        self.is_window_open_for(key) || (plan.shape.times_usual().is_some() && is_recent)
+    }
+
+    pub(super) fn is_window_open_for(&self, key: &OrderKey) -> bool {
+        matches!(&self.folded.window_state, WindowState::Window(window) if window.begins_before(key))
     }
 
     pub(super) fn holds(&self, key: &OrderKey) -> bool {

@@ -167,7 +167,11 @@ impl WindowState {
                 previous.is_none_or(|previous| !within(&previous.key))
             }
             (Self::Overlap(newest), Shape::Overlap { at_least }) => {
-                add_interval(newest, entry, &within, on_drop) >= *at_least as usize
+                let satisfied = add_interval(newest, entry, &within, on_drop) >= *at_least as usize;
+                // Intervals that had no room ended before the first kept one, and may overlap this one too.
+                let reaches_back = newest.front().is_some_and(|first| start_ms(entry) < first.key.time_ms);
+                lost = u64::from(!satisfied && reaches_back && newest.len() == INTERVALS_MAX);
+                satisfied
             }
             // Further rules only show that the key was active.
             (Self::Window(window), shape) if entry.key.slot > 0 && shape.times_usual().is_some() => {

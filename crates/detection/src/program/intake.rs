@@ -229,6 +229,10 @@ pub(crate) fn ndjson(
         None => received_ms,
     };
     let class_uid = number(slots, system.class_uid, class::BASE)?;
+    // Normalising joins the value's name to its key.
+    if class_uid == class::REGISTRY_VALUE {
+        return Err(SlowPath);
+    }
     let activity_id = number(slots, system.activity_id, 0)?;
     let severity_id = number(slots, system.severity_id, 0)?;
     for (field, value) in [

@@ -93,7 +93,7 @@ transformations:
       - {type: logsource, category: registry_delete}
       - {type: logsource, category: registry_rename}
     mapping:
-      TargetObject: [reg_key.path, reg_value.path]
+      TargetObject: [reg_key.path, reg_value.path, unmapped.registry_target]
       Details: reg_value.data
       EventType: [activity_name, EventType]
       Image: [actor.process.file.path, process.file.path]

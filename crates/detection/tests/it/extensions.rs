@@ -1,7 +1,7 @@
 //! Correlations beyond Sigma: first events, overlapping intervals, baselines, and defaults of fields.
 
 use crate::support::{feed, plain, rules};
-use detection::engine::{Detector, Effect, Input, Options};
+use detection::engine::{COVERAGE_DEGRADED, Detector, Effect, Input, Options};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -78,6 +78,46 @@ fn a_baseline_is_learnt_across_restarts_and_its_alert_says_what_was_usual() {
         .iter()
         .filter_map(|effect| if let Effect::Alert(alert) = effect { Some(&*alert.rule.title) } else { None });
     assert_eq!(titles.collect::<Vec<_>>(), ["Cost: 50, usually at most 4"]);
+}
+
+/// Returns the texts of the alerts about lost coverage. Each event comes with its times of happening and of receipt.
+fn warnings(correlation: &str, events: impl IntoIterator<Item = (u64, u64, Value)>) -> Vec<String> {
+    let rules = rules(&format!(
+        "title: a\nname: a\nlogsource: {{}}\ndetection: {{s: {{kind: call}}, condition: s}}\n---\n\
+         title: c\ncorrelation: {{rules: [a], timespan: 1h, {correlation}}}\n"
+    ));
+    let (mut detector, mut effects) = (Detector::new(rules, Options::default()), Vec::new());
+    let ms = |seconds: u64| crate::support::NOW_MS + seconds * 1_000;
+    for (number, (time_s, received_s, mut fields)) in (0..).zip(events) {
+        fields["kind"] = json!("call");
+        let event = events::Event { received_ms: ms(received_s), ..plain(number, ms(time_s), fields) };
+        detector.step(ms(received_s), Input::Event(event), &mut effects);
+        detector.step(ms(received_s), Input::Tick, &mut effects);
+    }
+    detector.finish(ms(100_000), &mut effects);
+    let text = |effect: &Effect| match effect {
+        Effect::Alert(alert) if &*alert.rule.id == COVERAGE_DEGRADED => Some(alert.events[0].text.clone()),
+        _ => None,
+    };
+    effects.iter().filter_map(text).collect()
+}
+
+#[test]
+fn a_baseline_warns_of_an_event_for_a_window_that_was_judged() {
+    let count = "type: event_count, condition: {gte: 10, times_usual: 3}";
+    let until =
+        |late_s| [(0, 0), (4_000, 4_000), (4_500, 4_500), (late_s, 4_510)].map(|(at, got)| (at, got, json!({})));
+    assert_eq!(warnings(count, until(100)), ["\"c\" may miss something: 1 late entries not evaluated"]);
+    assert_eq!(warnings(count, until(4_100)), [""; 0], "the open window counts it");
+}
+
+#[test]
+fn an_overlap_warns_of_an_interval_that_reaches_back_beyond_those_kept() {
+    let call = |start_s: u64, end_s| (end_s, end_s, json!({"start": crate::support::NOW_MS + start_s * 1_000}));
+    let calls = |last_start_s| (0..300).map(move |at| call(at * 10, at * 10 + 5)).chain([call(last_start_s, 3_100)]);
+    let overlap = "type: overlap, condition: {field: start, gte: 3}";
+    assert_eq!(warnings(overlap, calls(0)), ["\"c\" may miss something: 1 entries of windows forgotten"]);
+    assert_eq!(warnings(overlap, calls(2_000)), [""; 0]);
 }
 
 proptest! {

@@ -103,6 +103,9 @@ fn values_are_what_ocsf_says_for_them() {
     let set = || json!({"class_uid": 201_002, "activity_name": "Set", "reg_value": {"path": "HKLM\\Run"}});
     check("registry_set", "{EventType: SetValue, TargetObject|endswith: Run}", set(), true);
     check("registry_set", "{EventType: DeleteValue}", set(), false);
+    let named = || json!({"class_uid": 201_002, "reg_value": {"path": "HKLM\\Run", "name": "Updater"}});
+    check("registry_set", r"{TargetObject|endswith: '\Run\Updater'}", named(), true);
+    check("registry_set", r"{TargetObject|endswith: '\Run\Other'}", named(), false);
     check("image_load", "{Signed: 'false'}", json!({"Signed": "false"}), true);
 }
 

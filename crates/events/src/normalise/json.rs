@@ -42,6 +42,7 @@ pub(super) fn of_object(object: &Map<String, Value>, received_ms: u64, has_dots:
     draft.class_uid = number(&mut draft, "class_uid", class::BASE);
     draft.activity_id = number(&mut draft, "activity_id", 0);
     draft.severity_id = number(&mut draft, "severity_id", 0);
+    super::ocsf::add_registry_target(draft.class_uid, &mut draft.fields);
     let mut containers = containers::of_object(object);
     if has_dots {
         containers.extend(containers::of_fields(&draft.fields).map(str::to_owned));

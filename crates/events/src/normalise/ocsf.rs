@@ -1,5 +1,21 @@
 //! The version and the classes of OCSF, and Sigma's names for its events by class, activity and operating system.
 
+use crate::event::Fields;
+use serde_json::Value;
+
+/// Adds the path of a registry value as Sysmon and Sigma's rules write it. OCSF has the key and the name apart.
+pub(super) fn add_registry_target(class_uid: u32, fields: &mut Fields) {
+    if class_uid != class::REGISTRY_VALUE {
+        return;
+    }
+    let text = |name| fields.get(name).and_then(Value::as_str);
+    if let (Some(key), Some(name)) = (text("reg_value.path"), text("reg_value.name")) {
+        // Windows calls the value without a name so.
+        let target = format!("{}\\{}", key.trim_end_matches('\\'), if name.is_empty() { "(Default)" } else { name });
+        fields.insert("unmapped.registry_target".into(), target.into());
+    }
+}
+
 /// Returns the product for an operating system, given as OCSF's `device.os.type_id`.
 pub fn product(os_type_id: u64) -> Option<&'static str> {
     match os_type_id {
@@ -62,6 +78,7 @@ pub mod class {
     pub const API_ACTIVITY: u32 = 6003;
     /// Datastore Activity.
     pub const DATASTORE: u32 = 6005;
+    pub const REGISTRY_VALUE: u32 = 201_002;
 }
 
 /// Returns the OCSF category of a class. Class numbers of an extension begin with the extension's number and have the

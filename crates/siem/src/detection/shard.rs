@@ -16,7 +16,7 @@ use super::record::{effect_transaction, match_transaction};
 use super::replay::Replay;
 use super::reprocess::Reprocessor;
 use super::rollout::Rollouts;
-use super::rollout::memo::Memo;
+use super::rollout::memo::{Memo, WATCHED};
 use super::segments::Segments;
 use super::status::{STATUS, Status, StatusPublisher};
 use crate::ingest::follower::Follower;
@@ -170,7 +170,12 @@ impl Runner {
             if runner.has_match_records != streams::has_match_records(&runner.lease.node) {
                 runner.has_match_records = !runner.has_match_records;
                 own = shard.own(&all, runner.has_match_records);
+                let keys = runner.detector.counts().keys;
                 runner.rollouts.replace(Arc::clone(&own), &mut runner.detector);
+                if runner.detector.counts().keys < keys {
+                    let text = "the correlations across regions begin anew, because a second region has come or gone";
+                    runner.lease.degraded(text.into()).await;
+                }
                 runner.publisher.invalidate();
             }
             let round = runner.read(&mut effects);
@@ -265,7 +270,8 @@ impl Runner {
         let rows = self.segments.store(self.detector.take_rows()).into_iter();
         let rows = rows.chain([(CURSOR.to_vec(), Some(encode(&self.cursor)))]);
         let rows = rows.chain(self.late.take_rows()).chain(self.replay.take_rows()).chain(self.examples.take_row());
-        let rows = rows.chain(self.publisher.take_row()).chain(self.take_memo()).collect();
+        let watched = self.rollouts.take_watched().map(|all| (WATCHED.to_vec(), Some(encode(&all))));
+        let rows = rows.chain(self.publisher.take_row()).chain(self.take_memo()).chain(watched).collect();
         self.lease.report(rows, writes).await?;
         (self.reported_ms, self.is_dirty) = (now_ms, false);
         self.reported_matches = self.detector.counts().matches;

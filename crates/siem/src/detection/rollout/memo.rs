@@ -1,14 +1,17 @@
-//! The row from which the next leaseholder learns which rules were active. Rules in shadow then begin their trial
-//! again, and failed ones stay off. That needs stored settings, because only they have the previous rules.
+//! The rows from which the next leaseholder learns which rules were active. Rules in shadow then begin their trial
+//! again, watched ones stay watched, and failed ones stay off. That needs stored settings, because only they have the
+//! previous rules.
 
 use crate::rules::snapshot::RuleSnapshot;
-use detection::rollout::SetId;
+use detection::rollout::{Rollout, SetId};
 use detection::rules::{Assignments, RuleSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(crate) const MEMO: &[u8] = b"m";
+/// The row with the parts that are [`Watched`].
+pub(crate) const WATCHED: &[u8] = b"w";
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Memo {
@@ -33,6 +36,27 @@ pub(crate) struct HeldBack {
     pub failure: Option<String>,
 }
 
+/// A part whose new rules are active and can be rolled back.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Watched {
+    pub before_version: u64,
+    /// Its state at the beginning of the watch. Later alerts are not stored, so the next leaseholder counts anew.
+    pub rollout: Rollout,
+}
+
+/// Returns a shard's share of the rules in those versions of the settings that are still stored.
+pub(crate) async fn load_versions(
+    present: &RuleSnapshot,
+    versions: BTreeSet<u64>,
+    share: impl Fn(&RuleSet) -> Arc<RuleSet>,
+) -> Option<BTreeMap<u64, Arc<RuleSet>>> {
+    let stored = present.stored.clone()?;
+    let load =
+        move || Vec::from_iter(versions.into_iter().filter_map(|version| Some((version, (stored.load)(version)?))));
+    let loaded = tokio::task::spawn_blocking(load).await.ok()?;
+    Some(loaded.iter().map(|(version, all)| (*version, share(all))).collect())
+}
+
 impl Memo {
     /// Returns the rules that were active, unless they are the `present` ones. `share` takes the shard's part of a set.
     pub async fn active(
@@ -40,12 +64,9 @@ impl Memo {
         present: &RuleSnapshot,
         share: impl Fn(&RuleSet) -> Arc<RuleSet>,
     ) -> Option<Arc<RuleSet>> {
-        let stored = present.stored.clone().filter(|now| now.version != self.version || !self.held.is_empty())?;
-        let versions: BTreeSet<u64> = self.held.iter().map(|one| one.before_version).chain([self.version]).collect();
-        let load =
-            move || Vec::from_iter(versions.into_iter().filter_map(|version| Some((version, (stored.load)(version)?))));
-        let loaded = tokio::task::spawn_blocking(load).await.ok()?;
-        let sets: BTreeMap<u64, Arc<RuleSet>> = loaded.iter().map(|(version, all)| (*version, share(all))).collect();
+        present.stored.as_ref().filter(|now| now.version != self.version || !self.held.is_empty())?;
+        let versions = self.held.iter().map(|one| one.before_version).chain([self.version]).collect();
+        let sets = load_versions(present, versions, &share).await?;
         let held = self.held.iter().filter_map(|one| Some((&**sets.get(&one.before_version)?, one.ids.clone())));
         let requested = sets.get(&self.version).cloned().unwrap_or_else(|| share(&present.rules));
         Some(Arc::new(requested.with(&held.collect::<Vec<_>>())))

@@ -20,7 +20,7 @@ use detection::engine::{Detector, Effect};
 use detection::rollout::{self, Input, RolloutLimits, SetId};
 use detection::rules::{Difference, RuleSet};
 use detection::{Owner, RawEvent};
-use memo::HeldBack;
+use memo::{HeldBack, Watched};
 use part::Promotion;
 use part::{Differences, Part};
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +68,8 @@ pub(crate) struct Rollouts {
     changes: Vec<Change>,
     /// Whether a phase has changed since the last [`Self::apply`].
     needs_apply: bool,
+    /// The watched parts as they were last taken, each with whether it had its forecast.
+    taken_watched: Option<Vec<(SetId, bool)>>,
 }
 
 impl Rollouts {
@@ -84,6 +86,7 @@ impl Rollouts {
             events: 0,
             changes: Vec::new(),
             needs_apply: false,
+            taken_watched: None,
         }
     }
 
@@ -186,6 +189,32 @@ impl Rollouts {
         self.record(
             self.parts.iter().filter(|part| part.is_in_shadow()).map(|part| part.change(Kind::Shadow, None)).collect(),
         );
+    }
+
+    /// Returns the watched parts if they have changed since the last call.
+    pub(crate) fn take_watched(&mut self) -> Option<Vec<Watched>> {
+        let parts =
+            || self.parts.iter().filter_map(|part| Some((part, part.trial().filter(|_| !part.is_in_shadow())?)));
+        let now = Some(Vec::from_iter(parts().map(|(part, trial)| (part.now, trial.is_foretold()))));
+        (now != self.taken_watched).then(|| {
+            self.taken_watched = now;
+            parts().map(|(part, _)| part.watched()).collect()
+        })
+    }
+
+    /// Continues the watches of the previous leaseholder. `versions` has the rules from before each change.
+    pub(crate) fn watch_again(&mut self, watched: Vec<Watched>, versions: &BTreeMap<u64, Arc<RuleSet>>) {
+        let mut rollouts: BTreeMap<(u64, SetId), _> =
+            watched.into_iter().map(|one| ((one.before_version, one.rollout.active()), one)).collect();
+        for (version, all) in versions {
+            let found = all.differences(&self.active).into_iter();
+            let found = Vec::from_iter(found.filter_map(|one| Some((rollouts.remove(&(*version, one.now))?, one))));
+            let before = Arc::new(all.part(&found.iter().flat_map(|(_, one)| one.ids.clone()).collect()));
+            for (watched, difference) in found {
+                self.parts.push(Part::new(0, difference, &before, self.limits.clone()).continuing(watched));
+                self.needs_apply = true;
+            }
+        }
     }
 
     pub fn status(&self, now_ms: u64) -> Status {

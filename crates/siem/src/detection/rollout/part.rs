@@ -4,6 +4,7 @@
 //! so that its previous rules stay active, while it is in shadow and after it has failed.
 
 use super::change::{Change, Kind, fault_text};
+use super::memo::Watched;
 use crate::detection::status::RulePhase;
 use crate::rules::snapshot::Forecasts;
 use detection::SemanticHash;
@@ -79,6 +80,15 @@ impl Part {
     /// Ends the trial of a part that has failed under an earlier leaseholder.
     pub(super) fn fail_again(&mut self, failure: String) {
         (self.rollout, self.failure) = (Rollout::new(self.was, self.limits.clone()), Some(failure));
+    }
+
+    pub(super) fn watched(&self) -> Watched {
+        Watched { before_version: self.before_version, rollout: self.rollout.clone() }
+    }
+
+    /// Puts the part into the watch that an earlier leaseholder has begun.
+    pub(super) fn continuing(self, Watched { before_version, rollout }: Watched) -> Self {
+        Self { before_version, rollout, ..self }
     }
 
     pub fn change(&self, kind: Kind, why: Option<Fault>) -> Change {

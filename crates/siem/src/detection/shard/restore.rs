@@ -7,7 +7,7 @@ use crate::detection::record::alert_transaction;
 use crate::detection::replay::Replay;
 use crate::detection::reprocess::Reprocessor;
 use crate::detection::rollout::Rollouts;
-use crate::detection::rollout::memo::{MEMO, Memo};
+use crate::detection::rollout::memo::{MEMO, Memo, WATCHED, Watched, load_versions};
 use crate::detection::segments::{LOOSE, SEGMENT, Segments};
 use crate::detection::status::{STATUS, Status, StatusPublisher};
 use crate::ingest::follower::Follower;
@@ -36,6 +36,12 @@ impl Runner {
             (share(all), if let Some(memo) = &memo { memo.active(snapshot, share).await } else { None });
         let mut rollouts = Rollouts::new(earlier.unwrap_or_else(|| Arc::clone(&own)), snapshot.limits.clone());
         rollouts.version = memo.as_ref().map_or(0, |memo| memo.version);
+        let watched: Vec<Watched> =
+            lease.stored(WATCHED).await.pop().and_then(|(_, row)| decode(&row).ok()).unwrap_or_default();
+        if !watched.is_empty() {
+            let versions = load_versions(snapshot, watched.iter().map(|one| one.before_version).collect(), share).await;
+            rollouts.watch_again(watched, &versions.unwrap_or_default());
+        }
         let (detector, segments, cursor) = restore(&mut lease, rollouts.active()).await?;
         let (late, unreadable) = Reprocessor::restore(&lease).await;
         if unreadable > 0 {
