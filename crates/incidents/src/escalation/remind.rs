@@ -24,7 +24,7 @@ pub enum Mark {
 }
 
 impl Mark {
-    const ALL: [Self; 3] = [Self::Half, Self::ThreeQuarters, Self::Over];
+    pub const ALL: [Self; 3] = [Self::Half, Self::ThreeQuarters, Self::Over];
 
     const fn quarters(self) -> u64 {
         match self {

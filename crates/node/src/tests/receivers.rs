@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use pipeline::sink::{Refused, SinkConfig, Topic};
 use serde_json::{Value, json};
 use siem::detection::record::alert_transaction;
-use siem::types::{IncidentAction, IncidentStatus, Merge, SetStatus, Undo};
+use siem::types::{ClockKind, IncidentAction, IncidentStatus, Merge, SetStatus, Split, StartClock, StopClock, Undo};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,9 +102,40 @@ async fn escalate(topics: &str) {
     until("no page is on its way", async || (fixture.pages("taken") == 7).then_some(())).await;
     fixture.operation(second, merge(first)).await;
     expect([5, 1, 1]).await;
+    let (clock, subject) = (ClockKind::Nis2EarlyWarning, String::from("CSIRT"));
+    let aware_ms = Some(fixture.node.now_ms() - 13 * 3_600_000);
+    let start = StartClock { clock, subject: subject.clone(), aware_ms, limit_hours: None, why: None };
+    let whole = fixture.operation(second, IncidentAction::StartClock(start)).await;
+    expect([6, 2, 2]).await;
+    until("no reminder is on its way", async || (fixture.pages("taken") == 9).then_some(())).await;
+    fixture.operation(second, IncidentAction::StopClock(StopClock { clock, subject, why: "no breach".into() })).await;
+    expect([6, 1, 1]).await;
+    let alerts = vec![whole.alerts[0].id.clone()];
+    let split = fixture.operation(second, IncidentAction::Split(Split { alerts: alerts.clone(), why: None })).await;
+    let alert = alerts[0].parse().unwrap();
+    let part = fixture.topics.incidents.cache.look(|engine| engine.incidents().home(alert)).await.unwrap().unwrap();
+    service.lock().open.entry(format!("incident/{part}")).or_default();
+    let start = StartClock { clock, subject: "BSI".into(), aware_ms, limit_hours: None, why: None };
+    fixture.operation(part, IncidentAction::StartClock(start)).await;
+    let of_part = || service.lock().open.keys().filter(|key| key.contains(&part.to_string())).count();
+    until("the part has its reminder", async || (of_part() == 2).then_some(())).await;
+    let change = split.history.into_iter().find(|note| note.act == "split").unwrap().id;
+    fixture.operation(second, IncidentAction::Undo(Undo { change, why: "related".into() })).await;
+    until("the part has ended", async || (of_part() == 0).then_some(())).await;
+    let stop = StopClock { clock, subject: "BSI".into(), why: "no breach".into() };
+    fixture.operation(second, IncidentAction::StopClock(stop)).await;
     // The id of a merged incident stands for the one that remains.
     fixture.operation(first, RESOLVE).await;
-    expect([5, 0, 0]).await;
+    until("all have ended", async || service.lock().open.is_empty().then_some(())).await;
+
+    let third = fixture.happens(4, "oscar", Severity::Critical).await;
+    let is_open = || service.lock().open.contains_key(&format!("incident/{third}"));
+    until("it is paged", async || is_open().then_some(())).await;
+    let merged = fixture.operation(second, merge(third)).await;
+    until("it has ended", async || (!is_open()).then_some(())).await;
+    let change = merged.history.into_iter().rfind(|note| note.act == "merged").unwrap().id;
+    fixture.operation(second, IncidentAction::Undo(Undo { change, why: "unrelated".into() })).await;
+    until("it is back", async || is_open().then_some(())).await;
 }
 
 #[tokio::test]

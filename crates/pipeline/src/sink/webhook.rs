@@ -10,7 +10,7 @@ mod config;
 mod format;
 
 pub use config::{Header, WebhookConfig, open_proxy};
-pub use format::{Format, dedup_key};
+pub use format::{Format, dedup_key, reminder_key};
 
 use super::http::{self, Secrets};
 use super::{Notification, Refused, Sink, Wants};
@@ -81,7 +81,7 @@ impl Webhook {
     /// Sends the requests of a notification. A retry leaves out the accepted ones, which could use up a rate limit.
     async fn post(&self, notification: &Notification) -> Result<(), Refused> {
         let mut done = self.accepted.lock().remove(&notification.key).unwrap_or_default();
-        let mut bodies = self.format.bodies(notification, &self.routing_key)?;
+        let mut bodies = self.format.bodies(notification, &self.routing_key, &self.wants)?;
         bodies.retain(|body| !done.contains(body));
         for body in bodies {
             if let Err(refused) = self.request(notification, body.clone()).await {

@@ -35,7 +35,8 @@ impl Format {
     /// Returns whether a notification is sent in this format. People read the services, so they get only an incident's
     /// news.
     pub(super) fn reports(self, notification: &Notification) -> bool {
-        let is_routine = |details: Value| details["unmapped"].get("news").is_some_and(Value::is_null);
+        let is_routine =
+            |details: Value| !has_news(&details) && (self != Self::Pagerduty || ended_keys(&details).next().is_none());
         self == Self::Holdfast
             || notification.topic != Topic::Incident
             || !serde_json::from_str::<Value>(&notification.body).is_ok_and(is_routine)
@@ -49,17 +50,30 @@ impl Format {
         let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
         let Ok(severity) = Severity::deserialize(&details["unmapped"]["alarm_severity"]) else { return false };
         let admits = |topic| wants.admit(&Notification { topic, severity, ..notification.clone() });
-        admits(Topic::Incident) || admits(Topic::Page) && paged_steps(&details).next().is_some()
+        admits(Topic::Incident)
+            || admits(Topic::Page) && paged_steps(&details).chain(ended_keys(&details)).next().is_some()
     }
 
     /// Returns the bodies of a notification's requests.
-    pub(super) fn bodies(self, notification: &Notification, routing_key: &str) -> Result<Vec<String>, Refused> {
+    pub(super) fn bodies(
+        self,
+        notification: &Notification,
+        routing_key: &str,
+        wants: &Wants,
+    ) -> Result<Vec<String>, Refused> {
         Ok(match self {
             Self::Holdfast => vec![message::json(notification)?],
             Self::Slack => vec![slack(notification).to_string()],
             Self::Pagerduty => {
                 let others = combined(notification).into_iter().map(|page| pagerduty(&page, routing_key).to_string());
-                for_all_steps(notification, pagerduty(notification, routing_key)).into_iter().chain(others).collect()
+                let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
+                let resolve = |key| json!({ "routing_key": routing_key, "event_action": "resolve", "dedup_key": key });
+                let ended = ended_keys(&details).map(|key| resolve(key).to_string());
+                let own = pagerduty(notification, routing_key);
+                // A sink that gets the notification only for the keys that it ends must not trigger its incident.
+                let is_wanted = has_news(&details) && (own["event_action"] != "trigger" || wants.admit(notification));
+                let is_sent = is_wanted || ended_keys(&details).next().is_none();
+                for_all_steps(notification, own).into_iter().filter(|_| is_sent).chain(others).chain(ended).collect()
             }
         })
     }
@@ -187,6 +201,25 @@ fn paged_steps(details: &Value) -> impl Iterator<Item = &Value> {
     details["unmapped"]["paged_steps"].as_array().into_iter().flatten()
 }
 
+/// Returns the keys that a change of an incident resolves beside the incident's own.
+fn ended_keys(details: &Value) -> impl Iterator<Item = &Value> {
+    details["unmapped"]["ended_keys"].as_array().into_iter().flatten()
+}
+
+fn has_news(details: &Value) -> bool {
+    !details["unmapped"].get("news").is_some_and(Value::is_null)
+}
+
+/// Returns PagerDuty's key for the reminders of one mark of a deadline, or `None` for another page.
+pub fn reminder_key(page: &Value) -> Option<String> {
+    let [incident, clock, mark, subject] = ["incident", "clock", "mark", "subject"].map(|name| page[name].as_str());
+    Some(within_limit(format!("incident/{}/{}/{}/{}", incident?, clock?, mark?, subject?)))
+}
+
+fn within_limit(key: String) -> String {
+    if key.len() > DEDUP_KEY_BYTES_MAX { blake3::hash(key.as_bytes()).to_hex().to_string() } else { key }
+}
+
 /// Returns the key of a page's step. PagerDuty wakes nobody for a key that is open, so only the very first step has
 /// the key of its incident.
 fn step_key(page: &Value) -> Option<String> {
@@ -198,16 +231,17 @@ fn step_key(page: &Value) -> Option<String> {
     })
 }
 
-/// Returns PagerDuty's key: one for all changes of an incident, one for all pages of a step, and for anything else,
-/// such as the reminder of a deadline, the notification's own.
+/// Returns PagerDuty's key: one for all changes of an incident, one for all pages of a step or of a deadline's mark,
+/// and for anything else the notification's own.
 pub fn dedup_key(notification: &Notification) -> String {
     let shared = match notification.topic {
         Topic::Incident => notification.key.split('/').nth(1).map(|id| format!("incident/{id}")),
-        Topic::Page => step_key(&serde_json::from_str(&notification.body).unwrap_or_default()),
+        Topic::Page => {
+            serde_json::from_str(&notification.body).ok().and_then(|page| step_key(&page).or(reminder_key(&page)))
+        }
         _ => None,
     };
-    let key = shared.unwrap_or_else(|| notification.key.clone());
-    if key.len() > DEDUP_KEY_BYTES_MAX { blake3::hash(key.as_bytes()).to_hex().to_string() } else { key }
+    within_limit(shared.unwrap_or_else(|| notification.key.clone()))
 }
 
 /// Names the tenants whose events a notification is about, which the platform's rules find for all. Else its owner.
@@ -311,7 +345,9 @@ mod tests {
         let other =
             json!({"key": "page/c", "incident": "8", "title": "Fraud", "severity": "low", "round": 1, "step": 1});
         let body = json!({"incident": "7", "round": 1, "step": 1, "also": [other]});
-        let bodies = Format::Pagerduty.bodies(&notice(Topic::Page, "page/b", "Brute force", &body), "R").unwrap();
+        let bodies = Format::Pagerduty
+            .bodies(&notice(Topic::Page, "page/b", "Brute force", &body), "R", &Wants::default())
+            .unwrap();
         let events: Vec<Value> = bodies.iter().map(|body| serde_json::from_str(body).unwrap()).collect();
         assert_eq!(events.iter().map(|one| &one["dedup_key"]).collect::<Vec<_>>(), ["incident/7", "incident/8"]);
         assert_eq!([&events[1]["payload"]["summary"], &events[1]["payload"]["severity"]], ["Fraud", "info"]);

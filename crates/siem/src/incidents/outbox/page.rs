@@ -91,7 +91,9 @@ pub(super) fn obsolete_reason<'a>(
     mut others: impl Iterator<Item = &'a Notification>,
 ) -> Option<String> {
     let fields = body(page)?;
-    let incident = engine.incidents().get(fields.incident)?;
+    let Some(incident) = engine.incidents().get(fields.incident) else {
+        return engine.incidents().survivor(fields.incident).map(|_| "its split was undone in the meantime".to_owned());
+    };
     // A reminder is wanted while its deadline is open. Any other page is wanted until the escalation stops, or until a
     // later page about the same incident waits for the same contact.
     if let Some(kind) = fields.clock {

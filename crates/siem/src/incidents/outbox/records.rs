@@ -3,21 +3,17 @@
 //! A shared alert has a second form, as an alert of the tenant that it is about, so that this tenant's checks apply to
 //! its delivery. An incident has none: one of the platform may hold alerts about other tenants.
 
-use super::page::PAGE;
 use super::queue::Source;
 use crate::incidents::cache::{Cache, shared_with};
 use crate::incidents::change_log::ChangeLogEntry;
 use api::ApiResult;
 use detection::Alert;
-use incidents::escalation::State;
 use incidents::{Change, ChangeKind, Entry, Incident, IncidentEngine};
 use machine::command::Select;
 use machine::control::platform::{self, ONLY};
 use model::{FieldState, Value};
-use pipeline::sink::webhook::dedup_key;
 use pipeline::sink::{Notification, Topic};
 use replica::Node;
-use std::collections::BTreeSet;
 
 /// The forms of one notification. A sink gets at most one of them.
 struct Forms {
@@ -92,11 +88,11 @@ async fn from_json(cache: &Cache, source: &Source, json: &str) -> ApiResult<Vec<
             let engine = &*state.refresh_with(node, change.incident)?;
             let Some(incident) = engine.get(change.incident) else { return Ok(Vec::new()) };
             let Some(entry) = incident.history.iter().find(|entry| entry.id == id) else { return Ok(Vec::new()) };
-            let mut all = vec![of_incident(node, incident, entry)?];
+            let mut all = vec![of_incident(node, engine, incident, entry)?];
             for other in also_changed(engine, incident, entry) {
                 let earlier = other.history.iter().filter(|one| one.change.counts_at() < entry.change.counts_at());
                 let entry = Entry { revision: earlier.count() as u64 + 1, reopens: false, ..entry.clone() };
-                all.push(of_incident(node, other, &entry)?);
+                all.push(of_incident(node, engine, other, &entry)?);
             }
             Ok(all)
         }
@@ -130,20 +126,10 @@ fn also_changed<'a>(engine: &'a IncidentEngine, incident: &'a Incident, entry: &
     merged.take_while(|one| one.id != incident.id).collect()
 }
 
-/// Returns the notification of a change. Once the alarm is over, it names the steps that a pager has to end.
-fn of_incident(node: &Node, incident: &Incident, entry: &Entry) -> ApiResult<Forms> {
+/// Returns the notification of a change, with what a pager needs to know.
+fn of_incident(node: &Node, engine: &IncidentEngine, incident: &Incident, entry: &Entry) -> ApiResult<Forms> {
     let mut notification = Notification::of_incident(incident, entry);
-    let mut body: serde_json::Value = serde_json::from_str(&notification.body).unwrap_or_default();
-    if body["unmapped"]["news"].is_string() && State::of(incident).stop.is_some() {
-        let mut steps = BTreeSet::new();
-        for id in &incident.notified {
-            let page = node.json_record::<Notification>(platform::NOTICES, &format!("{PAGE}{id}"))?;
-            steps.extend(page.map(|(_, page)| dedup_key(&page)));
-        }
-        body["unmapped"]["paged_steps"] = steps.into_iter().collect();
-        body["unmapped"]["alarm_severity"] = serde_json::json!(incident.alarm.severity);
-        notification.body = body.to_string();
-    }
+    super::pager::add_keys(node, engine, incident, entry, &mut notification)?;
     Ok(Forms::only(notification))
 }
 
