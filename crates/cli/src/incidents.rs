@@ -6,6 +6,7 @@ mod list;
 mod lookup;
 pub mod mutes;
 pub mod notifications;
+mod seen;
 pub mod soc;
 mod target;
 pub mod tickets;

@@ -14,7 +14,7 @@ use crate::sharing::{is_shared, is_unseen};
 use crate::state::Incident;
 use crate::status::Status;
 use crate::{ALERTS_MAX, ALERTS_MERGED_MAX, ENTITIES_MAX, HISTORY_MAX, LOG_MAX, SPAN_MAX_MS};
-use detection::alert::{Alert, Entity, Severity};
+use detection::alert::{Alert, Entity, EntityKind, Severity};
 use detection::entity_counts::EntityCounts;
 use detection::id::{AlertId, ChangeId, Digest, IncidentId};
 use model::{Hlc, RegionId};
@@ -146,10 +146,11 @@ impl IncidentEngine {
                 let line = incident.and_then(|incident| incident.alerts.get(&alert));
                 let whom = line.map_or_else(EntityCounts::default, |line| whom.newer_than(&line.whom()));
                 whom.iter().for_each(|(entity, _)| self.presence.note(entity, last_ms));
-                // A scan finds new targets all the time. A critical burst grows only if the attacker gets in again.
+                // Guessing brings new names and addresses all the time, so only another host is news. A critical burst
+                // grows only if the attacker gets in again.
                 let is_unseen = incident.zip(line).is_some_and(|(incident, line)| {
-                    line.severity == Severity::Critical
-                        && is_unseen(incident, line.severity, whom.iter().map(|(entity, _)| entity), now_ms)
+                    let is_news = |one: &&Entity| line.severity == Severity::Critical || one.kind == EntityKind::Host;
+                    is_unseen(incident, line.severity, whom.iter().map(|(entity, _)| entity).filter(is_news), now_ms)
                 });
                 let kind = ChangeKind::AlertExtended { alert, count, last_ms, whom, is_unseen };
                 self.update_alert(now_ms, alert, kind, effects);

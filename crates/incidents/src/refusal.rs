@@ -37,7 +37,7 @@ pub enum Refusal {
     #[error("the incident cannot go there from where it stands")]
     Transition,
     /// A reporting obligation is open.
-    #[error("a breach clock is still running")]
+    #[error("a reporting deadline is still running: record that it is met, or stop it")]
     ClockRunning,
     /// The incidents belong to different tenants.
     #[error("the incidents belong to different tenants")]

@@ -45,7 +45,11 @@ pub fn program() -> PathBuf {
 
 /// Runs a command of the program to its end.
 pub fn holdfast(arguments: &[&str]) -> Output {
-    Command::new(program()).args(arguments).output().expect("the program can be run")
+    Command::new(program())
+        .args(arguments)
+        .env("XDG_STATE_HOME", std::env::temp_dir())
+        .output()
+        .expect("the program can be run")
 }
 
 /// Returns the output of a command, from both streams.

@@ -258,6 +258,41 @@ async fn an_incident_is_worked_on_from_the_command_line() {
 }
 
 #[tokio::test]
+async fn a_verdict_covers_only_what_the_command_line_has_shown() {
+    let laboratory = Laboratory::start("1").await;
+    let run = |words: &str| laboratory.command(&Vec::from_iter(["incidents"].into_iter().chain(words.split(' '))));
+    laboratory.happens("forced", "ann").await;
+    laboratory.happens("forced", "bob").await;
+    let (ann, bob) = (id_of(&laboratory.incident("ann", 1).await), id_of(&laboratory.incident("bob", 1).await));
+    assert!(run("list").1.contains("2 × "));
+    laboratory.happens("forced", "eve").await;
+    let eve = id_of(&laboratory.incident("eve", 1).await);
+    let event =
+        json!({"product": "laboratory", "kind": "forced", "user": {"name": "ann"}, "device": {"hostname": "vault"}});
+    laboratory.soc.ask(Method::POST, "/v1/events").body("application/x-ndjson", event.to_string()).send().await.is(202);
+    laboratory.incident("ann", 2).await;
+
+    let close = format!("close {ann} --alike --cause tests --actions none");
+    let (done, text) = run(&close);
+    assert!(!done && text.contains("since you saw it"), "{text}");
+    assert!(run(&format!("show {ann}")).1.contains("vault"));
+    let (done, text) = run(&close);
+    assert!(done && text.contains(&format!("as they are now: {eve}.")), "{text}");
+    for (id, status) in [(&ann, "closed"), (&bob, "closed"), (&eve, "new")] {
+        assert_eq!(laboratory.soc.get(&format!("/v1/incidents/{id}")).await.is(200).json()["status"], status);
+    }
+
+    assert!(run("list").0);
+    laboratory.happens("wiped", "mallory").await;
+    let other = id_of(&laboratory.incident("mallory", 1).await);
+    let merged = laboratory.act(&other, "merge", json!({"incidents": [eve]})).await;
+    let (done, text) = run(&format!("ack {eve}"));
+    assert!(!done && text.contains("was merged into"), "{text}");
+    let (done, text) = run(&format!("split {other} {:.8}", id_of(&merged["alerts"][0])));
+    assert!(done, "{text}");
+}
+
+#[tokio::test]
 async fn the_events_of_a_user_lack_the_observations_that_contain_the_name() {
     let laboratory = Laboratory::start("1").await;
     let (done, text) = laboratory.command(&["controls", "setup"]);
@@ -271,6 +306,19 @@ async fn the_events_of_a_user_lack_the_observations_that_contain_the_name() {
     let id = id_of(&laboratory.incident("root", 1).await);
     let (_, around) = laboratory.command(&["incidents", "events", &id, "--json"]);
     assert!(around.contains("forced by root") && !around.contains("observations/root-key"), "{around}");
+}
+
+#[tokio::test]
+async fn the_events_have_the_processes_of_the_host_during_the_incident() {
+    let (laboratory, at_ms) = (Laboratory::start("1").await, now_ms());
+    let process = |time, name| json!({"type": "EXECVE", "time": time, "device": {"hostname": "web"}, "message": name});
+    let mut forced = json!({"product": "laboratory", "kind": "forced", "time": at_ms, "user": {"name": "ann"}});
+    forced["device"] = json!({"hostname": "web"});
+    let lines = format!("{}\n{}\n{forced}", process(at_ms - 60_000, "earlier"), process(at_ms, "meanwhile"));
+    laboratory.soc.ask(Method::POST, "/v1/events").body("application/x-ndjson", lines).send().await.is(202);
+    let id = id_of(&laboratory.incident("ann", 1).await);
+    let (_, around) = laboratory.command(&["incidents", "events", &id, "--json"]);
+    assert!(around.contains("meanwhile") && !around.contains("earlier"), "{around}");
 }
 
 #[tokio::test]

@@ -2,11 +2,12 @@
 
 use super::list::List;
 use super::lookup::{around, find};
+use super::seen;
 use super::target::{Many, One};
 use super::view;
 use crate::connection::{Client, Remote};
 use crate::security::searches;
-use crate::terminal::show::{parse_span, parse_time, plain, text, time, word};
+use crate::terminal::show::{complete, parse_span, parse_time, plain, text, time, word};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -155,6 +156,8 @@ pub enum Command {
     },
 }
 
+const ALERT_ID_CHARACTERS: usize = 64;
+
 /// Commands for deadlines to report an incident.
 #[derive(Subcommand)]
 pub enum DeadlineCommand {
@@ -211,12 +214,18 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     match command {
         Command::List(list) => {
             let found = client.get(&list.path(remote.json)).await?;
+            if !remote.json {
+                seen::remember(&found.read::<IncidentList>()?.incidents);
+            }
             remote.print(&found, |found: IncidentList| match found.incidents.is_empty() && list.omits_closed() {
                 true => "No incidents. Closed ones need --status open,closed.".into(),
                 false => view::table(&found.incidents, found.total),
             })
         }
-        Command::Show(one) => remote.print(&client.get(&one.path(client).await?).await?, view::describe),
+        Command::Show(one) => remote.print(&client.get(&one.path(client).await?).await?, |shown: IncidentView| {
+            seen::remember(std::slice::from_ref(&shown.summary));
+            view::describe(shown)
+        }),
         Command::Timeline(one) => {
             remote.print(&client.get(&(one.path(client).await? + "/timeline")).await?, view::timeline)
         }
@@ -246,7 +255,13 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             }
             one.act(remote, client, "merge", Merge { incidents, why }).await
         }
-        Command::Split { one, alerts, why } => one.act(remote, client, "split", Split { alerts, why }).await,
+        Command::Split { one, mut alerts, why } => {
+            let incident: IncidentView = client.read(&one.path(client).await?).await?;
+            for alert in alerts.iter_mut().filter(|alert| alert.len() < ALERT_ID_CHARACTERS) {
+                *alert = complete("alert", alert, incident.alerts.iter().map(|one| one.id.clone()))?;
+            }
+            one.act(remote, client, "split", Split { alerts, why }).await
+        }
         Command::Undo { one, change, why } => one.act(remote, client, "undo", Undo { change, why }).await,
         Command::Deadline(command) => deadline(remote, client, command).await,
         Command::PostMortem { one, text } => one.act(remote, client, "post-mortem", Comment { text }).await,

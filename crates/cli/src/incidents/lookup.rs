@@ -16,6 +16,10 @@ pub async fn find(client: &Client, id: &str) -> anyhow::Result<String> {
         return Ok(encode(id));
     }
     let found: IncidentList = client.read(&query("/v1/incidents", [("text", Some(id.to_owned()))])).await?;
+    anyhow::ensure!(
+        found.incidents.iter().any(|one| one.id.starts_with(id)),
+        "no incident's id begins with '{id}': if it was merged, `holdfast incidents list` has the one that remains"
+    );
     show::complete("incident", id, found.incidents.into_iter().map(|one| one.id))
 }
 
@@ -34,8 +38,10 @@ pub fn around(incident: &IncidentView, around_ms: u64, limit: usize) -> Option<E
     // The nodes' checks of themselves have no actor, but a name such as `root-key` can contain that of a user.
     let actors = terms(&["user", "address", "badge", "session"]);
     let actors = actors.map(|terms| format!("({terms}) not (source:audit resource:observations*)"));
-    // The record with a process's arguments names nobody.
-    let processes = terms(&["host"]).map(|hosts| format!(" or (type:EXECVE ({hosts}))")).unwrap_or_default();
+    // auditd's records of a process may name nobody. A host starts many, so only those during the incident count.
+    let [from, to] = [summary.first_ms, summary.last_ms.saturating_add(1_000)].map(show::time);
+    let during = |hosts| format!(" or ((type:EXECVE or type:SYSCALL) ({hosts}) time>=\"{from}\" time<\"{to}\")");
+    let processes = terms(&["host"]).map(during).unwrap_or_default();
     let terms = actors.map(|actors| format!("({actors}){processes}")).or_else(|| terms(&["host", "node"]))?;
     // An incident of the platform can concern users of any tenant.
     let tenant = match summary.tenant.as_deref() {

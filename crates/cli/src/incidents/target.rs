@@ -1,6 +1,7 @@
 //! The incidents that a command applies to: one, or several.
 
 use super::lookup::find;
+use super::seen;
 use super::view::{changed, table};
 use crate::connection::{Client, Remote, Response};
 use crate::terminal::show;
@@ -8,8 +9,13 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use serde::Serialize;
 use serde_json::{Value, json};
-use siem::types::{IncidentList, IncidentView};
+use siem::types::{IncidentList, IncidentSummary, IncidentView};
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The actions that stop the paging, or may.
+const VERDICTS: [&str; 3] = ["acknowledge", "status", "close"];
+/// The actions by which analysts widen an incident themselves.
+const WIDENING: [&str; 3] = ["merge", "undo", "status"];
 
 #[derive(Args)]
 pub struct One {
@@ -24,10 +30,13 @@ pub struct Many {
     /// Other incidents to apply this to, separated by commas.
     #[arg(long, value_delimiter = ',')]
     pub also: Vec<String>,
-    /// Also apply this to the incidents that `list` shows in the same row, except those that have opened or
-    /// got a new entity since this one last did.
+    /// Also apply this to the incidents that `list` has shown in the same row, except those that have got a new
+    /// entity since.
     #[arg(long)]
     alike: bool,
+    /// Acknowledge, resolve or close an incident even if it has got a new entity since `list` or `show` showed it.
+    #[arg(long)]
+    force: bool,
 }
 
 impl One {
@@ -39,6 +48,7 @@ impl One {
     /// Posts an action, and prints the changed incident.
     pub async fn act(&self, remote: &Remote, client: &Client, action: &str, body: impl Serialize) -> Result<()> {
         let response = client.post(&format!("{}/{action}", self.path(client).await?), &body).await?;
+        remember_own_change(action, &[response.read::<IncidentView>()?.summary]);
         remote.print(&response, |after: IncidentView| format!("{}\n{}", changed(&after), table(&[after.summary], 0)))
     }
 }
@@ -50,18 +60,21 @@ impl Many {
         for id in &self.also {
             ids.push(find(client, id).await?);
         }
+        for id in ids.iter().filter(|_| VERDICTS.contains(&action) && !self.force) {
+            refuse_if_widened(client, id).await?;
+        }
         if self.alike {
-            let (seen, later) = row_of(client, &ids[0]).await?;
+            let (shown, later) = row_of(client, &ids[0]).await?;
             if !later.is_empty() {
                 eprintln!(
-                    "Left out, because they have opened or widened later: {}. Name them with --also.",
+                    "Left out, because you have not seen them as they are now: {}. Name them with --also.",
                     later.join(",")
                 );
             }
-            ids.extend(seen);
+            ids.extend(shown);
         }
-        let mut seen = BTreeSet::new();
-        ids.retain(|id| seen.insert(id.clone()));
+        let mut distinct = BTreeSet::new();
+        ids.retain(|id| distinct.insert(id.clone()));
         if let [id] = ids.as_slice() {
             return One { id: id.clone() }.act(remote, client, action, body).await;
         }
@@ -75,6 +88,7 @@ impl Many {
         let after: Vec<IncidentView> = Response(json!(done)).read()?;
         if let Some(note) = after.first().map(changed) {
             let summaries: Vec<_> = after.into_iter().map(|one| one.summary).collect();
+            remember_own_change(action, &summaries);
             remote
                 .print(&Response(json!({"incidents": done})), |_: Value| format!("{note}\n{}", table(&summaries, 0)))?;
         }
@@ -83,7 +97,33 @@ impl Many {
     }
 }
 
-/// Returns the incidents in the row of one: those that a list with its id has shown, and those that have widened since.
+fn remember_own_change(action: &str, after: &[IncidentSummary]) {
+    for one in after.iter().filter(|one| WIDENING.contains(&action) && seen::widened_ms(&one.id).is_some()) {
+        seen::remember(std::slice::from_ref(one));
+    }
+}
+
+async fn refuse_if_widened(client: &Client, id: &str) -> Result<()> {
+    let Some(seen_ms) = seen::widened_ms(id) else { return Ok(()) };
+    let now: IncidentView = client.read(&format!("/v1/incidents/{id}")).await?;
+    // The action would apply to the other one.
+    if let Some(into) = &now.summary.merged_into {
+        ensure!(
+            seen::widened_ms(into).is_some(),
+            "incident {id:.8} was merged into {into:.8}, so nothing was changed: read `holdfast incidents show {into:.8}`"
+        );
+        return Box::pin(refuse_if_widened(client, into)).await;
+    }
+    ensure!(
+        now.summary.widened_ms <= seen_ms,
+        "incident {id:.8} has reopened or got a new user, address or host since you saw it, so nothing was changed: \
+         read `holdfast incidents show {id:.8}`, or give --force"
+    );
+    Ok(())
+}
+
+/// Returns the incidents in the row of one: those that were shown as they are, and the others. Without a remembered
+/// view the row's id tells, because a row has the id of the incident that has widened last.
 async fn row_of(client: &Client, id: &String) -> Result<(Vec<String>, Vec<String>)> {
     let list = async |path: &str| {
         let pages = client.pages(path, usize::MAX, |page: IncidentList| page.next).await?;
@@ -93,5 +133,8 @@ async fn row_of(client: &Client, id: &String) -> Result<(Vec<String>, Vec<String
     let row = rows.find(|row| row.contains(id)).unwrap_or_default();
     let widened: BTreeMap<String, u64> =
         list("/v1/incidents").await?.map(|one| (one.id, one.widened_ms.max(one.opened_ms))).collect();
-    Ok(row.into_iter().partition(|other| widened.get(other) <= widened.get(id)))
+    let is_remembered = seen::widened_ms(id).is_some();
+    let seen_ms = |other: &String| if is_remembered { seen::widened_ms(other) } else { widened.get(id).copied() };
+    let others = row.into_iter().filter(|other| other != id);
+    Ok(others.partition(|other| widened.get(other).copied() <= seen_ms(other)))
 }

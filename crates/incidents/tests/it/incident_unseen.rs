@@ -56,6 +56,19 @@ fn a_critical_burst_that_reaches_another_host_pages_again() {
 }
 
 #[test]
+fn a_high_burst_pages_again_for_another_host_but_not_for_another_name() {
+    let (mut engine, _) = quiet(IncidentCommand::Acknowledge);
+    let burst = login(2, High, "203.0.113.1", "test");
+    let alert = burst.id;
+    step(&mut engine, NOW_MS, Input::Alert(burst));
+    for (count, new, expected) in [(2, entity(User, "guest"), false), (3, entity(Host, "billing"), true)] {
+        let whom = EntityCounts::of([(new, count)], 0);
+        let (after, _) = step(&mut engine, NOW_MS, Input::Extended { alert, count, last_ms: NOW_MS, whom });
+        assert_eq!(pages(&after), expected, "{count}");
+    }
+}
+
+#[test]
 fn the_mute_of_one_user_does_not_cover_a_serious_alert_about_two() {
     let (subject, until_ms) = (Subject::Entity(entity(User, "ann")), NOW_MS + HOUR_MS);
     let mutes = [mute(subject)];
