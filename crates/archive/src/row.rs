@@ -106,11 +106,17 @@ impl Row {
     pub(crate) fn of(entry: &Entry) -> Self {
         let Entry { tenant, source, event } = entry;
         let services = Some(&event.logsource.services).filter(|all| !all.is_empty()).map(|all| all.join(","));
+        // OCSF lets a sender give the outcome by its number alone.
+        let status = match event.fields.get("status_id").and_then(serde_json::Value::as_u64) {
+            Some(1) => Some("Success"),
+            Some(2) => Some("Failure"),
+            _ => None,
+        };
         let parts = Parts {
             tenant,
             position: event.position.as_ref(),
             source: *source,
-            text: &|name| event.text(name),
+            text: &|name| event.text(name).or(status.filter(|_| name == "status")),
             product: event.logsource.product.as_deref(),
             service: services.as_deref(),
             fields: &json(&event.fields),

@@ -357,6 +357,11 @@ fn term(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr, ArchiveEr
             let has_text = like(col("fields"), &format!("*{}*", value.rsplit('\\').next().unwrap_or(value)));
             let of_auditd =
                 AUDITD_USERS.map(|field| functions::matches().call(vec![col("fields"), lit(field), lit(value)]));
+            // Unless its log is enriched, auditd names root only by number.
+            let own = match value.eq_ignore_ascii_case("root") {
+                true => own.or(text_term("service", Op::Is, "auditd")?.and(json_field_term("uid", op, "0", true)?)),
+                false => own,
+            };
             Ok(own.or(has_text.and(of_auditd.into_iter().fold(any_field(EntityKind::User, value), Expr::or))))
         }
         kind if *kind == time_type() => {
@@ -401,6 +406,11 @@ fn text_term(column: &str, op: Op, value: &str) -> Result<Expr, ArchiveError> {
     }
     if column == "src_address" && value.contains('/') {
         return Ok(functions::in_network().call(vec![col(column), lit(value)]));
+    }
+    // An event may have several services, which the column joins by commas.
+    if column == "service" {
+        let patterns = [format!("{value},*"), format!("*,{value}"), format!("*,{value},*")];
+        return Ok(patterns.iter().fold(like(col(column), value), |any, one| any.or(like(col(column), one))));
     }
     if value.contains(['*', '?']) {
         return Ok(like(col(column), value));

@@ -46,6 +46,7 @@ fn terms_find_decoded_arguments_and_the_second_user_of_an_event() {
         // The argument is `nc 192.0.2.66`.
         r#"type=EXECVE msg=audit(1795467600.000:7): a0="sh" a1=6E63203139322E302E322E3636"#,
         r#"{"Channel":"Security","EventID":4724,"SubjectUserName":"Ann","TargetUserName":"bob"}"#,
+        "type=SYSCALL msg=audit(1795467600.000:8): syscall=59 success=yes pid=7 uid=0",
     ];
     for (sequence, line) in (0..).zip(lines) {
         let position = Some(Position { stream: "events/eu".into(), sequence });
@@ -58,9 +59,11 @@ fn terms_find_decoded_arguments_and_the_second_user_of_an_event() {
             NOW_MS,
         );
     }
-    for (query, expected) in [("192.0.2.66", 0), ("type:EXECVE", 0), ("user:ann", 1), ("user:bob", 1)] {
+    for (query, expected) in [("192.0.2.66", 0), ("type:EXECVE", 0), ("user:ann", 1), ("user:bob", 1), ("user:root", 2)]
+    {
         assert_eq!(text(&archive, query), [expected], "{query}");
     }
+    assert_eq!(["service:auditd", "service:audit"].map(|query| text(&archive, query).len()), [2, 0]);
 }
 
 #[test]
