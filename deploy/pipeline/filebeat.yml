@@ -4,6 +4,7 @@
 
 filebeat.inputs:
   # An application in Entra with the permission ActivityFeed.Read of the Office 365 Management APIs.
+  # Filebeat 9 still has this input, and logs that it is deprecated.
   - type: o365audit
     tenant_id: ${M365_TENANT}
     application_id: ${M365_APPLICATION}
@@ -16,6 +17,10 @@ filebeat.inputs:
   - type: httpjson
     interval: 1m
     request.url: https://${OKTA_DOMAIN}/api/v1/logs
+    request.rate_limit:
+      limit: '[[.last_response.header.Get "X-Rate-Limit-Limit"]]'
+      remaining: '[[.last_response.header.Get "X-Rate-Limit-Remaining"]]'
+      reset: '[[.last_response.header.Get "X-Rate-Limit-Reset"]]'
     request.transforms:
       - set: {target: header.Authorization, value: "SSWS ${OKTA_TOKEN}"}
       - set:
@@ -40,11 +45,9 @@ filebeat.inputs:
       scopes: [https://www.googleapis.com/auth/admin.reports.audit.readonly]
     request.url: https://www.googleapis.com/admin/reports/v1/activity/users/all/applications/login
     request.transforms:
-      # Google lists an event some minutes after it has happened, so each poll begins before the last one.
-      # All pages of a poll need the same beginning.
       - set:
           target: url.params.startTime
-          value: '[[if eq .last_response.page 0]][[.cursor.overlap]][[else]][[.last_response.url.params.Get "startTime"]][[end]]'
+          value: "[[.cursor.start]]"
           default: '[[formatDate (now (parseDuration "-1h"))]]'
     response.split: {target: body.items, ignore_empty_value: true}
     response.pagination:
@@ -52,7 +55,14 @@ filebeat.inputs:
           target: url.params.pageToken
           value: "[[.last_response.body.nextPageToken]]"
           fail_on_template_error: true
-    cursor.overlap.value: '[[formatDate (now (parseDuration "-8m"))]]'
+    # All pages of a poll need the same beginning, which therefore moves only on the last one. Google lists an event
+    # some minutes after it has happened, so the next poll begins before this one has ended.
+    cursor.start.value: >-
+      [[- if index .last_response.body "nextPageToken" -]]
+        [[- .last_response.url.params.Get "startTime" -]]
+      [[- else -]]
+        [[- formatDate (now (parseDuration "-8m")) -]]
+      [[- end -]]
     publisher_pipeline.disable_host: true
 
 # Beyond this machine, give the source `tls` and a `token`, and set the token as `password` with any `username`.
