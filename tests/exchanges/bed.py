@@ -2,6 +2,7 @@
 # ruff: noqa: ANN001, ANN002, ANN003, ANN201, D103, INP001, S101, S603
 
 import contextlib
+import json
 import os
 import subprocess
 import time
@@ -24,6 +25,18 @@ def running(*command, **more):
             yield process
         finally:
             process.terminate()
+
+
+@contextlib.contextmanager
+def node(folder, role):
+    """Run a node, and yield a function that runs commands in this role."""
+    with running(BINARY, "dev", "--json", "--keep", folder / "cluster", stdout=subprocess.PIPE) as process:
+        told = json.loads(process.stdout.readline())
+        access = {"api": told["api"], "ca": told["ca"]} | told[role]
+        variables = {f"HOLDFAST_{key.upper()}": value for key, value in access.items()} | {"HOME": str(folder)}
+        if "token" not in access:
+            holdfast("login", access["login"], "--totp", holdfast("totp", access["totp"]).strip(), env=variables)
+        yield lambda command, *more: json.loads(holdfast(*command.split(), *more, "--json", env=variables))
 
 
 def until(ask, seconds=30):

@@ -1,16 +1,14 @@
 """A node gets the records from real shippers: three weeks as a backlog, and a minute as it happens."""
 # ruff: noqa: ANN001, ANN201, ANN202, D103, INP001, S101
 
-import contextlib
 import datetime as dt
 import json
 import os
-import subprocess
 import time
 from pathlib import Path
 
 import pytest
-from bed import BINARY, holdfast, running, until
+from bed import node, running, until
 from calls import PLACES, TENANTS, Traffic
 from judge import attributed, describe, wrong_alerts, wrong_calls
 from records import FORMS
@@ -55,18 +53,6 @@ def ship(folder, shipper, form):
     variables["LD_LIBRARY_PATH"] = ":".join(map(str, usr.glob("lib/*")))
     files = ["-f", settings, "-p", folder / "pid", "-R", folder / "persist", "-c", folder / "control"]
     return running(usr / "sbin/syslog-ng", "-F", "--no-caps", f"--module-path={modules}", *files, env=variables)
-
-
-@contextlib.contextmanager
-def node(folder, role):
-    """Run a node, and yield a function that runs commands in this role."""
-    with running(BINARY, "dev", "--json", "--keep", folder / "cluster", stdout=subprocess.PIPE) as process:
-        told = json.loads(process.stdout.readline())
-        access = {"api": told["api"], "ca": told["ca"]} | told[role]
-        variables = {f"HOLDFAST_{key.upper()}": value for key, value in access.items()} | {"HOME": str(folder)}
-        if "token" not in access:
-            holdfast("login", access["login"], "--totp", holdfast("totp", access["totp"]).strip(), env=variables)
-        yield lambda command: json.loads(holdfast(*command.split(), "--json", env=variables))
 
 
 def flat(tree, prefix=""):
