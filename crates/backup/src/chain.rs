@@ -134,7 +134,10 @@ impl Catalog {
             Some(before) => {
                 // The backup of this very point in time may be a full one after damaged ones.
                 let exact = self.last_before(&numbers, at_ms + 1)?.filter(|found| found.moment_ms == at_ms);
-                let chain = self.chain_to(exact.map_or(before.number + 1, |exact| exact.number), at_ms)?;
+                let chain = self.chain_to(exact.as_ref().map_or(before.number + 1, |exact| exact.number), at_ms)?;
+                if exact.is_none() {
+                    self.refuse_unconfirmed(&chain.last)?;
+                }
                 chain
                     .refuse_later_changes(at_ms)
                     .or_else(|refusal| self.chain_across(&before)?.ok_or(refusal)?.refuse_later_changes(at_ms))
@@ -148,6 +151,29 @@ impl Catalog {
                 }
             },
         }
+    }
+
+    /// Fails if the region began anew before anybody had confirmed the past that a backup continues. It was then
+    /// probably rolled back, and the backup lacks its changes since the snapshot.
+    fn refuse_unconfirmed(&self, backup: &Manifest) -> Result<(), ManifestError> {
+        let first = backup.unconfirmed_from;
+        if first == 0 {
+            return Ok(());
+        }
+        let ends = self.chain_ends()?;
+        let ends_incarnation = |[later, end]: &&[Manifest; 2]| {
+            end.unconfirmed_from == first && later.timeline == end.timeline && later.incarnation != end.incarnation
+        };
+        let Some([later, end]) = ends.array_windows().find(ends_incarnation) else { return Ok(()) };
+        let before = self.manifest(first - 1).map(|before| format!("up to {}, or ", time(before.moment_ms)));
+        Err(ManifestError::Nothing(format!(
+            "region {} made the backups {first} to {} while it was cut off after a start, and then began anew, so they \
+             may continue a snapshot: choose a moment {}from {} on, or the exact time of one of them",
+            self.region,
+            end.number,
+            before.unwrap_or_default(),
+            time(later.full_ms)
+        )))
     }
 
     /// Returns the previous chain with the increments of a full backup and of its successor, which can both be cut at a
@@ -281,6 +307,32 @@ mod tests {
         assert_eq!([20, 30].map(|at_ms| numbers(&catalog, Some(at_ms)).unwrap()), [vec![1, 2], vec![3]]);
         let refusal = numbers(&catalog, Some(25)).unwrap_err();
         assert!(refusal.contains("up to 1970-01-01T00:00:00.020Z, or from 1970-01-01T00:00:00.030Z on"), "{refusal}");
+    }
+
+    #[test]
+    fn unconfirmed_backups_cover_no_moment_once_their_region_has_begun_anew() {
+        let folder = tempfile::tempdir().unwrap();
+        let catalog = written(folder.path(), 2, &[1]);
+        let append = |change: fn(Manifest) -> Manifest, number: u64| {
+            let last = catalog.manifest(number - 1).unwrap();
+            let next = Manifest { number, moment_ms: number * 10, previous: Some(last.digest()), ..last };
+            change(next).store(&*catalog.store, &key(1)).unwrap();
+        };
+        append(|next| Manifest { unconfirmed_from: 3, ..next }, 3);
+        append(|next| next, 4);
+        assert_eq!(numbers(&catalog, Some(25)).unwrap(), [1, 2, 3]);
+        append(
+            |next| Manifest { incarnation: 1, full: 5, full_ms: 50, continues: false, unconfirmed_from: 0, ..next },
+            5,
+        );
+        for at_ms in [25, 35] {
+            let refusal = numbers(&catalog, Some(at_ms)).unwrap_err();
+            assert!(
+                refusal.contains("up to 1970-01-01T00:00:00.020Z, or from 1970-01-01T00:00:00.050Z on"),
+                "{refusal}"
+            );
+        }
+        assert_eq!([15, 30].map(|at_ms| numbers(&catalog, Some(at_ms)).unwrap().len()), [2, 3]);
     }
 
     #[test]

@@ -67,6 +67,10 @@ pub struct Manifest {
     /// The time by which a full backup had taken all its states. They can have changes up to then.
     #[serde(default, skip_serializing_if = "is_default")]
     pub taken_ms: u64,
+    /// The first of the backups up to this one that were made before another region had confirmed the region's past;
+    /// 0 if one had. They continue a wrong past if the region was rolled back.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unconfirmed_from: u64,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -30,6 +30,8 @@ struct State {
     /// The data groups that are not compared yet; all of them until the other regions have been asked.
     doubted: Option<BTreeSet<GroupId>>,
     awaits_backups: bool,
+    /// Whether the node serves although no other region has confirmed its past.
+    is_unconfirmed: bool,
     divergence: Option<Divergence>,
 }
 
@@ -68,6 +70,15 @@ impl Past {
     /// Names the groups that are not compared yet.
     pub fn doubt(&self, groups: BTreeSet<GroupId>) {
         self.0.send_modify(|state| state.doubted = Some(groups));
+    }
+
+    /// Returns whether this node started while it was cut off, and has not been compared with another region since.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.0.borrow().is_unconfirmed
+    }
+
+    pub fn set_unconfirmed(&self, is_unconfirmed: bool) {
+        self.0.send_modify(|state| state.is_unconfirmed = is_unconfirmed);
     }
 
     /// Says whether the comparison with the last backup is still to come.

@@ -16,6 +16,7 @@ use crate::segment::Segment;
 use crate::{Catalog, Store};
 use archive::transfer::Export;
 use futures::future::{join, try_join_all};
+use machine::compat::since;
 use machine::keys;
 use model::{GroupId, PartitionId};
 use replica::Node;
@@ -182,6 +183,10 @@ impl BackupWriter {
     fn manifest(&self) -> Manifest {
         let (node, last) = (&self.node, self.last.as_ref());
         let (number, moment_ms, control) = (self.number + 1, self.moment_ms, node.control());
+        // The previous release refuses a manifest with this member.
+        let is_unconfirmed = node.past.is_unconfirmed() && control.edition >= since::COMPARED_HISTORIES;
+        let earlier =
+            last.filter(|last| can_continue(node, last)).map(|last| last.unconfirmed_from).filter(|from| *from > 0);
         Manifest {
             version: VERSION,
             cluster: node.cluster().name.clone(),
@@ -202,6 +207,7 @@ impl BackupWriter {
             recipients: None,
             bridges: false,
             taken_ms: 0,
+            unconfirmed_from: if is_unconfirmed { earlier.unwrap_or(number) } else { 0 },
         }
     }
 

@@ -15,6 +15,7 @@ use replica::{DataGroup, Node};
 use replication::Position;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -23,6 +24,7 @@ use transport::{LinkError, Peer};
 /// The time for which a starting node waits for the other regions. After it the node serves as one that is cut off.
 const START_WAIT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 
 /// Asks a node for the last changes that it has of the sender's region in these partitions.
 #[derive(Serialize, Deserialize)]
@@ -65,10 +67,8 @@ pub fn register(calls: &mut Calls, node: &Arc<Node>) {
 
 /// Compares this node's groups with the regions that respond in time, and lets each take writes once it has passed.
 pub async fn compare_at_start(node: Arc<Node>) {
-    let (topology, deadline) = (node.topology(), Instant::now() + START_WAIT);
-    let regions = topology.cluster.regions.iter().map(|region| region.id);
-    let others = regions.filter(|id| *id != node.region.id && topology.is_serving(*id));
-    let heard = join_all(others.map(|region| ask_region(&node, region, deadline))).await;
+    let heard = ask_regions(&node).await;
+    node.past.set_unconfirmed(!has_witness(&node, &heard));
     let mut doubted: BTreeSet<GroupId> = node.data.keys().copied().collect();
     // A replica without a quorum stays in doubt: it may only lag.
     while !doubted.is_empty() && node.divergence().is_none() {
@@ -78,6 +78,34 @@ pub async fn compare_at_start(node: Arc<Node>) {
         node.past.doubt(doubted.clone());
         tokio::time::sleep(RETRY_PAUSE).await;
     }
+}
+
+/// Repeats the comparison of a node that started while it was cut off, until another region confirms its past.
+pub async fn confirm_later(node: &Node) -> Infallible {
+    loop {
+        if node.past.is_unconfirmed() {
+            let heard = ask_regions(node).await;
+            let groups = Vec::from_iter(node.data.keys().copied());
+            if has_witness(node, &heard)
+                && !join_all(groups.into_iter().map(|group| continues_all(node, group, &heard))).await.contains(&false)
+            {
+                node.past.set_unconfirmed(false);
+            }
+        }
+        tokio::time::sleep(node.world.until_beat(CONFIRM_EVERY)).await;
+    }
+}
+
+async fn ask_regions(node: &Node) -> Vec<(RegionId, Heads)> {
+    let (topology, deadline) = (node.topology(), Instant::now() + START_WAIT);
+    let regions = topology.cluster.regions.iter().map(|region| region.id);
+    let others = regions.filter(|id| *id != node.region.id && topology.is_serving(*id));
+    join_all(others.map(|region| ask_region(node, region, deadline))).await
+}
+
+/// Returns whether a region has responded for all partitions, or there is none to ask.
+fn has_witness(node: &Node, heard: &[(RegionId, Heads)]) -> bool {
+    heard.is_empty() || heard.iter().any(|(_, heads)| heads.current.len() == usize::from(node.shape.partitions))
 }
 
 /// Asks all nodes of a region, until a current replica of each partition has responded.
@@ -96,7 +124,7 @@ async fn ask_region(node: &Node, region: RegionId, deadline: Instant) -> (Region
     while !open.is_empty()
         && let Ok(Some((from, heads))) = timeout_at(deadline, calls.next()).await
     {
-        heads.current.iter().for_each(|partition| _ = open.remove(partition));
+        all.current.extend(heads.current.into_iter().filter(|partition| open.remove(partition)));
         all.positions.extend(heads.positions);
         all.confirmed.extend(heads.confirmed);
         calls.push(ask(from, RETRY_PAUSE));
