@@ -88,7 +88,8 @@ impl Part {
 
     /// Puts the part into the watch that an earlier leaseholder has begun.
     pub(super) fn continuing(self, Watched { before_version, rollout }: Watched) -> Self {
-        Self { before_version, rollout, ..self }
+        // The detector was restored with these rules, so their first alerts count already.
+        Self { before_version, rollout, is_applied: true, ..self }
     }
 
     pub fn change(&self, kind: Kind, why: Option<Fault>) -> Change {
