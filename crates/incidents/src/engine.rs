@@ -254,6 +254,8 @@ impl IncidentEngine {
         link.score >= self.options.merge_score_min
             && other.status == Status::New
             && other.assignee.is_none()
+            && other.severity_set.is_none()
+            && other.priority_set.is_none()
             && !other.alerts.values().any(|line| is_unseen(one, line.severity, &line.entities, now_ms))
             && one.alerts.len() + other.alerts.len() <= ALERTS_MAX.min(ALERTS_MERGED_MAX)
             && one.entities.union(&other.entities).count() <= ENTITIES_MAX

@@ -88,6 +88,21 @@ fn an_alert_that_shares_much_with_two_incidents_makes_them_one_unless_somebody_p
 }
 
 #[test]
+fn incidents_rated_by_hand_are_not_merged_automatically() {
+    let severity = IncidentCommand::SetSeverity { to: Some(Severity::Critical) };
+    for rating in [severity, IncidentCommand::SetPriority { to: Some(Priority::High) }] {
+        let mut engine = engine(1);
+        let both = [(User, "ann"), (Address, "10.0.0.1"), (User, "bob"), (Address, "10.0.0.2")];
+        for (number, pair) in (1..).zip(both.chunks(2)) {
+            let (opened, _) = step(&mut engine, NOW_MS, Input::Alert(alert(number, NOW_MS, Severity::Low, pair)));
+            command(&mut engine, NOW_MS, opened.id, rating.clone()).unwrap();
+        }
+        step(&mut engine, NOW_MS + 1, Input::Alert(alert(3, NOW_MS, Severity::Low, &both)));
+        assert_eq!(engine.iter().filter(|incident| incident.merged_into.is_none()).count(), 2, "{rating:?}");
+    }
+}
+
+#[test]
 fn a_merge_and_a_split_can_be_undone_and_done_again() {
     let mut engine = engine(1);
     let (a, b) = (raised(&mut engine, 1, Severity::Low, "ann"), raised(&mut engine, 2, Severity::High, "bob"));
