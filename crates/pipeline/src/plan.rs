@@ -8,6 +8,7 @@ mod way;
 use crate::record::Record;
 use crate::topology::Finding;
 use crate::topology::parts::{BUILTIN_SOURCES, Input, Topology};
+use crate::transform::exchange::Joiner;
 use crate::transform::{BadTransform, Outputs, Refusal, Transform};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -87,14 +88,9 @@ pub enum PlanError {
 }
 
 impl Plan {
-    pub(crate) fn inherit(&self, earlier: &Self) {
-        for step in &self.steps {
-            earlier
-                .steps
-                .iter()
-                .filter(|one| one.name == step.name)
-                .for_each(|one| step.transform.inherit(&*one.transform));
-        }
+    /// See [`Transform::attach`].
+    pub(crate) fn attach(&self, joiner: &Joiner) {
+        self.steps.iter().for_each(|step| step.transform.attach(joiner, &step.name));
     }
 
     /// Prepares a topology that was checked without findings.

@@ -29,11 +29,13 @@ pub use monitor::{Monitor, Status};
 
 use crate::buffer::Buffer;
 use crate::dead::DeadLetters;
+use crate::last_good::LastGood;
 use crate::plan::Plan;
 use crate::source::Parked;
 use crate::switch::Switch;
 use crate::topology::DETECTOR;
 use crate::topology::parts::{SinkEntry, SourceEntry, Topology};
+use crate::transform::exchange::Joiner;
 use components::{BUFFERS, LEFT_OVER, Opened, Outlet, RunningSink, RunningSource, Starter, finish};
 use dead_letters::DeadLetterQueue;
 use futures::future::join_all;
@@ -47,6 +49,8 @@ use tokio::time::Instant;
 
 /// The maximum time that a stop waits for queued events.
 pub const DRAIN_MAX: Duration = Duration::from_secs(5);
+/// The folder in which a stop leaves the calls under way.
+const CALLS: &str = "calls";
 
 /// A running topology. Dropping it stops it immediately.
 pub struct Pipeline {
@@ -111,7 +115,7 @@ impl Pipeline {
             routes: Arc::default(),
             metrics: metrics.clone(),
             dead_letters: Arc::clone(&dead_letters),
-            calls: Arc::default(),
+            calls: Arc::new(Joiner::load(&LastGood::new(folder.join(CALLS), files.clone()))),
         };
         let replaying = background::poll_letters(shared.clone(), (letters, files.clone()), witness);
         let mut pipeline = Self {
@@ -203,7 +207,12 @@ impl Pipeline {
         // Closes the queues.
         self.starter.shared.routes.store(None);
         let deliveries = std::mem::take(&mut self.sinks).into_values().map(|sink| sink.tasks).collect();
-        finish(deliveries, deadline).await && has_pumped
+        let has_delivered = finish(deliveries, deadline).await;
+        let Starter { folder, files, shared, .. } = self.starter;
+        let is_in_use = move |name: &str| self.version.plan.entry(&name.into()).is_some();
+        let save = move || shared.calls.save(&LastGood::new(folder.join(CALLS), files), is_in_use);
+        let _ = tokio::task::spawn_blocking(save).await;
+        has_delivered && has_pumped
     }
 
     /// Makes the running components those of `version`. An error may leave that half done.
@@ -319,7 +328,7 @@ impl Pipeline {
         let sources = &version.topology.sources;
         let tenants = sources.iter().filter_map(|entry| Some((entry.name.clone(), entry.tenant.clone()?))).collect();
         let (plan, detector) = (Arc::clone(&version.plan), self.inlets.get(DETECTOR).cloned());
-        self.starter.shared.routes.load().iter().for_each(|earlier| plan.inherit(&earlier.plan));
+        plan.attach(&self.starter.shared.calls);
         let join_calls = version.topology.join_calls;
         self.starter.shared.routes.store(Some(Arc::new(Routes { plan, queues, tenants, detector, join_calls })));
         let ending = old.into_values().map(|sink| sink.tasks).collect();

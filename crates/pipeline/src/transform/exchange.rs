@@ -89,10 +89,8 @@ fn is_call(fields: &Fields) -> bool {
 }
 
 impl Transform for Exchange {
-    fn inherit(&self, earlier: &dyn std::any::Any) {
-        if let Some(earlier) = earlier.downcast_ref::<Self>() {
-            self.calls.store(earlier.calls.load_full());
-        }
+    fn attach(&self, joiner: &Joiner, name: &str) {
+        self.calls.store(joiner.calls_of(name));
     }
 
     fn preview(&self, record: &mut Record) {

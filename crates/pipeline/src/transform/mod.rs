@@ -57,15 +57,15 @@ pub enum BadTransform {
 }
 
 /// An operation that processes one record at a time.
-pub trait Transform: std::any::Any + Send + Sync {
+pub trait Transform: Send + Sync {
     /// Processes a record and adds the result to `out`.
     fn apply(&self, record: Record, out: &mut Outputs);
 
     /// Sees each record of a batch before the first is processed.
     fn preview(&self, _: &mut Record) {}
 
-    /// Takes over the state of the transform that had its name before a reload.
-    fn inherit(&self, _: &dyn std::any::Any) {}
+    /// Keeps the calls under way in the pipeline's joiner, under this name, where they outlast a reload and a restart.
+    fn attach(&self, _: &exchange::Joiner, _name: &str) {}
 }
 
 /// The results of processing records.

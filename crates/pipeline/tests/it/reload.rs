@@ -164,3 +164,32 @@ async fn a_changed_listener_loses_no_line() {
     }
     assert!(pipeline.stop().await && seen.try_recv().is_err());
 }
+
+#[tokio::test]
+async fn a_call_keeps_its_extension_across_a_reload_and_a_restart() {
+    let record = |to: &str, channel: &str, callee: &str| {
+        format!(
+            r#""","03023122001","{to}","x","","{channel}","{callee}","Dial","PJSIP/{to}","2026-06-15 07:59:56","2026-06-15 08:00:00","2026-06-15 08:05:00",304,300,"ANSWERED","DOCUMENTATION""#
+        )
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let exchange = "[transforms.pbx]\ntype = 'exchange'\ninputs = ['audit']\ntime_zone = 'UTC'\ntrunks = ['voipco']\n";
+    let topology = feed::topology(folder.path(), &format!("{exchange}{}", out("'pbx'")));
+    let (sinks, mut seen) = sink(true);
+    let (host, feed) = feed::host(folder.path(), sinks.clone());
+    let mut pipeline = Pipeline::start(&topology, host).await.unwrap();
+    feed.give(SourceKind::Syslog, 0, &[record("101", "PJSIP/voipco-00000001", "Local/005352342004@x-00000001;1")])
+        .await;
+    next(&mut seen).await;
+    pipeline.reload(&topology, sinks.clone()).await.unwrap();
+    drop(feed);
+    assert!(pipeline.stop().await);
+
+    let (host, feed) = feed::host(folder.path(), sinks);
+    let _pipeline = Pipeline::start(&topology, host).await.unwrap();
+    assert_eq!(std::fs::read_dir(folder.path().join("calls")).unwrap().count(), 0, "a crash must not bring it back");
+    let forwarded = record("005352342004", "Local/005352342004@x-00000001;2", "PJSIP/voipco-00000003");
+    feed.give(SourceKind::Syslog, 1, &[forwarded]).await;
+    let event: serde_json::Value = serde_json::from_str(&next(&mut seen).await).unwrap();
+    assert_eq!(event["user"]["name"], "101", "{event}");
+}

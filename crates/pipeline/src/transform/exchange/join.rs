@@ -8,6 +8,7 @@ use events::event::{Fields, HOST_FIELD};
 use events::normalise::products::telephony::LEG;
 use events::normalise::products::telephony::number::{is_extension, is_same};
 use events::normalise::products::telephony::parties::{LOCAL, is_relayed, left, text};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
@@ -37,7 +38,7 @@ const DIALLED: [&str; 12] = [
 ];
 
 /// A map that forgets its older half when it is full.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Recent<T> {
     new: BTreeMap<u64, T>,
     old: BTreeMap<u64, T>,
@@ -52,7 +53,7 @@ impl<T: Default> Recent<T> {
     }
 }
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 struct Channel {
     /// The earliest start in its own records, and the latest end in any.
     start_ms: Option<u64>,
@@ -76,7 +77,7 @@ struct Channel {
     told: Option<(Option<u64>, bool)>,
 }
 
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Calls {
     channels: Recent<Channel>,
     /// The changes that each record got. One that its sender repeats after a failure must get them again.

@@ -1,23 +1,50 @@
-//! Joins the records of calls that have passed no transform `exchange`, on their way to detection.
+//! The recent calls of a pipeline. Also joins the records that have passed no transform `exchange`, on their way to
+//! detection.
 
 use super::join::{Calls, JOINED};
+use crate::last_good::LastGood;
 use crate::record::Record;
 use events::SourceKind;
 use events::event::Fields;
 use memchr::memmem::Finder;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 /// Every record of a call has one of these: a line of CSV or SQL the first two, and an object the others.
 static MARKS: LazyLock<[Finder<'static>; 4]> =
     LazyLock::new(|| ["\",\"", "\", \"", "illsec", "illableSeconds"].map(Finder::new));
 
-/// The channels of recent calls, by source, since two exchanges use the same names for theirs.
+/// The name of the copy that a stop leaves.
+const COPY: &str = "calls";
+
+/// The channels of recent calls, by source or transform, since two exchanges use the same names for theirs.
 #[derive(Default)]
-pub struct Joiner(Mutex<BTreeMap<String, Calls>>);
+pub struct Joiner(Mutex<BTreeMap<String, Arc<Mutex<Calls>>>>);
 
 impl Joiner {
+    /// Continues the calls that [`Self::save`] has left. Deletes the copy, since it is outdated after a crash. Blocks.
+    pub(crate) fn load(copies: &LastGood) -> Self {
+        let saved = copies.read(COPY).map(|json| serde_json::from_slice::<BTreeMap<String, Calls>>(&json));
+        copies.retain(&[]);
+        let saved = saved.transpose().inspect_err(|error| tracing::warn!(%error, "the saved calls cannot be read"));
+        let saved = saved.ok().flatten().unwrap_or_default().into_iter();
+        Self(Mutex::new(saved.map(|(name, calls)| (name, Arc::new(Mutex::new(calls)))).collect()))
+    }
+
+    /// Saves the calls of the components that are in use. Blocks.
+    pub(crate) fn save(&self, copies: &LastGood, is_in_use: impl Fn(&str) -> bool) {
+        let all = std::mem::take(&mut *self.0.lock()).into_iter().filter(|(name, _)| is_in_use(name));
+        let all = BTreeMap::from_iter(all.map(|(name, calls)| (name, std::mem::take(&mut *calls.lock()))));
+        if !all.is_empty() {
+            copies.keep(COPY, serde_json::to_vec(&all).expect("all keys are numbers or texts"));
+        }
+    }
+
+    pub(super) fn calls_of(&self, component: &str) -> Arc<Mutex<Calls>> {
+        Arc::clone(self.0.lock().entry(component.to_owned()).or_default())
+    }
+
     /// Joins the records of calls in a batch, and leaves all others as they are.
     pub fn join(&self, source: &str, records: &mut [Record]) {
         let mut found = Vec::new();
@@ -31,8 +58,8 @@ impl Joiner {
         if found.is_empty() {
             return;
         }
-        let mut sources = self.0.lock();
-        let calls = sources.entry(source.to_owned()).or_default();
+        let calls = self.calls_of(source);
+        let mut calls = calls.lock();
         found.iter().for_each(|record| calls.observe(record));
         found.into_iter().for_each(|record| calls.complete(record));
     }

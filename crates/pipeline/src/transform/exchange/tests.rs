@@ -111,11 +111,3 @@ fn a_transferred_call_keeps_its_charge_and_its_place_in_time() {
     assert_eq!(Vec::from_iter(found.iter().map(|one| text(one, "user.name"))), ["102", "101"]);
     assert_eq!(found[1]["call.cost"], 2.0);
 }
-
-#[test]
-fn a_reload_between_the_records_of_a_call_keeps_its_extension() {
-    let (before, after, records) = (exchange(), exchange(), follow_me());
-    calls(&before, &records[..2], 1);
-    after.inherit(&before);
-    assert_eq!(calls(&after, &records[2..], 1)[0]["user.name"], "101");
-}
