@@ -87,6 +87,9 @@ async fn a_follower_is_ready_once_it_has_caught_up_and_only_then_may_another_nod
     };
     assert_eq!(says(&site.bed, "eu-3", "/stoppable", "stoppable").await, 200);
     site.bed.stop("eu-3").await;
+    // It may have been the leader.
+    let write = async || site.app("eu-1").put(&record("acme", "first"), json!({"fields": {"name": "Ann"}})).await;
+    until("the other nodes take writes", async || write().await.status.is_success().then_some(())).await;
     write_megabytes(&site, RECORDS).await;
     assert!(site.bed.is_ready("eu-1").await && site.bed.is_ready("eu-2").await);
 

@@ -1,4 +1,4 @@
-//! A region that was cut off at a point in time must not start the cluster that is restored to it.
+//! Restores to a point in time at which a region was cut off.
 
 use crate::clock::EPOCH_MS;
 use crate::run::{bootstrap, runtime, shape};
@@ -44,8 +44,8 @@ async fn await_backups(world: &World) {
     }
 }
 
-/// Returns a cluster, and a point in time at which one region did not know of a tenant. It is still cut off.
-async fn miss_a_tenant() -> (World, u64) {
+/// Returns a cluster with backups, of which one region is cut off.
+async fn cut_off() -> World {
     let options = Options::default();
     let shape = Shape { nodes: 1, has_backups: true, ..shape(&options.swarm()) };
     logging::begin();
@@ -55,17 +55,23 @@ async fn miss_a_tenant() -> (World, u64) {
     await_backups(&world).await;
     world.network.partition(&world.of_region(CUT_OFF), &[world.of_region(0), world.of_region(1)].concat());
     await_backups(&world).await;
-    create_tenant(&world, "missed").await;
-    await_backups(&world).await;
+    world
+}
+
+/// Returns a point in time that has backups before and after it.
+async fn moment_between_backups(world: &World) -> u64 {
+    await_backups(world).await;
     let at_ms = EPOCH_MS + world.trace.now_us() / 1_000;
-    await_backups(&world).await;
-    (world, at_ms)
+    await_backups(world).await;
+    at_ms
 }
 
 #[test]
 fn a_region_that_learned_only_by_an_earlier_restore_does_not_start() {
     runtime(1).block_on(async {
-        let (mut world, at_ms) = miss_a_tenant().await;
+        let mut world = cut_off().await;
+        create_tenant(&world, "missed").await;
+        let at_ms = moment_between_backups(&world).await;
         world.network.heal_all();
         world.restore(None).await.unwrap();
         await_backups(&world).await;
@@ -74,4 +80,28 @@ fn a_region_that_learned_only_by_an_earlier_restore_does_not_start() {
         assert_eq!(may_start, [true, true, false], "{all:?}");
         assert_eq!(world.trace.findings(), Vec::<String>::new());
     });
+}
+
+#[test]
+fn backups_of_an_unconfirmed_start_cover_no_moment_after_a_rebuild() {
+    for is_confirmed in [false, true] {
+        runtime(1).block_on(async {
+            let mut world = cut_off().await;
+            let node = world.of_region(CUT_OFF)[0];
+            world.crash(node, 0).await;
+            world.start(node, false).await;
+            let at_ms = moment_between_backups(&world).await;
+            assert!(world.is_covered(Some(at_ms)));
+            if is_confirmed {
+                world.network.heal_all();
+                moment_between_backups(&world).await;
+            }
+            world.crash(node, 0).await;
+            world.network.heal_all();
+            world.replace(&[node]).await;
+            await_backups(&world).await;
+            assert_eq!(world.is_covered(Some(at_ms)), is_confirmed);
+            assert_eq!(world.trace.findings(), Vec::<String>::new());
+        });
+    }
 }
