@@ -4473,6 +4473,12 @@ export interface components {
              */
             longest_lock_days?: number | null;
             /**
+             * Format: int32
+             * @description The age in days at which files move to the object store of each region that has one.
+             * @default null
+             */
+            move_out_days?: number | null;
+            /**
              * @description Whether versions can be locked. It needs versioning, and cannot be turned off.
              * @default null
              */
@@ -4488,6 +4494,11 @@ export interface components {
              * @default false
              */
             remove_default_retention?: boolean;
+            /**
+             * @description Removes that age, so that the files come back to the nodes' disks.
+             * @default false
+             */
+            remove_move_out?: boolean;
             /** @default null */
             versioning?: components["schemas"]["BucketVersioning"] | null;
         };
@@ -4572,6 +4583,11 @@ export interface components {
              * @description The number of days that a new retention may reach ahead.
              */
             longest_lock_days?: number | null;
+            /**
+             * Format: int32
+             * @description The age in days at which files move to the object store of each region that has one.
+             */
+            move_out_days?: number | null;
             /** @description The name. */
             name: string;
             /** @description Whether versions can have a retention and a legal hold. */
@@ -6848,6 +6864,11 @@ export interface components {
              * @description The number of days that a new retention may reach ahead.
              */
             longest_lock_days?: number | null;
+            /**
+             * Format: int32
+             * @description The age in days at which files move to the object store of each region that has one.
+             */
+            move_out_days?: number | null;
             /**
              * @description The name, unique among the tenant's buckets and tables.
              * @example recordings

@@ -6,9 +6,11 @@ mod access;
 mod client;
 mod documents;
 mod download;
+mod tier;
 mod upload;
 
 pub use access::{Access, Credentials};
+pub use tier::TierConfig;
 
 use crate::store::{Download, Lock, Page, Store, Upload};
 use access::Connector;

@@ -24,7 +24,7 @@ pub mod store;
 mod succession;
 pub mod types;
 
-pub use bucket::{Access, BucketStore, Credentials};
+pub use bucket::{Access, BucketStore, Credentials, TierConfig};
 pub use catalog::Catalog;
 pub use chain::Chain;
 pub use cipher::{Decrypt, Encrypt, Identities, Recipients};

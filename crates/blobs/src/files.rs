@@ -1,6 +1,7 @@
 //! A node's store of blobs: on its [`Disk`], or in [`Memory`] with a crash model. Both pass the same tests.
 //!
-//! All methods may block. A file is there whole or not at all, and never changes.
+//! All methods may block. A file is there whole or not at all, and never changes. A *stub* stands for a file whose bytes
+//! are in the region's [`tier`](crate::tier): it has the file's name and size, and takes no room.
 
 mod counted;
 mod disk;
@@ -22,6 +23,8 @@ pub trait Files: Send + Sync + 'static {
     /// This and [`NewFile::write`] fail with `StorageFull` before the disk's reserve for Raft is touched.
     fn create(&self, name: BlobName, size: Option<u64>) -> io::Result<Box<dyn NewFile>>;
     fn open(&self, name: BlobName) -> io::Result<Option<Box<dyn File>>>;
+    /// Puts a stub in the place of a file, or of none. A crash may undo that.
+    fn put_stub(&self, name: BlobName, size: u64) -> io::Result<()>;
     /// Removes a file. It is no error if there is none.
     fn remove(&self, name: BlobName) -> io::Result<()>;
     /// Returns the files of a slot, by name.
@@ -45,6 +48,9 @@ pub trait NewFile: Send {
 
 pub trait File: Send + Sync {
     fn size(&self) -> u64;
+    fn is_stub(&self) -> bool {
+        false
+    }
     /// Reads exactly `length` bytes.
     fn read_at(&self, offset: u64, length: usize) -> io::Result<BytesMut>;
 }
@@ -55,4 +61,23 @@ pub struct Entry {
     pub size: u64,
     /// The time of its commit, in Unix milliseconds.
     pub written_ms: u64,
+    pub is_stub: bool,
+}
+
+struct Stub {
+    size: u64,
+}
+
+impl File for Stub {
+    fn size(&self) -> u64 {
+        self.size
+    }
+
+    fn is_stub(&self) -> bool {
+        true
+    }
+
+    fn read_at(&self, _: u64, _: usize) -> io::Result<BytesMut> {
+        Err(io::Error::other("the file is in object storage"))
+    }
 }

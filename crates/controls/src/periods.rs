@@ -50,6 +50,7 @@ impl Period {
             }
             Place::Records
             | Place::Recordings
+            | Place::Objects
             | Place::Indexes
             | Place::Counters
             | Place::Buffers

@@ -79,6 +79,8 @@ pub mod since {
     pub const BOUNDED_AUDIT_LOG: Edition = Fifth;
     /// The pipelines of a new cluster join the records of calls.
     pub const JOINED_CALLS: Edition = Fifth;
+    /// A bucket has an age at which its files move to object storage, and nodes keep stubs for them.
+    pub const OBJECT_STORAGE: Edition = Fifth;
 }
 
 /// The last edition with the legacy dialect of SQL.

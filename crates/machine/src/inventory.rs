@@ -140,6 +140,14 @@ places! {
         erasure: Enforced("all versions and copies with their files, once no lock keeps them"),
         search: Enforced("names and metadata, but not the sound"),
     }
+    Objects "recordings in object storage" {
+        category: Enforced("that of the recording; the agreement must name the store's recipient, who cannot decrypt it"),
+        retention: Enforced("an object goes with its recording"),
+        hold: Enforced("an object stays with its recording"),
+        restriction: Enforced("only the recording leads to its object"),
+        erasure: Enforced("the key goes with the recording, and the object as soon as the store responds"),
+        search: Exempt("they have only the encrypted sound"),
+    }
     AuditValues "old and new values in the audit log" {
         category: Enforced("an auditor's purpose must allow that of the field"),
         retention: Enforced("the agreement's `audit_values`, or the period `audit-log`"),

@@ -79,6 +79,9 @@ pub struct BucketLimits {
     /// The number of days that a new retention may reach ahead.
     pub longest_lock_days: Option<u32>,
     pub lifecycle: Vec<LifecycleRule>,
+    /// The age at which files move to their region's object store. It has a change and a stored form of its own.
+    #[serde(skip)]
+    pub move_out_days: Option<u32>,
 }
 
 /// A rule for the names with a prefix. Of several that match, the shortest time counts.
@@ -126,6 +129,8 @@ impl BucketLimits {
                 .any(|days| !(1..=RETENTION_DAYS_MAX).contains(&days))
             {
                 "a number of days is between 1 and 36,500"
+            } else if self.move_out_days > Some(RETENTION_DAYS_MAX) {
+                "files move out after at most 36,500 days"
             } else if settings
                 .default_retention
                 .zip(self.longest_lock_days)

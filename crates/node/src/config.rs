@@ -2,6 +2,7 @@
 //!
 //! `docs/generate.py` copies the comments of the keys into the manual.
 
+use backup::TierConfig;
 use backup::schedule::destination::BackupConfig;
 use detection::sigma::RuleError;
 use encryption::RootSource;
@@ -63,6 +64,8 @@ pub struct Config {
     pub archive: ArchiveConfig,
     /// Backups of the region. Without this section there are none.
     pub backup: Option<BackupConfig>,
+    /// The object store to which old recordings move. Without this section they stay on the disks.
+    pub object_storage: Option<TierConfig>,
     #[serde(default)]
     pub telemetry: Telemetry,
     #[serde(default)]
@@ -466,6 +469,9 @@ impl Config {
         }
         if let Some(backup) = &mut self.backup {
             backup.resolve(folder);
+        }
+        if let Some(storage) = &mut self.object_storage {
+            storage.bucket.resolve(folder);
         }
         self.telemetry.otlp_tls.resolve(folder);
         for path in self.metrics.token.iter_mut().chain(&mut self.telemetry.otlp_authorization) {

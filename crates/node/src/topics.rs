@@ -153,6 +153,7 @@ impl Topics {
         let retention =
             Arc::new(Retention::new(node(), Arc::new(needs), kept_ms, last_backup_ms, Arc::clone(&recordings) as _));
         let backups = Arc::new(Scheduler::new(node(), backup, Arc::clone(&recordings)));
+        recordings.repair.set_backups(Box::new(backup::schedule::SecondCopy(Arc::downgrade(&backups))));
         let ingestion = Arc::new(Ingestion::new(node(), settings.rules.clone()));
         let overview = Overview {
             ingestion: Arc::clone(&ingestion),

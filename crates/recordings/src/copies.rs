@@ -4,6 +4,7 @@
 //!   `give_way` to records;
 //! - `read` returns verified plaintext, and `fetch` whole files, both from the nearest of the `sources` that responds;
 //! - `pins` keep files for the downloads that read them;
+//! - `tier` reads the objects for which this node has only stubs;
 //! - `serve` is the other end of all, and `wire` their protocol.
 
 mod fetch;
@@ -16,11 +17,14 @@ mod receiving;
 mod serve;
 mod shared;
 mod sources;
+mod tier;
 mod transfer;
 mod wire;
 mod write;
 
 pub use give_way::THREAD_NAME;
+pub use tier::{ObjectStorage, Policy};
+pub(crate) use wire::HasStubs;
 pub use write::Writer;
 
 use crate::row::Blob;
@@ -35,11 +39,23 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 /// The number of blobs that a node fetches at once. Further ones wait.
 const FETCHES_MAX: usize = 8;
+
+/// The result of checking a local copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Intact,
+    Absent,
+    Damaged,
+    /// It is a stub, and its object is missing or damaged.
+    ObjectLost,
+    /// It is a stub, and the object store does not tell.
+    Unknown,
+}
 
 /// The copies of blobs on this node, and its access to those on others.
 pub struct Copies {
@@ -69,6 +85,23 @@ impl Copies {
         self.shared.files.as_ref()
     }
 
+    pub fn object_storage(&self) -> Option<Arc<ObjectStorage>> {
+        self.shared.storage.borrow().clone()
+    }
+
+    pub fn set_object_storage(&self, storage: Option<ObjectStorage>) {
+        self.shared.storage.send_replace(storage.map(Arc::new));
+    }
+
+    pub(crate) fn object_storage_changes(&self) -> watch::Receiver<Option<Arc<ObjectStorage>>> {
+        self.shared.storage.subscribe()
+    }
+
+    /// Asks a node to check its copy.
+    pub(crate) async fn report(&self, holder: NodeId, name: BlobName) {
+        let _ = self.shared.node.call(holder, &wire::Suspect(name)).await;
+    }
+
     /// Returns whether a file is being written on this node, for an upload or a fetch.
     pub fn is_receiving(&self) -> bool {
         !self.shared.arriving.lock().is_empty()
@@ -84,13 +117,21 @@ impl Copies {
         self.shared.discard(names).await;
     }
 
-    /// Returns whether the local copy has the blob's size and hash, or `None` if there is none.
-    pub async fn verify(&self, name: BlobName, blob: &Blob) -> io::Result<Option<bool>> {
-        let Some(files) = self.shared.files.clone() else { return Ok(None) };
-        let Some(file) = blocking(move || files.open(name)).await? else { return Ok(None) };
+    /// Compares the local copy, or the object of its stub, with the blob's size and hash.
+    pub(crate) async fn verify(&self, name: BlobName, blob: &Blob) -> io::Result<Verdict> {
+        let Some(files) = self.shared.files.clone() else { return Ok(Verdict::Absent) };
+        let Some(file) = blocking(move || files.open(name)).await? else { return Ok(Verdict::Absent) };
         let (file, mut hasher) = (Arc::<dyn File>::from(file), Box::new(blake3::Hasher::new()));
         if file.size() != sealed_size(blob.size) {
-            return Ok(Some(false));
+            return Ok(Verdict::Damaged);
+        }
+        if file.is_stub() {
+            let Some(storage) = self.object_storage() else { return Ok(Verdict::Unknown) };
+            return Ok(match storage.verify(name, blob).await {
+                Ok(true) => Verdict::Intact,
+                Ok(false) => Verdict::ObjectLost,
+                Err(_) => Verdict::Unknown,
+            });
         }
         for range in wire::segments(0..file.size(), wire::SEGMENT_BYTES) {
             let file = Arc::clone(&file);
@@ -100,7 +141,7 @@ impl Copies {
             };
             hasher = blocking(hash).await?;
         }
-        Ok(Some(hasher.finalize() == blob.hash))
+        Ok(if hasher.finalize() == blob.hash { Verdict::Intact } else { Verdict::Damaged })
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {

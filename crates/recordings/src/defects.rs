@@ -14,3 +14,7 @@ pub const PURGED_ANYWHERE: Defect = Defect::named("purged-anywhere");
 pub const KEY_NOT_REWRAPPED: Defect = Defect::named("key-not-rewrapped");
 /// A change of tags is acknowledged, and not stored.
 pub const TAGS_DROPPED: Defect = Defect::named("tags-dropped");
+/// Copies become stubs although their object was not read back.
+pub const OBJECT_UNREAD: Defect = Defect::named("object-unread");
+/// A purge leaves the object of its blob.
+pub const OBJECT_KEPT: Defect = Defect::named("object-kept");

@@ -5,12 +5,14 @@
 //!   has each `holder` fetch what it lacks, the `queue` keeps what must be tried again, and `chores` tell of deletions.
 //! - From files to rows: each node's `sweep` asks for the `fate` of its files, and its `scrub` checks their hashes.
 //!   Its `stock` asks for a pass when files have come or gone behind its back.
+//! - `offload` moves old blobs to the region's object store, and checks the objects.
 
 mod chores;
 mod fate;
 mod holder;
 mod leader;
 mod mend;
+mod offload;
 mod placement;
 mod queue;
 mod replicate;
@@ -18,6 +20,7 @@ mod scrub;
 mod stock;
 mod sweep;
 
+pub use offload::{Backups, ObjectsReport};
 pub use replica::backlog::Arrears;
 pub use stock::OwnFiles;
 
@@ -32,6 +35,7 @@ use leader::Leader;
 use mend::Mender;
 use model::TenantId;
 use model::{NodeId, Tenant, VersionVector};
+use offload::Offload;
 use replica::Node;
 use replica::backlog::{self, Backlog, Leftovers, Scope};
 use replica::call::Calls;
@@ -60,7 +64,8 @@ pub struct Repair {
     mender: Arc<Mender>,
     chores: Arc<Chores>,
     leader: Leader,
-    sweeper: Sweeper,
+    sweeper: Arc<Sweeper>,
+    offload: Offload,
     stock: Stock,
 }
 
@@ -69,14 +74,26 @@ impl Repair {
         let holder = Arc::new(Holder::new(Arc::clone(&node), copies));
         let (mender, chores) = (Arc::new(Mender::new(Arc::clone(&node))), Arc::new(Chores::new(Arc::clone(&node))));
         let leader = Leader::new(Arc::clone(&mender), Arc::clone(&chores));
-        let sweeper = Sweeper::new(Arc::clone(&holder), Arc::clone(&mender));
-        Self { node, holder, mender, chores, leader, sweeper, stock: Stock::new(files) }
+        let sweeper = Arc::new(Sweeper::new(Arc::clone(&holder), Arc::clone(&mender)));
+        let offload = Offload::new(Arc::clone(&holder), Arc::clone(&mender), Arc::clone(&chores), Arc::clone(&sweeper));
+        Self { node, holder, mender, chores, leader, sweeper, offload, stock: Stock::new(files) }
+    }
+
+    /// Lets the backups count as the second copy that a blob needs before it moves to object storage.
+    pub fn set_backups(&self, backups: Box<dyn Backups>) {
+        self.offload.backups.get_or_init(|| backups);
+    }
+
+    /// Returns the state of the object store, or `None` if this node has nothing to do with one.
+    pub fn objects(&self) -> Option<ObjectsReport> {
+        self.offload.report().filter(|_| self.holder.is_running())
     }
 
     /// Registers the handlers of other nodes' requests.
     pub fn register(self: &Arc<Self>, calls: &mut Calls) {
         holder::register(calls, &self.holder);
         fate::register(calls, &self.node);
+        offload::register(calls, &self.holder);
         replicate::register(calls, &self.mender);
         calls.on(self, |repair, _: Peer, request: Backlog| async move { repair.leader.backlog(&request).await });
         calls.on(self, |repair, _: Peer, AbsentFiles(tenant)| async move { Some(repair.leader.absent_files(tenant)) });
@@ -102,6 +119,7 @@ impl Repair {
             self.sweeper.run(),
             scrub::run(&self.holder),
             self.measure(),
+            Box::pin(self.offload.run()),
         );
     }
 
@@ -115,7 +133,8 @@ impl Repair {
     /// Returns the state of this node's files, or `None` if it has no reason to have any.
     pub fn own_files(&self) -> Option<OwnFiles> {
         let has_bucket = !backlog::buckets(&self.node.control(), self.node.region.id).is_empty();
-        (has_bucket || self.holder.is_running()).then(|| self.stock.report(self.holder.damaged_count()))
+        (has_bucket || self.holder.is_running())
+            .then(|| self.stock.report(self.holder.damaged_count().saturating_sub(self.holder.lost_objects())))
     }
 
     /// Waits for a bounded time until `wanted` other regions have a version's row and a majority of all its blobs.
@@ -177,7 +196,7 @@ impl Repair {
     async fn volume(&self) -> Option<Stored> {
         let (mut bytes, mut files, mut slots) = (BTreeMap::<TenantId, u64>::new(), 0, 0);
         while slots < 256 && files < SAMPLE_FILES {
-            for entry in self.holder.list(slots as u8).await.ok()? {
+            for entry in self.holder.list(slots as u8).await.ok()?.into_iter().filter(|entry| !entry.is_stub) {
                 *bytes.entry(entry.name.tenant).or_default() += entry.size;
                 files += 1;
             }
@@ -279,7 +298,9 @@ impl Repair {
                 ("uncounted", arrears.is_partial.into()),
                 ("unreplicated", arrears.unreplicated),
             ];
-            for (what, count) in counts.into_iter().chain(room.map(|bytes| ("room_bytes", bytes))) {
+            let stubs = self.sweeper.stubs();
+            let moved = [("moved_files", stubs.files), ("moved_bytes", stubs.bytes)];
+            for (what, count) in counts.into_iter().chain(moved).chain(room.map(|bytes| ("room_bytes", bytes))) {
                 metrics.recordings.with_label_values(&[what]).set(count as f64);
             }
             let exposed_ms = arrears.unreplicated_since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));

@@ -71,6 +71,10 @@ pub struct NewBucket {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(maximum = 36500)]
     pub longest_lock_days: Option<u32>,
+    /// The age in days at which files move to the object store of each region that has one.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
+    #[schema(maximum = 36500)]
+    pub move_out_days: Option<u32>,
 }
 
 /// Changes of a bucket: all are made, or none.
@@ -97,6 +101,13 @@ pub struct BucketChanges {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(maximum = 36500)]
     pub longest_lock_days: Option<u32>,
+    /// The age in days at which files move to the object store of each region that has one.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
+    #[schema(maximum = 36500)]
+    pub move_out_days: Option<u32>,
+    /// Removes that age, so that the files come back to the nodes' disks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub remove_move_out: bool,
     /// Replaces the lifecycle rules. A new one needs the right to delete recordings too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lifecycle: Option<Vec<BucketRule>>,
@@ -121,6 +132,10 @@ pub struct BucketView {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
     #[schema(maximum = 36500)]
     pub longest_lock_days: Option<u32>,
+    /// The age in days at which files move to the object store of each region that has one.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
+    #[schema(maximum = 36500)]
+    pub move_out_days: Option<u32>,
     /// The lifecycle rules.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lifecycle: Vec<BucketRule>,

@@ -11,7 +11,7 @@ const PAGE_NAMES: usize = 16;
 
 /// The backup files by name. It is also the cipher, which changes nothing.
 #[derive(Clone, Default)]
-pub struct Vault(Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
+pub struct Vault(pub(crate) Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
 
 impl Store for Vault {
     fn list(&self, folder: &str, after: &str) -> io::Result<Page> {

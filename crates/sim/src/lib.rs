@@ -27,6 +27,7 @@ pub mod run;
 pub mod scenario;
 pub mod setup;
 pub mod sink;
+pub mod tier;
 pub mod trace;
 pub mod trial;
 pub mod workload;

@@ -5,6 +5,7 @@
 //! `heal` ends all faults. `Sever`, `LostDisk` and `LostRegion` occur at most once in a run without a [`Focus`].
 
 mod addresses;
+mod objects;
 mod pasts;
 pub mod storm;
 
@@ -54,6 +55,10 @@ pub enum Fault {
     Hunt,
     /// A copy of a recording changes on the disk.
     Damage,
+    /// A region's object store is away or slow, loses responses, or stores other bytes than it gets.
+    FailingStore,
+    /// Objects are lost, or change.
+    DamagedObjects,
     /// A node goes back to a snapshot of its disk.
     RolledBackNode,
     RolledBackRegion,
@@ -140,6 +145,10 @@ impl Nemesis {
         }
         let has_recordings = (RECORDINGS_FROM..QUERIES_FROM).contains(&seed);
         faults.extend((has_recordings && random.percent(50)).then_some(Fault::Damage));
+        if reference::moves_out(seed) {
+            faults.extend([Fault::FailingStore; 2]);
+            faults.extend((has_recordings && random.percent(50)).then_some(Fault::DamagedObjects));
+        }
         let mut pasts = Vec::new();
         if PASTS.contains(&seed) {
             // A snapshot from before a lost disk would be of a region that has begun anew since.
@@ -270,6 +279,7 @@ impl Nemesis {
         world.trace.log("the network is well".into());
         world.network.heal_all();
         world.conditions.clear();
+        world.objects.values().for_each(|store| *store.health.lock() = crate::tier::Health::Well);
         self.sever(world);
     }
 
@@ -360,6 +370,8 @@ impl Nemesis {
             }
             Fault::Hunt => self.hunt(world).await,
             Fault::Damage => self.damage(world),
+            Fault::FailingStore => self.fail_store(world),
+            Fault::DamagedObjects => self.damage_objects(world),
             _ => self.disturb(world, fault),
         }
     }

@@ -127,6 +127,8 @@ pub const TRIALS: &[Trial] = {
         recording(recordings::defects::LISTEN_UNRECORDED, "listens", 1_000_005),
         recording(recordings::defects::PURGED_ANYWHERE, "locks", 1_000_005),
         recording(recordings::defects::TAGS_DROPPED, "bytes", 1_000_005),
+        recording(recordings::defects::OBJECT_UNREAD, "files", 1_500_001).under(&[Fault::FailingStore]),
+        recording(recordings::defects::OBJECT_KEPT, "files", 1_500_001),
         recording(recordings::defects::KEY_NOT_REWRAPPED, "service", 1_000_014),
         model(Inside(store::defects::CONDITION_IGNORED), "conditions", &[Conditions]).at(QUERIES_FROM),
         model(Inside(store::defects::EXTENSION_IGNORED), "records", &[DueTimes]).under(&[Fault::Sever]).at(2_000_272),

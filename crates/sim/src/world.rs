@@ -23,6 +23,7 @@ use crate::plant::Plant;
 use crate::random::{Random, SeededEntropy};
 use crate::setup;
 use crate::sink::ExternalSink;
+use crate::tier::Objects;
 use crate::trace::Trace;
 use backup::schedule::destination::Destination;
 use blobs::BlobName;
@@ -31,6 +32,7 @@ use consensus::{Group, Timing};
 use disk::Disk;
 use keyring::SigningKey;
 use machine::state::known_topology::KnownTopology;
+use model::RegionId;
 use model::cluster::Cluster;
 use model::{GroupId, NodeId, Topology};
 use node::{Running, Settings, Start, Topics, start};
@@ -171,6 +173,8 @@ pub struct World {
     pub lost_disks: u64,
     /// The blobs of which a copy was damaged.
     pub damaged: BTreeSet<BlobName>,
+    /// The object store of each region, if the seed has them.
+    pub objects: BTreeMap<RegionId, Arc<Objects>>,
     /// The nodes that have left, and report their destroyed keys.
     reporters: JoinSet<()>,
     began: Instant,
@@ -213,6 +217,7 @@ impl World {
             removed: setup::REGIONS.iter().map(|_| Removed::default()).collect(),
             monitor,
             lost_disks: 0,
+            objects: BTreeMap::new(),
             damaged: BTreeSet::new(),
             reporters: JoinSet::new(),
             began,
@@ -352,6 +357,7 @@ impl World {
         self.machine(id).incarnation = own.region.incarnation;
         // Backups wait to learn whether the node has an archive of events. A simulated node has none.
         topics.backups.events.get_or_init(|| None);
+        self.connect_store(&topics.recordings);
         // Otherwise all nodes have the same tasks.
         if self.shape.without_destination.is_some() {
             tasks.spawn(logging::on(id, Arc::clone(&topics.settings).exchange_offers()));

@@ -45,6 +45,8 @@ mod live_restores;
 mod locked_buckets;
 mod log_reviews;
 mod machines;
+mod minio;
+mod object_storage;
 mod only_copies;
 mod operate;
 mod partial_changes;

@@ -35,6 +35,7 @@ pub(super) struct BucketUpload {
     parts: usize,
     sent_bytes: u64,
     upload: Option<Box<dyn MultipartUpload>>,
+    replaces: bool,
 }
 
 impl BucketUpload {
@@ -48,7 +49,14 @@ impl BucketUpload {
             parts: 0,
             sent_bytes: 0,
             upload: None,
+            replaces: false,
         })
+    }
+
+    /// Lets the upload take the place of a file of its name.
+    pub(super) const fn replacing(mut self) -> Self {
+        self.replaces = true;
+        self
     }
 
     /// Sends a request with the client `checked`. Falls back to no checksums, from then on, if the server rejects them.
@@ -77,6 +85,9 @@ impl BucketUpload {
 
     /// Fails if there is a file of this name.
     fn check_absent(&self) -> io::Result<()> {
+        if self.replaces {
+            return Ok(());
+        }
         match self.shared.run(&self.name, self.shared.s3.head(&self.path)) {
             Ok(_) => Err(self.shared.error(&self.name, ErrorKind::AlreadyExists, "there is such a file already")),
             Err(error) if error.kind() == ErrorKind::TimedOut => Err(error),
@@ -92,7 +103,7 @@ impl BucketUpload {
             let put = async |s3: &AmazonS3| s3.put_opts(&self.path, content.clone().into(), mode.clone().into()).await;
             self.send(&self.shared.single_part, put)
         };
-        match put(PutMode::Create) {
+        match put(if self.replaces { PutMode::Overwrite } else { PutMode::Create }) {
             Err(error) if error.kind() == ErrorKind::Unsupported => put(PutMode::Overwrite).map(drop),
             // The response to an earlier attempt may have been lost.
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {

@@ -3,6 +3,7 @@
 //! The rows say which blobs are needed and have their hashes, so no list is read. A blob that is missing or damaged
 //! does not fail the restore: other regions may have it, and the records must not wait.
 
+use super::offload::Offload;
 use super::{Progress, Source, invalid};
 use crate::Chain;
 use crate::blob::file::{Entry, Folder, Listing, Tag, kept_blob};
@@ -77,6 +78,7 @@ pub struct Buckets<'a> {
     chain: &'a Chain,
     all: Vec<Bucket>,
     control: Control,
+    offload: Option<Offload<'a>>,
 }
 
 struct Bucket {
@@ -106,7 +108,13 @@ impl<'a> Buckets<'a> {
             let has_keys = !control.is_deleted(tenant) && !control.topology.residences.contains_key(&tenant);
             all.push(Bucket { space: engine.space(&part_name(group), &KEYSPACES)?, tenant, table, has_keys });
         }
-        Ok((!all.is_empty()).then_some(Self { source, chain, all, control }))
+        Ok((!all.is_empty()).then_some(Self { source, chain, all, control, offload: None }))
+    }
+
+    /// Lets the blobs that are due go to the region's object storage.
+    #[must_use]
+    pub fn with(self, offload: Option<Offload<'a>>) -> Self {
+        Self { offload, ..self }
     }
 
     /// Writes the verified blobs into `files`, except those that an interrupted attempt has written. Without `files`,
@@ -118,7 +126,12 @@ impl<'a> Buckets<'a> {
             let reader = Reader { source: self.source, stored, last, files };
             for bucket in &self.all {
                 bucket.pages(&slots, |page| {
-                    let done = parallel_map(&*catalog.store, page, |needed| reader.restore(bucket, needed));
+                    let done = parallel_map(&*catalog.store, page, |needed| match self.offload.as_ref().zip(files) {
+                        Some((offload, files)) => {
+                            offload.restore(&self.control, files, needed, || reader.restore(bucket, needed))
+                        }
+                        None => reader.restore(bucket, needed),
+                    });
                     let is_given_up = |name: BlobName| self.control.is_given_up(name.tenant, name.id.0);
                     page.iter()
                         .zip(done)

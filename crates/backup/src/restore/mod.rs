@@ -11,6 +11,7 @@ mod cut;
 mod group;
 mod latest;
 pub mod locks;
+pub mod offload;
 pub mod region;
 pub mod scratch;
 pub mod zone;

@@ -89,6 +89,18 @@ fn region() -> String {
 }
 
 impl BucketConfig {
+    /// Returns whether requests go to another machine without TLS.
+    pub(crate) fn is_exposed(&self) -> bool {
+        // An endpoint that is no URL cannot be used at all.
+        let Ok(url) = self.endpoint.parse::<http::Uri>() else { return false };
+        let is_local = match url.host().unwrap_or_default().parse::<Host>() {
+            Ok(Host::Ip(address)) => address.to_canonical().is_loopback(),
+            Ok(Host::Name(name)) => name == "localhost",
+            Err(_) => false,
+        };
+        url.scheme_str() == Some("http") && !is_local
+    }
+
     /// Reads the credentials and the CA certificate from their files.
     pub fn access(&self) -> io::Result<Access> {
         let read = |path: &PathBuf| {
@@ -135,15 +147,7 @@ impl BackupConfig {
 
     /// Returns whether backups go to another machine without TLS. Requests to a bucket are always signed.
     pub fn is_exposed(&self) -> bool {
-        let Some(bucket) = self.bucket.as_ref().filter(|_| self.to.starts_with("s3://")) else { return false };
-        // An endpoint that is no URL cannot be used at all.
-        let Ok(url) = bucket.endpoint.parse::<http::Uri>() else { return false };
-        let is_local = match url.host().unwrap_or_default().parse::<Host>() {
-            Ok(Host::Ip(address)) => address.to_canonical().is_loopback(),
-            Ok(Host::Name(name)) => name == "localhost",
-            Err(_) => false,
-        };
-        url.scheme_str() == Some("http") && !is_local
+        self.to.starts_with("s3://") && self.bucket.as_ref().is_some_and(BucketConfig::is_exposed)
     }
 
     /// Returns warnings about a destination that could be lost together with the region's data, or has no TLS.

@@ -24,6 +24,7 @@ pub mod task;
 pub mod upkeep;
 pub mod write;
 
+use crate::blob::file::{Folder, Tag};
 use destination::Destination;
 use holder::Holder;
 use objectives::Objectives;
@@ -31,7 +32,7 @@ use recordings::Recordings;
 use replica::Node;
 use replica::call::Calls;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use store::records::recovery_point::AnalysisCache;
 
 /// The handlers and tasks of the region's backups.
@@ -79,6 +80,19 @@ impl Scheduler {
         calls.on(self, |topic, _, request| async move {
             demand::answer(&topic.demand, &topic.destination()?.requested, request)
         });
+    }
+}
+
+/// The backups, as the second copy of recordings that move to object storage.
+pub struct SecondCopy(pub Weak<Scheduler>);
+
+#[async_trait::async_trait]
+impl recordings::repair::Backups for SecondCopy {
+    async fn has(&self, name: blobs::BlobName) -> bool {
+        let Some(scheduler) = self.0.upgrade() else { return false };
+        let Some(to) = scheduler.destination() else { return false };
+        let tag = Tag::of(&to.config.recipients);
+        to.with(&scheduler.node, move |all| Folder(&all).has(name, tag)).await.unwrap_or(false)
     }
 }
 

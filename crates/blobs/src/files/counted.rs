@@ -90,6 +90,10 @@ impl Files for Counted {
         self.files.open(name)
     }
 
+    fn put_stub(&self, name: BlobName, size: u64) -> io::Result<()> {
+        self.replace(name, size, || self.files.put_stub(name, size))
+    }
+
     fn remove(&self, name: BlobName) -> io::Result<()> {
         self.replace(name, 0, || self.files.remove(name))
     }

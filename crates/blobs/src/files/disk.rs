@@ -2,7 +2,7 @@
 //!
 //! They must never take the room that Raft needs, nor leave so much unwritten that their sync holds up Raft's.
 
-use super::{Entry, File, Files, NewFile};
+use super::{Entry, File, Files, NewFile, Stub};
 use crate::BlobName;
 use bytes::BytesMut;
 use parking_lot::Mutex;
@@ -17,6 +17,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 
 const INCOMING: &str = "incoming";
+/// A stub is a symbolic link to this text and the size. So short a link lies in its inode, and takes no block.
+const STUB: &str = "in-object-storage:";
 /// The extension of the file beside the folder that has the position of the scrub.
 const SCRUBBED: &str = "scrubbed";
 /// The smallest default reserve, unless that is more than half of the disk.
@@ -62,15 +64,30 @@ impl Files for Disk {
         let mut promise = Promise { folder: Arc::clone(&self.0), bytes: 0 };
         // A full disk refuses a file of unknown size before its first byte.
         promise.extend_to(size.unwrap_or(1))?;
-        let path = self.0.path.join(INCOMING).join(self.0.next.fetch_add(1, Ordering::Relaxed).to_string());
+        let path = self.0.temporary();
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
         Ok(Box::new(Temporary { name, path, file, promise, size: 0, flushed: 0, synced: 0, is_renamed: false }))
     }
 
     fn open(&self, name: BlobName) -> io::Result<Option<Box<dyn File>>> {
-        let Some(file) = found(fs::File::open(self.0.file(name)))? else { return Ok(None) };
-        let size = file.metadata()?.len();
-        Ok(Some(Box::new(Opened { file, size })))
+        let path = self.0.file(name);
+        // A file may replace the stub between the two looks.
+        for _ in 0..2 {
+            if let Some(file) = found(fs::File::open(&path))? {
+                return Ok(Some(Box::new(Opened { size: file.metadata()?.len(), file })));
+            }
+            match stub_size(&path) {
+                Err(error) if error.kind() == ErrorKind::InvalidInput => {}
+                size => return Ok(size?.map(|size| Box::new(Stub { size }) as _)),
+            }
+        }
+        Err(ErrorKind::Interrupted.into())
+    }
+
+    fn put_stub(&self, name: BlobName, size: u64) -> io::Result<()> {
+        let path = self.0.temporary();
+        std::os::unix::fs::symlink(format!("{STUB}{size}"), &path)?;
+        self.0.publish(&path, name)
     }
 
     fn remove(&self, name: BlobName) -> io::Result<()> {
@@ -84,7 +101,9 @@ impl Files for Disk {
             let name = file.file_name().to_str().and_then(BlobName::parse).filter(|name| name.slot() == slot);
             let (Some(name), Some(metadata)) = (name, found(file.metadata())?) else { continue };
             let written = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-            entries.push(Entry { name, size: metadata.len(), written_ms: written.as_millis() as u64 });
+            let stub = metadata.is_symlink().then(|| stub_size(&file.path()).ok().flatten()).flatten();
+            let (size, is_stub) = (stub.unwrap_or(metadata.len()), stub.is_some());
+            entries.push(Entry { name, size, written_ms: written.as_millis() as u64, is_stub });
         }
         entries.sort_unstable_by_key(|entry| entry.name);
         Ok(entries)
@@ -116,6 +135,22 @@ impl Folder {
 
     fn file(&self, name: BlobName) -> PathBuf {
         self.slot(name.slot()).join(name.to_string())
+    }
+
+    fn temporary(&self) -> PathBuf {
+        self.path.join(INCOMING).join(self.next.fetch_add(1, Ordering::Relaxed).to_string())
+    }
+
+    /// Gives a temporary file the name of its blob.
+    fn publish(&self, temporary: &Path, name: BlobName) -> io::Result<()> {
+        self.prepare(name.slot())?;
+        if found(fs::rename(temporary, self.file(name)))?.is_none() {
+            // The slot's folder was deleted while the node ran.
+            self.has_slot[usize::from(name.slot())].store(false, Ordering::Release);
+            self.prepare(name.slot())?;
+            fs::rename(temporary, self.file(name))?;
+        }
+        Ok(())
     }
 
     /// Returns the free bytes beyond the reserve.
@@ -204,14 +239,7 @@ impl NewFile for Temporary {
         if syncs {
             self.file.sync_data()?;
         }
-        folder.prepare(slot)?;
-        let path = folder.file(self.name);
-        if found(fs::rename(&self.path, &path))?.is_none() {
-            // The slot's folder was deleted while the node ran.
-            folder.has_slot[usize::from(slot)].store(false, Ordering::Release);
-            folder.prepare(slot)?;
-            fs::rename(&self.path, &path)?;
-        }
+        folder.publish(&self.path, self.name)?;
         self.is_renamed = true;
         if syncs { sync_folder(&folder.slot(slot)) } else { Ok(()) }
     }
@@ -242,6 +270,11 @@ impl File for Opened {
         self.file.read_exact_at(&mut bytes, offset)?;
         Ok(bytes)
     }
+}
+
+/// Fails with `InvalidInput` if the path is no link.
+fn stub_size(path: &Path) -> io::Result<Option<u64>> {
+    Ok(found(fs::read_link(path))?.and_then(|target| target.to_str()?.strip_prefix(STUB)?.parse().ok()))
 }
 
 fn default_reserve(disk_bytes: u64) -> u64 {

@@ -1,6 +1,6 @@
 //! Blobs in memory, with faults, for tests and the simulator. It must never keep more in a crash than a disk does.
 
-use super::{Entry, File, Files, NewFile};
+use super::{Entry, File, Files, NewFile, Stub};
 use crate::BlobName;
 use bytes::{Bytes, BytesMut};
 use model::time::Clock;
@@ -37,6 +37,8 @@ struct Stored {
     bytes: Bytes,
     written_ms: u64,
     is_synced: bool,
+    /// The size, if it is a stub.
+    stub: Option<u64>,
 }
 
 impl Memory {
@@ -69,7 +71,7 @@ impl Memory {
         state.capacity = state.used().saturating_add(bytes);
     }
 
-    /// Returns the committed files, by name.
+    /// Returns the committed files, by name. Stubs are empty.
     pub fn contents(&self) -> Vec<(BlobName, Vec<u8>)> {
         self.state.lock().files.iter().map(|(name, file)| (*name, file.bytes.to_vec())).collect()
     }
@@ -94,7 +96,20 @@ impl Files for Memory {
     }
 
     fn open(&self, name: BlobName) -> io::Result<Option<Box<dyn File>>> {
-        Ok(self.state.lock().files.get(&name).map(|file| Box::new(file.clone()) as Box<dyn File>))
+        let open = |file: &Stored| match file.stub {
+            Some(size) => Box::new(Stub { size }) as Box<dyn File>,
+            None => Box::new(file.clone()),
+        };
+        Ok(self.state.lock().files.get(&name).map(open))
+    }
+
+    fn put_stub(&self, name: BlobName, size: u64) -> io::Result<()> {
+        let (written_ms, mut state) = (self.clock.wall_ms(), self.state.lock());
+        // A crash would bring a replaced file back, which is no worse than the stub.
+        let is_synced = state.files.get(&name).is_some_and(|file| file.is_synced);
+        state.files.insert(name, Stored { bytes: Bytes::new(), written_ms, is_synced, stub: Some(size) });
+        *state.changes.entry(name.slot()).or_default() += 1;
+        Ok(())
     }
 
     fn remove(&self, name: BlobName) -> io::Result<()> {
@@ -106,8 +121,12 @@ impl Files for Memory {
 
     fn list(&self, slot: u8) -> io::Result<Vec<Entry>> {
         let state = self.state.lock();
-        let entry =
-            |(name, file): (&BlobName, &Stored)| Entry { name: *name, size: file.size(), written_ms: file.written_ms };
+        let entry = |(name, file): (&BlobName, &Stored)| Entry {
+            name: *name,
+            size: file.stub.unwrap_or(file.size()),
+            written_ms: file.written_ms,
+            is_stub: file.stub.is_some(),
+        };
         Ok(state.files.iter().filter(|(name, _)| name.slot() == slot).map(entry).collect())
     }
 
@@ -167,7 +186,7 @@ impl NewFile for Temporary {
         let (bytes, written_ms) = (Bytes::from(std::mem::take(&mut self.bytes)), self.memory.clock.wall_ms());
         let mut state = self.memory.state.lock();
         self.check(&state)?;
-        state.files.insert(self.name, Stored { bytes, written_ms, is_synced: syncs });
+        state.files.insert(self.name, Stored { bytes, written_ms, is_synced: syncs, stub: None });
         *state.changes.entry(self.name.slot()).or_default() += 1;
         Ok(())
     }

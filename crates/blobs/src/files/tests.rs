@@ -122,3 +122,24 @@ fn only_changes_behind_the_store_are_drift_and_its_own_next_change_does_not_hide
     assert_eq!(counted.drift().unwrap(), Drift { lost_bytes: 6, gained_bytes: 4 });
     assert_eq!(counted.drift().unwrap(), Drift::default());
 }
+
+#[test]
+fn a_stub_keeps_the_size_of_its_file_and_a_file_replaces_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let stores: [Arc<dyn Files>; 2] =
+        [Arc::new(Disk::open(folder.path(), Some(0)).unwrap()), Arc::new(Memory::new(Arc::new(Stopped)))];
+    for files in stores.map(Counted::new) {
+        let listed = || Vec::from_iter(files.list(1).unwrap().iter().map(|entry| (entry.size, entry.is_stub)));
+        put(&files, name(1, 1), b"bytes", true);
+        assert_eq!(listed(), [(5, false)]);
+        files.put_stub(name(1, 1), 5).unwrap();
+        files.put_stub(name(1, 2), 5 << 30).unwrap();
+        assert_eq!(listed(), [(5, true), (5 << 30, true)]);
+        let stub = files.open(name(1, 1)).unwrap().unwrap();
+        assert!(stub.is_stub() && stub.size() == 5 && stub.read_at(0, 1).is_err());
+        put(&files, name(1, 1), b"bytes", true);
+        files.remove(name(1, 2)).unwrap();
+        assert_eq!((listed(), get(&files, name(1, 1)).unwrap()), (vec![(5, false)], b"bytes".to_vec()));
+        assert_eq!(files.drift().unwrap(), Drift::default());
+    }
+}

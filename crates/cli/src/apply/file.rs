@@ -64,6 +64,7 @@ pub(super) struct Bucket {
     pub default_retention: Option<BucketRetention>,
     pub remote_copies: Option<u8>,
     pub longest_lock_days: Option<u32>,
+    pub move_out_days: Option<u32>,
 }
 
 pub(super) struct File {

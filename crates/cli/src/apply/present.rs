@@ -245,7 +245,16 @@ fn table(view: TableView) -> (String, Table) {
 }
 
 fn bucket(
-    BucketView { name, versioning, object_lock, default_retention, remote_copies, longest_lock_days, .. }: BucketView,
+    BucketView {
+        name,
+        versioning,
+        object_lock,
+        default_retention,
+        remote_copies,
+        longest_lock_days,
+        move_out_days,
+        ..
+    }: BucketView,
 ) -> (String, Bucket) {
     (
         name,
@@ -255,6 +264,7 @@ fn bucket(
             default_retention,
             remote_copies: Some(remote_copies),
             longest_lock_days,
+            move_out_days,
         },
     )
 }

@@ -117,6 +117,7 @@ impl Job<'_> {
                 .map(|one| BucketRetention { mode: one.mode.into(), days: days(one) }),
             remote_copies: settings.remote_copies,
             longest_lock_days,
+            move_out_days: limits.move_out_days,
         };
         self.client.post(&path, &new).await?;
         if let Some(ms) = self.scratch.retention_ms(self.bucket) {

@@ -32,6 +32,9 @@ pub enum Command {
         /// Give new versions no retention any more.
         #[arg(long, conflicts_with = "default_retention")]
         no_default_retention: bool,
+        /// Bring the files back from object storage, and keep them on the nodes' disks.
+        #[arg(long, conflicts_with = "move_out")]
+        no_move_out: bool,
     },
     /// Delete an empty bucket.
     Delete {
@@ -61,6 +64,9 @@ pub struct Settings {
     /// The number of days that a new retention may reach ahead; 0 for no limit.
     #[arg(long, value_name = "DAYS")]
     longest_lock: Option<u32>,
+    /// The age at which files move to the object store of each region that has one.
+    #[arg(long, value_name = "DAYS")]
+    move_out: Option<u32>,
 }
 
 /// `TENANT/BUCKET`. Both parts are valid names, which need no escaping in a URL.
@@ -124,12 +130,14 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             });
         }
         Command::Create {
-            settings: Settings { bucket, versioning, object_lock, default_retention, remote_copies, longest_lock },
+            settings:
+                Settings { bucket, versioning, object_lock, default_retention, remote_copies, longest_lock, move_out },
         } => {
             let (name, remote_copies) = (bucket.bucket.clone(), remote_copies.unwrap_or(0));
             let new = NewBucket {
                 name,
                 longest_lock_days: longest_lock.filter(|days| *days > 0),
+                move_out_days: move_out,
                 versioning,
                 object_lock,
                 default_retention,
@@ -138,7 +146,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let created = client.post(&format!("/v1/tenants/{}/buckets", bucket.tenant), &new).await?;
             (bucket, created)
         }
-        Command::Change { settings, no_default_retention } => {
+        Command::Change { settings, no_default_retention, no_move_out } => {
             let changes = BucketChanges {
                 versioning: settings.versioning.or(settings.object_lock.then_some(BucketVersioning::Enabled)),
                 object_lock: settings.object_lock.then_some(true),
@@ -146,6 +154,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
                 remove_default_retention: no_default_retention,
                 remote_copies: settings.remote_copies,
                 longest_lock_days: settings.longest_lock,
+                move_out_days: settings.move_out,
+                remove_move_out: no_move_out,
                 lifecycle: None,
             };
             ensure!(changes != BucketChanges::default(), "no change is given: see `holdfast buckets change --help`");
@@ -179,8 +189,10 @@ fn describe(tenant: &str, buckets: &[BucketView]) -> String {
     let rules = rules
         .filter(|(_, rule)| !rule.disabled)
         .map(|(name, rule)| cells![name, rule.prefix, rule.expire_days, rule.noncurrent_days, rule.abort_days]);
+    let moved = buckets.iter().filter_map(|one| Some(cells![one.name, format!("{}d", one.move_out_days?)]));
     show::table_or("No buckets.", header, buckets.iter().map(row))
         + &show::section("Lifecycle rules, in days", ["bucket", "prefix", "expire", "noncurrent", "abort"], rules)
+        + &show::section("Object storage", ["bucket", "moves out after"], moved)
 }
 
 #[cfg(test)]

@@ -58,7 +58,8 @@ impl Processing {
             activities.extend(instructions.used(self.node.uses(tenant.id)?, &days));
             activities.extend(instructions.delivered(self.deliveries_of(tenant, days.clone(), &backups)?));
             let mut processing = instructions.with(activities);
-            let places = Place::ALL.iter().filter(|place| !matches!(place, Place::Records | Place::Recordings));
+            let places =
+                Place::ALL.iter().filter(|place| !matches!(place, Place::Records | Place::Recordings | Place::Objects));
             processing
                 .activities
                 .extend(places.map(|place| kept(*place, &Period::new(&self.node, &control, tenant, *place))));

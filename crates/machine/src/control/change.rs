@@ -268,6 +268,8 @@ fn table_change(change: &TableChange) -> String {
         TableChange::SetExpiry(Some(name)) => format!("delete each record at the time in {name}"),
         TableChange::SetExpiry(None) => "delete no record at a time of its own".to_owned(),
         TableChange::LimitBucket(limits) => format!("set its limits to {}", serde_json::json!(limits)),
+        TableChange::MoveOut(Some(days)) => format!("move its files to object storage after {days} days"),
+        TableChange::MoveOut(None) => "keep its files on the disks".to_owned(),
         TableChange::SetBucket(settings) => {
             let retention = settings.default_retention.map(|one| format!("{} days ({:?})", one.days, one.mode));
             let text = format!(

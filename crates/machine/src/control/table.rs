@@ -52,6 +52,8 @@ pub enum TableChange {
     SetExpiry(Option<String>),
     /// Replaces the limits of a bucket. It follows `SetBucket`. Since feature version 4.
     LimitBucket(BucketLimits),
+    /// Sets the age at which a bucket's files move to object storage. It comes last. Since feature version 5.
+    MoveOut(Option<u32>),
 }
 
 pub(super) fn create(
@@ -238,6 +240,9 @@ pub(super) fn put_details(
         (false, None, None) => encode(&row),
         (true, None, None) => encode(&(row, true)),
         (combines_reads, None, Some(field)) => encode(&(row, combines_reads, field)),
+        (combines_reads, Some(settings), _) if details.limits.move_out_days.is_some() => {
+            encode(&(row, combines_reads, settings, &details.limits, details.limits.move_out_days))
+        }
         (combines_reads, Some(settings), _) if details.limits != Arc::default() => {
             encode(&(row, combines_reads, settings, &details.limits))
         }
@@ -256,7 +261,10 @@ pub(super) fn load_details(control: &mut Control, row: &[u8]) -> io::Result<()> 
         _ => (Default::default(), row.to_vec()),
     };
     let row = row.as_slice();
-    if let Ok(((tenant, table, details), combines_reads, settings, limits)) = decode(row) {
+    let with_limits = decode(row)
+        .or_else(|_| decode(row).map(|(row, combines, settings, limits)| (row, combines, settings, limits, None)));
+    if let Ok(((tenant, table, details), combines_reads, settings, limits, move_out_days)) = with_limits {
+        let limits = Arc::new(BucketLimits { move_out_days, ..limits });
         let details = TableDetails { combines_reads, bucket: Some(settings), limits, ..details };
         control.table_details.insert((tenant, table), Arc::new(details));
         return Ok(());
@@ -278,14 +286,21 @@ fn details_key(tenant: TenantId, table: TableId) -> Vec<u8> {
 impl TableDetails {
     /// Makes all changes of a table. If one fails, the table must not be used any more.
     pub fn change_all(&mut self, table: &mut Table, changes: Vec<TableChange>) -> Result<(), String> {
-        if let [TableChange::SetBucket(settings)] | [TableChange::SetBucket(settings), TableChange::LimitBucket(_)] =
-            changes[..]
+        if let [TableChange::SetBucket(settings), ref further @ ..] = changes[..]
+            && further.iter().all(|change| matches!(change, TableChange::LimitBucket(_) | TableChange::MoveOut(_)))
             && (table.is_bucket() || table.fields.is_empty())
         {
             bucket::check_name(&table.name)?;
             settings.check(&self.bucket.unwrap_or_default())?;
-            if let Some(TableChange::LimitBucket(limits)) = changes.last() {
-                self.limits = Arc::new(limits.clone());
+            let own = Arc::make_mut(&mut self.limits);
+            for change in further {
+                match change {
+                    TableChange::LimitBucket(new) => {
+                        *own = BucketLimits { move_out_days: own.move_out_days, ..new.clone() }
+                    }
+                    TableChange::MoveOut(days) => own.move_out_days = *days,
+                    _ => {}
+                }
             }
             self.limits.check(&settings)?;
             (table.fields, self.indexes, self.bucket) = (vec![bucket::field()], vec![bucket::index()], Some(settings));
@@ -366,7 +381,7 @@ impl TableDetails {
             TableChange::SetHistory(days) => self.history_days = days,
             TableChange::SetCombineReads(combines_reads) => self.combines_reads = combines_reads,
             TableChange::SetExpiry(name) => self.set_expiry(table, name.as_deref())?,
-            TableChange::SetBucket(_) | TableChange::LimitBucket(_) => {
+            TableChange::SetBucket(_) | TableChange::LimitBucket(_) | TableChange::MoveOut(_) => {
                 return Err("a table cannot become a bucket".into());
             }
             TableChange::DropIndex(names) => {

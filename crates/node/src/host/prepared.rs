@@ -135,6 +135,7 @@ impl Prepared {
         let destination = |backup| Destination::new(backup, &region.name, cluster.environment, &config.data);
         let backup = config.backup.as_ref().map(destination).transpose()?.map(Arc::new);
         concerns.extend(backup.iter().flat_map(|backup| backup.concerns.clone()));
+        config.object_storage.iter().try_for_each(|storage| storage.check(config.backup.as_ref()))?;
         let api = ApiCertificate::read(&config)?;
         concerns.extend(certificates::name_concern(&config, &stored.topology, &api, &member.api.host));
         // A topology in a file of its own never prevents a start. The one that keys of `[detection]` make does.
@@ -188,6 +189,8 @@ impl Prepared {
         can_be_written(&self.config.data.join(folders::RECORDINGS))?;
         let unusable = self.backup.as_ref().and_then(|backup| backup.store().err());
         self.concerns.extend(unusable.map(|error| format!("backup.to: {error}")));
+        let unusable = self.config.object_storage.as_ref().and_then(|storage| storage.bucket.access().err());
+        self.concerns.extend(unusable.map(|error| format!("object_storage: {error}")));
         let is_unexplained = self.folder_state.mode == StartMode::Unexplained;
         if is_unexplained {
             self.concerns.push(format!(

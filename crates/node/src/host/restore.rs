@@ -8,7 +8,9 @@ use crate::keys::data_keys;
 use anyhow::{Context as _, bail, ensure};
 use archive::Archive;
 use backup::Chain;
+use backup::TierConfig;
 use backup::restore::buckets::Buckets;
+use backup::restore::offload::Offload;
 use backup::restore::region::{self, Restored, Target};
 use backup::restore::{Progress, Source, scratch};
 use backup::schedule::audit_log::record;
@@ -138,7 +140,12 @@ impl Job<'_> {
         let mut restored = Restored { had_private_key: has_private_key, ..restored };
         if let Some(buckets) = Buckets::find(source, chain, &engine)? {
             let disk = open_blobs(config, &files)?.context(NO_ROOT_KEY)?;
-            restored.add_blobs(buckets.restore(Some(&*disk), progress)?);
+            // A trial must not touch the objects of its original.
+            let storage = config.object_storage.as_ref().filter(|_| !is_trial);
+            let open = |to: &TierConfig| to.open_store(&cluster.name, &source.catalog.region);
+            let store = storage.map(open).transpose().context("object_storage")?;
+            let offload = storage.zip(store.as_ref()).map(|(to, store)| Offload::new(store, to.policy(), now_ms));
+            restored.add_blobs(buckets.with(offload).restore(Some(&*disk), progress)?);
         }
         // Empties the marker: the progress marks are removed next, so from here on an attempt cannot resume.
         fs::File::create(&marker)?.sync_all()?;

@@ -8,6 +8,7 @@ use crate::settings::files::unpack;
 use crate::settings::install::{self, Area, Faults, Installed, Rules};
 use crate::topics::Topics;
 use anyhow::{Context as _, Result};
+use backup::TierConfig;
 use detection::rules::RuleSet;
 use detection::sigma::RuleError;
 use machine::command::Command;
@@ -67,8 +68,10 @@ impl Follower {
             };
             follower.effective.send_modify(|config| (config.detection, config.backup) = (detection, None));
             topics.backups.configure(None);
+            follower.switch_object_storage(None);
             follower.apply().await;
         }
+        configure_object_storage(topics, &follower.effective.borrow());
         follower.publish();
         follower
     }
@@ -157,6 +160,7 @@ impl Follower {
     }
 
     async fn switch_backup(&self, to: Arc<Installed>) -> Result<()> {
+        self.switch_object_storage(to.object_storage()?);
         let mut destination = spawn_blocking(move || to.note_backup().and_then(|()| to.backup())).await??;
         destination.iter_mut().for_each(|to| to.revision = self.version);
         let (destination, backups) = (destination.map(Arc::new), &self.topics.backups);
@@ -179,6 +183,20 @@ impl Follower {
         }
         spawn_blocking(move || install::reach(destination.as_deref())).await?
     }
+
+    fn switch_object_storage(&self, new: Option<TierConfig>) {
+        if self.effective.borrow().object_storage != new {
+            self.effective.send_modify(|effective| effective.object_storage = new);
+            configure_object_storage(&self.topics, &self.effective.borrow());
+        }
+    }
+}
+
+/// Gives the recordings the object storage that a configuration names.
+fn configure_object_storage(topics: &Topics, config: &Config) {
+    let (cluster, region) = (&topics.node.cluster().name, &topics.node.region.name);
+    let storage = config.object_storage.as_ref().map(|to| to.storage(cluster, region, config.is_inert()));
+    topics.recordings.copies.set_object_storage(storage);
 }
 
 fn write(node: &Arc<Node>, own: &Config, version: u64) -> Result<Installed> {

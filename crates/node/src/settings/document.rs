@@ -2,6 +2,7 @@
 
 use super::files::{Files, ROOT};
 use anyhow::{Context as _, Result, ensure};
+use backup::TierConfig;
 use backup::schedule::destination::BackupConfig;
 use serde::Deserialize;
 use siem::config::DetectionConfig;
@@ -31,6 +32,7 @@ pub(super) struct Section {
     pub log: Option<String>,
     pub detection: DetectionConfig,
     pub backup: Option<BackupConfig>,
+    pub object_storage: Option<TierConfig>,
     regions: BTreeMap<String, Section>,
     nodes: BTreeMap<String, Section>,
 }

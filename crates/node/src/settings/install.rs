@@ -9,6 +9,7 @@ use super::own;
 use super::references::{Reference, joined, parent, replace_in_text, replace_in_value, rules_folder, strings};
 use crate::config::{self, Config};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use backup::TierConfig;
 use backup::schedule::destination::Destination;
 use replica::Node;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,7 @@ const ERRORS_SHOWN: usize = 10;
 pub(crate) enum Area {
     Rules,
     Pipeline,
+    /// The backups and the object storage.
     Backup,
 }
 
@@ -43,7 +45,7 @@ impl Area {
 
     fn of(key: &str) -> Self {
         match key {
-            "backup" => Self::Backup,
+            "backup" | "object_storage" => Self::Backup,
             RULES | "rule_pack" | "skip_invalid_rules" | "detection.rollout" | "detection.blocks" => Self::Rules,
             _ => Self::Pipeline,
         }
@@ -83,7 +85,8 @@ impl Installed {
     /// Returns the reasons for which this node could not run the version.
     pub fn check(&self) -> Faults {
         let rules = self.rules().and_then(|rules| rules.invalid.map_or(Ok(()), |why| Err(anyhow!(why))));
-        let results = [rules, self.pipeline().map(drop), self.backup().and_then(|to| reach(to.as_ref()))];
+        let stores = self.backup().and_then(|to| reach(to.as_ref())).and_then(|()| self.reach_object_storage());
+        let results = [rules, self.pipeline().map(drop), stores];
         Area::ALL
             .into_iter()
             .zip(results)
@@ -134,6 +137,17 @@ impl Installed {
             .filter(|_| !self.own.is_inert())
             .map(|config| Destination::new(&config, region, environment, &self.own.data))
             .transpose()
+    }
+
+    pub fn object_storage(&self) -> Result<Option<TierConfig>> {
+        let Section { backup, object_storage, .. } = toml::from_str(&self.section(Area::Backup)?)?;
+        object_storage.map(|config| config.check(backup.as_ref()).map(|()| config)).transpose()
+    }
+
+    /// Fails if the credentials of the object storage are missing or malformed.
+    fn reach_object_storage(&self) -> Result<()> {
+        let open = |config: TierConfig| config.open_store(&self.node.cluster().name, &self.node.region.name);
+        self.object_storage()?.map(open).transpose().map(drop).context("object_storage")
     }
 
     /// Lets commands on this machine find the backups of this version.

@@ -77,7 +77,7 @@ fn add(files: &mut Files, name: String, text: &str) -> Result<()> {
 }
 
 pub(super) fn is_of_stored_section(key: &str) -> bool {
-    key == "backup" || key.starts_with(DETECTION) && key != DEAD_LETTERS
+    matches!(key, "backup" | "object_storage") || key.starts_with(DETECTION) && key != DEAD_LETTERS
 }
 
 pub(super) fn keys(config: &Config) -> Result<Keys> {

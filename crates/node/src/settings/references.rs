@@ -64,8 +64,10 @@ fn classify(keys: &[&str], text: &str) -> Option<Reference> {
         ["backup", "to"] | ["sinks", _, "folder"] if !text.contains("://") => Reference::Output,
         ["sinks", _, "headers", name] if is_secret(name) => Reference::Literal,
         ["sinks", _, "headers", _] => Reference::Other,
-        ["detection" | "backup" | "sources" | "sinks", .., key] if SECRET_KEYS.contains(key) => Reference::Input,
-        ["detection" | "backup" | "sources" | "sinks", ..] => Reference::Other,
+        ["detection" | "backup" | "object_storage" | "sources" | "sinks", .., key] if SECRET_KEYS.contains(key) => {
+            Reference::Input
+        }
+        ["detection" | "backup" | "object_storage" | "sources" | "sinks", ..] => Reference::Other,
         _ => return None,
     })
 }

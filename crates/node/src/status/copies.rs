@@ -8,7 +8,7 @@ use crate::types::StatusLevel::{self, Critical, Unknown, Warning};
 use machine::compat::since;
 use model::GroupId;
 use model::topology::{COPIES, HEALER, NodeState};
-use recordings::repair::OwnFiles;
+use recordings::repair::{ObjectsReport, OwnFiles};
 use replica::backlog::{self, Backlog, Scope};
 
 const NODES: &str = "holdfast cluster nodes";
@@ -91,6 +91,9 @@ impl Examiner {
             add(Warning, format!("{broken} files of its archive of events are damaged"), check);
         }
         found.otherwise_well("files", "this process has seen no recording vanish lately, and found no damaged file");
+        if let Some(report) = self.overview.recordings.repair.objects() {
+            objects(found, report);
+        }
     }
 
     pub(super) fn healing(&self, found: &mut Findings) {
@@ -107,5 +110,34 @@ impl Examiner {
             found.add(Unknown, "healing", "the control group has no leader", "holdfast cluster status");
         }
         found.otherwise_well("healing", "has drained no node");
+    }
+}
+
+/// Examines the object store, as one node sees it.
+fn objects(found: &mut Findings, report: ObjectsReport) {
+    let ObjectsReport { location, stubs, objects, access, lost, obstacles } = report;
+    let mut add = |level, text: String, next| found.add(level, "files", text, next);
+    let Some(location) = location else {
+        let text = format!("{} of its recordings are in object storage, which is no longer configured", stubs.files);
+        return add(Critical, text, "set [object_storage] again; bring_back = true returns the files to the disks");
+    };
+    match (access, objects) {
+        (Some(Err(error)), _) => {
+            let level = if stubs.files > 0 { Critical } else { Warning };
+            add(level, format!("the object store fails: {error}"), "check the store and [object_storage]");
+        }
+        (Some(Ok(())), Some(objects)) => {
+            let text =
+                format!("{} of its recordings are in {location}, where it has counted {objects} objects", stubs.files);
+            add(StatusLevel::Ok, text, "");
+        }
+        _ => add(Unknown, format!("the objects in {location} are not checked yet"), "holdfast status"),
+    }
+    if lost > 0 {
+        let next = "another region replaces them; without one, run holdfast restore recordings";
+        add(Warning, format!("{lost} of its objects in {location} are lost or damaged"), next);
+    }
+    for obstacle in obstacles {
+        add(Warning, obstacle, "see docs/operate/object-storage.md");
     }
 }

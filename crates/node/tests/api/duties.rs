@@ -197,7 +197,7 @@ async fn the_record_of_processing_has_the_period_of_every_place() {
     let record = alice.topics.processing.record(None, 0..u64::MAX).unwrap();
     let kept = record.tenants[0].activities.iter().filter_map(|one| Some((one.operation.strip_prefix("keep:")?, one)));
     let kept: BTreeMap<_, _> = kept.map(|(place, one)| (place, (&*one.retention, one.differences.len()))).collect();
-    assert_eq!(kept.len(), Place::ALL.len() - 2);
+    assert_eq!(kept.len(), Place::ALL.len() - 3);
     assert_eq!(
         [kept["conflicts"], kept["change log"], kept[Place::AuditValues.name()]],
         [("90d 0h", 1), ("7d 0h", 0), ("1096d 0h", 0)]

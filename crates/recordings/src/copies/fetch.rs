@@ -2,14 +2,15 @@
 
 use super::Copies;
 use super::receiving::Receiving;
+use super::shared::blocking;
 use super::sources::{Purpose, Sources};
-use super::wire::{Failure, SEGMENT_BYTES, segments};
+use super::wire::{Failure, HasStubs, SEGMENT_BYTES, segments};
 use crate::error::{Error, Result};
 use crate::row::Blob;
 use blobs::BlobName;
 use blobs::format::sealed_size;
 use bytes::{Bytes, BytesMut};
-use futures::stream::{self, BoxStream};
+use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{StreamExt as _, TryStreamExt as _};
 use model::NodeId;
 use std::sync::Arc;
@@ -37,10 +38,48 @@ impl Copies {
 
     /// Stores a verified copy from other nodes on this one, in the place of any that it has.
     pub async fn fetch(self: &Arc<Self>, name: BlobName, blob: &Blob) -> Result<()> {
+        self.store_copy(name, blob, Purpose::Fetch).await
+    }
+
+    /// Like [`Self::fetch`], but first reads the object of this node's stub.
+    pub(crate) async fn bring_back(self: &Arc<Self>, name: BlobName, blob: &Blob) -> Result<()> {
+        self.store_copy(name, blob, Purpose::Export).await
+    }
+
+    pub(crate) async fn has_stubs(&self, names: Vec<BlobName>) -> std::io::Result<Vec<bool>> {
+        let Some(files) = self.files().cloned() else { return Ok(vec![false; names.len()]) };
+        let is_stub = move |name| Ok(files.open(name)?.is_some_and(|file| file.is_stub()));
+        blocking(move || names.into_iter().map(is_stub).collect()).await
+    }
+
+    /// Returns whether a blob belongs in the object store, and another node of this region has a stub for it.
+    pub(crate) async fn is_moved_out(&self, name: BlobName) -> bool {
+        let (shared, node, request) = (&self.shared, &self.shared.node, &HasStubs(vec![name]));
+        // A node that rejoins fetches before it knows its settings.
+        let policy = self.object_storage().map(|storage| storage.policy.clone()).unwrap_or_default();
+        if policy.age_ms(&node.control(), name.tenant, name.bucket).is_none() {
+            return false;
+        }
+        let mut calls = FuturesUnordered::new();
+        for other in node.topology().nodes_in(node.region.id) {
+            if other != node.local.id && !shared.avoids(other) {
+                calls.push(async move { (other, node.call(other, request).await) });
+            }
+        }
+        while let Some((other, response)) = calls.next().await {
+            shared.observe(other, response.is_ok());
+            if response.is_ok_and(|has| has == [true]) {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn store_copy(self: &Arc<Self>, name: BlobName, blob: &Blob, purpose: Purpose) -> Result<()> {
         let _permit = self.fetches.acquire().await.expect("it is never closed");
         let mut mismatches = 0;
         loop {
-            let mut whole = Whole::new(self, name, blob, Purpose::Fetch);
+            let mut whole = Whole::new(self, name, blob, purpose);
             let result = self.keep(name, &mut whole).await;
             mismatches += 1;
             if !whole.is_mismatch || mismatches == MISMATCHES_MAX {

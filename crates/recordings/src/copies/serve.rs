@@ -3,7 +3,7 @@
 use super::Copies;
 use super::pins::Pin;
 use super::receiving::{BATCH_FRAMES_MAX, Receiving};
-use super::wire::{self, Discard, Failure, Reply, Request, Suspect};
+use super::wire::{self, Discard, Failure, HasStubs, Reply, Request, Suspect};
 use blobs::BlobName;
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -28,6 +28,7 @@ impl Copies {
             shared.pins.lock().add(names);
             Some(())
         });
+        calls.on(self, |copies, _: Peer, HasStubs(names)| async move { copies.has_stubs(names).await.ok() });
         calls.on(&self.shared, |shared, peer: Peer, Suspect(name)| async move {
             shared.may_travel(name, shared.node.region.id, peer.region).then(|| shared.suspect(name))
         });

@@ -1,6 +1,7 @@
 //! The state that all transfers of a node share, and the rules of residency that each of them checks.
 
 use super::pinned::Pins;
+use super::tier::ObjectStorage;
 use super::wire::{Discard, Failure, SEGMENT_BYTES};
 use crate::defects;
 use blobs::files::Files;
@@ -18,7 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 
 /// The number of reported copies that wait for repair. Further ones are left to the scrub.
 const SUSPECTS_MAX: usize = 4_096;
@@ -30,6 +31,7 @@ const LINGERING_MAX: usize = 64;
 pub(super) struct Shared {
     pub(super) node: Arc<Node>,
     pub(super) files: Option<Arc<dyn Files>>,
+    pub(super) storage: watch::Sender<Option<Arc<ObjectStorage>>>,
     /// The files that are being written on this node.
     pub(super) arriving: Mutex<Vec<Arc<Arrival>>>,
     pub(super) lingering: Semaphore,
@@ -45,11 +47,19 @@ pub(super) struct Arrival {
     pub(super) is_discarded: AtomicBool,
 }
 
+/// The result of reading a segment from the disk.
+enum Local {
+    Bytes(BytesMut),
+    Stub,
+    Absent,
+}
+
 impl Shared {
     pub(super) fn new(node: Arc<Node>, files: Option<Arc<dyn Files>>) -> Self {
         Self {
             node,
             files,
+            storage: watch::Sender::new(None),
             arriving: Mutex::default(),
             lingering: Semaphore::new(LINGERING_MAX),
             pins: Mutex::default(),
@@ -114,15 +124,27 @@ impl Shared {
         let length = range.end.checked_sub(range.start).filter(|length| *length <= SEGMENT_BYTES && range.end <= size);
         let (length, files) = (length.ok_or(Failure::Refused)?, self.files.clone().ok_or(Failure::Refused)?);
         let read = move || match files.open(name)? {
-            Some(file) if file.size() == size => file.read_at(range.start, length as usize).map(Some),
-            Some(_) => Err(io::Error::new(ErrorKind::InvalidData, "the file has the wrong size")),
-            None => Ok(None),
+            Some(file) if file.size() != size => {
+                Err(io::Error::new(ErrorKind::InvalidData, "the file has the wrong size"))
+            }
+            Some(file) if file.is_stub() => Ok(Local::Stub),
+            Some(file) => file.read_at(range.start, length as usize).map(Local::Bytes),
+            None => Ok(Local::Absent),
         };
-        let bytes = blocking(read).await.map_err(|error| {
+        let local = blocking(read).await.map_err(|error| {
             tracing::warn!(%error, %name, "a copy of a recording cannot be read");
             Failure::Damaged
         })?;
-        bytes.inspect(|_| self.count("read", length)).ok_or(Failure::Absent)
+        let bytes = match local {
+            Local::Bytes(bytes) => bytes,
+            Local::Absent => return Err(Failure::Absent),
+            Local::Stub => {
+                let storage = self.storage.borrow().clone().ok_or(Failure::Refused)?;
+                storage.read(name, size, range).await.map_err(|_| Failure::Refused)?.ok_or(Failure::Damaged)?
+            }
+        };
+        self.count("read", length);
+        Ok(bytes)
     }
 
     pub(super) fn count(&self, what: &str, bytes: u64) {

@@ -74,6 +74,16 @@ impl Call for Suspect {
     type Response = ();
 }
 
+/// Asks whether a node has stubs for these blobs.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HasStubs(pub(crate) Vec<BlobName>);
+
+impl Call for HasStubs {
+    const NAME: &'static str = "recordings.has-stubs";
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    type Response = Vec<bool>;
+}
+
 /// Opens a stream, and returns it once the other node has accepted the request.
 pub(super) async fn open(link: &dyn Link, to: NodeId, request: &Request) -> Result<Box<dyn FrameStream>, Failure> {
     let mut stream = link.open(to, Service::Blob).await?;

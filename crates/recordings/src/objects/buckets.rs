@@ -14,6 +14,7 @@ use machine::draft::AuditDraft;
 use model::bucket::{self, BucketLimits, BucketSettings};
 use model::{Table, TableId, Tenant};
 use replica::audit_log::record::described;
+use replica::control::OLD_NODES;
 use std::sync::Arc;
 
 /// The highest number of buckets of a tenant. Every node keeps all of them in memory.
@@ -172,10 +173,14 @@ impl Recordings {
 
     fn changes(&self, settings: BucketSettings, limits: BucketLimits, old: &BucketLimits) -> Result<Vec<TableChange>> {
         limits.check(&settings).map_err(|reason| Error::Invalid(reason.into()))?;
-        if limits == *old {
-            return Ok(vec![TableChange::SetBucket(settings)]);
+        let moves_out =
+            (limits.move_out_days != old.move_out_days).then_some(TableChange::MoveOut(limits.move_out_days));
+        if moves_out.is_some() && self.node.control().edition < machine::compat::since::OBJECT_STORAGE {
+            return Err(Error::BucketState(OLD_NODES.into()));
         }
-        Ok(vec![TableChange::SetBucket(settings), TableChange::LimitBucket(limits)])
+        let limits = BucketLimits { move_out_days: old.move_out_days, ..limits };
+        let limits = (limits != *old).then_some(TableChange::LimitBucket(limits));
+        Ok([TableChange::SetBucket(settings)].into_iter().chain(limits).chain(moves_out).collect())
     }
 
     /// Drops an empty bucket. It can be restored like a table, with any upload that raced the deletion.
@@ -250,7 +255,11 @@ impl Recordings {
 }
 
 fn values(settings: &BucketSettings, limits: &BucketLimits) -> serde_json::Value {
-    serde_json::json!({"bucket": settings, "limits": limits})
+    let mut values = serde_json::json!({"bucket": settings, "limits": limits});
+    if let Some(days) = limits.move_out_days {
+        values["limits"]["move_out_days"] = days.into();
+    }
+    values
 }
 
 fn check_copies(tenant: &Tenant, settings: &BucketSettings) -> Result<()> {

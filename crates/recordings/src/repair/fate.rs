@@ -2,7 +2,7 @@
 //! condemn a file, and a missing row counts only where all rows of the tenant have arrived.
 
 use super::placement::Bucket;
-use crate::row::{Blob, Row};
+use crate::row::{Blob, Part, Row, Version};
 use blobs::{BlobName, Id};
 use machine::control::Control;
 use machine::control::destroy::Discarded;
@@ -39,23 +39,47 @@ impl Call for Consult {
     type Response = Vec<Fate>;
 }
 
-pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
-    calls.on(node, answer);
+/// Asks for the blobs of live rows, with the times of their uploads.
+#[derive(Serialize, Deserialize)]
+struct ReadUploads(Bucket, Vec<Id>);
+
+impl Call for ReadUploads {
+    const NAME: &'static str = "recordings.uploads";
+    type Response = Vec<Option<(Blob, u64)>>;
 }
 
-async fn answer(node: Arc<Node>, _: Peer, Consult((tenant, bucket), ids): Consult) -> Option<Vec<Fate>> {
+pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
+    calls.on(node, |node, _: Peer, Consult(bucket, ids)| async move { read_rows(&node, bucket, ids, fate).await });
+    calls.on(node, |node, _: Peer, ReadUploads(bucket, ids)| async move {
+        read_rows(&node, bucket, ids, |record, _| upload(record?)).await
+    });
+}
+
+/// Maps the record of each id. `each` also learns whether all rows of the tenant have arrived.
+async fn read_rows<T>(
+    node: &Node,
+    (tenant, bucket): Bucket,
+    ids: Vec<Id>,
+    each: fn(Option<&Record>, bool) -> T,
+) -> Option<Vec<T>> {
     let (data, place) = (node.data_of(tenant), node.place(tenant));
     node.serves(tenant).then_some(())?;
     reach(data, data.group.read_index().await?).await.ok()?;
-    let was_whole = is_whole(&node, tenant).ok()?;
+    let was_whole = is_whole(node, tenant).ok()?;
     let machine = Arc::clone(&data.machine);
     let read = move || -> io::Result<Vec<Option<Record>>> {
         ids.into_iter().map(|id| record(&machine, BlobName { id, tenant, bucket })).collect()
     };
     let records = replica::wait::aside(read).await.ok()?.ok()?;
-    let is_complete = was_whole && is_whole(&node, tenant).ok()?;
+    let is_complete = was_whole && is_whole(node, tenant).ok()?;
     let is_in_place = node.place(tenant) == place && data.machine.has_open(node.partition_of(tenant));
-    is_in_place.then(|| records.iter().map(|record| fate(record.as_ref(), is_complete)).collect())
+    is_in_place.then(|| records.iter().map(|record| each(record.as_ref(), is_complete)).collect())
+}
+
+fn upload(record: &Record) -> Option<(Blob, u64)> {
+    let row = Row::of_record(record).ok().filter(|_| record.exists())?;
+    let (Row::Version(Version { created_ms, .. }) | Row::Part(Part { created_ms, .. })) = row else { return None };
+    Some((row.blob()?.1.clone(), created_ms))
 }
 
 fn fate(record: Option<&Record>, is_complete: bool) -> Fate {
@@ -106,11 +130,8 @@ fn is_gone(control: &Control, (tenant, bucket): Bucket, here: RegionId) -> bool 
 
 /// Returns the fates of a few hundred blobs at most. Those of a bucket that cannot be asked now are left out.
 pub(super) async fn ask(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, Fate> {
-    let (mut buckets, mut fates) = (BTreeMap::<Bucket, Vec<BlobName>>::new(), BTreeMap::new());
-    for name in names {
-        buckets.entry((name.tenant, name.bucket)).or_default().push(*name);
-    }
-    for (bucket, names) in buckets {
+    let mut fates = BTreeMap::new();
+    for (bucket, names) in by_bucket(names) {
         if is_gone(&node.control(), bucket, node.region.id) {
             // A node that has rejoined passes through earlier states of the control plane.
             if node.confirmed_now().await.is_some() && is_gone(&node.control(), bucket, node.region.id) {
@@ -124,4 +145,26 @@ pub(super) async fn ask(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, F
         }
     }
     fates
+}
+
+/// Like [`ask`], but returns only live blobs, each with the time of its upload.
+pub(super) async fn ask_uploads(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, (Blob, u64)> {
+    let mut uploads = BTreeMap::new();
+    for (bucket, names) in by_bucket(names) {
+        let request = ReadUploads(bucket, names.iter().map(|name| name.id).collect());
+        if !is_gone(&node.control(), bucket, node.region.id)
+            && let Ok(found) = node.call_holder(node.group_of(bucket.0), &request).await
+        {
+            uploads.extend(names.into_iter().zip(found).filter_map(|(name, upload)| Some((name, upload?))));
+        }
+    }
+    uploads
+}
+
+fn by_bucket(names: &[BlobName]) -> BTreeMap<Bucket, Vec<BlobName>> {
+    let mut buckets = BTreeMap::<Bucket, Vec<BlobName>>::new();
+    for name in names {
+        buckets.entry((name.tenant, name.bucket)).or_default().push(*name);
+    }
+    buckets
 }

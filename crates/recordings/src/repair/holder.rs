@@ -1,6 +1,8 @@
 //! This node as a holder of copies: it tells which it has, fetches those that it lacks, and knows the damaged ones.
 
-use crate::copies::Copies;
+mod stubs;
+
+use crate::copies::{Copies, Verdict};
 use crate::defects;
 use crate::row::Blob;
 use blobs::BlobName;
@@ -99,8 +101,14 @@ struct State {
     damaged: BTreeSet<BlobName>,
     /// Whether one of them was found intact without a fetch, because somebody has put a good copy in its place.
     has_recovered: bool,
-    /// The files whose rows are deleted, and that downloads still read.
-    pinned: BTreeSet<BlobName>,
+    /// The damaged ones that are stubs.
+    lost_objects: BTreeSet<BlobName>,
+    /// The stubs whose objects could not be read at their last check. They must not pass for intact.
+    unverified: BTreeSet<BlobName>,
+    /// The files whose rows are deleted, and that downloads still read, or whose objects have yet to be removed.
+    deferred: BTreeSet<BlobName>,
+    /// The failure of the last attempt to remove objects.
+    removal_error: Option<String>,
     /// The copies to check or replace, each with whether the audit log has yet to get its damage.
     suspected: BTreeMap<BlobName, bool>,
 }
@@ -114,7 +122,7 @@ pub(super) struct Holder {
     ended: watch::Sender<()>,
     pub(super) has_fetched: Notify,
     pub(super) has_suspect: Notify,
-    has_pinned: Notify,
+    has_deferred: Notify,
 }
 
 pub(super) fn register(calls: &mut Calls, holder: &Arc<Holder>) {
@@ -131,7 +139,7 @@ pub(super) fn register(calls: &mut Calls, holder: &Arc<Holder>) {
     calls.on(holder, |holder, _: Peer, Verify(blobs)| async move {
         let mut results = Vec::new();
         for (name, blob) in blobs {
-            results.push(holder.is_holder(name.slot()) && holder.inspect(name, &blob).await == Some(true));
+            results.push(holder.is_holder(name.slot()) && holder.inspect(name, &blob).await == Verdict::Intact);
         }
         Some(results)
     });
@@ -149,7 +157,7 @@ impl Holder {
             ended,
             has_fetched,
             has_suspect,
-            has_pinned: Notify::new(),
+            has_deferred: Notify::new(),
         }
     }
 
@@ -162,15 +170,16 @@ impl Holder {
                 workers.push(self.work(lane));
             }
         }
-        futures::join!(join_all(workers), self.delete_unpinned());
+        futures::join!(join_all(workers), self.delete_deferred());
     }
 
-    async fn delete_unpinned(&self) {
+    async fn delete_deferred(&self) {
         loop {
-            self.has_pinned.notified().await;
+            self.has_deferred.notified().await;
             tokio::time::sleep(PIN_POLL).await;
-            let names = Vec::from_iter(std::mem::take(&mut self.state.lock().pinned));
+            let names = Vec::from_iter(std::mem::take(&mut self.state.lock().deferred));
             // The next sweep removes them if this fails.
+            let _ = self.delete_stubs(&names).await;
             let _ = self.delete(names).await;
         }
     }
@@ -182,7 +191,8 @@ impl Holder {
                 self.queued[lane].notified().await;
                 continue;
             };
-            let fetched = self.copies.fetch(name, &blob).await;
+            let is_adopted = self.copies.is_moved_out(name).await && self.adopt(name, &blob).await.unwrap_or(false);
+            let fetched = if is_adopted { Ok(()) } else { self.copies.fetch(name, &blob).await };
             self.end_fetch(
                 name,
                 fetched.inspect_err(|error| tracing::debug!(%error, %name, "no copy fetched")).is_ok(),
@@ -201,6 +211,7 @@ impl Holder {
         }
         outcomes.insert(name);
         if is_stored {
+            state.unverified.remove(&name);
             self.count(if state.damaged.remove(&name) { "replaced" } else { "fetched" });
             self.has_fetched.notify_one();
         }
@@ -248,13 +259,17 @@ impl Holder {
 
     async fn look(&self, names: Vec<BlobName>, from: RegionId) -> Option<Vec<Option<bool>>> {
         let Some(files) = self.copies.files().cloned() else { return Some(vec![Some(false); names.len()]) };
-        let open = move || -> Vec<(BlobName, Option<bool>)> {
-            names.into_iter().map(|name| (name, files.open(name).ok().map(|file| file.is_some()))).collect()
+        let is_local = from == self.node.region.id;
+        // Another region may give up its own copies on this answer.
+        let counts_stubs = is_local || self.copies.object_storage().is_some_and(|storage| !storage.is_failing());
+        let has = move |name| match files.open(name).ok()? {
+            Some(file) => (counts_stubs || !file.is_stub()).then_some(true),
+            None => Some(false),
         };
-        let (found, is_local) = (aside(open).await.ok()?, from == self.node.region.id);
+        let found = aside(move || Vec::from_iter(names.into_iter().map(|name| (name, has(name))))).await.ok()?;
         let tell = |(name, has): (BlobName, Option<bool>)| {
             let has = if self.is_damaged(name) { Some(false) } else { has };
-            has.filter(|_| is_local || self.receives(name.tenant, from))
+            has.filter(|_| !self.is_unverified(name)).filter(|_| is_local || self.receives(name.tenant, from))
         };
         Some(found.into_iter().map(tell).collect())
     }
@@ -268,20 +283,28 @@ impl Holder {
         holders(&self.node.topology(), self.node.region.id, slot).contains(&self.node.local.id)
     }
 
-    /// Returns whether the local copy matches its hash, or `None` if there is none. A damaged one is replaced soon.
-    pub(super) async fn inspect(&self, name: BlobName, blob: &Blob) -> Option<bool> {
+    /// Compares the local copy with its hash. A damaged one is replaced soon, and an unknown one is checked again.
+    pub(super) async fn inspect(&self, name: BlobName, blob: &Blob) -> Verdict {
         // A file that cannot be read is as good as a damaged one.
-        let is_intact = self.copies.verify(name, blob).await.unwrap_or(Some(false));
+        let verdict = self.copies.verify(name, blob).await.unwrap_or(Verdict::Damaged);
         let mut state = self.state.lock();
-        if is_intact != Some(false) {
-            state.has_recovered |= state.damaged.remove(&name) && is_intact.is_some();
+        if verdict == Verdict::Unknown {
+            state.unverified.insert(name);
+            drop(state);
+            self.suspect(name);
+            return verdict;
+        }
+        state.has_recovered |= state.unverified.remove(&name);
+        if matches!(verdict, Verdict::Intact | Verdict::Absent) {
+            state.has_recovered |= state.damaged.remove(&name) && verdict == Verdict::Intact;
         } else if state.damaged.len() < NAMES_MAX && state.damaged.insert(name) {
+            state.lost_objects.extend((verdict == Verdict::ObjectLost).then_some(name));
             tracing::error!(%name, "a copy of a recording is damaged");
             self.count("damaged");
             state.suspected.insert(name, true);
             self.has_suspect.notify_one();
         }
-        is_intact
+        verdict
     }
 
     pub(super) fn take_recovered(&self) -> bool {
@@ -314,6 +337,7 @@ impl Holder {
         if state.suspected.get(&name) == Some(&false) {
             state.suspected.remove(&name);
             state.damaged.remove(&name);
+            state.unverified.remove(&name);
         }
     }
 
@@ -338,18 +362,24 @@ impl Holder {
         aside(move || files.room()).await.ok()?.ok()
     }
 
-    /// Removes files that no row needs any more: now, or when their downloads have ended.
+    /// Removes files that no row needs any more: now, or when their downloads have ended. A stub stays until its object
+    /// is gone, so that no crash forgets that.
     pub(super) async fn delete(&self, names: Vec<BlobName>) -> io::Result<()> {
-        let mut unpinned = Vec::new();
-        for name in names {
-            if self.copies.is_pinned(name) && self.receives(name.tenant, self.node.region.id) {
-                self.state.lock().pinned.insert(name);
-                self.has_pinned.notify_one();
+        let (are_stubs, mut free) = (self.copies.has_stubs(names.clone()).await.unwrap_or_default(), Vec::new());
+        for (name, is_stub) in names.into_iter().zip(are_stubs.into_iter().chain(std::iter::repeat(false))) {
+            if is_stub || self.is_pinned(name) {
+                let deferred = &mut self.state.lock().deferred;
+                deferred.extend((!is_stub || deferred.len() < NAMES_MAX).then_some(name));
+                self.has_deferred.notify_one();
             } else {
-                unpinned.push(name);
+                free.push(name);
             }
         }
-        self.remove(unpinned).await
+        self.remove(free).await
+    }
+
+    fn is_pinned(&self, name: BlobName) -> bool {
+        self.copies.is_pinned(name) && self.receives(name.tenant, self.node.region.id)
     }
 
     pub(super) async fn remove(&self, names: Vec<BlobName>) -> io::Result<()> {
@@ -360,6 +390,7 @@ impl Holder {
         let mut state = self.state.lock();
         for name in removed {
             state.damaged.remove(&name);
+            state.unverified.remove(&name);
         }
         Ok(())
     }
@@ -384,7 +415,7 @@ impl Holder {
         let state = self.state.lock();
         state.fetching.is_empty()
             && state.fetched.is_empty()
-            && state.pinned.is_empty()
+            && state.deferred.is_empty()
             && state.suspected.is_empty()
             && !self.copies.is_receiving()
     }

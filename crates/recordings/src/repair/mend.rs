@@ -170,6 +170,24 @@ impl Mender {
         regions.is_empty() || regions.iter().any(|to| judge(seen, &holders(topology, *to, name.slot())).has_majority)
     }
 
+    /// Returns for each blob whether another region has a majority of it.
+    pub(super) async fn are_remote(&self, needs: &[Need]) -> Vec<bool> {
+        let topology = self.node.topology();
+        let holders_of = |need: &Need| {
+            let regions = self.regions(need.name).into_iter().filter(|region| topology.is_source(*region));
+            Vec::from_iter(regions.map(|region| holders(&topology, region, need.name.slot())))
+        };
+        let seen = self.look(needs, &Vec::from_iter(needs.iter().map(|need| holders_of(need).concat()))).await;
+        let is_remote = |(need, seen)| holders_of(need).iter().any(|wanted| judge(seen, wanted).has_majority);
+        needs.iter().zip(&seen).map(is_remote).collect()
+    }
+
+    /// Returns whether a holder in this region has a blob.
+    pub(super) async fn is_held(&self, need: Need) -> bool {
+        let wanted = holders(&self.node.topology(), self.node.region.id, need.name.slot());
+        count(&self.look(&[need], std::slice::from_ref(&wanted)).await[0], &wanted) > 0
+    }
+
     /// Asks the given nodes of each blob whether they have it.
     async fn look(&self, needs: &[Need], nodes: &[Vec<NodeId>]) -> Vec<Seen> {
         let mut seen = vec![Seen::new(); needs.len()];

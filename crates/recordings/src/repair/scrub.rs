@@ -5,8 +5,10 @@
 use super::fate::{self, Fate};
 use super::holder::Holder;
 use super::mend::BATCH;
+use crate::copies::Verdict;
 use crate::rows::Rows;
 use blobs::BlobName;
+use blobs::place::holders;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
 use replica::wait::aside;
@@ -16,6 +18,8 @@ use tokio::time::{sleep, timeout};
 
 /// The window of one slot. All have theirs in 24 days.
 const WINDOW_MS: u64 = 24 * DAY_MS / 256;
+/// An object is read in one of so many rounds, by one node: once a year. Its store checks it too, and charges for reads.
+const OBJECT_ROUNDS: u64 = 15;
 /// The highest rate of a scrub that is behind its window.
 const BYTES_PER_MS_MAX: u64 = 32 << 10;
 /// The number of attempts to get the rows of a batch, which then waits for its next window, and the pause between them.
@@ -68,7 +72,12 @@ fn until(due_ms: u64, now_ms: u64) -> Duration {
 /// Returns whether the slot has files.
 async fn scrub_slot(holder: &Holder, window: u64) -> bool {
     // The sweep reports a slot that cannot be listed.
-    let (node, all) = (&*holder.node, holder.list((window % 256) as u8).await.unwrap_or_default());
+    let (node, slot) = (&*holder.node, (window % 256) as u8);
+    let mut all = holder.list(slot).await.unwrap_or_default();
+    let has_files = !all.is_empty();
+    let is_first = holders(&node.topology(), node.region.id, slot).first() == Some(&node.local.id);
+    let has_turn = |name: BlobName| (window / 256 + u64::from(name.id.0[1])).is_multiple_of(OBJECT_ROUNDS);
+    all.retain(|entry| !entry.is_stub || is_first && has_turn(entry.name));
     let (total, mut done) = (all.iter().map(|entry| entry.size).sum::<u64>().max(1), 0);
     for entries in all.chunks(BATCH) {
         let names: Vec<BlobName> = entries.iter().map(|entry| entry.name).collect();
@@ -90,7 +99,7 @@ async fn scrub_slot(holder: &Holder, window: u64) -> bool {
             done += entry.size;
         }
     }
-    !all.is_empty()
+    has_files
 }
 
 async fn take_reports(holder: &Holder) {
@@ -127,8 +136,10 @@ async fn examine(holder: &Holder, name: BlobName, fate: Fate) {
     let is_resolved = match fate {
         _ if holder.is_fetching(name) => false,
         Fate::Live(blob) => {
-            let is_resolved = holder.inspect(name, &blob).await.unwrap_or_else(|| !holder.is_holder(name.slot()));
-            if !is_resolved {
+            let verdict = holder.inspect(name, &blob).await;
+            let is_resolved =
+                verdict == Verdict::Intact || verdict == Verdict::Absent && !holder.is_holder(name.slot());
+            if !is_resolved && verdict != Verdict::Unknown {
                 holder.enqueue(name, blob, true);
             }
             is_resolved

@@ -44,6 +44,7 @@ struct Slot {
     /// The number of times that earlier sweeps became void.
     round: u64,
     stock: Amount,
+    stubs: Amount,
 }
 
 struct State {
@@ -68,7 +69,14 @@ pub(super) struct Sweeper {
 
 impl Sweeper {
     pub(super) fn new(holder: Arc<Holder>, mender: Arc<Mender>) -> Self {
-        let slot = Slot { due: Instant::now(), pause: RETRY_MIN, left: None, round: 0, stock: Amount::default() };
+        let slot = Slot {
+            due: Instant::now(),
+            pause: RETRY_MIN,
+            left: None,
+            round: 0,
+            stock: Amount::default(),
+            stubs: Amount::default(),
+        };
         let (placement, buckets, slots) = (Placement::default(), BTreeSet::new(), vec![slot; 256]);
         let state = State { version: None, epoch: None, placement, buckets, since_ms: 0, slots, is_sweeping: false };
         Self { node: Arc::clone(&holder.node), holder, mender, state: Mutex::new(state), asked: Notify::new() }
@@ -114,11 +122,20 @@ impl Sweeper {
         sum
     }
 
-    async fn list(&self, slot: u8) -> Option<Vec<Entry>> {
+    /// Returns the blobs for which the last listings had stubs.
+    pub(super) fn stubs(&self) -> Amount {
+        let mut sum = Amount::default();
+        self.state.lock().slots.iter().for_each(|slot| sum.add(slot.stubs));
+        sum
+    }
+
+    pub(super) async fn list(&self, slot: u8) -> Option<Vec<Entry>> {
         let listed = self.holder.list(slot).await;
         let all = listed.inspect_err(|error| tracing::warn!(%error, slot, "recordings cannot be listed")).ok()?;
-        let stock = Amount { files: all.len() as u64, bytes: all.iter().map(|entry| entry.size).sum() };
-        self.state.lock().slots[usize::from(slot)].stock = stock;
+        let [mut stock, mut stubs] = [Amount::default(); 2];
+        all.iter().for_each(|entry| if entry.is_stub { &mut stubs } else { &mut stock }.add(Amount::one(entry.size)));
+        let slot = &mut self.state.lock().slots[usize::from(slot)];
+        (slot.stock, slot.stubs) = (stock, stubs);
         Some(all)
     }
 
@@ -220,15 +237,19 @@ impl Sweeper {
                     None => is_whole = false,
                 }
             }
+            let stubs = BTreeSet::from_iter(entries.iter().filter(|entry| entry.is_stub).map(|entry| entry.name));
+            if unneeded.iter().any(|name| stubs.contains(name)) {
+                is_whole &= self.holder.delete_stubs(&unneeded).await.is_ok();
+            }
             self.holder.delete(unneeded).await.ok()?;
-            left.add(self.hand_over(slot, surplus).await?);
+            left.add(self.hand_over(slot, surplus, &stubs).await?);
             sleep(BATCH_PAUSE).await;
         }
         is_whole.then_some(left)
     }
 
     /// Has the holders of a slot fetch and verify blobs, and then removes them here. Returns the others.
-    async fn hand_over(&self, slot: u8, mut needs: Vec<Need>) -> Option<Amount> {
+    async fn hand_over(&self, slot: u8, mut needs: Vec<Need>, stubs: &BTreeSet<BlobName>) -> Option<Amount> {
         let (node, mut left) = (&*self.node, Amount::default());
         if needs.is_empty() {
             return Some(left);
@@ -236,11 +257,18 @@ impl Sweeper {
         let wanted = holders(&node.topology(), node.region.id, slot);
         self.mender.persist(&mut needs).await;
         let complete = needs.iter().filter(|need| need.found.is_complete);
-        let mut verified: Vec<(BlobName, Blob)> = complete.map(|need| (need.name, need.blob.clone())).collect();
+        // No bytes go with a stub, so the holders need not read theirs.
+        let (mut spare, mut verified): (Vec<_>, Vec<_>) =
+            complete.map(|need| (need.name, need.blob.clone())).partition(|(name, _)| stubs.contains(name));
         for to in &wanted {
             if *to != node.local.id {
                 verified = self.verify(*to, verified).await;
             }
+        }
+        // A stub may have been replaced by the only intact copy since the listing.
+        if !spare.is_empty() {
+            let are_stubs = self.holder.copies.has_stubs(spare.iter().map(|(name, _)| *name).collect()).await.ok()?;
+            verified.extend(spare.drain(..).zip(are_stubs).filter(|(_, is_stub)| *is_stub).map(|(blob, _)| blob));
         }
         // Under two topologies, two nodes could each rely on the other's copy.
         (holders(&node.topology(), node.region.id, slot) == wanted).then_some(())?;

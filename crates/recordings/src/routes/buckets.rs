@@ -34,10 +34,13 @@ async fn create_bucket(
     _: NoQuery,
     request: Json<NewBucket>,
 ) -> ApiResult<Response> {
-    let NewBucket { name, versioning, object_lock, default_retention, remote_copies, longest_lock_days } =
+    let NewBucket { name, versioning, object_lock, default_retention, remote_copies, longest_lock_days, move_out_days } =
         request.value;
-    let limits =
-        BucketLimits { longest_lock_days: longest_lock_days.filter(|days| *days > 0), ..BucketLimits::default() };
+    let limits = BucketLimits {
+        longest_lock_days: longest_lock_days.filter(|days| *days > 0),
+        move_out_days,
+        ..BucketLimits::default()
+    };
     let usual = if object_lock { Versioning::Enabled } else { Versioning::Off };
     let settings = BucketSettings {
         versioning: versioning.map_or(usual, Versioning::from),
@@ -95,6 +98,9 @@ async fn change_bucket(
     if changes.remove_default_retention && changes.default_retention.is_some() {
         return Err(Problem::invalid("default_retention", "it cannot be both set and removed"));
     }
+    if changes.remove_move_out && changes.move_out_days.is_some() {
+        return Err(Problem::invalid("move_out_days", "it cannot be both set and removed"));
+    }
     enter(&topic, &who, &at.tenant).await?;
     let changed = topic.configure(&who, &at.bucket, move |settings, limits| apply(changes, settings, limits)).await?;
     json(StatusCode::OK, &views::bucket(&changed))
@@ -132,6 +138,7 @@ async fn rotate_recording_key(
 
 fn apply(changes: BucketChanges, settings: &mut BucketSettings, limits: &mut BucketLimits) {
     limits.longest_lock_days = changes.longest_lock_days.or(limits.longest_lock_days).filter(|days| *days > 0);
+    limits.move_out_days = changes.move_out_days.or(limits.move_out_days).filter(|_| !changes.remove_move_out);
     if let Some(rules) = changes.lifecycle {
         limits.lifecycle = rules.into_iter().map(views::rule).collect();
     }

@@ -20,6 +20,7 @@ pub(super) fn bucket(bucket: &Bucket) -> BucketView {
         default_retention: settings.default_retention.map(retention),
         remote_copies: settings.remote_copies,
         longest_lock_days: bucket.limits.longest_lock_days,
+        move_out_days: bucket.limits.move_out_days,
         lifecycle: bucket.limits.lifecycle.iter().cloned().map(BucketRule::from).collect(),
     }
 }

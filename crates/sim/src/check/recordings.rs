@@ -155,8 +155,16 @@ fn no_purged_file_is_left(world: &World, files: &Files, purged: &[String]) -> Op
         let mut all = control.erasures.values().filter(|erasure| erasure.tenant == tenant);
         all.any(|erasure| erasure.subject == machine::control::erasure::Subject::Tenant && erasure.ended_ms.is_some())
     };
-    files.iter().find_map(|(id, files)| {
-        let name = files.keys().find(|name| purged.contains(&name.id.to_string()) || is_erased(name.tenant))?;
+    let is_purged = |name: &BlobName| purged.contains(&name.id.to_string()) || is_erased(name.tenant);
+    let on_disk = files.iter().find_map(|(id, files)| {
+        let name = files.keys().find(|name| is_purged(name))?;
         Some(format!("files: {id} still has {name}, which was purged"))
+    });
+    on_disk.or_else(|| {
+        world.nodes().find_map(|node| {
+            let is_unwanted = |name: &BlobName| is_purged(name) || is_forbidden(&node, name.tenant);
+            let name = world.objects.get(&node.region.id)?.names().into_iter().find(is_unwanted)?;
+            Some(format!("files: the object store of {} still has {name}", node.region.name))
+        })
     })
 }

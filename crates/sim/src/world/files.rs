@@ -1,20 +1,41 @@
 //! The files of recordings on the machines' disks.
 
 use super::World;
+use crate::tier::Objects;
 use blobs::BlobName;
 use blobs::files::Files as _;
 use model::NodeId;
+use recordings::Recordings;
+use recordings::copies::{ObjectStorage, Policy};
+use std::sync::Arc;
 
 impl World {
+    /// Gives a node the object store of its region, if the seed has those.
+    pub(super) fn connect_store(&mut self, topic: &Recordings) {
+        if reference::moves_out(self.seed) {
+            let new = || Arc::new(Objects::new(Arc::clone(&self.trace)));
+            let store = Arc::clone(self.objects.entry(topic.node.region.id).or_insert_with(new));
+            topic.copies.set_object_storage(Some(ObjectStorage::new(store, Policy::default())));
+        }
+    }
+
+    fn store_of(&self, id: NodeId) -> Option<&Arc<Objects>> {
+        self.objects.get(&crate::setup::region_id(self.conditions.region_of(id)))
+    }
+
     /// Returns the names of a machine's files, whether its node runs or not.
     pub fn blobs_of(&self, id: NodeId) -> Vec<BlobName> {
         let slots = (0..=u8::MAX).flat_map(|slot| self.machines[&id].blobs.list(slot).unwrap_or_default());
         slots.map(|entry| entry.name).collect()
     }
 
-    /// Returns a machine's files with their bytes.
+    /// Returns a machine's files with their bytes. A stub has those of its object, if there is one.
     pub fn files_of(&self, id: NodeId) -> Vec<(BlobName, Vec<u8>)> {
-        self.machines[&id].blobs.contents()
+        let mut files = self.machines[&id].blobs.contents();
+        for (name, bytes) in files.iter_mut().filter(|(_, bytes)| bytes.is_empty()) {
+            *bytes = self.store_of(id).and_then(|store| store.bytes(*name)).unwrap_or_default();
+        }
+        files
     }
 
     /// Takes files away until [`World::unhide`]. With `last`, only those of that machine, and the others lose them.

@@ -737,12 +737,16 @@ class BucketChanges(TypedDict):
     """Replaces the lifecycle rules. A new one needs the right to delete recordings too."""
     longest_lock_days: NotRequired[int | None]
     """The number of days that a new retention may reach ahead; 0 removes the limit."""
+    move_out_days: NotRequired[int | None]
+    """The age in days at which files move to the object store of each region that has one."""
     object_lock: NotRequired[bool | None]
     """Whether versions can be locked. It needs versioning, and cannot be turned off."""
     remote_copies: NotRequired[int | None]
     """The number of other regions that must have an upload before it is acknowledged."""
     remove_default_retention: NotRequired[bool]
     """Whether new versions get no retention any more."""
+    remove_move_out: NotRequired[bool]
+    """Removes that age, so that the files come back to the nodes' disks."""
     versioning: NotRequired[BucketVersioning | None]
 
 
@@ -793,6 +797,8 @@ class BucketView(TypedDict):
     """The lifecycle rules."""
     longest_lock_days: NotRequired[int | None]
     """The number of days that a new retention may reach ahead."""
+    move_out_days: NotRequired[int | None]
+    """The age in days at which files move to the object store of each region that has one."""
     name: str
     """The name."""
     object_lock: bool
@@ -2660,6 +2666,8 @@ class NewBucket(TypedDict):
     default_retention: NotRequired[BucketRetention | None]
     longest_lock_days: NotRequired[int | None]
     """The number of days that a new retention may reach ahead."""
+    move_out_days: NotRequired[int | None]
+    """The age in days at which files move to the object store of each region that has one."""
     name: str
     """The name, unique among the tenant's buckets and tables."""
     object_lock: NotRequired[bool]

@@ -95,7 +95,7 @@ async fn lifecycle_rules_purge_by_prefix_and_successor_and_spare_locks() {
     assert!(pbx.topic(0).configure(&admin, AUDIO, |_, limits| limits.lifecycle.clone_from(&lifecycle)).await.is_err());
     let changes = vec![
         TableChange::SetBucket(lockable()),
-        TableChange::LimitBucket(BucketLimits { lifecycle, longest_lock_days: Some(1) }),
+        TableChange::LimitBucket(BucketLimits { lifecycle, longest_lock_days: Some(1), move_out_days: None }),
     ];
     pbx.control(ControlCommand::ChangeTable {
         tenant: pbx.tenant,

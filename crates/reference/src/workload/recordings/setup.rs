@@ -29,6 +29,9 @@ impl Client {
                 let body = json!({"versioning": "enabled", "longest_lock_days": 30});
                 run.must_send(first, &of(Route::ChangeBucket, bucket.name).json(body)).await?;
             }
+            if crate::moves_out(run.swarm.seed) {
+                run.must_send(first, &of(Route::ChangeBucket, bucket.name).json(json!({"move_out_days": 0}))).await?;
+            }
             let view = run.must_send(first, &of(Route::Bucket, bucket.name)).await?.body;
             if view["object_lock"] != bucket.has_lock || (view["versioning"] == "enabled") != bucket.is_versioned {
                 return Err(format!("{bucket:?} is shown as {view}"));

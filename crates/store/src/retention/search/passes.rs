@@ -68,6 +68,7 @@ impl Search {
                 | Place::Buffers
                 | Place::DeadLetters
                 | Place::Accounts
+                | Place::Objects
                 | Place::Backups => {
                     assert!(!place.duties().search.is_enforced(), "the inventory promises a search of {place:?}");
                     None

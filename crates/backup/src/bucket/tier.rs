@@ -1,0 +1,201 @@
+//! An S3 bucket as a region's object storage for old recordings, and its settings.
+//!
+//! Uploads block, and share their code with those of backups. All else runs on the caller's runtime, so that a silent
+//! bucket holds no thread for each listener. A connection belongs to one runtime, so each way has its own client.
+
+use super::upload::BucketUpload;
+use super::{Access, BucketStore};
+use crate::schedule::destination::{BackupConfig, BucketConfig};
+use crate::store::Upload as _;
+use anyhow::ensure;
+use async_trait::async_trait;
+use blobs::BlobName;
+use blobs::files::Entry;
+use blobs::tier::{Frames, Object, Tier};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
+use object_store::{GetOptions, ObjectStore as _};
+use parking_lot::Mutex;
+use recordings::copies::{ObjectStorage, Policy};
+use serde::Deserialize;
+use std::io::{self, Write as _};
+use std::ops::Range;
+use std::sync::Arc;
+use tokio::task::spawn_blocking;
+
+/// The number of frames that wait for the thread that uploads them.
+const FRAMES_AHEAD: usize = 2;
+
+/// The object store for old recordings. The settings must be the same on all nodes of a region.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a section: [object_storage] with to and bucket")]
+pub struct TierConfig {
+    /// `s3://BUCKET/PREFIX`. The objects are in its folder `CLUSTER/REGION`.
+    pub to: String,
+    /// The access to the bucket.
+    pub bucket: BucketConfig,
+    /// The entry of the register of recipients that runs the store.
+    pub recipient: Option<String>,
+    /// Whether all files return to the disks, so that the store can be given up. By default they move out.
+    #[serde(default)]
+    pub bring_back: bool,
+}
+
+impl TierConfig {
+    /// Checks the settings beside those of the backups. The store itself need not be reachable.
+    pub fn check(&self, backup: Option<&BackupConfig>) -> anyhow::Result<()> {
+        let name =
+            |to: &str| to.strip_prefix("s3://")?.split('/').next().filter(|name| !name.is_empty()).map(str::to_owned);
+        ensure!(name(&self.to).is_some(), "object_storage.to: write s3://BUCKET/PREFIX");
+        ensure!(
+            self.bucket.credentials.is_some() != self.bucket.role,
+            "object_storage.bucket: give either credentials = \"FILE\" or role = true"
+        );
+        let is_shared = |backup: &BackupConfig| {
+            name(&backup.to) == name(&self.to)
+                && backup.bucket.as_ref().is_some_and(|of| of.endpoint == self.bucket.endpoint)
+        };
+        ensure!(
+            !backup.is_some_and(is_shared),
+            "object_storage.to: the backups are in this bucket, and would be lost with it"
+        );
+        Ok(())
+    }
+
+    /// Reads the credentials, and prepares the access to a region's objects. Nothing is sent yet. Blocks.
+    pub fn open_store(&self, cluster: &str, region: &str) -> io::Result<BucketStore> {
+        BucketStore::open(&self.location(cluster, region), &self.bucket.access()?)
+    }
+
+    pub fn policy(&self) -> Policy {
+        Policy {
+            recipient: self.recipient.clone(),
+            is_exposed: self.bucket.is_exposed(),
+            brings_back: self.bring_back,
+            is_read_only: false,
+        }
+    }
+
+    /// Returns the storage of a region. It reads the credentials at its first request.
+    pub fn storage(&self, cluster: &str, region: &str, is_read_only: bool) -> ObjectStorage {
+        let (location, bucket) = (self.location(cluster, region), self.bucket.clone());
+        let tier = BucketTier { location, bucket, clients: Mutex::default() };
+        ObjectStorage::new(Arc::new(tier), Policy { is_read_only, ..self.policy() })
+    }
+
+    fn location(&self, cluster: &str, region: &str) -> String {
+        format!("{}/{cluster}/{region}", self.to.trim_end_matches('/'))
+    }
+}
+
+struct Clients {
+    access: Access,
+    uploads: BucketStore,
+    others: BucketStore,
+}
+
+struct BucketTier {
+    location: String,
+    bucket: BucketConfig,
+    clients: Mutex<Option<Arc<Clients>>>,
+}
+
+impl BucketTier {
+    async fn clients(&self) -> io::Result<Arc<Clients>> {
+        let known = self.clients.lock().clone();
+        match known {
+            Some(clients) => Ok(clients),
+            None => self.refresh().await,
+        }
+    }
+
+    /// Reads the credentials again, so that they can be replaced.
+    async fn refresh(&self) -> io::Result<Arc<Clients>> {
+        let (location, bucket, known) = (self.location.clone(), self.bucket.clone(), self.clients.lock().clone());
+        let open = move || -> io::Result<Arc<Clients>> {
+            let access = bucket.access()?;
+            if let Some(known) = known.filter(|known| known.access == access) {
+                return Ok(known);
+            }
+            let open = || BucketStore::open(&location, &access);
+            Ok(Arc::new(Clients { uploads: open()?, others: open()?, access }))
+        };
+        let clients = spawn_blocking(open).await??;
+        *self.clients.lock() = Some(Arc::clone(&clients));
+        Ok(clients)
+    }
+}
+
+#[async_trait]
+impl Tier for BucketTier {
+    async fn put(&self, name: BlobName, size: u64, mut frames: Frames) -> io::Result<()> {
+        let shared = Arc::clone(&self.clients().await?.uploads.0);
+        let (sender, mut receiver) = tokio::sync::mpsc::channel::<io::Result<bytes::Bytes>>(FRAMES_AHEAD);
+        let upload = spawn_blocking(move || {
+            let (mut upload, mut written) = (Box::new(BucketUpload::new(shared, &name.to_string())?.replacing()), 0);
+            while let Some(frame) = receiver.blocking_recv().transpose()? {
+                upload.write_all(&frame)?;
+                written += frame.len() as u64;
+            }
+            // The frames end early if this future is dropped.
+            if written == size { upload.commit() } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+        });
+        while let Some(frame) = frames.next().await {
+            if sender.send(frame).await.is_err() {
+                break;
+            }
+        }
+        drop(sender);
+        upload.await?
+    }
+
+    async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<Object>> {
+        let (shared, name) = (Arc::clone(&self.clients().await?.others.0), name.to_string());
+        let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
+        let found = match shared.s3.get_opts(&shared.path(&name)?, options).await {
+            Ok(found) => found,
+            Err(error) => {
+                // The range lies beyond the end of an object that was cut short.
+                let is_short =
+                    error.to_string().contains("InvalidRange") || error.to_string().contains("Requested range");
+                let error = shared.convert_error(&name, &error);
+                return if is_short || error.kind() == io::ErrorKind::NotFound { Ok(None) } else { Err(error) };
+            }
+        };
+        let size = found.meta.size;
+        let frames = found.into_stream().map_err(move |error| shared.convert_error(&name, &error));
+        Ok(Some(Object { size, frames: frames.boxed() }))
+    }
+
+    async fn list(&self, after: &str) -> io::Result<Vec<Entry>> {
+        let shared = Arc::clone(&self.refresh().await?.others.0);
+        let offset = Some(format!("{}{after}", shared.prefix));
+        let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
+        loop {
+            let page = shared.s3.list_paginated(Some(&shared.prefix), options.clone()).await;
+            let page = page.map_err(|error| shared.convert_error("", &error))?;
+            let entries = page.result.objects.iter().filter_map(|object| {
+                let name = BlobName::parse(object.location.as_ref().strip_prefix(&shared.prefix)?)?;
+                let written_ms = u64::try_from(object.last_modified.timestamp_millis()).ok()?;
+                Some(Entry { name, size: object.size, written_ms, is_stub: false })
+            });
+            let entries = Vec::from_iter(entries);
+            // A page may have only delete markers, or files of others.
+            if !entries.is_empty() || page.page_token.is_none() {
+                return Ok(entries);
+            }
+            options.page_token = page.page_token;
+        }
+    }
+
+    async fn remove(&self, names: &[BlobName]) -> io::Result<()> {
+        let shared = Arc::clone(&self.clients().await?.others.0);
+        let paths = names.iter().map(|name| shared.path(&name.to_string())).collect::<io::Result<Vec<_>>>()?;
+        let removed = shared.s3.delete_stream(stream::iter(paths).map(Ok).boxed());
+        removed.try_for_each(|_| async { Ok(()) }).await.map_err(|error| shared.convert_error("", &error))
+    }
+
+    fn location(&self) -> String {
+        self.location.clone()
+    }
+}

@@ -1,0 +1,77 @@
+//! Keeps the old blobs of a restore off the node's disk, which may be far too small for them.
+
+use super::buckets::Needed;
+use crate::Store;
+use blobs::files::{File, Files};
+use blobs::format::{FRAME_BYTES, sealed_size};
+use machine::control::Control;
+use recordings::copies::Policy;
+use std::io::{self, ErrorKind, Write as _};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The object storage of the restored region. No node may use it meanwhile.
+pub struct Offload<'a> {
+    /// The store, whose names are those of blobs.
+    store: &'a dyn Store,
+    policy: Policy,
+    now_ms: u64,
+    /// A store that has failed is left alone, since records must not wait for it. The node moves the files later.
+    has_failed: AtomicBool,
+}
+
+impl<'a> Offload<'a> {
+    pub const fn new(store: &'a dyn Store, policy: Policy, now_ms: u64) -> Self {
+        Self { store, policy, now_ms, has_failed: AtomicBool::new(false) }
+    }
+
+    /// Gives a blob that is due a stub if its object is intact. Otherwise lets `write` restore its file, and moves that.
+    pub(super) fn restore(
+        &self,
+        control: &Control,
+        files: &dyn Files,
+        needed: &Needed,
+        write: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let (name, size) = (needed.name, sealed_size(needed.blob.size));
+        let age_ms = self.policy.age_ms(control, name.tenant, name.bucket);
+        let is_due = age_ms.is_some_and(|age_ms| needed.created_ms + age_ms <= self.now_ms);
+        if !is_due || files.open(name)?.is_some_and(|file| file.is_stub()) {
+            return write();
+        }
+        if !self.attempt(|| self.is_intact(needed)) {
+            write()?;
+            let file = files.open(name)?.filter(|_| self.policy.check(control, name.tenant, self.now_ms).is_ok());
+            if !file.is_some_and(|file| self.attempt(|| self.upload(needed, &*file))) {
+                return Ok(());
+            }
+        }
+        files.put_stub(name, size)
+    }
+
+    fn attempt(&self, work: impl FnOnce() -> io::Result<bool>) -> bool {
+        let fail = |error| {
+            tracing::warn!(%error, "the object store fails, so old recordings are restored to the disk");
+            self.has_failed.store(true, Ordering::Relaxed);
+            false
+        };
+        !self.has_failed.load(Ordering::Relaxed) && work().unwrap_or_else(fail)
+    }
+
+    fn is_intact(&self, needed: &Needed) -> io::Result<bool> {
+        match self.store.open(&needed.name.to_string(), None) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            object => Ok(blake3::Hasher::new().update_reader(object?)?.finalize() == needed.blob.hash),
+        }
+    }
+
+    fn upload(&self, needed: &Needed, file: &dyn File) -> io::Result<bool> {
+        let name = needed.name.to_string();
+        self.store.remove(std::slice::from_ref(&name))?;
+        let mut upload = self.store.create(&name)?;
+        for offset in (0..file.size()).step_by(FRAME_BYTES) {
+            upload.write_all(&file.read_at(offset, FRAME_BYTES.min((file.size() - offset) as usize))?)?;
+        }
+        upload.commit()?;
+        self.is_intact(needed)
+    }
+}

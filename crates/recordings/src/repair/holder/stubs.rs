@@ -1,0 +1,86 @@
+//! The stubs of a holder: how they come, and how they go with their objects.
+
+use super::Holder;
+use crate::copies::ObjectStorage;
+use crate::defects;
+use crate::row::Blob;
+use blobs::BlobName;
+use blobs::files::Files;
+use blobs::format::sealed_size;
+use replica::wait::aside;
+use std::io;
+
+/// The most objects that S3 removes with one request.
+const REMOVED_AT_ONCE: usize = 1_000;
+
+impl Holder {
+    async fn with_files<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Files) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let files = self.copies.files().cloned().ok_or_else(|| io::Error::other("this node has no root key"))?;
+        aside(move || work(&*files)).await.map_err(io::Error::other)?
+    }
+
+    /// Replaces those of these files that exist. Their objects must have been verified.
+    pub(in crate::repair) async fn replace_by_stubs(&self, names: Vec<BlobName>) -> io::Result<()> {
+        let replace =
+            |files: &dyn Files, name| files.open(name)?.map_or(Ok(()), |file| files.put_stub(name, file.size()));
+        self.with_files(move |files| names.into_iter().try_for_each(|name| replace(files, name))).await
+    }
+
+    /// Makes a stub for a blob that is in the object store. Returns `false` if this node has a file or a stub of it.
+    pub(in crate::repair) async fn adopt(&self, name: BlobName, blob: &Blob) -> io::Result<bool> {
+        let size = sealed_size(blob.size);
+        self.with_files(move |files| match files.open(name)? {
+            Some(_) => Ok(false),
+            None => files.put_stub(name, size).map(|()| true),
+        })
+        .await
+    }
+
+    pub(in crate::repair) async fn bring_back(&self, name: BlobName, blob: &Blob) -> crate::Result<()> {
+        self.copies.bring_back(name, blob).await.inspect(|()| self.end_fetch(name, true))
+    }
+
+    /// Removes the stubs among these deleted blobs, each after its object.
+    pub(in crate::repair) async fn delete_stubs(&self, names: &[BlobName]) -> io::Result<()> {
+        let are_stubs = self.copies.has_stubs(names.to_vec()).await?;
+        let stubs = names.iter().zip(are_stubs).filter(|(name, is_stub)| *is_stub && !self.is_pinned(**name));
+        for batch in Vec::from_iter(stubs.map(|(name, _)| *name)).chunks(REMOVED_AT_ONCE) {
+            let storage = self.copies.object_storage().filter(|storage| !storage.is_failing());
+            self.remove_objects(&*storage.ok_or(io::ErrorKind::NotConnected)?, batch).await?;
+            self.remove(batch.to_vec()).await?;
+        }
+        Ok(())
+    }
+
+    pub(in crate::repair) async fn remove_objects(
+        &self,
+        storage: &ObjectStorage,
+        names: &[BlobName],
+    ) -> io::Result<()> {
+        if names.is_empty() || self.node.home().machine.has(defects::OBJECT_KEPT) {
+            return Ok(());
+        }
+        let result = storage.remove(names).await;
+        let error = result.as_ref().err().map(|error| format!("objects that are no longer needed stay: {error}"));
+        self.state.lock().removal_error = error;
+        result
+    }
+
+    pub(in crate::repair) fn removal_error(&self) -> Option<String> {
+        self.state.lock().removal_error.clone()
+    }
+
+    /// Returns the number of damaged copies that are stubs.
+    pub(in crate::repair) fn lost_objects(&self) -> u64 {
+        let state = &mut *self.state.lock();
+        state.lost_objects.retain(|name| state.damaged.contains(name));
+        state.lost_objects.len() as u64
+    }
+
+    pub(in crate::repair) fn is_unverified(&self, name: BlobName) -> bool {
+        self.state.lock().unverified.contains(&name)
+    }
+}
