@@ -1,7 +1,7 @@
 //! Old recordings in object storage, on MinIO.
 
 mod slow {
-    use crate::backups::{IDENTITY, RECIPIENT, back_up, done};
+    use crate::backups::{IDENTITY, RECIPIENT, back_up, done, fails};
     use crate::bed::{Bed, said, until};
     use crate::minio::{Vault, credentials, recipe};
     use crate::restores::{destroy, restore, start};
@@ -149,14 +149,31 @@ mod slow {
         has(&site, &["eu-1"], 0, 1).await;
 
         // A wrong prefix looks like the loss of all objects, and nothing of it may last.
-        for (from, to, text) in
-            [("/holdfast\"", "/holdfast/new\"", "are lost or damaged"), ("/holdfast/new\"", "/holdfast\"", "1 objects")]
-        {
+        for (from, to, text) in [
+            ("/holdfast\"", "/holdfast/new\"", "are lost or damaged"),
+            ("/holdfast/new\"", "/holdfast\"", "1 of its recordings are in"),
+        ] {
             site.bed.stop("eu-1").await;
             edit(&config, from, to);
             site.bed.restart("eu-1").await;
             status_says(&site, text).await;
             site.app("eu-1").get(&content("only")).await.is(if to.contains("new") { 503 } else { 200 });
+        }
+
+        done(&site.run("settings import"));
+        let folder = site.bed.path("pulled");
+        done(&site.run(&format!("settings pull {folder}")));
+        let file = format!("{folder}/settings.toml");
+        let pulled = fs::read_to_string(&file).unwrap();
+        let mut without: toml::Table = pulled.parse().unwrap();
+        without.remove("object_storage").expect("it was imported");
+        for (text, why) in [
+            (pulled.replace("/holdfast\"", "/holdfast/new\""), "lacks the recordings"),
+            (pulled.replace("s3://old-", "s3://other-"), "AccessDenied"),
+            (without.to_string(), "bring_back"),
+        ] {
+            fs::write(&file, text).unwrap();
+            fails(&site.run(&format!("settings push {folder}")), why);
         }
         site.bed.assert_no_panic();
     }

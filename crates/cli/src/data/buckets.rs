@@ -65,7 +65,7 @@ pub struct Settings {
     #[arg(long, value_name = "DAYS")]
     longest_lock: Option<u32>,
     /// The age at which files move to the object store of each region that has one.
-    #[arg(long, value_name = "DAYS")]
+    #[arg(long, value_name = "DAYS", value_parser = |text: &str| text.strip_suffix('d').unwrap_or(text).parse::<u32>())]
     move_out: Option<u32>,
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The folders with data: Raft logs, state, past events, reads that are not audited yet, buffers, and blobs. The removal
 /// of a node must account for each of them: see `topology::only_copies`.
 pub(super) const ALL: [&str; 6] = ["log", "spaces", "archive", "reads", "pipeline", RECORDINGS];
-pub(super) const RECORDINGS: &str = "recordings";
+pub(crate) const RECORDINGS: &str = "recordings";
 /// The file with the names of the folders in use, one on each line.
 const FILE: &str = "folders";
 const RECORD_INTERVAL: Duration = Duration::from_secs(60);

@@ -144,10 +144,12 @@ impl Installed {
         object_storage.map(|config| config.check(backup.as_ref()).map(|()| config)).transpose()
     }
 
-    /// Fails if the credentials of the object storage are missing or malformed.
     fn reach_object_storage(&self) -> Result<()> {
-        let open = |config: TierConfig| config.open_store(&self.node.cluster().name, &self.node.region.name);
-        self.object_storage()?.map(open).transpose().map(drop).context("object_storage")
+        let (old, new) = (with_stored_backup(self.own.clone())?.object_storage, self.object_storage()?);
+        let cluster = self.node.cluster();
+        let place = (cluster.name.as_str(), self.node.region.name.as_str());
+        let recordings = self.own.data.join(crate::host::folders::RECORDINGS);
+        super::object_storage::check_change(old.as_ref(), new.as_ref(), place, &recordings).context("object_storage")
     }
 
     /// Lets commands on this machine find the backups of this version.
@@ -253,12 +255,12 @@ pub fn ignored_keys(config: &Config) -> Result<Vec<String>> {
     Ok(own::keys(config)?.into_keys().filter(|key| key == "rule_pack" || own::is_of_stored_section(key)).collect())
 }
 
-/// Gives a node's configuration the stored `[backup]` that the node has last run, if its disk has one.
+/// Gives a node's configuration the stored `[backup]` and `[object_storage]` that it has last run, if its disk has them.
 pub fn with_stored_backup(mut config: Config) -> Result<Config> {
     let path = config.data.join(FOLDER).join(BACKUP);
     if path.exists() {
-        config.backup =
-            toml::from_str::<Section>(&config::read(&path)?).with_context(|| path.display().to_string())?.backup;
+        let section: Section = toml::from_str(&config::read(&path)?).with_context(|| path.display().to_string())?;
+        (config.backup, config.object_storage) = (section.backup, section.object_storage);
     }
     Ok(config)
 }

@@ -9,6 +9,7 @@ pub(crate) mod document;
 pub mod files;
 pub(crate) mod install;
 pub(crate) mod nodes;
+mod object_storage;
 pub(crate) mod own;
 mod references;
 mod requests;

@@ -126,16 +126,21 @@ fn objects(found: &mut Findings, report: ObjectsReport) {
             let level = if stubs.files > 0 { Critical } else { Warning };
             add(level, format!("the object store fails: {error}"), "check the store and [object_storage]");
         }
-        (Some(Ok(())), Some(objects)) => {
-            let text =
-                format!("{} of its recordings are in {location}, where it has counted {objects} objects", stubs.files);
-            add(StatusLevel::Ok, text, "");
+        (Some(Ok(())), Some(objects)) if stubs.files == 0 => {
+            add(
+                StatusLevel::Ok,
+                format!("none of its recordings is in {location}; its last check found {objects} objects"),
+                "",
+            );
+        }
+        (Some(Ok(())), Some(_)) => {
+            add(StatusLevel::Ok, format!("{} of its recordings are in {location}", stubs.files), "")
         }
         _ => add(Unknown, format!("the objects in {location} are not checked yet"), "holdfast status"),
     }
     if lost > 0 {
-        let next = "another region replaces them; without one, run holdfast restore recordings";
-        add(Warning, format!("{lost} of its objects in {location} are lost or damaged"), next);
+        let next = "check object_storage.to; if no other region replaces them, run holdfast restore recordings";
+        add(Critical, format!("{lost} of its objects in {location} are lost or damaged"), next);
     }
     for obstacle in obstacles {
         add(Warning, obstacle, "see docs/operate/object-storage.md");
