@@ -169,7 +169,7 @@ async fn a_changed_listener_loses_no_line() {
 async fn a_call_keeps_its_extension_across_a_reload_and_a_restart() {
     let record = |to: &str, channel: &str, callee: &str| {
         format!(
-            r#""","03023122001","{to}","x","","{channel}","{callee}","Dial","PJSIP/{to}","2026-06-15 07:59:56","2026-06-15 08:00:00","2026-06-15 08:05:00",304,300,"ANSWERED","DOCUMENTATION""#
+            r#""","03023122001","{to}","x","","{channel}","{callee}","Dial","PJSIP/{to}@voipco","2026-06-15 07:59:56","2026-06-15 08:00:00","2026-06-15 08:05:00",304,300,"ANSWERED","DOCUMENTATION""#
         )
     };
     let folder = tempfile::tempdir().unwrap();
