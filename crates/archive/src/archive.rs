@@ -7,6 +7,7 @@
 //! read position of each stream, so that every event is written exactly once.
 
 use crate::ArchiveError;
+use crate::damage::Damages;
 use crate::disk::{self, failed};
 use crate::file::Access;
 pub use crate::file::FileEntry;
@@ -36,8 +37,6 @@ pub const OPEN_BYTES_MAX: usize = 64 << 20;
 pub const OPEN_MS_MAX: u64 = 60_000;
 /// Raises that age to this much per tenant with open events, at most tenfold, because each tenant gets its own file.
 const OPEN_MS_PER_TENANT: u64 = 1_000;
-/// The number of broken files that are remembered. There may be more.
-const BROKEN_MAX: usize = 1000;
 /// The largest number of files. Beyond it nothing is written until some are merged or removed.
 const FILES_MAX: usize = 4_000_000;
 /// The file with the latest commit.
@@ -105,8 +104,15 @@ pub struct Archive {
     pub(crate) state: RwLock<State>,
     /// The last commit. The lock serialises all changes of files.
     pub(crate) commit: Mutex<Commit>,
-    broken: Mutex<BTreeMap<PathBuf, String>>,
+    pub(crate) damages: Arc<Damages>,
     files_max: usize,
+}
+
+/// The content of a file that replaces others.
+pub(crate) struct NewFile {
+    pub(crate) stray: bool,
+    pub(crate) rows: u64,
+    pub(crate) bytes: Vec<u8>,
 }
 
 /// The files that a commit wrote.
@@ -150,7 +156,7 @@ impl Archive {
             files: files.clone(),
             state: RwLock::new(state),
             commit: Mutex::new(commit),
-            broken: Mutex::default(),
+            damages: Arc::default(),
             files_max: FILES_MAX,
         })
     }
@@ -253,8 +259,8 @@ impl Archive {
         Err(failed(&self.root)(error))
     }
 
-    /// Atomically replaces files of a partition by one with this content. Does nothing if one of them is already gone.
-    pub(crate) fn replace(&self, old: &[Arc<FileEntry>], rows: u64, bytes: Vec<u8>) -> Result<Written, ArchiveError> {
+    /// Atomically replaces files of a partition by new ones. Does nothing if one of them is already gone.
+    pub(crate) fn replace(&self, old: &[Arc<FileEntry>], new: Vec<NewFile>) -> Result<Written, ArchiveError> {
         let Some(first) = old.first() else { return Ok(Written::default()) };
         let mut commit = self.commit.lock();
         let has_all =
@@ -264,7 +270,9 @@ impl Archive {
         }
         let epoch = commit.epoch + 1;
         let mut new_files = Vec::new();
-        let done = self.write(first.partition.clone(), epoch, first.name.stray, rows, bytes, &mut new_files);
+        let done = new.into_iter().try_for_each(|NewFile { stray, rows, bytes }| {
+            self.write(first.partition.clone(), epoch, stray, rows, bytes, &mut new_files)
+        });
         let next = commit.next.clone();
         self.commit(&mut commit, done, next, &new_files, old)?;
         let written = written(&new_files);
@@ -390,21 +398,6 @@ impl Archive {
     /// Returns the number of events that are not in a file yet.
     pub fn open_rows(&self) -> usize {
         self.state.read().open.entries.len()
-    }
-
-    /// Remembers a broken file, which is skipped and listed until it is gone.
-    pub fn report_broken(&self, path: &str, reason: &str) {
-        let mut broken = self.broken.lock();
-        if broken.len() < BROKEN_MAX {
-            broken.insert(PathBuf::from(path), reason.to_owned());
-        }
-    }
-
-    /// Returns the broken files that still exist, with their defects.
-    pub fn broken(&self) -> BTreeMap<PathBuf, String> {
-        let mut broken = self.broken.lock();
-        broken.retain(|path, _| path.exists());
-        broken.clone()
     }
 }
 

@@ -3,7 +3,7 @@
 //! Files that are broken or too large to merge stay as they are, and do not stop the compaction of later hours.
 
 use crate::ArchiveError;
-use crate::archive::{Archive, FileEntry, Written};
+use crate::archive::{Archive, FileEntry, NewFile, Written};
 use crate::layout::Partition;
 use crate::read::Opened;
 use crate::row::schema;
@@ -90,7 +90,7 @@ impl Archive {
         })?;
         let bytes = write::file(&partition.tenant, Effort::Thorough, [sorted])?;
         let rows = inputs.iter().map(|file| file.name.rows).sum();
-        self.replace(&inputs, rows, bytes).map(Some)
+        self.replace(&inputs, vec![NewFile { stray, rows, bytes }]).map(Some)
     }
 
     fn small(&self, size: Size, partition: &Partition, stray: bool) -> Vec<Arc<FileEntry>> {
@@ -127,6 +127,8 @@ fn decoded_bytes(file: &FileEntry) -> Result<u64, ArchiveError> {
 }
 
 fn read_all(file: &FileEntry) -> Result<Vec<RecordBatch>, ArchiveError> {
+    // Without encryption, a flipped bit would otherwise pass into a new file with a valid hash.
+    crate::check::verify_hash(file)?;
     let columns: Vec<usize> = (0..schema().fields().len()).collect();
     let opened = Opened::open(file)?;
     let mut batches = Vec::new();

@@ -21,6 +21,8 @@ pub struct FileEntry {
     pub(crate) decoded_bytes: OnceLock<u64>,
     /// The time at which its bytes were last found intact.
     pub(crate) verified_ms: AtomicU64,
+    /// The time at which the regular check has last read it.
+    pub(crate) scrubbed_ms: AtomicU64,
     access: Access,
     is_obsolete: AtomicBool,
 }
@@ -50,6 +52,7 @@ impl FileEntry {
             size_bytes,
             decoded_bytes,
             verified_ms: AtomicU64::new(0),
+            scrubbed_ms: AtomicU64::new(0),
             access,
             is_obsolete,
         })

@@ -28,7 +28,7 @@ impl Archive {
     pub fn includes(&self, other: &Inventory, now_ms: u64, has_time: impl Fn() -> bool) -> Result<bool, ArchiveError> {
         self.roll(now_ms)?;
         let own = self.inventory();
-        if !covers(&own.next, &other.next) || !covers(&own.rows, &other.rows) {
+        if !covers(&own.next, &other.next) || !covers(&own.rows, &other.rows) || !self.broken().is_empty() {
             return Ok(false);
         }
         for file in self.files().iter().filter(|file| file.verified_ms.load(Relaxed) + VERIFIED_FOR_MS <= now_ms) {

@@ -10,6 +10,7 @@ pub mod archive;
 pub mod audit;
 pub mod check;
 mod compact;
+mod damage;
 mod descriptor;
 mod disk;
 pub mod export;

@@ -9,6 +9,9 @@ use model::duration::DAY_MS;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// Files under legal hold leave this part of the disk free: a fifth.
+const FREE_SHARE: u64 = 5;
+
 /// A legal hold: a span of a tenant's events that must not be removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hold {
@@ -140,9 +143,46 @@ impl Archive {
         self.state.read().files.values().flatten().map(|file| file.size_bytes).sum()
     }
 
+    /// Returns a policy's limit, raised by the files under legal hold as far as the disk has room.
+    pub fn limit_with_holds(&self, policy: &Policy) -> u64 {
+        let Some(disk) = rustix::fs::statvfs(self.root()).ok().filter(|_| !policy.holds.is_empty()) else {
+            return policy.size_bytes_max;
+        };
+        self.limit_on_disk(policy, disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)
+    }
+
+    fn limit_on_disk(&self, policy: &Policy, free_bytes: u64, disk_bytes: u64) -> u64 {
+        let fitting_bytes = (self.size_bytes() + free_bytes).saturating_sub(disk_bytes / FREE_SHARE);
+        let state = self.state.read();
+        let held = state.files.iter().filter(|(partition, files)| policy.is_held(partition, files));
+        let held_bytes: u64 = held.flat_map(|(_, files)| files).map(|file| file.size_bytes).sum();
+        fitting_bytes.clamp(policy.size_bytes_max, policy.size_bytes_max.saturating_add(held_bytes))
+    }
+
     /// Whether the files exceed the limit and legal holds prevent any further removal.
     pub fn is_stuck(&self, policy: &Policy, now_ms: u64) -> bool {
         let leaving: u64 = self.leaving(policy, now_ms).iter().map(|removed| removed.size_bytes).sum();
         self.size_bytes().saturating_sub(leaving) > policy.size_bytes_max
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::row::tests::entry;
+
+    #[test]
+    fn held_files_raise_the_limit_while_the_disk_has_room() {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::open(folder.path()).unwrap();
+        for (sequence, tenant) in (0..).zip(["acme", "globex"]) {
+            archive.take("events/eu", sequence, Some(entry(tenant, sequence, 1_000, "{}")), 0);
+        }
+        archive.roll(0).unwrap();
+        let (all_bytes, unheld_bytes) = (archive.size_bytes(), archive.files()[1].size_bytes);
+        let holds = vec![Hold { tenant: "acme".into(), span: Span::ALL }];
+        let policy = Policy { days: 1, tenants: BTreeMap::new(), holds, size_bytes_max: unheld_bytes };
+        let limits = [500_000, 200_000, 199_999, 0].map(|free| archive.limit_on_disk(&policy, free, 1_000_000));
+        assert_eq!(limits, [all_bytes, all_bytes, all_bytes - 1, unheld_bytes]);
     }
 }

@@ -1,7 +1,7 @@
 //! Encrypts files that were written without encryption.
 
 use crate::ArchiveError;
-use crate::archive::{Archive, FileEntry};
+use crate::archive::{Archive, FileEntry, NewFile};
 use crate::check::CHANGED;
 use crate::disk::{remove_empty, unopened};
 use crate::layout::FileName;
@@ -26,7 +26,7 @@ impl Archive {
             self.report_broken(&file.path.display().to_string(), CHANGED);
             return Ok(());
         }
-        self.replace(&[Arc::clone(&file)], file.name.rows, bytes)?;
+        self.replace(&[Arc::clone(&file)], vec![NewFile { stray: file.name.stray, rows: file.name.rows, bytes }])?;
         let folder = file.path.parent().map(ToOwned::to_owned);
         drop(file);
         // A reader may still have the file. The next start removes it then, and leaves an empty folder.

@@ -5,8 +5,11 @@
 
 use crate::ArchiveError;
 use crate::archive::{Archive, FileEntry, insert};
+use crate::check::CHANGED;
+use crate::damage::Damages;
 use crate::disk::unopened;
 use crate::layout::{FileName, NEAR_MS, Partition, is_tenant};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _};
@@ -42,11 +45,21 @@ pub struct Export {
     files: Vec<Arc<FileEntry>>,
     next: BTreeMap<String, u64>,
     complete_since_ms: u64,
+    damages: Arc<Damages>,
 }
 
 impl Export {
-    /// Passes the chunks to `send`. A broken file is skipped, and `complete_since_ms` is raised to record the gap.
+    /// Leaves out the files of all other partitions.
+    #[must_use]
+    pub fn only(mut self, partition: &Partition) -> Self {
+        self.files.retain(|file| file.partition == *partition);
+        self
+    }
+
+    /// Passes the chunks to `send`. A broken file fails that with `WouldBlock` until its repair has been tried. After
+    /// that it is skipped, and `complete_since_ms` is raised to record the gap.
     pub fn send(mut self, mut send: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        let mut awaits_repair = false;
         for file in self.files {
             if self.received.contains(&file.name.hash) {
                 send(&serde_json::to_vec(&Frame::Kept { hash: file.name.hash.clone() })?)?;
@@ -59,6 +72,7 @@ impl Export {
                 return Err(io::Error::other(error));
             }
             if FileName::hash_of(&blake3::hash(&bytes)) != file.name.hash {
+                awaits_repair |= self.damages.report(&file.path, CHANGED);
                 // Its events were received at most `NEAR_MS` after the end of its hour.
                 self.complete_since_ms = self.complete_since_ms.max(file.partition.span().to_ms + NEAR_MS);
                 continue;
@@ -67,8 +81,29 @@ impl Export {
             send(&serde_json::to_vec(&Frame::File { tenant, hour: file.partition.hour, stray: *stray, rows: *rows })?)?;
             bytes.chunks(CHUNK_BYTES).try_for_each(|part| send(&[&[DATA_TAG], part].concat()))?;
         }
+        if awaits_repair {
+            return Err(io::Error::new(io::ErrorKind::WouldBlock, "damaged files of the archive await their repair"));
+        }
         send(&serde_json::to_vec(&Frame::End { next: self.next, complete_since_ms: self.complete_since_ms })?)
     }
+}
+
+/// Returns whether a chunk ends an export.
+pub fn is_last(chunk: &[u8]) -> bool {
+    matches!(serde_json::from_slice(chunk), Ok(Frame::End { .. }))
+}
+
+/// Returns the files of an export, each with whether it has strays.
+pub(crate) fn files_in(chunks: &[Bytes]) -> io::Result<Vec<(bool, Vec<u8>)>> {
+    let mut files = Vec::<(bool, Vec<u8>)>::new();
+    for chunk in chunks {
+        if let Some((&DATA_TAG, bytes)) = chunk.split_first() {
+            files.last_mut().ok_or(io::ErrorKind::InvalidData)?.1.extend_from_slice(bytes);
+        } else if let Frame::File { stray, .. } = serde_json::from_slice(chunk)? {
+            files.push((stray, Vec::new()));
+        }
+    }
+    Ok(files)
 }
 
 /// The files that an empty archive has received so far. They are removed again unless the last chunk comes.
@@ -174,6 +209,7 @@ impl Archive {
             files: self.files(),
             next: commit.next.clone(),
             complete_since_ms: commit.complete_since_ms,
+            damages: Arc::clone(&self.damages),
         }
     }
 
@@ -225,6 +261,8 @@ mod tests {
         }
         source.roll(0).unwrap();
         std::fs::write(&source.files()[1].path, b"damaged").unwrap();
+        assert_eq!(source.export().send(|_| Ok(())).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        source.note_lost(&Vec::from_iter(source.broken().into_keys()));
         let mut chunks = Vec::new();
         let keep = |chunk: &[u8]| {
             chunks.push(chunk.to_vec());

@@ -183,7 +183,7 @@ impl Topics {
         });
         Self {
             node: node(),
-            status: Arc::new(Examiner::new(&overview, &stored, &detection, &incidents, &assessor)),
+            status: Arc::new(Examiner::new(&overview, &stored, &detection, &incidents, &search, &assessor)),
             settings: stored,
             catalog: Arc::new(Catalog::new(node())),
 

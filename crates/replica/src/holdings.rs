@@ -5,6 +5,7 @@ use futures::future::join_all;
 use model::TenantId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Asks a node for what it has beside its replicas and recordings. The flag asks for the content of its disk too.
 #[derive(Serialize, Deserialize)]
@@ -38,6 +39,17 @@ pub struct Events {
     /// The number of those that wait for each component.
     pub undelivered: BTreeMap<String, u64>,
     pub dead_letters: u64,
+}
+
+/// Asks a node whether another one has all of its archive of events, in intact files.
+#[derive(Serialize, Deserialize)]
+pub struct IsArchiveCopied;
+
+impl Call for IsArchiveCopied {
+    const NAME: &'static str = "archive.is-copied";
+    const TIMEOUT: Duration = Duration::from_secs(20);
+    const CROSSES_REGIONS: bool = true;
+    type Response = bool;
 }
 
 /// Asks for a backup that begins after the first equal request. Only the node that makes backups responds.

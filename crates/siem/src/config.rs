@@ -126,13 +126,21 @@ pub struct ArchiveConfig {
     pub retention_days: [u32; 4],
     /// The maximum size of all files, 100 GiB by default. Beyond it the oldest are deleted, which is audited.
     pub max_bytes: u64,
+    /// Whether events under legal hold may exceed `max_bytes`, while a fifth of the disk stays free.
+    pub holds_may_exceed: bool,
     /// The legal holds: events that are kept regardless of their age.
     pub holds: Vec<LegalHold>,
 }
 
 impl Default for ArchiveConfig {
     fn default() -> Self {
-        Self { enabled: true, retention_days: [400, 400, 180, 90], max_bytes: 100 << 30, holds: Vec::new() }
+        Self {
+            enabled: true,
+            retention_days: [400, 400, 180, 90],
+            max_bytes: 100 << 30,
+            holds_may_exceed: true,
+            holds: Vec::new(),
+        }
     }
 }
 

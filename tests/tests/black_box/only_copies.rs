@@ -4,6 +4,7 @@ use crate::backups::{backed_up, done, fails};
 use crate::bed::{Bed, RESERVE, holdfast, said, until};
 use crate::growth::operator::free_addresses;
 use crate::people::record;
+use crate::restores::{damage_archive, program};
 use crate::site::{Site, edit};
 use serde_json::json;
 use std::fs;
@@ -105,6 +106,33 @@ async fn a_node_keeps_the_only_archive_until_its_successor_has_one() {
     edit(&site.bed.config("eu-2"), "enabled = false", "enabled = true");
     site.bed.restart("eu-2").await;
     site.finish();
+}
+
+#[tokio::test]
+async fn a_staying_node_repairs_its_archive_before_the_last_good_one_is_removed() {
+    /// An archive writes files at once when it has this many events.
+    const EVENTS: u64 = 50_000;
+    let mut site = Site::on(Bed::start("eu", "1").await, &["eu"]).await;
+    let soc = program(&site.bed, &site.admin, "collector", "platform", json!({"role": "soc"})).await.remove(0);
+    for _ in 0..EVENTS / 1_000 {
+        let events = "{\"message\":\"marked\"}\n".repeat(1_000);
+        soc.ask(reqwest::Method::POST, "/v1/events").body("application/x-ndjson", events).send().await.is(202);
+    }
+    let has_files = async || soc.get("/v1/events/archive").await.json()["size_bytes"].as_u64().filter(|size| *size > 0);
+    until("the events are in files", has_files).await;
+    site.join("eu-2", "");
+    site.bed.restart("eu-2").await;
+    site.finish();
+    let soc = site.bed.client("eu-2").with(soc.token.as_ref().unwrap());
+    let commit = site.bed.path("nodes/eu-2/data/archive/commit.json");
+    until("eu-2 has copied the archive", async || fs::metadata(&commit).ok()).await;
+
+    damage_archive(&site.bed, "eu-2");
+    site.ask_at("eu-2");
+    done(&site.run("cluster remove-node eu-1 --fewer-copies --yes --no-wait"));
+    site.finish();
+    let search = json!({"sql": "SELECT count(*) AS n FROM events WHERE message = 'marked'", "wait_ms": 20_000});
+    assert_eq!(soc.post("/v1/events/search", search).await.json()["rows"][0]["n"], EVENTS);
 }
 
 #[tokio::test]

@@ -35,7 +35,7 @@ pub async fn start(bed: &mut Bed, nodes: &[&str]) {
 }
 
 /// Creates a service account, whose secret outlives a restore. Returns a client of each node.
-async fn program(bed: &Bed, by: &Client, name: &str, tenant: &str, grant: Value) -> Vec<Client> {
+pub async fn program(bed: &Bed, by: &Client, name: &str, tenant: &str, grant: Value) -> Vec<Client> {
     let new = json!({"name": name, "tenant": tenant, "grants": [grant]});
     let created = by.post("/v1/programs", new).await.is(201).json();
     everywhere(bed, created["secret"].as_str().unwrap()).await
@@ -256,6 +256,19 @@ fn rows_in_full_backup(bed: &Bed, admin: &Client) -> u64 {
         .sum()
 }
 
+/// Flips a bit in each file of a node's archive.
+pub fn damage_archive(bed: &Bed, node: &str) {
+    let mut all = files(Path::new(&bed.path(&format!("nodes/{node}/data/archive"))));
+    all.retain(|path| path.extension().is_some_and(|extension| extension == "parquet"));
+    assert!(!all.is_empty());
+    for path in all {
+        let mut bytes = fs::read(&path).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        fs::write(&path, bytes).unwrap();
+    }
+}
+
 #[tokio::test]
 async fn archived_events_come_back_to_a_replaced_node_and_with_a_restore() {
     /// An archive writes files at once when it has this many events.
@@ -286,6 +299,11 @@ async fn archived_events_come_back_to_a_replaced_node_and_with_a_restore() {
     bed.spawn("eu-3", &["--rejoin"]);
     bed.ready("eu-3").await;
     has_all(&soc[2]).await;
+
+    let made: Value = serde_json::from_str(&done(&run(&bed, &admin, &["backup", "now", "--json"]))).unwrap();
+    let writer = manifest(&bed, made["number"].as_u64().unwrap())["node"].as_str().unwrap().to_owned();
+    damage_archive(&bed, &writer);
+    assert!(rows_in_full_backup(&bed, &admin) < EVENTS / 2);
 
     nodes.iter().for_each(|node| destroy(&mut bed, node));
     let told = restore(&bed, "eu-2", &[]);

@@ -219,6 +219,9 @@ impl BackupWriter {
         if events.is_some_and(|events| events.is_awaited.load(Ordering::Acquire)) {
             return Err(delayed("this node is still copying the archive of events"));
         }
+        if events.is_some_and(|events| events.archive.awaits_repair()) {
+            return Err(delayed("damaged files of the archive await their repair"));
+        }
         let (archive, mut sources) = (events.map(|events| events.archive.export()), Vec::new());
         for group in node.data.keys().filter(|group| self.remote.iter().all(|remote| remote.group != **group)) {
             sources.push(Source::of_group(node, *group, self.before(*group), self.is_full)?);

@@ -86,9 +86,13 @@ impl Examiner {
         if damaged > 0 {
             add(Warning, format!("{damaged} of its files of recordings are damaged"), check);
         }
-        let archive = self.overview.backups.events.get().and_then(Option::as_ref);
-        if let Some(broken @ 1..) = archive.map(|events| events.archive.broken().len()) {
-            add(Warning, format!("{broken} files of its archive of events are damaged"), check);
+        if let Some(broken @ 1..) = self.search.archive().map(|worker| worker.archive.broken().len()) {
+            let next = "check the disk; searches and backups lack their events until another node has sent them";
+            add(Warning, format!("{broken} files of its archive of events are damaged"), next);
+        }
+        if self.search.archive().is_some_and(|worker| worker.is_nearly_full(&self.node)) {
+            let text = "its archive of events is nearly full, and then deletes days before they expire";
+            add(Warning, text.into(), "raise archive.max_bytes or shorten the retention; see holdfast events status");
         }
         found.otherwise_well("files", "this process has seen no recording vanish lately, and found no damaged file");
         if let Some(report) = self.overview.recordings.repair.objects() {

@@ -19,6 +19,7 @@ use controls::status::Assessor;
 use replica::Node;
 use siem::detection::Detection;
 use siem::incidents::Incidents;
+use siem::search::Search;
 use std::sync::Arc;
 
 /// Returns the level, text and next step of each finding about the node's certificates.
@@ -30,6 +31,7 @@ pub struct Examiner {
     settings: Arc<StoredSettings>,
     detection: Arc<Detection>,
     incidents: Arc<Incidents>,
+    search: Arc<Search>,
     assessor: Arc<Assessor>,
     /// Unset where the node has no certificates.
     pub(crate) certificates: std::sync::OnceLock<CertificateConcerns>,
@@ -43,6 +45,7 @@ impl Examiner {
         settings: &Arc<StoredSettings>,
         detection: &Arc<Detection>,
         incidents: &Arc<Incidents>,
+        search: &Arc<Search>,
         assessor: &Arc<Assessor>,
     ) -> Self {
         Self {
@@ -51,6 +54,7 @@ impl Examiner {
             settings: Arc::clone(settings),
             detection: Arc::clone(detection),
             incidents: Arc::clone(incidents),
+            search: Arc::clone(search),
             assessor: Arc::clone(assessor),
             certificates: std::sync::OnceLock::new(),
             pipeline: std::sync::OnceLock::new(),

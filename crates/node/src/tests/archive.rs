@@ -30,7 +30,7 @@ async fn a_full_archive_takes_nothing_more_even_if_that_cannot_be_recorded() {
         archive: Arc::new(archive),
         jobs: Jobs::default(),
         starts: Semaphore::new(1),
-        config: ArchiveConfig { max_bytes: 1, holds: vec![hold], ..ArchiveConfig::default() },
+        config: ArchiveConfig { max_bytes: 1, holds_may_exceed: false, holds: vec![hold], ..ArchiveConfig::default() },
         is_awaited: Arc::default(),
     };
     assert!(maintain(&node, &worker, 1_000).await);

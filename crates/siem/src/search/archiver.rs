@@ -5,7 +5,7 @@
 //! Events whose removal cannot be recorded are kept.
 
 use super::worker::{ArchiveWorker, RETRY, blocking};
-use super::{Search, copy};
+use super::{Search, copy, repair};
 use crate::config::ArchiveConfig;
 use crate::ingest::event_log::Taken;
 use crate::ingest::follower::Follower;
@@ -39,6 +39,10 @@ const TICK: Duration = Duration::from_secs(5);
 const GATHER: Duration = Duration::from_millis(250);
 /// The longest time for which a maintenance run merges files while new events wait. The next run continues.
 const COMPACT_MS_MAX: u64 = 5_000;
+/// The same for the check of files' hashes.
+const SCRUB_MS_MAX: u64 = 1_000;
+/// The pause after a repair, before one that has failed is tried again.
+const REPAIR_EVERY_MS: u64 = 600_000;
 /// The maximum number of search programs that are being started at the same time.
 const STARTS_MAX: usize = 2;
 const FORECAST_MS: u64 = 24 * 3_600_000;
@@ -119,6 +123,7 @@ async fn follow(search: &Arc<Search>, worker: &ArchiveWorker) {
     let node = &search.node;
     // The archive is stuck if it is full of events under legal hold. Nothing is read then, and that is audited once.
     let (mut maintained_ms, mut is_stuck, mut is_recorded) = (0, false, false);
+    let mut repaired_ms = 0;
     let follower = Arc::new(Follower::new(Arc::clone(node)));
     for number in 0_usize.. {
         let now_ms = node.world.clock.wall_ms();
@@ -130,6 +135,10 @@ async fn follow(search: &Arc<Search>, worker: &ArchiveWorker) {
             is_stuck = maintain(node, worker, now_ms).await;
             // If the audit log entry cannot be written, the next run tries again.
             is_recorded = is_stuck && (is_recorded || record_stuck(node, worker).await);
+        }
+        if worker.archive.awaits_repair() || now_ms.abs_diff(repaired_ms) >= REPAIR_EVERY_MS {
+            repaired_ms = now_ms;
+            repair::run(node, &worker.archive).await;
         }
         if is_stuck {
             follower.clear();
@@ -223,7 +232,7 @@ fn ingest(is_known: impl Fn(&str) -> bool, archive: &Archive, stream: &str, sequ
     archive.take(stream, sequence, entry, now_ms);
 }
 
-/// Removes expired events, merges small files and updates metrics. Returns whether the archive can take nothing more.
+/// Removes expired events, merges and checks files, and updates metrics. Returns whether the archive can take no more.
 pub async fn maintain(node: &Node, worker: &ArchiveWorker, now_ms: u64) -> bool {
     let mut policy = worker.policy(node);
     // `leaving` lists what the policy would remove now. If that is nothing, `retain` may run without an audit.
@@ -239,6 +248,8 @@ pub async fn maintain(node: &Node, worker: &ArchiveWorker, now_ms: u64) -> bool 
     }
     let (archive, clock) = (Arc::clone(&worker.archive), Arc::clone(&node.world.clock));
     let compact = move || {
+        let until_ms = clock.wall_ms() + SCRUB_MS_MAX;
+        archive.scrub(now_ms, || clock.wall_ms() < until_ms);
         let until_ms = clock.wall_ms() + COMPACT_MS_MAX;
         archive.compact(now_ms, || clock.wall_ms() < until_ms)
     };

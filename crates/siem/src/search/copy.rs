@@ -5,6 +5,7 @@ use super::worker::{RETRY, blocking};
 use crate::ingest::streams;
 use anyhow::Context as _;
 use archive::Archive;
+use archive::layout::Partition;
 use archive::transfer::Import;
 use bytes::Bytes;
 use model::NodeId;
@@ -18,10 +19,12 @@ use transport::{FrameStream, Service};
 
 /// The request, and the response of a node that has no archive either.
 const REQUEST: &[u8] = b"archive";
-const NOTHING: &[u8] = b"nothing";
+pub(super) const NOTHING: &[u8] = b"nothing";
+/// The request for the events of one tenant and hour.
+pub(super) const PARTITION: &[u8] = b"partition";
 /// The time after which no further attempt begins. New events wait in the region's log meanwhile.
 const COPY_TIMEOUT: Duration = Duration::from_secs(600);
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The hashes of so many files fit into a request.
 const RESUMED_FILES_MAX: usize = 500_000;
 
@@ -94,17 +97,23 @@ async fn receive(node: &Node, from: NodeId, import: &Arc<Mutex<Import>>) -> anyh
     }
 }
 
-/// Sends the archive to a node of this region.
+/// Sends the archive, or one partition, to a node of this region.
 pub async fn serve(search: &Search, mut stream: Box<dyn FrameStream>) {
     let Ok(Ok(Some(request))) = timeout(CHUNK_TIMEOUT, stream.receive()).await else { return };
-    let Some(hashes) = request.strip_prefix(REQUEST) else { return };
-    let mut export = match search.opened.get() {
-        Some(Some(worker)) if !worker.archive.is_new() => Some(worker.archive.export()),
-        // It is not known yet whether this node has an archive.
-        None => return,
-        _ => None,
+    // It may not be known yet whether this node has an archive.
+    let Some(worker) = search.opened.get() else { return };
+    let archive = worker.as_ref().map(|worker| Arc::clone(&worker.archive));
+    let export = if let Some(hashes) = request.strip_prefix(REQUEST) {
+        let mut export = archive.filter(|archive| !archive.is_new()).map(|archive| archive.export());
+        export.iter_mut().for_each(|export| export.received = decode(hashes).unwrap_or_default());
+        export
+    } else {
+        let Some(Ok((tenant, hour))) = request.strip_prefix(PARTITION).map(decode::<(String, u64)>) else { return };
+        let (partition, now_ms) = (Partition { tenant: tenant.into(), hour }, search.node.world.clock.wall_ms());
+        // The other node may have written events to files that are still open here.
+        let export = move |archive: Arc<Archive>| archive.roll(now_ms).ok().map(|_| archive.export().only(&partition));
+        blocking(move || archive.and_then(export)).await.flatten()
     };
-    export.iter_mut().for_each(|export| export.received = decode(hashes).unwrap_or_default());
     let (sender, mut chunks) = tokio::sync::mpsc::channel(2);
     tokio::task::spawn_blocking(move || {
         let send = |chunk: &[u8]| sender.blocking_send(Bytes::copy_from_slice(chunk)).map_err(std::io::Error::other);

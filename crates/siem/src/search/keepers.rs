@@ -7,6 +7,7 @@ use futures::future::join_all;
 use model::NodeId;
 use replica::Node;
 use replica::call::{Call, Calls};
+use replica::holdings::IsArchiveCopied;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -72,6 +73,7 @@ impl Search {
             let found = world.background.spawn_blocking(compare).await.ok()?;
             found.inspect_err(|error| tracing::error!(%error, "the archive cannot replace another")).ok()
         });
+        calls.on(self, |search, _: Peer, IsArchiveCopied| async move { Some(search.is_copied().await) });
         calls.on(self, |search, _: Peer, _: Describe| async move {
             let worker = search.opened.get()?.as_ref();
             (!search.is_awaited()).then(|| worker.map(|worker| Coverage::of(&search.node, worker)))
@@ -140,6 +142,14 @@ impl Search {
     /// Returns whether this node has to fill its archive: it is a keeper, or one of those has none.
     pub(super) async fn is_needed(&self) -> bool {
         self.other_keepers().is_empty() || self.coverages().await.0.iter().any(Option::is_none)
+    }
+
+    /// Returns whether another node has all of this node's archive, in intact files.
+    async fn is_copied(&self) -> bool {
+        let Some(worker) = self.archive() else { return true };
+        let (others, request) = (self.other_searchers().await.0, Includes(worker.archive.inventory()));
+        let calls: Vec<_> = others.iter().map(|other| self.node.call(*other, &request)).collect();
+        join_all(calls).await.into_iter().any(|includes| includes.unwrap_or(false))
     }
 
     /// Returns whether each keeper has all that this node has, and keeps it as long.

@@ -7,6 +7,7 @@ mod gaps;
 mod hunt;
 mod jobs;
 mod keepers;
+mod repair;
 pub mod routes;
 pub(crate) mod saved;
 mod scope;

@@ -40,12 +40,21 @@ impl ArchiveWorker {
         };
         let held = control.retention.holds.keys().filter_map(|tenant| node.tenant_name(*tenant));
         let held = held.map(|tenant| Hold { tenant: tenant.into(), span: Span::ALL });
-        Policy {
+        let mut policy = Policy {
             days: days(0),
             tenants: tenants.collect(),
             holds: self.config.holds.iter().map(hold).chain(held).collect(),
             size_bytes_max: self.config.max_bytes,
+        };
+        if self.config.holds_may_exceed {
+            policy.size_bytes_max = self.archive.limit_with_holds(&policy);
         }
+        policy
+    }
+
+    /// Returns whether less than a tenth of `max_bytes` is left, so that events may go before they expire.
+    pub fn is_nearly_full(&self, node: &Node) -> bool {
+        self.archive.size_bytes().saturating_add(self.config.max_bytes / 10) > self.policy(node).size_bytes_max
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::inquiry::Inquiry;
 use model::{NodeId, RegionId};
-use replica::holdings::{Events, Holdings, ListHoldings};
+use replica::holdings::{Events, Holdings, IsArchiveCopied, ListHoldings};
+use transport::LinkError;
 
 impl Inquiry<'_> {
     pub(super) async fn holdings_of_node(&mut self, node: NodeId, region: RegionId) {
@@ -19,9 +20,13 @@ impl Inquiry<'_> {
     /// The removal waits for nodes that copy the archive, and one without an archive copies nothing.
     async fn archive(&mut self, node: NodeId, region: RegionId) {
         let all = self.ask_all(region, &ListHoldings(false)).await;
+        let name = format!("the archive of events of {}", self.facts.topology.node_name(node));
         if all.iter().flatten().filter(|holdings| holdings.has_archive).count() < 2 {
-            let name = format!("the archive of events of {}", self.facts.topology.node_name(node));
-            self.answer.awaits(name, "no other running node of its region has opened one".into());
+            return self.answer.awaits(name, "no other running node of its region has opened one".into());
+        }
+        // A node of the previous release refuses the request.
+        if !matches!(self.node.call(node, &IsArchiveCopied).await, Ok(true) | Err(LinkError::Refused(_))) {
+            self.answer.awaits(name, "no other node has confirmed that it has all of it in intact files".into());
         }
     }
 
