@@ -26,6 +26,7 @@ pub mod merge;
 mod open;
 pub mod question;
 pub mod read;
+mod repair;
 pub mod retain;
 mod rewrite;
 pub mod row;
