@@ -92,8 +92,10 @@ async fn change_bucket(
     if changes == BucketChanges::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
-    if changes.longest_lock_days > Some(36_500) {
-        return Err(Problem::invalid("longest_lock_days", "it is at most 36,500"));
+    for (member, days) in [("longest_lock_days", changes.longest_lock_days), ("move_out_days", changes.move_out_days)] {
+        if days > Some(36_500) {
+            return Err(Problem::invalid(member, "it is at most 36,500"));
+        }
     }
     if changes.remove_default_retention && changes.default_retention.is_some() {
         return Err(Problem::invalid("default_retention", "it cannot be both set and removed"));
