@@ -3,7 +3,7 @@
 //! The rows say which blobs are needed and have their hashes, so no list is read. A blob that is missing or damaged
 //! does not fail the restore: other regions may have it, and the records must not wait.
 
-use super::offload::Offload;
+use super::offload::{Needed, Offload};
 use super::{Progress, Source, invalid};
 use crate::Chain;
 use crate::blob::file::{Entry, Folder, Listing, Tag, kept_blob};
@@ -22,7 +22,7 @@ use model::cluster::Cluster;
 use model::codec::decode;
 use model::{Record, TableId, TenantId};
 use recordings::keys::TenantKey;
-use recordings::row::{Blob, Row};
+use recordings::row::Row;
 use std::io::{self, ErrorKind};
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
@@ -87,13 +87,6 @@ struct Bucket {
     table: TableId,
     /// Whether the tenant's keys must be there. One that is being erased or moved may have any part of its rows.
     has_keys: bool,
-}
-
-/// The blob of a restored row.
-pub(super) struct Needed {
-    pub(super) name: BlobName,
-    pub(super) blob: Blob,
-    pub(super) created_ms: u64,
 }
 
 impl<'a> Buckets<'a> {
@@ -299,6 +292,7 @@ mod tests {
     use crate::catalog::tests::written;
     use crate::cipher::tests::IDENTITY;
     use blobs::files::Disk;
+    use recordings::row::Blob;
     use storage::MemoryEngine;
 
     #[test]

@@ -1,13 +1,21 @@
 //! Keeps the old blobs of a restore off the node's disk, which may be far too small for them.
 
-use super::buckets::Needed;
 use crate::Store;
+use blobs::BlobName;
 use blobs::files::{File, Files};
 use blobs::format::{FRAME_BYTES, sealed_size};
 use machine::control::Control;
 use recordings::copies::Policy;
+use recordings::row::Blob;
 use std::io::{self, ErrorKind, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The blob of a restored row.
+pub(super) struct Needed {
+    pub(super) name: BlobName,
+    pub(super) blob: Blob,
+    pub(super) created_ms: u64,
+}
 
 /// The object storage of the restored region. No node may use it meanwhile.
 pub struct Offload<'a> {

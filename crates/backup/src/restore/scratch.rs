@@ -2,8 +2,9 @@
 //! with a key that only this process has, so that nothing readable is left on the disk.
 
 use super::buckets::Buckets;
-use super::buckets::{Needed, Reader};
+use super::buckets::Reader;
 use super::control::Plane;
+use super::offload::Needed;
 use super::region::{self, Restored, Target};
 use super::{Progress, Source};
 use crate::Chain;

@@ -13,6 +13,8 @@ use std::time::Duration;
 /// of a node must account for each of them: see `topology::only_copies`.
 pub(super) const ALL: [&str; 6] = ["log", "spaces", "archive", "reads", "pipeline", RECORDINGS];
 pub(crate) const RECORDINGS: &str = "recordings";
+/// The folder of the stored settings. It has only copies.
+pub(crate) const SETTINGS: &str = "settings";
 /// The file with the names of the folders in use, one on each line.
 const FILE: &str = "folders";
 const RECORD_INTERVAL: Duration = Duration::from_secs(60);
@@ -69,10 +71,7 @@ pub(crate) fn unknown(data: &Path) -> anyhow::Result<Vec<String>> {
     let mut names = Vec::new();
     for path in contents(data)?.into_iter().filter(|path| path.is_dir()) {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if !["certificates", crate::settings::install::FOLDER].contains(&&*name)
-            && !ALL.contains(&&*name)
-            && !contents(&path)?.is_empty()
-        {
+        if !["certificates", SETTINGS].contains(&&*name) && !ALL.contains(&&*name) && !contents(&path)?.is_empty() {
             names.push(name.into_owned());
         }
     }

@@ -8,6 +8,7 @@ use super::files::{EXCEPTIONS, Files, SECRETS, is_plain};
 use super::own;
 use super::references::{Reference, joined, parent, replace_in_text, replace_in_value, rules_folder, strings};
 use crate::config::{self, Config};
+use crate::host::folders;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use backup::TierConfig;
 use backup::schedule::destination::Destination;
@@ -22,8 +23,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tempfile::TempDir;
 
-/// The folder in the node's data. It has only copies.
-pub(crate) const FOLDER: &str = "settings";
 /// The file with the section `[backup]` in force, for commands on this machine.
 const BACKUP: &str = "backup.toml";
 const LOGS: &str = "/var/log";
@@ -71,7 +70,7 @@ pub(crate) struct Rules {
 impl Installed {
     pub fn write(node: &Arc<Node>, own: &Config, files: Files) -> Result<Self> {
         let keys = Document::of(&files)?.keys_of(&node.region.name, &node.local.name);
-        let all = joined(&std::path::absolute(&own.data)?, FOLDER);
+        let all = joined(&std::path::absolute(&own.data)?, folders::SETTINGS);
         fs::create_dir_all(&all).with_context(|| all.display().to_string())?;
         let folder = TempDir::with_prefix_in("version-", all)?;
         for (name, text) in &files {
@@ -148,13 +147,13 @@ impl Installed {
         let (old, new) = (with_stored_backup(self.own.clone())?.object_storage, self.object_storage()?);
         let cluster = self.node.cluster();
         let place = (cluster.name.as_str(), self.node.region.name.as_str());
-        let recordings = self.own.data.join(crate::host::folders::RECORDINGS);
+        let recordings = self.own.data.join(folders::RECORDINGS);
         super::object_storage::check_change(old.as_ref(), new.as_ref(), place, &recordings).context("object_storage")
     }
 
     /// Lets commands on this machine find the backups of this version.
     pub fn note_backup(&self) -> Result<()> {
-        Ok(fs::write(self.own.data.join(FOLDER).join(BACKUP), self.section(Area::Backup)?)?)
+        Ok(fs::write(self.own.data.join(folders::SETTINGS).join(BACKUP), self.section(Area::Backup)?)?)
     }
 
     /// Returns the keys of an area in TOML, with the paths of this node.
@@ -241,7 +240,7 @@ pub(crate) fn reach(to: Option<&Destination>) -> Result<()> {
 
 /// Deletes the versions that a killed node has left.
 pub(crate) fn clean(own: &Config) {
-    for entry in fs::read_dir(own.data.join(FOLDER)).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(own.data.join(folders::SETTINGS)).into_iter().flatten().flatten() {
         // A leftover only takes room.
         let _ = fs::remove_dir_all(entry.path());
     }
@@ -249,7 +248,7 @@ pub(crate) fn clean(own: &Config) {
 
 /// Returns the keys of a node's own file that do not count, because it has run stored settings.
 pub fn ignored_keys(config: &Config) -> Result<Vec<String>> {
-    if !config.data.join(FOLDER).join(BACKUP).exists() {
+    if !config.data.join(folders::SETTINGS).join(BACKUP).exists() {
         return Ok(Vec::new());
     }
     Ok(own::keys(config)?.into_keys().filter(|key| key == "rule_pack" || own::is_of_stored_section(key)).collect())
@@ -257,7 +256,7 @@ pub fn ignored_keys(config: &Config) -> Result<Vec<String>> {
 
 /// Gives a node's configuration the stored `[backup]` and `[object_storage]` that it has last run, if its disk has them.
 pub fn with_stored_backup(mut config: Config) -> Result<Config> {
-    let path = config.data.join(FOLDER).join(BACKUP);
+    let path = config.data.join(folders::SETTINGS).join(BACKUP);
     if path.exists() {
         let section: Section = toml::from_str(&config::read(&path)?).with_context(|| path.display().to_string())?;
         (config.backup, config.object_storage) = (section.backup, section.object_storage);
