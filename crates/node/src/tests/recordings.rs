@@ -1,6 +1,7 @@
 //! Tests of recordings through their topic: versions, lists, locks, expiry and erasure, with blobs in memory.
 
 mod managed;
+mod moved;
 mod restricted;
 mod scanned;
 

@@ -4,13 +4,13 @@ use super::*;
 use serde_json::{Value, json};
 
 #[track_caller]
-fn assert_restricted<T>(result: Result<T, Error>) {
+pub(super) fn assert_restricted<T>(result: Result<T, Error>) {
     assert!(matches!(result, Err(Error::Problem(api::Problem::NotInstructed { .. }))), "{:?}", result.err());
 }
 
 impl Exchange {
     /// Opens a request with the recording of this name. Returns an administrator.
-    async fn request_for(&self, name: &str) -> Who {
+    pub(super) async fn request_for(&self, name: &str) -> Who {
         let admin = self.administrator("tia", self.tenant, Role::TenantAdmin).await;
         let new = serde_json::from_value(json!({"id": "ticket", "right": "restriction", "owner": "ann"})).unwrap();
         self.nodes[0].topics.subjects.open(&admin, new).await.unwrap();
@@ -18,7 +18,7 @@ impl Exchange {
         admin
     }
 
-    async fn take_step(&self, who: &Who, step: Value) {
+    pub(super) async fn take_step(&self, who: &Who, step: Value) {
         self.nodes[0].topics.subjects.act(who, "ticket", serde_json::from_value(step).unwrap()).await.unwrap();
     }
 

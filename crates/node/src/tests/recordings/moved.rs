@@ -1,0 +1,97 @@
+//! The duties of a recording cover its object in object storage.
+
+use super::restricted::assert_restricted;
+use super::*;
+use blobs::BlobName;
+use blobs::files::Entry;
+use blobs::tier::{Frames, Object, Tier};
+use bytes::Bytes;
+use futures::StreamExt as _;
+use model::register::{Content, RegisterChange, kind, safeguard};
+use parking_lot::Mutex;
+use recordings::copies::{ObjectStorage, Policy};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+
+#[derive(Default)]
+struct Store(Mutex<BTreeMap<BlobName, Bytes>>);
+
+#[async_trait::async_trait]
+impl Tier for Store {
+    async fn put(&self, name: BlobName, _: u64, frames: Frames) -> io::Result<()> {
+        let bytes = frames.try_collect::<Vec<_>>().await?.concat();
+        self.0.lock().insert(name, bytes.into());
+        Ok(())
+    }
+
+    async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<Object>> {
+        Ok(self.0.lock().get(&name).map(|bytes| {
+            let frame = range.map_or(bytes.clone(), |range| bytes.slice(range.start as usize..range.end as usize));
+            Object { size: bytes.len() as u64, frames: futures::stream::iter([Ok(frame)]).boxed() }
+        }))
+    }
+
+    async fn list(&self, after: &str) -> io::Result<Vec<Entry>> {
+        let all = self.0.lock();
+        let later = all.iter().filter(|(name, _)| name.to_string().as_str() > after);
+        let entry = |(name, bytes): (&BlobName, &Bytes)| Entry {
+            name: *name,
+            size: bytes.len() as u64,
+            written_ms: 0,
+            is_stub: false,
+        };
+        Ok(later.map(entry).collect())
+    }
+
+    async fn remove(&self, names: &[BlobName]) -> io::Result<()> {
+        self.0.lock().retain(|name, _| !names.contains(name));
+        Ok(())
+    }
+
+    fn location(&self) -> String {
+        "memory".into()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn objects_follow_recipients_restrictions_erasures_holds_and_retention() {
+    let (pbx, store) = (Exchange::start(2, lockable()).await, Arc::new(Store::default()));
+    let objects = || store.0.lock().len();
+    let register = async |change| {
+        pbx.control(ControlCommand::Register { tenant: TenantId::PLATFORM, changes: vec![change], draft: draft() })
+            .await
+    };
+    let required = Content { kind: kind::SAFEGUARD.into(), id: safeguard::RECIPIENTS.into(), ..Content::default() };
+    register(RegisterChange::Put(required.clone())).await;
+    let storage = ObjectStorage::new(Arc::clone(&store) as Arc<dyn Tier>, Policy::default());
+    pbx.topic(0).copies.set_object_storage(Some(storage));
+    pbx.put(named("call"), b"one").await;
+    pbx.put(of_subject("c-9", named("erased")), b"two").await;
+    let admin = pbx.request_for("call").await;
+    pbx.topic(0).configure(&admin, AUDIO, |_, limits| limits.move_out_days = Some(0)).await.unwrap();
+    pbx.has_files(2).await;
+    sleep(MINUTE).await;
+    assert_eq!(objects(), 0, "the store names no recipient");
+    register(RegisterChange::Close(required.key())).await;
+    let has_moved = || pbx.files[0].contents().iter().all(|(_, bytes)| bytes.is_empty());
+    until("both have moved", async || (objects() == 2 && has_moved()).then_some(())).await;
+
+    pbx.take_step(&admin, json!({"step": "restrict"})).await;
+    assert_restricted(pbx.get(0, "call").await);
+    pbx.take_step(&admin, json!({"step": "lift"})).await;
+    assert_eq!(pbx.get(0, "call").await.unwrap(), b"one");
+
+    let erasure = NewErasure { subjects: vec!["c-9".into()], ..NewErasure::default() };
+    pbx.nodes[0].topics.retention.erase(&admin, ACME, erasure).await.unwrap();
+    until("the erased object goes", async || (objects() == 1).then_some(())).await;
+
+    pbx.retain(RetentionChange::Hold(pbx.tenant, Some("file 7".into()))).await;
+    pbx.retain(RetentionChange::Table(pbx.tenant, pbx.bucket, Some(30_000))).await;
+    sleep(2 * MINUTE).await;
+    assert_eq!(objects(), 1);
+    pbx.retain(RetentionChange::Hold(pbx.tenant, None)).await;
+    until("the expired object goes", async || (objects() == 0).then_some(())).await;
+    pbx.stop().await;
+}
