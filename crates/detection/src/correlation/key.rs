@@ -223,6 +223,13 @@ impl KeyState {
         matches!(&self.folded.window_state, WindowState::Window(window) if window.begins_before(key))
     }
 
+    /// Returns whether a late entry may begin the window of a baseline, because that would still be open. Nothing
+    /// reprocesses those windows, and a sender that delivers in batches would otherwise lose an entry each hour.
+    pub(super) fn may_begin_window(&self, plan: &CorrelationPlan, key: &OrderKey) -> bool {
+        let end_ms = key.time_ms.saturating_add(plan.timespan_ms);
+        plan.shape.times_usual().is_some() && key.slot == 0 && end_ms >= self.folded_until_ms
+    }
+
     pub(super) fn holds(&self, key: &OrderKey) -> bool {
         self.pending.entries().contains_key(key)
     }
@@ -295,8 +302,13 @@ impl KeyState {
         self.bytes += entry.bytes;
         self.changed.entries.put(entry.key);
         self.bursts.add_late(entry.key.time_ms, &entry.events);
+        let may_begin_window = self.may_begin_window(ctx.plan, &entry.key);
         let mut on_drop = drop_accounting(&mut self.changed.entries, &mut self.bytes);
-        let lost = self.folded.window_state.add_late(ctx.plan, entry, &mut on_drop);
+        let lost = if may_begin_window {
+            self.folded.window_state.step(ctx.plan, entry, &mut on_drop).lost
+        } else {
+            self.folded.window_state.add_late(ctx.plan, entry, &mut on_drop)
+        };
         let closed = ctx.plan.shape.is_closed();
         let mut outcome = if closed { Outcome::default() } else { self.pending.replay_all(ctx, &self.folded) };
         outcome.lost.entries += lost;

@@ -171,7 +171,8 @@ impl Correlator {
         outcome.late = is_isolated || is_behind || (may_lack_entries && !state.is_complete_at(&self.plan, time_ms));
         // Reprocessing has no baseline, and would withdraw its alerts.
         outcome.late &= self.plan.shape.times_usual().is_none() && !is_absorbed;
-        let is_left_out = is_behind && entry.key.slot == 0 && !is_absorbed && !state.is_window_open_for(&entry.key);
+        let has_window = || state.is_window_open_for(&entry.key) || state.may_begin_window(&self.plan, &entry.key);
+        let is_left_out = is_behind && entry.key.slot == 0 && !is_absorbed && !has_window();
         lost.late = u64::from(self.plan.shape.times_usual().is_some() && is_left_out && lost.early == 0);
         outcome.isolated = is_isolated && !is_behind;
         outcome.add(if is_behind { state.add_late(ctx, &entry) } else { state.insert(ctx, entry) });

@@ -80,6 +80,29 @@ fn a_baseline_is_learnt_across_restarts_and_its_alert_says_what_was_usual() {
     assert_eq!(titles.collect::<Vec<_>>(), ["Cost: 50, usually at most 4"]);
 }
 
+#[test]
+fn a_baseline_counts_a_batch_that_arrives_after_its_window_has_ended() {
+    let rules = rules(
+        "title: a\nname: a\nlogsource: {}\ndetection: {s: {kind: call}, condition: s}\n---\ntitle: Cost\n\
+         correlation: {type: value_sum, rules: [a], timespan: 1h, condition: {field: cost, gte: 50, times_usual: 3}}",
+    );
+    let (mut detector, mut effects) = (Detector::new(rules, Options::default()), Vec::new());
+    let ms = |minutes: u64| crate::support::NOW_MS + minutes * 60_000;
+    let ordinary = (0..10).map(|day| (day * 1_440, day * 1_440, 4));
+    let batch = [55, 56].map(|minute| (9 * 1_440 + minute, 9 * 1_440 + 70, 30));
+    for (number, (minute, received_minute, cost)) in (0..).zip(ordinary.chain(batch)) {
+        let event = plain(number, ms(minute), json!({"kind": "call", "cost": cost}));
+        let received_ms = ms(received_minute);
+        detector.step(received_ms, Input::Tick, &mut effects);
+        detector.step(received_ms, Input::Event(events::Event { received_ms, ..event }), &mut effects);
+    }
+    detector.step(ms(9 * 1_440 + 72), Input::Tick, &mut effects);
+    let titles = effects
+        .iter()
+        .filter_map(|effect| if let Effect::Alert(alert) = effect { Some(&*alert.rule.title) } else { None });
+    assert_eq!(titles.collect::<Vec<_>>(), ["Cost: 60, usually at most 4"]);
+}
+
 /// Returns the texts of the alerts about lost coverage. Each event comes with its times of happening and of receipt.
 fn warnings(correlation: &str, events: impl IntoIterator<Item = (u64, u64, Value)>) -> Vec<String> {
     let rules = rules(&format!(
@@ -109,6 +132,7 @@ fn a_baseline_warns_of_an_event_for_a_window_that_was_judged() {
         |late_s| [(0, 0), (4_000, 4_000), (4_500, 4_500), (late_s, 4_510)].map(|(at, got)| (at, got, json!({})));
     assert_eq!(warnings(count, until(100)), ["\"c\" may miss something: 1 late entries not evaluated"]);
     assert_eq!(warnings(count, until(4_100)), [""; 0], "the open window counts it");
+    assert_eq!(warnings(count, until(3_000)), [""; 0], "the open window begins with it");
 }
 
 #[test]
