@@ -201,14 +201,18 @@ pub fn parse(line: Vec<OsString>) -> Result<clap::ArgMatches, clap::Error> {
 /// Runs a command line, which begins with the name of the program. Exits with status 2 if it cannot be parsed.
 pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
     let parsed = parse(line).unwrap_or_else(|error| error.exit());
-    let command = || Command::from_arg_matches(&parsed).unwrap_or_else(|error| error.exit());
-    if !matches!(command(), Command::Start(_) | Command::Dev(_) | Command::Drill(_)) {
-        // A drill must live to heal its fault.
-        pipe::end_when_closed()?;
+    // A drill must live to heal its fault.
+    match matches!(parsed.subcommand_name(), Some("start" | "dev" | "drill")) {
+        true => execute_until_approved(&parsed),
+        false => pipe::end_when_closed(|| execute_until_approved(&parsed)),
     }
-    let last = std::iter::successors(Some(&parsed), |matches| Some(matches.subcommand()?.1)).last().unwrap_or(&parsed);
+}
+
+fn execute_until_approved(parsed: &clap::ArgMatches) -> anyhow::Result<()> {
+    let last = std::iter::successors(Some(parsed), |matches| Some(matches.subcommand()?.1)).last().unwrap_or(parsed);
     loop {
-        let Err(error) = execute(command()) else { return Ok(()) };
+        let command = Command::from_arg_matches(parsed).unwrap_or_else(|error| error.exit());
+        let Err(error) = execute(command) else { return Ok(()) };
         let waits = matches!(last.try_get_one("wait_for_approval"), Ok(Some(&true)));
         let Some(id) = proposals::opened(&error).filter(|_| waits) else { return Err(error) };
         block_on(proposals::wait(&Remote::from_arg_matches(last)?, id))?;

@@ -4,6 +4,7 @@ use crate::bed::{WITHIN, program, said};
 use crate::trial;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Child, Command, Stdio};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -168,4 +169,23 @@ fn tables_and_records_need_no_other_program() {
     fails("incidents list", "the role `soc` in the tenant `platform`");
     assert!(shell.run(&format!("service-accounts create acme-app --role agent {dev}"), 2).contains("--table"));
     assert_eq!(json("service-accounts create acme-app --role agent --table contacts")["tenant"], "acme");
+}
+
+#[test]
+fn only_a_closed_output_ends_a_command_silently() {
+    let (_, closed) = std::io::pipe().unwrap();
+    let printing = Command::new(program()).args(["totp", "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP"]).stdout(closed).output();
+    let printing = printing.unwrap();
+    assert_eq!((printing.status.signal(), said(&printing).as_str()), (Some(13), ""));
+
+    // A write to a node that has closed the connection raises the same signal.
+    let node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut command = Command::new(program());
+    command.args(["tenants", "list", "--token", "x", "--api", &format!("https://{}", node.local_addr().unwrap())]);
+    let asking = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let connection = node.accept().unwrap();
+    assert!(Command::new("sh").args(["-c", &format!("kill -PIPE {}", asking.id())]).status().unwrap().success());
+    drop((connection, node));
+    let output = asking.wait_with_output().unwrap();
+    assert!(output.status.code() == Some(1) && said(&output).starts_with("holdfast: "), "{output:?}");
 }

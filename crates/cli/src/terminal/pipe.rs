@@ -1,25 +1,33 @@
-//! The silent end of a command when the reader of its output is gone, as with `head`. Sockets raise no signal.
+//! The silent end of a command when the reader of its output is gone, as with `head`.
+//!
+//! `SIGPIPE` stays ignored until then, because a write to a connection that a node has closed raises it too.
 
 use signal_hook::consts::SIGPIPE;
-use std::io;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::io::{self, Write as _};
 
-static IS_FATAL: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(true.into()));
-static IS_CLOSED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
-
-pub fn end_when_closed() -> io::Result<()> {
-    signal_hook::flag::register(SIGPIPE, Arc::clone(&IS_CLOSED))?;
-    signal_hook::flag::register_conditional_default(SIGPIPE, Arc::clone(&IS_FATAL)).map(drop)
+/// Runs a command. If a write has made it fail or panic because its output is closed, ends the process by `SIGPIPE`.
+pub fn end_when_closed(command: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    // `println!` panics if it cannot write.
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if panic.payload_as_str().is_some_and(|text| text.starts_with("failed printing to") && is_broken_pipe(text)) {
+            end();
+        }
+        report(panic);
+    }));
+    command().inspect_err(|error| {
+        // Only another write tells a closed output from a closed connection.
+        if is_broken_pipe(&format!("{error:#}")) && writeln!(io::stdout()).is_err() {
+            end();
+        }
+    })
 }
 
-/// Postpones that end until work is done. Its writes fail meanwhile, so it can release what it holds on a node.
-pub async fn end_after<T>(work: impl Future<Output = T>) -> T {
-    IS_FATAL.store(false, Ordering::SeqCst);
-    let result = work.await;
-    IS_FATAL.store(true, Ordering::SeqCst);
-    if IS_CLOSED.load(Ordering::SeqCst) {
-        drop(signal_hook::low_level::raise(SIGPIPE));
-    }
-    result
+/// Goes by the text, which is all that the writers of CSV and Parquet keep of an error.
+fn is_broken_pipe(text: &str) -> bool {
+    text.contains(&io::Error::from(rustix::io::Errno::PIPE).to_string())
+}
+
+fn end() {
+    drop(signal_hook::low_level::emulate_default_handler(SIGPIPE));
 }

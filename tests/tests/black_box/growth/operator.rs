@@ -157,8 +157,8 @@ impl Operator {
     /// Runs a command that must succeed at a node, and returns its standard output.
     async fn done_at(&self, node: &str, line: &str) -> String {
         let output = self.output(node, line).await;
-        let reason = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "holdfast {line}, at {node}: {reason}{}", said(&output));
+        let (status, reason) = (output.status, String::from_utf8_lossy(&output.stderr));
+        assert!(status.success(), "holdfast {line}, at {node}, {status}: {reason}{}", said(&output));
         String::from_utf8(output.stdout).unwrap()
     }
 

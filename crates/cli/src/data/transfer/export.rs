@@ -5,7 +5,6 @@ use super::earlier::is_misread;
 use super::texts::is_suspect;
 use crate::connection::{Client, kind, query};
 use crate::data::name::TableName;
-use crate::terminal::pipe;
 use anyhow::{Context as _, Result, ensure};
 use api::headers::NO_RECIPIENT;
 use api::types::RecordList;
@@ -90,7 +89,7 @@ impl Export {
             let format = format.unwrap_or(Format::Csv);
             let is_shown = std::io::stdout().is_terminal();
             ensure!(format != Format::Parquet || !is_shown, "Parquet cannot be printed on a terminal: give --output");
-            return pipe::end_after(write(client, self, format, BufWriter::new(std::io::stdout()))).await;
+            return write(client, self, format, BufWriter::new(std::io::stdout())).await;
         };
         let named = || path.display().to_string();
         let format =
