@@ -282,8 +282,10 @@ fn execute(command: Command) -> anyhow::Result<()> {
         Command::Drill(options) => block_on(drill::run(&options)),
         Command::Deliveries(list) => block_on(deliveries::run(list)),
         Command::Completions { shell } => {
-            clap_complete::generate(shell, &mut Command::command(), "holdfast", &mut std::io::stdout());
-            Ok(())
+            // The generator panics if it cannot write.
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Command::command(), "holdfast", &mut script);
+            Ok(std::io::Write::write_all(&mut std::io::stdout(), &script)?)
         }
         Command::Man { folder } => {
             std::fs::create_dir_all(&folder)?;
