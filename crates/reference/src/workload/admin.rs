@@ -5,7 +5,6 @@
 
 use super::client::Client;
 use super::draw::ITEMS;
-use super::pages::Query;
 use super::run::{Outcome, items, next_page};
 use super::setup;
 use super::write::{Condition, Operation};
@@ -192,11 +191,7 @@ impl Client {
             for record in &records {
                 self.judge_record(&baseline, record["key"].as_str().unwrap_or_default(), Some(record));
             }
-            // A copy keeps the period and the ages, and later writes renew only the source's records.
-            let may_have_expired = self.model().tables[table].lifetime.is_some();
-            if !may_have_expired {
-                self.judge_list(&baseline, Query::Prefix(""), &records, true);
-            }
+            self.judge_copy(&baseline, &records);
             if bank.is_some() && !self.may_be_partial(&self.model()) {
                 self.judge_sum(&baseline, &records);
             }

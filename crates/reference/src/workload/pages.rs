@@ -7,7 +7,7 @@ use super::draw::{BALANCE, GROUPS};
 use super::run::{items, next_page};
 use crate::model::filter::{Filter, compare};
 use crate::model::record::History;
-use crate::model::table::Role;
+use crate::model::table::{Role, Table};
 use crate::route::Call;
 use crate::{Check, Feature, Route};
 use serde_json::Value;
@@ -166,6 +166,25 @@ impl Client {
     /// past the cursor of an index, unless the list is from one snapshot.
     // Invariant (clients): A list has every record that matches, once and in order.
     pub fn judge_list(&self, baseline: &Baseline, query: Query, records: &[Value], is_one_page: bool) {
+        self.judge_entries(baseline, query, records, is_one_page, false);
+    }
+
+    /// Checks the list of a table's copy. A copy keeps the periods and the ages, and a later write renews only the
+    /// source's record, so a record that has changed since may have expired in the copy.
+    pub fn judge_copy(&self, baseline: &Baseline, records: &[Value]) {
+        let expires = |table: &Table| table.lifetime.is_some() || table.epoch_ms.is_some();
+        let expires_apart = expires(&self.model().tables[baseline.table]);
+        self.judge_entries(baseline, Query::Prefix(""), records, true, expires_apart);
+    }
+
+    fn judge_entries(
+        &self,
+        baseline: &Baseline,
+        query: Query,
+        records: &[Value],
+        is_one_page: bool,
+        expires_apart: bool,
+    ) {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         records.iter().for_each(|record| *counts.entry(key_of(record)).or_default() += 1);
         let is_wrong = |record: &&Value| !query.matches(record);
@@ -179,6 +198,7 @@ impl Client {
             // The record cannot move past the cursor: one page, order by key, or no change during the list.
             let stays = is_one_page || matches!(query, Query::Prefix(_)) || history.is_at_rest();
             match counts.get(key.as_str()) {
+                None if expires_apart && !history.is_at_rest() => {}
                 None if stays && query.judge(key, &history).0 => {
                     wrong = Some((key.clone(), "is missing"));
                     // No cursor or index has a part in a list of all keys.
