@@ -86,6 +86,10 @@ async fn do_harm(world: &mut World, random: &mut Random) -> (String, Lasts) {
         5..8 => delete_files(world, id),
         _ => None,
     };
+    // A node without a vote, such as a drained one, has no copy that counts.
+    let topology = node.topology();
+    let voters = Vec::from_iter(node.data.keys().flat_map(|group| topology.voters(node.region.id, *group).to_vec()));
+    let voter = if voters.contains(&id) { id } else { voters[0] };
     drop((all, node));
     if let Some(drawn) = drawn {
         return drawn;
@@ -95,8 +99,8 @@ async fn do_harm(world: &mut World, random: &mut Random) -> (String, Lasts) {
         world.network.partition(&region, &outside);
         return (format!("the region of {id} is cut off"), Box::new(|_| true));
     }
-    world.crash(id, 0).await;
-    (format!("{id} is down"), Box::new(|_| true))
+    world.crash(voter, 0).await;
+    (format!("{voter} is down"), Box::new(|_| true))
 }
 
 fn damage_follower(all: &[Arc<Node>]) -> Option<(String, Lasts)> {
