@@ -157,7 +157,7 @@ groups:
         expr: increase(holdfast_archive_errors_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }} cannot write its archive of events: look at its disk"
+          summary: "Node {{ $labels.instance }} cannot write the archive of events: see holdfast status"
       - alert: HoldfastNodeBehind
         # Nodes are scraped at different moments, so each is compared with what the others had a minute ago.
         expr: max by (region, group) (holdfast_raft_applied_index offset 1m) - on (region, group) group_right () holdfast_raft_applied_index > 1000

@@ -4,13 +4,13 @@
 mod support;
 
 use archive::question::{Ask, Limits, Progress, Question};
-use archive::{Archive, Span, Tenants};
+use archive::{LocalArchive, Span, Tenants};
 use libfuzzer_sys::fuzz_target;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
 struct Filled {
-    archive: Archive,
+    archive: LocalArchive,
     path: PathBuf,
     bytes: Vec<u8>,
 }
@@ -25,7 +25,7 @@ static FILLED: LazyLock<Filled> = LazyLock::new(|| {
         }
     }));
     let archive = support::archive(&[("acme", "door opened")]);
-    archive.roll(support::NOW_MS).expect("the disk is there");
+    archive.roll().expect("the disk is there");
     let path = archive.files().remove(0).path.clone();
     let bytes = std::fs::read(&path).expect("it was written");
     Filled { archive, path, bytes }

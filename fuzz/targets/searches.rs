@@ -4,7 +4,7 @@
 mod support;
 
 use archive::question::{Ask, Limits, Progress, Question};
-use archive::{Archive, Span, Tenants};
+use archive::{LocalArchive, Span, Tenants};
 use libfuzzer_sys::fuzz_target;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -12,9 +12,9 @@ use std::time::Duration;
 /// A word that occurs only in the other tenant's events.
 const SECRET: &str = "zqxjkvb";
 
-static ARCHIVE: LazyLock<Archive> = LazyLock::new(|| {
+static ARCHIVE: LazyLock<LocalArchive> = LazyLock::new(|| {
     let archive = support::archive(&[("acme", "door opened"), ("globex", SECRET)]);
-    archive.roll(support::NOW_MS).expect("the disk is there");
+    archive.roll().expect("the disk is there");
     archive
 });
 

@@ -1,18 +1,13 @@
-//! Checks every file against its name and footer without a node, for disks that are not trusted.
+//! Checks every file of a local archive against its name and footer without a node, for disks that are not trusted.
 
-use crate::archive::{Archive, FileEntry};
-use crate::disk::unopened;
-use crate::layout::FileName;
+use crate::file::FileEntry;
+use crate::local::LocalArchive;
 use crate::read::Opened;
 use crate::{ArchiveError, row};
 use encryption::Files;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::path::Path;
-
-/// The defect of a file that was changed after it was written.
-pub(crate) const CHANGED: &str = "its bytes are not those its name was made of";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
@@ -28,7 +23,7 @@ pub struct Report {
 /// Reads all files of an archive completely. `should_continue` gets the number of files read before each further one.
 pub fn check(root: &Path, files: &Files, should_continue: impl Fn(u64) -> bool) -> Report {
     let mut report = Report::default();
-    let archive = match Archive::list_offline(root, files) {
+    let archive = match LocalArchive::list_offline(root, files) {
         Ok(files) => files,
         Err(error) => {
             report.broken.insert(root.display().to_string(), error.to_string());
@@ -55,20 +50,9 @@ pub fn check(root: &Path, files: &Files, should_continue: impl Fn(u64) -> bool) 
     report
 }
 
-pub(crate) fn verify_hash(entry: &FileEntry) -> Result<(), ArchiveError> {
-    let mut bytes = Vec::new();
-    let read = entry.content().and_then(|content| content.reader(0).read_to_end(&mut bytes));
-    read.map_err(|error| unopened(&entry.path, error))?;
-    if FileName::hash_of(&blake3::hash(&bytes)) != entry.name.hash {
-        return Err(ArchiveError::Broken { path: entry.path.display().to_string(), reason: CHANGED.into() });
-    }
-    Ok(())
-}
-
 /// Checks that a file has its original bytes and that every event in it can be read.
 fn verify(entry: &FileEntry) -> Result<(), ArchiveError> {
-    verify_hash(entry)?;
-    let opened = Opened::open(entry)?;
+    let opened = Opened::open(&entry.loaded(entry.verified()?))?;
     let columns: Vec<usize> = (0..row::schema().fields().len()).collect();
     let mut rows = 0;
     for group in opened.groups(None)? {

@@ -1,29 +1,32 @@
 //! The files of an archive that were found damaged.
 
+use crate::file::FileEntry;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The number of broken files that are remembered. There may be more.
 const BROKEN_MAX: usize = 1000;
 
-#[derive(Debug)]
-pub(crate) struct Damage {
-    pub(crate) reason: String,
-    /// Whether a repair has failed.
-    pub(crate) is_lost: bool,
-}
-
 #[derive(Debug, Default)]
-pub(crate) struct Damages(pub(crate) Mutex<BTreeMap<PathBuf, Damage>>);
+pub(crate) struct Damages(Mutex<BTreeMap<PathBuf, String>>);
 
 impl Damages {
-    /// Remembers a damaged file. Returns whether it awaits its first repair.
-    pub(crate) fn report(&self, path: &Path, reason: &str) -> bool {
+    pub(crate) fn report(&self, path: &Path, reason: &str) {
         let mut all = self.0.lock();
         if all.len() < BROKEN_MAX {
-            all.entry(path.to_owned()).or_insert_with(|| Damage { reason: reason.into(), is_lost: false });
+            all.entry(path.to_owned()).or_insert_with(|| reason.into());
         }
-        all.get(path).is_some_and(|damage| !damage.is_lost)
+    }
+
+    /// Returns the defects of the files that still exist, and forgets the others.
+    pub(crate) fn among(&self, files: impl FnOnce() -> Vec<Arc<FileEntry>>) -> BTreeMap<PathBuf, String> {
+        if self.0.lock().is_empty() {
+            return BTreeMap::new();
+        }
+        let (files, mut all) = (files(), self.0.lock());
+        *all = files.iter().filter_map(|file| all.remove_entry(&file.path)).collect();
+        all.clone()
     }
 }

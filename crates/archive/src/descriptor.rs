@@ -1,34 +1,72 @@
 //! An open file with one descriptor for all its readers, each at its own position.
 
-use crate::archive::FileEntry;
+use crate::blob;
 use bytes::Bytes;
 use encryption::Content;
-use encryption::content::Reader;
 use parquet::errors::{ParquetError, Result};
 use parquet::file::reader::{ChunkReader, Length};
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, Read};
+use std::sync::Arc;
 
 /// A file of the archive. Files of an archive never change.
 #[derive(Clone, Debug)]
-pub(crate) struct Descriptor(Content);
+pub(crate) enum Descriptor {
+    Local(Content),
+    Blob(Arc<blob::Reader>),
+    Memory(Bytes),
+}
 
 impl Descriptor {
-    pub(crate) fn open(entry: &FileEntry) -> io::Result<Self> {
-        entry.content().map(Self)
+    /// Returns the reason why the file cannot be reached, if that is why a read has failed.
+    pub(crate) fn outage(&self) -> Option<String> {
+        if let Self::Blob(reader) = self { reader.outage.lock().clone() } else { None }
+    }
+
+    /// Returns the bytes of a range that lies within the file.
+    pub(crate) fn read(&self, start: u64, length: usize) -> io::Result<Bytes> {
+        let filled = |read: &dyn Fn(&mut [u8]) -> io::Result<()>| {
+            let mut bytes = vec![0; length];
+            read(&mut bytes).map(|()| bytes.into())
+        };
+        match self {
+            Self::Local(content) => filled(&|bytes| content.read_exact_at(bytes, start)),
+            Self::Blob(reader) => filled(&|bytes| reader.read_exact_at(bytes, start)),
+            Self::Memory(all) => Ok(all.slice(start as usize..start as usize + length)),
+        }
     }
 }
 
 impl Length for Descriptor {
     fn len(&self) -> u64 {
-        self.0.size_bytes()
+        match self {
+            Self::Local(content) => content.size_bytes(),
+            Self::Blob(reader) => reader.blob.size_bytes,
+            Self::Memory(bytes) => bytes.len() as u64,
+        }
+    }
+}
+
+pub(crate) struct Cursor {
+    file: Descriptor,
+    at: u64,
+}
+
+impl Read for Cursor {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.len().saturating_sub(self.at).min(bytes.len() as u64) as usize;
+        if count > 0 {
+            bytes[..count].copy_from_slice(&self.file.read(self.at, count)?);
+            self.at += count as u64;
+        }
+        Ok(count)
     }
 }
 
 impl ChunkReader for Descriptor {
-    type T = BufReader<Reader>;
+    type T = BufReader<Cursor>;
 
     fn get_read(&self, start: u64) -> Result<Self::T> {
-        Ok(BufReader::new(self.0.reader(start)))
+        Ok(BufReader::new(Cursor { file: self.clone(), at: start }))
     }
 
     fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes> {
@@ -36,8 +74,6 @@ impl ChunkReader for Descriptor {
         if start.checked_add(length as u64).is_none_or(|end| end > self.len()) {
             return Err(ParquetError::EOF(format!("{length} bytes at {start} of {}", self.len())));
         }
-        let mut bytes = vec![0; length];
-        self.0.read_exact_at(&mut bytes, start)?;
-        Ok(bytes.into())
+        Ok(self.read(start, length)?)
     }
 }

@@ -1,39 +1,86 @@
-//! A file of the archive: its metadata, its decryption keys, and its deletion once the last reader is done.
+//! A file of the archive: its metadata, the place of its bytes, and the keys that decrypt them.
 
+use crate::ArchiveError;
+use crate::blob::{self, Blob, Store};
+use crate::descriptor::Descriptor;
+use crate::disk::unopened;
 use crate::layout::{FileName, Partition, Span};
+use crate::write::{self, Effort};
+use arrow_array::RecordBatch;
+use bytes::Bytes;
 use encryption::Files;
 use encryption::content::{Content, secret_of};
 use keyring::Secret;
+use parquet::file::metadata::ParquetMetaDataReader;
+use parquet::file::reader::Length as _;
 use std::fs;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// A file of the archive. Readers keep it on disk by holding an `Arc` of this.
+/// The defect of a file that was changed after it was written.
+const CHANGED: &str = "its bytes are not those its name was made of";
+
+/// A file of the archive. Readers keep a local one on the disk by holding an `Arc` of this.
 #[derive(Debug)]
 pub struct FileEntry {
+    /// The place of a local file. That of a blob only names it in messages.
     pub path: PathBuf,
     /// The tenant and hour.
     pub partition: Partition,
     pub name: FileName,
     pub size_bytes: u64,
-    /// The size of the rows in memory, once it was needed.
+    /// The size of the rows in memory, once it is known.
     pub(crate) decoded_bytes: OnceLock<u64>,
-    /// The time at which its bytes were last found intact.
-    pub(crate) verified_ms: AtomicU64,
-    /// The time at which the regular check has last read it.
-    pub(crate) scrubbed_ms: AtomicU64,
-    access: Access,
+    pub(crate) access: Access,
     is_obsolete: AtomicBool,
 }
 
-/// The keys that decrypt a file.
+/// The way to the bytes of a file.
 #[derive(Clone, Debug)]
 pub(crate) enum Access {
-    /// The keys of the node and of the tenant.
+    /// A local file, with the keys of the node and of the tenant.
     Node(Files),
-    /// Only the file's own key, `None` if it is not encrypted. The search process gets no more than this.
+    /// A local file with only its own key, `None` if it is not encrypted. The search process gets no more than this.
     File(Option<Secret>),
+    Blob(Blob, Arc<dyn Store>),
+    Memory(Bytes),
+}
+
+/// The content of a file that is yet to be stored.
+pub struct NewFile {
+    pub partition: Partition,
+    /// Whether the events happened long before their receipt.
+    pub stray: bool,
+    pub rows: u64,
+    pub bytes: Bytes,
+}
+
+impl NewFile {
+    /// Encodes sorted events.
+    pub(crate) fn encode(
+        partition: Partition,
+        stray: bool,
+        effort: Effort,
+        batches: impl IntoIterator<Item = RecordBatch>,
+    ) -> Result<Self, ArchiveError> {
+        let mut rows = 0;
+        let counted = batches.into_iter().inspect(|batch| rows += batch.num_rows() as u64);
+        let bytes = write::file(&partition.tenant, effort, counted)?.into();
+        Ok(Self { partition, stray, rows, bytes })
+    }
+
+    /// Returns the size of the rows in memory, by which merges are planned.
+    pub fn decoded_bytes(&self) -> u64 {
+        let footer = ParquetMetaDataReader::new().parse_and_finish(&self.bytes);
+        footer.map_or(u64::MAX, |footer| crate::write::decoded_bytes(&footer))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn in_memory(&self) -> Arc<FileEntry> {
+        let name = FileName { epoch: 0, rows: self.rows, stray: self.stray, hash: String::new() };
+        FileEntry::new(PathBuf::new(), self.partition.clone(), name, 0, Access::Memory(self.bytes.clone()))
+    }
 }
 
 impl FileEntry {
@@ -45,42 +92,65 @@ impl FileEntry {
         access: Access,
     ) -> Arc<Self> {
         let (decoded_bytes, is_obsolete) = (OnceLock::new(), AtomicBool::new(false));
-        Arc::new(Self {
-            path,
-            partition,
-            name,
-            size_bytes,
-            decoded_bytes,
-            verified_ms: AtomicU64::new(0),
-            scrubbed_ms: AtomicU64::new(0),
-            access,
-            is_obsolete,
-        })
+        Arc::new(Self { path, partition, name, size_bytes, decoded_bytes, access, is_obsolete })
     }
-    /// Creates an entry from a file's path, tenant and key. Returns `None` if the path is not in the archive's layout.
-    pub fn at(path: PathBuf, tenant: &str, key: Option<Secret>) -> Option<Arc<Self>> {
-        let mut names = path.iter().rev().map(|name| name.to_str());
-        let (name, hour, day) = (names.next()??, names.next()??, names.next()??);
-        let (partition, name) = (Partition::parse(tenant, day, hour)?, FileName::parse(name)?);
-        Some(Self::new(path, partition, name, 0, Access::File(key)))
+
+    /// Describes a file that is a blob.
+    pub fn of_blob(
+        partition: Partition,
+        name: FileName,
+        decoded_bytes: u64,
+        (blob, store): (Blob, Arc<dyn Store>),
+    ) -> Arc<Self> {
+        let path = partition.folder(Path::new(""), &Files::plain()).join(name.text());
+        let entry = Self::new(path, partition, name, blob.size_bytes, Access::Blob(blob, store));
+        entry.decoded_bytes.get_or_init(|| decoded_bytes);
+        entry
     }
-    pub(crate) fn content(&self) -> std::io::Result<Content> {
-        match &self.access {
+
+    pub const fn blob(&self) -> Option<&Blob> {
+        if let Access::Blob(blob, _) = &self.access { Some(blob) } else { None }
+    }
+
+    /// Returns this file with its whole plaintext, so that reading it waits for nothing.
+    pub fn loaded(&self, bytes: Bytes) -> Arc<Self> {
+        Self::new(self.path.clone(), self.partition.clone(), self.name.clone(), self.size_bytes, Access::Memory(bytes))
+    }
+
+    pub(crate) fn open(&self) -> Result<Descriptor, ArchiveError> {
+        let local = match &self.access {
             Access::Node(files) => Content::open(&self.path, files),
             Access::File(key) => Content::with(&self.path, key.as_ref()),
-        }
+            Access::Blob(blob, store) => return Ok(Descriptor::Blob(Arc::new(blob::Reader::open(blob, store)))),
+            Access::Memory(bytes) => return Ok(Descriptor::Memory(bytes.clone())),
+        };
+        local.map(Descriptor::Local).map_err(|error| unopened(&self.path, error))
     }
-    /// Returns the file's key, or `None` if it is not encrypted.
+
+    /// Returns the plaintext of a local file, if it has the hash in its name.
+    pub(crate) fn verified(&self) -> Result<Bytes, ArchiveError> {
+        let file = self.open()?;
+        let bytes = file.read(0, file.len() as usize).map_err(|error| unopened(&self.path, error))?;
+        if FileName::hash_of(&blake3::hash(&bytes)) != self.name.hash {
+            return Err(ArchiveError::Broken { path: self.path.display().to_string(), reason: CHANGED.into() });
+        }
+        Ok(bytes)
+    }
+
+    /// Returns the key of a local file, or `None` if it is not encrypted.
     pub(crate) fn key(&self) -> std::io::Result<Option<Secret>> {
         match &self.access {
             Access::Node(files) => secret_of(&self.path, files),
             Access::File(key) => Ok(key.clone()),
+            Access::Blob(..) | Access::Memory(_) => Ok(None),
         }
     }
-    /// Marks the file for deletion when the last reference to it is dropped.
+
+    /// Marks a local file for deletion when the last reference to it is dropped.
     pub(crate) fn mark_obsolete(&self) {
         self.is_obsolete.store(true, Ordering::Release);
     }
+
     /// Whether the file may hold events of a span.
     pub fn may_hold(&self, span: Span) -> bool {
         self.name.stray || self.partition.span().overlaps(span)

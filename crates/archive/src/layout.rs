@@ -16,7 +16,7 @@ pub const NEAR_MS: u64 = 24 * HOUR_MS;
 /// The number of hexadecimal digits of the content hash in a file's name.
 const HASH_DIGITS: usize = 16;
 /// The beginning of the names of tenants' folders.
-const TENANT: &str = "tenant=";
+pub(crate) const TENANT: &str = "tenant=";
 /// The length of a tenant's name, in bytes.
 const TENANT_BYTES_MAX: usize = 128;
 
@@ -102,7 +102,7 @@ pub fn day_of(text: &str) -> Option<u64> {
     (day_text(day) == text).then_some(day)
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileName {
     /// The epoch: the number of the commit that wrote the file.
     pub epoch: u64,
@@ -110,7 +110,7 @@ pub struct FileName {
     pub rows: u64,
     /// Whether the events happened long before their receipt.
     pub stray: bool,
-    /// The beginning of the BLAKE3 hash of the file's bytes, in hexadecimal.
+    /// The beginning of the BLAKE3 hash of a local file's bytes, or the id of a blob, in hexadecimal.
     pub hash: String,
 }
 

@@ -1,6 +1,6 @@
 //! Stores normalised events as time-partitioned Parquet files, and searches and hunts in them.
 //!
-//! [`Archive`] writes and keeps files, [`hunt`] runs detection rules over them, and [`searcher`] has the program
+//! [`Archive`] encodes events and knows their files, [`hunt`] runs detection rules over them, and [`searcher`] has the program
 //! `holdfast-search` run queries ([`question::Question`]) over them.
 //!
 //! This crate reads a clock only to end searches in time, and leaves access decisions to its callers. It returns events
@@ -8,8 +8,9 @@
 
 pub mod archive;
 pub mod audit;
+pub mod blob;
 pub mod check;
-mod compact;
+pub mod compact;
 mod damage;
 mod descriptor;
 mod disk;
@@ -18,26 +19,28 @@ mod file;
 mod find;
 pub mod forecast;
 pub mod hunt;
-pub mod inventory;
 pub mod job;
 pub mod keys;
 pub mod layout;
+pub mod local;
 pub mod merge;
 mod open;
 pub mod question;
 pub mod read;
-mod repair;
 pub mod retain;
 mod rewrite;
 pub mod row;
 pub mod searcher;
 pub mod table;
+pub mod takeover;
 pub mod transfer;
 mod write;
 
 pub use archive::{Archive, Snapshot, Tenants};
 pub use audit::Audit;
+pub use file::{FileEntry, NewFile};
 pub use layout::Span;
+pub use local::LocalArchive;
 pub use row::Entry;
 
 /// The reason why the archive could not serve a request.
@@ -54,6 +57,9 @@ pub enum ArchiveError {
     /// A file is damaged or was not written by this program. It is skipped and reported.
     #[error("{path}: {reason}")]
     Broken { path: String, reason: String },
+    /// No copy of a file can be reached now. A result without it would be wrong.
+    #[error("a file of the archive cannot be read now: {0}")]
+    Unavailable(String),
     /// The query is invalid; the caller can correct it.
     #[error("{0}")]
     Question(String),

@@ -89,6 +89,8 @@ pub struct Progress {
     pub rows_matched: AtomicU64,
     cancelled: AtomicBool,
     deadline: OnceLock<Instant>,
+    /// The reason why a file could not be reached.
+    outage: OnceLock<String>,
     /// Damaged files by path, with the reason.
     broken: Mutex<BTreeMap<String, String>>,
     /// Files that an I/O error kept from being read; they may be intact.
@@ -100,10 +102,13 @@ impl Progress {
     pub fn limit(&self, time: Duration) {
         self.deadline.get_or_init(|| Instant::now() + time);
     }
-    /// Fails if the work was cancelled or its deadline has passed. Workers call it between batches.
+    /// Fails if the work was cancelled, is out of time, or could not reach a file. Workers call it between batches.
     pub fn end(&self) -> Result<(), ArchiveError> {
         if self.is_cancelled() {
             return Err(ArchiveError::Cancelled);
+        }
+        if let Some(reason) = self.outage.get() {
+            return Err(ArchiveError::Unavailable(reason.clone()));
         }
         let is_expired = self.deadline.get().is_some_and(|deadline| Instant::now() >= *deadline);
         if is_expired { Err(ArchiveError::Timeout) } else { Ok(()) }
@@ -119,6 +124,7 @@ impl Progress {
         let (skipped, path, reason) = match error {
             ArchiveError::Broken { path, reason } => (&self.broken, path, reason.clone()),
             ArchiveError::Disk { path, error } => (&self.unread, path, error.to_string()),
+            ArchiveError::Unavailable(reason) => return drop(self.outage.set(reason.clone())),
             _ => return,
         };
         let mut skipped = skipped.lock();
@@ -141,9 +147,9 @@ impl Progress {
         *self.broken.lock() = broken;
         *self.unread.lock() = unread;
     }
-    /// Reports the broken files to the archive, which remembers them.
+    /// Reports the broken files to the archive, which remembers them. One that was given up may come back.
     pub fn report(&self, archive: &Archive) {
-        for (path, reason) in &*self.broken.lock() {
+        for (path, reason) in self.broken.lock().iter().filter(|(_, reason)| !reason.ends_with(crate::blob::GIVEN_UP)) {
             archive.report_broken(path, reason);
         }
     }

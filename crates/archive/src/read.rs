@@ -2,11 +2,10 @@
 //! whatever its bytes are.
 
 use crate::ArchiveError;
-use crate::archive::FileEntry;
 use crate::descriptor::Descriptor;
-use crate::disk::unopened;
+use crate::file::FileEntry;
 use crate::row::{completed, schema};
-use crate::write::TENANT_KEY;
+use crate::write::{self, TENANT_KEY};
 use arrow_array::{ArrayRef, BooleanArray, RecordBatch, UInt64Array};
 use arrow_schema::ArrowError;
 use parquet::arrow::ProjectionMask;
@@ -50,17 +49,27 @@ pub(crate) fn guarded<T, E: std::fmt::Display>(
     let broken = |reason: String| ArchiveError::Broken { path: name.to_owned(), reason };
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(value)) => Ok(value),
-        Ok(Err(error)) => Err(broken(error.to_string())),
+        // The decoder puts this word before the errors of the file.
+        Ok(Err(error)) => Err(broken(error.to_string().replace("External: ", ""))),
         Err(_) => Err(broken("its bytes make no sense".into())),
     }
+}
+
+/// Like [`guarded`], for work that reads a file. The decoder does not tell damage from a file that cannot be reached.
+fn read_guarded<T, E: std::fmt::Display>(
+    file: &Descriptor,
+    name: &str,
+    work: impl FnOnce() -> Result<T, E>,
+) -> Result<T, ArchiveError> {
+    guarded(name, work).map_err(|broken| file.outage().map_or(broken, ArchiveError::Unavailable))
 }
 
 impl Opened {
     /// Opens a file, reads its footer and checks that it fits the file's folder and name.
     pub fn open(entry: &FileEntry) -> Result<Self, ArchiveError> {
         let name = entry.path.display().to_string();
-        let file = Descriptor::open(entry).map_err(|error| unopened(&entry.path, error))?;
-        let metadata = guarded(&name, || ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()))?;
+        let file = entry.open()?;
+        let metadata = read_guarded(&file, &name, || ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()))?;
         let broken = |reason: &str| Err(ArchiveError::Broken { path: name.clone(), reason: reason.into() });
         let footer = metadata.metadata().file_metadata();
         let pairs = footer.key_value_metadata().into_iter().flatten();
@@ -91,8 +100,7 @@ impl Opened {
 
     /// Returns the approximate size of all rows in memory, in bytes.
     pub(crate) fn size_bytes(&self) -> u64 {
-        let groups = self.metadata.metadata().row_groups();
-        groups.iter().map(|group| u64::try_from(group.total_byte_size()).unwrap_or(u64::MAX)).sum()
+        write::decoded_bytes(self.metadata.metadata())
     }
 
     fn builder(&self) -> ParquetRecordBatchReaderBuilder<Descriptor> {
@@ -108,6 +116,15 @@ impl Opened {
     ) -> Result<Batches, ArchiveError> {
         let mut batches = self.stored(group, &with_sources(columns), filter)?;
         batches.wanted = Some(columns.len());
+        Ok(batches)
+    }
+
+    /// Reads some columns of all rows, as they are stored.
+    pub(crate) fn all(&self, columns: &[usize]) -> Result<Vec<RecordBatch>, ArchiveError> {
+        let mut batches = Vec::new();
+        for group in self.groups(None)? {
+            batches.extend(self.stored(group, columns, None)?.collect::<Result<Vec<_>, _>>()?);
+        }
         Ok(batches)
     }
 
@@ -133,8 +150,8 @@ impl Opened {
                 ArrowPredicateFn::new(mask, move |batch| filter.evaluate(&derived(batch, filter.columns().len())?));
             builder = builder.with_row_filter(RowFilter::new(vec![Box::new(predicate)]));
         }
-        let reader = guarded(&self.name, || builder.build())?;
-        Ok(Batches { name: self.name.clone(), reader, wanted: None })
+        let reader = read_guarded(&self.file, &self.name, || builder.build())?;
+        Ok(Batches { file: self.file.clone(), name: self.name.clone(), reader, wanted: None })
     }
 }
 
@@ -152,6 +169,7 @@ fn derived(batch: RecordBatch, wanted: usize) -> Result<RecordBatch, ArrowError>
 
 /// Iterates over the batches of a row group.
 pub struct Batches {
+    file: Descriptor,
     name: String,
     reader: ParquetRecordBatchReader,
     wanted: Option<usize>,
@@ -161,7 +179,7 @@ impl Iterator for Batches {
     type Item = Result<RecordBatch, ArchiveError>;
     fn next(&mut self) -> Option<Self::Item> {
         let whole = |batch| self.wanted.into_iter().try_fold(batch, derived);
-        guarded(&self.name, || self.reader.next().map(|batch| whole(batch?)).transpose()).transpose()
+        read_guarded(&self.file, &self.name, || self.reader.next().map(|batch| whole(batch?)).transpose()).transpose()
     }
 }
 

@@ -6,7 +6,8 @@
 use crate::archive::{Archive, FileEntry};
 use crate::layout::{NEAR_MS, Partition, Span, day_text};
 use model::duration::DAY_MS;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 /// Files under legal hold leave this part of the disk free: a fifth.
@@ -21,15 +22,19 @@ pub struct Hold {
 }
 
 /// The retention rules.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
     /// Days for tenants without a value of their own.
     pub days: u32,
     /// Days by tenant.
     pub tenants: BTreeMap<Arc<str>, u32>,
+    /// The tenants that keep nothing but what is held.
+    pub erased: BTreeSet<Arc<str>>,
     pub holds: Vec<Hold>,
     /// The limit of all files in bytes. Beyond it, the oldest days of the tenant with the most data are removed.
     pub size_bytes_max: u64,
+    /// The hours that begin before this time are for object storage, and do not count towards that limit.
+    pub moved_before_ms: u64,
 }
 
 /// The reason for a removal.
@@ -42,7 +47,7 @@ pub enum Why {
 }
 
 /// A removed day of a tenant.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Removed {
     pub tenant: Arc<str>,
     /// The day as `YYYY-MM-DD`.
@@ -51,9 +56,17 @@ pub struct Removed {
     /// The number of events.
     pub rows: u64,
     pub size_bytes: u64,
+    pub files: Vec<Arc<FileEntry>>,
 }
 
 impl Policy {
+    /// Returns whether all events of a tenant have to go.
+    pub fn is_erased(&self, tenant: &str) -> bool {
+        self.erased.contains(tenant) && self.holds.iter().all(|hold| *hold.tenant != *tenant)
+    }
+    const fn counts(&self, partition: &Partition) -> bool {
+        partition.span().from_ms >= self.moved_before_ms
+    }
     fn is_held(&self, partition: &Partition, files: &[Arc<FileEntry>]) -> bool {
         let hour = partition.span();
         // Strays lie in the hour of their receipt, but may have happened at any time more than `NEAR_MS` before it.
@@ -66,7 +79,7 @@ impl Policy {
         let days = self.tenants.get(&partition.tenant).copied().unwrap_or(self.days);
         // A day is removed as a whole, when its last moment is old enough.
         let day_end_ms = (partition.hour / 24 + 1).saturating_mul(DAY_MS);
-        day_end_ms.saturating_add(u64::from(days) * DAY_MS) <= now_ms
+        day_end_ms.saturating_add(u64::from(days) * DAY_MS) <= now_ms || self.erased.contains(&partition.tenant)
     }
 }
 
@@ -91,6 +104,9 @@ fn plan(archive: &Archive, policy: &Policy, now_ms: u64) -> Plan {
         let is_held = policy.is_held(partition, files);
         if policy.is_expired(partition, now_ms) && !is_held {
             leaving.entry((day, tenant)).or_insert((Why::Expired, Vec::new())).1.push(partition.clone());
+            continue;
+        }
+        if !policy.counts(partition) {
             continue;
         }
         let usage = usages.entry(tenant).or_default();
@@ -119,51 +135,55 @@ fn evict(mut usages: BTreeMap<Arc<str>, TenantUsage>, size_bytes_max: u64, leavi
 }
 
 impl Archive {
-    /// Returns what the policy would remove now.
+    /// Returns what the policy would remove now. The caller records that before it removes the files.
     pub fn leaving(&self, policy: &Policy, now_ms: u64) -> Vec<Removed> {
         let plan = plan(self, policy, now_ms);
         let state = self.state.read();
         let removed = |((day, tenant), (why, partitions)): ((u64, Arc<str>), (Why, Vec<Partition>))| {
-            let files = || partitions.iter().filter_map(|partition| state.files.get(partition)).flatten();
-            let rows = files().map(|file| file.name.rows).sum();
-            Removed { tenant, day: day_text(day), why, rows, size_bytes: files().map(|file| file.size_bytes).sum() }
+            let files = Vec::from_iter(partitions.iter().filter_map(|one| state.files.get(one)).flatten().cloned());
+            let (rows, size_bytes) = (files.iter().map(|file| file.name.rows).sum(), sum_of(&files));
+            Removed { tenant, day: day_text(day), why, rows, size_bytes, files }
         };
         plan.into_iter().map(removed).collect()
     }
 
-    /// Removes what [`Archive::leaving`] lists. Call it only after that list has been recorded.
-    pub fn retain(&self, policy: &Policy, now_ms: u64) {
-        for (_, (_, partitions)) in plan(self, policy, now_ms) {
-            self.remove(&partitions);
-        }
-    }
-
     /// Returns the size of all files, in bytes.
     pub fn size_bytes(&self) -> u64 {
-        self.state.read().files.values().flatten().map(|file| file.size_bytes).sum()
+        self.state.read().files.values().map(|files| sum_of(files)).sum()
     }
 
-    /// Returns a policy's limit, raised by the files under legal hold as far as the disk has room.
-    pub fn limit_with_holds(&self, policy: &Policy) -> u64 {
-        let Some(disk) = rustix::fs::statvfs(self.root()).ok().filter(|_| !policy.holds.is_empty()) else {
+    /// Returns the size of the files that count towards a policy's limit.
+    pub fn counted_bytes(&self, policy: &Policy) -> u64 {
+        let state = self.state.read();
+        state.files.iter().filter(|(partition, _)| policy.counts(partition)).map(|(_, files)| sum_of(files)).sum()
+    }
+
+    /// Returns a policy's limit, raised by the files under legal hold as far as the disk of a folder has room.
+    pub fn limit_with_holds(&self, policy: &Policy, folder: &Path) -> u64 {
+        let Some(disk) = rustix::fs::statvfs(folder).ok().filter(|_| !policy.holds.is_empty()) else {
             return policy.size_bytes_max;
         };
         self.limit_on_disk(policy, disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)
     }
 
     fn limit_on_disk(&self, policy: &Policy, free_bytes: u64, disk_bytes: u64) -> u64 {
-        let fitting_bytes = (self.size_bytes() + free_bytes).saturating_sub(disk_bytes / FREE_SHARE);
+        let fitting_bytes = (self.counted_bytes(policy) + free_bytes).saturating_sub(disk_bytes / FREE_SHARE);
         let state = self.state.read();
-        let held = state.files.iter().filter(|(partition, files)| policy.is_held(partition, files));
-        let held_bytes: u64 = held.flat_map(|(_, files)| files).map(|file| file.size_bytes).sum();
+        let held = state.files.iter().filter(|(one, files)| policy.counts(one) && policy.is_held(one, files));
+        let held_bytes: u64 = held.map(|(_, files)| sum_of(files)).sum();
         fitting_bytes.clamp(policy.size_bytes_max, policy.size_bytes_max.saturating_add(held_bytes))
     }
 
     /// Whether the files exceed the limit and legal holds prevent any further removal.
     pub fn is_stuck(&self, policy: &Policy, now_ms: u64) -> bool {
-        let leaving: u64 = self.leaving(policy, now_ms).iter().map(|removed| removed.size_bytes).sum();
-        self.size_bytes().saturating_sub(leaving) > policy.size_bytes_max
+        let leaving = self.leaving(policy, now_ms).into_iter().flat_map(|removed| removed.files);
+        let leaving: u64 = leaving.filter(|file| policy.counts(&file.partition)).map(|file| file.size_bytes).sum();
+        self.counted_bytes(policy).saturating_sub(leaving) > policy.size_bytes_max
     }
+}
+
+fn sum_of(files: &[Arc<FileEntry>]) -> u64 {
+    files.iter().map(|file| file.size_bytes).sum()
 }
 
 #[cfg(test)]
@@ -174,15 +194,19 @@ mod tests {
     #[test]
     fn held_files_raise_the_limit_while_the_disk_has_room() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open(folder.path()).unwrap();
+        let archive = crate::LocalArchive::open(folder.path()).unwrap();
         for (sequence, tenant) in (0..).zip(["acme", "globex"]) {
             archive.take("events/eu", sequence, Some(entry(tenant, sequence, 1_000, "{}")), 0);
         }
-        archive.roll(0).unwrap();
+        archive.roll().unwrap();
         let (all_bytes, unheld_bytes) = (archive.size_bytes(), archive.files()[1].size_bytes);
         let holds = vec![Hold { tenant: "acme".into(), span: Span::ALL }];
-        let policy = Policy { days: 1, tenants: BTreeMap::new(), holds, size_bytes_max: unheld_bytes };
+        let policy = Policy { days: 1, holds, size_bytes_max: unheld_bytes, ..Policy::default() };
         let limits = [500_000, 200_000, 199_999, 0].map(|free| archive.limit_on_disk(&policy, free, 1_000_000));
         assert_eq!(limits, [all_bytes, all_bytes, all_bytes - 1, unheld_bytes]);
+        let full = Policy { size_bytes_max: 0, ..policy };
+        assert!(archive.is_stuck(&full, 0) && archive.leaving(&full, 0).len() == 1);
+        let moved = Policy { moved_before_ms: 1, ..full };
+        assert!(!archive.is_stuck(&moved, 0) && archive.leaving(&moved, 0).is_empty());
     }
 }

@@ -1,13 +1,12 @@
 //! Encrypts files that were written without encryption.
 
 use crate::ArchiveError;
-use crate::archive::{Archive, FileEntry, NewFile};
-use crate::check::CHANGED;
-use crate::disk::{remove_empty, unopened};
-use crate::layout::FileName;
+use crate::disk::remove_empty;
+use crate::file::{FileEntry, NewFile};
+use crate::local::LocalArchive;
 use std::sync::Arc;
 
-impl Archive {
+impl LocalArchive {
     /// Returns the unencrypted files of an encrypted archive, except broken ones.
     pub fn plain_files(&self) -> Vec<Arc<FileEntry>> {
         let (mut files, broken) = (self.files(), self.broken());
@@ -21,12 +20,9 @@ impl Archive {
     /// # Errors
     /// The file cannot be read, or the new one not written. The old one stays.
     pub fn encrypt(&self, file: Arc<FileEntry>) -> Result<(), ArchiveError> {
-        let bytes = std::fs::read(&file.path).map_err(|error| unopened(&file.path, error))?;
-        if FileName::hash_of(&blake3::hash(&bytes)) != file.name.hash {
-            self.report_broken(&file.path.display().to_string(), CHANGED);
-            return Ok(());
-        }
-        self.replace(&[Arc::clone(&file)], vec![NewFile { stray: file.name.stray, rows: file.name.rows, bytes }])?;
+        let Some(bytes) = self.skip_broken(file.verified())? else { return Ok(()) };
+        let new = NewFile { partition: file.partition.clone(), stray: file.name.stray, rows: file.name.rows, bytes };
+        self.replace(std::slice::from_ref(&file), new)?;
         let folder = file.path.parent().map(ToOwned::to_owned);
         drop(file);
         // A reader may still have the file. The next start removes it then, and leaves an empty folder.

@@ -5,22 +5,27 @@
 //!
 //! Both sides exchange lines of JSON. The node sends the query, and the program replies whether it is valid. Then the
 //! node sends the scope of the search ([`Work`]) and, as an Arrow stream, the events that are not in a file yet. The
-//! program reports its progress and the result ([`Message`]).
+//! program reports its progress and the result ([`Message`]), and asks for the parts of blobs that are not on this disk.
 
 use crate::ArchiveError;
-use crate::archive::{Archive, FileEntry, Snapshot};
+use crate::archive::{Archive, Snapshot};
+use crate::blob::{Blob, Store};
 use crate::disk::{failed, unopened};
+use crate::file::{Access, FileEntry};
+use crate::layout::{FileName, Partition};
 use crate::question::{Answer, Ask, Limits, Progress, Question};
 use crate::row::schema;
 use arrow_array::RecordBatch;
 use arrow_ipc::reader::StreamReader;
 use arrow_ipc::writer::StreamWriter;
 use arrow_schema::ArrowError;
+use bytes::Bytes;
 use keyring::Secret;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::Arc;
@@ -45,14 +50,58 @@ pub struct Work {
 pub struct Readable {
     path: PathBuf,
     tenant: Arc<str>,
-    /// The file's own key, if it is encrypted.
-    key: Option<Secret>,
+    hour: u64,
+    name: FileName,
+    place: Place,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Place {
+    /// At the path, with the file's own key if it is encrypted.
+    Local(Option<Secret>),
+    /// In a blob, of which this node may have a copy.
+    Blob(Blob, Option<PathBuf>),
 }
 
 impl Readable {
     fn of(file: &FileEntry) -> Result<Self, ArchiveError> {
-        let key = file.key().map_err(|error| unopened(&file.path, error))?;
-        Ok(Self { path: file.path.clone(), tenant: Arc::clone(&file.partition.tenant), key })
+        let place = match &file.access {
+            Access::Blob(blob, store) => Place::Blob(blob.clone(), store.path(blob)),
+            _ => Place::Local(file.key().map_err(|error| unopened(&file.path, error))?),
+        };
+        let Partition { tenant, hour } = file.partition.clone();
+        Ok(Self { path: file.path.clone(), tenant, hour, name: file.name.clone(), place })
+    }
+
+    fn entry(&self, index: usize) -> Arc<FileEntry> {
+        let access = match &self.place {
+            Place::Local(key) => Access::File(key.clone()),
+            Place::Blob(blob, copy) => Access::Blob(blob.clone(), Arc::new(ThroughNode { index, copy: copy.clone() })),
+        };
+        let partition = Partition { tenant: Arc::clone(&self.tenant), hour: self.hour };
+        FileEntry::new(self.path.clone(), partition, self.name.clone(), 0, access)
+    }
+}
+
+/// The program's way to the blob of one file of its [`Work`].
+#[derive(Debug)]
+struct ThroughNode {
+    index: usize,
+    copy: Option<PathBuf>,
+}
+
+impl Store for ThroughNode {
+    fn path(&self, _: &Blob) -> Option<PathBuf> {
+        self.copy.clone()
+    }
+
+    fn read(&self, _: &Blob, range: Range<u64>) -> io::Result<Option<Bytes>> {
+        // The lock keeps each response with its request.
+        let mut input = io::stdin().lock();
+        write_line(&mut io::stdout(), &Message::Read(self.index, range))?;
+        let Some(length) = read_line(&mut input)?.ok_or(io::ErrorKind::UnexpectedEof)? else { return Ok(None) };
+        let mut bytes = vec![0; length];
+        input.read_exact(&mut bytes).map(|()| Some(bytes.into()))
     }
 }
 
@@ -74,6 +123,9 @@ pub enum Message {
     Ready,
     /// The search is still running.
     Progress(Counts),
+    /// Asks for a range of the file with this index. The response is a line with the length, and the bytes; or `null`
+    /// if the file is lost for good.
+    Read(usize, Range<u64>),
     /// The result, on the last line.
     Answer(Counts, Answer),
     /// The error, on the last line.
@@ -103,6 +155,8 @@ impl From<ArchiveError> for Failure {
             ArchiveError::Timeout | ArchiveError::Cancelled => Self::Timeout,
             ArchiveError::Disk { path, error } => Self::Disk(path, error.to_string()),
             ArchiveError::Broken { path, reason } => Self::Disk(path, reason),
+            // The node ends a search whose file it cannot reach, so this is a failure of the pipe.
+            ArchiveError::Unavailable(reason) => Self::Disk(PROGRAM.into(), reason),
         }
     }
 }
@@ -178,7 +232,7 @@ impl Searcher {
         match searcher.receive()? {
             Message::Ready => Ok(searcher),
             Message::Failed(_, why) => Err(why.into()),
-            Message::Progress(_) | Message::Answer(..) => Err(protocol_error()),
+            Message::Progress(_) | Message::Read(..) | Message::Answer(..) => Err(protocol_error()),
         }
     }
 
@@ -195,6 +249,15 @@ impl Searcher {
         }
     }
 
+    fn serve(&mut self, file: &FileEntry, range: Range<u64>) -> Result<(), ArchiveError> {
+        let Access::Blob(blob, store) = &file.access else { return Err(protocol_error()) };
+        let bytes = store.read(blob, range).map_err(|error| ArchiveError::Unavailable(error.to_string()))?;
+        // If the program has ended, the next line says why.
+        let _ =
+            self.send(&bytes.as_ref().map(Bytes::len)).and_then(|()| self.input.write_all(&bytes.unwrap_or_default()));
+        Ok(())
+    }
+
     /// Runs the query over an archive. Blocks the thread until it is done, cancelled or out of time.
     pub fn run(
         mut self,
@@ -207,8 +270,9 @@ impl Searcher {
         let snapshot = archive.snapshot(&question.tenants, question.span);
         progress.files_total.store(snapshot.files.len() as u64, Ordering::Relaxed);
         progress.limit(limits.time);
-        let readable = |file: &Arc<FileEntry>| Readable::of(file).inspect_err(|error| progress.skip(error)).ok();
-        let files = snapshot.files.iter().filter_map(readable).collect();
+        let readable = |file: &FileEntry| Readable::of(file).inspect_err(|error| progress.skip(error)).ok();
+        let (entries, files): (Vec<_>, _) =
+            snapshot.files.iter().filter_map(|file| Some(file).zip(readable(file))).unzip();
         let work = Work { question: question.clone(), limits, files };
         let sent =
             self.send(&work).map_err(ArrowError::from).and_then(|()| write_batches(&mut self.input, &snapshot.open));
@@ -217,6 +281,7 @@ impl Searcher {
             progress.end()?;
             match self.receive()? {
                 Message::Progress(counts) => counts.copy_to(progress),
+                Message::Read(index, range) => self.serve(entries.get(index).ok_or_else(protocol_error)?, range)?,
                 Message::Answer(counts, answer) => {
                     counts.copy_to(progress);
                     break sent.map(|()| answer).map_err(|_| protocol_error());
@@ -264,11 +329,7 @@ fn write_batches(output: &mut impl Write, batches: &[RecordBatch]) -> Result<(),
 impl Work {
     /// Returns the snapshot to search. Reads the events that are not in a file yet from `input`.
     pub fn snapshot(&self, input: impl Read) -> Result<Snapshot, ArrowError> {
-        let files = self
-            .files
-            .iter()
-            .filter_map(|file| FileEntry::at(file.path.clone(), &file.tenant, file.key.clone()))
-            .collect();
+        let files = self.files.iter().enumerate().map(|(index, file)| file.entry(index)).collect();
         let open: Vec<RecordBatch> = StreamReader::try_new(input, None)?.collect::<Result<_, _>>()?;
         Ok(Snapshot { files, open })
     }
@@ -283,9 +344,9 @@ mod tests {
     #[test]
     fn a_snapshot_arrives_as_it_was() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::open(folder.path()).unwrap();
+        let archive = crate::LocalArchive::open(folder.path()).unwrap();
         archive.take("events/eu", 0, Some(entry("acme", 0, 1_795_467_600_000, r#"{"a":1}"#)), 0);
-        archive.roll(0).unwrap();
+        archive.roll().unwrap();
         let open = [entry("acme", 1, 1_795_467_600_000, r#"{"a":2}"#)];
         let (files, batches) = (archive.files(), vec![batch(open.iter())]);
         let mut bytes = Vec::new();

@@ -5,7 +5,7 @@ use crate::row::{BLOOM, LARGE, schema};
 use arrow_array::RecordBatch;
 use parquet::arrow::ArrowWriter;
 use parquet::basic::{Compression, Encoding, ZstdLevel};
-use parquet::file::metadata::KeyValue;
+use parquet::file::metadata::{KeyValue, ParquetMetaData};
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::ColumnPath;
 use std::sync::Arc;
@@ -63,6 +63,12 @@ fn properties(tenant: &str, effort: Effort) -> WriterProperties {
             .set_column_bloom_filter_fpp(column, BLOOM_ERROR);
     }
     properties.build()
+}
+
+/// Returns the approximate size of a file's rows in memory, in bytes.
+pub(crate) fn decoded_bytes(footer: &ParquetMetaData) -> u64 {
+    let sizes = footer.row_groups().iter().map(|group| u64::try_from(group.total_byte_size()).unwrap_or(u64::MAX));
+    sizes.fold(0, u64::saturating_add)
 }
 
 /// Returns the bytes of a file with these rows, which all have the same columns.

@@ -4,7 +4,7 @@
 mod common;
 
 use archive::check::check;
-use archive::{Archive, ArchiveError, Tenants};
+use archive::{Archive, ArchiveError, LocalArchive, Tenants};
 use common::{NOW_MS, event, filled};
 use encryption::Files;
 use encryption::suite::encrypted;
@@ -37,11 +37,11 @@ fn files_from_before_are_read_and_become_encrypted() {
     let folder = tempfile::tempdir().unwrap();
     filled(folder.path(), 10);
     assert!(!shown(folder.path()).is_empty());
-    let archive = Archive::open_with(folder.path(), &encrypted(1)).unwrap();
+    let archive = LocalArchive::open_with(folder.path(), &encrypted(1)).unwrap();
     for sequence in 10..20 {
         archive.take("events/eu", sequence, Some(event("acme", sequence)), NOW_MS);
     }
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     assert_eq!((events(&archive), archive.plain_files().len()), (20, 1));
     // A search that still runs keeps its files.
     let reader = archive.snapshot(&Tenants::one("acme"), archive::Span::ALL);
@@ -53,7 +53,7 @@ fn files_from_before_are_read_and_become_encrypted() {
     assert_eq!((events(&archive), archive.plain_files().len()), (20, 0));
     drop(reader);
     drop(archive);
-    let archive = Archive::open_with(folder.path(), &encrypted(1)).unwrap();
+    let archive = LocalArchive::open_with(folder.path(), &encrypted(1)).unwrap();
     assert_eq!((events(&archive), archive.next("events/eu")), (20, 20));
     let report = check(folder.path(), &encrypted(1), |_| true);
     assert_eq!((report.rows, report.broken.len()), (20, 0), "{report:?}");
@@ -69,7 +69,7 @@ fn a_broken_file_is_reported_and_not_made_good() {
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[100] ^= 1;
     std::fs::write(&path, bytes).unwrap();
-    let archive = Archive::open_with(folder.path(), &encrypted(1)).unwrap();
+    let archive = LocalArchive::open_with(folder.path(), &encrypted(1)).unwrap();
     archive.encrypt(archive.plain_files().remove(0)).unwrap();
     assert!(archive.broken().contains_key(&path) && archive.plain_files().is_empty());
     assert_eq!(check(folder.path(), &encrypted(1), |_| true).broken.len(), 1);
@@ -78,30 +78,30 @@ fn a_broken_file_is_reported_and_not_made_good() {
 #[test]
 fn without_its_key_an_archive_is_refused_and_stays() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = Archive::open_with(folder.path(), &encrypted(1)).unwrap();
+    let archive = LocalArchive::open_with(folder.path(), &encrypted(1)).unwrap();
     archive.take("events/eu", 0, Some(event("acme", 0)), NOW_MS);
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     drop(archive);
     for files in [Files::plain(), encrypted(2)] {
-        assert!(matches!(Archive::open_with(folder.path(), &files), Err(ArchiveError::Broken { .. })));
+        assert!(matches!(LocalArchive::open_with(folder.path(), &files), Err(ArchiveError::Broken { .. })));
         assert_eq!(check(folder.path(), &files, |_| true).broken.len(), 1);
     }
-    assert_eq!(events(&Archive::open_with(folder.path(), &encrypted(1)).unwrap()), 1);
+    assert_eq!(events(&LocalArchive::open_with(folder.path(), &encrypted(1)).unwrap()), 1);
 }
 
 #[test]
 fn a_file_of_an_erased_tenant_does_not_open_if_it_is_put_back() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = Archive::open_with(folder.path(), &encrypted(1)).unwrap();
+    let archive = LocalArchive::open_with(folder.path(), &encrypted(1)).unwrap();
     for (sequence, tenant) in (0..).zip(["acme", "other"]) {
         archive.take("events/eu", sequence, Some(event(tenant, sequence)), NOW_MS);
     }
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     archive.take("events/eu", 2, Some(event("acme", 2)), NOW_MS);
     let path = archive.snapshot(&Tenants::one("acme"), archive::Span::ALL).files[0].path.clone();
     let undeleted = std::fs::read(&path).unwrap();
-    assert!(archive.erase("acme", NOW_MS).unwrap().is_some());
-    assert_eq!((events(&archive), archive.open_rows(), archive.erase("acme", NOW_MS).unwrap()), (1, 0, None));
+    assert!(archive.erase("acme").unwrap().is_some());
+    assert_eq!((events(&archive), archive.open_rows(), archive.erase("acme").unwrap()), (1, 0, None));
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::write(&path, undeleted).unwrap();
     let report = check(folder.path(), &encrypted(1), |_| true);
@@ -112,15 +112,16 @@ fn a_file_of_an_erased_tenant_does_not_open_if_it_is_put_back() {
 fn an_entry_that_is_stored_once_is_read_with_its_fields() {
     let [whole, short] = [false, true].map(|is_short| {
         let folder = tempfile::tempdir().unwrap();
-        let archive =
-            if is_short { Archive::open_with(folder.path(), &encrypted(1)) } else { Archive::open(folder.path()) };
-        let archive = archive.unwrap();
+        let archive = LocalArchive::open(folder.path()).unwrap();
         let entry = common::leaf("acme", 0);
-        let raw =
-            events::RawEvent { source: entry.source, received_ms: NOW_MS, position: None, bytes: entry.event.raw };
-        archive.take_audit("audit/eu-0", 0, &raw, |_| true, NOW_MS);
+        let (position, bytes) = (entry.event.position.clone(), entry.event.raw.clone());
+        let raw = events::RawEvent { source: entry.source, received_ms: NOW_MS, position, bytes };
+        match is_short {
+            true => archive.take_audit("audit/eu-0", 0, &raw, |_| true, NOW_MS),
+            false => archive.take("audit/eu-0", 0, Some(entry), NOW_MS),
+        }
         let open = archive.snapshot(&Tenants::All, archive::Span::ALL).open;
-        let size_bytes = archive.roll(NOW_MS).unwrap().size_bytes;
+        let size_bytes = archive.roll().unwrap().size_bytes;
         let file = archive::read::Opened::open(&archive.files()[0]).unwrap();
         let columns = [0, archive::row::schema().index_of("fields").unwrap()];
         (size_bytes, open, file.read(0, &columns, None).unwrap().next().unwrap().unwrap())

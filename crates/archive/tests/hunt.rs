@@ -6,7 +6,7 @@ mod common;
 use archive::forecast::Bounds;
 use archive::hunt::{ALERTS_MAX, Found, Hunt, run};
 use archive::question::{Limits, Progress};
-use archive::{Archive, ArchiveError, Entry, Span, Tenants};
+use archive::{Archive, ArchiveError, Entry, LocalArchive, Span, Tenants};
 use common::{NOW_MS, leaf};
 use detection::AlertId;
 use detection::engine::{Detector, Effect, Input, Options};
@@ -126,14 +126,14 @@ fn live(arrived: &[(u64, RawEvent)]) -> BTreeMap<AlertId, u64> {
     current
 }
 
-fn archive(folder: &std::path::Path, arrived: &[(u64, RawEvent)], roll_every: usize) -> Archive {
-    let archive = Archive::open(folder).unwrap();
+fn archive(folder: &std::path::Path, arrived: &[(u64, RawEvent)], roll_every: usize) -> LocalArchive {
+    let archive = LocalArchive::open(folder).unwrap();
     for (count, (now_ms, raw)) in arrived.iter().enumerate() {
         let position = raw.position.clone().unwrap();
         let entry = Entry { tenant: OWNER.into(), source: raw.source, event: owned(raw) };
         archive.take(&position.stream, position.sequence, Some(entry), *now_ms);
         if count % roll_every == roll_every - 1 {
-            archive.roll(*now_ms).unwrap();
+            archive.roll().unwrap();
         }
     }
     archive
@@ -176,10 +176,10 @@ proptest! {
         let found_before: BTreeSet<AlertId> = hunted(&archive, until, &[]).into_iter().map(|(id, _)| id).collect();
         prop_assert_eq!(found_before, before);
         // Compaction and a restart change nothing.
-        archive.roll(NOW_MS).unwrap();
+        archive.roll().unwrap();
         archive.compact(NOW_MS * 2, || true).unwrap();
         drop(archive);
-        let archive = Archive::open(folder.path()).unwrap();
+        let archive = LocalArchive::open(folder.path()).unwrap();
         let again: BTreeSet<AlertId> = hunted(&archive, Span::ALL, &[]).into_iter().map(|(id, _)| id).collect();
         prop_assert_eq!(found, again);
     }
@@ -235,7 +235,7 @@ fn a_hunt_looks_back_as_far_as_its_rules_do() {
 #[test]
 fn a_hunt_meets_the_audit_log_only_where_that_may_be_read() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = Archive::open(folder.path()).unwrap();
+    let archive = LocalArchive::open(folder.path()).unwrap();
     archive.take("audit/eu-0", 0, Some(leaf("acme", 0)), NOW_MS);
     archive.take("audit/eu-0", 1, Some(leaf("globex", 1)), NOW_MS);
     let rule = "title: v\nname: v\nlogsource: {product: holdfast}\ndetection: {s: {api.operation: record.view}, condition: s}\n";
@@ -248,7 +248,7 @@ fn a_hunt_meets_the_audit_log_only_where_that_may_be_read() {
         assert_eq!(alerts(Tenants::Only([].into())), 0);
         assert_eq!(alerts(Tenants::one("globex")), 1);
         assert_eq!(alerts(Tenants::All), 2);
-        archive.roll(NOW_MS).unwrap();
+        archive.roll().unwrap();
     }
 }
 

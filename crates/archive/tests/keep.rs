@@ -6,7 +6,7 @@ mod common;
 use archive::merge::Merge;
 use archive::question::Progress;
 use archive::retain::{Hold, Policy, Why};
-use archive::{Archive, ArchiveError, Span, Tenants};
+use archive::{Archive, ArchiveError, LocalArchive, Span, Tenants};
 use common::{NOW_MS, event, filled};
 use model::duration::DAY_MS;
 use proptest::prelude::*;
@@ -53,22 +53,22 @@ proptest! {
     ) {
         let root = tempfile::tempdir().unwrap();
         let mut folder = root.path().join("0");
-        let mut archive = Archive::open(&folder).unwrap();
+        let mut archive = LocalArchive::open(&folder).unwrap();
         let mut end = 0;
         for (number, (count, act)) in steps.into_iter().enumerate() {
             end += count;
             feed(&archive, end);
             match act {
-                0 => drop(archive.roll(NOW_MS).unwrap()),
+                0 => drop(archive.roll().unwrap()),
                 1 => drop(archive.compact(u64::MAX / 2, || true).unwrap()),
                 2 => {
-                    archive.roll(NOW_MS).unwrap();
+                    archive.roll().unwrap();
                     let next = root.path().join(format!("{}", number + 1));
                     copy(&folder, &next);
                     folder = next;
-                    archive = Archive::open(&folder).unwrap();
+                    archive = LocalArchive::open(&folder).unwrap();
                 }
-                _ => archive = Archive::open(&folder).unwrap(),
+                _ => archive = LocalArchive::open(&folder).unwrap(),
             }
             feed(&archive, end);
             prop_assert_eq!(sequences(&archive), (0..end.cast_signed()).collect::<Vec<_>>());
@@ -83,15 +83,15 @@ fn files_of_a_commit_that_never_was_do_not_count() {
     let archive = filled(&folder, 30);
     let commit = std::fs::read(folder.join("commit.json")).unwrap();
     feed(&archive, 60);
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     assert_eq!(archive.files().len(), 2);
     drop(archive);
     std::fs::write(folder.join("commit.json"), commit).unwrap();
     std::fs::write(folder.join("tenant=acme/day=2026-11-23/hour=21/half.parquet.tmp"), b"half").ok();
-    let archive = Archive::open(&folder).unwrap();
+    let archive = LocalArchive::open(&folder).unwrap();
     assert_eq!((archive.next("events/eu"), archive.files().len()), (30, 1));
     feed(&archive, 60);
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     assert_eq!(sequences(&archive), (0..60).collect::<Vec<_>>());
 }
 
@@ -101,7 +101,7 @@ fn files_that_were_put_together_do_not_come_back() {
     let folder = root.path().join("archive");
     let archive = filled(&folder, 30);
     feed(&archive, 60);
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     let before = root.path().join("before");
     copy(&folder, &before);
     // A reader holds the old files while they are merged, and reads them to the end.
@@ -111,13 +111,13 @@ fn files_that_were_put_together_do_not_come_back() {
     // The crash happens while both the old files and the new one exist.
     let crashed = root.path().join("crashed");
     copy(&folder, &crashed);
-    assert_eq!(sequences(&Archive::open(&crashed).unwrap()), (0..60).collect::<Vec<_>>());
+    assert_eq!(sequences(&LocalArchive::open(&crashed).unwrap()), (0..60).collect::<Vec<_>>());
     // Later commits remember that the old files do not count.
     feed(&archive, 70);
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     let crashed = root.path().join("crashed later");
     copy(&folder, &crashed);
-    assert_eq!(sequences(&Archive::open(&crashed).unwrap()), (0..70).collect::<Vec<_>>());
+    assert_eq!(sequences(&LocalArchive::open(&crashed).unwrap()), (0..70).collect::<Vec<_>>());
     drop(held);
     assert_eq!(archive.files().len(), 2);
     assert_eq!(archive::check::check(&folder, &encryption::Files::plain(), |_| true).rows, 70);
@@ -127,7 +127,7 @@ fn files_that_were_put_together_do_not_come_back() {
 #[test]
 fn an_event_that_is_read_twice_is_kept_once() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = Archive::open(folder.path()).unwrap();
+    let archive = LocalArchive::open(folder.path()).unwrap();
     for sequence in [0, 1, 1, 0, 2, 1] {
         archive.take("events/eu", sequence, Some(event("acme", sequence)), NOW_MS);
     }
@@ -144,12 +144,12 @@ fn the_same_events_give_the_same_bytes() {
 }
 
 fn policy(days: u32, size_bytes_max: u64, holds: Vec<Hold>) -> Policy {
-    Policy { days, tenants: BTreeMap::from([("short".into(), 1)]), holds, size_bytes_max }
+    Policy { days, tenants: BTreeMap::from([("short".into(), 1)]), holds, size_bytes_max, ..Policy::default() }
 }
 
 /// Creates an archive with one event a day for ten days, from each of two tenants.
-fn ten_days(folder: &Path) -> Archive {
-    let archive = Archive::open(folder).unwrap();
+fn ten_days(folder: &Path) -> LocalArchive {
+    let archive = LocalArchive::open(folder).unwrap();
     for day in 0..10 {
         for (place, tenant) in ["acme", "short"].into_iter().enumerate() {
             let mut entry = event(tenant, day);
@@ -158,7 +158,7 @@ fn ten_days(folder: &Path) -> Archive {
             archive.take(&format!("events/{place}"), day, Some(entry), NOW_MS);
         }
     }
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     archive
 }
 
@@ -172,7 +172,7 @@ fn days_leave_when_their_time_is_over_but_not_under_legal_hold() {
     let policy = policy(5, u64::MAX, vec![held]);
     let leaving = archive.leaving(&policy, now_ms);
     assert!(leaving.iter().all(|removed| removed.why == Why::Expired && removed.rows == 1));
-    archive.retain(&policy, now_ms);
+    leaving.into_iter().for_each(|removed| archive.remove(removed.files));
     assert!(archive.leaving(&policy, now_ms).is_empty());
     let days = |tenant: &str| archive.files().iter().filter(|file| file.partition.tenant.as_ref() == tenant).count();
     // Acme keeps days four to nine. The other tenant keeps the two held days and the last two.
@@ -192,7 +192,7 @@ fn a_full_disk_loses_the_oldest_first_and_says_so() {
     assert!(!leaving.is_empty() && leaving.iter().all(|removed| removed.why == Why::Full));
     assert!(leaving.iter().all(|removed| removed.tenant.as_ref() == "short"));
     assert!(leaving.windows(2).all(|pair| pair[0].day < pair[1].day));
-    archive.retain(&without_short, NOW_MS);
+    leaving.into_iter().for_each(|removed| archive.remove(removed.files));
     assert!(archive.size_bytes() <= size_bytes / 2 || archive.is_stuck(&without_short, NOW_MS));
     let all_held = Policy {
         holds: vec![Hold { tenant: "acme".into(), span: Span::ALL }, Hold { tenant: "short".into(), span: Span::ALL }],
@@ -216,7 +216,7 @@ fn a_flood_costs_nobody_elses_days() {
         (entry.event.time_ms, entry.event.received_ms) = (NOW_MS + 9 * DAY_MS, NOW_MS + 9 * DAY_MS);
         archive.take("events/eu", number, Some(entry), NOW_MS);
     }
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     assert!(archive.size_bytes() > 2 * before);
     let policy = policy(1000, archive.size_bytes() - 1, Vec::new());
     let leaving = archive.leaving(&Policy { tenants: BTreeMap::new(), ..policy }, NOW_MS);
@@ -228,14 +228,14 @@ fn a_flood_costs_nobody_elses_days() {
 #[test]
 fn a_hold_covers_events_that_came_long_after_they_happened() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = Archive::open(folder.path()).unwrap();
+    let archive = LocalArchive::open(folder.path()).unwrap();
     let received_ms = NOW_MS + 60 * DAY_MS;
     for (number, time_ms) in [NOW_MS, received_ms].into_iter().enumerate() {
         let mut entry = event(["acme", "globex"][number], number as u64);
         (entry.event.time_ms, entry.event.received_ms) = (time_ms, received_ms);
         archive.take("events/eu", number as u64, Some(entry), NOW_MS);
     }
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     let rows = |from_ms: u64, to_ms: u64| {
         let hold = |tenant: &str| Hold { tenant: tenant.into(), span: Span { from_ms, to_ms } };
         let policy = policy(5, u64::MAX, vec![hold("acme"), hold("globex")]);
@@ -258,15 +258,15 @@ fn a_commit_that_failed_and_then_did_not_keeps_its_files() {
         // A folder in place of `commit.json` makes the commit fail after its files are written.
         std::fs::rename(&commit, &aside).unwrap();
         std::fs::create_dir(&commit).unwrap();
-        assert!(matches!(archive.roll(NOW_MS), Err(ArchiveError::Disk { .. })));
+        assert!(matches!(archive.roll(), Err(ArchiveError::Disk { .. })));
         std::fs::remove_dir(&commit).unwrap();
         std::fs::rename(&aside, &commit).unwrap();
         // The next commit writes the same events again, in later rounds with more.
         feed(&archive, end + number);
-        archive.roll(NOW_MS).unwrap();
+        archive.roll().unwrap();
         let all: Vec<i64> = (0..i64::try_from(end + number).unwrap()).collect();
         assert_eq!(sequences(&archive), all);
-        assert_eq!(sequences(&Archive::open(folder.path()).unwrap()), all, "after the next start");
+        assert_eq!(sequences(&LocalArchive::open(folder.path()).unwrap()), all, "after the next start");
         assert_eq!(archive::check::check(folder.path(), &encryption::Files::plain(), |_| true).rows, end + number);
     }
 }
@@ -281,11 +281,11 @@ fn a_disk_that_fails_loses_nothing() {
     let aside = folder.path().join("aside");
     std::fs::rename(&tenant, &aside).unwrap();
     std::fs::write(&tenant, b"").unwrap();
-    assert!(matches!(archive.roll(NOW_MS), Err(ArchiveError::Disk { .. })));
+    assert!(matches!(archive.roll(), Err(ArchiveError::Disk { .. })));
     assert_eq!(archive.open_rows(), 10);
     std::fs::remove_file(&tenant).unwrap();
     std::fs::rename(&aside, &tenant).unwrap();
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     assert_eq!(sequences(&archive), (0..20).collect::<Vec<_>>());
-    assert_eq!(sequences(&Archive::open(folder.path()).unwrap()), (0..20).collect::<Vec<_>>());
+    assert_eq!(sequences(&LocalArchive::open(folder.path()).unwrap()), (0..20).collect::<Vec<_>>());
 }

@@ -48,6 +48,20 @@ impl BlobName {
         self.id.0[0]
     }
 
+    /// Names a file of the archive of events.
+    pub const fn in_archive(id: Id) -> Self {
+        Self { id, tenant: TenantId::PLATFORM, bucket: model::bucket::ARCHIVE }
+    }
+
+    pub fn is_archive(&self) -> bool {
+        *self == Self::in_archive(self.id)
+    }
+
+    /// Returns the place of the file below a node's folder of blobs.
+    pub fn path(&self) -> String {
+        format!("{:02x}/{self}", self.slot())
+    }
+
     pub fn parse(text: &str) -> Option<Self> {
         let (id, rest) = text.split_once('-')?;
         let (tenant, bucket) = rest.split_once('-')?;

@@ -18,6 +18,8 @@ use std::sync::Arc;
 pub struct Content {
     file: Arc<File>,
     key: Option<Arc<ChunkKey>>,
+    /// The offset of the first chunk.
+    head_bytes: u64,
     stored_bytes: u64,
 }
 
@@ -38,7 +40,16 @@ impl Content {
     pub fn with(path: &Path, secret: Option<&Secret>) -> io::Result<Self> {
         let file = File::open(path)?;
         let stored_bytes = file.metadata()?.len();
-        Ok(Self { file: Arc::new(file), key: secret.map(|secret| Arc::new(ChunkKey::new(secret))), stored_bytes })
+        let key = secret.map(|secret| Arc::new(ChunkKey::new(secret)));
+        Ok(Self { file: Arc::new(file), key, head_bytes: HEAD_BYTES as u64, stored_bytes })
+    }
+
+    /// Opens a file that has only chunks, because its key is stored elsewhere.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn without_head(path: &Path, secret: &Secret) -> io::Result<Self> {
+        Ok(Self { head_bytes: 0, ..Self::with(path, Some(secret))? })
     }
 
     /// Returns the size of the plaintext.
@@ -46,7 +57,7 @@ impl Content {
         if self.key.is_none() {
             return self.stored_bytes;
         }
-        let sealed = self.stored_bytes.saturating_sub(HEAD_BYTES as u64);
+        let sealed = self.stored_bytes.saturating_sub(self.head_bytes);
         sealed.saturating_sub(sealed.div_ceil(SEALED_BYTES as u64) * TAG_SIZE_BYTES as u64)
     }
 
@@ -65,7 +76,7 @@ impl Content {
 
     /// Reads the chunk with this number, and decrypts it in `chunk`.
     fn chunk(&self, key: &ChunkKey, number: u64, chunk: &mut Vec<u8>) -> io::Result<()> {
-        let start = HEAD_BYTES as u64 + number * SEALED_BYTES as u64;
+        let start = self.head_bytes + number * SEALED_BYTES as u64;
         let end = self.stored_bytes.min(start + SEALED_BYTES as u64);
         chunk.resize(usize::try_from(end.saturating_sub(start)).unwrap_or(0), 0);
         self.file.read_exact_at(chunk, start)?;

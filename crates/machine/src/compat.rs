@@ -81,6 +81,8 @@ pub mod since {
     pub const JOINED_CALLS: Edition = Fifth;
     /// A bucket has an age at which its files move to object storage, and nodes keep stubs for them.
     pub const OBJECT_STORAGE: Edition = Fifth;
+    /// A region has one archive of events, whose files are blobs.
+    pub const SHARED_ARCHIVE: Edition = Fifth;
 }
 
 /// The last edition with the legacy dialect of SQL.

@@ -224,6 +224,11 @@ impl ControlMachine {
             ControlCommand::RestoreDropped { tenant, name, dropped_ms, draft } => {
                 (table::restore(control, view, tenant, (&name, Some(dropped_ms)), hlc.wall_ms()), draft)
             }
+            ControlCommand::ShareArchive { draft } => {
+                view.put(keys::DATA, b"K", model::codec::encode(&()));
+                control.has_shared_archive = true;
+                (ControlOutcome::Noted, draft)
+            }
             ControlCommand::Gaps { change, draft } => (gaps::change(control, view, change), draft),
             ControlCommand::ChangeTable { tenant, table, version, changes, draft } => {
                 (table::change(control, view, tenant, table, version, changes), draft)

@@ -71,6 +71,8 @@ pub const OF_DATA: &[Kind] = &[
     (DUTY, b"k", Backup::Never, Some(Place::AuditEntries)),
     (DUTY, b"l", Backup::Never, None),
     (DUTY, b"p", Backup::Never, Some(Place::Events)),
+    // The files of the archive. A restore archives the events since the full backup again.
+    (DUTY, b"rarchive\0", Backup::Full, Some(Place::Events)),
     (DUTY, b"r", Backup::Never, Some(Place::Events)),
     (DUTY, b"s", Backup::Never, Some(Place::Copies)),
     (DUTY, b"u", Backup::Never, Some(Place::Changes)),
@@ -119,6 +121,7 @@ const OF_CONTROL: &[Kind] = &[
     (DATA, b"G", Backup::Object, None),
     (DATA, b"H", Backup::Object, None),
     (DATA, b"J", Backup::Object, None),
+    (DATA, b"K", Backup::Object, None),
     (DATA, b"L", Backup::Object, None),
     (DATA, b"O", Backup::Latest, None),
     (DATA, b"R", Backup::Object, Some(Place::Accounts)),

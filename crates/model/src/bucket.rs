@@ -1,7 +1,7 @@
 //! Buckets of recordings. A bucket is a table that only the topic of recordings reads and writes, so that grants,
 //! residency, replication, retention periods and erasures apply to it as to any other.
 
-use crate::{Field, FieldId, FieldKind, Index, Merge, Table};
+use crate::{Field, FieldId, FieldKind, Index, Merge, Table, TableId};
 use serde::{Deserialize, Serialize};
 
 /// The only field that a bucket declares, for grants and categories of data. No field of another table has this id.
@@ -10,6 +10,8 @@ pub const FIELD: FieldId = FieldId::new(0);
 pub const SORT_FIELDS: u16 = 5;
 /// The id of a bucket's only index.
 pub const INDEX: u16 = 0;
+/// The platform's bucket for the files of a region's archive of events. It is no table, and each region has its own.
+pub const ARCHIVE: TableId = TableId::new(u32::MAX - 2);
 /// The longest retention of a version: a hundred years, as in S3.
 pub const RETENTION_DAYS_MAX: u32 = 36_500;
 

@@ -208,6 +208,7 @@ async fn start(folder: &Path) -> Result<Running> {
             sinks: Vec::new(),
             backup: None,
             blobs: None,
+            has_root_key: false,
             folder: None,
         },
         journals: Arc::new(MemoryJournals::default()),

@@ -9,12 +9,12 @@ use siem::incidents::Incidents;
 use siem::ingest::Ingestion;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use transport::Peer;
 
 pub(crate) struct Holders {
     pub(crate) backups: Arc<Scheduler>,
     pub(crate) ingestion: Arc<Ingestion>,
+    pub(crate) search: Arc<siem::search::Search>,
     pub(crate) incidents: Arc<Incidents>,
     pub(crate) folder: Option<PathBuf>,
 }
@@ -33,13 +33,7 @@ impl Holders {
             folder.is_some_and(|data| pipeline::runtime::dead_letters_folder(&data.join("pipeline")).exists());
         Ok(Holdings {
             has_backups: self.backups.is_configured(),
-            has_archive: self
-                .backups
-                .events
-                .get()
-                .into_iter()
-                .flatten()
-                .any(|events| !events.is_awaited.load(Ordering::Acquire)),
+            has_archive: self.search.archive().is_some_and(|worker| worker.local().is_some()),
             has_buffers: self.ingestion.has_buffers(),
             events: has_pipeline.then(|| self.ingestion.held_events()).transpose()?.unwrap_or_default(),
             notifications: self.incidents.undelivered()?,

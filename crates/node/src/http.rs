@@ -143,7 +143,7 @@ impl api::Gateway for Gateway {
 
     fn place(&self, tenant: &str) -> Place {
         if tenant == api::relay::ARCHIVE {
-            return if self.epoch() > 0 && self.search.relays() {
+            return if self.epoch() > 0 && self.search.is_awaited() {
                 Place::Elsewhere
             } else {
                 Place::Here { version: (0, 0, 0), may_move: false }

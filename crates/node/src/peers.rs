@@ -16,7 +16,6 @@ use model::{GroupId, RegionId};
 use replica::Node;
 use replica::call::Calls;
 use replica::raft::proposer::Forwarded;
-use siem::search::copy;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use store::replication::{home, serve, snapshot};
@@ -137,18 +136,14 @@ impl Handler for Router {
                     serve::serve(Arc::clone(&topics.node), peer.clone(), stream).await;
                 }
             }
-            // A copy of the archive of events, for a node of this region.
-            Service::Archive => {
-                if let Some(topics) = self.running().filter(|topics| topics.node.region.id == peer.region) {
-                    copy::serve(&topics.search, stream).await;
-                }
-            }
             // The bytes of recordings. Residency is checked for each blob.
             Service::Blob => {
                 if let Some(copies) = self.running().map(|topics| Arc::clone(&topics.recordings.copies)) {
                     copies.serve(peer.clone(), stream).await;
                 }
             }
+            // A node of the previous release copies the archive of another such node.
+            Service::Archive => {}
             Service::Raft | Service::Propose | Service::Home | Service::Call | Service::Forward => {}
         }
     }

@@ -28,6 +28,7 @@ use replica::call::Calls;
 use replica::leases::assign::LeasedTasks;
 use replica::leases::handle::LeasedTask;
 use siem::blocks::Blocks;
+use siem::config::ArchiveConfig;
 use siem::detection::Detection;
 use siem::detection::shard::Shard;
 use siem::incidents::Incidents;
@@ -35,6 +36,8 @@ use siem::ingest::Ingestion;
 use siem::needs::Needs;
 use siem::rules::snapshot::RuleSnapshot;
 use siem::search::Search;
+use siem::search::archiver::Folders;
+use siem::search::worker::Pace;
 use std::sync::Arc;
 use store::catalog::Catalog;
 use store::records::Records;
@@ -56,8 +59,10 @@ pub struct Settings {
     pub sinks: Vec<Arc<dyn Sink>>,
     /// The destination of the region's backups, if there is one.
     pub backup: Option<Arc<Destination>>,
-    /// The store of the bytes of recordings. A node without a root key has none.
+    /// The store of the bytes of recordings and of archived events.
     pub blobs: Option<Arc<dyn blobs::files::Files>>,
+    /// Whether the node encrypts its state. Otherwise it keeps no recordings.
+    pub has_root_key: bool,
     /// The data folder. A simulated node has none.
     pub folder: Option<std::path::PathBuf>,
 }
@@ -126,7 +131,7 @@ impl Topics {
         controls::subjects::register(&mut calls, &self.node);
         let (backups, ingestion) = (Arc::clone(&self.backups), Arc::clone(&self.ingestion));
         let (incidents, folder) = (Arc::clone(&self.incidents), settings.folder.clone());
-        Holders { backups, ingestion, incidents, folder }.register(&mut calls);
+        Holders { backups, ingestion, search: Arc::clone(&self.search), incidents, folder }.register(&mut calls);
         crate::settings::nodes::register(&mut calls, &self.settings);
         self.status.register(&mut calls);
         self.node.clocks.register(&mut calls);
@@ -144,10 +149,10 @@ impl Topics {
         let links = Arc::new(Links::default());
         let auditor = Arc::new(Auditor::new(node()));
         let workflow = Arc::new(Workflow::new(node(), Arc::clone(&auditor)));
-        let search = Arc::new(Search::new(node(), rules.clone(), addresses));
+        let recordings = Arc::new(Recordings::new(node(), blobs, settings.has_root_key));
+        let search = Arc::new(Search::new(Arc::clone(&recordings), rules.clone(), addresses));
         let incidents = Arc::new(Incidents::new(node(), rules.clone(), Arc::clone(&search), sinks));
         let needs = Needs { node: node(), search: Arc::clone(&search), incidents: Arc::clone(&incidents) };
-        let recordings = Arc::new(Recordings::new(node(), blobs));
         let kept_ms = backup.as_ref().map(|to| to.kept_ms());
         let last_backup_ms = |node: &Node| backup::schedule::status::Status::of(node).map_or(0, |last| last.moment_ms);
         let retention =
@@ -218,6 +223,20 @@ impl Topics {
         }
     }
 
+    /// Opens the archive of events if it is enabled, and hands it to backups and leases.
+    pub async fn open_archive(
+        &self,
+        config: &ArchiveConfig,
+        folders: Option<Folders<'_>>,
+        pace: Pace,
+    ) -> anyhow::Result<()> {
+        self.search.open(config, folders, pace).await?;
+        let search = Arc::clone(&self.search);
+        self.backups.events.get_or_init(|| Some(Arc::new(move || search.export())));
+        self.settings.reconfigured.notify_one();
+        Ok(())
+    }
+
     /// Returns the leased tasks, and the future that updates them after each change of the pipeline or the settings.
     pub(crate) fn follow_leased_tasks(self: Arc<Self>, settings: Settings) -> (LeasedTasks, impl Future<Output = ()>) {
         let mut reloads = self.incidents.sinks.changes();
@@ -250,6 +269,7 @@ impl Topics {
             (None, siem::sources::region::tasks(&self.ingestion.sources)),
             (Some(Area::Rules), siem::blocks::task::tasks(&self.blocks)),
             (Some(Area::Backup), backup::schedule::task::tasks(&self.backups)),
+            (None, siem::search::writer::tasks(&self.search)),
             (None, controls::probes::tasks(&self.prober)),
             (None, controls::status::task::tasks(&self.assessor)),
             (None, controls::sites::task::tasks(&self.sites)),

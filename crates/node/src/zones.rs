@@ -55,8 +55,8 @@ impl Zones {
     /// refusal that was counted here shows that the zone was the reason.
     pub(crate) async fn trial(&self, node: &Node, handler: &dyn Handler) -> Result<String, String> {
         let peer = Peer { node: node.local.id, region: node.region.id, zone: TRIAL_ZONE.to_owned() };
-        let has_bucket = node.control().table_details.values().any(|details| details.bucket.is_some());
-        let services: Vec<Service> = SERVICES.into_iter().chain(has_bucket.then_some(Service::Blob)).collect();
+        let has_blobs = replica::backlog::has_blobs(&node.control());
+        let services: Vec<Service> = SERVICES.into_iter().chain(has_blobs.then_some(Service::Blob)).collect();
         for &service in &services {
             let before = self.refusals.load(Ordering::Relaxed);
             let response = handler.call(&peer, service, Bytes::new()).await;

@@ -70,10 +70,9 @@ pub struct Copies {
 }
 
 impl Copies {
-    /// `files` is `None` on a node without a root key.
-    pub fn new(node: Arc<Node>, files: Option<Arc<dyn Files>>) -> Self {
+    pub fn new(node: Arc<Node>, files: Option<Arc<dyn Files>>, has_root_key: bool) -> Self {
         Self {
-            shared: Arc::new(Shared::new(node, files)),
+            shared: Arc::new(Shared::new(node, files, has_root_key)),
             tasks: Mutex::default(),
             fetches: Semaphore::new(FETCHES_MAX),
             paced_until: Mutex::default(),
@@ -83,6 +82,10 @@ impl Copies {
 
     pub fn files(&self) -> Option<&Arc<dyn Files>> {
         self.shared.files.as_ref()
+    }
+
+    pub fn has_root_key(&self) -> bool {
+        self.shared.has_root_key
     }
 
     pub fn object_storage(&self) -> Option<Arc<ObjectStorage>> {

@@ -35,7 +35,7 @@ impl Call for HasBuckets {
 
 pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>, copies: &Arc<Copies>) {
     calls.on(node, |node, _: Peer, _: HasBuckets| async move { Some(node.control().has_recordings()) });
-    calls.on(copies, |copies, _: Peer, _: HasRootKey| async move { Some(copies.files().is_some()) });
+    calls.on(copies, |copies, _: Peer, _: HasRootKey| async move { Some(copies.has_root_key()) });
 }
 
 /// Fails if a node of the tenant's regions says that it has no root key. For the first bucket, all must respond.
@@ -66,8 +66,8 @@ pub(crate) async fn require_root_keys(node: &Node, tenant: &Tenant) -> Result<()
 }
 
 /// Logs an error on a node without a root key in a cluster that has buckets. Stopping it could cost a majority.
-pub(crate) fn report_missing_root_key(copies: &Copies) {
-    if copies.files().is_none() {
+pub(crate) fn report_missing_root_key(node: &Node, copies: &Copies) {
+    if !copies.has_root_key() && node.control().has_recordings() {
         tracing::error!(
             "this node has no root key, and keeps the names and keys of its tenants' recordings unencrypted"
         );

@@ -7,8 +7,10 @@
 //! - [`rows`]: how any node reads and writes the rows of a bucket;
 //! - [`lifecycle`]: locks, purges and erasures, which only a tenant's home region decides;
 //! - [`copies`]: how bytes get to and from the nodes that keep them;
-//! - [`repair`]: the tasks that keep every blob on the right nodes, and no other file.
+//! - [`repair`]: the tasks that keep every blob on the right nodes, and no other file;
+//! - [`archive`]: the rows of the archive of events, whose files are kept in the same way.
 
+pub mod archive;
 pub mod copies;
 pub mod defects;
 pub mod encrypted;
@@ -55,11 +57,11 @@ pub struct Recordings {
 }
 
 impl Recordings {
-    /// `files` is `None` on a node without a root key, which takes no uploads and keeps no copies.
-    pub fn new(node: Arc<Node>, files: Option<Arc<dyn Files>>) -> Self {
+    /// A node without a root key takes no uploads, and keeps only files of the archive.
+    pub fn new(node: Arc<Node>, files: Option<Arc<dyn Files>>, has_root_key: bool) -> Self {
         let counted = files.map(Counted::new);
         let files = counted.clone().map(|files| Arc::new(files) as Arc<dyn Files>);
-        let copies = Arc::new(copies::Copies::new(Arc::clone(&node), files));
+        let copies = Arc::new(copies::Copies::new(Arc::clone(&node), files, has_root_key));
         let repair = Arc::new(repair::Repair::new(Arc::clone(&node), Arc::clone(&copies), counted.clone()));
         Self {
             quotas: Arc::new(quota::Quotas::new(Arc::clone(&node), counted)),
@@ -91,9 +93,9 @@ impl Recordings {
         self.repair.register(calls);
     }
 
-    /// Runs the background tasks until the node stops. The node starts them once it has a bucket or a file.
+    /// Runs the background tasks until the node stops. The node starts them once it may have blobs.
     pub async fn run(self: Arc<Self>) {
-        encrypted::report_missing_root_key(&self.copies);
+        encrypted::report_missing_root_key(&self.node, &self.copies);
         futures::join!(
             lifecycle::collect::run(&self.node, &self.replaced),
             Arc::clone(&self.repair).run(),

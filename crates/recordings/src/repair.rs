@@ -160,6 +160,11 @@ impl Repair {
         self.chores.announce_restart();
     }
 
+    /// Has all nodes of the region remove files whose rows are deleted for good.
+    pub fn delete(&self, names: Vec<BlobName>) {
+        self.chores.tell_all(&Tidy { deleted: names, ..Tidy::default() });
+    }
+
     /// Has the region compare all rows with files again.
     pub async fn check_again(&self) {
         let (request, mut calls) = (Tidy { has_restarted: true, ..Tidy::default() }, Vec::new());
@@ -224,8 +229,7 @@ impl Repair {
 
     /// Returns whether this node has nothing left to copy, replace or remove. Blobs that are lost do not count.
     pub async fn is_settled(&self) -> bool {
-        let has_bucket = self.node.control().table_details.values().any(|details| details.bucket.is_some());
-        if !has_bucket && !self.holder.is_running() {
+        if !backlog::has_blobs(&self.node.control()) && !self.holder.is_running() {
             return true;
         }
         !self.arrears().await.is_partial

@@ -156,6 +156,13 @@ pub struct Part {
     pub blob: Blob,
 }
 
+impl Blob {
+    /// Describes a blob whose key is elsewhere, or is not needed.
+    pub fn unkeyed(size: u64, hash: [u8; 32]) -> Self {
+        Self { size, hash, tenant_key: Id::default(), wrapped_key: Vec::new() }
+    }
+}
+
 impl Metadata {
     /// The user's metadata that names the people in a recording, separated by commas.
     pub const SUBJECT: &'static str = "subject";

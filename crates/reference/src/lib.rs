@@ -18,7 +18,10 @@ pub use cluster::{Administrator, Cluster, Node, Request, Response, Sent};
 pub use model::recording::PLAINTEXT;
 pub use random::Random;
 pub use route::Route;
-pub use swarm::{Feature, Focus, MIXED_FROM, PASTS, PROTECTIONS_FROM, QUERIES_FROM, RECORDINGS_FROM, Swarm, moves_out};
+pub use swarm::{
+    Feature, Focus, MIXED_FROM, MOVES_OUT_FROM, PASTS, PROTECTIONS_FROM, QUERIES_FROM, RECORDINGS_FROM, Swarm,
+    moves_out,
+};
 pub use workload::{Report, Settings, Workload};
 
 /// A guarantee. Each violation names one, and each planted bug the one that must catch it.

@@ -80,10 +80,13 @@ pub const RECORDINGS_FROM: u64 = 1_000_001;
 const BESIDE_RECORDINGS: [Feature; 6] =
     [Feature::Durability, Feature::Leavers, Feature::Holds, Feature::Erasures, Feature::Snapshots, Feature::Backups];
 
-/// Returns whether the buckets of a seed move their files to object storage: the upper halves of the millions of seeds
-/// that have recordings.
+/// The first seed that [`moves_out`].
+pub const MOVES_OUT_FROM: u64 = 1_500_001;
+
+/// Returns whether a seed archives its events, and moves files to object storage: the upper halves of the millions of
+/// seeds that have recordings.
 pub const fn moves_out(seed: u64) -> bool {
-    matches!(seed, 1_500_001..=2_000_000 | 3_500_001..=4_000_000)
+    matches!(seed, MOVES_OUT_FROM..=2_000_000 | 3_500_001..=4_000_000)
 }
 
 /// The first seed with [`Feature::Queries`], at which those with recordings end.

@@ -15,7 +15,16 @@ use std::time::Duration;
 /// as long, so that a node that has missed a purge can tell a younger file from one whose row is yet to come.
 pub const ORPHAN_MS: u64 = model::duration::DAY_MS;
 
-/// Returns the buckets whose bytes a region keeps: also dropped ones, and those of deleted or arriving tenants.
+/// The bucket of a region's archive of events.
+pub const ARCHIVE: (TenantId, TableId) = (TenantId::PLATFORM, model::bucket::ARCHIVE);
+
+/// Returns whether any region may have blobs.
+pub fn has_blobs(control: &Control) -> bool {
+    control.has_shared_archive || control.table_details.values().any(|details| details.bucket.is_some())
+}
+
+/// Returns the buckets whose bytes a region keeps: also dropped ones, those of deleted or arriving tenants, and that of
+/// its archive.
 pub fn buckets(control: &Control, region: RegionId) -> BTreeSet<(TenantId, TableId)> {
     let is_kept = |(tenant, table): &(TenantId, TableId)| {
         control.tenants.get(tenant).is_some_and(|owner| control.topology.receives(owner, region))
@@ -23,12 +32,20 @@ pub fn buckets(control: &Control, region: RegionId) -> BTreeSet<(TenantId, Table
             && !control.is_destroyed(Discarded::Table(*tenant, *table))
     };
     let all = control.table_details.iter().filter(|(_, details)| details.bucket.is_some());
-    all.map(|(bucket, _)| *bucket).filter(is_kept).collect()
+    all.map(|(bucket, _)| *bucket).filter(is_kept).chain(control.has_shared_archive.then_some(ARCHIVE)).collect()
 }
 
-/// Returns the tenants of [`buckets`].
+/// Returns the tenants of [`buckets`]. The platform stands for the archive.
 pub fn tenants(control: &Control, region: RegionId) -> BTreeSet<TenantId> {
     buckets(control, region).into_iter().map(|(tenant, _)| tenant).collect()
+}
+
+/// Names the blobs of one of these tenants, for messages.
+pub fn describe(node: &Node, tenant: TenantId) -> String {
+    match tenant {
+        TenantId::PLATFORM => "the archive of events".into(),
+        _ => format!("recordings of tenant {}", node.tenant_name(tenant).unwrap_or_default()),
+    }
 }
 
 /// A number of files, with their size.

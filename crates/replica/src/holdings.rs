@@ -5,7 +5,6 @@ use futures::future::join_all;
 use model::TenantId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// Asks a node for what it has beside its replicas and recordings. The flag asks for the content of its disk too.
 #[derive(Serialize, Deserialize)]
@@ -21,6 +20,7 @@ impl Call for ListHoldings {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Holdings {
     pub has_backups: bool,
+    /// Whether it has an archive of events of its own, which the region has not taken over.
     pub has_archive: bool,
     /// Whether its pipeline acknowledges events that only this node has.
     pub has_buffers: bool,
@@ -39,17 +39,6 @@ pub struct Events {
     /// The number of those that wait for each component.
     pub undelivered: BTreeMap<String, u64>,
     pub dead_letters: u64,
-}
-
-/// Asks a node whether another one has all of its archive of events, in intact files.
-#[derive(Serialize, Deserialize)]
-pub struct IsArchiveCopied;
-
-impl Call for IsArchiveCopied {
-    const NAME: &'static str = "archive.is-copied";
-    const TIMEOUT: Duration = Duration::from_secs(20);
-    const CROSSES_REGIONS: bool = true;
-    type Response = bool;
 }
 
 /// Asks for a backup that begins after the first equal request. Only the node that makes backups responds.

@@ -79,7 +79,7 @@ impl Node {
         self.data.get(&group).is_some_and(|data| data.group.is_member() && (is_wanted() || data.group.is_led()))
     }
 
-    /// Returns the nodes that keep this region's archive: the voters of the home group, or all if healing was never set.
+    /// Returns the nodes that keep archives in the previous release: the voters of the home group, or all if healing was never set.
     pub fn archive_keepers(&self) -> Vec<NodeId> {
         let topology = self.topology();
         let voters = topology.voters(self.region.id, self.home_id());

@@ -4,7 +4,7 @@
 //! about 400 bytes, from 1,000 users and 10,000 addresses.
 
 use archive::question::{Ask, Limits, Progress, Question};
-use archive::{Archive, Entry, Span, Tenants};
+use archive::{Archive, Entry, LocalArchive, Span, Tenants};
 use events::normalise::normalise;
 use events::{Position, RawEvent, SourceKind};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ fn timed<T>(what: &str, work: impl FnOnce() -> T) -> (T, f64) {
 fn main() {
     let count: u64 = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(1_000_000);
     let folder = std::env::temp_dir().join(format!("archive-measure-{}", std::process::id()));
-    let archive = Archive::open(&folder).expect("a folder can be made");
+    let archive = LocalArchive::open(&folder).expect("a folder can be made");
     let (raw_bytes, seconds) = timed(&format!("{count} events: normalise, sort, compress, sync"), || {
         let mut raw_bytes = 0;
         for sequence in 0..count {
@@ -57,11 +57,11 @@ fn main() {
                 Some(Entry { tenant: "acme".into(), source: raw.source, event }),
                 START_MS,
             );
-            if archive.is_full(START_MS) {
-                archive.roll(START_MS).expect("the disk works");
+            if archive.is_full() {
+                archive.roll().expect("the disk works");
             }
         }
-        archive.roll(START_MS).expect("the disk works");
+        archive.roll().expect("the disk works");
         raw_bytes
     });
     println!("{:<60} {:9.0} events/s", "", count as f64 / seconds);

@@ -6,7 +6,7 @@
 mod common;
 
 use archive::question::{Answer, Ask, Limits, Progress, Question};
-use archive::{Archive, ArchiveError, Audit, Span, Tenants};
+use archive::{Archive, ArchiveError, Audit, LocalArchive, Span, Tenants};
 use common::{NOW_MS, event, filled, leaf, leaf_of};
 use events::{Position, RawEvent, SourceKind};
 use std::sync::Arc;
@@ -153,7 +153,7 @@ fn no_trick_of_sql_reaches_another_tenant() {
     for sequence in 50..60 {
         archive.take("events/eu", sequence, Some(event("globex", sequence)), NOW_MS);
     }
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     for sequence in 60..70 {
         archive.take("events/eu", sequence, Some(event("globex", sequence)), NOW_MS);
     }
@@ -240,7 +240,7 @@ fn the_audit_log_is_found_by_those_only_who_may_read_it() {
             assert_eq!(found(&Tenants::Only([].into()), ask.clone()), (10, Vec::new()));
             assert_eq!(found(&Tenants::one("globex"), ask.clone()), (11, vec!["globex".into()]));
             assert_eq!(found(&Tenants::All, ask.clone()).0, 12);
-            archive.roll(NOW_MS).unwrap();
+            archive.roll().unwrap();
         }
     }
 }
@@ -259,7 +259,7 @@ fn who_works_on_incidents_meets_entries_that_name_no_record() {
         let answer = run(&archive, &question, Limits::default(), &Arc::new(Progress::default())).unwrap();
         let operations: Vec<&str> = answer.rows.iter().map(|row| row["operation"].as_str().unwrap()).collect();
         assert_eq!(operations, ["login.failed"]);
-        archive.roll(NOW_MS).unwrap();
+        archive.roll().unwrap();
     }
 }
 
@@ -303,7 +303,7 @@ fn a_file_that_cannot_be_opened_is_told_but_is_not_called_broken() {
 #[test]
 fn an_answer_is_bounded_in_bytes_over_all_the_hours_it_is_found_in() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = Archive::open(folder.path()).unwrap();
+    let archive = LocalArchive::open(folder.path()).unwrap();
     let line = format!(r#"{{"message":"{}"}}"#, "x".repeat(50_000));
     for sequence in 0..300 {
         let mut entry = event("acme", sequence);
@@ -318,7 +318,7 @@ fn an_answer_is_bounded_in_bytes_over_all_the_hours_it_is_found_in() {
         entry.event.received_ms = entry.event.time_ms;
         archive.take("events/eu", sequence, Some(entry), NOW_MS);
     }
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     let answer = ask(&archive, Tenants::one("acme"), Ask::Text(String::new())).unwrap();
     let size_bytes = serde_json::to_string(&answer.rows).unwrap().len();
     assert!(answer.truncated && answer.rows.len() < 300);
@@ -334,7 +334,7 @@ fn a_file_of_another_tenants_folder_is_refused() {
         folder.path().join("tenant=globex").join(file.path.strip_prefix(folder.path().join("tenant=acme")).unwrap());
     std::fs::create_dir_all(moved.parent().unwrap()).unwrap();
     std::fs::copy(&file.path, &moved).unwrap();
-    let archive = Archive::open(folder.path()).unwrap();
+    let archive = LocalArchive::open(folder.path()).unwrap();
     let answer = sql(&archive, "globex", "SELECT * FROM events").unwrap();
     assert!(answer.rows.is_empty());
     assert!(archive.broken().contains_key(&moved), "{:?}", archive.broken());

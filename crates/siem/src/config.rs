@@ -3,7 +3,7 @@
 use detection::rollout::RolloutLimits;
 use model::Network;
 use serde::de::Error as _;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -116,15 +116,15 @@ impl Webhook {
     }
 }
 
-/// The archive of past events on this node, in `archive/` of its data folder.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
+/// The region's archive of past events. Where nodes differ, the setting that keeps most counts.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [archive]")]
 pub struct ArchiveConfig {
-    /// Whether this node archives events.
+    /// Whether this node may write and search the archive. It keeps its share of the files in any case.
     pub enabled: bool,
     /// The retention in days, for tenants of the continuity classes 0 to 3.
     pub retention_days: [u32; 4],
-    /// The maximum size of all files, 100 GiB by default. Beyond it the oldest are deleted, which is audited.
+    /// The size of the files on each node, 100 GiB by default. Beyond it the oldest are deleted, which is audited.
     pub max_bytes: u64,
     /// Whether events under legal hold may exceed `max_bytes`, while a fifth of the disk stays free.
     pub holds_may_exceed: bool,
@@ -145,7 +145,7 @@ impl Default for ArchiveConfig {
 }
 
 /// A legal hold on events of a tenant.
-#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a table: [[archive.holds]]")]
 pub struct LegalHold {
     /// The name of the tenant.

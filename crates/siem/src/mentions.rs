@@ -16,8 +16,6 @@ use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
 use model::{TableId, Tenant};
 use replica::Node;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use store::retention::search::{Found, terms};
 use tokio::time::Instant;
@@ -39,9 +37,9 @@ pub(crate) async fn in_events(
 ) -> Option<(Found, Option<u64>)> {
     let (worker, mut found) = (search.archive(), Found::default());
     let (times, next) = match worker.filter(|_| from < IN_LOG) {
-        Some(worker) if worker.is_awaited.load(Ordering::Acquire) => return None,
+        Some(worker) if worker.catalog.refresh().await.is_err() || worker.is_awaited(node) => return None,
         Some(worker) => {
-            let (archive, tenant, person) = (Arc::clone(&worker.archive), owner.name.clone(), person.clone());
+            let (archive, tenant, person) = (worker.archive(), owner.name.clone(), person.clone());
             let taken = archive.next(&format!("events/{}", node.region.name));
             let read = node.world.background.spawn_blocking(move || in_archive(&archive, &tenant, &person, from));
             let (times, next) = read.await.ok()??;
@@ -56,7 +54,7 @@ pub(crate) async fn in_events(
             (times.collect(), events.get(EVENTS_AT_ONCE - 1).map(|(last, _)| IN_LOG | (last + 1)))
         }
     };
-    let policy = worker.map(|worker| worker.policy(node));
+    let policy = worker.map(|worker| worker.policy(node)).transpose().ok()?;
     let days = policy
         .as_ref()
         .and_then(|policy| policy.tenants.get(owner.name.as_str()))
@@ -70,12 +68,10 @@ pub(crate) async fn in_events(
         found.remains.push(Remains { count: times.len() as u64, ..one });
     }
     // A gap never closes, so failing would block every request. No erasure removes these events anyway.
-    let gap_ms = worker.filter(|_| from == 0).map_or(0, |worker| worker.archive.complete_since_ms());
+    let gap_ms = worker.filter(|_| from == 0).map_or(0, |worker| worker.complete_since_ms());
     if gap_ms > 0 && (is_held || gap_ms + kept_ms > node.now_ms()) {
-        let (what, why) = (
-            format!("perhaps earlier events in region {}", node.region.name),
-            format!("the archive of {} has a gap", node.local.name),
-        );
+        let (what, why) =
+            (format!("perhaps earlier events in region {}", node.region.name), "its archive has a gap".to_owned());
         found.remains.push(Remains { what, count: 0, why, until_ms: (!is_held).then_some(gap_ms + kept_ms) });
     }
     Some((found, next))
@@ -94,7 +90,7 @@ fn in_archive(archive: &Archive, tenant: &str, person: &Fingerprints, from_ms: u
         times.extend(terms::in_document(person, &event.raw.bytes).then_some(event.raw.received_ms));
     }
     progress.report(archive);
-    progress.skipped().is_empty().then_some((times, next))
+    (progress.skipped().is_empty() && progress.end().is_ok()).then_some((times, next))
 }
 
 pub(crate) fn in_alerts(node: &Node, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<Remains>> {

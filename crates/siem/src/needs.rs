@@ -62,10 +62,7 @@ impl Consumers for Needs {
     }
 
     fn first_event_for_node(&self) -> u64 {
-        self.search
-            .archive()
-            .filter(|_| !self.search.is_remote())
-            .map_or(u64::MAX, |worker| worker.archive.written(&self.event_stream()))
+        self.search.archive().map_or(u64::MAX, |worker| worker.first_unwritten(&self.event_stream()))
     }
 
     fn first_event_for_region(&self) -> io::Result<u64> {
@@ -78,7 +75,7 @@ impl Consumers for Needs {
     }
 
     async fn archive_keeper(&self) -> Option<model::NodeId> {
-        if self.search.is_remote() { self.search.keeper().await } else { None }
+        if self.search.is_awaited() { self.search.keeper().await } else { None }
     }
 
     async fn search_events(&self, owner: &Tenant, person: &Fingerprints, from: u64) -> Option<(Found, Option<u64>)> {

@@ -2,6 +2,7 @@
 //!
 //! A finding begins with the name of its check and a colon.
 
+pub mod archive;
 pub mod audit;
 pub mod events;
 pub mod evidence;

@@ -194,6 +194,7 @@ pub fn slice(number: u64, count: u64, seconds: Option<u64>) -> anyhow::Result<bo
     let repeated = if is_short { 1 } else { REPEATED_SEEDS };
     for (load, first, count, budget, repeated) in [
         (Load::Model, RECORDINGS_FROM, own, &unlimited, 1),
+        (Load::Model, reference::MOVES_OUT_FROM, logs, &unlimited, 1),
         (Load::Model, QUERIES_FROM, own, &unlimited, 1),
         (Load::Model, PROTECTIONS_FROM, logs, &unlimited, 1),
         (Load::Model, ADDRESSES_FROM, own, &unlimited, 1),

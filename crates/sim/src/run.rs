@@ -82,6 +82,10 @@ async fn perform(options: Options) -> Report {
     outcome.unwrap_or_else(|finding| trace.finding(finding));
     let alerts = world.any_node().map(|node| events::stored(&node)).unwrap_or_default();
     let kills = world.crashes.len() as u64;
+    if trace.findings().is_empty() && reference::moves_out(options.seed) {
+        let checked = Box::pin(crate::check::archive::has_each_event_once(&world)).await;
+        checked.unwrap_or_else(|finding| trace.finding(finding));
+    }
     if trace.findings().is_empty() && !matches!(options.load, Load::Scale { .. }) {
         let checked = Box::pin(status::follows_the_truth(&mut world, options.seed)).await;
         checked.unwrap_or_else(|finding| trace.finding(finding));

@@ -24,6 +24,8 @@ pub struct Trial {
     faults: &'static [Fault],
     /// The round with which a mixed seed must begin.
     round: fn(Round) -> bool,
+    /// Any other condition on the seed.
+    seed: fn(u64) -> bool,
     /// The number of nodes in each region.
     nodes: u64,
     /// The seed at which the search begins: one that has caught the bug before.
@@ -40,6 +42,7 @@ pub(crate) const fn model(plant: Plant, check: &'static str, features: &'static 
         features,
         faults: &[],
         round: |_| true,
+        seed: |_| true,
         nodes: 1,
         from: 1,
     }
@@ -127,8 +130,10 @@ pub const TRIALS: &[Trial] = {
         recording(recordings::defects::LISTEN_UNRECORDED, "listens", 1_000_005),
         recording(recordings::defects::PURGED_ANYWHERE, "locks", 1_000_005),
         recording(recordings::defects::TAGS_DROPPED, "bytes", 1_000_005),
-        recording(recordings::defects::OBJECT_UNREAD, "files", 1_500_001).under(&[Fault::FailingStore]),
+        recording(recordings::defects::OBJECT_UNREAD, "files", 1_500_014).under(&[Fault::FailingStore]),
         recording(recordings::defects::OBJECT_KEPT, "files", 1_500_001),
+        recording(siem::defects::POSITIONS_APART, "archive", 1_500_002),
+        recording(siem::defects::MERGE_LOST, "archive", 1_500_001),
         recording(recordings::defects::KEY_NOT_REWRAPPED, "service", 1_000_014),
         model(Inside(store::defects::CONDITION_IGNORED), "conditions", &[Conditions]).at(QUERIES_FROM),
         model(Inside(store::defects::EXTENSION_IGNORED), "records", &[DueTimes]).under(&[Fault::Sever]).at(2_000_272),
@@ -174,7 +179,13 @@ pub const TRIALS: &[Trial] = {
         change(topology::defects::DELETED_EARLY, "deletion", Script::Learners),
         change(machine::defects::LEAVER_SUPPLIED, "residency", Script::Leaver),
         change(topology::defects::HEALED_BY_MINORITY, "control", Script::Healing),
-        Trial { features: &[Backups], ..change(backup::defects::HOLDER_KEPT, "backups", Script::Healing) },
+        Trial {
+            features: &[Backups],
+            // A node lacks the destination, and there is a group that not all nodes hold.
+            seed: |seed| seed % 2 == 1 && Scenario::of(Script::Healing).size(seed).2 > 1,
+            ..change(backup::defects::HOLDER_KEPT, "backups", Script::Healing)
+        }
+        .at(41),
         change(store::defects::SEAL_ABANDONED, "progress", Script::Seals),
         mixed(topology::defects::ABSENT_TAKEN_FOR_GONE, |round| round.1 == Some(Sequel::Move), 3_000_004),
         mixed(
@@ -222,6 +233,7 @@ impl Trial {
                 Course::Mixed(rounds) => (self.round)(rounds[0]),
                 _ => true,
             }
+            && (self.seed)(options.seed)
             && self.features.iter().all(|feature| swarm.has(*feature))
             && self.faults.iter().all(|fault| nemesis.has(*fault))
     }

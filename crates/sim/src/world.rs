@@ -41,6 +41,7 @@ use replica::Node;
 use replica::audit_log::journal::MemoryJournals;
 use replica::world::World as Interfaces;
 use siem::rules::snapshot::RuleSnapshot;
+use siem::search::worker::Pace;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -50,6 +51,9 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use transport::{MemoryNetwork, Peer};
+
+/// The archive writes, merges and deletes files several times within a run.
+const ARCHIVE_PACE: Pace = Pace { interval_ms: 3_000, merges_at_once: true, grace_ms: 10_000 };
 
 /// The time that a crashed group has to end its tasks.
 const END_WAIT: Duration = Duration::from_secs(1);
@@ -338,6 +342,7 @@ impl World {
                 backup: (self.shape.has_backups && self.shape.without_destination != Some(id))
                     .then(|| destination(&self.vault)),
                 blobs: Some(Arc::clone(&machine.blobs) as _),
+                has_root_key: true,
                 folder: None,
             },
             journals: Arc::new(machine.journals.clone()),
@@ -355,8 +360,11 @@ impl World {
             (Arc::clone(&running.topics), Arc::clone(&self.handles), Arc::clone(&running.node));
         let (id, (ended_sender, ended), is_elastic) = (own.local.id, watch::channel(false), self.shape.is_elastic);
         self.machine(id).incarnation = own.region.incarnation;
-        // Backups wait to learn whether the node has an archive of events. A simulated node has none.
-        topics.backups.events.get_or_init(|| None);
+        let has_archive = reference::moves_out(self.seed);
+        if !has_archive {
+            // Backups wait to learn whether the node has one.
+            topics.backups.events.get_or_init(|| None);
+        }
         self.connect_store(&topics.recordings);
         // Otherwise all nodes have the same tasks.
         if self.shape.without_destination.is_some() {
@@ -366,6 +374,10 @@ impl World {
             tokio::join!(biased; node::host::recover(&topics.node), node::host::compare_past(&topics.node));
             if topics.node.divergence().is_some() {
                 return;
+            }
+            if has_archive {
+                let opened = topics.open_archive(&Default::default(), None, ARCHIVE_PACE).await;
+                opened.expect("a disk in memory can be read");
             }
             // A node refuses relayed requests until it has its router.
             let router = match is_elastic {

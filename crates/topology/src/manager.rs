@@ -24,8 +24,6 @@ const ATTEMPTS: usize = 8;
 pub struct Manager {
     pub node: Arc<Node>,
     pub links: Arc<Links>,
-    /// Tells whether this node still lacks the archive of events. Unset where there is no archive.
-    pub lacks_archive: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// The text of this node's `[archive]`, for the nodes that it admits.
     pub archive_section: OnceLock<String>,
     /// The first online authority, if `holdfast init` has created it and this node sets the cluster up.
@@ -64,7 +62,6 @@ impl Manager {
         Self {
             node,
             links,
-            lacks_archive: OnceLock::new(),
             archive_section: OnceLock::new(),
             first_authority: OnceLock::new(),
             progress: Mutex::default(),

@@ -206,7 +206,7 @@ pub(crate) fn step_remove(facts: Facts<'_>, running: &Running, node: NodeId, is_
         if let Step::Wait(waiting) = step_drain(facts, node) {
             return Step::Wait(waiting);
         }
-        // The node may have the only archive of events.
+        // The node may have the only archive of events, which a node of the previous release copies.
         let others =
             facts.topology.region_of(node).map(|region| active_nodes(facts.topology, region)).unwrap_or_default();
         let lacks = |other: &&NodeId| !is_dead && facts.survey.0.get(*other).is_some_and(|report| report.lacks_archive);

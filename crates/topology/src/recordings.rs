@@ -11,7 +11,7 @@ use replica::holdings::{Stored, Volume};
 use std::collections::{BTreeMap, BTreeSet};
 
 fn files(Amount { files, bytes }: Amount) -> String {
-    format!("{files} files of recordings ({})", size(bytes))
+    format!("{files} files of recordings or events ({})", size(bytes))
 }
 
 /// Returns the arrears of each tenant with buckets in a region. They are partial if its leader has not responded.
@@ -35,7 +35,10 @@ pub(crate) async fn arrears(
 pub(crate) fn reason(facts: Facts<'_>, region: RegionId, arrears: &Arrears, lacking: Amount) -> Option<String> {
     let name = facts.topology.region_name(region);
     if arrears.is_partial {
-        return Some(format!("region {name} checks the copies of recordings ({} rows so far)", arrears.checked_rows));
+        return Some(format!(
+            "region {name} checks the copies of recordings and events ({} rows so far)",
+            arrears.checked_rows
+        ));
     }
     let silent = if arrears.repairable.files == 0 { ", for which nodes that do not respond are needed" } else { "" };
     (lacking.files > 0).then(|| format!("region {name} copies {}{silent}", files(lacking)))

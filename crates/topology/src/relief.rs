@@ -91,7 +91,7 @@ fn shed_replicas(
     (region, node): (RegionId, NodeId),
     mut excess: u64,
 ) -> Vec<GroupId> {
-    // Every node has the home group, so its vote goes last. The archive follows it.
+    // Every node has the home group, so its vote goes last.
     let home = next.cluster.home();
     let size_of =
         |group: &GroupId| if *group == home { 0 } else { facts.survey.group_bytes(facts.topology, region, *group) };

@@ -180,7 +180,7 @@ fn report(manager: &Manager, with_sizes: bool) -> Report {
         epoch: topology.epoch,
         description: description(&topology),
         free_bytes: (free_bytes > 0).then_some(free_bytes),
-        lacks_archive: manager.lacks_archive.get().is_some_and(|lacks| lacks()),
+        lacks_archive: false,
         has_leases: leases.values().any(|lease| lease.holder == node.local.id),
         replicas,
         ..Report::default()

@@ -1,6 +1,6 @@
 //! An archive with a few events.
 
-use archive::{Archive, Entry};
+use archive::{Entry, LocalArchive};
 use events::normalise::normalise;
 use events::{Position, RawEvent, SourceKind};
 
@@ -10,10 +10,10 @@ pub const NOW_MS: u64 = 1_795_467_600_000;
 const EVENTS: u64 = 20;
 
 /// Creates an archive with events of each tenant that contain the tenant's word. They are not in a file yet.
-pub fn archive(tenants: &[(&str, &str)]) -> Archive {
+pub fn archive(tenants: &[(&str, &str)]) -> LocalArchive {
     // The folder must exist until the process ends, which the fuzzer decides.
     let folder = tempfile::tempdir().expect("a disk").keep();
-    let archive = Archive::open(&folder).expect("an empty folder");
+    let archive = LocalArchive::open(&folder).expect("an empty folder");
     for ((tenant, word), of_all) in tenants.iter().zip(0_u64..) {
         for sequence in of_all * EVENTS..(of_all + 1) * EVENTS {
             archive.take("events/eu", sequence, Some(event(tenant, word, sequence)), NOW_MS);

@@ -79,7 +79,7 @@ async fn filled(is_encrypted: bool) -> Bed {
     }
     let data = bed.path("nodes/eu-1/data");
     until("events in the archive, and a dead letter", async || {
-        let has_files = !places(Path::new(&data).join("archive").as_path(), ".parquet").is_empty();
+        let has_files = !crate::restores::archive_files(&bed, "eu-1").is_empty();
         let letters = holdfast(&["pipeline", "dead-letters", "list", "--data", &data, "--json"]);
         let letters: Value = serde_json::from_slice(&letters.stdout).ok()?;
         (has_files && letters[0]["letter"]["code"] == "not_json").then_some(())
@@ -106,7 +106,7 @@ async fn without_a_root_key_the_same_search_finds_everything_and_the_node_says_s
     assert!(std::fs::read_to_string(bed.log("eu-1")).unwrap().contains("the data is not encrypted"));
     assert!(bed.stop("eu-1").await.success());
     let found = places(Path::new(&bed.path("nodes/eu-1/data")), MARK);
-    for place in ["data/log/", "spaces/control/", "spaces/data-", "archive/", "dead-letters/", "buffers/", "sources/"] {
+    for place in ["data/log/", "spaces/control/", "spaces/data-", "dead-letters/", "buffers/", "sources/"] {
         assert!(found.iter().any(|path| path.contains(place)), "nothing in {place}: {found:#?}");
     }
 }

@@ -4,9 +4,10 @@ mod slow {
     use crate::backups::{IDENTITY, RECIPIENT, back_up, done, fails};
     use crate::bed::{Bed, said, until};
     use crate::minio::{Vault, credentials, recipe};
-    use crate::restores::{destroy, restore, start};
+    use crate::restores::{archive_files, destroy, program, restore, start};
     use crate::settings::append;
     use crate::site::{BUCKET, Site, edit};
+    use reqwest::Method;
     use serde_json::json;
     use std::fs;
 
@@ -113,6 +114,66 @@ mod slow {
 
     #[tokio::test]
     #[ignore = "slow"]
+    async fn minio_archived_events_are_searched_in_the_store_and_never_left_out() {
+        /// The archive writes files at once when it has this many events.
+        const EVENTS: u64 = 50_000;
+        let (mut site, vault) = site(&["eu"], "1", true).await;
+        edit(&site.bed.config("eu-1"), "[object_storage]\n", "[object_storage]\narchive_move_out_days = 0\n");
+        site.bed.stop("eu-1").await;
+        site.bed.restart("eu-1").await;
+        let soc = program(&site.bed, &site.admin, "collector", "platform", json!({"role": "soc"})).await.remove(0);
+        let earlier = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() - 3 * 3_600;
+        let events = format!("{}\n", json!({"message": "marked", "time": earlier})).repeat(1_000);
+        for _ in 0..EVENTS / 1_000 {
+            soc.ask(Method::POST, "/v1/events").body("application/x-ndjson", events.clone()).send().await.is(202);
+        }
+        let search = json!({"sql": "SELECT count(*) AS n FROM events WHERE message = 'marked'", "wait_ms": 20_000});
+        let count = async || soc.post("/v1/events/search", search.clone()).await;
+        let has_all = async || {
+            until("a search finds all", async || (count().await.json()["rows"][0]["n"] == EVENTS).then_some(())).await
+        };
+        let stubs = |bed: &Bed| Vec::from_iter(archive_files(bed, "eu-1").into_iter().filter(|path| path.is_symlink()));
+        until("files are written", async || archive_files(&site.bed, "eu-1").pop()).await;
+        assert!(stubs(&site.bed).is_empty(), "no backup has them");
+        done(&site.run("backup now --full"));
+        let stub = until("a file has moved", async || stubs(&site.bed).pop()).await;
+        has_all().await;
+
+        let signal = |name: &str| done(&vault.sh(&format!("kill -{name} {}", vault.server.id())));
+        signal("STOP");
+        count().await.is(503);
+        signal("CONT");
+        has_all().await;
+
+        let name = stub.file_name().unwrap().to_str().unwrap();
+        let object = done(&vault.sh(&format!("mc find vault/old-recordings --name {name}")));
+        let saved = site.bed.path("saved");
+        done(&vault.sh(&format!("mc mv {} {saved}", object.trim())));
+        assert!(count().await.is(503).text.contains(name));
+        status_says(&site, "are lost or damaged").await;
+        done(&site.run("tenants accept-loss platform --yes"));
+        let job = count().await.is(200).json();
+        assert!(job["rows"][0]["n"].as_u64() < Some(EVENTS) && job["broken"].to_string().contains("accepted"), "{job}");
+        status_says(&site, "damaged or given up").await;
+
+        done(&vault.sh(&format!("install -D -m 600 {saved} {}", stub.display())));
+        has_all().await;
+        let is_calm = async || {
+            site.run("cluster compare --files");
+            let status = said(&site.run("status"));
+            (stub.is_symlink() && !status.contains("damaged")).then_some(())
+        };
+        until("the file has moved out again, and nothing counts as lost", is_calm).await;
+
+        destroy(&mut site.bed, "eu-1");
+        done(&restore(&site.bed, "eu-1", &[]));
+        start(&mut site.bed, &["eu-1"]).await;
+        has_all().await;
+        site.bed.assert_no_panic();
+    }
+
+    #[tokio::test]
+    #[ignore = "slow"]
     async fn minio_another_region_replaces_a_lost_or_damaged_object() {
         let (site, vault) = site(&["eu", "us"], "1", false).await;
         for name in ["first", "second"] {
@@ -151,7 +212,7 @@ mod slow {
         // A wrong prefix looks like the loss of all objects, and nothing of it may last.
         for (from, to, text) in [
             ("/holdfast\"", "/holdfast/new\"", "are lost or damaged"),
-            ("/holdfast/new\"", "/holdfast\"", "1 of its recordings are in"),
+            ("/holdfast/new\"", "/holdfast\"", "1 of its files are in"),
         ] {
             site.bed.stop("eu-1").await;
             edit(&config, from, to);

@@ -4,7 +4,7 @@ use crate::backups::{backed_up, done, fails};
 use crate::bed::{Bed, RESERVE, holdfast, said, until};
 use crate::growth::operator::free_addresses;
 use crate::people::record;
-use crate::restores::{damage_archive, program};
+use crate::restores::{archive_files, damage_archive, program};
 use crate::site::{Site, edit};
 use serde_json::json;
 use std::fs;
@@ -95,20 +95,6 @@ async fn a_dead_node_with_the_last_copies_is_not_struck_off() {
 }
 
 #[tokio::test]
-async fn a_node_keeps_the_only_archive_until_its_successor_has_one() {
-    let mut site = Site::on(Bed::start("eu", "1").await, &["eu"]).await;
-    site.join("eu-2", " --replaces eu-1");
-    edit(&site.bed.config("eu-2"), "[tls]", "[archive]\nenabled = false\n\n[tls]");
-    site.bed.restart("eu-2").await;
-    site.ask_at("eu-2");
-    site.waits_for("no other copy of the archive of events of eu-1").await;
-    site.bed.stop("eu-2").await;
-    edit(&site.bed.config("eu-2"), "enabled = false", "enabled = true");
-    site.bed.restart("eu-2").await;
-    site.finish();
-}
-
-#[tokio::test]
 async fn a_staying_node_repairs_its_archive_before_the_last_good_one_is_removed() {
     /// An archive writes files at once when it has this many events.
     const EVENTS: u64 = 50_000;
@@ -124,8 +110,8 @@ async fn a_staying_node_repairs_its_archive_before_the_last_good_one_is_removed(
     site.bed.restart("eu-2").await;
     site.finish();
     let soc = site.bed.client("eu-2").with(soc.token.as_ref().unwrap());
-    let commit = site.bed.path("nodes/eu-2/data/archive/commit.json");
-    until("eu-2 has copied the archive", async || fs::metadata(&commit).ok()).await;
+    let count = |node| archive_files(&site.bed, node).len();
+    until("eu-2 has copied the archive", async || (count("eu-2") == count("eu-1")).then_some(())).await;
 
     damage_archive(&site.bed, "eu-2");
     site.ask_at("eu-2");

@@ -256,10 +256,16 @@ fn rows_in_full_backup(bed: &Bed, admin: &Client) -> u64 {
         .sum()
 }
 
-/// Flips a bit in each file of a node's archive.
+/// Returns a node's copies of the files of the archive.
+pub fn archive_files(bed: &Bed, node: &str) -> Vec<std::path::PathBuf> {
+    let mut all = files(Path::new(&bed.path(&format!("nodes/{node}/data/recordings"))));
+    all.retain(|path| crate::site::is_archived(path));
+    all
+}
+
+/// Flips a bit in each of them.
 pub fn damage_archive(bed: &Bed, node: &str) {
-    let mut all = files(Path::new(&bed.path(&format!("nodes/{node}/data/archive"))));
-    all.retain(|path| path.extension().is_some_and(|extension| extension == "parquet"));
+    let all = archive_files(bed, node);
     assert!(!all.is_empty());
     for path in all {
         let mut bytes = fs::read(&path).unwrap();
@@ -288,7 +294,6 @@ async fn archived_events_come_back_to_a_replaced_node_and_with_a_restore() {
     .await;
     let has_all = async |soc: &Client| {
         let search = json!({"sql": "SELECT count(*) AS n FROM events WHERE message = 'marked'"});
-        // A search that begins just before the copy ends finds all events, and still warns.
         until("the node has all events, and reports no gap", async || {
             let job = soc.post("/v1/events/search", search.clone()).await.json();
             (job["rows"][0]["n"] == EVENTS && !job["notes"].to_string().contains("missing")).then_some(())

@@ -23,6 +23,11 @@ pub struct Site {
     pub secret: String,
 }
 
+/// Returns whether a file in a node's folder of blobs, or an object, is of the archive of events.
+pub fn is_archived(path: impl AsRef<Path>) -> bool {
+    path.as_ref().to_string_lossy().contains(&format!("-{}", model::bucket::ARCHIVE.get()))
+}
+
 impl Site {
     pub async fn on(bed: Bed, regions: &[&str]) -> Self {
         let admin = people::first(&bed, &bed.client("eu-1")).await;
@@ -68,7 +73,7 @@ impl Site {
 
     pub fn recordings(&self, node: &str) -> Vec<PathBuf> {
         let mut all = files(Path::new(&self.bed.path(&format!("nodes/{node}/data/recordings"))));
-        all.retain(|path| !path.parent().unwrap().ends_with("incoming"));
+        all.retain(|path| !path.parent().unwrap().ends_with("incoming") && !is_archived(path));
         all
     }
 

@@ -3,7 +3,7 @@
 // Each test file uses only some of these functions.
 #![allow(dead_code)]
 
-use archive::{Archive, Entry};
+use archive::{Entry, LocalArchive};
 use events::normalise::normalise;
 use events::{Position, RawEvent, SourceKind};
 use std::path::Path;
@@ -44,11 +44,11 @@ pub fn leaf_of(tenant: &str, sequence: u64, action: &str, resource: &str) -> Ent
 }
 
 /// Creates an archive with `count` events of acme in files.
-pub fn filled(root: &Path, count: u64) -> Archive {
-    let archive = Archive::open(root).unwrap();
+pub fn filled(root: &Path, count: u64) -> LocalArchive {
+    let archive = LocalArchive::open(root).unwrap();
     for sequence in 0..count {
         archive.take("events/eu", sequence, Some(event("acme", sequence)), NOW_MS);
     }
-    archive.roll(NOW_MS).unwrap();
+    archive.roll().unwrap();
     archive
 }

@@ -371,12 +371,14 @@ actions! {
     SearchSave = "search.save",
     /// A saved search was deleted.
     SearchDelete = "search.delete",
-    /// Events were removed from a node's archive because their retention time was over.
+    /// Events were removed from the archive because their retention time was over.
     ArchiveExpire = "archive.expire",
-    /// Events were removed from a node's archive before their retention time was over, because its disk was full.
+    /// Events were removed from the archive before their retention time was over, because its disk was full.
     ArchiveEvict = "archive.evict",
-    /// A node's archive is full of events under legal hold and accepts no more.
+    /// The archive is full of events under legal hold and accepts no more.
     ArchiveFull = "archive.full",
+    /// The regions began to keep their archives in blobs, or one has taken over the archive of a node.
+    ArchiveAdopt = "archive.adopt",
     /// A region was backed up, or a backup failed.
     BackupCreate = "backup.create",
     /// A region has data that should be in a backup by now.

@@ -8,6 +8,8 @@ use crate::catalog::Catalog;
 use crate::manifest::{Manifest, ManifestError};
 use crate::segment::{self, Segment};
 use blobs::BlobName;
+use model::duration::HOUR_MS;
+use recordings::archive::Label;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -99,6 +101,26 @@ pub fn absent(
     Ok((absent, walk))
 }
 
+/// Returns the files of the archive in some slots that a full backup names, and that have no file for `tag`. Its
+/// manifest need not be stored yet.
+pub fn absent_events(
+    catalog: &Catalog,
+    full: &Manifest,
+    slots: RangeInclusive<u8>,
+    tag: Tag,
+) -> Result<Vec<Entry>, ManifestError> {
+    let lists = Vec::from_iter(full.parts.values().filter_map(|part| part.blobs.full_state.clone()));
+    let (mut walk, mut named) = (Walk::default(), Vec::new());
+    let is_wanted = |name: BlobName| name.is_archive() && slots.contains(&name.slot());
+    walk.read(catalog, &lists, &mut |entry| named.extend(is_wanted(entry.name).then_some(entry)))?;
+    walk.damage.map_or(Ok(()), Err)?;
+    if !named.is_empty() {
+        let stored = Folder(catalog).list(slots)?;
+        named.retain(|entry| !stored.0.contains(&(entry.name, tag)));
+    }
+    Ok(named)
+}
+
 /// Returns the number of blobs that a full backup and those after it name, and that have no file.
 pub fn count_absent(catalog: &Catalog, numbers: RangeInclusive<u64>) -> Result<usize, ManifestError> {
     let mut count = 0;
@@ -116,13 +138,17 @@ pub fn count_absent(catalog: &Catalog, numbers: RangeInclusive<u64>) -> Result<u
 pub fn remove_unneeded(catalog: &Catalog, first: u64, own: Tag) -> Result<usize, ManifestError> {
     let folder = Folder(catalog);
     let Some(numbers) = catalog.numbers(first)? else { return Ok(0) };
-    let (full, mut count) = (catalog.manifest(*numbers.end())?.full, 0);
-    for slots in passes(&catalog.manifest(full)?) {
+    let (full, mut count) = (catalog.manifest(catalog.manifest(*numbers.end())?.full)?, 0);
+    // Files of the archive are written before their manifest. The next one names none that is older than the last full
+    // backup, and is not in that.
+    let may_be_named = |name: &BlobName| name.is_archive() && Label(name.id).written_ms() + HOUR_MS > full.moment_ms;
+    for slots in passes(&full) {
         // A file is written after a manifest that names it. So the manifests are looked for after the files, and none
         // is taken for unneeded that this or another node has just copied.
         let stored = folder.list(slots)?;
         let Some(numbers) = catalog.numbers(first)? else { break };
-        let mut unnamed: BTreeSet<BlobName> = stored.0.iter().map(|(name, _)| *name).collect();
+        let mut unnamed: BTreeSet<BlobName> =
+            stored.0.iter().map(|(name, _)| *name).filter(|name| !may_be_named(name)).collect();
         let Walk { mut tags, damage } =
             walk(catalog, first..=*numbers.end(), false, |one| _ = unnamed.remove(&one.name))?;
         damage.map_or(Ok(()), Err)?;

@@ -12,6 +12,7 @@ use machine::control::Control;
 use machine::keys;
 use model::codec::{decode, encode};
 use model::{Record, TableId, TenantId};
+use recordings::archive::FileRow;
 use recordings::row::Row;
 use replication::Change;
 use std::io;
@@ -51,7 +52,8 @@ impl<'a> ListWriter<'a> {
         self.out.as_mut().expect("it was begun").push((keys::DATA, key.as_bytes(), Update::Put(&value)))
     }
 
-    /// Adds the blobs in a row of a data group's segment: that of a record, or those that a change writes.
+    /// Adds the blobs in a row of a data group's segment: that of a record or of a file of the archive, or those that a
+    /// change writes.
     pub(crate) fn push_row(&mut self, control: &Control, (keyspace, key, value): Write<'_>) -> io::Result<()> {
         let Some(value) = value.value() else { return Ok(()) };
         if keyspace == keys::DATA {
@@ -60,6 +62,8 @@ impl<'a> ListWriter<'a> {
                 let record: Record = decode(value).map_err(invalid)?;
                 self.push_blob(name, Row::of_record(&record).ok().filter(|_| record.exists()))?;
             }
+        } else if keyspace == keys::DUTY {
+            FileRow::of_stored(key, value)?.map_or(Ok(()), |row| self.push(&Entry::new(row.name(), &row.blob())))?;
         } else if keyspace == keys::CHANGE {
             let change: Change = decode(value).map_err(invalid)?;
             for op in change.body().into_iter().flat_map(|body| &body.ops) {

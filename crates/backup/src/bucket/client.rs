@@ -91,12 +91,12 @@ impl Shared {
                 (ErrorKind::InvalidInput, "the bucket is in another region: correct its region and endpoint")
             }
             () if has(&["507 Insufficient", "XMinioStorageFull", "QuotaExceeded"]) => {
-                (ErrorKind::StorageFull, "the bucket is full: make room there, or keep backups for fewer days")
+                (ErrorKind::StorageFull, "the bucket is full: make room there, or keep its contents for fewer days")
             }
             () if has(&["401 Unauthorized", "403 Forbidden", "AccessDenied"]) => (
                 ErrorKind::PermissionDenied,
-                "the credentials do not permit this: they need to list, read and write, and to delete unless backups are \
-                 locked",
+                "the credentials do not permit this: they need to list, read and write, and to delete unless the bucket \
+                 is locked",
             ),
             () if has(&["InternalError"]) => {
                 (ErrorKind::Other, "the server fails: see its log, and whether the bucket is full")

@@ -26,7 +26,7 @@ use tokio::task::spawn_blocking;
 /// The number of frames that wait for the thread that uploads them.
 const FRAMES_AHEAD: usize = 2;
 
-/// The object store for old recordings. The settings must be the same on all nodes of a region.
+/// The object store for old recordings and events. The settings must be the same on all nodes of a region.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a section: [object_storage] with to and bucket")]
 pub struct TierConfig {
@@ -36,6 +36,8 @@ pub struct TierConfig {
     pub bucket: BucketConfig,
     /// The entry of the register of recipients that runs the store.
     pub recipient: Option<String>,
+    /// The age in days at which files of the archive of events move out. By default they stay on the disks.
+    pub archive_move_out_days: Option<u32>,
     /// Whether all files return to the disks, so that the store can be given up. By default they move out.
     #[serde(default)]
     pub bring_back: bool,
@@ -71,6 +73,7 @@ impl TierConfig {
         Policy {
             recipient: self.recipient.clone(),
             is_exposed: self.bucket.is_exposed(),
+            archive_days: self.archive_move_out_days,
             brings_back: self.bring_back,
             is_read_only: false,
         }

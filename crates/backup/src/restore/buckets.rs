@@ -12,17 +12,19 @@ use crate::schedule::part::{CONTROL, part_name};
 use crate::segment::is_damage;
 use crate::store::parallel_map;
 use anyhow::Context as _;
-use blobs::BlobName;
 use blobs::files::Files;
 use blobs::format::{self, SEALED_CHUNK_BYTES, sealed_size};
+use blobs::{BlobName, Id};
 use keyring::ChunkKey;
 use machine::control::Control;
 use machine::keys::{self, KEYSPACES};
 use model::cluster::Cluster;
 use model::codec::decode;
 use model::{Record, TableId, TenantId};
+use recordings::archive::FileRow;
 use recordings::keys::TenantKey;
 use recordings::row::Row;
+use replica::backlog::ARCHIVE;
 use std::io::{self, ErrorKind};
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
@@ -49,10 +51,13 @@ pub struct BlobCounts {
 pub struct Faults {
     pub count: u64,
     first: Vec<String>,
+    /// The number of those that are files of the archive.
+    of_events: u64,
 }
 
 impl Faults {
-    fn add(&mut self, fault: String) {
+    fn add(&mut self, name: BlobName, fault: String) {
+        self.of_events += u64::from(name.is_archive());
         self.count += 1;
         self.first.extend((self.first.len() < NAMED_MAX).then_some(fault));
     }
@@ -60,8 +65,13 @@ impl Faults {
     /// Returns a sentence for people, if there are any.
     fn note(&self, what: &str) -> Option<String> {
         let more = if self.count > self.first.len() as u64 { "; …" } else { "" };
+        let kind = match self.of_events {
+            0 => "recordings",
+            count if count == self.count => "the archive of events",
+            _ => "recordings and of the archive of events",
+        };
         (self.count > 0)
-            .then(|| format!("Files of recordings that {what}: {} ({}{more}).", self.count, self.first.join("; ")))
+            .then(|| format!("Files of {kind} that {what}: {} ({}{more}).", self.count, self.first.join("; ")))
     }
 }
 
@@ -101,7 +111,15 @@ impl<'a> Buckets<'a> {
             let has_keys = !control.is_deleted(tenant) && !control.topology.residences.contains_key(&tenant);
             all.push(Bucket { space: engine.space(&part_name(group), &KEYSPACES)?, tenant, table, has_keys });
         }
+        let home = engine.space(&part_name(cluster.home()), &KEYSPACES)?;
+        if !FileRow::page(&*home, Bound::Unbounded, 1)?.is_empty() {
+            all.push(Bucket { space: home, tenant: ARCHIVE.0, table: ARCHIVE.1, has_keys: true });
+        }
         Ok((!all.is_empty()).then_some(Self { source, chain, all, control, offload: None }))
+    }
+
+    pub fn has_recordings(&self) -> bool {
+        self.all.iter().any(|bucket| (bucket.tenant, bucket.table) != ARCHIVE)
     }
 
     /// Lets the blobs that are due go to the region's object storage.
@@ -118,7 +136,7 @@ impl<'a> Buckets<'a> {
             let (stored, last) = (Folder(catalog).list(slots.clone())?, self.chain.last.recipients.map(Tag::from));
             let reader = Reader { source: self.source, stored, last, files };
             for bucket in &self.all {
-                bucket.pages(&slots, |page| {
+                bucket.pages(&self.control, &slots, |page| {
                     let done = parallel_map(&*catalog.store, page, |needed| match self.offload.as_ref().zip(files) {
                         Some((offload, files)) => {
                             offload.restore(&self.control, files, needed, || reader.restore(bucket, needed))
@@ -144,10 +162,10 @@ fn count(counts: &mut BlobCounts, needed: &Needed, done: io::Result<()>, progres
             progress(sealed_size(needed.blob.size));
         }
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            counts.missing.add(needed.name.to_string());
+            counts.missing.add(needed.name, needed.name.to_string());
             counts.missing_since_ms = Some(counts.missing_since_ms.unwrap_or(u64::MAX).min(needed.created_ms));
         }
-        Err(error) if is_damage(&error) => counts.damaged.add(error.to_string()),
+        Err(error) if is_damage(&error) => counts.damaged.add(needed.name, error.to_string()),
         Err(error) => return Err(error),
     }
     Ok(())
@@ -155,7 +173,22 @@ fn count(counts: &mut BlobCounts, needed: &Needed, done: io::Result<()>, progres
 
 impl Bucket {
     /// Passes the blobs of some slots to `each`, a page at a time. The key of a row begins with its slot.
-    fn pages(&self, slots: &RangeInclusive<u8>, mut each: impl FnMut(&[Needed]) -> io::Result<()>) -> io::Result<()> {
+    fn pages(
+        &self,
+        control: &Control,
+        slots: &RangeInclusive<u8>,
+        mut each: impl FnMut(&[Needed]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if (self.tenant, self.table) == ARCHIVE {
+            let mut from = Bound::Included(Id((u128::from(*slots.start()) << 120).to_be_bytes()));
+            loop {
+                let mut rows = FileRow::page(&*self.space, from, PAGE_ROWS)?;
+                rows.retain(|row| slots.contains(&row.name().slot()));
+                let Some(last) = rows.last() else { return Ok(()) };
+                from = Bound::Excluded(last.id);
+                each(&Vec::from_iter(rows.iter().map(|row| Needed::of_file(row, control))))?;
+            }
+        }
         let key = |text: String| keys::record(self.tenant, self.table, &text);
         let (mut after, end) = (key(format!("{:02x}", slots.start())), key(format!("{:02x}~", slots.end())));
         loop {
@@ -180,7 +213,12 @@ impl Bucket {
             _ => 0,
         };
         let name = |id| BlobName { id, tenant: self.tenant, bucket: self.table };
-        Ok(kept_blob(&row).map(|(id, blob)| Needed { name: name(id), blob: blob.clone(), created_ms }))
+        Ok(kept_blob(&row).map(|(id, blob)| Needed {
+            name: name(id),
+            blob: blob.clone(),
+            created_ms,
+            owner: self.tenant,
+        }))
     }
 
     /// Decrypts the first chunk of a blob, given its first frame.
@@ -188,11 +226,12 @@ impl Bucket {
         let id = blob.tenant_key.to_string();
         let record = self.space.get(keys::DATA, &keys::record(self.tenant, recordings::keys::TABLE, &id))?;
         let key = record.and_then(|record| TenantKey::of_record(&id, &decode::<Record>(&record).ok()?));
-        if key.is_none() && !self.has_keys {
-            return Ok(());
-        }
-        let (secret, chunk) =
-            (key.and_then(|key| key.open(*name, blob)), &frame[..frame.len().min(SEALED_CHUNK_BYTES)]);
+        let secret = match key {
+            _ if name.is_archive() => FileRow::read(&*self.space, name.id)?.map(|row| row.key),
+            None if !self.has_keys => return Ok(()),
+            key => key.and_then(|key| key.open(*name, blob)),
+        };
+        let chunk = &frame[..frame.len().min(SEALED_CHUNK_BYTES)];
         match secret.is_some_and(|secret| format::open(&ChunkKey::new(&secret), 0, blob.size, chunk.into()).is_ok()) {
             true => Ok(()),
             false => Err(invalid("the restored keys of its tenant do not open it".into())),
@@ -313,7 +352,9 @@ mod tests {
         let restore = |reader: &Reader<'_>, number| {
             let Entry { name, size, hash } = blob(number).0;
             let blob = Blob { size, hash, tenant_key: name.id, wrapped_key: Vec::new() };
-            reader.restore(&bucket, &Needed { name, blob, created_ms: 0 }).map_err(|error| error.kind())
+            reader
+                .restore(&bucket, &Needed { name, blob, created_ms: 0, owner: name.tenant })
+                .map_err(|error| error.kind())
         };
         let outcomes = [1, 2, 3, 4].map(|number| restore(&reader, number));
         assert_eq!(outcomes, [Ok(()), Ok(()), Err(ErrorKind::InvalidData), Err(ErrorKind::NotFound)]);

@@ -15,6 +15,13 @@ pub(super) struct Needed {
     pub(super) name: BlobName,
     pub(super) blob: Blob,
     pub(super) created_ms: u64,
+    pub(super) owner: model::TenantId,
+}
+
+impl Needed {
+    pub(super) fn of_file(row: &recordings::archive::FileRow, control: &Control) -> Self {
+        Self { name: row.name(), blob: row.blob(), created_ms: row.since_ms(), owner: row.owner(control) }
+    }
 }
 
 /// The object storage of the restored region. No node may use it meanwhile.
@@ -48,7 +55,7 @@ impl<'a> Offload<'a> {
         }
         if !self.attempt(|| self.is_intact(needed)) {
             write()?;
-            let file = files.open(name)?.filter(|_| self.policy.check(control, name.tenant, self.now_ms).is_ok());
+            let file = files.open(name)?.filter(|_| self.policy.check(control, needed.owner, self.now_ms).is_ok());
             if !file.is_some_and(|file| self.attempt(|| self.upload(needed, &*file))) {
                 return Ok(());
             }

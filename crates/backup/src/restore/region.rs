@@ -10,7 +10,7 @@ use super::{Progress, Source};
 use crate::schedule::part::{CONTROL, part_name};
 use crate::{Chain, defects, time};
 use anyhow::{Context as _, ensure};
-use archive::Archive;
+use archive::LocalArchive;
 use archive::transfer::Import;
 use identity::SessionKey;
 use identity::token::KeyId;
@@ -65,8 +65,8 @@ pub struct Restored {
 pub struct Target<'a> {
     /// The storage: empty, or with the data groups of an attempt with the same backups that was cut off.
     pub engine: &'a dyn Engine,
-    /// The archive of events, if there is one.
-    pub archive: Option<Arc<Archive>>,
+    /// The place for an archive of events that the region had not taken over.
+    pub archive: Option<Arc<LocalArchive>>,
     /// The description of the cluster; none for that in the backups.
     pub cluster: Option<&'a Cluster>,
     pub entropy: &'a dyn Entropy,
@@ -142,9 +142,13 @@ pub fn rebuild(
     if let Some(archive) = target.archive.as_ref().filter(|archive| archive.is_new()) {
         fill_archive(source, chain, archive, progress)?;
     }
-    let mut notes = notes(chain, (&plane, &begun), &latest, cluster, region);
+    let mut notes = notes((&plane, &begun), &latest, cluster, region);
+    let home = target.engine.space(&part_name(cluster.home()), &KEYSPACES)?;
+    if chain.archive.is_none() && recordings::archive::Head::read(&*home)?.is_none() {
+        notes.push("The backups have no archive: only events that the region's log still had can be searched.".into());
+    }
     let locks = source.later_locks(chain, &plane, plane.tables.clone(), target.engine)?;
-    locks.store(&*target.engine.space(&part_name(cluster.home()), &KEYSPACES)?)?;
+    locks.store(&*home)?;
     notes.extend(locks.note());
     let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(u64::MAX).min(chain.last.moment_ms));
     if let Some(at_ms) = source.at_ms.filter(|at_ms| *at_ms > moment_ms) {
@@ -182,9 +186,13 @@ fn same_region(now: &Cluster, then: &Cluster, name: &str) -> anyhow::Result<Regi
 }
 
 /// Imports the archive of events. `Import::take` returns whether a chunk was the last one.
-fn fill_archive(source: &Source, chain: &Chain, archive: &Arc<Archive>, progress: Progress<'_>) -> anyhow::Result<()> {
-    // An archive that is not new is filled from the region's logs, and notices what they lack.
-    let Some(segment) = &chain.archive else { return Ok(archive.note_gap(0)?) };
+fn fill_archive(
+    source: &Source,
+    chain: &Chain,
+    archive: &Arc<LocalArchive>,
+    progress: Progress<'_>,
+) -> anyhow::Result<()> {
+    let Some(segment) = &chain.archive else { return Ok(()) };
     let (mut import, mut last) = (Import::new(Arc::clone(archive)), None::<Vec<u8>>);
     // The last chunk commits the import, so it is held back until the segment has proved to be the signed one.
     let read = source.read(source.open(segment), progress, |batch| {
@@ -199,13 +207,7 @@ fn fill_archive(source: &Source, chain: &Chain, archive: &Arc<Archive>, progress
     Ok(())
 }
 
-fn notes(
-    chain: &Chain,
-    (plane, begun): (&Plane, &Control),
-    latest: &Latest,
-    cluster: &Cluster,
-    here: RegionId,
-) -> Vec<String> {
+fn notes((plane, begun): (&Plane, &Control), latest: &Latest, cluster: &Cluster, here: RegionId) -> Vec<String> {
     let (control, mut notes) = (&plane.control, Vec::new());
     let name = |region: &RegionId| {
         cluster.region(*region).map_or_else(|| control.topology.region_name(*region), |region| region.name.clone())
@@ -247,9 +249,6 @@ fn notes(
         notes.push(
             "The next backups are damaged or begin anew, and may know more tables: start the cluster from another region.".into(),
         );
-    }
-    if chain.archive.is_none() {
-        notes.push("The backups have no archive: only events that the region's log still had can be searched.".into());
     }
     if plane.cluster.environment == Environment::Production && cluster.environment != Environment::Production {
         notes.push("The backups are of production and this cluster is not: protect it like production.".into());

@@ -14,7 +14,7 @@ use ::store::retention::erasure::follow_up::covering;
 use ::store::retention::search::Identifiers;
 use ::store::retention::search::terms::{self, Degree};
 use anyhow::{Context as _, bail};
-use archive::Archive;
+use archive::LocalArchive;
 use blobs::{BlobName, Id};
 use encryption::key_file::KeyFile;
 use encryption::{Files, RootKey};
@@ -71,7 +71,7 @@ pub fn rehearse(
     progress: Progress<'_>,
 ) -> anyhow::Result<Restored> {
     let temporary = Temporary::new(below)?;
-    let archive = Some(Arc::new(Archive::open_with(&temporary.folder.path().join("archive"), &temporary.files)?));
+    let archive = Some(Arc::new(LocalArchive::open_with(&temporary.folder.path().join("archive"), &temporary.files)?));
     let target = Target {
         engine: &temporary.engine,
         archive,
@@ -233,7 +233,7 @@ impl Scratch {
         let key =
             TenantKey::of_record(&blob.tenant_key.to_string(), &self.record(recordings::keys::TABLE, blob.tenant_key)?);
         let secret = key.and_then(|key| key.open(name, blob)).context("the keys of its tenant do not open it")?;
-        let needed = Needed { name, blob: blob.clone(), created_ms: 0 };
+        let needed = Needed { name, blob: blob.clone(), created_ms: 0, owner: name.tenant };
         Reader::decrypt(source, self.recipients, &needed, &secret, out).context("its file in the backups")
     }
 

@@ -1,4 +1,4 @@
-//! Copies the blobs that backups name into the destination. It runs beside the backups, which never wait for it.
+//! Copies the blobs that backups name into the destination. It runs beside the backups, which wait only for the archive.
 //!
 //! One loop follows the increments. Another compares the chain with the store, regularly, under a new lease and after each
 //! full or requested backup, and tries the missing blobs again. So nothing but a [`BlobStatus`] is remembered, and a
@@ -6,16 +6,18 @@
 
 use super::demand::Span;
 use super::destination::Destination;
+use super::part::delayed;
 use super::recipient;
 use super::status::BlobStatus;
 use crate::blob::file::{Entry, Folder, Tag};
 use crate::blob::inventory;
 use crate::{Catalog, Manifest, ManifestError};
-use blobs::{BlobName, Id};
+use blobs::BlobName;
 use futures::future::join;
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use model::TenantId;
 use parking_lot::Mutex;
+use recordings::archive::FileRow;
 use recordings::copies::Copies;
 use recordings::row::Blob;
 use recordings::rows::Rows;
@@ -281,6 +283,27 @@ impl<'a> Copier<'a> {
         Ok(self.to.with(self.node, find).await?.0.keys().filter(|name| !known.contains(name)).count())
     }
 
+    /// Copies the files of the archive that a full backup names, before it counts: merges soon replace them, and no
+    /// increment names their successors. Those of which no copy can be read are left to the comparison.
+    pub(super) async fn copy_events(&self, full: &Manifest) -> io::Result<()> {
+        for slots in inventory::passes(full) {
+            let (full, tag) = (full.clone(), self.tag);
+            let find = move |all: Catalog| inventory::absent_events(&all, &full, slots, tag).map_err(io::Error::other);
+            let copy = async |entry: Entry| match self.copy(entry).await {
+                Err(_) if self.is_replaced(entry.name) => Err(delayed("files of the archive were merged meanwhile")),
+                Err(error) if !is_unreadable(&error) => Err(error),
+                _ => Ok(()),
+            };
+            let copies = stream::iter(self.to.with(self.node, find).await?).map(copy).buffer_unordered(BLOBS_AT_ONCE);
+            copies.boxed().try_collect::<()>().await?;
+        }
+        Ok(())
+    }
+
+    fn is_replaced(&self, name: BlobName) -> bool {
+        matches!(FileRow::read(&*self.node.home().machine.read_space(), name.id), Ok(None))
+    }
+
     async fn copy_all(&self, entries: BTreeMap<BlobName, Entry>) {
         let entries: Vec<Entry> = entries.into_values().collect();
         stream::iter(entries).for_each_concurrent(BLOBS_AT_ONCE, |entry| self.attempt(entry)).await;
@@ -321,7 +344,7 @@ impl<'a> Copier<'a> {
         }
         recipient::require(self.node, &self.to.config)?;
         // Ciphertext is read without its key.
-        let blob = Blob { size: entry.size, hash: entry.hash, tenant_key: Id::default(), wrapped_key: Vec::new() };
+        let blob = Blob::unkeyed(entry.size, entry.hash);
         let frames = self.copies.sealed(entry.name, &blob).map(|frame| frame.map_err(io::Error::other)).boxed();
         let stored = self
             .to
@@ -334,7 +357,8 @@ impl<'a> Copier<'a> {
     /// Returns whether the row of a blob is known to be gone or its loss accepted, so that its bytes will never come.
     async fn is_purged(&self, name: BlobName) -> bool {
         let Some(rows) = Rows::of(self.node, name.tenant, name.bucket) else { return false };
-        self.node.control().is_given_up(name.tenant, name.id.0) || matches!(rows.get(name.id).await, Ok(None))
+        self.node.control().is_given_up(name.tenant, name.id.0)
+            || if name.is_archive() { self.is_replaced(name) } else { matches!(rows.get(name.id).await, Ok(None)) }
     }
 
     fn note_failure(&self, error: &io::Error) {
@@ -348,6 +372,11 @@ impl<'a> Copier<'a> {
             self.state.lock().damage = Some(format!("{error}; run `holdfast backups create --full`"));
         }
     }
+}
+
+/// Returns whether a copy has failed for lack of a source, and not because of the destination.
+fn is_unreadable(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<recordings::Error>())
 }
 
 impl Drop for Copier<'_> {

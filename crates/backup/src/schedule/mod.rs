@@ -31,7 +31,6 @@ use objectives::Objectives;
 use recordings::Recordings;
 use replica::Node;
 use replica::call::Calls;
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 use store::records::recovery_point::AnalysisCache;
 
@@ -96,10 +95,6 @@ impl recordings::repair::Backups for SecondCopy {
     }
 }
 
-/// The archive of events, which full backups include.
-#[derive(Clone)]
-pub struct Events {
-    pub archive: Arc<archive::Archive>,
-    /// Whether it may still be copied from another node.
-    pub is_awaited: Arc<AtomicBool>,
-}
+/// Returns this node's own archive of events if a full backup needs it, because the region has not taken one over.
+/// Fails with `WouldBlock` while the events are on other nodes only.
+pub type Events = Arc<dyn Fn() -> std::io::Result<Option<archive::transfer::Export>> + Send + Sync>;

@@ -169,7 +169,7 @@ impl PartWriter<'_> {
             let name = format!("{}-whole", part_name(source.group));
             let mut out = self.create_segment(&name)?;
             self.write_description(source, &mut out)?;
-            blobs.full_state = self.with_list(source, &name, keys::DATA, &mut out, |emit| {
+            blobs.full_state = self.with_list(source, &name, &[keys::DATA, keys::DUTY], &mut out, |emit| {
                 dump::full_state(&*source.space, source.is_control(), emit)
             })?;
             full_state = Some(out.finish()?);
@@ -192,19 +192,19 @@ impl PartWriter<'_> {
         format!("{}-{name}-{}.{ending}", self.options.prefix, hex::encode(tag))
     }
 
-    /// Writes the rows that `read` emits to `out`. Returns the list of the blobs in those of one keyspace.
+    /// Writes the rows that `read` emits to `out`. Returns the list of the blobs in those of some keyspaces.
     fn with_list(
         &self,
         source: &Source,
         name: &str,
-        listed: Keyspace,
+        listed: &[Keyspace],
         out: &mut SegmentWriter,
         read: impl FnOnce(&mut dyn FnMut(Write<'_>) -> io::Result<()>) -> io::Result<()>,
     ) -> io::Result<Option<Segment>> {
         let (control, file) = (self.node.control(), || self.file(name, "list"));
         let mut list = ListWriter::new(self.store, &file);
         read(&mut |row| {
-            if row.0 == listed && !source.is_control() {
+            if listed.contains(&row.0) && !source.is_control() {
                 list.push_row(&control, row)?;
             }
             out.push(row)
@@ -234,7 +234,7 @@ impl PartWriter<'_> {
             self.write_description(source, &mut out)?;
             rebuild::objects(&*source.space, |row| out.push(row))?;
         }
-        let list = self.with_list(source, &part_name(source.group), keys::CHANGE, &mut out, |emit| {
+        let list = self.with_list(source, &part_name(source.group), &[keys::CHANGE], &mut out, |emit| {
             dump::increment(&*source.space, (&before, &now), self.node.region.origin(), emit)
         })?;
         if source.is_control() {

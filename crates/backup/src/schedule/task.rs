@@ -308,7 +308,7 @@ impl BackupTask {
             remote,
         };
         let full = writer.last.as_ref().map_or(0, |last| last.full);
-        let manifest = match self.back_up(node, writer).await {
+        let manifest = match self.back_up(node, writer, copier).await {
             Err(error) if error.get_ref().is_some_and(|cause| cause.is::<Forked>()) => {
                 inspector.report(full, &error).await?;
                 return Err(delayed(error.to_string()));
@@ -371,9 +371,12 @@ impl BackupTask {
     }
 
     /// Writes the segments, the audit log entry, then the manifest.
-    async fn back_up(&self, node: &Arc<Node>, writer: BackupWriter) -> io::Result<Manifest> {
+    async fn back_up(&self, node: &Arc<Node>, writer: BackupWriter, copier: &Copier<'_>) -> io::Result<Manifest> {
         recipient::require(node, &self.to.config)?;
         let manifest = writer.run().await?;
+        if manifest.is_full() && node.control().has_shared_archive {
+            copier.copy_events(&manifest).await?;
+        }
         let (number, full, bytes) = (manifest.number, manifest.is_full(), manifest.size_bytes());
         recipient::count(node, &self.to.config, bytes);
         // The digest is in the audit log before the backup can be used, so that none exists unrecorded.

@@ -24,7 +24,6 @@ use replica::shape::Shape;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use storage::Keyspace;
 use storage::batch::Update;
 
@@ -161,7 +160,7 @@ impl BackupWriter {
             manifest.parts.insert(part_name(group), segments.into_part(states[&group].0.clone()));
         }
         let has_blobs = manifest.parts.values().any(|part| !part.blobs.is_empty())
-            || self.node.control().table_details.values().any(|details| details.bucket.is_some());
+            || replica::backlog::has_blobs(&self.node.control());
         let recipients = has_blobs.then(|| Tag::of(&self.to.config.recipients).into());
         Ok(Manifest { archive, recipients, ..manifest })
     }
@@ -214,16 +213,11 @@ impl BackupWriter {
     /// Takes the states that this node holds, after the other nodes have taken theirs.
     fn take(&self, has_archive: bool) -> io::Result<Local> {
         let (node, last) = (&*self.node, self.last.as_ref());
-        // The archive comes first: the home group, which every node holds, then has every event that it lacks.
-        let events = self.events.as_ref().filter(|_| has_archive);
-        if events.is_some_and(|events| events.is_awaited.load(Ordering::Acquire)) {
-            return Err(delayed("this node is still copying the archive of events"));
-        }
-        if events.is_some_and(|events| events.archive.awaits_repair()) {
-            return Err(delayed("damaged files of the archive await their repair"));
-        }
-        let (archive, mut sources) = (events.map(|events| events.archive.export()), Vec::new());
-        for group in node.data.keys().filter(|group| self.remote.iter().all(|remote| remote.group != **group)) {
+        // The archive comes first, and then the group with its rows: the logs then have every event that those lack.
+        let archive = self.events.as_ref().filter(|_| has_archive).map_or(Ok(None), |export| export())?;
+        let (mut groups, mut sources) = (Vec::from_iter(node.data.keys()), Vec::new());
+        groups.sort_by_key(|group| **group != node.home_id() && node.control().has_shared_archive);
+        for group in groups.into_iter().filter(|group| self.remote.iter().all(|remote| remote.group != **group)) {
             sources.push(Source::of_group(node, *group, self.before(*group), self.is_full)?);
         }
         // The control plane comes last, so that it has every table whose records are there.

@@ -130,11 +130,12 @@ async fn status(remote: &Remote, explain: bool) -> Result<()> {
 /// Describes the recordings that the backups lack.
 fn remarks(RecordingBackups { missing, purged, failed, .. }: &RecordingBackups) -> Vec<String> {
     let all = [
-        (*missing > 0)
-            .then(|| format!("warning: files of recordings that are missing, and are tried again: {missing}")),
+        (*missing > 0).then(|| {
+            format!("warning: files of recordings or events that are missing, and are tried again: {missing}")
+        }),
         (*purged > 0).then(|| {
             format!(
-                "note: files of recordings that were deleted before they were copied: {purged}. Only a restore to a \
+                "note: files that were deleted or given up before they were copied: {purged}. Only a restore to a \
                  moment at which they existed lacks them; there is nothing to do."
             )
         }),

@@ -158,7 +158,7 @@ fn missing(found: &MissingData) -> String {
     let lists = [
         ("Tables and buckets that no region has", &found.lost),
         ("Tables and buckets that wait for another region", &found.waiting),
-        ("Files of recordings that no running node can read", &found.files),
+        ("Files of recordings or events that no running node can read", &found.files),
     ];
     let lists = lists.into_iter().filter(|(_, all)| !all.is_empty());
     lists.map(|(title, all)| format!("{title} ({}): {}", all.len(), all.join(", "))).collect::<Vec<_>>().join("\n")

@@ -5,6 +5,8 @@ use crate::connection::{Client, Remote, query};
 use crate::host::root_key::files_of;
 use crate::terminal::show::{self, cells, now_ms, parse_span};
 use anyhow::{Context as _, Result, bail, ensure};
+use archive::LocalArchive;
+use archive::check::Report;
 use clap::{Args, Subcommand};
 use detection::packs::PACKS_FILE;
 use indicatif::ProgressBar;
@@ -232,15 +234,28 @@ fn status(view: ArchiveView) -> String {
 }
 
 fn check(data: &Path, json: bool) -> Result<()> {
-    let root = data.join("archive");
-    ensure!(root.is_dir(), "{}: there is no archive here", root.display());
-    let bar = ProgressBar::new_spinner();
-    let report = archive::check::check(&root, &files_of(data)?, |files| {
+    let (own, blobs) = (data.join("archive"), data.join("recordings"));
+    ensure!(own.is_dir() || blobs.is_dir(), "{}: there is no archive here", data.display());
+    let (bar, mut report) = (ProgressBar::new_spinner(), Report::default());
+    let show = |files: u64| {
         bar.set_message(format!("{files} files"));
         bar.tick();
         // Continue with the next file.
         true
-    });
+    };
+    if LocalArchive::exists(&own)? {
+        report = archive::check::check(&own, &files_of(data)?, show);
+    }
+    recordings::archive::check(&blobs, |path, size_bytes, rows| {
+        report.files += 1;
+        report.size_bytes += size_bytes;
+        match rows {
+            Ok(rows) => report.rows += rows,
+            Err(error) => drop(report.broken.insert(path.display().to_string(), error.to_string())),
+        }
+        show(report.files);
+    })
+    .with_context(|| blobs.display().to_string())?;
     bar.finish_and_clear();
     if json {
         println!("{}", serde_json::to_string_pretty(&report)?);
@@ -248,9 +263,19 @@ fn check(data: &Path, json: bool) -> Result<()> {
         for (file, reason) in &report.broken {
             println!("BROKEN {file}: {reason}");
         }
-        println!("{} files, {} events, {} bytes", report.files, report.rows, report.size_bytes);
+        println!(
+            "{} files, {} events, {} bytes on this node, with files that were merged lately",
+            report.files, report.rows, report.size_bytes
+        );
     }
-    if report.broken.is_empty() { Ok(()) } else { bail!("{} files are broken", report.broken.len()) }
+    if report.broken.is_empty() {
+        Ok(())
+    } else {
+        bail!(
+            "{} files are broken; the node replaces each from another copy when it next reads or checks it",
+            report.broken.len()
+        )
+    }
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub(super) fn content() -> String {
 
 /// Fails on a node that cannot encrypt recordings. It refuses every upload, which alone would give no result.
 pub(super) fn require_root_key(topic: &Recordings) -> Result<(), Finding> {
-    if topic.copies.files().is_some() {
+    if topic.copies.has_root_key() {
         return Ok(());
     }
     Err(Finding::failed(format!(

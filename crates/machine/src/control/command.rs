@@ -192,4 +192,6 @@ pub enum ControlCommand {
     PurgeAccesses { tenant: TenantId, draft: AuditDraft },
     /// Executes `command` if the object still has this tag; `draft` records the refusal. Since feature version 5.
     IfMatch { object: super::tag::Tagged, tag: Option<String>, command: Box<Self>, draft: AuditDraft },
+    /// Notes that regions keep their archives of events in blobs. Since feature version 5.
+    ShareArchive { draft: AuditDraft },
 }

@@ -117,6 +117,7 @@ impl Control {
             Some(b'O') => self.signatures = Arc::new(stored(value)?),
             Some(b'H') => self.heals_by_default = true,
             Some(b'J') => self.joins_calls_by_default = true,
+            Some(b'K') => self.has_shared_archive = true,
             Some(b'T') => self.set_topology(stored(value)?),
             Some(b'G') => self.gaps.extend([stored::<(RegionId, Arc<_>)>(value)?]),
             Some(b'L') => self.lost_files.extend([stored::<(TenantId, Arc<_>)>(value)?]),

@@ -116,6 +116,8 @@ pub struct Control {
     pub heals_by_default: bool,
     /// Whether the release that created the cluster joined the records of calls without being asked.
     pub joins_calls_by_default: bool,
+    /// Whether a region may keep its archive of events in blobs.
+    pub has_shared_archive: bool,
     /// Whether the cluster has come directly from a release with the legacy dialect of SQL.
     pub(super) has_legacy_sql: bool,
     /// The tables that each region has not got back since it lost its disks.

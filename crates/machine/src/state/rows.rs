@@ -123,6 +123,6 @@ mod tests {
                 && owner_of(*keyspace, &[*prefix, &[0; 8][..]].concat()).is_none()
         });
         // Those of leased tasks and of received events, the index of listens, and the pieces of an import.
-        assert_eq!(staying.flat_map(|kind| kind.1).copied().collect::<BTreeSet<u8>>(), BTreeSet::from(*b"adiklpru"));
+        assert_eq!(staying.map(|kind| kind.1[0]).collect::<BTreeSet<u8>>(), BTreeSet::from(*b"adiklpru"));
     }
 }

@@ -49,23 +49,21 @@ impl Backlogs {
     pub(super) fn stuck(&self, node: &Node, late_ms: u64) -> Vec<Stuck> {
         let (now_ms, mut stuck) = (node.world.clock.wall_ms(), Vec::new());
         let is_late = |since_ms: &u64| since_ms + late_ms < now_ms;
-        for (region, tenants) in &self.0 {
-            let mut sum = Arrears::default();
-            tenants.values().for_each(|arrears| sum.add(arrears));
+        for ((region, all), is_archive) in self.0.iter().flat_map(|region| [(region, false), (region, true)]) {
+            let tenants = Vec::from_iter(all.iter().filter(|(id, _)| (**id == TenantId::PLATFORM) == is_archive));
+            let (kind, mut sum) = (if is_archive { "archived events" } else { "recordings" }, Arrears::default());
+            tenants.iter().for_each(|(_, arrears)| sum.add(arrears));
             let mut report = |why: String, since_ms: Option<u64>| {
-                stuck.push(Stuck {
-                    what: format!("recordings in region {}", node.region_name(*region)),
-                    why,
-                    since_ms,
-                });
+                stuck.push(Stuck { what: format!("{kind} in region {}", node.region_name(*region)), why, since_ms });
             };
             if sum.absent > 0 {
                 let owners =
-                    tenants.iter().filter(|(_, one)| one.absent > 0).filter_map(|(id, _)| node.tenant_name(*id));
-                let (owners, remedy) = (
-                    owners.collect::<Vec<_>>().join(", "),
-                    "`holdfast restore recordings`, or `holdfast tenants accept-loss`",
-                );
+                    tenants.iter().filter(|(_, one)| one.absent > 0).filter_map(|(id, _)| node.tenant_name(**id));
+                let owners = if is_archive { "the archive".into() } else { owners.collect::<Vec<_>>().join(", ") };
+                let remedy = match is_archive {
+                    true => "docs/operate/search.md, or `holdfast tenants accept-loss platform`",
+                    false => "`holdfast restore recordings`, or `holdfast tenants accept-loss`",
+                };
                 report(
                     format!("no node that responds has a copy of {} files of {owners}: see {remedy}", sum.absent),
                     None,
@@ -98,7 +96,7 @@ pub(super) async fn lacking(node: &Node) -> Vec<String> {
             Some(arrears) if arrears.below_majority.files == 0 => return None,
             Some(arrears) => format!("{} files are not yet on a majority of their nodes", arrears.below_majority.files),
         };
-        Some(format!("recordings of tenant {}: {state}", node.tenant_name(tenant).unwrap_or_default()))
+        Some(format!("{}: {state}", backlog::describe(node, tenant)))
     };
     tenants.into_iter().filter_map(reason).collect()
 }

@@ -6,7 +6,7 @@ use super::s3_server::open_blobs;
 use crate::config::Config;
 use crate::keys::data_keys;
 use anyhow::{Context as _, bail, ensure};
-use archive::Archive;
+use archive::LocalArchive;
 use backup::Chain;
 use backup::TierConfig;
 use backup::restore::buckets::Buckets;
@@ -131,15 +131,18 @@ impl Job<'_> {
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
         let files = data_keys::open(config, data_keys::root_key(config)?.as_ref(), &entropy)?;
         let engine = RocksEngine::open(data, Options { files: files.clone(), ..Options::default() })?;
-        let archive =
-            config.archive.enabled.then(|| Archive::open_with(&data.join(siem::search::archiver::FOLDER), &files));
+        let archive = chain
+            .archive
+            .is_some()
+            .then(|| LocalArchive::open_with(&data.join(siem::search::archiver::FOLDER), &files));
         let (archive, now_ms) = (archive.transpose()?.map(Arc::new), SystemClock::new().wall_ms());
         let target =
             Target { engine: &engine, archive, cluster: Some(cluster), entropy: &SystemEntropy, now_ms, is_trial };
         let restored = region::rebuild(source, chain, &target, progress)?;
         let mut restored = Restored { had_private_key: has_private_key, ..restored };
         if let Some(buckets) = Buckets::find(source, chain, &engine)? {
-            let disk = open_blobs(config, &files)?.context(NO_ROOT_KEY)?;
+            ensure!(files.key().is_some() || !buckets.has_recordings(), NO_ROOT_KEY);
+            let disk = open_blobs(config)?;
             // A trial must not touch the objects of its original.
             let storage = config.object_storage.as_ref().filter(|_| !is_trial);
             let open = |to: &TierConfig| to.open_store(&cluster.name, &source.catalog.region);

@@ -18,10 +18,9 @@ use crate::config::Config;
 use crate::keys::data_keys;
 use crate::keys::rotation::Keys;
 use crate::start::{Disk, Running, Start};
-use crate::topics::{Settings, Topics};
+use crate::topics::Settings;
 use anyhow::{Context, bail};
 use backup::restore::region;
-use backup::schedule::Events;
 use consensus::Timing;
 use encryption::Files;
 use iam::access::uses;
@@ -104,7 +103,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let engine = open_engine(&prepared, &files)?;
     let rocks = Arc::clone(&engine);
     // The engine has locked the data folder by now, so no other node is writing blobs there.
-    let blobs = s3_server::open_blobs(&prepared.config, &files)?;
+    let blobs = s3_server::open_blobs(&prepared.config)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let (_, member) = prepared.cluster.node_named(&prepared.config.node).context("the configuration was checked")?;
     let (own, sockets) = (member.id, prepared.config.sockets(member));
@@ -127,7 +126,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         topology::follow::fetch(&*link, &known, own).await;
         prepared.cluster = stored_topology::present(&known.get(), &prepared.cluster, &prepared.config.node)?;
     }
-    if blobs.is_none() && (is_joining || has_lost_disk) {
+    if files.key().is_none() && (is_joining || has_lost_disk) {
         s3_server::refuse_buckets(&*link, &known.get(), own).await?;
     }
     link.run_bulk_on(s3_threads.clone());
@@ -166,9 +165,6 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let (node, topics) = (Arc::clone(&running.node), Arc::clone(&running.topics));
     let archive_section = crate::settings::own::archive_section(&config)?;
     topics.topology.archive_section.get_or_init(|| archive_section);
-    let search = Arc::clone(&topics.search);
-    let lacks_archive = move || search.opened.get().is_none() || search.is_awaited() && !search.is_remote();
-    topics.topology.lacks_archive.get_or_init(|| Box::new(lacks_archive));
     let renewed = certificates::Certificates::start(&topics, &link, &certificate, &config)?;
     upkeep.spawn(Arc::clone(&renewed).run());
     upkeep.spawn(tasks::measure_disk(Arc::clone(&node), config.data.clone()));
@@ -205,8 +201,12 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     }
     // The node has its data: records that in the data folder, and completes the topics before the API opens.
     folder_state.mark_started(&node.cluster(), &config.node)?;
-    let lacks_events = is_joining || folder_state.mode == StartMode::Lost;
-    open_archive(&topics, &config, &files, lacks_events).context("the archive of events")?;
+    let folders = archiver::Folders {
+        data: &config.data,
+        blobs: config.data.join(super::folders::RECORDINGS),
+        encryption: &files,
+    };
+    topics.open_archive(&config.archive, Some(folders), Default::default()).await.context("the archive of events")?;
     let unconfirmed = super::last_contact::elapsed(&config.data, node.world.clock.wall_ms());
     node.auth.confirmation.get_or_init(|| Confirmation::new(config.sessions.when_cut_off).after(unconfirmed));
     if let Some(socket) = &config.recordings.scanner {
@@ -377,7 +377,7 @@ fn start_parameters(
     addresses: &Arc<Addresses>,
     rules: watch::Receiver<RuleSnapshot>,
     files: &Files,
-    blobs: Option<Arc<dyn blobs::files::Files>>,
+    blobs: Arc<dyn blobs::files::Files>,
 ) -> Start {
     let config = &prepared.config;
     let (raft, cluster) = (config.raft, Arc::new(prepared.cluster.clone()));
@@ -400,7 +400,8 @@ fn start_parameters(
             addresses: Some(Arc::clone(addresses)),
             sinks: Vec::new(),
             backup: prepared.backup.clone(),
-            blobs,
+            blobs: Some(blobs),
+            has_root_key: files.key().is_some(),
             folder: Some(config.data.clone()),
         },
         journals: Arc::new(DiskJournals { folder: config.data.join("reads"), files: files.clone() }),
@@ -471,16 +472,5 @@ fn check_groups(data: &Path, described: u16, log: &dyn storage::Log) -> anyhow::
         let before = if written > described { "more".into() } else { format!("groups = {written}") };
         bail!("{}: groups = {described}; the data was written with {before}", data.display());
     }
-    Ok(())
-}
-
-/// Opens the archive of events if it is enabled, and hands it to searches and backups.
-fn open_archive(topics: &Topics, config: &Config, files: &Files, has_lost: bool) -> anyhow::Result<()> {
-    let open = || archiver::open(&topics.node, &config.archive, &config.data, files, has_lost);
-    let opened = config.archive.enabled.then(open).transpose()?;
-    let events = topics.search.opened.get_or_init(|| opened).as_ref();
-    let events =
-        events.map(|one| Events { archive: Arc::clone(&one.archive), is_awaited: Arc::clone(&one.is_awaited) });
-    topics.backups.events.get_or_init(|| events);
     Ok(())
 }

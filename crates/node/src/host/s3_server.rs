@@ -10,15 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
 
-/// Opens the store of blobs. A node that does not encrypt its state has none, because that state has their keys.
-pub(super) fn open_blobs(config: &Config, files: &encryption::Files) -> anyhow::Result<Option<Arc<dyn Files>>> {
-    if files.key().is_none() {
-        return Ok(None);
-    }
+pub(super) fn open_blobs(config: &Config) -> anyhow::Result<Arc<dyn Files>> {
     let folder = config.data.join(super::folders::RECORDINGS);
     let reserve_bytes = config.recordings.reserve_mib.map(|mib| u64::from(mib) << 20);
     let disk = Disk::open(&folder, reserve_bytes).with_context(|| folder.display().to_string())?;
-    Ok(Some(Arc::new(disk)))
+    Ok(Arc::new(disk))
 }
 
 /// Keeps an empty node without a root key from a cluster with recordings.

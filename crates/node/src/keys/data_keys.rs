@@ -2,7 +2,7 @@
 
 use crate::config::{Config, RootKeyLocation};
 use anyhow::{Context, bail};
-use archive::Archive;
+use archive::LocalArchive;
 use encryption::key_file::{self, FILE, KeyFile};
 use encryption::{Files, RootKey};
 use model::entropy::Entropy;
@@ -76,10 +76,9 @@ fn note_root_key(config: &Config) -> anyhow::Result<()> {
 
 /// Encrypts tables and archived events from before the encryption, one after another, and ends when there are none.
 pub(crate) async fn encrypt_old(engine: Arc<RocksEngine>, node: Arc<Node>, search: Arc<Search>) {
-    let archive = search.archive().map(|worker| Arc::clone(&worker.archive));
     let mut count = 0;
     loop {
-        match encrypt_all(&engine, archive.as_ref(), &node).await {
+        match encrypt_all(&engine, search.archive().and_then(|worker| worker.local()).as_ref(), &node).await {
             Ok(0) if count > 0 => return tracing::info!(files = count, "all data of this node is encrypted"),
             Ok(0) => return,
             // Compaction may have written a plain table meanwhile, so the next round checks again.
@@ -93,7 +92,11 @@ pub(crate) async fn encrypt_old(engine: Arc<RocksEngine>, node: Arc<Node>, searc
 }
 
 /// Encrypts all plain files, and returns their number.
-async fn encrypt_all(engine: &Arc<RocksEngine>, archive: Option<&Arc<Archive>>, node: &Node) -> anyhow::Result<usize> {
+async fn encrypt_all(
+    engine: &Arc<RocksEngine>,
+    archive: Option<&Arc<LocalArchive>>,
+    node: &Node,
+) -> anyhow::Result<usize> {
     let same = Arc::clone(engine);
     let tables = blocking(move || same.plain_tables()).await??;
     let files = match archive.cloned() {

@@ -89,8 +89,8 @@ impl Keys {
         let due = self.node.control().rotations_due(self.node.local.id);
         let Some((last, _)) = due.first() else { return Ok(()) };
         if due.iter().any(|(id, rotation)| rotation.destroys && *id > progress.compacted) {
-            self.compact().await?;
             self.erase_archives(&mut progress.destroyed).await?;
+            self.compact().await?;
             progress.compacted = *last;
         }
         let keys = Arc::clone(self);
@@ -154,15 +154,22 @@ impl Keys {
         Ok(())
     }
 
-    /// Removes the archived events and the keys of erased tenants, unless they are under a legal hold.
+    /// Waits until the archive has no events of erased tenants, unless they are under a legal hold. The keys of its files
+    /// go with their rows; a node's own archive has one for each tenant.
     async fn erase_archives(&self, destroyed: &mut Vec<String>) -> anyhow::Result<()> {
         let (Some(worker), control) = (self.search.archive(), self.node.control()) else { return Ok(()) };
         for erasure in control.erasures.values() {
             let Some(name) = self.node.tenant_name(erasure.tenant) else { continue };
-            let is_held = worker.config.holds.iter().any(|hold| hold.tenant == name);
-            if erasure.subject == Subject::Tenant && erasure.ended_ms.is_some() && !is_held {
-                let (archive, now_ms) = (Arc::clone(&worker.archive), self.node.world.clock.wall_ms());
-                destroyed.extend(blocking(move || archive.erase(&name, now_ms)).await??);
+            if erasure.subject != Subject::Tenant || erasure.ended_ms.is_none() {
+                continue;
+            }
+            let until = tokio::time::Instant::now() + PAUSE;
+            while !self.search.has_erased(&name).await? {
+                ensure!(tokio::time::Instant::now() < until, "the archive still has events of an erased tenant");
+                tokio::time::sleep(POLL).await;
+            }
+            if let Some(local) = worker.local().filter(|_| worker.config.holds.iter().all(|hold| hold.tenant != name)) {
+                destroyed.extend(blocking(move || local.erase(&name)).await??);
             }
         }
         Ok(())

@@ -289,7 +289,7 @@ impl Running {
     }
 }
 
-/// Works on indexes, and from the first bucket on also on recordings.
+/// Works on indexes, and on blobs once there may be any.
 ///
 /// The task of indexes wakes up for every change of the control plane, so the wait for a bucket needs no waker. Tokio
 /// draws a random number for each wait on a `watch`, which would change the simulated runs of clusters without buckets.
@@ -299,8 +299,7 @@ async fn run_indexes_and_recordings(recordings: Arc<Recordings>) {
     let first_bucket = std::future::poll_fn(move |_| {
         let control = node.control();
         let is_changed = checked.replace(control.version) != Some(control.version);
-        let has_bucket = is_changed && control.table_details.values().any(|details| details.bucket.is_some());
-        if has_bucket { Poll::Ready(()) } else { Poll::Pending }
+        if is_changed && replica::backlog::has_blobs(&control) { Poll::Ready(()) } else { Poll::Pending }
     });
     let recordings = async move {
         if !recordings.repair.has_files().await {

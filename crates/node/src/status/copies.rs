@@ -17,8 +17,8 @@ impl Examiner {
     /// Examines the region's copies. Returns the text for the case that all is well.
     pub(super) async fn copies(&self, found: &mut Findings, status: &ClusterStatus) -> &'static str {
         let (node, topology) = (&self.node, self.node.topology());
-        let recordings = format!("recordings in region {}", status.region);
-        if status.stuck.iter().any(|one| one.what == recordings)
+        let files = ["recordings", "archived events"].map(|kind| format!("{kind} in region {}", status.region));
+        if status.stuck.iter().any(|one| files.contains(&one.what))
             || !missing::reasons(node, |region| region == node.region.id).is_empty()
         {
             found.add(Critical, "copies", "some data is missing, or lacks copies", "see the findings of replication");
@@ -62,7 +62,12 @@ impl Examiner {
             let request = Backlog { epoch: 0, scope: Scope::All };
             let all = request.ask(node, running.iter().map(|one| one.id).collect()).await;
             if tenants.iter().any(|id| all.get(id).is_none_or(|arrears| arrears.is_partial)) {
-                found.add(Unknown, "copies", "the recordings are not compared with their files yet", "holdfast status");
+                found.add(
+                    Unknown,
+                    "copies",
+                    "the recordings and archived events are not compared with their files yet",
+                    "holdfast status",
+                );
             }
         }
         match is_single {
@@ -77,24 +82,40 @@ impl Examiner {
         let OwnFiles { unchecked, lost_bytes, damaged } =
             self.overview.recordings.repair.own_files().unwrap_or_default();
         if let Some(why) = unchecked {
-            add(Unknown, format!("its recordings {why}"), "holdfast status");
+            add(Unknown, format!("its files {why}"), "holdfast status");
         }
         if lost_bytes > 0 {
-            let text = format!("{lost_bytes} bytes of recordings have vanished from its disk lately");
+            let text = format!("{lost_bytes} bytes of recordings or events have vanished from its disk lately");
             add(Warning, text, "find out what deletes them; the node fetches them again from other copies");
         }
         if damaged > 0 {
-            add(Warning, format!("{damaged} of its files of recordings are damaged"), check);
+            add(Warning, format!("{damaged} of its files of recordings or events are damaged"), check);
         }
-        if let Some(broken @ 1..) = self.search.archive().map(|worker| worker.archive.broken().len()) {
-            let next = "check the disk; searches and backups lack their events until another node has sent them";
-            add(Warning, format!("{broken} files of its archive of events are damaged"), next);
+        if let Some(worker) = self.search.archive() {
+            if let broken @ 1.. = worker.broken(&self.node).len() {
+                let next = "see holdfast events status; searches name these files, and lack their events";
+                add(Warning, format!("{broken} files of its archive of events are damaged or given up"), next);
+            }
+            if let Some(why) = worker.failure() {
+                add(Warning, format!("events cannot be archived: {why}"), "make room, or start the missing nodes");
+            }
+            if let Some(why) = worker.handover_failure() {
+                add(
+                    Warning,
+                    format!("its archive of events is not handed over: {why}"),
+                    "see docs/operate/upgrades.md",
+                );
+            }
+            if worker.is_nearly_full(&self.node) {
+                let text = "its archive of events is nearly full, and then deletes days before they expire";
+                add(
+                    Warning,
+                    text.into(),
+                    "raise archive.max_bytes or shorten the retention; see holdfast events status",
+                );
+            }
         }
-        if self.search.archive().is_some_and(|worker| worker.is_nearly_full(&self.node)) {
-            let text = "its archive of events is nearly full, and then deletes days before they expire";
-            add(Warning, text.into(), "raise archive.max_bytes or shorten the retention; see holdfast events status");
-        }
-        found.otherwise_well("files", "this process has seen no recording vanish lately, and found no damaged file");
+        found.otherwise_well("files", "this process has seen no file vanish lately, and found no damaged file");
         if let Some(report) = self.overview.recordings.repair.objects() {
             objects(found, report);
         }
@@ -122,28 +143,30 @@ fn objects(found: &mut Findings, report: ObjectsReport) {
     let ObjectsReport { location, stubs, objects, access, lost, obstacles } = report;
     let mut add = |level, text: String, next| found.add(level, "files", text, next);
     let Some(location) = location else {
-        let text = format!("{} of its recordings are in object storage, which is no longer configured", stubs.files);
+        let text = format!("{} of its files are in object storage, which is no longer configured", stubs.files);
         return add(Critical, text, "set [object_storage] again; bring_back = true returns the files to the disks");
     };
     match (access, objects) {
         (Some(Err(error)), _) => {
             let level = if stubs.files > 0 { Critical } else { Warning };
-            add(level, format!("the object store fails: {error}"), "check the store and [object_storage]");
+            add(
+                level,
+                format!("the object store fails at {location}: {error}"),
+                "check the store and [object_storage]",
+            );
         }
         (Some(Ok(())), Some(objects)) if stubs.files == 0 => {
             add(
                 StatusLevel::Ok,
-                format!("none of its recordings is in {location}; its last check found {objects} objects"),
+                format!("none of its files is in {location}; its last check found {objects} objects"),
                 "",
             );
         }
-        (Some(Ok(())), Some(_)) => {
-            add(StatusLevel::Ok, format!("{} of its recordings are in {location}", stubs.files), "")
-        }
+        (Some(Ok(())), Some(_)) => add(StatusLevel::Ok, format!("{} of its files are in {location}", stubs.files), ""),
         _ => add(Unknown, format!("the objects in {location} are not checked yet"), "holdfast status"),
     }
     if lost > 0 {
-        let next = "check object_storage.to; if no other region replaces them, run holdfast restore recordings";
+        let next = "check object_storage.to; if no other region replaces them, see docs/operate/object-storage.md";
         add(Critical, format!("{lost} of its objects in {location} are lost or damaged"), next);
     }
     for obstacle in obstacles {

@@ -188,7 +188,7 @@ impl Fixture {
     }
 }
 
-fn ingest() -> Ingest {
+pub(crate) fn ingest() -> Ingest {
     Ingest { events: Vec::new(), dedup: DedupKey::Off, draft: AuditDraft::new(audit::Action::Ingest) }
 }
 
@@ -232,6 +232,7 @@ pub(crate) fn start_of(
             sinks: Vec::new(),
             backup: None,
             blobs: Some(Arc::new(blobs::files::Memory::new(Arc::new(Virtual(began))))),
+            has_root_key: true,
             folder: None,
         },
         journals: Arc::new(MemoryJournals::default()),

@@ -12,7 +12,6 @@ use recordings::objects::{NewObject, Precondition};
 use serde_json::Value::Null;
 use serde_json::{Value, json};
 use siem::ingest::topology::DeadLetterAudit;
-use siem::search::worker::ArchiveWorker;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -342,22 +341,16 @@ async fn a_legal_hold_keeps_conflicts_and_audit_entries_beyond_their_periods() {
 
 #[tokio::test(start_paused = true)]
 async fn the_agreement_and_a_legal_hold_reach_the_archive_and_dead_letters() {
-    let (alice, folder) = (instructed().await, tempfile::tempdir().unwrap());
-    let archive = ArchiveWorker {
-        archive: archive::Archive::open(folder.path()).unwrap().into(),
-        jobs: archive::job::Jobs::default(),
-        starts: tokio::sync::Semaphore::new(1),
-        config: siem::config::ArchiveConfig::default(),
-        is_awaited: Arc::default(),
-    };
+    let alice = instructed().await;
+    let archive = alice.topics.search.archive().unwrap();
     let letters = DeadLetterAudit(Arc::clone(&alice.node));
     assert_eq!(letters.cutoff_ms("acme"), 0);
     put(&alice, "platform", ("safeguard", "retention"), "").await;
     put(&alice, "acme", ("agreement", "dpa"), "purposes=work categories=contact regions=eu event_retention=5d").await;
-    assert_eq!(archive.policy(&alice.node).tenants["acme"], 5);
+    assert_eq!(archive.policy(&alice.node).unwrap().tenants["acme"], 5);
     assert_eq!((alice.node.now_ms() - letters.cutoff_ms("acme")) / DAY_MS, 5);
     ok(&alice.of("carol"), "PATCH /v1/retention", json!({"holds": [{"tenant": "acme", "reason": "file 7"}]})).await;
-    assert_eq!(&*archive.policy(&alice.node).holds[0].tenant, "acme");
+    assert_eq!(&*archive.policy(&alice.node).unwrap().holds[0].tenant, "acme");
     assert_eq!(letters.cutoff_ms("acme"), 0);
 }
 

@@ -2,7 +2,6 @@
 
 use crate::fixture::{Client, RULES, until};
 use serde_json::{Value, json};
-use std::sync::Arc;
 
 #[tokio::test(start_paused = true)]
 async fn events_are_taken_all_or_none() {
@@ -62,12 +61,8 @@ async fn files_of_a_log_have_one_address_each() {
 #[tokio::test(start_paused = true)]
 async fn events_of_the_past_are_searched_and_jobs_asked_for() {
     let client = Client::start("carol").await;
-    let _archiver = tokio::spawn(siem::search::archiver::run(Arc::clone(&client.topics.search)));
     let event = |number| json!({"class_uid": 3002, "user": {"name": "ann"}, "message": format!("login {number}")});
     assert_eq!(client.post("/v1/events", (0..13).map(event).collect()).await.status, 202);
-    let archive = &client.topics.search.archive().unwrap().archive;
-    until(async || (archive.next("events/eu") >= siem::ingest::streams::head(&client.node, "events/eu")).then_some(()))
-        .await;
     let search = async |body: Value| client.post("/v1/events/search", body).await;
     let done = search(json!({"query": "user:ann"})).await;
     assert_eq!(

@@ -180,6 +180,7 @@ impl Client {
             sinks: Vec::new(),
             backup: None,
             blobs: Some(Arc::new(blobs::files::Memory::new(Arc::clone(&clock)))),
+            has_root_key: true,
             folder: None,
         };
         let carol = account("carol", TenantId::PLATFORM, &[Role::PlatformAdmin, Role::Soc, Role::Auditor]);
@@ -208,8 +209,7 @@ impl Client {
         let (node, topics) = (Arc::clone(&running.node), Arc::clone(&running.topics));
         let (folder, files, config) = (tempfile::tempdir().unwrap(), encryption::Files::plain(), Default::default());
         let data = folder.path().to_owned();
-        let archive = siem::search::archiver::open(&node, &Default::default(), &data, &files, false).unwrap();
-        topics.search.opened.get_or_init(|| Some(archive));
+        topics.open_archive(&Default::default(), None, Default::default()).await.unwrap();
         let gate = pipeline::gate::Gate::new(pipeline::gate::Passage::Open);
         let intake = Intake::load(&config, (&data, &files), Arc::default(), &clock, &gate).unwrap();
         let pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await.unwrap();

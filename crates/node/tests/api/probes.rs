@@ -155,7 +155,7 @@ async fn the_probe_of_recordings_fails_for_an_unrecorded_listen_and_without_a_ro
     assert_eq!(result.state, CheckState::Failed, "{}", result.detail);
     assert!(result.detail.contains("action=recording.listen&actor={login:service}"), "{}", result.detail);
 
-    let topic = ::recordings::Recordings::new(Arc::clone(&client.node), None);
+    let topic = ::recordings::Recordings::new(Arc::clone(&client.node), None, false);
     let keyless = Prober::new(Arc::clone(&client.node), Arc::new(topic));
     keyless.connect(|| Some(api::Router::new()));
     let finding = keyless.attempt(find(&result.name).unwrap()).await.unwrap();

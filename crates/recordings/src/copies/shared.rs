@@ -31,6 +31,8 @@ const LINGERING_MAX: usize = 64;
 pub(super) struct Shared {
     pub(super) node: Arc<Node>,
     pub(super) files: Option<Arc<dyn Files>>,
+    /// Without it, the node keeps no recordings: its groups would store their keys unencrypted.
+    pub(super) has_root_key: bool,
     pub(super) storage: watch::Sender<Option<Arc<ObjectStorage>>>,
     /// The files that are being written on this node.
     pub(super) arriving: Mutex<Vec<Arc<Arrival>>>,
@@ -55,9 +57,10 @@ enum Local {
 }
 
 impl Shared {
-    pub(super) fn new(node: Arc<Node>, files: Option<Arc<dyn Files>>) -> Self {
+    pub(super) fn new(node: Arc<Node>, files: Option<Arc<dyn Files>>, has_root_key: bool) -> Self {
         Self {
             node,
+            has_root_key: has_root_key && files.is_some(),
             files,
             storage: watch::Sender::new(None),
             arriving: Mutex::default(),
@@ -71,6 +74,9 @@ impl Shared {
 
     /// Returns whether a region may have a blob. None may have those of an unknown tenant.
     pub(super) fn may_have(&self, name: BlobName, region: RegionId) -> bool {
+        if name.is_archive() {
+            return region == self.node.region.id;
+        }
         let control = self.node.control();
         control.tenants.get(&name.tenant).is_some_and(|tenant| control.topology.receives(tenant, region))
             || self.node.home().machine.has(defects::BYTES_ABROAD)
@@ -87,7 +93,9 @@ impl Shared {
         let own = self.node.local.id;
         let state = self.node.known.with(|topology| topology.state_of(own));
         let is_emptied = matches!(state, Some(NodeState::Draining | NodeState::Leaving) | None);
-        self.may_have(name, self.node.region.id) && (!is_emptied || self.is_holder(name, own))
+        self.may_have(name, self.node.region.id)
+            && (self.has_root_key || name.is_archive())
+            && (!is_emptied || self.is_holder(name, own))
     }
 
     /// Returns whether a node is one of this region that shall keep a blob.

@@ -50,7 +50,7 @@ impl Sources {
             order.sort_by_key(|node| *node != own);
         }
         for region in regions_of(copies, name) {
-            if region != here && shared.may_travel(name, region, here) {
+            if region != here && !name.is_archive() && shared.may_travel(name, region, here) {
                 order.extend(shared.candidates(name, region));
             }
         }

@@ -31,6 +31,8 @@ pub struct Policy {
     pub recipient: Option<String>,
     /// Whether requests go to another machine without TLS.
     pub is_exposed: bool,
+    /// The age at which files of the archive of events move out.
+    pub archive_days: Option<u32>,
     /// Whether all blobs return to the disks.
     pub brings_back: bool,
     /// Whether this node only reads, because it is a copy of one that owns the objects.
@@ -40,8 +42,11 @@ pub struct Policy {
 impl Policy {
     /// Returns the age at which the blobs of a bucket move out. `None` means that they belong on the disks.
     pub fn age_ms(&self, control: &Control, tenant: TenantId, bucket: TableId) -> Option<u64> {
-        let days = control.details(tenant, bucket)?.limits.move_out_days.filter(|_| !self.brings_back)?;
-        Some(u64::from(days) * DAY_MS)
+        let days = match (tenant, bucket) {
+            replica::backlog::ARCHIVE => self.archive_days,
+            _ => control.details(tenant, bucket)?.limits.move_out_days,
+        };
+        days.filter(|_| !self.brings_back).map(|days| u64::from(days) * DAY_MS)
     }
 
     /// Fails with the reason if the store may not get blobs of a tenant.

@@ -41,7 +41,7 @@ impl Copies {
     /// Begins a blob, whose file has `sealed_size` bytes if that is known. Returns once a majority has room for it.
     pub async fn create(&self, name: BlobName, sealed_size: Option<u64>) -> Result<Writer> {
         let (shared, region) = (Arc::clone(&self.shared), self.shared.node.region.id);
-        if shared.files.is_none() {
+        if !shared.has_root_key && !name.is_archive() {
             let detail = "this node has no root key, and stores no recordings without one: set up encryption at rest";
             return Err(Error::BucketState(detail.into()));
         }

@@ -123,8 +123,8 @@ impl Restore<'_> {
         let (node, (name, blob)) = (self.rows.node, self.blobs(&[id]).await?.remove(0));
         let disk = |error| Error::unavailable(format!("this node cannot store the file: {error}"));
         let other = || Error::Invalid("these are not the bytes of the recording".into());
-        let files =
-            self.topic.copies.files().cloned().ok_or_else(|| Error::unavailable("this node has no root key"))?;
+        let files = self.topic.copies.files().cloned().filter(|_| self.topic.copies.has_root_key());
+        let files = files.ok_or_else(|| Error::unavailable("this node has no root key"))?;
         let (mut sealer, mut left) = (Sealer::new(&keys::of_blob(&self.rows, id, &blob).await?), blob.size);
         let mut file = aside(move || files.create(name, Some(sealed_size(left)))).await?.map_err(disk)?;
         while let Some(piece) = bytes.try_next().await? {

@@ -2,6 +2,7 @@
 //! condemn a file, and a missing row counts only where all rows of the tenant have arrived.
 
 use super::placement::Bucket;
+use crate::archive::FileRow;
 use crate::row::{Blob, Part, Row, Version};
 use blobs::{BlobName, Id};
 use machine::control::Control;
@@ -11,6 +12,7 @@ use machine::keys;
 use model::codec::decode;
 use model::{PartitionId, Record, RegionId, TenantId, VersionVector};
 use replica::Node;
+use replica::backlog::ARCHIVE;
 use replica::call::{Call, Calls};
 use replica::wait::reach;
 use serde::{Deserialize, Serialize};
@@ -132,6 +134,11 @@ fn is_gone(control: &Control, (tenant, bucket): Bucket, here: RegionId) -> bool 
 pub(super) async fn ask(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, Fate> {
     let mut fates = BTreeMap::new();
     for (bucket, names) in by_bucket(names) {
+        if bucket == ARCHIVE {
+            let fate = |row: Option<FileRow>| row.map_or(Fate::Missing, |row| Fate::Live(row.blob()));
+            fates.extend(archive_rows(node, names).await.into_iter().map(|(name, row)| (name, fate(row))));
+            continue;
+        }
         if is_gone(&node.control(), bucket, node.region.id) {
             // A node that has rejoined passes through earlier states of the control plane.
             if node.confirmed_now().await.is_some() && is_gone(&node.control(), bucket, node.region.id) {
@@ -147,15 +154,31 @@ pub(super) async fn ask(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, F
     fates
 }
 
-/// Like [`ask`], but returns only live blobs, each with the time of its upload.
-pub(super) async fn ask_uploads(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, (Blob, u64)> {
+/// Returns the rows of files of the archive; nothing if this node cannot read the latest state.
+async fn archive_rows(node: &Node, names: Vec<BlobName>) -> Vec<(BlobName, Option<FileRow>)> {
+    if !replica::wait::is_current(&node.home().group).await {
+        return Vec::new();
+    }
+    let space = node.home().machine.read_space();
+    let read = move || names.into_iter().map(|name| Ok((name, FileRow::read(&*space, name.id)?))).collect();
+    replica::wait::aside(read).await.ok().and_then(io::Result::ok).unwrap_or_default()
+}
+
+/// Like [`ask`], but returns only live blobs, each with the time from which its age counts, and with its owner.
+pub(super) async fn ask_uploads(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, (Blob, u64, TenantId)> {
     let mut uploads = BTreeMap::new();
     for (bucket, names) in by_bucket(names) {
+        if bucket == ARCHIVE {
+            let rows = archive_rows(node, names).await.into_iter().filter_map(|(_, row)| row);
+            uploads.extend(rows.map(|row| (row.name(), (row.blob(), row.since_ms(), row.owner(&node.control())))));
+            continue;
+        }
         let request = ReadUploads(bucket, names.iter().map(|name| name.id).collect());
         if !is_gone(&node.control(), bucket, node.region.id)
             && let Ok(found) = node.call_holder(node.group_of(bucket.0), &request).await
         {
-            uploads.extend(names.into_iter().zip(found).filter_map(|(name, upload)| Some((name, upload?))));
+            let live = names.into_iter().zip(found).filter_map(|(name, upload)| Some((name, upload?)));
+            uploads.extend(live.map(|(name, (blob, created_ms))| (name, (blob, created_ms, name.tenant))));
         }
     }
     uploads

@@ -234,7 +234,7 @@ impl Holder {
         (self.is_running() && self.copies.files().is_some() && (from == here || is_planted)).then_some(())?;
         let (mut ended, mut queued) = (self.ended.subscribe(), Vec::<Option<BlobName>>::new());
         for (name, blob) in blobs {
-            let is_allowed = is_planted || self.receives(name.tenant, here);
+            let is_allowed = is_planted || name.is_archive() || self.receives(name.tenant, here);
             // A failure that took longer than the last request is told first, so that another holder is tried.
             let has_failed = self.state.lock().failed.remove(&name);
             queued.push((is_allowed && !has_failed && self.enqueue(name, blob, is_urgent)).then_some(name));
@@ -299,7 +299,7 @@ impl Holder {
             state.has_recovered |= state.damaged.remove(&name) && verdict == Verdict::Intact;
         } else if state.damaged.len() < NAMES_MAX && state.damaged.insert(name) {
             state.lost_objects.extend((verdict == Verdict::ObjectLost).then_some(name));
-            tracing::error!(%name, "a copy of a recording is damaged");
+            tracing::error!(%name, "a copy of a file is damaged");
             self.count("damaged");
             state.suspected.insert(name, true);
             self.has_suspect.notify_one();

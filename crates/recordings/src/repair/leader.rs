@@ -6,6 +6,7 @@ use super::fate::{joined, record};
 use super::mend::{BATCH, Mender, Need};
 use super::placement::{Bucket, Placement};
 use super::queue::{Basis, Entry, Queue};
+use crate::archive::{FileRow, Head, Journal};
 use crate::row::Row;
 use blobs::place::holders;
 use blobs::{BlobName, Id};
@@ -18,7 +19,7 @@ use machine::regions::residence::{Fill, Role};
 use model::{GroupId, PartitionId, RegionId, TenantId, VersionVector};
 use parking_lot::Mutex;
 use replica::Node;
-use replica::backlog::{self, Arrears, Backlog, Scope};
+use replica::backlog::{self, ARCHIVE, Arrears, Backlog, Scope};
 use replica::wait::aside;
 use replication::Change;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,8 @@ const PAGE_PAUSE: Duration = Duration::from_millis(10);
 /// The time for which a request about one tenant waits for its blobs.
 const TENANT_WAIT: Duration = Duration::from_secs(2);
 
+type Page = (usize, Vec<Entry>, Option<String>);
+
 /// The facts about a partition that change when rows come or go without the change log.
 #[derive(PartialEq, Eq)]
 struct Source {
@@ -56,6 +59,8 @@ struct State {
     placement: Placement,
     /// The partitions with buckets that this node leads, with the changes that it has followed.
     partitions: BTreeMap<PartitionId, (Source, VersionVector)>,
+    /// The last commit of the archive that this node has followed as the leader.
+    archive_epoch: Option<u64>,
     queue: Queue,
     /// The blobs that are left out because their loss is accepted, and the version of the control plane that says so.
     given_up: (BTreeSet<BlobName>, u64),
@@ -135,7 +140,7 @@ impl Leader {
     pub(super) fn absent_files(&self, tenant: TenantId) -> Vec<([u8; 16], String)> {
         let state = self.state.lock();
         let names = state.queue.absent().filter(|name| name.tenant == tenant);
-        names.map(|name| (name.id.0, format!("{:02x}/{name}", name.slot()))).collect()
+        names.map(|name| (name.id.0, name.path())).collect()
     }
 
     pub(super) fn is_settled(&self) -> bool {
@@ -195,13 +200,19 @@ impl Leader {
         }
         let (mut buckets, mut partitions) = (BTreeMap::new(), BTreeSet::new());
         for (tenant, bucket) in backlog::buckets(&control, node.region.id) {
-            if node.data_of(tenant).group.is_leader() && node.serves(tenant) {
+            if !node.data_of(tenant).group.is_leader() || !node.serves(tenant) {
+                continue;
+            }
+            if (tenant, bucket) == ARCHIVE {
+                buckets.insert(ARCHIVE, Basis { regions: Vec::new(), copied: Some(VersionVector::new()) });
+            } else {
                 buckets.insert((tenant, bucket), basis(node, &control, tenant)?);
                 partitions.insert(node.partition_of(tenant));
             }
         }
         state.queue.watch(buckets);
         state.partitions.retain(|partition, _| partitions.contains(partition));
+        self.read_journal(state)?;
         let mut has_more = false;
         for partition in partitions {
             has_more |= self.read_changes(state, partition)?;
@@ -210,6 +221,38 @@ impl Leader {
             self.may_pass.notify_one();
         }
         Ok(has_more)
+    }
+
+    /// Queues the new files of the archive, whose last copy their writer has not waited for.
+    fn read_journal(&self, state: &mut State) -> io::Result<()> {
+        if !state.queue.has_bucket(ARCHIVE) {
+            state.archive_epoch = None;
+            return Ok(());
+        }
+        let space = self.node.home().machine.read_space();
+        let last = Head::read(&*space)?.map_or(0, |head| head.epoch);
+        // A new leader makes a pass.
+        for epoch in state.archive_epoch.unwrap_or(last) + 1..=last {
+            let Some(journal) = Journal::read(&*space, epoch)? else {
+                state.queue.void(|tenant| tenant == ARCHIVE.0);
+                break;
+            };
+            for id in journal.added {
+                let Some(mut entry) = FileRow::read(&*space, id)?.map(|row| self.archive_entry(&row)) else { continue };
+                (entry.need.found.has_majority, entry.due) = (true, entry.due + OWN_UPLOAD_WAIT);
+                state.queue.add(Entry { change: Some((self.node.region.origin(), epoch)), ..entry });
+                self.may_attempt.notify_one();
+            }
+            journal.removed.into_iter().for_each(|id| state.queue.remove(BlobName::in_archive(id)));
+        }
+        state.archive_epoch = Some(last);
+        Ok(())
+    }
+
+    fn archive_entry(&self, row: &FileRow) -> Entry {
+        let (need, since_ms) = (Need::new(row.name(), row.blob(), true), crate::archive::Label(row.id).written_ms());
+        let region = self.node.region.id;
+        Entry { need, recording: row.id, region, since_ms, change: None, attempts: 0, due: Instant::now() }
     }
 
     fn read_changes(&self, state: &mut State, partition: PartitionId) -> io::Result<bool> {
@@ -280,6 +323,9 @@ impl Leader {
 
     fn is_deleted(&self, name: BlobName) -> io::Result<bool> {
         let machine = &self.node.data_of(name.tenant).machine;
+        if name.is_archive() {
+            return Ok(FileRow::read(&*machine.read_space(), name.id)?.is_none());
+        }
         let is_deleted = record(machine, name)?.is_none_or(|record| !record.exists());
         Ok(is_deleted && machine.has_open(self.node.partition_of(name.tenant)))
     }
@@ -358,23 +404,35 @@ impl Leader {
         }
     }
 
-    /// Goes by the keys of rows, because a bucket may not have its index.
-    async fn pass(&self, (tenant, bucket): Bucket, round: u64) -> io::Result<()> {
+    /// Returns the number of rows in a page, their blobs, and the key after which the next page begins. It goes by the
+    /// keys of rows, because a bucket may not have its index.
+    async fn page(&self, (tenant, bucket): Bucket, after: Option<String>) -> io::Result<Page> {
+        let machine = Arc::clone(&self.node.data_of(tenant).machine);
+        let ended = |problem: api::problem::Problem| io::Error::other(problem.to_string());
+        if (tenant, bucket) == ARCHIVE {
+            let from = after.as_deref().and_then(Id::parse).map_or(Bound::Unbounded, Bound::Excluded);
+            let rows = aside(move || FileRow::page(&*machine.read_space(), from, BATCH)).await.map_err(ended)??;
+            let more = rows.get(BATCH - 1).map(|last| last.id.to_string());
+            return Ok((rows.len(), rows.iter().map(|row| self.archive_entry(row)).collect(), more));
+        }
+        let select = Select::Range { from: String::new(), to: None, after, limit: BATCH as u32 };
+        let page = aside(move || machine.read_local(tenant, bucket, &select)).await.map_err(ended)??;
+        let mut entries = Vec::<Entry>::new();
+        for (key, record) in &page.records {
+            match (Id::parse(key), Row::of_record(record)) {
+                (Some(id), Ok(row)) => entries.extend(self.entry(BlobName { id, tenant, bucket }, &row, None)),
+                (_, Err(error)) => tracing::error!(%error, %tenant, key, "a row of a bucket cannot be decoded"),
+                (None, Ok(_)) => {}
+            }
+        }
+        Ok((page.records.len(), entries, page.more))
+    }
+
+    async fn pass(&self, bucket: Bucket, round: u64) -> io::Result<()> {
         let mut after = None;
         loop {
             sleep(PAGE_PAUSE).await;
-            let machine = Arc::clone(&self.node.data_of(tenant).machine);
-            let select = Select::Range { from: String::new(), to: None, after, limit: BATCH as u32 };
-            let page = aside(move || machine.read_local(tenant, bucket, &select)).await;
-            let page = page.map_err(|problem| io::Error::other(problem.to_string()))??;
-            let mut entries = Vec::<Entry>::new();
-            for (key, record) in &page.records {
-                match (Id::parse(key), Row::of_record(record)) {
-                    (Some(id), Ok(row)) => entries.extend(self.entry(BlobName { id, tenant, bucket }, &row, None)),
-                    (_, Err(error)) => tracing::error!(%error, %tenant, key, "a row of a bucket cannot be decoded"),
-                    (None, Ok(_)) => {}
-                }
-            }
+            let (rows, entries, more) = self.page(bucket, after).await?;
             let mut needs: Vec<Need> = entries.iter().map(|entry| entry.need.clone()).collect();
             self.mender.persist(&mut needs).await;
             self.end_acceptances(&mut needs).await?;
@@ -383,8 +441,8 @@ impl Leader {
             if !left.is_empty() {
                 self.may_attempt.notify_one();
             }
-            let counts = self.state.lock().queue.add_page(((tenant, bucket), round), page.records.len(), left);
-            after = page.more;
+            let counts = self.state.lock().queue.add_page((bucket, round), rows, left);
+            after = more;
             if !counts || after.is_none() {
                 return Ok(());
             }

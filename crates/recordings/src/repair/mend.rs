@@ -149,7 +149,9 @@ impl Mender {
     }
 
     fn regions(&self, name: BlobName) -> Vec<RegionId> {
-        self.node.control().tenants.get(&name.tenant).map(|tenant| self.node.other_regions(tenant)).unwrap_or_default()
+        let control = self.node.control();
+        let owner = control.tenants.get(&name.tenant).filter(|_| !name.is_archive());
+        owner.map(|owner| self.node.other_regions(owner)).unwrap_or_default()
     }
 
     /// Returns the nodes to ask after the holders: all that could have a blob that no holder has, or else the holders

@@ -157,7 +157,9 @@ async fn examine(holder: &Holder, name: BlobName, fate: Fate) {
 async fn audit(holder: &Holder, name: BlobName) -> bool {
     let node = &*holder.node;
     let Some(rows) = Rows::of(node, name.tenant, name.bucket) else { return true };
-    let (tenant, resource) = (Some(rows.tenant.name.clone()), Some(rows.resource(&name.id.to_string())));
+    let resource =
+        if name.is_archive() { format!("archive/files/{}", name.id) } else { rows.resource(&name.id.to_string()) };
+    let (tenant, resource) = (Some(rows.tenant.name.clone()), Some(resource));
     let draft = AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(audit::Action::RecordingDamage) };
     node.record(name.tenant, draft).await.is_ok()
 }

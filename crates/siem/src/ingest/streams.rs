@@ -69,7 +69,7 @@ pub fn is_audit(stream: &str) -> bool {
 }
 
 /// Returns whether this node has a stream itself.
-pub(crate) fn is_local(node: &Node, stream: &str) -> bool {
+pub fn is_local(node: &Node, stream: &str) -> bool {
     group_of(stream).is_none_or(|group| node.holds(group))
 }
 

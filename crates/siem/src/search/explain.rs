@@ -1,6 +1,7 @@
 //! Explanations why an event is part of an alert. The event comes from the archive, under the permissions of a search.
 
 use super::Search;
+use super::jobs::unreachable_file;
 use super::scope::{ALL, Scope};
 use crate::types::{EventExplanation, FieldMatch, RuleMatch};
 use api::ApiResult;
@@ -8,7 +9,7 @@ use api::problem::Problem;
 use api::types::Who;
 use archive::merge::Merge;
 use archive::question::Progress;
-use archive::{Archive, Span, Tenants};
+use archive::{Archive, ArchiveError, Span, Tenants};
 use detection::normalise::normalise_for;
 use detection::report::{Explanation, Part, explain_all};
 use detection::{Alert, Event, EventSummary, SourceKind};
@@ -34,10 +35,11 @@ impl Search {
         let span = Span { from_ms: summary.time_ms, to_ms: summary.time_ms + 1 };
         let worker = self.worker()?;
         let _permit = worker.starts.acquire().await.map_err(|error| internal("nothing closes it", &error))?;
-        let archive = Arc::clone(&worker.archive);
+        self.read_latest(worker).await;
+        let archive = worker.archive();
         let found = tokio::task::spawn_blocking(move || find(&archive, &scope, span, &summary)).await;
         let found = found.map_err(|error| internal("an event could not be read", &error))?;
-        let (tenant, found) = found.ok_or(Problem::not_found("event"))?;
+        let (tenant, found) = found?.ok_or(Problem::not_found("event"))?;
         let request = serde_json::json!({"event": event});
         let searched = Tenants::one(&tenant);
         self.audit_search(who, audit::Action::EventsSearch, (&*tenant, &searched), (&request, span)).await?;
@@ -55,16 +57,20 @@ impl Search {
 }
 
 /// Returns an event with its tenant, if the archive yields it within [`FIND_WITHIN`] and the session may see it.
-fn find(archive: &Archive, scope: &Scope, span: Span, wanted: &EventSummary) -> Option<(Arc<str>, Event)> {
+fn find(archive: &Archive, scope: &Scope, span: Span, wanted: &EventSummary) -> ApiResult<Option<(Arc<str>, Event)>> {
     let progress = Progress::default();
     progress.limit(FIND_WITHIN);
     let events = Merge::new(archive.snapshot(&scope.tenants, span), span, &scope.audit, &progress);
-    events.take_while(|_| progress.end().is_ok()).find_map(|arrived| {
+    let found = events.take_while(|_| progress.end().is_ok()).find_map(|arrived| {
         let event = normalise_for(&arrived.raw, arrived.owner()).ok().filter(|event| event.id == wanted.id)?;
         // Audit log entries need more than the permission to search: `scope.audit` says which the session may read.
         let is_visible = arrived.raw.source != SourceKind::Audit || scope.audit.has(&arrived.tenant, &event);
         is_visible.then_some((arrived.tenant, event))
-    })
+    });
+    match progress.end() {
+        Err(error @ ArchiveError::Unavailable(_)) if found.is_none() => Err(unreachable_file(&error)),
+        _ => Ok(found),
+    }
 }
 
 fn rule_match(explanation: Explanation) -> RuleMatch {

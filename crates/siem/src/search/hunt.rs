@@ -39,7 +39,7 @@ impl Search {
         let details = json!({"rules": summary, "sent": sent, "from_ms": span.from_ms, "to_ms": span.to_ms});
         self.audit_search(who, audit::Action::EventsHunt, (scope.name.as_str(), &scope.tenants), (&details, span))
             .await?;
-        let archive = Arc::clone(&self.worker()?.archive);
+        let archive = self.worker()?.archive();
         let notes = scope.notes(&hunt.audit).into_iter().chain(gaps);
         let name = scope.name.clone();
         let work = move |progress: &Arc<Progress>| match hunt::run(&archive, hunt, Limits::default(), progress) {
@@ -67,7 +67,13 @@ impl Search {
             None => (own_rules(self).await?.for_tenant(&scope.name), Options::default(), scope.audit.clone()),
         };
         if rules.rules().is_empty() {
-            return Err(Problem::invalid("rules", "there is no rule among them"));
+            let why = match request.rules {
+                Some(_) => "there is no rule among them",
+                None => {
+                    "the tenant has no rules of its own, and the built-in ones are the platform's: send some (--rules)"
+                }
+            };
+            return Err(Problem::invalid("rules", why));
         }
         // If the request names rules, it wants their alerts even if they are in shadow mode.
         let rules = if request.only.is_empty() { rules } else { rules.out_of_shadow() };

@@ -75,7 +75,7 @@ impl Search {
         let details = serde_json::json!({at: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
         self.audit_search(who, audit::Action::EventsSearch, (scope.name.as_str(), &scope.tenants), (&details, span))
             .await?;
-        let archive = Arc::clone(&self.worker()?.archive);
+        let archive = self.worker()?.archive();
         let notes = scope.notes(&scope.audit).into_iter().chain(gaps);
         let question = Question { tenants: scope.tenants.clone(), audit: scope.audit.clone(), span, ask, rows_max };
         let name = scope.name.clone();
@@ -142,14 +142,17 @@ impl Search {
         let is_platform = who.session.tenant() == TenantId::PLATFORM;
         let own = self.node.tenant_name(who.session.tenant()).ok_or(Problem::not_found("tenant"))?;
         let worker = self.worker()?;
-        let policy = worker.policy(&self.node);
+        self.read_latest(worker).await;
+        let unreadable = |error| internal("the settings of the archive cannot be read", &error);
+        let (archive, policy) = (worker.archive(), worker.policy(&self.node).map_err(unreadable)?);
+        let config = worker.shared_config(&self.node).map_err(unreadable)?;
         let control = self.node.control();
         let holds = |name: &str| {
             let whole = control.tenant_ids.get(name).and_then(|tenant| control.retention.holds.get(tenant)).cloned();
-            worker.config.holds.iter().filter(|hold| hold.tenant == name).map(hold_text).chain(whole).collect()
+            config.holds.iter().filter(|hold| hold.tenant == name).map(hold_text).chain(whole).collect()
         };
         let mut tenants: BTreeMap<Arc<str>, ArchiveTenant> = BTreeMap::new();
-        for file in worker.archive.files() {
+        for file in archive.files() {
             let name = &file.partition.tenant;
             if !is_platform && **name != *own {
                 continue;
@@ -172,14 +175,14 @@ impl Search {
                 entry.last_day = day;
             }
         }
-        let broken = worker.archive.broken();
+        let broken = worker.broken(&self.node);
         Ok(ArchiveView {
             node: self.node.local.name.clone(),
             region: self.node.region.name.clone(),
             tenants: tenants.into_values().collect(),
             // Totals of all tenants are shown to the platform only.
-            open_rows: if is_platform { worker.archive.open_rows() as u64 } else { 0 },
-            size_bytes: if is_platform { worker.archive.size_bytes() } else { 0 },
+            open_rows: if is_platform { archive.open_rows() as u64 } else { 0 },
+            size_bytes: if is_platform { archive.size_bytes() } else { 0 },
             size_bytes_max: if is_platform { policy.size_bytes_max } else { 0 },
             broken: broken
                 .into_iter()
@@ -194,14 +197,14 @@ impl Search {
             let detail = "this node has no archive: use another node of the region";
             Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER)
         };
-        self.archive().ok_or_else(none)
+        self.archive().map(Arc::as_ref).ok_or_else(none)
     }
 
     /// Determines the events that the session may search. Sessions of a tenant may search its own events; those of the
     /// platform may also search events of other tenants if the policy permits it, and strict ones admit them.
     pub(super) async fn scope(&self, who: &Who, wanted: Option<&str>) -> ApiResult<Scope> {
-        let archived = self.archive().map(|worker| &*worker.archive);
-        Scope::of(&self.node, who, wanted, archived).await
+        let archived = self.archive().map(|worker| worker.archive());
+        Scope::of(&self.node, who, wanted, archived.as_deref()).await
     }
 
     pub(super) fn span(&self, from_ms: Option<u64>, to_ms: Option<u64>) -> ApiResult<Span> {
@@ -237,7 +240,7 @@ impl Search {
             return self.node.record(who.session.tenant(), draft(Some(name), request.clone())).await;
         }
         let own = self.node.tenant_name(who.session.tenant());
-        let tenants = self.worker()?.archive.tenants(span).into_iter();
+        let tenants = self.worker()?.archive().tenants(span).into_iter();
         let others: Vec<Arc<str>> =
             tenants.filter(|tenant| own.as_deref() != Some(&**tenant) && searched.has(tenant)).collect();
         if others.len() > TENANTS_MAX {
@@ -309,6 +312,11 @@ impl Search {
         let _ = tokio::time::timeout(wait, job.ended()).await;
         gate.confirm().await?;
         self.check_released(who, id).await?;
+        if let Some(Outcome::Failed(error)) = job.outcome()
+            && matches!(*error, ArchiveError::Unavailable(_))
+        {
+            return Err(unreachable_file(&error));
+        }
         Ok(view(id, &job, 0, FIRST_ROWS))
     }
 
@@ -333,6 +341,10 @@ impl Search {
         let scope = self.scopes.lock().get(&id).cloned();
         scope.is_some_and(|scope| scope.is_open_to(&self.node, session))
     }
+}
+
+pub(super) fn unreachable_file(error: &ArchiveError) -> Problem {
+    Problem::unavailable(Unavailable::DataMissing, error.to_string(), RETRY_AFTER)
 }
 
 fn hold_text(hold: &crate::config::LegalHold) -> String {

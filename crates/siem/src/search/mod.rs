@@ -1,21 +1,29 @@
-//! The archive of events on this node, which [`archiver`] fills, and searches (`jobs`) and hunts (`hunt`) in it.
+//! The region's archive of events, and searches (`jobs`) and hunts (`hunt`) in it.
+//!
+//! One node at a time is the `writer`. Its files are blobs, which the topic of recordings keeps. Every node follows the
+//! `catalog` of files, and reads the latest events from the `logs` when it searches. A node that has an archive of an
+//! earlier release goes on with that (`local`) until the `takeover`.
 
 pub mod archiver;
-pub mod copy;
+mod catalog;
 mod explain;
-mod gaps;
 mod hunt;
 mod jobs;
 mod keepers;
-mod repair;
+mod local;
+mod logs;
+mod policy;
 pub mod routes;
 pub(crate) mod saved;
 mod scope;
+mod takeover;
 pub mod worker;
+pub mod writer;
 
 use crate::rules::snapshot::RuleSnapshot;
 use parking_lot::Mutex;
 use pipeline::transform::enrich::Addresses;
+use recordings::Recordings;
 use replica::Node;
 use scope::Scope;
 use std::collections::BTreeMap;
@@ -26,21 +34,27 @@ use worker::ArchiveWorker;
 /// The handlers of searches and hunts.
 pub struct Search {
     node: Arc<Node>,
+    recordings: Arc<Recordings>,
     rules: watch::Receiver<RuleSnapshot>,
     /// The list that locates addresses, if one is configured.
     addresses: Option<Arc<Addresses>>,
     /// The scope of each job that the archive keeps, by its id.
     scopes: Mutex<BTreeMap<u128, Scope>>,
-    /// Set once the node knows whether it has an archive. Simulated nodes have none.
-    pub opened: OnceLock<Option<ArchiveWorker>>,
+    /// Set once the node knows whether its archive is enabled.
+    opened: OnceLock<Option<Arc<ArchiveWorker>>>,
 }
 
 impl Search {
-    pub fn archive(&self) -> Option<&ArchiveWorker> {
+    pub fn archive(&self) -> Option<&Arc<ArchiveWorker>> {
         self.opened.get()?.as_ref()
     }
 
-    pub fn new(node: Arc<Node>, rules: watch::Receiver<RuleSnapshot>, addresses: Option<Arc<Addresses>>) -> Self {
-        Self { node, rules, addresses, scopes: Mutex::default(), opened: Default::default() }
+    pub fn new(
+        recordings: Arc<Recordings>,
+        rules: watch::Receiver<RuleSnapshot>,
+        addresses: Option<Arc<Addresses>>,
+    ) -> Self {
+        let node = Arc::clone(&recordings.node);
+        Self { node, recordings, rules, addresses, scopes: Mutex::default(), opened: Default::default() }
     }
 }

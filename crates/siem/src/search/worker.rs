@@ -1,71 +1,167 @@
-//! A node's archive with its settings.
+//! The archive as this node has it, with its settings and its searches.
 
+use super::catalog::{Catalog, id_of};
+use super::policy;
 use crate::config::ArchiveConfig;
 use archive::job::Jobs;
-use archive::retain::{Hold, Policy};
-use archive::{Archive, Span};
-use model::Tenant;
-use model::duration::DAY_MS;
+use archive::retain::Policy;
+use archive::takeover::Takeover;
+use archive::{Archive, LocalArchive};
+use model::TenantId;
+use model::duration::MINUTE_MS;
+use parking_lot::Mutex;
 use replica::Node;
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
-use store::retention::erasure::task::is_erased;
 use tokio::sync::Semaphore;
 
+/// The pause after an error.
+pub(super) const RETRY: Duration = Duration::from_secs(5);
+/// The longest time for which a maintenance run merges files while new events wait. The next run continues.
+pub(super) const COMPACT_MS_MAX: u64 = 5_000;
+
+/// The times by which an archive works, in milliseconds. The simulator shortens them, because its runs last a minute.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    /// The time for which events wait for their files, and the interval of maintenance.
+    pub interval_ms: u64,
+    /// Whether files are merged before their hour has settled.
+    pub merges_at_once: bool,
+    /// The time for which the blob of a removed file stays. A search that has begun with it ends sooner.
+    pub grace_ms: u64,
+}
+
+impl Default for Pace {
+    fn default() -> Self {
+        Self { interval_ms: MINUTE_MS, merges_at_once: false, grace_ms: 20 * MINUTE_MS }
+    }
+}
+
 pub struct ArchiveWorker {
-    pub archive: Arc<Archive>,
+    pub catalog: Arc<Catalog>,
+    /// This node's own archive, until the region has taken it over.
+    pub(super) local: Mutex<Option<Arc<LocalArchive>>>,
+    pub(super) takeover: Arc<tokio::sync::Mutex<Option<Takeover>>>,
     /// The running searches and hunts.
     pub jobs: Jobs,
     /// Acquired while a search program is started. A query is being parsed then and does not count as a job yet.
     pub starts: Semaphore,
+    /// Held while a search reads the latest events, so that the next one finds them.
+    pub(super) reading: tokio::sync::Mutex<()>,
     pub config: ArchiveConfig,
-    /// Whether the archive is new and may still be copied from another node.
-    pub is_awaited: Arc<AtomicBool>,
+    pub(super) pace: Pace,
+    /// The data folder. A simulated node has none.
+    pub(super) data: Option<PathBuf>,
+    /// The reasons why this node cannot write events, and why it cannot hand its own archive over.
+    pub(super) failure: Mutex<Option<String>>,
+    pub(super) handover_failure: Mutex<Option<String>>,
 }
 
 impl ArchiveWorker {
-    /// Returns the retention policy. Erased tenants keep nothing; unknown ones count as continuity class 0.
-    pub fn policy(&self, node: &Node) -> Policy {
-        let days = |class: u8| self.config.retention_days[usize::from(class.min(3))];
+    pub fn local(&self) -> Option<Arc<LocalArchive>> {
+        self.local.lock().clone()
+    }
+
+    pub fn failure(&self) -> Option<String> {
+        self.failure.lock().clone()
+    }
+
+    pub fn handover_failure(&self) -> Option<String> {
+        self.handover_failure.lock().clone()
+    }
+
+    /// Returns the archive that this node searches.
+    pub fn archive(&self) -> Arc<Archive> {
+        self.local().map_or_else(|| Arc::clone(&self.catalog.archive), |local| Arc::clone(&local.archive))
+    }
+
+    /// Returns the files that searches leave out, each with the reason.
+    pub fn broken(&self, node: &Node) -> BTreeMap<PathBuf, String> {
+        let mut broken = self.archive().broken();
         let control = node.control();
-        let agreed = |tenant: &Tenant| u32::try_from(control.event_retention_ms(tenant.id)? / DAY_MS).ok();
-        let kept = |tenant: &Tenant| {
-            if is_erased(node, tenant.id) { 0 } else { agreed(tenant).unwrap_or(days(tenant.continuity_class)) }
+        let files = self.catalog.archive.files().into_iter();
+        let lost = files.filter(|file| control.is_given_up(TenantId::PLATFORM, id_of(file).0));
+        broken.extend(lost.map(|file| (file.path.clone(), archive::blob::GIVEN_UP.into())));
+        broken
+    }
+
+    /// Returns whether earlier events may be only in the archives of other nodes.
+    pub fn is_awaited(&self, node: &Node) -> bool {
+        let is_awaited = match self.catalog.head() {
+            Some(head) => !head.has_inherited(),
+            None => node.control().edition < machine::compat::since::SHARED_ARCHIVE,
         };
-        let tenants = control.tenants.values().map(|tenant| (tenant.name.as_str().into(), kept(tenant)));
-        let hold = |hold: &crate::config::LegalHold| {
-            let span = hold.span().unwrap_or(Span::ALL);
-            Hold { tenant: hold.tenant.as_str().into(), span }
-        };
-        let held = control.retention.holds.keys().filter_map(|tenant| node.tenant_name(*tenant));
-        let held = held.map(|tenant| Hold { tenant: tenant.into(), span: Span::ALL });
-        let mut policy = Policy {
-            days: days(0),
-            tenants: tenants.collect(),
-            holds: self.config.holds.iter().map(hold).chain(held).collect(),
-            size_bytes_max: self.config.max_bytes,
-        };
-        if self.config.holds_may_exceed {
-            policy.size_bytes_max = self.archive.limit_with_holds(&policy);
+        is_awaited && self.local().is_none()
+    }
+
+    /// Returns the time before which received events may be missing; 0 if none are.
+    pub fn complete_since_ms(&self) -> u64 {
+        let inherited = self.catalog.head().and_then(|head| head.inherited_since_ms).filter(|_| self.local().is_none());
+        self.archive().complete_since_ms().max(inherited.unwrap_or(0))
+    }
+
+    /// Returns the first sequence of a stream that this node or its region has yet to write to a file.
+    pub fn first_unwritten(&self, stream: &str) -> u64 {
+        let next = |archive: &Archive| archive.checkpoint().next.get(stream).copied().unwrap_or(0);
+        let shared = self.catalog.head().map(|_| next(&self.catalog.archive));
+        shared.into_iter().chain(self.local().map(|local| next(&local))).min().unwrap_or(0)
+    }
+
+    /// Returns the settings of the region's archive. Those of other nodes count as the writer has last stored them.
+    pub(super) fn shared_config(&self, node: &Node) -> io::Result<ArchiveConfig> {
+        let mut stored = recordings::archive::settings::<Option<ArchiveConfig>>(&*node.home().machine.read_space())?;
+        stored.remove(&node.local.id);
+        Ok(policy::of_region(node, &self.config, stored.into_values().flatten()))
+    }
+
+    pub(super) fn shared_policy(&self, node: &Node) -> io::Result<Policy> {
+        let (config, moved_before_ms) =
+            (self.shared_config(node)?, self.catalog.head().map_or(0, |head| head.moved_before_ms));
+        Ok(self.with_room(&self.catalog.archive, &config, Policy { moved_before_ms, ..policy::of(node, &config) }))
+    }
+
+    pub(super) fn local_policy(&self, node: &Node, local: &Archive) -> Policy {
+        self.with_room(local, &self.config, policy::of(node, &self.config))
+    }
+
+    fn with_room(&self, archive: &Archive, config: &ArchiveConfig, policy: Policy) -> Policy {
+        let data = self.data.as_ref().filter(|_| config.holds_may_exceed);
+        Policy {
+            size_bytes_max: data.map_or(policy.size_bytes_max, |data| archive.limit_with_holds(&policy, data)),
+            ..policy
         }
-        policy
+    }
+
+    /// Returns the retention policy of the archive that this node searches.
+    pub fn policy(&self, node: &Node) -> io::Result<Policy> {
+        self.local().map_or_else(|| self.shared_policy(node), |local| Ok(self.local_policy(node, &local)))
     }
 
     /// Returns whether less than a tenth of `max_bytes` is left, so that events may go before they expire.
     pub fn is_nearly_full(&self, node: &Node) -> bool {
-        self.archive.size_bytes().saturating_add(self.config.max_bytes / 10) > self.policy(node).size_bytes_max
+        let is_near = |policy: Policy| {
+            self.archive().counted_bytes(&policy).saturating_add(self.config.max_bytes / 10) > policy.size_bytes_max
+        };
+        self.policy(node).is_ok_and(is_near)
+    }
+
+    /// Notes the outcome of an attempt to write. Returns whether it has succeeded.
+    pub(super) fn note_write(&self, node: &Node, written: io::Result<()>) -> bool {
+        if let Err(error) = &written {
+            tracing::error!(%error, "events cannot be archived: they wait in the region's log");
+            node.metrics.archive_errors.inc();
+        }
+        *self.failure.lock() = written.as_ref().err().map(ToString::to_string);
+        written.is_ok()
     }
 }
 
-/// The pause after a disk error.
-pub(super) const RETRY: Duration = Duration::from_secs(5);
-
-/// Runs work in the background. Returns `None` if it panicked.
-pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    let done = tokio::task::spawn_blocking(work).await.ok();
-    if done.is_none() {
-        tracing::error!("work on the archive ended early");
-    }
-    done
+/// Runs work on the archive off the threads that serve requests.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, archive::ArchiveError> + Send + 'static,
+) -> io::Result<T> {
+    replica::wait::aside(work).await.map_err(io::Error::other)?.map_err(io::Error::other)
 }

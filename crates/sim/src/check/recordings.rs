@@ -6,10 +6,12 @@ use blobs::BlobName;
 use machine::keys::{self, KEYSPACES};
 use model::codec::decode;
 use model::{NodeId, Record, TenantId};
+use recordings::archive::FileRow;
 use recordings::row::{Blob, Row};
 use reference::PLAINTEXT;
 use replica::Node;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use storage::Keyspace;
 
 /// The files of every machine.
@@ -121,6 +123,8 @@ fn live(node: &Node) -> Vec<(BlobName, Blob)> {
             blobs.extend(blob.map(|(id, blob)| (BlobName { id, tenant, bucket }, blob.clone())));
         }
     }
+    let archived = FileRow::page(&*node.home().machine.read_space(), Bound::Unbounded, usize::MAX).unwrap_or_default();
+    blobs.extend(archived.iter().map(|row| (row.name(), row.blob())));
     blobs
 }
 

@@ -9,13 +9,18 @@ use recordings::Recordings;
 use recordings::copies::{ObjectStorage, Policy};
 use std::sync::Arc;
 
+/// Returns the rules of each region's object store. Files of the archive move as soon as a backup has them.
+pub(super) fn policy() -> Policy {
+    Policy { archive_days: Some(0), ..Policy::default() }
+}
+
 impl World {
     /// Gives a node the object store of its region, if the seed has those.
     pub(super) fn connect_store(&mut self, topic: &Recordings) {
         if reference::moves_out(self.seed) {
             let new = || Arc::new(Objects::new(Arc::clone(&self.trace)));
             let store = Arc::clone(self.objects.entry(topic.node.region.id).or_insert_with(new));
-            topic.copies.set_object_storage(Some(ObjectStorage::new(store, Policy::default())));
+            topic.copies.set_object_storage(Some(ObjectStorage::new(store, policy())));
         }
     }
 

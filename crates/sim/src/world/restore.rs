@@ -13,7 +13,6 @@ use backup::{Catalog, ManifestError};
 use machine::keys::KEYSPACES;
 use model::cluster::Region;
 use node::start::Disk;
-use recordings::copies::Policy;
 use std::sync::Arc;
 use storage::{Batch, Engine as _, Keyspace, MemoryEngine};
 
@@ -95,7 +94,8 @@ impl World {
         let Some(buckets) = buckets else { return Ok(()) };
         let files: &dyn blobs::files::Files = &*self.machines[&to].blobs;
         let now_ms = EPOCH_MS + self.trace.now_us() / 1_000;
-        let offload = self.objects.get(&region.id).map(|store| Offload::new(&store.vault, Policy::default(), now_ms));
+        let offload =
+            self.objects.get(&region.id).map(|store| Offload::new(&store.vault, super::files::policy(), now_ms));
         let counts = buckets.with(offload).restore(Some(files), &|_| {}).map_err(|error| format!("{error:#}"))?;
         if counts.damaged.count == 0 { Ok(()) } else { Err(counts.notes().join(" ")) }
     }

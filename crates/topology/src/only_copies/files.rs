@@ -8,6 +8,7 @@ use model::topology::Change;
 use model::{NodeId, RegionId, Tenant, TenantId, VersionVector};
 use replica::backlog::{self, Arrears, Scope};
 use replica::holdings::AbsentFiles;
+use std::sync::Arc;
 
 /// The number of absent files that an operator is told by name.
 const NAMED_MAX: usize = 5;
@@ -65,7 +66,9 @@ impl Inquiry<'_> {
                 continue;
             }
             for (tenant, found) in arrears(self.node, facts, region, Scope::All).await {
-                let Some(owner) = facts.control.tenants.get(&tenant).filter(|owner| owner.allows(lost)) else {
+                // Each region has its own archive of events.
+                let is_shared = |owner: &&Arc<Tenant>| owner.id != TenantId::PLATFORM && owner.allows(lost);
+                let Some(owner) = facts.control.tenants.get(&tenant).filter(is_shared) else {
                     continue;
                 };
                 if found.absent > 0 {
@@ -95,12 +98,7 @@ impl Inquiry<'_> {
         let paths: Vec<String> = all.into_iter().take(NAMED_MAX).map(|(_, path)| path).collect();
         let more = if count > paths.len() as u64 { " and others" } else { "" };
         let files = if count == 1 { "1 file".to_owned() } else { format!("{count} files") };
-        (
-            format!(
-                "{files} of recordings of tenant {} (set {digest:.8})",
-                self.node.tenant_name(tenant).unwrap_or_default()
-            ),
-            format!("no running node can read {}{more}", paths.join(", ")),
-        )
+        let what = backlog::describe(self.node, tenant);
+        (format!("{files} of {what} (set {digest:.8})"), format!("no running node can read {}{more}", paths.join(", ")))
     }
 }

@@ -1,9 +1,9 @@
 //! The things on a node that no group replicates, and the notifications that only a region would send.
 
 use super::inquiry::Inquiry;
+use machine::compat::since;
 use model::{NodeId, RegionId};
-use replica::holdings::{Events, Holdings, IsArchiveCopied, ListHoldings};
-use transport::LinkError;
+use replica::holdings::{Events, Holdings, ListHoldings};
 
 impl Inquiry<'_> {
     pub(super) async fn holdings_of_node(&mut self, node: NodeId, region: RegionId) {
@@ -17,16 +17,15 @@ impl Inquiry<'_> {
         }
     }
 
-    /// The removal waits for nodes that copy the archive, and one without an archive copies nothing.
+    /// Beside the previous release, each keeper has all events.
     async fn archive(&mut self, node: NodeId, region: RegionId) {
-        let all = self.ask_all(region, &ListHoldings(false)).await;
         let name = format!("the archive of events of {}", self.facts.topology.node_name(node));
-        if all.iter().flatten().filter(|holdings| holdings.has_archive).count() < 2 {
-            return self.answer.awaits(name, "no other running node of its region has opened one".into());
+        if self.facts.control.edition >= since::SHARED_ARCHIVE {
+            return self.answer.awaits(name, "its region has not taken it over yet".into());
         }
-        // A node of the previous release refuses the request.
-        if !matches!(self.node.call(node, &IsArchiveCopied).await, Ok(true) | Err(LinkError::Refused(_))) {
-            self.answer.awaits(name, "no other node has confirmed that it has all of it in intact files".into());
+        let all = self.ask_all(region, &ListHoldings(false)).await;
+        if all.iter().flatten().filter(|holdings| holdings.has_archive).count() < 2 {
+            self.answer.awaits(name, "no other running node of its region has opened one".into());
         }
     }
 

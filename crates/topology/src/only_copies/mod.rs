@@ -5,9 +5,9 @@
 //! | stored | proof of its other copy |
 //! |---|---|
 //! | records | the members of its group, or the version vectors of the other regions: the stages of each change |
-//! | files of recordings | `files` |
+//! | files of recordings and archived events | `files` |
 //! | audit logs, reads | in a region as for records, and by `leave::flush`; of a whole region, `backups` |
-//! | archive of events, buffers, dead letters, notifications, any unknown folder | `holdings` |
+//! | a node's own archive, buffers, dead letters, notifications, any unknown folder | `holdings` |
 //! | the protection by backups | `backups` |
 
 mod answer;

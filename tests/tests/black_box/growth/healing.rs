@@ -147,16 +147,6 @@ async fn searches(operator: &mut Operator) {
         );
     }
     assert_eq!(counts, [1; 3]);
-    // Nodes look once a minute.
-    let archives = || {
-        SURVIVORS
-            .iter()
-            .filter(|node| Path::new(&operator.bed.path(&format!("nodes/{node}/data/archive/commit.json"))).exists())
-    };
-    let mut ticks = tokio::time::interval(Duration::from_millis(250));
-    while archives().count() != 3 {
-        ticks.tick().await;
-    }
 }
 
 async fn backups(operator: &mut Operator, at: &str) {

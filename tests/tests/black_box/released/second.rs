@@ -61,6 +61,9 @@ async fn is_whole(bed: &Bed, age: Age, has_archive: bool) {
             continues(sam, log).await;
         }
     }
+    if has_archive {
+        takes_archives_over(bed, &sam, expected.archived_events).await;
+    }
     verify_audit_logs(bed, &tokens["sam"]);
     keeps_out(bed, &expected.accounts).await;
 
@@ -77,6 +80,21 @@ async fn is_whole(bed: &Bed, age: Age, has_archive: bool) {
 async fn archived_events(soc: &Client) -> Value {
     let sql = "SELECT count(*) AS n FROM events WHERE user_name = 'markuser' AND source = 'ndjson'";
     search(soc, json!({"tenant": "acme", "sql": sql, "from_ms": DAY_MS[0], "to_ms": DAY_MS[1]})).await
+}
+
+/// Checks that the nodes give their own archives up, and that the regions have each event once.
+async fn takes_archives_over(bed: &Bed, regions: &[Client; 2], events: u64) {
+    for (node, soc) in ["eu-1", "us-1"].into_iter().zip(regions) {
+        let folder = bed.path(&format!("nodes/{node}/data/archive"));
+        // The keys stay until the next start.
+        let is_left =
+            |path: &std::path::PathBuf| !path.ends_with("taken-over") && !path.parent().unwrap().ends_with("keys");
+        let is_empty = || !crate::backups::files(folder.as_ref()).iter().any(is_left);
+        until("the node has given its archive up", async || is_empty().then_some(())).await;
+        let job = archived_events(soc).await;
+        assert_eq!(job["rows"][0]["n"], events, "{node}: {job}");
+        assert!(!job["notes"].to_string().contains("missing"), "{node}: {job}");
+    }
 }
 
 /// Checks that a disabled account, that of a leaver and that of a deleted tenant stay closed.

@@ -23,6 +23,8 @@ const PAUSE_PER_FILE: Duration = Duration::from_millis(1);
 const PAUSE: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3_600);
 /// The time after which a due blob without a second copy is reported. Backups and replication take a while.
 const PATIENCE_MS: u64 = HOUR_MS;
+/// The same for a file of the archive, which waits for the next full backup.
+const ARCHIVE_PATIENCE_MS: u64 = 8 * 24 * HOUR_MS;
 
 #[derive(Default)]
 struct Pass {
@@ -81,14 +83,15 @@ impl Offload {
     async fn due(&self, storage: &ObjectStorage, names: Vec<BlobName>, pass: &mut Pass) -> Vec<(Need, u64)> {
         let uploads = fate::ask_uploads(&self.node, &names).await;
         let (control, now_ms, mut due) = (self.node.control(), self.node.world.clock.wall_ms(), Vec::new());
-        for (name, (blob, created_ms)) in uploads {
+        for (name, (blob, created_ms, owner)) in uploads {
             let due_ms = storage.policy.age_ms(&control, name.tenant, name.bucket).map(|age_ms| created_ms + age_ms);
             let Some(due_ms) = due_ms.filter(|due_ms| *due_ms <= now_ms) else { continue };
-            match storage.policy.check(&control, name.tenant, now_ms) {
+            match storage.policy.check(&control, owner, now_ms) {
                 Ok(()) => due.push((Need::new(name, blob, true), due_ms)),
                 Err(why) => {
-                    let tenant = self.node.tenant_name(name.tenant).unwrap_or_default();
-                    pass.hinder(format!("recordings of {tenant} stay on the disks: {why}"));
+                    let tenant = self.node.tenant_name(owner).unwrap_or_default();
+                    let what = if name.is_archive() { "archived events" } else { "recordings" };
+                    pass.hinder(format!("{what} of {tenant} stay on the disks: {why}"));
                 }
             }
         }
@@ -101,8 +104,14 @@ impl Offload {
         for ((need, due_ms), is_remote) in needs.into_iter().zip(since).zip(remote) {
             if is_remote || self.is_backed_up(need.name).await {
                 secured.push(need);
-            } else if due_ms + PATIENCE_MS < self.node.world.clock.wall_ms() {
-                pass.hinder("old recordings stay on the disks until a backup or another region has them".into());
+                continue;
+            }
+            let (patience_ms, why) = match need.name.is_archive() {
+                true => (ARCHIVE_PATIENCE_MS, "old events stay on the disks until a full backup has them"),
+                false => (PATIENCE_MS, "old recordings stay on the disks until a backup or another region has them"),
+            };
+            if due_ms + patience_ms < self.node.world.clock.wall_ms() {
+                pass.hinder(why.into());
             }
         }
         let _writing = self.writing.lock().await;

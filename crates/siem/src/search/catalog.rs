@@ -1,0 +1,174 @@
+//! This node's view of the region's archive: the files in the rows of the home group, and the way to their bytes.
+
+use archive::archive::Checkpoint;
+use archive::blob::{Blob, Store};
+use archive::layout::{FileName, Partition};
+use archive::{Archive, FileEntry, NewFile};
+use blobs::{BlobName, Id};
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
+use recordings::Recordings;
+use recordings::archive::{Content, FileRow, Head, Journal, Label};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::{Bound, Range};
+use std::path::PathBuf;
+use std::sync::Arc;
+use storage::StateStore;
+use tokio::runtime::Handle;
+
+const PAGE_ROWS: usize = 4_096;
+/// The number of files that are sent to their nodes at once.
+const WRITES_AT_ONCE: usize = 8;
+
+pub struct Catalog {
+    pub archive: Arc<Archive>,
+    pub(super) blobs: Arc<Blobs>,
+    /// The last commit that was applied.
+    head: Mutex<Option<Head>>,
+    /// Held while commits are read, which takes long after a start.
+    refreshing: Mutex<()>,
+}
+
+/// The files of the archive, wherever they are.
+pub(super) struct Blobs {
+    pub(super) recordings: Arc<Recordings>,
+    /// This node's folder of blobs. A simulated node has none.
+    pub(super) folder: Option<PathBuf>,
+    pub(super) runtime: Handle,
+}
+
+impl Catalog {
+    pub(super) fn new(blobs: Blobs) -> Self {
+        Self { archive: Arc::default(), blobs: Arc::new(blobs), head: Mutex::default(), refreshing: Mutex::default() }
+    }
+
+    /// Returns `None` until the region has begun its archive.
+    pub fn head(&self) -> Option<Head> {
+        self.head.lock().clone()
+    }
+
+    /// Applies the commits that this node's replica has.
+    pub async fn refresh(self: &Arc<Self>) -> io::Result<()> {
+        let (catalog, space) = (Arc::clone(self), self.blobs.recordings.node.home().machine.read_space());
+        if Head::read(&*space)?.is_none_or(|head| self.head.lock().as_ref() == Some(&head)) {
+            return Ok(());
+        }
+        replica::wait::aside(move || catalog.read(&*space)).await.map_err(io::Error::other)?
+    }
+
+    fn read(&self, space: &dyn StateStore) -> io::Result<()> {
+        let _refreshing = self.refreshing.lock();
+        let head = || Head::read(space)?.ok_or(io::Error::from(io::ErrorKind::NotFound));
+        let (mut last, mut added, mut removed) = (head()?, BTreeMap::new(), BTreeSet::new());
+        let known = self.head().map(|known| known.epoch);
+        let can_follow = match known {
+            Some(known) => known == last.epoch || Journal::read(space, known + 1)?.is_some(),
+            None => false,
+        };
+        let mut epoch = known.filter(|_| can_follow).unwrap_or(last.epoch);
+        let mut from = (!can_follow).then_some(Bound::Unbounded);
+        while let Some(start) = from {
+            let rows = FileRow::page(space, start, PAGE_ROWS)?;
+            from = rows.last().map(|row| Bound::Excluded(row.id));
+            added.extend(rows.into_iter().map(|row| (row.id, self.entry(row))));
+        }
+        // Rows change meanwhile. Once no commit has followed the ones that were read, the result is that of the last.
+        loop {
+            for epoch in epoch + 1..=last.epoch {
+                let journal = Journal::read(space, epoch)?.ok_or(io::ErrorKind::NotFound)?;
+                for id in journal.added {
+                    added.extend(FileRow::read(space, id)?.map(|row| (id, self.entry(row))));
+                }
+                removed.extend(journal.removed.into_iter().filter(|id| added.remove(id).is_none()));
+            }
+            epoch = std::mem::replace(&mut last, head()?).epoch;
+            if epoch == last.epoch {
+                break;
+            }
+        }
+        let is_removed = |file: &FileEntry| !can_follow || removed.contains(&id_of(file));
+        let checkpoint = Checkpoint { epoch, next: last.next.clone(), complete_since_ms: last.complete_since_ms };
+        let has_removals = !can_follow || !removed.is_empty();
+        self.archive.apply(checkpoint, added.into_values().collect(), has_removals.then_some(&is_removed));
+        *self.head.lock() = Some(last);
+        Ok(())
+    }
+
+    fn entry(&self, FileRow { id, size, key, content, .. }: FileRow) -> Arc<FileEntry> {
+        let Content { tenant, hour, stray, rows, decoded_bytes } = content;
+        // The time of its writing orders the files of an hour, as an epoch does.
+        let name = FileName { epoch: Label(id).written_ms() / 1_000, rows, stray, hash: id.to_string() };
+        let blob = (Blob { id: id.0, key, size_bytes: size }, Arc::clone(&self.blobs) as Arc<dyn Store>);
+        FileEntry::of_blob(Partition { tenant: tenant.into(), hour }, name, decoded_bytes, blob)
+    }
+
+    /// Returns a file with its bytes in memory, or `None` if it is lost and its loss was accepted.
+    pub async fn load(&self, file: &FileEntry) -> io::Result<Option<Arc<FileEntry>>> {
+        let blob = blob_of(file);
+        Ok(self.blobs.fetch(blob, 0..blob.size_bytes).await?.map(|bytes| file.loaded(bytes)))
+    }
+
+    /// Stores files, and returns the rows that have yet to be committed. After an error none of them is kept.
+    pub(super) async fn store(&self, files: Vec<NewFile>) -> io::Result<Vec<FileRow>> {
+        let (recordings, mut rows, mut failure) = (&self.blobs.recordings, Vec::new(), None);
+        let store = async |file: NewFile| {
+            let (tenant, hour) = (file.partition.tenant.to_string(), file.partition.hour);
+            let content =
+                Content { tenant, hour, stray: file.stray, rows: file.rows, decoded_bytes: file.decoded_bytes() };
+            recordings::archive::store(&recordings.node, &recordings.copies, content, file.bytes).await
+        };
+        let mut stored = stream::iter(files).map(store).buffered(WRITES_AT_ONCE).boxed();
+        while let Some(result) = stored.next().await.filter(|_| failure.is_none()) {
+            match result {
+                Ok(row) => rows.push(row),
+                Err(recordings::Error::DiskFull) => failure = Some("too few nodes have room for its files"),
+                Err(_) => failure = Some("too few nodes can store its files"),
+            }
+        }
+        let Some(failure) = failure else { return Ok(rows) };
+        drop(stored);
+        recordings.copies.discard(rows.iter().map(FileRow::name).collect()).await;
+        Err(io::Error::other(failure))
+    }
+}
+
+fn blob_of(file: &FileEntry) -> &Blob {
+    file.blob().expect("the files of a catalog are blobs")
+}
+
+pub(super) fn id_of(file: &FileEntry) -> Id {
+    Id(blob_of(file).id)
+}
+
+impl Blobs {
+    async fn fetch(&self, blob: &Blob, range: Range<u64>) -> io::Result<Option<Bytes>> {
+        let (name, Recordings { node, copies, .. }) = (BlobName::in_archive(Id(blob.id)), &*self.recordings);
+        // The tag of each chunk is checked, so no hash is needed.
+        let sized = recordings::row::Blob::unkeyed(blob.size_bytes, [0; 32]);
+        match copies.read(name, &sized, &blob.key, range).try_collect::<Vec<Bytes>>().await {
+            Ok(chunks) => Ok(Some(chunks.concat().into())),
+            Err(_) if node.control().is_given_up(name.tenant, blob.id) => Ok(None),
+            Err(_) => Err(io::Error::other(format!(
+                "no node or object store responds with an intact copy of {name}; see `holdfast status`"
+            ))),
+        }
+    }
+}
+
+impl Store for Blobs {
+    fn path(&self, blob: &Blob) -> Option<PathBuf> {
+        Some(self.folder.as_ref()?.join(BlobName::in_archive(Id(blob.id)).path()))
+    }
+
+    fn read(&self, blob: &Blob, range: Range<u64>) -> io::Result<Option<Bytes>> {
+        self.runtime.block_on(self.fetch(blob, range))
+    }
+}
+
+impl std::fmt::Debug for Blobs {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Blobs")
+    }
+}

@@ -1,0 +1,63 @@
+//! Goes on with a node's own archive until the region has taken it over: beside nodes of the previous release, which
+//! know no other, and while the takeover runs.
+
+use super::logs::Reader;
+use super::worker::{ArchiveWorker, COMPACT_MS_MAX, RETRY, blocking};
+use super::{Search, policy};
+use archive::LocalArchive;
+use archive::question::Limits;
+use replica::Node;
+use std::sync::Arc;
+
+pub(super) async fn run(search: &Search, worker: &ArchiveWorker) {
+    let (node, Some(root)) = (&*search.node, worker.local().map(|local| local.root().to_owned())) else { return };
+    // The archive is stuck if it is full of events under legal hold. Nothing is read then, and that is audited once.
+    let (mut maintained_ms, mut is_stuck, mut is_recorded) = (0, false, false);
+    let mut reader = Reader::new(search);
+    while let Some(local) = worker.local() {
+        let now_ms = node.world.clock.wall_ms();
+        if now_ms.abs_diff(maintained_ms) >= worker.pace.interval_ms {
+            maintained_ms = now_ms;
+            maintain(node, worker, &local).await;
+            let policy = worker.local_policy(node, &local);
+            is_stuck = local.is_stuck(&policy, now_ms);
+            is_recorded = is_stuck && (is_recorded || policy::record_stuck(node, local.size_bytes(), &policy).await);
+        }
+        let full = Arc::clone(&local);
+        if is_stuck
+            || local.is_due(now_ms, worker.pace.interval_ms)
+                && !worker.note_write(node, blocking(move || full.roll().map(drop)).await)
+        {
+            reader.pause(RETRY).await;
+        } else {
+            reader.read(&local.archive).await;
+        }
+    }
+    drop(reader);
+    // Searches that have begun may still read the files.
+    tokio::time::sleep(Limits::default().time).await;
+    if let Err(error) = blocking(move || LocalArchive::delete_leftovers(&root)).await {
+        tracing::warn!(%error, "the folders of this node's former archive are deleted at the next start");
+    }
+}
+
+/// Removes expired events, and merges files.
+async fn maintain(node: &Node, worker: &ArchiveWorker, local: &Arc<LocalArchive>) {
+    let leaving = |now_ms| local.leaving(&worker.local_policy(node, local), now_ms);
+    // This node may not know of a new legal hold yet, so it confirms its control plane before it removes anything.
+    if !leaving(node.world.clock.wall_ms()).is_empty()
+        && let Some(now_ms) = node.confirmed_now().await
+    {
+        for removed in leaving(now_ms) {
+            if !policy::record_removal(node, &removed).await {
+                break;
+            }
+            let local = Arc::clone(local);
+            let _ = replica::wait::aside(move || local.remove(removed.files)).await;
+        }
+    }
+    let (local, clock, now_ms) = (Arc::clone(local), Arc::clone(&node.world.clock), node.world.clock.wall_ms());
+    if let Err(error) = blocking(move || local.compact(now_ms, || clock.wall_ms() < now_ms + COMPACT_MS_MAX)).await {
+        tracing::error!(%error, "files of the archive cannot be merged");
+    }
+}

@@ -1,0 +1,200 @@
+//! Reads the region's logs into the open events of an archive: all the time for its writer, and on demand for a search.
+//!
+//! Several readers may fill one archive. Each begins at its position, and it ignores what it has.
+
+use super::Search;
+use super::worker::ArchiveWorker;
+use crate::ingest::event_log::Taken;
+use crate::ingest::follower::Follower;
+use crate::ingest::streams::{self, Turn};
+use api::ApiResult;
+use archive::archive::Positions;
+use archive::row::PLATFORM;
+use archive::{Archive, Entry, Span};
+use detection::SourceKind;
+use detection::normalise::normalise_for;
+use futures::future::join_all;
+use pipeline::transform::enrich::Addresses;
+use replica::Node;
+use replica::audit_log::holder::{Freshness, GroupLog, catch_up};
+use replica::wait::aside;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The interval at which unwritten events are checked if nothing new arrives.
+const TICK: Duration = Duration::from_secs(5);
+/// The time for which new events are gathered, so that a few events cost little each.
+const GATHER: Duration = Duration::from_millis(250);
+/// The time for which a search reads the latest events, or waits for the writer to make room for them.
+const CATCH_UP_WAIT: Duration = Duration::from_secs(3);
+const POLL: Duration = Duration::from_millis(20);
+
+/// Follows all streams of the region.
+pub(super) struct Reader {
+    node: Arc<Node>,
+    addresses: Option<Arc<Addresses>>,
+    follower: Arc<Follower>,
+    /// The number of rounds so far. It selects the first stream.
+    round: usize,
+}
+
+impl Reader {
+    pub(super) fn new(Search { node, addresses, .. }: &Search) -> Self {
+        let follower = Arc::new(Follower::new(Arc::clone(node)));
+        Self { node: Arc::clone(node), addresses: addresses.clone(), follower, round: 0 }
+    }
+
+    /// Reads one batch of every stream, or of as many as there is room for. Then waits, unless more may be there.
+    pub(super) async fn read(&mut self, archive: &Arc<Archive>) {
+        let count = self.read_once(archive).await;
+        if count == 0 {
+            let _ = tokio::time::timeout(TICK, self.follower.changed()).await;
+        }
+        if count < streams::TURN {
+            self.follower.gather(GATHER).await;
+        }
+    }
+
+    /// Like [`Self::read`] without the wait. Returns the number of positions read.
+    pub(super) async fn read_once(&mut self, archive: &Arc<Archive>) -> usize {
+        let (node, addresses, follower) = (Arc::clone(&self.node), self.addresses.clone(), Arc::clone(&self.follower));
+        let (archive, mut names) = (Arc::clone(archive), streams::names(&node));
+        self.round = (self.round + 1) % names.len();
+        names.rotate_left(self.round);
+        let read = move || {
+            let read = |stream: &String| {
+                let from = archive.next(stream);
+                take(&node, &archive, (stream, from), follower.turn(addresses.as_deref(), stream, from))
+            };
+            names.iter().take_while(|_| !archive.is_full()).map(read).sum()
+        };
+        aside(read).await.unwrap_or(0)
+    }
+
+    /// Reads nothing for a while. Events wait in the logs, and not in memory.
+    pub(super) async fn pause(&self, time: Duration) {
+        self.follower.clear();
+        tokio::time::sleep(time).await;
+    }
+}
+
+/// Adds a batch that was read from a position on. Returns the number of its positions.
+fn take(node: &Node, archive: &Archive, (stream, from): (&str, u64), Turn { events, .. }: Turn) -> usize {
+    let (count, now_ms, control) = (events.len(), node.world.clock.wall_ms(), node.control());
+    // The log has removed events that this archive never got.
+    if let Some((sequence, first)) = events.first().filter(|(sequence, _)| *sequence > from) {
+        archive.note_gap(stream, *sequence, first.as_ref().map_or(now_ms, |first| first.raw.received_ms));
+    }
+    for (sequence, taken) in events {
+        match taken {
+            Some(taken) => ingest(|name| control.tenant(name).is_some(), archive, stream, sequence, taken, now_ms),
+            // The reader of the stream has already logged the error.
+            None => archive.take(stream, sequence, None, now_ms),
+        }
+    }
+    count
+}
+
+fn ingest(is_known: impl Fn(&str) -> bool, archive: &Archive, stream: &str, sequence: u64, taken: Taken, now_ms: u64) {
+    let source = taken.raw.source;
+    if source == SourceKind::Audit {
+        return archive.take_audit(stream, sequence, &taken.raw, is_known, now_ms);
+    }
+    let entry = normalise_for(&taken.raw, taken.owner()).ok().map(|event| {
+        // The endpoint that received an event knows its tenant.
+        let name = taken.tenant.filter(|name| archive::layout::is_tenant(name));
+        Entry { tenant: name.as_deref().unwrap_or(PLATFORM).into(), source, event }
+    });
+    // The detector reads the same events and counts those that cannot be parsed.
+    archive.take(stream, sequence, entry, now_ms);
+}
+
+/// Returns the streams on this node that have lost events at or after these positions, each with the first that is left.
+pub(super) fn purged(node: &Node, positions: &Positions) -> Vec<(String, u64)> {
+    let first_left = |stream: String| {
+        let (next, head) = (positions.get(&stream).copied().unwrap_or(0), streams::head(node, &stream));
+        let turn = streams::try_turn(node, None, &stream, next).ok()?;
+        let first = turn.events.first().map_or(head, |(sequence, _)| *sequence);
+        (first > next).then_some((stream, first))
+    };
+    streams::names(node).into_iter().filter(|stream| streams::is_local(node, stream)).filter_map(first_left).collect()
+}
+
+impl Search {
+    /// Reads the events that the region has committed by now. Returns notes on those that may be missing.
+    pub(super) async fn gaps_in(&self, span: Span) -> ApiResult<Vec<String>> {
+        let worker = self.worker()?;
+        let is_current = self.read_latest(worker).await;
+        if worker.is_awaited(&self.node) {
+            return Ok(vec![
+                "events are missing: the region has not taken its archive over yet; use another node".into(),
+            ]);
+        }
+        let since_ms = worker.complete_since_ms();
+        let time = jiff::Timestamp::from_millisecond(since_ms.cast_signed()).unwrap_or(jiff::Timestamp::MAX);
+        let early =
+            (span.from_ms < since_ms).then(|| format!("events that were received before {time:.3} may be missing"));
+        let late = (!is_current).then(|| "this node may not have archived the latest events yet: search again".into());
+        Ok(early.into_iter().chain(late).collect())
+    }
+
+    /// Brings the archive up to the present ends of the logs. Returns whether it has got there in time.
+    pub async fn read_latest(&self, worker: &ArchiveWorker) -> bool {
+        let read = async {
+            let is_current = catch_up(&self.node.home().group).await;
+            worker.catalog.refresh().await.ok()?;
+            let streams = streams::names(&self.node).into_iter();
+            let all = join_all(streams.map(|stream| self.read_to_end(worker, stream))).await;
+            Some(is_current && !all.contains(&None))
+        };
+        tokio::time::timeout(CATCH_UP_WAIT, read).await.ok().flatten().unwrap_or(false)
+    }
+
+    /// Returns `None` if the end of the stream is unknown, or cannot be read.
+    async fn read_to_end(&self, worker: &ArchiveWorker, stream: String) -> Option<()> {
+        let (node, archive) = (&self.node, worker.archive());
+        let end = match streams::group_of(&stream) {
+            Some(group) => GroupLog::open(node, group, Freshness::Committed).await.ok()?.head.size,
+            None if streams::is_audit(&stream) && !catch_up(&node.control.group).await => return None,
+            None => streams::head(node, &stream),
+        };
+        let _reading = worker.reading.lock().await;
+        while archive.next(&stream) < end {
+            if archive.is_full() {
+                tokio::time::sleep(POLL).await;
+                worker.catalog.refresh().await.ok()?;
+                continue;
+            }
+            let from = archive.next(&stream);
+            let turn = streams::fetch(node, self.addresses.as_deref(), &stream, (from, false), end).await.ok()?;
+            let (node, archive, stream) = (Arc::clone(node), Arc::clone(&archive), stream.clone());
+            // The last entries of a log may be purged.
+            if aside(move || take(&node, &archive, (&stream, from), turn)).await.ok()? == 0 {
+                break;
+            }
+        }
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detection::RawEvent;
+
+    #[test]
+    fn a_tenants_events_are_its_own_where_this_node_does_not_know_it_yet() {
+        let archive = Archive::default();
+        let event = |tenant: Option<&str>| {
+            let bytes = r#"{"time":1000,"message":"x"}"#.into();
+            let raw = RawEvent { source: SourceKind::Ndjson, received_ms: 1_000, position: None, bytes };
+            Taken { raw, tenant: tenant.map(str::to_owned) }
+        };
+        for (sequence, tenant) in (0..).zip([Some("acme"), None, Some("../up")]) {
+            ingest(|_| false, &archive, "events/eu", sequence, event(tenant), 1_000);
+        }
+        let files = archive.flush(|_| true).unwrap().unwrap().files;
+        let rows = Vec::from_iter(files.iter().map(|file| (&*file.partition.tenant, file.rows)));
+        assert_eq!(rows, [("acme", 1), ("platform", 2)]);
+    }
+}

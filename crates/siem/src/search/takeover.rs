@@ -1,0 +1,117 @@
+//! Hands a node's own archive over to its region, in steps that the writer asks for.
+//!
+//! Every node does that, so events that only one has are kept too. The node gives its archive up only after it has read
+//! each of its events back from the region's files, and the writer has recorded that.
+
+use super::worker::{ArchiveWorker, blocking};
+use super::{Search, policy};
+use archive::archive::{Positions, covers};
+use archive::takeover::Takeover;
+use recordings::archive::FileRow;
+use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+use transport::Peer;
+
+/// The time for which one step reads files of the region. The writer archives nothing meanwhile.
+const READ_TIME: Duration = Duration::from_secs(2);
+
+/// Asks for the next step, once the node has applied the commit of this epoch.
+#[derive(Serialize, Deserialize)]
+pub(super) struct HandOver(pub(super) u64);
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Step {
+    /// The region has yet to write the events up to these positions, which the node has in files.
+    Behind(Positions),
+    /// These files are stored, and have events that the region lacks. There may be none in this step.
+    Lacking(Vec<FileRow>),
+    Done(Summary),
+}
+
+/// An archive of which the region has all events.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Summary {
+    pub(super) next: Positions,
+    pub(super) complete_since_ms: u64,
+    pub(super) events: u64,
+    pub(super) damaged_files: u64,
+}
+
+impl Call for HandOver {
+    const NAME: &'static str = "archive.hand-over";
+    const TIMEOUT: Duration = Duration::from_secs(120);
+    type Response = Step;
+}
+
+/// Tells a node that the region has recorded its last step.
+#[derive(Serialize, Deserialize)]
+pub(super) struct GiveUp;
+
+impl Call for GiveUp {
+    const NAME: &'static str = "archive.give-up";
+    const TIMEOUT: Duration = Duration::from_secs(120);
+    type Response = ();
+}
+
+pub(super) fn register(calls: &mut Calls, search: &Arc<Search>) {
+    calls.on(search, |search, _: Peer, HandOver(epoch)| async move {
+        let worker = search.archive()?;
+        let result = step(&search.node, worker, epoch).await;
+        *worker.handover_failure.lock() = result.as_ref().err().map(ToString::to_string);
+        result.inspect_err(|error| tracing::warn!(%error, "this node's archive is not handed over yet")).ok()?
+    });
+    calls.on(search, |search, _: Peer, _: GiveUp| async move {
+        let worker = search.archive()?;
+        worker.takeover.lock().await.take_if(|takeover| takeover.local.files.is_empty())?;
+        let local = worker.local.lock().take()?;
+        let result = blocking(move || local.give_up()).await;
+        result
+            .inspect_err(|error| tracing::warn!(%error, "this node hands its archive over again at its next start"))
+            .ok()
+    });
+}
+
+/// Returns `None` if this node has no archive of its own.
+async fn step(node: &Node, worker: &ArchiveWorker, epoch: u64) -> io::Result<Option<Step>> {
+    let (mut guard, catalog) = (Arc::clone(&worker.takeover).lock_owned().await, &worker.catalog);
+    let Some(local) = worker.local() else { return Ok(None) };
+    replica::wait::is_current(&node.home().group).await;
+    catalog.refresh().await?;
+    let (checkpoint, until) = (catalog.archive.checkpoint(), Instant::now() + READ_TIME);
+    if checkpoint.epoch != epoch {
+        return Err(io::Error::other("this node lags behind its region"));
+    }
+    let takeover = guard.get_or_insert_with(|| Takeover::new(local.export()));
+    // The writer would archive later events a second time.
+    if !covers(&checkpoint.next, &takeover.local.checkpoint.next) {
+        return Ok(Some(Step::Behind(takeover.local.checkpoint.next.clone())));
+    }
+    let policy = policy::of(node, &worker.shared_config(node)?);
+    takeover.local.files.retain(|file| !policy.is_erased(&file.partition.tenant));
+    if takeover.local.files.is_empty() {
+        let (events, damaged_files, own) = (takeover.verified, takeover.broken, takeover.local.checkpoint.clone());
+        return Ok(Some(Step::Done(Summary {
+            next: own.next,
+            complete_since_ms: own.complete_since_ms,
+            events,
+            damaged_files,
+        })));
+    }
+    let unread = Vec::from_iter(catalog.archive.files().into_iter().filter(|file| takeover.is_new(file)));
+    for file in unread {
+        if Instant::now() >= until {
+            return Ok(Some(Step::Lacking(Vec::new())));
+        }
+        if let Some(loaded) = catalog.load(&file).await? {
+            guard = blocking(move || guard.as_mut().map(|takeover| takeover.note(&loaded)).transpose().map(|_| guard))
+                .await?;
+        }
+    }
+    let lacking = blocking(move || guard.as_mut().map_or(Ok(Vec::new()), Takeover::step)).await?;
+    Ok(Some(Step::Lacking(catalog.store(lacking).await?)))
+}

@@ -1,0 +1,159 @@
+//! The writer's work besides new events: the settings of the nodes, retention, merges, and the deletion of old blobs.
+
+use super::{Survey, Writer};
+use crate::config::ArchiveConfig;
+use crate::defects;
+use crate::search::policy;
+use crate::search::worker::{COMPACT_MS_MAX, blocking};
+use archive::{FileEntry, compact};
+use blobs::BlobName;
+use model::NodeId;
+use model::duration::HOUR_MS;
+use recordings::archive::{self as rows, Journal};
+use replica::backlog::ARCHIVE;
+use replica::leases::handle::LeaseLost;
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The number of files that one commit removes, and of entries of the journal that one report deletes.
+const REMOVALS_AT_ONCE: usize = 4_096;
+const JOURNAL_AT_ONCE: usize = 256;
+
+/// A writer that cannot read its rows starts again.
+fn or_restart<T>(read: io::Result<T>) -> Result<T, LeaseLost> {
+    read.inspect_err(|error| tracing::error!(%error, "the rows of the archive cannot be read")).or(Err(LeaseLost))
+}
+
+impl Writer<'_> {
+    pub(super) async fn maintain(&mut self, survey: &Survey) -> Result<(), LeaseLost> {
+        let (node, archive) = (self.node, &self.worker.catalog.archive);
+        let reports = || survey.iter().filter_map(|(id, report)| Some((*id, report.as_ref().ok()?)));
+        // One clock that is ahead must not expire the events of the whole region.
+        let now_ms = reports().map(|(_, report)| report.now_ms).fold(node.now_ms(), u64::min);
+        self.handing_over = reports().filter(|(_, report)| report.local.is_some()).map(|(id, _)| id).collect();
+        let knows_settings = self.store_settings(survey).await?;
+        let mut head = self.head();
+        if self.handing_over.is_empty() && reports().count() == survey.len() {
+            // The archives that were awaited are gone with their nodes.
+            head.inherited_since_ms.get_or_insert(now_ms);
+        }
+        let storage = self.worker.catalog.blobs.recordings.copies.object_storage();
+        if let Some(age_ms) = storage.and_then(|storage| storage.policy.age_ms(&node.control(), ARCHIVE.0, ARCHIVE.1)) {
+            // It never goes back, so that bringing files back deletes none.
+            head.moved_before_ms = head.moved_before_ms.max(now_ms.saturating_sub(age_ms) / HOUR_MS * HOUR_MS);
+        }
+        if head != self.head() {
+            self.commit(head, &[], &[]).await?;
+        }
+        self.read_policy()?;
+        // This node may not know of a new legal hold yet, so it confirms its control plane before it removes anything.
+        if knows_settings && !archive.leaving(&self.policy, now_ms).is_empty() && node.confirmed_now().await.is_some() {
+            self.read_policy()?;
+            self.remove_expired(now_ms).await?;
+        }
+        self.is_stuck = archive.is_stuck(&self.policy, now_ms);
+        self.is_stuck_recorded = self.is_stuck
+            && (self.is_stuck_recorded || policy::record_stuck(node, archive.size_bytes(), &self.policy).await);
+        self.merge_small(now_ms).await?;
+        self.delete_blobs(now_ms).await
+    }
+
+    fn read_policy(&mut self) -> Result<(), LeaseLost> {
+        self.policy = Arc::new(or_restart(self.worker.shared_policy(self.node))?);
+        Ok(())
+    }
+
+    /// Stores the settings of the nodes that have responded. Returns whether those of all are known.
+    async fn store_settings(&mut self, survey: &Survey) -> Result<bool, LeaseLost> {
+        let stored: BTreeMap<NodeId, Option<ArchiveConfig>> =
+            or_restart(rows::settings(&*self.node.home().machine.read_space()))?;
+        let gone = stored.keys().filter(|id| self.node.topology().region_of(**id) != Some(self.node.region.id));
+        let mut changes = Vec::from_iter(gone.map(|id| rows::write_settings(*id, None::<&()>)));
+        for (id, report) in survey {
+            if let Some(report) = report.as_ref().ok().filter(|report| stored.get(id) != Some(&report.config)) {
+                changes.push(rows::write_settings(*id, Some(&report.config)));
+            }
+        }
+        if !changes.is_empty() {
+            self.report(changes).await?;
+        }
+        let topology = self.node.topology();
+        Ok(survey.iter().all(|(id, report)| report.is_ok() || stored.contains_key(id) || topology.is_evacuated(*id)))
+    }
+
+    async fn remove_expired(&mut self, now_ms: u64) -> Result<(), LeaseLost> {
+        for removed in self.worker.catalog.archive.leaving(&self.policy, now_ms) {
+            if !policy::record_removal(self.node, &removed).await {
+                break;
+            }
+            for files in removed.files.chunks(REMOVALS_AT_ONCE) {
+                self.commit(self.head(), &[], files).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn merge_small(&mut self, now_ms: u64) -> Result<(), LeaseLost> {
+        let until = Instant::now() + Duration::from_millis(COMPACT_MS_MAX);
+        let ended_ms =
+            if self.worker.pace.merges_at_once { u64::MAX } else { now_ms.saturating_sub(compact::SETTLED_MS) };
+        for mut files in self.worker.catalog.archive.mergeable(compact::SIZE, ended_ms) {
+            while let Some(picked) = compact::pick(&mut files, compact::SIZE).filter(|_| Instant::now() < until) {
+                match self.merge(picked).await {
+                    Ok(Some((merged, old))) => self.commit(self.head(), &merged, &old).await?,
+                    Ok(None) => {}
+                    Err(error) => tracing::warn!(%error, "files of the archive are not merged yet"),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores one file for those that can be read now, and returns it with them.
+    async fn merge(
+        &self,
+        picked: Vec<Arc<FileEntry>>,
+    ) -> io::Result<Option<(Vec<rows::FileRow>, Vec<Arc<FileEntry>>)>> {
+        let (catalog, mut old, mut loaded) = (&self.worker.catalog, Vec::new(), Vec::new());
+        for file in picked {
+            if let Ok(Some(bytes)) = catalog.load(&file).await {
+                loaded.push(bytes);
+                old.push(file);
+            }
+        }
+        if loaded.len() < 2 {
+            return Ok(None);
+        }
+        let archive = Arc::clone(&catalog.archive);
+        let Some(merged) = blocking(move || archive.skip_broken(compact::merge(&loaded))).await? else {
+            return Ok(None);
+        };
+        let replaced_rows: u64 = old.iter().map(|file| file.name.rows).sum();
+        assert_eq!(merged.rows, replaced_rows, "a merged file has all events of those that it replaces");
+        if self.node.home().machine.has(defects::MERGE_LOST) {
+            return Ok(Some((Vec::new(), old)));
+        }
+        Ok(Some((catalog.store(vec![merged]).await?, old)))
+    }
+
+    /// Trims the journal, and has the blobs deleted that its entries have removed.
+    async fn delete_blobs(&mut self, now_ms: u64) -> Result<(), LeaseLost> {
+        loop {
+            let mut old = or_restart(Journal::oldest(&*self.node.home().machine.read_space(), JOURNAL_AT_ONCE))?;
+            old.truncate(
+                old.iter()
+                    .take_while(|(_, journal)| now_ms.abs_diff(journal.at_ms) >= self.worker.pace.grace_ms)
+                    .count(),
+            );
+            if old.is_empty() {
+                return Ok(());
+            }
+            self.report(old.iter().map(|(epoch, _)| Journal::delete(*epoch)).collect()).await?;
+            let removed = old.into_iter().flat_map(|(_, journal)| journal.removed);
+            self.worker.catalog.blobs.recordings.repair.delete(removed.map(BlobName::in_archive).collect());
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Compares each region's archive with the logs that it was read from.
+
+use crate::world::World;
+use archive::merge::Merge;
+use archive::question::Progress;
+use archive::{Snapshot, Span, Tenants};
+use node::Topics;
+use siem::ingest::streams;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The time that a healthy region has to write its events to files that can be read.
+const WITHIN: Duration = Duration::from_secs(60);
+
+/// The events of an archive by stream and sequence, each with its time of receipt.
+type Archived = BTreeMap<(String, u64), u64>;
+
+// Invariant (detection): Every event is in the archive once, whichever nodes have written it.
+pub async fn has_each_event_once(world: &World) -> Result<(), String> {
+    let all = Vec::from_iter(world.handles.lock().values().map(|handle| Arc::clone(&handle.topics)));
+    let mut regions = BTreeMap::new();
+    for topics in all.iter().filter(|topics| topics.search.archive().is_some()) {
+        let streams = streams::names(&topics.node).into_iter().filter(|stream| streams::is_local(&topics.node, stream));
+        let ends = streams.map(|stream| (streams::head(&topics.node, &stream), stream)).collect::<Vec<_>>();
+        let until = Instant::now() + WITHIN;
+        while let Err(why) = is_written(topics, &ends).await {
+            if Instant::now() >= until {
+                return Err(format!("archive: {} {why}", topics.node.local.name));
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        regions.entry(topics.node.region.id).or_insert_with(Vec::new).push((topics, ends));
+    }
+    for nodes in regions.values() {
+        let archived =
+            read(nodes[0].0).await.map_err(|why| format!("archive: {} {why}", nodes[0].0.node.local.name))?;
+        let checked = nodes.iter().try_for_each(|(topics, ends)| compare(topics, ends, &archived));
+        checked.map_err(|why| format!("archive: region {} {why}", nodes[0].0.node.region.name))?;
+    }
+    Ok(())
+}
+
+async fn is_written(topics: &Topics, ends: &[(u64, String)]) -> Result<(), String> {
+    let worker = topics.search.archive().expect("it has one");
+    worker.catalog.refresh().await.map_err(|error| error.to_string())?;
+    let behind = ends.iter().find(|(end, stream)| worker.first_unwritten(stream) < *end);
+    behind.map_or(Ok(()), |(end, stream)| {
+        Err(format!("has {stream} in files only up to {}, not {end}", worker.first_unwritten(stream)))
+    })
+}
+
+async fn read(topics: &Topics) -> Result<Archived, String> {
+    let (catalog, mut files) = (&topics.search.archive().expect("it has one").catalog, Vec::new());
+    catalog.refresh().await.map_err(|error| error.to_string())?;
+    for file in catalog.archive.files() {
+        let loaded =
+            catalog.load(&file).await.map_err(|error| format!("cannot read {}: {error}", file.path.display()))?;
+        files.extend(loaded);
+    }
+    let (audit, progress, mut archived) = (Tenants::All.into(), Progress::default(), Archived::new());
+    for event in Merge::new(Snapshot { files, open: Vec::new() }, Span::ALL, &audit, &progress) {
+        let (_, stream, sequence) = event.order();
+        if archived.insert((stream.to_owned(), sequence), event.raw.received_ms).is_some() {
+            return Err(format!("has {stream} {sequence} twice"));
+        }
+    }
+    progress.skipped().pop_first().map_or(Ok(archived), |(file, why)| Err(format!("cannot read {file}: {why}")))
+}
+
+/// Only the events of an erased tenant may be missing.
+fn compare(topics: &Topics, ends: &[(u64, String)], archived: &Archived) -> Result<(), String> {
+    let node = &topics.node;
+    let erased = topics.search.archive().expect("it has one").policy(node).map_err(|error| error.to_string())?.erased;
+    for (end, stream) in ends {
+        let mut from = 0;
+        while let turn @ streams::Turn { last: Some(last), .. } = streams::turn(node, None, stream, from) {
+            for (sequence, taken) in turn.events.into_iter().filter(|(sequence, _)| sequence < end) {
+                let Some(taken) = taken else { continue };
+                let entry = serde_json::from_slice::<serde_json::Value>(&taken.raw.bytes).unwrap_or_default();
+                let is_erased =
+                    taken.tenant.as_deref().or(entry["tenant"].as_str()).is_some_and(|name| erased.contains(name));
+                match archived.get(&(stream.clone(), sequence)) {
+                    None if !is_erased => return Err(format!("lacks {stream} {sequence}")),
+                    Some(ms) if *ms != taken.raw.received_ms => {
+                        return Err(format!("has another event as {stream} {sequence}"));
+                    }
+                    _ => {}
+                }
+            }
+            from = last + 1;
+        }
+    }
+    Ok(())
+}
