@@ -185,7 +185,7 @@ pub const TRIALS: &[Trial] = {
             seed: |seed| seed % 2 == 1 && Scenario::of(Script::Healing).size(seed).2 > 1,
             ..change(backup::defects::HOLDER_KEPT, "backups", Script::Healing)
         }
-        .at(41),
+        .at(67),
         change(store::defects::SEAL_ABANDONED, "progress", Script::Seals),
         mixed(topology::defects::ABSENT_TAKEN_FOR_GONE, |round| round.1 == Some(Sequel::Move), 3_000_004),
         mixed(
