@@ -47,6 +47,11 @@ fn event(received_ms: u64) -> RawEvent {
 
 impl Region {
     async fn start(count: u64) -> Self {
+        Self::start_on(count, Duration::ZERO, |_| {}).await
+    }
+
+    /// Starts nodes whose file systems have a clock that lags, and the files that `fill` writes.
+    async fn start_on(count: u64, lag: Duration, fill: impl Fn(&Memory)) -> Self {
         let mut text = "name = 'test'\nenvironment = 'development'\npartitions = 4\ngroups = 1\ndetection_shards = 1\n\
             [[regions]]\nid = 1\nname = 'eu'\n"
             .to_owned();
@@ -55,10 +60,12 @@ impl Region {
             writeln!(text, "link = '127.0.0.{id}:1'\napi = '127.0.0.{id}:2'\nmetrics = '127.0.0.{id}:3'").unwrap();
         }
         let (cluster, began) = (Arc::new(Cluster::parse(&text).unwrap()), Instant::now());
+        tokio::time::advance(lag).await;
         let mut region = Self { nodes: vec![], files: vec![], folders: vec![], network: MemoryNetwork::new(3) };
         for id in 1..=count {
             let mut start = start_of(&cluster, id, &region.network, began, MemoryEngine::auto_sync());
-            let memory = Arc::new(Memory::new(Arc::new(Virtual(began))));
+            let memory = Arc::new(Memory::new(Arc::new(Virtual(began + lag))));
+            fill(&memory);
             start.settings.blobs = Some(Arc::clone(&memory) as Arc<dyn Files>);
             let bootstrap = Some(bootstrap(account("ada", TenantId::PLATFORM, &[Role::Soc])));
             region.nodes.push(Running::start(Start { bootstrap, ..start }).await.unwrap());
@@ -140,6 +147,18 @@ impl Region {
         }
         archive
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_that_looks_old_stays_while_its_row_may_be_on_the_way() {
+    let name = BlobName::in_archive(blobs::Id([7; 16]));
+    let fill = |files: &Memory| files.create(name, None).unwrap().commit(true).unwrap();
+    let region = Region::start_on(1, Duration::from_millis(7 * DAY_MS), fill).await;
+    region.open_all(&ArchiveConfig::default()).await;
+    sleep(25 * MINUTE).await;
+    assert!(region.blobs(0).contains(&name));
+    sleep(10 * MINUTE).await;
+    assert!(!region.blobs(0).contains(&name));
 }
 
 #[tokio::test(start_paused = true)]

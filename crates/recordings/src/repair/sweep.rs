@@ -15,7 +15,7 @@ use model::NodeId;
 use parking_lot::Mutex;
 use replica::Node;
 use replica::backlog::{self, Amount, Left, ORPHAN_MS};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -24,6 +24,9 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 /// The pause between two sweeps of a slot that this node holds, and of another one, which should be empty.
 const HELD_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 const FOREIGN_INTERVAL: Duration = Duration::from_secs(600);
+/// The time for which this node must see an old file without a row, by its monotonic clock. A file whose row is on the
+/// way looks old too after the clock has jumped, or if the file system has another clock.
+const ORPHAN_WAIT: Duration = Duration::from_secs(1_800);
 /// The bounds of the pause before a slot with leftovers is swept again.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(16);
@@ -45,6 +48,8 @@ struct Slot {
     round: u64,
     stock: Amount,
     stubs: Amount,
+    /// The old files without rows, each with the time at which it was first seen so.
+    orphans: BTreeMap<BlobName, Instant>,
 }
 
 struct State {
@@ -76,6 +81,7 @@ impl Sweeper {
             round: 0,
             stock: Amount::default(),
             stubs: Amount::default(),
+            orphans: BTreeMap::new(),
         };
         let (placement, buckets, slots) = (Placement::default(), BTreeSet::new(), vec![slot; 256]);
         let state = State { version: None, epoch: None, placement, buckets, since_ms: 0, slots, is_sweeping: false };
@@ -222,6 +228,7 @@ impl Sweeper {
     /// Returns the files that have yet to be handed over, or `None` if some could not be judged.
     async fn sweep(&self, slot: u8, hands_over_until_ms: Option<u64>) -> Option<Amount> {
         let (all, mut left, mut is_whole) = (self.list(slot).await?, Amount::default(), true);
+        let known_orphans = std::mem::take(&mut self.state.lock().slots[usize::from(slot)].orphans);
         for entries in all.chunks(BATCH) {
             let names: Vec<BlobName> = entries.iter().map(|entry| entry.name).collect();
             let mut fates = fate::ask(&self.node, &names).await;
@@ -231,7 +238,12 @@ impl Sweeper {
                 let goes = !is_holder || hands_over_until_ms.is_some_and(|until_ms| entry.written_ms <= until_ms);
                 match fates.remove(&entry.name) {
                     Some(Fate::Deleted) => unneeded.push(entry.name),
-                    Some(Fate::Missing) if entry.written_ms + ORPHAN_MS < now_ms => unneeded.push(entry.name),
+                    Some(Fate::Missing) if entry.written_ms + ORPHAN_MS < now_ms => {
+                        match known_orphans.get(&entry.name).copied().unwrap_or_else(Instant::now) {
+                            since if since.elapsed() >= ORPHAN_WAIT => unneeded.push(entry.name),
+                            since => self.watch_orphan(entry.name, since),
+                        }
+                    }
                     Some(Fate::Live(blob)) if goes => surplus.push(Need::new(entry.name, blob, true)),
                     Some(_) => {}
                     None => is_whole = false,
@@ -246,6 +258,12 @@ impl Sweeper {
             sleep(BATCH_PAUSE).await;
         }
         is_whole.then_some(left)
+    }
+
+    fn watch_orphan(&self, name: BlobName, since: Instant) {
+        let slot = &mut self.state.lock().slots[usize::from(name.slot())];
+        slot.orphans.insert(name, since);
+        slot.due = slot.due.min(since + ORPHAN_WAIT);
     }
 
     /// Has the holders of a slot fetch and verify blobs, and then removes them here. Returns the others.
