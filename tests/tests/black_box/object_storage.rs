@@ -123,9 +123,10 @@ mod slow {
         site.bed.restart("eu-1").await;
         let soc = program(&site.bed, &site.admin, "collector", "platform", json!({"role": "soc"})).await.remove(0);
         let earlier = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() - 3 * 3_600;
-        let events = format!("{}\n", json!({"message": "marked", "time": earlier})).repeat(1_000);
-        for _ in 0..EVENTS / 1_000 {
-            soc.ask(Method::POST, "/v1/events").body("application/x-ndjson", events.clone()).send().await.is(202);
+        // Equal requests with a time would count as retries.
+        for batch in 0..EVENTS / 1_000 {
+            let events = format!("{}\n", json!({"message": "marked", "time": earlier, "batch": batch})).repeat(1_000);
+            soc.ask(Method::POST, "/v1/events").body("application/x-ndjson", events).send().await.is(202);
         }
         let search = json!({"sql": "SELECT count(*) AS n FROM events WHERE message = 'marked'", "wait_ms": 20_000});
         let count = async || soc.post("/v1/events/search", search.clone()).await;
