@@ -137,7 +137,9 @@ mod slow {
         until("files are written", async || archive_files(&site.bed, "eu-1").pop()).await;
         assert!(stubs(&site.bed).is_empty(), "no backup has them");
         done(&site.run("backup now --full"));
-        let stub = until("a file has moved", async || stubs(&site.bed).pop()).await;
+        // A name has the number of events, and the files of the audit logs have few.
+        let is_large = |path: &std::path::PathBuf| path.file_name().unwrap().to_str().unwrap()[16..24] > *"00001000";
+        let stub = until("the events have moved", async || stubs(&site.bed).into_iter().find(is_large)).await;
         has_all().await;
 
         let signal = |name: &str| done(&vault.sh(&format!("kill -{name} {}", vault.server.id())));
@@ -152,6 +154,7 @@ mod slow {
         done(&vault.sh(&format!("mc mv {} {saved}", object.trim())));
         assert!(count().await.is(503).text.contains(name));
         status_says(&site, "are lost or damaged").await;
+        fails(&site.run("cluster compare --files"), "1 files have no copy");
         done(&site.run("tenants accept-loss platform --yes"));
         let job = count().await.is(200).json();
         assert!(job["rows"][0]["n"].as_u64() < Some(EVENTS) && job["broken"].to_string().contains("accepted"), "{job}");
@@ -162,7 +165,7 @@ mod slow {
         let is_calm = async || {
             site.run("cluster compare --files");
             let status = said(&site.run("status"));
-            (stub.is_symlink() && !status.contains("damaged")).then_some(())
+            (stub.is_symlink() && !status.contains("are lost") && !status.contains("given up")).then_some(())
         };
         until("the file has moved out again, and nothing counts as lost", is_calm).await;
 
