@@ -39,6 +39,8 @@ pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Resu
     let routes = routes.filter(|route| *route < Route::CheckFiles || from >= MIXED_FROM);
     let routes = routes.filter(|route| family(*route) == (is_of_topology, is_of_recordings, is_of_queries));
     let routes = routes.filter(|route| route.is_of_protections() == is_of_protections);
+    // These seeds have the clients of the first ones with recordings, which must reach every route.
+    let routes = routes.filter(|_| !(is_of_recordings && reference::moves_out(from)));
     let mut unused: BTreeSet<String> = routes.map(|route| format!("{route:?}")).collect();
     run_all(jobs(load, from, count), |job, output| {
         if output.is_good {
