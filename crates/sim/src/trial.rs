@@ -139,7 +139,7 @@ pub const TRIALS: &[Trial] = {
         model(Inside(store::defects::EXTENSION_IGNORED), "records", &[DueTimes]).under(&[Fault::Sever]).at(2_000_272),
         model(Inside(machine::defects::MERGED_TWICE), "pages", &[Queries]).at(QUERIES_FROM),
         model(Plant::RestrictionForgotten, "protections", &[Protections, Backups]).at(PROTECTIONS_FROM),
-        past(machine::defects::CHAINS_UNCOMPARED, "service", &[Fault::RolledBackRegion], 800_193),
+        past(machine::defects::CHAINS_UNCOMPARED, "service", &[Fault::RolledBackRegion], 800_301),
         Trial {
             features: &[Backups],
             ..past(replica::defects::BACKUPS_UNCOMPARED, "pasts", &[Fault::RolledBackRegion], 800_019)
