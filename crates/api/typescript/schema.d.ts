@@ -2148,6 +2148,46 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/restores/events": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List lost files of events
+         * @description The files of the archive in this node's region of which no intact copy is known, also those whose loss was accepted.
+         */
+        get: operations["list_lost_event_files"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/restores/events/{file}/content": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        /**
+         * Restore a file of events from a backup
+         * @description `holdfast restore events` sends the encrypted file, which must have the hash in its row. It is safe to repeat.
+         */
+        put: operations["restore_event_file"];
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/restores/{tenant}/{bucket}": {
         parameters: {
             query?: never;
@@ -6548,6 +6588,39 @@ export interface components {
             notice: string;
             /** @description The regions that are fenced or forgotten, or have returned from a fence. */
             regions: components["schemas"]["RegionLoss"][];
+        };
+        /** @description A lost file of the archive of events. */
+        LostEventFile: {
+            /** @description Whether its loss was accepted. */
+            accepted: boolean;
+            /**
+             * Format: int64
+             * @description The number of its events.
+             */
+            events: number;
+            /** @description The BLAKE3 hash of the encrypted file, in hexadecimal digits. */
+            hash: string;
+            /**
+             * Format: int64
+             * @description The beginning of their hour, in Unix milliseconds.
+             */
+            hour_ms: number;
+            /** @description Its id. */
+            id: string;
+            /**
+             * Format: int64
+             * @description Its size before encryption.
+             */
+            size_bytes: number;
+            /** @description The tenant of its events. */
+            tenant: string;
+        };
+        /** @description The files of a region's archive of events that are known to have no intact copy; at most 10,000. */
+        LostEventFiles: {
+            /** @description The files, by id. */
+            files: components["schemas"]["LostEventFile"][];
+            /** @description The region of the node that has responded. */
+            region: string;
         };
         /**
          * @description The place in which a search has found a person.
@@ -16948,6 +17021,89 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["ReleaseView"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            409: components["responses"]["Conflict"];
+            413: components["responses"]["TooLarge"];
+            415: components["responses"]["UnsupportedMediaType"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    list_lost_event_files: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["LostEventFiles"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    restore_event_file: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                /** @description The file's id. */
+                file: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/octet-stream": string;
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RestoreProgress"];
                 };
             };
             400: components["responses"]["Malformed"];

@@ -1,6 +1,7 @@
 //! Backups, and restores from them.
 
 pub mod commands;
+pub mod events;
 pub mod options;
 mod recordings;
 pub mod restore;

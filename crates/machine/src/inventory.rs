@@ -166,7 +166,7 @@ places! {
     }
     Events "events and their archive" {
         category: Enforced("`security-events`, for each sink"),
-        retention: Enforced("the agreement's `event_retention`, or the archive's `retention_days`"),
+        retention: Enforced("the agreement's `event_retention`, or the archive's `retention_days`, also in object storage"),
         hold: Enforced("the archive keeps all days"),
         restriction: Exempt("they are evidence of attacks, which the attacker must not hide"),
         erasure: Exempt("they are evidence of attacks, which the attacker must not wipe"),

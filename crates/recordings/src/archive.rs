@@ -3,6 +3,8 @@
 //! So their rows are no records: they are the state of the leased task that writes the archive, in the home group,
 //! which every node holds. One report has a commit's [`FileRow`]s, its [`Journal`] entry and the new [`Head`].
 
+mod restore;
+
 use crate::copies::Copies;
 use crate::error::Result;
 use crate::row::Blob;

@@ -15,12 +15,14 @@ mod mend;
 mod offload;
 mod placement;
 mod queue;
+mod replacement;
 mod replicate;
 mod scrub;
 mod stock;
 mod sweep;
 
 pub use offload::{Backups, ObjectsReport};
+pub(crate) use replacement::Replacement;
 pub use replica::backlog::Arrears;
 pub use stock::OwnFiles;
 
@@ -282,7 +284,7 @@ impl Repair {
                 // A damaged copy may have been replaced.
                 self.holder.has_suspect.notify_one();
             }
-            if self.holder.take_recovered() || has_drifted {
+            if self.holder.take_news() || has_drifted {
                 self.chores.announce_restart();
             }
             tokio::time::sleep(self.node.world.until_beat(MEASURE_INTERVAL)).await;

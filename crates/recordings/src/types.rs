@@ -441,3 +441,31 @@ pub struct RestoreProgress {
     /// The positions of the parts to send, from 0. Only a request without bytes gets them.
     pub wanted: Vec<u16>,
 }
+
+/// The files of a region's archive of events that are known to have no intact copy; at most 10,000.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct LostEventFiles {
+    /// The region of the node that has responded.
+    pub region: String,
+    /// The files, by id.
+    pub files: Vec<LostEventFile>,
+}
+
+/// A lost file of the archive of events.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct LostEventFile {
+    /// Its id.
+    pub id: String,
+    /// The tenant of its events.
+    pub tenant: String,
+    /// The beginning of their hour, in Unix milliseconds.
+    pub hour_ms: u64,
+    /// The number of its events.
+    pub events: u64,
+    /// Its size before encryption.
+    pub size_bytes: u64,
+    /// The BLAKE3 hash of the encrypted file, in hexadecimal digits.
+    pub hash: String,
+    /// Whether its loss was accepted.
+    pub accepted: bool,
+}

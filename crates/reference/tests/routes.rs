@@ -8,6 +8,10 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("says whether a node runs", &["GET /healthz", "GET /readyz", "GET /v1/endpoints", "GET /v1/openapi.json"]),
     ("shows the state of nodes and links", &["GET /v1/cluster/metrics", "GET /v1/cluster/status", "GET /v1/status"]),
     ("is sent by `holdfast restore`, which mixed seeds run on real processes", &["PUT /v1/restores/{tenant}/{bucket}"]),
+    (
+        "brings files of events back, by their hashes",
+        &["GET /v1/restores/events", "PUT /v1/restores/events/{file}/content"],
+    ),
     ("shows sizes and times, without keys or values", &["GET /v1/cluster/usage"]),
     ("shows settings", &["GET /v1/tenants/{tenant}"]),
     ("acts only in the tenant of the probes", &["POST /v1/controls/setup", "POST /v1/controls/probes"]),

@@ -150,24 +150,34 @@ mod slow {
 
         let name = stub.file_name().unwrap().to_str().unwrap();
         let object = done(&vault.sh(&format!("mc find vault/old-recordings --name {name}")));
-        let saved = site.bed.path("saved");
-        done(&vault.sh(&format!("mc mv {} {saved}", object.trim())));
+        done(&vault.sh(&format!("mc rm {}", object.trim())));
         assert!(count().await.is(503).text.contains(name));
         status_says(&site, "are lost or damaged").await;
-        fails(&site.run("cluster compare --files"), "1 files have no copy");
-        done(&site.run("tenants accept-loss platform --yes"));
+        status_says(&site, "`holdfast restore events`").await;
+        let accepted = site.run("tenants accept-loss platform --yes");
+        done(&accepted);
+        let events = u32::from_str_radix(&name[16..24], 16).unwrap().to_string();
+        let describes = |line: &str| line.contains(&name[..32]) && line.contains("platform") && line.contains(&events);
+        assert!(said(&accepted).lines().any(describes), "{}", said(&accepted));
         let job = count().await.is(200).json();
         assert!(job["rows"][0]["n"].as_u64() < Some(EVENTS) && job["broken"].to_string().contains("accepted"), "{job}");
         status_says(&site, "damaged or given up").await;
 
-        done(&vault.sh(&format!("install -D -m 600 {saved} {}", stub.display())));
-        has_all().await;
+        let path = format!("/v1/restores/events/{}/content", &name[..32]);
+        soc.get("/v1/restores/events").await.is(403);
+        soc.put(&path, json!({})).await.is(403);
+        site.admin.put(&path, json!({})).await.is(422);
+        let (config, key) = (site.bed.config("eu-1"), site.bed.path("backup.key"));
+        let restore_events = format!("restore events --config {config} --identity {key}");
+        assert!(done(&site.run(&restore_events)).lines().any(describes));
+        assert_eq!(count().await.is(200).json()["rows"][0]["n"], EVENTS);
         let is_calm = async || {
             site.run("cluster compare --files");
             let status = said(&site.run("status"));
             (stub.is_symlink() && !status.contains("are lost") && !status.contains("given up")).then_some(())
         };
         until("the file has moved out again, and nothing counts as lost", is_calm).await;
+        assert!(done(&site.run(&restore_events)).starts_with("No file"));
 
         destroy(&mut site.bed, "eu-1");
         done(&restore(&site.bed, "eu-1", &[]));

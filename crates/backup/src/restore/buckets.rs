@@ -24,8 +24,9 @@ use model::{Record, TableId, TenantId};
 use recordings::archive::FileRow;
 use recordings::keys::TenantKey;
 use recordings::row::Row;
+use recordings::types::LostEventFile;
 use replica::backlog::ARCHIVE;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write as _};
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
 use storage::{Engine, StateStore};
@@ -258,7 +259,7 @@ impl Reader<'_> {
         out: &mut Vec<u8>,
     ) -> io::Result<()> {
         let (folder, key, start) = (Folder(&source.catalog), ChunkKey::new(secret), out.len());
-        let mut read = |from: (&str, Option<&str>)| {
+        let read = |from: (&str, Option<&str>)| {
             out.truncate(start);
             folder.read(&Entry::new(needed.name, &needed.blob), from, &*source.cipher, |frame| {
                 frame.chunks(SEALED_CHUNK_BYTES).try_for_each(|chunk| {
@@ -268,10 +269,19 @@ impl Reader<'_> {
                 })
             })
         };
+        Self::try_single(source, last, needed.name, read)
+    }
+
+    fn try_single(
+        source: &Source,
+        last: Option<Tag>,
+        name: BlobName,
+        mut read: impl FnMut((&str, Option<&str>)) -> io::Result<()>,
+    ) -> io::Result<()> {
         // Only a change of recipients makes the listing worth its time.
-        let (reader, slot) = (|stored| Reader { source, stored, last, files: None }, needed.name.slot());
-        let first = reader(Listing::default()).try_each(needed.name, &mut read);
-        first.or_else(|_| reader(folder.list(slot..=slot)?).try_each(needed.name, &mut read))
+        let (reader, slot) = (|stored| Reader { source, stored, last, files: None }, name.slot());
+        let first = reader(Listing::default()).try_each(name, &mut read);
+        first.or_else(|_| reader(Folder(&source.catalog).list(slot..=slot)?).try_each(name, &mut read))
     }
 
     fn restore(&self, bucket: &Bucket, needed: &Needed) -> io::Result<()> {
@@ -315,6 +325,28 @@ impl Reader<'_> {
         let mut out = files.create(entry.name, Some(sealed_size(entry.size))).map_err(local)?;
         folder.read(&entry, from, cipher, |frame| out.write(frame).map_err(local))?;
         out.commit(true).map_err(local)
+    }
+}
+
+impl Source {
+    /// Returns a function that reads a file of the archive as nodes store it, and checks its hash.
+    pub fn event_files(&self) -> anyhow::Result<impl Fn(&LostEventFile) -> anyhow::Result<Vec<u8>>> {
+        let last = self.chain()?.last.recipients.map(Tag::from);
+        Ok(move |file: &LostEventFile| self.event_file(file, last))
+    }
+
+    fn event_file(&self, file: &LostEventFile, last: Option<Tag>) -> anyhow::Result<Vec<u8>> {
+        let name = BlobName::in_archive(Id::parse(&file.id).context("this is no id of a file")?);
+        let entry = Entry { name, size: file.size_bytes, hash: blake3::Hash::from_hex(&file.hash)?.into() };
+        let mut bytes = Vec::new();
+        let read = Reader::try_single(self, last, name, |from| {
+            bytes.clear();
+            Folder(&self.catalog).read(&entry, from, &*self.cipher, |frame| bytes.write_all(frame))
+        });
+        match read {
+            Err(error) if error.kind() == ErrorKind::NotFound => anyhow::bail!("the backups do not have it"),
+            read => read.map(|()| bytes).context("its file in the backups"),
+        }
     }
 }
 

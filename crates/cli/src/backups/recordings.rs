@@ -250,13 +250,17 @@ impl Job<'_> {
 
     async fn send(&self, step: &RestoreStep, body: Vec<u8>) -> Result<RestoreProgress> {
         let path = format!("/v1/restores/{}/{}", self.scratch.tenant.name, self.target());
-        let limit = TIMEOUT_MIN + Duration::from_secs(step.version.content().map_or(0, |one| one.size) / RATE_MIN);
+        let limit = time_limit(step.version.content().map_or(0, |one| one.size));
         let client = self.client.within(limit);
         client
             .send(Method::PUT, &path, |request| request.body("application/octet-stream", body).within(limit))
             .await?
             .read()
     }
+}
+
+pub(super) fn time_limit(size_bytes: u64) -> Duration {
+    TIMEOUT_MIN + Duration::from_secs(size_bytes / RATE_MIN)
 }
 
 fn head(step: &RestoreStep) -> Vec<u8> {

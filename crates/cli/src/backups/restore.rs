@@ -1,7 +1,7 @@
 //! `holdfast restore`: restores a region, or parts of one into a running cluster, and hands keys over for a restore.
 
 use super::options::{Backups, Handover, Opening, STRICT_MODE, advance, bar};
-use super::{recordings, tables, tenant};
+use super::{events, recordings, tables, tenant};
 use crate::connection::{Client, Remote};
 use crate::data::name::TableName;
 use crate::terminal::show::plain;
@@ -119,6 +119,17 @@ pub enum Command {
         #[command(flatten)]
         remote: Remote,
     },
+    /// Restore the files of a region's archive of events that are lost or damaged, into the running region.
+    #[command(after_help = "Example:\n  \
+        holdfast restore events --identity backup.key --location /mnt/backups --region main/eu --signer KEY")]
+    Events {
+        #[command(flatten)]
+        backups: Backups,
+        #[command(flatten)]
+        opening: Opening,
+        #[command(flatten)]
+        remote: Remote,
+    },
 }
 
 pub async fn run(command: &Command) -> Result<()> {
@@ -161,6 +172,12 @@ pub async fn run(command: &Command) -> Result<()> {
             let is_whole = recordings::Job { client, source, scratch, bucket, selection }.run().await?;
             anyhow::ensure!(is_whole, "some recordings were not restored");
             Ok(())
+        }
+        Command::Events { backups, opening, remote } => {
+            let client = remote.connect().await?.retrying();
+            let has_private_key = block_in_place(|| opening.check_place(backups))?;
+            anyhow::ensure!(!(has_private_key && is_strict(&client, "platform").await), "{STRICT_MODE}");
+            events::restore(&client, &block_in_place(|| opening.source(backups))?).await
         }
     }
 }

@@ -1,5 +1,6 @@
 //! `holdfast tenants`: the tenants of a cluster, their quotas and their regions.
 
+use crate::backups::events;
 use crate::connection::Remote;
 use crate::terminal::prompt::Confirmation;
 use crate::terminal::show::{self, cells, time};
@@ -8,6 +9,7 @@ use ::topology::types::TopologyChange;
 use clap::{ArgGroup, Subcommand};
 use holdfast_client::{Method, encode};
 use node::types::{MissingData, NewRecovery};
+use recordings::types::LostEventFiles;
 use std::str::FromStr;
 use store::types::{ErasureView, NewTenant, Quota, TenantChanges, TenantList, TenantView};
 
@@ -142,6 +144,12 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
             let found: MissingData = client.read(&path).await?;
             anyhow::ensure!(found != MissingData::default(), "nothing of {tenant} is known to be missing");
             eprintln!("{}", missing(&found));
+            if tenant == "platform" && !found.files.is_empty() {
+                let mut lost: LostEventFiles = client.read(events::PATH).await?;
+                lost.files.retain(|file| !file.accepted);
+                let table = events::table(&lost.files);
+                eprintln!("Those in {}, which `holdfast restore events` may bring back:\n{table}", lost.region);
+            }
             confirmation.require("Go on without this data?")?;
             let request =
                 NewRecovery { tables: [found.lost, found.waiting].concat(), files: found.files, restored_ms: None };

@@ -81,6 +81,11 @@ impl Control {
         tables.filter(|(tenant, table)| self.gap(region, *tenant, *table) != Some(Gap::All)).collect()
     }
 
+    /// Returns the files of a tenant whose loss was accepted.
+    pub fn given_up(&self, tenant: TenantId) -> impl Iterator<Item = [u8; 16]> {
+        self.lost_files.get(&tenant).into_iter().flat_map(|files| files.iter().copied())
+    }
+
     /// Returns whether somebody has accepted the loss of a recording's file.
     pub fn is_given_up(&self, tenant: TenantId, file: [u8; 16]) -> bool {
         self.lost_files.get(&tenant).is_some_and(|files| files.contains(&file))

@@ -61,7 +61,7 @@ impl Backlogs {
                     tenants.iter().filter(|(_, one)| one.absent > 0).filter_map(|(id, _)| node.tenant_name(**id));
                 let owners = if is_archive { "the archive".into() } else { owners.collect::<Vec<_>>().join(", ") };
                 let remedy = match is_archive {
-                    true => "docs/operate/search.md, or `holdfast tenants accept-loss platform`",
+                    true => "`holdfast restore events`, or `holdfast tenants accept-loss platform`",
                     false => "`holdfast restore recordings`, or `holdfast tenants accept-loss`",
                 };
                 report(

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 const CASES: u32 = 400;
 
-const PLACES: [(&str, &str); 47] = [
+const PLACES: [(&str, &str); 49] = [
     ("POST", "/v1/sessions"),
     ("PUT", "/v1/me/password"),
     ("POST", "/v1/tenants"),
@@ -48,6 +48,8 @@ const PLACES: [(&str, &str); 47] = [
     ("POST", "/v1/notices/refused/drop"),
     ("POST", "/v1/join"),
     ("PUT", "/v1/restores/acme/sound"),
+    ("GET", "/v1/restores/events"),
+    ("PUT", "/v1/restores/events/00000000000000000000000000000001/content"),
     ("POST", "/v1/tenants/acme/missing"),
     ("POST", "/v1/topology/plans"),
     ("POST", "/v1/topology/changes"),

@@ -8,21 +8,19 @@ use super::buckets::Bucket;
 use super::put::NewObject;
 use crate::error::{Error, Result};
 use crate::lifecycle::purge;
+use crate::repair::Replacement;
 use crate::row::{Blob, Body, Checksum, Content, Kind, Layout, Lock, PartRef, Row, Upload, Version};
 use crate::rows::{Rows, Stored, Write, contended, is_first};
 use crate::types::{RestoreProgress, RestoreState};
 use crate::{Recordings, keys};
 use api::types::Who;
-use blobs::format::{Sealer, sealed_size};
+use blobs::format::Sealer;
 use blobs::{BlobName, Id};
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _};
 use identity::Action;
-use machine::control::ControlCommand;
 use machine::control::erasure::Subject;
-use machine::control::gaps::GapChange;
 use machine::draft::AuditDraft;
-use replica::wait::aside;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -118,35 +116,17 @@ impl Restore<'_> {
         Ok(RestoreProgress { state, wanted })
     }
 
-    /// Writes a lost file on this node, from which repair takes it.
     async fn mend(&self, id: Id, mut bytes: impl Stream<Item = Result<Bytes>> + Unpin) -> Result<RestoreProgress> {
-        let (node, (name, blob)) = (self.rows.node, self.blobs(&[id]).await?.remove(0));
-        let disk = |error| Error::unavailable(format!("this node cannot store the file: {error}"));
-        let other = || Error::Invalid("these are not the bytes of the recording".into());
-        let files = self.topic.copies.files().cloned().filter(|_| self.topic.copies.has_root_key());
-        let files = files.ok_or_else(|| Error::unavailable("this node has no root key"))?;
-        let (mut sealer, mut left) = (Sealer::new(&keys::of_blob(&self.rows, id, &blob).await?), blob.size);
-        let mut file = aside(move || files.create(name, Some(sealed_size(left)))).await?.map_err(disk)?;
+        let (name, blob) = self.blobs(&[id]).await?.remove(0);
+        let mut file = Replacement::begin(self.topic, name, &blob).await?;
+        let mut sealer = Sealer::new(&keys::of_blob(&self.rows, id, &blob).await?);
         while let Some(piece) = bytes.try_next().await? {
-            left = left.checked_sub(piece.len() as u64).ok_or_else(other)?;
             let mut rest = &piece[..];
             while let Some(frame) = sealer.push(&mut rest) {
-                file = aside(move || file.write(&frame).map(|()| file)).await?.map_err(disk)?;
+                file = file.write(frame).await?;
             }
         }
-        let (last, hash) = sealer.finish();
-        if hash != blob.hash {
-            return Err(other());
-        }
-        let draft = self.draft(audit::Action::RecordingUpload);
-        node.record(name.tenant, draft.clone()).await?;
-        // Before the file: after a crash it is then reported as missing, instead of staying exempt from that.
-        if node.control().is_given_up(name.tenant, id.0) {
-            let change = GapChange::Found { tenant: name.tenant, file: id.0 };
-            node.submit(&ControlCommand::Gaps { change, draft: AuditDraft { values: None, ..draft } }).await?;
-        }
-        aside(move || file.write(&last).and_then(|()| file.commit(true))).await?.map_err(disk)?;
-        self.topic.repair.adopt(name, &blob).await;
+        file.write(sealer.finish().0).await?.commit(self.draft(audit::Action::RecordingUpload)).await?;
         Ok(progress(RestoreState::Incomplete))
     }
 

@@ -99,8 +99,10 @@ struct State {
     /// The fetched files whose rows must be read again: a deletion may have overtaken the fetch.
     fetched: BTreeSet<BlobName>,
     damaged: BTreeSet<BlobName>,
-    /// Whether one of them was found intact without a fetch, because somebody has put a good copy in its place.
-    has_recovered: bool,
+    /// The damaged ones that a fetch has failed to replace.
+    unreplaced: BTreeSet<BlobName>,
+    /// Whether the leaders must look again: a damaged copy cannot be replaced, or somebody has put a good one there.
+    has_news: bool,
     /// The damaged ones that are stubs.
     lost_objects: BTreeSet<BlobName>,
     /// The stubs whose objects could not be read at their last check. They must not pass for intact.
@@ -214,6 +216,8 @@ impl Holder {
             state.unverified.remove(&name);
             self.count(if state.damaged.remove(&name) { "replaced" } else { "fetched" });
             self.has_fetched.notify_one();
+        } else if state.damaged.contains(&name) {
+            state.has_news |= state.unreplaced.insert(name);
         }
         self.ended.send_replace(());
     }
@@ -294,9 +298,9 @@ impl Holder {
             self.suspect(name);
             return verdict;
         }
-        state.has_recovered |= state.unverified.remove(&name);
+        state.has_news |= state.unverified.remove(&name);
         if matches!(verdict, Verdict::Intact | Verdict::Absent) {
-            state.has_recovered |= state.damaged.remove(&name) && verdict == Verdict::Intact;
+            state.has_news |= state.damaged.remove(&name) && verdict == Verdict::Intact;
         } else if state.damaged.len() < NAMES_MAX && state.damaged.insert(name) {
             state.lost_objects.extend((verdict == Verdict::ObjectLost).then_some(name));
             tracing::error!(%name, "a copy of a file is damaged");
@@ -307,8 +311,10 @@ impl Holder {
         verdict
     }
 
-    pub(super) fn take_recovered(&self) -> bool {
-        std::mem::take(&mut self.state.lock().has_recovered)
+    pub(super) fn take_news(&self) -> bool {
+        let state = &mut *self.state.lock();
+        state.unreplaced.retain(|name| state.damaged.contains(name));
+        std::mem::take(&mut state.has_news)
     }
 
     pub(super) fn suspect(&self, name: BlobName) {

@@ -1,17 +1,18 @@
-//! The route by which `holdfast restore` sends recordings. Its body is a stream, so any node serves it itself.
+//! The routes by which `holdfast restore` sends files. Their bodies are streams, so any node serves them itself.
 
 use super::parameters::{InBucket, Unconditional, enter};
-use crate::types::RestoreProgress;
+use crate::types::{LostEventFiles, RestoreProgress};
 use crate::{Error, Recordings};
-use api::extract::{NoQuery, State};
+use api::extract::{NoQuery, Path, State};
 use api::limit::STALL_TIME_MAX;
 use api::response::json;
 use api::types::Who;
 use api::{ApiResult, Problem};
 use axum::body::Body;
 use axum::response::Response;
-use bytes::BytesMut;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use blobs::Id;
+use bytes::{Bytes, BytesMut};
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::StatusCode;
 use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
@@ -21,7 +22,22 @@ use utoipa_axum::routes;
 const HEAD_BYTES_MAX: usize = 1 << 20;
 
 pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
-    OpenApiRouter::new().routes(routes!(restore_recording))
+    OpenApiRouter::new()
+        .routes(routes!(restore_recording))
+        .routes(routes!(list_lost_event_files))
+        .routes(routes!(restore_event_file))
+}
+
+fn pieces(who: &Who, body: Body) -> impl Stream<Item = crate::Result<Bytes>> + Unpin {
+    let traffic = &who.caller.traffic;
+    Box::pin(
+        stream::try_unfold(body.into_data_stream(), move |mut body| async move {
+            let next = tokio::time::timeout(STALL_TIME_MAX, body.try_next()).await.ok().and_then(Result::ok);
+            let next = next.ok_or_else(|| Error::Invalid("the body has stalled, or was cut off".into()))?;
+            Ok(next.inspect(|piece| traffic.add(piece.len() as u64)).map(|piece| (piece, body)))
+        })
+        .fuse(),
+    )
 }
 
 /// Restore a recording from a backup
@@ -40,15 +56,8 @@ async fn restore_recording(
     body: Body,
 ) -> ApiResult<Response> {
     enter(&topic, &who, &at.tenant).await?;
-    let (bucket, traffic) = (topic.bucket_to_restore(&who, &at.bucket).await?, &who.caller.traffic);
-    let mut pieces = Box::pin(
-        stream::try_unfold(body.into_data_stream(), |mut body| async move {
-            let next = tokio::time::timeout(STALL_TIME_MAX, body.try_next()).await.ok().and_then(Result::ok);
-            let next = next.ok_or_else(|| Error::Invalid("the body has stalled, or was cut off".into()))?;
-            Ok::<_, Error>(next.inspect(|piece| traffic.add(piece.len() as u64)).map(|piece| (piece, body)))
-        })
-        .fuse(),
-    );
+    let bucket = topic.bucket_to_restore(&who, &at.bucket).await?;
+    let mut pieces = pieces(&who, body);
     let (mut read, malformed) = (BytesMut::new(), || Problem::malformed("the body is not one of `holdfast restore`"));
     let head = loop {
         match read.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) {
@@ -59,4 +68,32 @@ async fn restore_recording(
     };
     let step = model::codec::decode(&head[4..]).map_err(|_| malformed())?;
     json(StatusCode::OK, &topic.restore(&who, &bucket, step, stream::iter([Ok(read.freeze())]).chain(pieces)).await?)
+}
+
+/// List lost files of events
+///
+/// The files of the archive in this node's region of which no intact copy is known, also those whose loss was accepted.
+#[utoipa::path(get, path = "/v1/restores/events", tag = "recordings", responses((status = 200, body = LostEventFiles)))]
+async fn list_lost_event_files(topic: State<Recordings>, who: Who, _: NoQuery) -> ApiResult<Response> {
+    json(StatusCode::OK, &topic.lost_event_files(&who).await?)
+}
+
+/// Restore a file of events from a backup
+///
+/// `holdfast restore events` sends the encrypted file, which must have the hash in its row. It is safe to repeat.
+#[utoipa::path(put, path = "/v1/restores/events/{file}/content", tag = "recordings",
+    params(("file" = String, Path, description = "The file's id.", pattern = "^[0-9A-Fa-f]{32}$")),
+    request_body(content = String, content_type = "application/octet-stream"),
+    responses((status = 200, body = RestoreProgress)))]
+async fn restore_event_file(
+    topic: State<Recordings>,
+    who: Who,
+    Path(file): Path<String>,
+    _: NoQuery,
+    _: Unconditional,
+    body: Body,
+) -> ApiResult<Response> {
+    let id = Id::parse(&file).ok_or(Problem::not_found("file"))?;
+    let state = topic.restore_event_file(&who, id, pieces(&who, body)).await?;
+    json(StatusCode::OK, &RestoreProgress { state, wanted: Vec::new() })
 }

@@ -2413,6 +2413,34 @@ class LossList(TypedDict):
     """The regions that are fenced or forgotten, or have returned from a fence."""
 
 
+class LostEventFile(TypedDict):
+    """A lost file of the archive of events."""
+
+    accepted: bool
+    """Whether its loss was accepted."""
+    events: int
+    """The number of its events."""
+    hash: str
+    """The BLAKE3 hash of the encrypted file, in hexadecimal digits."""
+    hour_ms: int
+    """The beginning of their hour, in Unix milliseconds."""
+    id: str
+    """Its id."""
+    size_bytes: int
+    """Its size before encryption."""
+    tenant: str
+    """The tenant of its events."""
+
+
+class LostEventFiles(TypedDict):
+    """The files of a region's archive of events that are known to have no intact copy; at most 10,000."""
+
+    files: list[LostEventFile]
+    """The files, by id."""
+    region: str
+    """The region of the node that has responded."""
+
+
 class Me(TypedDict):
     """The current session."""
 

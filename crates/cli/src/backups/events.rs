@@ -1,0 +1,57 @@
+//! Brings lost files of the archive of events back from the backups into a running region.
+
+use crate::connection::Client;
+use crate::terminal::show::{self, cells, plain};
+use anyhow::{Context as _, Result, ensure};
+use backup::restore::Source;
+use holdfast_client::Method;
+use recordings::types::{LostEventFile, LostEventFiles, RestoreProgress, RestoreState};
+use tokio::task::block_in_place;
+
+pub(crate) const PATH: &str = "/v1/restores/events";
+
+pub(crate) fn table(files: &[LostEventFile]) -> String {
+    let row = |file: &LostEventFile| cells![file.id, file.tenant, show::time(file.hour_ms), file.events];
+    show::table(["file", "tenant", "hour", "events"], files.iter().map(row))
+}
+
+pub(super) async fn restore(client: &Client, source: &Source) -> Result<()> {
+    let LostEventFiles { region, files } = client.read(PATH).await?;
+    ensure!(
+        region == source.catalog.region,
+        "these are the backups of {0}, and the node is in {region}: give the --api of a node in {0}",
+        source.catalog.region
+    );
+    if files.is_empty() {
+        println!(
+            "No file of the archive in {region} is known to be lost; `holdfast cluster compare --files` reads all."
+        );
+        return Ok(());
+    }
+    let read = block_in_place(|| source.event_files())?;
+    let (mut restored, mut failed) = (Vec::new(), 0);
+    for file in files {
+        match async { send(client, &file, block_in_place(|| read(&file))?).await }.await {
+            Ok(()) => restored.push(file),
+            // One damaged file must not keep the others away.
+            Err(error) => {
+                let events = format!("{} events of {} from {}", file.events, file.tenant, show::time(file.hour_ms));
+                eprintln!("holdfast: {}", plain(&format!("{} ({events}): {error:#}", file.id)));
+                failed += 1;
+            }
+        }
+    }
+    if !restored.is_empty() {
+        println!("Restored in {region}:\n{}", table(&restored));
+    }
+    ensure!(failed == 0, "{failed} files were not restored");
+    Ok(())
+}
+
+async fn send(client: &Client, file: &LostEventFile, bytes: Vec<u8>) -> Result<()> {
+    let limit = super::recordings::time_limit(file.size_bytes);
+    let (client, path) = (client.within(limit), format!("{PATH}/{}/content", file.id));
+    let sent = client.send(Method::PUT, &path, |request| request.body("application/octet-stream", bytes).within(limit));
+    let progress: RestoreProgress = sent.await?.read()?;
+    (progress.state == RestoreState::Restored).then_some(()).context("too few nodes have stored it")
+}

@@ -1,0 +1,73 @@
+//! Lists the files of the region's archive that are lost, and takes them back from a backup.
+
+use super::FileRow;
+use crate::Recordings;
+use crate::error::Result;
+use crate::repair::Replacement;
+use crate::types::{LostEventFile, LostEventFiles, RestoreState};
+use api::types::Who;
+use api::{ApiResult, Problem};
+use blobs::Id;
+use bytes::Bytes;
+use futures::future::join_all;
+use futures::{Stream, TryStreamExt as _};
+use identity::Action;
+use machine::draft::AuditDraft;
+use model::TenantId;
+use replica::holdings::AbsentFiles;
+use std::collections::BTreeSet;
+
+const RESOURCE: &str = "archive/files";
+const LISTED_MAX: usize = 10_000;
+
+impl Recordings {
+    pub(crate) async fn lost_event_files(&self, who: &Who) -> ApiResult<LostEventFiles> {
+        let node = &self.node;
+        node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
+        node.viewed(who, RESOURCE).await?;
+        let request = AbsentFiles(TenantId::PLATFORM);
+        let calls = Vec::from_iter(node.topology().nodes_in(node.region.id).iter().map(|to| node.call(*to, &request)));
+        let absent = join_all(calls).await.into_iter().flatten().flatten().map(|(id, _)| id);
+        let control = node.control();
+        let mut files = Vec::new();
+        for id in BTreeSet::from_iter(absent.chain(control.given_up(TenantId::PLATFORM))) {
+            // An accepted loss may be that of another region, or of a file that has expired since.
+            files.extend(self.event_file(Id(id))?.map(|row| LostEventFile {
+                id: row.id.to_string(),
+                hour_ms: row.since_ms(),
+                tenant: row.content.tenant,
+                events: row.content.rows,
+                size_bytes: row.size,
+                hash: blake3::Hash::from(row.hash).to_string(),
+                accepted: control.is_given_up(TenantId::PLATFORM, id),
+            }));
+            if files.len() == LISTED_MAX {
+                break;
+            }
+        }
+        Ok(LostEventFiles { region: node.region.name.clone(), files })
+    }
+
+    /// Returns `Restored` only once a majority of the file's nodes has read an intact copy.
+    pub(crate) async fn restore_event_file(
+        &self,
+        who: &Who,
+        id: Id,
+        bytes: impl Stream<Item = Result<Bytes>> + Unpin,
+    ) -> ApiResult<RestoreState> {
+        let resource = format!("{RESOURCE}/{id}");
+        self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
+        let row = self.event_file(id)?.ok_or(Problem::not_found("file"))?;
+        let blob = row.blob();
+        let replacement = Replacement::begin(self, row.name(), &blob).await?;
+        let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::TenantRecover) };
+        bytes.try_fold(replacement, Replacement::write).await?.commit(draft).await?;
+        let has_majority = self.repair.secure(vec![(row.name(), blob)]).await == [true];
+        Ok(if has_majority { RestoreState::Restored } else { RestoreState::Incomplete })
+    }
+
+    fn event_file(&self, id: Id) -> Result<Option<FileRow>> {
+        let row = FileRow::read(&*self.node.home().machine.read_space(), id);
+        row.map_err(|error| crate::Error::unavailable(format!("the archive's rows cannot be read: {error}")))
+    }
+}

@@ -1,0 +1,67 @@
+//! Writes a lost file from a backup on this node, from which repair takes it. It counts only with the hash in its row.
+
+use crate::Recordings;
+use crate::error::{Error, Result};
+use crate::row::Blob;
+use blobs::BlobName;
+use blobs::files::NewFile;
+use blobs::format::sealed_size;
+use bytes::Bytes;
+use machine::control::ControlCommand;
+use machine::control::gaps::GapChange;
+use machine::draft::AuditDraft;
+use replica::wait::aside;
+
+pub(crate) struct Replacement<'a> {
+    topic: &'a Recordings,
+    name: BlobName,
+    blob: &'a Blob,
+    file: Box<dyn NewFile>,
+    hasher: Box<blake3::Hasher>,
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn disk_error(error: std::io::Error) -> Error {
+    Error::unavailable(format!("this node cannot store the file: {error}"))
+}
+
+fn mismatch() -> Error {
+    Error::Invalid("these are not the bytes of the file".into())
+}
+
+impl<'a> Replacement<'a> {
+    pub(crate) async fn begin(topic: &'a Recordings, name: BlobName, blob: &'a Blob) -> Result<Self> {
+        let files = topic.copies.files().cloned().filter(|_| name.is_archive() || topic.copies.has_root_key());
+        let files = files.ok_or_else(|| Error::unavailable("this node has no root key"))?;
+        let size = sealed_size(blob.size);
+        let file = aside(move || files.create(name, Some(size))).await?.map_err(disk_error)?;
+        Ok(Self { topic, name, blob, file, hasher: Box::default() })
+    }
+
+    /// Appends sealed bytes.
+    pub(crate) async fn write(mut self, bytes: Bytes) -> Result<Self> {
+        if self.hasher.update(&bytes).count() > sealed_size(self.blob.size) {
+            return Err(mismatch());
+        }
+        let mut file = self.file;
+        self.file = aside(move || file.write(&bytes).map(|()| file)).await?.map_err(disk_error)?;
+        Ok(self)
+    }
+
+    /// Records the return of the file, and puts it in the place of this node's copy.
+    pub(crate) async fn commit(self, draft: AuditDraft) -> Result<()> {
+        let Self { topic, name, blob, file, hasher } = self;
+        if hasher.finalize() != blob.hash {
+            return Err(mismatch());
+        }
+        topic.node.record(name.tenant, draft.clone()).await?;
+        // Before the file: after a crash it is then reported as missing, instead of staying exempt from that.
+        if topic.node.control().is_given_up(name.tenant, name.id.0) {
+            let change = GapChange::Found { tenant: name.tenant, file: name.id.0 };
+            topic.node.submit(&ControlCommand::Gaps { change, draft: AuditDraft { values: None, ..draft } }).await?;
+        }
+        aside(move || file.commit(true)).await?.map_err(disk_error)?;
+        topic.repair.adopt(name, blob).await;
+        Ok(())
+    }
+}
