@@ -95,6 +95,14 @@ impl Holdfast {
         Ok(user.send(holdfast_client::Request::new(Method::POST, "/v1/s3-credentials")).await?.json()?)
     }
 
+    /// Changes the settings of a bucket of the first tenant.
+    pub async fn change_bucket(&self, bucket: &str, changes: &serde_json::Value) -> Result<()> {
+        let Tenancy { tenant, token, .. } = &self.tenancies[0];
+        let request = holdfast_client::Request::new(Method::PATCH, format!("/v1/tenants/{tenant}/buckets/{bucket}"));
+        self.admin.with_token(token).send(request.json(changes)).await?;
+        Ok(())
+    }
+
     /// Replaces the quota of a tenant.
     pub async fn limit(&self, tenancy: usize, quota: &serde_json::Value) -> Result<()> {
         let path = format!("/v1/tenants/{}", self.tenancies[tenancy].tenant);

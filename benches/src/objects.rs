@@ -3,6 +3,7 @@
 mod client;
 mod content;
 mod memory;
+mod move_out;
 mod peers;
 mod rates;
 mod records;
@@ -41,7 +42,7 @@ pub struct Options {
     /// The most that each product gets; the disk needs three times as much. Default: 3; 24 with --sustained.
     #[arg(long, value_name = "GIB", value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     object_gib: Option<u64>,
-    /// The size of the object by which memory is measured. Default: 5000; 200 with --quick.
+    /// The size of the object by which memory is measured, and of the recordings that move out. Default: 5000; 200 with --quick.
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u64).range(1..=5_368))]
     large_mb: Option<u64>,
     /// The number of further recordings of 1 KiB that the bucket has before the repair.
@@ -62,6 +63,8 @@ enum Part {
     Records,
     /// The time in which a node gets the recordings that it has missed.
     Repair,
+    /// The rate at which recordings move to MinIO, and their first byte afterwards.
+    MoveOut,
 }
 
 /// All measurements.
@@ -71,6 +74,7 @@ pub struct Objects {
     memory: Option<memory::Memory>,
     records: Option<records::Records>,
     repair: Option<repair::Repair>,
+    move_out: Option<move_out::MoveOut>,
 }
 
 /// The extent of the measurements.
@@ -85,6 +89,15 @@ pub struct Asked<'a> {
     pub seconds: f64,
 }
 
+impl Options {
+    fn peer(&self, name: &str) -> Result<PathBuf> {
+        let folder = self.peers.as_deref().context("name the folder of garage and minio by --peers, or say --alone")?;
+        let program = folder.join(name);
+        ensure!(program.is_file(), "{}: no such program", program.display());
+        Ok(program)
+    }
+}
+
 impl Asked<'_> {
     fn bytes_max(&self) -> u64 {
         self.options.object_gib.unwrap_or(if self.sustained { 24 } else { 3 }) << 30
@@ -97,13 +110,17 @@ pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
     if wanted(Part::Rates) {
         objects.rates = compare(&asked, home).await?;
     }
+    let size_mb = options.large_mb.unwrap_or(if asked.quick { 200 } else { 5_000 });
+    if wanted(Part::MoveOut) && !options.alone {
+        let folder = tempfile::tempdir_in(home)?;
+        objects.move_out = Some(move_out::run(&asked, &options.peer("minio")?, folder.path(), size_mb).await?);
+    }
     if ![Part::Memory, Part::Records, Part::Repair].into_iter().any(wanted) {
         return Ok(objects);
     }
     let folder = tempfile::tempdir_in(home)?;
     let (store, endpoint) = start(&asked, folder.path()).await?;
     if wanted(Part::Memory) {
-        let size_mb = options.large_mb.unwrap_or(if asked.quick { 200 } else { 5_000 });
         objects.memory = Some(memory::run(&endpoint, size_mb).await?);
     }
     if wanted(Part::Records) {
@@ -123,13 +140,7 @@ pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
 async fn compare(asked: &Asked<'_>, home: &Path) -> Result<Vec<rates::Rate>> {
     let (options, mut programs) = (asked.options, Vec::new());
     for name in ["garage", "minio"].into_iter().filter(|_| !options.alone) {
-        let program = options
-            .peers
-            .as_deref()
-            .context("name the folder of garage and minio by --peers, or say --alone")?
-            .join(name);
-        ensure!(program.is_file(), "{}: no such program", program.display());
-        programs.push(program);
+        programs.push(options.peer(name)?);
     }
     let (sizes_kib, seconds): (&[u64], _) = match (asked.sustained, asked.quick) {
         (true, _) => (&[2_048], asked.seconds as u64),
@@ -162,13 +173,19 @@ async fn compare(asked: &Asked<'_>, home: &Path) -> Result<Vec<rates::Rate>> {
 /// Starts one region of three nodes, with a bucket.
 async fn start(asked: &Asked<'_>, folder: &Path) -> Result<(Holdfast, Endpoint)> {
     let store = Holdfast::start(NAME, asked.binary, folder, 1, asked.rules).await?;
+    let endpoint = endpoint(&store).await?;
+    Ok((store, endpoint))
+}
+
+/// Creates a bucket.
+async fn endpoint(store: &Holdfast) -> Result<Endpoint> {
     let key: Key = serde_json::from_value(eventually(async || store.s3_credentials().await).await?)?;
     let lab = store.lab();
     let addresses = lab.nodes().iter().map(|node| address(lab, &node.name)).collect::<Result<_>>()?;
     let tls = trust(&lab.authority()?, Protocol::Http1)?;
     let endpoint = Endpoint { name: NAME, addresses, tls, key, processes: lab.processes() };
     endpoint.prepare().await?;
-    Ok((store, endpoint))
+    Ok(endpoint)
 }
 
 fn address(lab: &Lab, node: &str) -> Result<SocketAddr> {
@@ -188,6 +205,9 @@ impl Objects {
         }
         if let Some(records) = &self.records {
             records.write_table(out)?;
+        }
+        if let Some(move_out) = &self.move_out {
+            move_out.write_table(out)?;
         }
         self.repair.as_ref().map_or(Ok(()), |repair| repair.write_table(out))
     }

@@ -18,25 +18,27 @@ pub struct Memory {
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
-struct Transfer {
-    seconds: f64,
-    /// The largest rise of one node above its memory before the upload.
-    rise_mb: f64,
+pub struct Transfer {
+    pub seconds: f64,
+    /// The largest rise of one node above its memory before.
+    pub rise_mb: f64,
 }
 
 pub async fn run(endpoint: &Endpoint, size_mb: u64) -> Result<Memory> {
     let object = Load::new(size_mb * 1_000_000, 0).object(0);
     rest(&endpoint.processes).await?;
-    let mut before = Vec::new();
-    for &process in &endpoint.processes {
-        before.push((process, resident_bytes(process)?));
-    }
+    let before = resident(endpoint)?;
     let up = watch(&before, endpoint.client(0).await?.put(object)).await?;
     let down = watch(&before, endpoint.client(1).await?.get(object, None)).await?;
     Ok(Memory { size_mb, up, down })
 }
 
-async fn watch<T>(before: &[(u32, u64)], transfer: impl Future<Output = Result<T>>) -> Result<Transfer> {
+/// Returns each process with its memory.
+pub fn resident(endpoint: &Endpoint) -> Result<Vec<(u32, u64)>> {
+    endpoint.processes.iter().map(|&process| Ok((process, resident_bytes(process)?))).collect()
+}
+
+pub async fn watch<T>(before: &[(u32, u64)], transfer: impl Future<Output = Result<T>>) -> Result<Transfer> {
     let (began, mut rise) = (Instant::now(), 0);
     let mut transfer = std::pin::pin!(transfer);
     loop {

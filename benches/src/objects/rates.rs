@@ -72,7 +72,7 @@ async fn turn(endpoint: &Endpoint, load: Load, direction: Direction, lasting: Du
     Ok((count, turn))
 }
 
-async fn first_byte_ms(endpoint: &Endpoint, load: Load) -> Result<f64> {
+pub async fn first_byte_ms(endpoint: &Endpoint, load: Load) -> Result<f64> {
     let (mut times, length) = (Vec::new(), RANGE_BYTES.min(load.size));
     for server in 0..endpoint.addresses.len() {
         let mut client = endpoint.client(server).await?;
