@@ -18,7 +18,7 @@ const EVERYWHERE_WITHIN: Duration = Duration::from_secs(20);
 pub struct Person {
     pub login: &'static str,
     pub name: &'static str,
-    pub role: &'static str,
+    pub roles: &'static [&'static str],
     /// The password that the administrator sets.
     pub first_password: &'static str,
     /// The password that the user sets.
@@ -29,7 +29,7 @@ pub struct Person {
 pub const MANAGER: Person = Person {
     login: "tessa",
     name: "Tessa Tenant",
-    role: "tenant-admin",
+    roles: &["tenant-admin"],
     first_password: "First-Key-4711-Garden",
     password: "Juniper+77+Lantern",
 };
@@ -37,7 +37,7 @@ pub const MANAGER: Person = Person {
 pub const AGENT: Person = Person {
     login: "olga",
     name: "Olga Operator",
-    role: "agent",
+    roles: &["agent"],
     first_password: "First-Key-4712-Meadow",
     password: "Kestrel-42-Harbour",
 };
@@ -93,7 +93,7 @@ impl Site {
         let endpoint = self.front();
         let body = json!({
             "login": person.login, "person": person.name, "tenant": tenant, "password": person.first_password,
-            "grants": [{"role": person.role}],
+            "grants": Vec::from_iter(person.roles.iter().map(|role| json!({"role": role}))),
         });
         let created = self.client.must(endpoint, &call(Method::POST, "/v1/users", &by.token).json(&body)).await?;
         let mut device = created.body["totp_uri"].as_str().map(Authenticator::from_uri).transpose()?;

@@ -4,6 +4,8 @@
 //! older release one node must be refused and go back, before all are stopped and upgraded. Then the new edition must
 //! begin, and the old version must not serve any more. No request may fail for good, except during that stop.
 
+mod archive;
+
 use crate::bank::{Rules, Statement};
 use crate::check::Finding;
 use crate::client::call;
@@ -114,6 +116,7 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
     if options.with_stop {
         of_upgrade.push(try_one_node(lab, last, from, to).await?);
     } else {
+        archive::await_files(lab, &nodes).await?;
         let there = first.iter().map(|node| (node, to));
         let back = first.iter().map(|node| (node, from));
         for (node, version) in there.clone().chain(back).chain(there) {
@@ -125,7 +128,12 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
     }
     ensure!(editions(&stage.site).await? == old_editions, "a new edition began while {last} ran the old version");
     let stopped_us = now_us();
-    replace(lab, if options.with_stop { &nodes } else { from_ref(last) }, to).await?;
+    if options.with_stop {
+        replace(lab, &nodes, to).await?;
+    } else {
+        install(lab, from_ref(last), to).await?;
+        archive::disturb(lab, &nodes).await?;
+    }
     let outage_us = options.with_stop.then(|| stopped_us..now_us());
     await_end(&stage.site, &old_editions).await?;
     // Pages of earlier releases can show a part of a transaction.
@@ -142,6 +150,9 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
     let all: Vec<_> = stage.site.endpoints.iter().collect();
     let (replicas, _) = probe::converge(&stage.site, &all, CONVERGE_WITHIN).await?;
     let (mut findings, _) = examine(&stage, &history, &replicas).await?;
+    if !options.with_stop {
+        findings.push(archive::check(&stage.site, &nodes, judged.events).await?);
+    }
     let transfers = match &bank {
         Some(bank) => Some(bank.judge(&stage.site).await?),
         None => None,

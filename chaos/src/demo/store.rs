@@ -18,14 +18,14 @@ const POLL: Duration = Duration::from_millis(10);
 const BORIS: Person = Person {
     login: "boris",
     name: "Boris Boston",
-    role: "agent",
+    roles: &["agent"],
     first_password: "First-Key-4713-Valley",
     password: "Osprey-43-Lagoon",
 };
 const CHEN: Person = Person {
     login: "chen",
     name: "Chen Changi",
-    role: "agent",
+    roles: &["agent"],
     first_password: "First-Key-4714-Desert",
     password: "Heron-44-Monsoon",
 };
