@@ -120,7 +120,12 @@ impl Catalog {
     /// after the point in time, which is the successor of the last one `before` it.
     pub fn chain(&self, at_ms: Option<u64>) -> Result<Chain, Broken> {
         let nothing = |what: String| {
-            ManifestError::Nothing(format!("{}: region {} has no backup{what}", self.store.location(), self.region))
+            ManifestError::Nothing(format!(
+                "{}: region {}/{} has no backup{what}",
+                self.store.location(),
+                self.cluster,
+                self.region
+            ))
         };
         let numbers = at_ms.map_or_else(|| Ok(self.numbers(0)?), |at_ms| self.numbers_at(at_ms))?;
         let numbers = numbers.ok_or_else(|| nothing(String::new()))?;

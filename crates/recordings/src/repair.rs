@@ -55,6 +55,7 @@ use transport::Peer;
 
 /// The interval at which the stock is checked, the metrics are set, and the files of one slot are counted.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
+const SECURE_ATTEMPTS_MAX: usize = 3;
 const SAMPLE_FILES: usize = 20_000;
 const REJOIN_POLL: Duration = Duration::from_millis(500);
 /// The time without progress after which a rejoin stops waiting, as with a full disk or a tenant's stalled move.
@@ -150,7 +151,13 @@ impl Repair {
         let mut needs: Vec<_> = blobs.into_iter().map(|(name, blob)| mend::Need::new(name, blob, true)).collect();
         for some in needs.chunks_mut(mend::BATCH) {
             self.mender.verify(some).await;
-            self.mender.persist(some).await;
+            // A holder may first tell of a fetch that failed before a restore had brought the file back.
+            for _ in 0..SECURE_ATTEMPTS_MAX {
+                self.mender.persist(some).await;
+                if some.iter().all(|need| need.found.has_majority || need.found.is_absent) {
+                    break;
+                }
+            }
         }
         needs.iter().map(|need| need.found.has_majority).collect()
     }

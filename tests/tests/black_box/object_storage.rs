@@ -162,6 +162,8 @@ mod slow {
         let job = count().await.is(200).json();
         assert!(job["rows"][0]["n"].as_u64() < Some(EVENTS) && job["broken"].to_string().contains("accepted"), "{job}");
         status_says(&site, "damaged or given up").await;
+        let is_accepted = async || (!said(&site.run("status")).contains("are lost")).then_some(());
+        until("the accepted loss is no longer critical", is_accepted).await;
 
         let path = format!("/v1/restores/events/{}/content", &name[..32]);
         soc.get("/v1/restores/events").await.is(403);
@@ -172,7 +174,6 @@ mod slow {
         assert!(done(&site.run(&restore_events)).lines().any(describes));
         assert_eq!(count().await.is(200).json()["rows"][0]["n"], EVENTS);
         let is_calm = async || {
-            site.run("cluster compare --files");
             let status = said(&site.run("status"));
             (stub.is_symlink() && !status.contains("are lost") && !status.contains("given up")).then_some(())
         };

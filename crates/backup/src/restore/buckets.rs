@@ -329,13 +329,13 @@ impl Reader<'_> {
 }
 
 impl Source {
-    /// Returns a function that reads a file of the archive as nodes store it, and checks its hash.
-    pub fn event_files(&self) -> anyhow::Result<impl Fn(&LostEventFile) -> anyhow::Result<Vec<u8>>> {
+    /// Returns a function that reads a file of the archive as nodes store it, if the backups have it.
+    pub fn event_files(&self) -> anyhow::Result<impl Fn(&LostEventFile) -> anyhow::Result<Option<Vec<u8>>>> {
         let last = self.chain()?.last.recipients.map(Tag::from);
         Ok(move |file: &LostEventFile| self.event_file(file, last))
     }
 
-    fn event_file(&self, file: &LostEventFile, last: Option<Tag>) -> anyhow::Result<Vec<u8>> {
+    fn event_file(&self, file: &LostEventFile, last: Option<Tag>) -> anyhow::Result<Option<Vec<u8>>> {
         let name = BlobName::in_archive(Id::parse(&file.id).context("this is no id of a file")?);
         let entry = Entry { name, size: file.size_bytes, hash: blake3::Hash::from_hex(&file.hash)?.into() };
         let mut bytes = Vec::new();
@@ -344,8 +344,8 @@ impl Source {
             Folder(&self.catalog).read(&entry, from, &*self.cipher, |frame| bytes.write_all(frame))
         });
         match read {
-            Err(error) if error.kind() == ErrorKind::NotFound => anyhow::bail!("the backups do not have it"),
-            read => read.map(|()| bytes).context("its file in the backups"),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            read => read.map(|()| Some(bytes)).context("its file in the backups"),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::connection::Client;
 use crate::terminal::show::{self, cells, plain};
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use backup::restore::Source;
 use holdfast_client::Method;
 use recordings::types::{LostEventFile, LostEventFiles, RestoreProgress, RestoreState};
@@ -23,15 +23,19 @@ pub(super) async fn restore(client: &Client, source: &Source) -> Result<()> {
         source.catalog.region
     );
     if files.is_empty() {
-        println!(
-            "No file of the archive in {region} is known to be lost; `holdfast cluster compare --files` reads all."
-        );
+        println!("No file of the archive in {region} is known to be lost.");
         return Ok(());
     }
     let read = block_in_place(|| source.event_files())?;
     let (mut restored, mut failed) = (Vec::new(), 0);
     for file in files {
-        match async { send(client, &file, block_in_place(|| read(&file))?).await }.await {
+        let result = match block_in_place(|| read(&file)) {
+            Ok(Some(bytes)) => send(client, &file, bytes).await,
+            Ok(None) if file.accepted => continue,
+            Ok(None) => Err(anyhow!("the backups do not have it: `holdfast tenants accept-loss platform` gives it up")),
+            Err(error) => Err(error),
+        };
+        match result {
             Ok(()) => restored.push(file),
             // One damaged file must not keep the others away.
             Err(error) => {
@@ -41,10 +45,12 @@ pub(super) async fn restore(client: &Client, source: &Source) -> Result<()> {
             }
         }
     }
-    if !restored.is_empty() {
+    if restored.is_empty() {
+        println!("The backups have brought none of the lost files in {region} back.");
+    } else {
         println!("Restored in {region}:\n{}", table(&restored));
     }
-    ensure!(failed == 0, "{failed} files were not restored");
+    ensure!(failed == 0, "{failed} of the lost files could not be restored");
     Ok(())
 }
 

@@ -166,7 +166,7 @@ fn objects(found: &mut Findings, report: ObjectsReport) {
         _ => add(Unknown, format!("the objects in {location} are not checked yet"), "holdfast status"),
     }
     if lost > 0 {
-        let next = "check object_storage.to; if no other region replaces them, see docs/operate/object-storage.md";
+        let next = "check object_storage.to; if no other region replaces them, `holdfast restore recordings` or `restore events`";
         add(Critical, format!("{lost} of its objects in {location} are lost or damaged"), next);
     }
     for obstacle in obstacles {

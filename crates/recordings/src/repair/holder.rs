@@ -410,7 +410,13 @@ impl Holder {
     }
 
     pub(super) fn damaged_count(&self) -> u64 {
-        self.state.lock().damaged.len() as u64
+        self.count_wanted(&self.state.lock().damaged)
+    }
+
+    /// Counts files, without those whose loss was accepted: nobody can replace them.
+    fn count_wanted(&self, names: &BTreeSet<BlobName>) -> u64 {
+        let control = self.node.control();
+        names.iter().filter(|name| !control.is_given_up(name.tenant, name.id.0)).count() as u64
     }
 
     pub(super) fn is_running(&self) -> bool {

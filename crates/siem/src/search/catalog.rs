@@ -123,7 +123,9 @@ impl Catalog {
         while let Some(result) = stored.next().await.filter(|_| failure.is_none()) {
             match result {
                 Ok(row) => rows.push(row),
-                Err(recordings::Error::DiskFull) => failure = Some("too few nodes have room for its files"),
+                Err(recordings::Error::DiskFull) => {
+                    failure = Some("too few nodes have room for its files beyond recordings.reserve_mib")
+                }
                 Err(_) => failure = Some("too few nodes can store its files"),
             }
         }

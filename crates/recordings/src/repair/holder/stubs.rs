@@ -77,7 +77,7 @@ impl Holder {
     pub(in crate::repair) fn lost_objects(&self) -> u64 {
         let state = &mut *self.state.lock();
         state.lost_objects.retain(|name| state.damaged.contains(name));
-        state.lost_objects.len() as u64
+        self.count_wanted(&state.lost_objects)
     }
 
     pub(in crate::repair) fn is_unverified(&self, name: BlobName) -> bool {
