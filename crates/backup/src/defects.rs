@@ -10,7 +10,5 @@ pub const DELETION_NOT_RESTORED: Defect = Defect::named("deletion-not-restored")
 pub const HOLDER_KEPT: Defect = Defect::named("holder-kept");
 /// A restore stops at a gap in the data, and so lacks changes of the control plane that its region learnt of late.
 pub const LATE_CHANGES_LOST: Defect = Defect::named("late-changes-lost");
-/// A second restore of a point in time gives the regions the incarnations and the timeline of the first.
-pub const TIMELINE_REUSED: Defect = Defect::named("timeline-reused");
 /// A restore keeps versions only of tables that had them in the full backup.
 pub const VERSIONS_NOT_RESTORED: Defect = Defect::named("versions-not-restored");

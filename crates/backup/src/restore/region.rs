@@ -8,7 +8,7 @@ use super::control::Plane;
 use super::latest::Latest;
 use super::{Progress, Source};
 use crate::schedule::part::{CONTROL, part_name};
-use crate::{Chain, defects, time};
+use crate::{Chain, time};
 use anyhow::{Context as _, ensure};
 use archive::LocalArchive;
 use archive::transfer::Import;
@@ -96,11 +96,8 @@ pub fn rebuild(
         plane.cluster.environment,
         cluster.environment
     );
-    let is_reused = source.defect.has(defects::TIMELINE_REUSED);
-    let mut id = [1; 8];
-    if !is_reused {
-        target.entropy.fill(&mut id);
-    }
+    let mut id = [0; 8];
+    target.entropy.fill(&mut id);
     // A summary by which `misfit` later tells whether another region's backups know more than these.
     let mut entries = plane.stopped_at.unwrap_or(latest.manifest.parts[CONTROL].state.audit_size);
     // After an earlier restore all regions share a later log, whose size does not tell what each knew at the point in
@@ -115,8 +112,7 @@ pub fn rebuild(
     // New incarnations must be higher than any that was ever used, also after the restored point in time.
     let vectors = chain.last.parts.values().flat_map(|part| part.state.partitions.values()).flat_map(|one| &one.vector);
     let known = cluster.regions.iter().flat_map(|one| [one.incarnation, plane.control.incarnation(one)]);
-    let later =
-        latest.control.incarnations.values().copied().chain([latest.manifest.incarnation]).filter(|_| !is_reused);
+    let later = latest.control.incarnations.values().copied().chain([latest.manifest.incarnation]);
     let incarnation = vectors.map(|(_, number, _)| *number).chain(known).chain(later).max().unwrap_or(0);
     ensure!(incarnation < u16::MAX - 1, "the regions have used up their incarnation numbers");
     let (key, now_ms, full_ms) =
