@@ -100,7 +100,7 @@ impl Route {
             "{login}" => "bob",
             "{program}" => "nobody",
             "{number}" | "{index}" | "{event}" => "1",
-            "{id}" => "00000000000000000000000000000001",
+            "{id}" | "{file}" => "00000000000000000000000000000001",
             "{kind}" => "access-log",
             "{log}" => "eu-0",
             "{site}" => "fra1",
