@@ -2,6 +2,7 @@
 
 mod client;
 mod content;
+mod endpoint;
 mod memory;
 mod move_out;
 mod peers;
@@ -12,12 +13,10 @@ mod transfers;
 
 use crate::cluster::Lab;
 use crate::holdfast::{Holdfast, NAME};
-use crate::wire::{Protocol, trust};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
-use client::{Endpoint, Key, eventually};
+use client::Endpoint;
 use serde::Serialize;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -113,7 +112,9 @@ pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
     let size_mb = options.large_mb.unwrap_or(if asked.quick { 200 } else { 5_000 });
     if wanted(Part::MoveOut) && !options.alone {
         let folder = tempfile::tempdir_in(home)?;
-        objects.move_out = Some(move_out::run(&asked, &options.peer("minio")?, folder.path(), size_mb).await?);
+        let store = peers::minio(&options.peer("minio")?, &folder.path().join("minio"), options.minio_drives).await?;
+        let lab = Lab::init(asked.binary, &folder.path().join("cluster"), "eu", 3, asked.rules)?;
+        objects.move_out = Some(move_out::run(lab, &store.endpoint, folder.path(), size_mb).await?);
     }
     if ![Part::Memory, Part::Records, Part::Repair].into_iter().any(wanted) {
         return Ok(objects);
@@ -173,25 +174,8 @@ async fn compare(asked: &Asked<'_>, home: &Path) -> Result<Vec<rates::Rate>> {
 /// Starts one region of three nodes, with a bucket.
 async fn start(asked: &Asked<'_>, folder: &Path) -> Result<(Holdfast, Endpoint)> {
     let store = Holdfast::start(NAME, asked.binary, folder, 1, asked.rules).await?;
-    let endpoint = endpoint(&store).await?;
+    let endpoint = endpoint::open(&store).await?;
     Ok((store, endpoint))
-}
-
-/// Creates a bucket.
-async fn endpoint(store: &Holdfast) -> Result<Endpoint> {
-    let key: Key = serde_json::from_value(eventually(async || store.s3_credentials().await).await?)?;
-    let lab = store.lab();
-    let addresses = lab.nodes().iter().map(|node| address(lab, &node.name)).collect::<Result<_>>()?;
-    let tls = trust(&lab.authority()?, Protocol::Http1)?;
-    let endpoint = Endpoint { name: NAME, addresses, tls, key, processes: lab.processes() };
-    endpoint.prepare().await?;
-    Ok(endpoint)
-}
-
-fn address(lab: &Lab, node: &str) -> Result<SocketAddr> {
-    let config: toml::Table = std::fs::read_to_string(lab.folder_of(node).join("node.toml"))?.parse()?;
-    let listen = config.get("s3").and_then(|s3| s3.get("listen")?.as_str());
-    Ok(listen.context("node.toml has no [s3]")?.parse()?)
 }
 
 impl Objects {

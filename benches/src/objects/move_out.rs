@@ -3,7 +3,7 @@
 use super::client::Endpoint;
 use super::rates::first_byte_ms;
 use super::transfers::{Direction, Load};
-use super::{Asked, endpoint, memory, peers};
+use super::{endpoint, memory};
 use crate::cluster::Lab;
 use crate::holdfast::Holdfast;
 use crate::load::rest;
@@ -34,13 +34,12 @@ pub struct MoveOut {
     store_ms: f64,
 }
 
-pub async fn run(asked: &Asked<'_>, minio: &Path, folder: &Path, size_mb: u64) -> Result<MoveOut> {
-    let store = peers::minio(minio, &folder.join("minio"), asked.options.minio_drives).await?;
-    let mut lab = Lab::init(asked.binary, &folder.join("cluster"), "eu", 3, asked.rules)?;
-    lab.configure(&settings(&store.endpoint, folder)?)?;
+/// `folder` has MinIO's own folder, and gets the backups.
+pub async fn run(mut lab: Lab, store: &Endpoint, folder: &Path, size_mb: u64) -> Result<MoveOut> {
+    lab.configure(&settings(store, folder)?)?;
     lab.start().await?;
     let cluster = Holdfast::over(lab, 1).await?;
-    let (ours, lab) = (endpoint(&cluster).await?, cluster.lab());
+    let (ours, lab) = (endpoint::open(&cluster).await?, cluster.lab());
     let mut load = Load::new(SIZE_BYTES, size_mb * 1_000_000);
     load.count = load.run(&ours, Direction::Put, WITHIN).await?.count;
     cluster.ask(Method::POST, "/v1/backups").await?;
@@ -62,9 +61,9 @@ pub async fn run(asked: &Asked<'_>, minio: &Path, folder: &Path, size_mb: u64) -
     let moving = moving.await?;
 
     let control = Load::new(SIZE_BYTES, CONTROL_OBJECTS * SIZE_BYTES);
-    control.run(&store.endpoint, Direction::Put, WITHIN).await?;
-    rest(&[&ours.processes[..], &store.endpoint.processes].concat()).await?;
-    let (moved_ms, store_ms) = (first_byte_ms(&ours, load).await?, first_byte_ms(&store.endpoint, control).await?);
+    control.run(store, Direction::Put, WITHIN).await?;
+    rest(&[&ours.processes[..], &store.processes].concat()).await?;
+    let (moved_ms, store_ms) = (first_byte_ms(&ours, load).await?, first_byte_ms(store, control).await?);
     Ok(MoveOut { recordings: load.count, moving, local_ms, moved_ms, store_ms })
 }
 
