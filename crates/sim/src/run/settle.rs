@@ -6,7 +6,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The time that a healthy cluster has to put all files of recordings in their places.
-const REPAIR_WITHIN: Duration = Duration::from_secs(120);
+/// A lost object that nobody reads is found only by the next listing of its store, up to two minutes later.
+const REPAIR_WITHIN: Duration = Duration::from_secs(180);
 
 /// Waits until every node reports that its repair is done, and the files of recordings pass all checks.
 pub(super) async fn await_repair(world: &World, purged: &[String]) -> Result<(), String> {
