@@ -117,10 +117,12 @@ mod slow {
     async fn minio_archived_events_are_searched_in_the_store_and_never_left_out() {
         /// The archive writes files at once when it has this many events.
         const EVENTS: u64 = 50_000;
-        let (mut site, vault) = site(&["eu"], "1", true).await;
-        edit(&site.bed.config("eu-1"), "[object_storage]\n", "[object_storage]\narchive_move_out_days = 0\n");
-        site.bed.stop("eu-1").await;
-        site.bed.restart("eu-1").await;
+        let (mut site, vault) = site(&["eu"], "3", true).await;
+        for node in EU {
+            edit(&site.bed.config(node), "[object_storage]\n", "[object_storage]\narchive_move_out_days = 0\n");
+            site.bed.stop(node).await;
+            site.bed.restart(node).await;
+        }
         let soc = program(&site.bed, &site.admin, "collector", "platform", json!({"role": "soc"})).await.remove(0);
         let earlier = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() - 3 * 3_600;
         // Equal requests with a time would count as retries.
@@ -140,6 +142,10 @@ mod slow {
         // A name has the number of events, and the files of the audit logs have few.
         let is_large = |path: &std::path::PathBuf| path.file_name().unwrap().to_str().unwrap()[16..24] > *"00001000";
         let stub = until("the events have moved", async || stubs(&site.bed).into_iter().find(is_large)).await;
+        for node in EU {
+            let is_same = |path: &std::path::PathBuf| path.file_name() == stub.file_name() && path.is_symlink();
+            until("each node has a stub", async || archive_files(&site.bed, node).into_iter().find(is_same)).await;
+        }
         has_all().await;
 
         let signal = |name: &str| done(&vault.sh(&format!("kill -{name} {}", vault.server.id())));
@@ -180,9 +186,9 @@ mod slow {
         until("the file has moved out again, and nothing counts as lost", is_calm).await;
         assert!(done(&site.run(&restore_events)).starts_with("No file"));
 
-        destroy(&mut site.bed, "eu-1");
+        EU.iter().for_each(|node| destroy(&mut site.bed, node));
         done(&restore(&site.bed, "eu-1", &[]));
-        start(&mut site.bed, &["eu-1"]).await;
+        start(&mut site.bed, &EU).await;
         has_all().await;
         site.bed.assert_no_panic();
     }
