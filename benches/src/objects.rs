@@ -106,6 +106,10 @@ impl Asked<'_> {
 pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
     let (options, mut objects) = (asked.options, Objects::default());
     let wanted = |part| options.object_parts.is_empty() || options.object_parts.contains(&part);
+    ensure!(
+        !(options.alone && options.object_parts.contains(&Part::MoveOut)),
+        "move-out needs MinIO: leave out --alone"
+    );
     if wanted(Part::Rates) {
         objects.rates = compare(&asked, home).await?;
     }
