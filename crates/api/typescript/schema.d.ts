@@ -6617,7 +6617,9 @@ export interface components {
         };
         /** @description The files of a region's archive of events that are known to have no intact copy; at most 10,000. */
         LostEventFiles: {
-            /** @description The files, by id. */
+            /** @description False if there are more, or if the leader of the home group is silent or has not finished checking the files. */
+            complete: boolean;
+            /** @description The files. */
             files: components["schemas"]["LostEventFile"][];
             /** @description The region of the node that has responded. */
             region: string;

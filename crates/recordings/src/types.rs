@@ -447,8 +447,10 @@ pub struct RestoreProgress {
 pub struct LostEventFiles {
     /// The region of the node that has responded.
     pub region: String,
-    /// The files, by id.
+    /// The files.
     pub files: Vec<LostEventFile>,
+    /// False if there are more, or if the leader of the home group is silent or has not finished checking the files.
+    pub complete: bool,
 }
 
 /// A lost file of the archive of events.

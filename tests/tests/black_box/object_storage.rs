@@ -177,6 +177,12 @@ mod slow {
         site.admin.put(&path, json!({})).await.is(422);
         let (config, key) = (site.bed.config("eu-1"), site.bed.path("backup.key"));
         let restore_events = format!("restore events --config {config} --identity {key}");
+        // The new leader has yet to check its files, which the command waits for.
+        EU.iter().for_each(|node| site.bed.kill(node));
+        EU.iter().for_each(|node| site.bed.spawn(node, &[]));
+        for node in EU {
+            site.bed.ready(node).await;
+        }
         assert!(done(&site.run(&restore_events)).lines().any(describes));
         assert_eq!(count().await.is(200).json()["rows"][0]["n"], EVENTS);
         let is_calm = async || {

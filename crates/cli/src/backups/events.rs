@@ -6,9 +6,15 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use backup::restore::Source;
 use holdfast_client::Method;
 use recordings::types::{LostEventFile, LostEventFiles, RestoreProgress, RestoreState};
+use std::collections::BTreeSet;
+use std::time::Duration;
 use tokio::task::block_in_place;
+use tokio::time::{Instant, sleep};
 
 pub(crate) const PATH: &str = "/v1/restores/events";
+/// The time without a new file after which the command stops waiting for the region to finish its check.
+const CHECK_WAIT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) fn table(files: &[LostEventFile]) -> String {
     let row = |file: &LostEventFile| cells![file.id, file.tenant, show::time(file.hour_ms), file.events];
@@ -16,41 +22,55 @@ pub(crate) fn table(files: &[LostEventFile]) -> String {
 }
 
 pub(super) async fn restore(client: &Client, source: &Source) -> Result<()> {
-    let LostEventFiles { region, files } = client.read(PATH).await?;
+    let mut lost: LostEventFiles = client.read(PATH).await?;
+    let region = lost.region.clone();
     ensure!(
         region == source.catalog.region,
         "these are the backups of {0}, and the node is in {region}: give the --api of a node in {0}",
         source.catalog.region
     );
-    if files.is_empty() {
-        println!("No file of the archive in {region} is known to be lost.");
-        return Ok(());
-    }
     let read = block_in_place(|| source.event_files())?;
-    let (mut restored, mut failed) = (Vec::new(), 0);
-    for file in files {
-        let result = match block_in_place(|| read(&file)) {
-            Ok(Some(bytes)) => send(client, &file, bytes).await,
-            Ok(None) if file.accepted => continue,
-            Ok(None) => Err(anyhow!("the backups do not have it: `holdfast tenants accept-loss platform` gives it up")),
-            Err(error) => Err(error),
-        };
-        match result {
-            Ok(()) => restored.push(file),
-            // One damaged file must not keep the others away.
-            Err(error) => {
-                let events = format!("{} events of {} from {}", file.events, file.tenant, show::time(file.hour_ms));
-                eprintln!("holdfast: {}", plain(&format!("{} ({events}): {error:#}", file.id)));
-                failed += 1;
+    let (mut tried, mut restored, mut failed) = (BTreeSet::new(), Vec::new(), 0);
+    let mut deadline = Instant::now() + CHECK_WAIT;
+    loop {
+        for file in lost.files.into_iter().filter(|file| tried.insert(file.id.clone())) {
+            let result = match block_in_place(|| read(&file)) {
+                Ok(Some(bytes)) => send(client, &file, bytes).await,
+                Ok(None) if file.accepted => continue,
+                Ok(None) => {
+                    Err(anyhow!("the backups do not have it: `holdfast tenants accept-loss platform` gives it up"))
+                }
+                Err(error) => Err(error),
+            };
+            deadline = Instant::now() + CHECK_WAIT;
+            match result {
+                Ok(()) => restored.push(file),
+                // One damaged file must not keep the others away.
+                Err(error) => {
+                    let events = format!("{} events of {} from {}", file.events, file.tenant, show::time(file.hour_ms));
+                    eprintln!("holdfast: {}", plain(&format!("{} ({events}): {error:#}", file.id)));
+                    failed += 1;
+                }
             }
         }
+        if lost.complete || Instant::now() >= deadline {
+            break;
+        }
+        sleep(POLL_INTERVAL).await;
+        lost = client.read(PATH).await?;
     }
-    if restored.is_empty() {
-        println!("The backups have brought none of the lost files in {region} back.");
-    } else {
+    if !restored.is_empty() {
         println!("Restored in {region}:\n{}", table(&restored));
+    } else if !tried.is_empty() {
+        println!("The backups have brought none of the lost files in {region} back.");
+    } else if lost.complete {
+        println!("No file of the archive in {region} is known to be lost.");
     }
     ensure!(failed == 0, "{failed} of the lost files could not be restored");
+    ensure!(
+        lost.complete,
+        "more files may be lost: run this again once `holdfast status` knows the copies in {region}"
+    );
     Ok(())
 }
 

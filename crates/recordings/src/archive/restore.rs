@@ -14,6 +14,7 @@ use futures::{Stream, TryStreamExt as _};
 use identity::Action;
 use machine::draft::AuditDraft;
 use model::TenantId;
+use replica::backlog::{Backlog, Scope};
 use replica::holdings::AbsentFiles;
 use std::collections::BTreeSet;
 
@@ -25,12 +26,25 @@ impl Recordings {
         let node = &self.node;
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         node.viewed(who, RESOURCE).await?;
-        let request = AbsentFiles(TenantId::PLATFORM);
-        let calls = Vec::from_iter(node.topology().nodes_in(node.region.id).iter().map(|to| node.call(*to, &request)));
-        let absent = join_all(calls).await.into_iter().flatten().flatten().map(|(id, _)| id);
         let control = node.control();
+        let members = control.topology.nodes_in(node.region.id);
+        // Asked first: a pass that has ended by now has put all that it found into the lists below.
+        let arrears = Backlog { epoch: 0, scope: Scope::All }.ask(node, members.clone()).await;
+        let request = AbsentFiles(TenantId::PLATFORM);
+        let calls = Vec::from_iter(members.iter().map(|to| node.call(*to, &request)));
+        let absent = BTreeSet::from_iter(join_all(calls).await.into_iter().flatten().flatten().map(|(id, _)| id));
+        let mut complete = match arrears.get(&TenantId::PLATFORM) {
+            Some(arrears) => !arrears.is_partial && arrears.absent <= absent.len() as u64,
+            None => !control.has_shared_archive,
+        };
+        // Accepted losses come last, so that they keep no other file off the list.
+        let accepted = control.given_up(TenantId::PLATFORM).filter(|id| !absent.contains(id));
         let mut files = Vec::new();
-        for id in BTreeSet::from_iter(absent.chain(control.given_up(TenantId::PLATFORM))) {
+        for id in absent.iter().copied().chain(accepted) {
+            if files.len() == LISTED_MAX {
+                complete = false;
+                break;
+            }
             // An accepted loss may be that of another region, or of a file that has expired since.
             files.extend(self.event_file(Id(id))?.map(|row| LostEventFile {
                 id: row.id.to_string(),
@@ -41,11 +55,8 @@ impl Recordings {
                 hash: blake3::Hash::from(row.hash).to_string(),
                 accepted: control.is_given_up(TenantId::PLATFORM, id),
             }));
-            if files.len() == LISTED_MAX {
-                break;
-            }
         }
-        Ok(LostEventFiles { region: node.region.name.clone(), files })
+        Ok(LostEventFiles { region: node.region.name.clone(), files, complete })
     }
 
     /// Returns `Restored` only once a majority of the file's nodes has read an intact copy.

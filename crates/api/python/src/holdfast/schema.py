@@ -2435,8 +2435,10 @@ class LostEventFile(TypedDict):
 class LostEventFiles(TypedDict):
     """The files of a region's archive of events that are known to have no intact copy; at most 10,000."""
 
+    complete: bool
+    """False if there are more, or if the leader of the home group is silent or has not finished checking the files."""
     files: list[LostEventFile]
-    """The files, by id."""
+    """The files."""
     region: str
     """The region of the node that has responded."""
 
