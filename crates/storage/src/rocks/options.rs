@@ -111,6 +111,11 @@ const CACHE_SHARD_BITS: i32 = 2;
 const ARENA_BLOCK_BYTES: usize = 64 << 10;
 /// Size of the write-ahead log at which its memtable is flushed and the log file removed.
 const WAL_BYTES_MAX: u64 = 64 << 20;
+/// The number of flushes of the log between two compactions. Each flush overlaps all groups, so a compaction rewrites
+/// the whole log; after this many, most of their entries are purged and are not written again.
+const LOG_FLUSHES: i32 = 32;
+/// So large that the log has one level below its flushes, and that their size starts no compaction.
+const LOG_LEVEL_BYTES: u64 = 2 << 30;
 /// Maximum size of RocksDB's own message log.
 const MESSAGE_FILE_BYTES_MAX: usize = 1 << 20;
 
@@ -200,6 +205,10 @@ impl Shared {
         options.set_write_buffer_size(self.options.log_memtable_bytes);
         options.set_max_write_buffer_number(2);
         options.set_max_total_wal_size(WAL_BYTES_MAX);
+        options.set_level_zero_file_num_compaction_trigger(LOG_FLUSHES);
+        options.set_level_zero_slowdown_writes_trigger(LOG_FLUSHES + 16);
+        options.set_level_zero_stop_writes_trigger(LOG_FLUSHES + 32);
+        options.set_max_bytes_for_level_base(LOG_LEVEL_BYTES);
         options.set_wal_recovery_mode(DBRecoveryMode::AbsoluteConsistency);
         options.set_track_and_verify_wals_in_manifest(true);
         options
