@@ -79,6 +79,7 @@ impl Rows {
     pub fn push_stored(&mut self, key: &str, stored: &[u8]) -> Option<()> {
         let mut rest = stored.strip_prefix(&[VERSION])?;
         let mut exists = false;
+        let mut stamp: &[u8] = &[];
         self.found.fill(Found::Nothing);
         for _ in 0..take::<usize>(&mut rest)? {
             let id: FieldId = take(&mut rest)?;
@@ -87,7 +88,14 @@ impl Rows {
                 rest = value;
                 Cell::take(&mut rest)?;
                 let place = stored.len() - value.len()..stored.len() - rest.len();
-                take::<Stamp>(&mut rest)?;
+                // Fields that were written together have the same stamp, and comparing is faster than decoding.
+                if let Some(after) = rest.strip_prefix(stamp).filter(|_| !stamp.is_empty()) {
+                    rest = after;
+                } else {
+                    let before = rest;
+                    take::<Stamp>(&mut rest)?;
+                    stamp = &before[..before.len() - rest.len()];
+                }
                 self.note(id, || Found::Stored(place));
             } else {
                 let state: FieldState = take(&mut rest)?;
@@ -169,6 +177,17 @@ mod tests {
         let mut cells = stored.cells.as_slice();
         let expected = pairs.iter().map(|(_, cell)| *cell).chain([Cell::Int(5), Cell::Null, Cell::Text(b"k")]);
         assert!(std::iter::from_fn(|| Cell::take(&mut cells)).eq(expected));
+    }
+
+    #[test]
+    fn fields_may_have_different_stamps() {
+        let state =
+            |sequence| FieldState::Register { value: Value::Int(1), stamp: Stamp { sequence, ..Stamp::default() } };
+        let record =
+            Record { fields: (0..).map(id).zip([1, 1, 129, 1, 129, 129].map(state)).collect(), tombstone: None };
+        let mut rows = Rows::new(vec![Some(id(5))], None);
+        rows.push_stored("k", &encode(&record)).unwrap();
+        assert_eq!(Cell::take(&mut rows.cells.as_slice()), Some(Cell::Int(1)));
     }
 
     #[test]

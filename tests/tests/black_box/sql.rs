@@ -188,3 +188,35 @@ async fn an_export_is_of_one_moment(agent: &Client) {
     assert!(refusal(agent.get(&next).await).ends_with("begin the export again"));
     agent.get(&format!("{export}&end=true")).await.is(422);
 }
+
+#[tokio::test]
+async fn a_parallel_scan_reads_each_record_once_and_in_order() {
+    const COUNT: u64 = 24_000;
+    let bed = Bed::start("eu", "1").await;
+    let admin = people::first(&bed, &bed.client("eu-1")).await;
+    let acme = Tenant::create(&admin, "acme").await;
+    let fields = json!([{"name": "secs", "kind": "int"}, {"name": "notes", "kind": "text"}]);
+    acme.admin.post("/v1/tenants/acme/tables", json!({"name": "calls", "fields": fields})).await.is(201);
+    // With these notes, most records leave memory for tables, by whose sizes the scan is divided.
+    let put = |secs: u64| json!({"op": "put", "table": "calls", "key": format!("é{secs:05}"), "fields": {"secs": secs, "notes": "n".repeat(700)}});
+    for first in (0..COUNT).step_by(100) {
+        let operations = Vec::from_iter((first..first + 100).map(put));
+        acme.agent.post("/v1/tenants/acme/transactions", json!({ "operations": operations })).await.is(200);
+    }
+    acme.agent
+        .ask(Method::DELETE, &format!("{CALLS}/records/%C3%A920000"))
+        .header("if-match", "*")
+        .send()
+        .await
+        .is(204);
+    let left = COUNT - 1;
+    for (sql, expected) in [
+        ("SELECT count(*), count(DISTINCT key), sum(length(notes)) FROM calls", json!([[left, left, left * 700]])),
+        ("SELECT secs FROM calls LIMIT 2 OFFSET 19999", json!([[19_999], [20_001]])),
+        ("SELECT count(*), max(secs) FROM calls WHERE key >= 'é00100' AND key <= 'é19099'", json!([[19_000, 19_099]])),
+        ("SELECT count(*) FROM calls a JOIN calls b ON a.secs = b.secs + 1", json!([[left - 2]])),
+    ] {
+        assert_eq!(rows(&acme.agent, sql).await, expected, "{sql}");
+    }
+    bed.assert_no_panic();
+}

@@ -30,6 +30,27 @@ impl Reader {
         self.space.visit(keys::DATA, &first, &end, &mut |key, row| each(keys::record_key(key), row))
     }
 
+    /// Returns a record's key that divides a range into two with records, if it has more than about `size_bytes`.
+    pub fn split_key(
+        &self,
+        (tenant, table): (TenantId, TableId),
+        (from, to): (&str, Option<&str>),
+        size_bytes: u64,
+    ) -> io::Result<Option<String>> {
+        let end = to.map_or_else(|| keys::table_end(tenant, table), |to| keys::record(tenant, table, to));
+        let start = keys::record(tenant, table, from);
+        if start >= end || self.space.range_bytes(keys::DATA, &start, &end)? <= size_bytes {
+            return Ok(None);
+        }
+        let edge = |from: &[u8], is_last| {
+            let rows = self.space.scan(keys::DATA, Bound::Included(from), Bound::Excluded(&end), is_last, 1)?;
+            io::Result::Ok(rows.into_iter().next().map(|(key, _)| key))
+        };
+        let edges = edge(&start, false)?.zip(edge(&start, true)?);
+        let Some((first, last)) = edges.filter(|(first, last)| first < last) else { return Ok(None) };
+        Ok(edge(&midpoint(&first, &last), false)?.map(|key| keys::record_key(&key).to_owned()))
+    }
+
     /// Like [`Self::visit`], for the records of a range of an index, forwards and without its conditions. Returns the
     /// position to continue after.
     pub fn visit_index(
@@ -66,5 +87,30 @@ impl Reader {
             }
         }
         Ok((done < names.len() || done == limit).then(|| entries[done - 1].0[start.len()..].to_vec()))
+    }
+}
+
+/// Returns bytes that are after `first`, not after `last`, and about halfway between them.
+fn midpoint(first: &[u8], last: &[u8]) -> Vec<u8> {
+    let shared = first.iter().zip(last).take_while(|(one, other)| one == other).count();
+    let number = |key: &[u8]| u64::from_be_bytes(std::array::from_fn(|at| key.get(shared + at).copied().unwrap_or(0)));
+    let middle = number(first) + (number(last) - number(first)).div_ceil(2);
+    [&last[..shared], &middle.to_be_bytes()].concat().min(last.to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn midpoint_is_after_first_and_not_after_last(first in vec(0..3_u8, 0..12), last in vec(0..3_u8, 0..12)) {
+            prop_assume!(first != last);
+            let (first, last) = if first < last { (first, last) } else { (last, first) };
+            let middle = midpoint(&first, &last);
+            prop_assert!(first < middle && middle <= last);
+        }
     }
 }

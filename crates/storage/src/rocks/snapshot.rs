@@ -7,6 +7,7 @@ use super::error::io_error;
 use super::generation::Generation;
 use super::options::{CACHED, POSITIONS};
 use super::row_cache::RowCache;
+use super::space::table_bytes;
 use crate::batch::{Batch, Keyspace};
 use crate::engine::{Checkpoint, Install, StateStore, Visitor};
 use rocksdb::{Range, ReadOptions, Snapshot};
@@ -154,5 +155,10 @@ impl StateStore for RocksSnapshot {
     /// A snapshot has no files of its own.
     fn size_bytes(&self) -> u64 {
         0
+    }
+
+    /// Estimates from the present tables, and leaves out the rows in memory.
+    fn range_bytes(&self, keyspace: Keyspace, from: &[u8], to: &[u8]) -> io::Result<u64> {
+        Ok(table_bytes(self.0.0.borrow_owner(), self.0.1.space.name_of(keyspace)?, from, to))
     }
 }

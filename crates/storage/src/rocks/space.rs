@@ -218,7 +218,7 @@ impl StateStore for RocksSpace {
 }
 
 /// Estimates the uncompressed size of a range in the tables, from their indexes.
-fn table_bytes(generation: &Generation, name: &str, from: &[u8], to: &[u8]) -> u64 {
+pub(super) fn table_bytes(generation: &Generation, name: &str, from: &[u8], to: &[u8]) -> u64 {
     let family = generation.family(name);
     let stored: u64 = generation.db.get_approximate_sizes_cf(&family, &[Range::new(from, to)]).into_iter().sum();
     let ratio = |level: u8| {

@@ -3,6 +3,7 @@
 //! The program names the tables of a query, and gets only the fields and records that the session may see. The audit
 //! log gets the tables, fields and numbers of records, but never the text: no erasure could find a person in it.
 
+mod parallel;
 mod program;
 mod rows;
 

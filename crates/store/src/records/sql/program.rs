@@ -1,18 +1,26 @@
 //! The node's side of a running `holdfast-search`; see [`model::sql`]. All methods block the thread.
 
+use super::parallel::ParallelScan;
 use super::rows::{self, Source};
 use crate::records::slots::Slot;
 use crate::records::spare::Spare;
 use api::ApiResult;
 use api::problem::Problem;
 use machine::reads::reader::Reader;
-use model::sql::{self, Answer, Failure, Query, Request};
+use model::sql::{self, Answer, Batch, Failure, Query, Request};
 use parking_lot::Mutex;
 use replica::problems::internal;
 use std::io;
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout};
 use std::sync::Arc;
+use std::thread;
+
+/// The rows that are read before the program asks for them.
+enum Ahead<'scope, 'env> {
+    Batch(ApiResult<(Batch, Vec<u8>)>),
+    Parallel(Box<ParallelScan<'scope, 'env>>),
+}
 
 /// Dropping this kills the program.
 pub(super) struct Program {
@@ -66,22 +74,36 @@ impl Program {
     pub(super) fn serve(&mut self, reader: &Reader, sources: &mut [Source]) -> ApiResult<Answer> {
         let schemas = rows::schemas(reader, sources)?;
         sql::send(&mut self.input, &schemas).map_err(|error| self.lost(&error))?;
-        let mut ahead = None;
-        loop {
-            let scan = match self.receive()? {
-                Request::Rows(scan) => scan,
-                Request::Done(result) => return result.map_err(|failure| self.problem(failure)),
-                Request::Tables(_) => return Err(unexpected()),
-            };
-            let source = sources.get_mut(scan.table).ok_or_else(unexpected)?;
-            let known = ahead.take().filter(|(expected, _)| *expected == scan);
-            let (batch, cells) = known.map_or_else(|| source.read(reader, &scan), |(_, rows)| rows)?;
-            source.note_sent(&scan, &batch);
-            let sent = sql::send(&mut self.input, &batch).and_then(|()| sql::write_frame(&mut self.input, &cells));
-            sent.map_err(|error| self.lost(&error))?;
-            // Reads on while the program works.
-            ahead = batch.more.map(|after| scan.next(after)).map(|next| (next.clone(), source.read(reader, &next)));
-        }
+        thread::scope(|scope| {
+            // The request that is expected next, and what has been read for it.
+            let mut ahead = None;
+            loop {
+                let scan = match self.receive()? {
+                    Request::Rows(scan) => scan,
+                    Request::Done(result) => return result.map_err(|failure| self.problem(failure)),
+                    Request::Tables(_) => return Err(unexpected()),
+                };
+                let source = sources.get_mut(scan.table).ok_or_else(unexpected)?;
+                let ((batch, cells), parallel) = match ahead.take().filter(|(expected, _)| *expected == scan) {
+                    Some((_, Ahead::Batch(rows))) => (rows?, None),
+                    Some((_, Ahead::Parallel(mut parallel))) => (parallel.next_batch()?, Some(parallel)),
+                    None => (source.read(reader, &scan)?, None),
+                };
+                source.note_sent(&scan, &batch);
+                let sent = sql::send(&mut self.input, &batch).and_then(|()| sql::write_frame(&mut self.input, &cells));
+                sent.map_err(|error| self.lost(&error))?;
+                // Reads on while the program works.
+                let Some(next) = batch.more.map(|after| scan.next(after)) else { continue };
+                let rows = match parallel {
+                    Some(parallel) => Ahead::Parallel(parallel),
+                    None if source.is_table_scan(reader, &next)? => {
+                        Ahead::Parallel(Box::new(ParallelScan::start(scope, reader, source, &next)?))
+                    }
+                    None => Ahead::Batch(source.read(reader, &next)),
+                };
+                ahead = Some((next, rows));
+            }
+        })
     }
 
     fn receive(&mut self) -> ApiResult<Request> {

@@ -24,7 +24,7 @@ use std::ops::ControlFlow;
 /// A batch ends at this size of its cells, or after this many stored records or steps through an index. The node
 /// notices between batches that the program has ended.
 const BATCH_BYTES: usize = 1 << 20;
-const BATCH_RECORDS_MAX: usize = 65_536;
+pub(super) const BATCH_RECORDS_MAX: usize = 65_536;
 const BATCH_STEPS_MAX: usize = 16;
 /// The number of records up to which a table is counted for a join, and the size that is assumed of larger ones.
 const SIZE_ROWS: (usize, usize) = (10_000, 100_000_000);
@@ -64,14 +64,19 @@ impl Source {
 
     /// Returns the next rows of a scan with their cells.
     pub(super) fn read(&self, reader: &Reader, scan: &Scan) -> ApiResult<(Batch, Vec<u8>)> {
-        let columns = scan.columns.iter().map(|column| self.field(*column).map(|field| field.id)).collect();
-        let mut rows = Rows::new(columns, visible_ids(&self.target));
+        let mut rows = self.no_rows(scan);
         let more = match self.indexed_filter(reader, &scan.conditions)? {
             Some(filter) => self.by_index(reader, &filter, scan, &mut rows)?,
             None => self.by_key(reader, scan, &mut rows)?,
         };
 
         Ok((Batch { rows: rows.count, more }, rows.cells))
+    }
+
+    /// Returns an empty list for the rows of a scan.
+    pub(super) fn no_rows(&self, scan: &Scan) -> Rows {
+        let columns = scan.columns.iter().map(|column| self.field(*column).map(|field| field.id)).collect();
+        Rows::new(columns, visible_ids(&self.target))
     }
 
     /// Returns the field of a column, or `None` for the key.
@@ -85,34 +90,52 @@ impl Source {
         Ok(if more.is_some() { SIZE_ROWS.1 } else { rows.count })
     }
 
+    /// Returns whether a scan is long, and reads in the order of keys.
+    pub(super) fn is_table_scan(&self, reader: &Reader, scan: &Scan) -> ApiResult<bool> {
+        Ok(scan.rows_max >= Scan::ROWS.1 && self.indexed_filter(reader, &scan.conditions)?.is_none())
+    }
+
     /// Reads in the order of keys. A position is the last key.
     fn by_key(&self, reader: &Reader, scan: &Scan, rows: &mut Rows) -> ApiResult<Option<Vec<u8>>> {
-        let (target, (first, end)) = (&self.target, key_range(&scan.conditions));
-        let from = scan.after.as_deref().map_or(first, |last| successor(&String::from_utf8_lossy(last)));
-        let (is_plain, mut looked, mut more) = (keeps_values(target), 0, Ok(None));
-        // Copying the stored values is much faster than masking a decoded record.
-        let restricted = target.restricted.keys();
-        let visited =
-            reader.visit((target.tenant.id, target.table.id), (from.as_str(), end.as_deref()), |key, stored| {
-                let is_done = is_plain && !restricted.contains(key) && rows.push_stored(key, stored).is_some();
-                if !is_done {
-                    match decode::<Record>(stored) {
-                        Ok(record) => rows.push(key, &masked(target, key, &record)),
-                        Err(error) => {
-                            more = Err(error);
-                            return ControlFlow::Break(());
-                        }
-                    }
-                }
-                looked += 1;
-                if is_full(rows, scan) || looked == BATCH_RECORDS_MAX {
-                    more = Ok(Some(key.as_bytes().to_vec()));
-                    return ControlFlow::Break(());
-                }
-                ControlFlow::Continue(())
-            });
+        let (from, end) = remaining_keys(scan);
+        let (mut looked, mut more) = (0, None);
+        self.visit(reader, (&from, end.as_deref()), None, rows, |key, rows| {
+            looked += 1;
+            if is_full(rows, scan) || looked == BATCH_RECORDS_MAX {
+                more = Some(key.as_bytes().to_vec());
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(more)
+    }
+
+    /// Adds the records of a scan's range to `rows`, up to the key `until`. Calls `each` after every stored record, also
+    /// a hidden one. The size of the whole range decides whether the records are cached.
+    pub(super) fn visit(
+        &self,
+        reader: &Reader,
+        range: (&str, Option<&str>),
+        until: Option<&str>,
+        rows: &mut Rows,
+        mut each: impl FnMut(&str, &Rows) -> ControlFlow<()>,
+    ) -> ApiResult<()> {
+        let target = &self.target;
+        let (is_plain, restricted) = (keeps_values(target), target.restricted.keys());
+        let mut decoded = Ok(());
+        let visited = reader.visit((target.tenant.id, target.table.id), range, |key, stored| {
+            if until.is_some_and(|until| key >= until) {
+                return ControlFlow::Break(());
+            }
+            // Copying the stored values is much faster than masking a decoded record.
+            let is_done = is_plain && !restricted.contains(key) && rows.push_stored(key, stored).is_some();
+            if !is_done {
+                decoded = decode::<Record>(stored).map(|record| rows.push(key, &masked(target, key, &record)));
+            }
+            if decoded.is_ok() { each(key, rows) } else { ControlFlow::Break(()) }
+        });
         visited.map_err(|error| internal("records cannot be read", &error))?;
-        more.map_err(|error| internal("a record is damaged", &error))
+        decoded.map_err(|error| internal("a record is damaged", &error))
     }
 
     fn by_index(&self, reader: &Reader, filter: &Filter, scan: &Scan, rows: &mut Rows) -> ApiResult<Option<Vec<u8>>> {
@@ -167,13 +190,19 @@ impl Source {
     }
 }
 
-fn is_full(rows: &Rows, scan: &Scan) -> bool {
+pub(super) fn is_full(rows: &Rows, scan: &Scan) -> bool {
     rows.count >= scan.rows_max || rows.cells.len() >= BATCH_BYTES
 }
 
 /// Returns the least key after this one.
-fn successor(key: &str) -> String {
+pub(super) fn successor(key: &str) -> String {
     format!("{key}\0")
+}
+
+/// Returns the first key that a scan has yet to read, and its end.
+pub(super) fn remaining_keys(scan: &Scan) -> (String, Option<String>) {
+    let (first, end) = key_range(&scan.conditions);
+    (scan.after.as_deref().map_or(first, |last| successor(&String::from_utf8_lossy(last))), end)
 }
 
 /// Returns the first key that can fulfil the conditions, and one after all that can.
