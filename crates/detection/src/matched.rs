@@ -1,13 +1,9 @@
 //! An event that a rule has matched, as alerts and correlations read it.
-//!
-//! Every request of a client is an audit event that some rule counts. Building an [`Event`] for it would cost more than
-//! all rules together, so its fields are read where they are.
 
 use crate::id::{Digest, EventId};
 use crate::sigma::view::whole;
-use events::normalise::audit::AuditFields;
+use events::Event;
 use events::normalise::products::ignores_case;
-use events::{Event, RawEvent};
 use serde_json::Value;
 use std::borrow::Cow;
 
@@ -50,40 +46,6 @@ impl Matched for Event {
 
     fn raw(&self) -> &[u8] {
         &self.raw
-    }
-}
-
-/// An entry of the audit log.
-pub(crate) struct AuditEntry<'a> {
-    head: Head,
-    fields: AuditFields<'a>,
-    raw: &'a [u8],
-}
-
-impl<'a> AuditEntry<'a> {
-    pub(crate) fn new(raw: &'a RawEvent, fields: AuditFields<'a>, time_ms: u64) -> Self {
-        let sequence = raw.position.as_ref().map(|position| position.sequence);
-        let head =
-            Head { id: raw.id(), time_ms, sequence, class_uid: fields.class_uid, activity_id: fields.activity_id };
-        Self { head, fields, raw: &raw.bytes }
-    }
-}
-
-impl Matched for AuditEntry<'_> {
-    fn head(&self) -> Head {
-        self.head
-    }
-
-    fn text(&self, field: &str) -> Option<&str> {
-        self.fields.text(field)
-    }
-
-    fn value(&self, field: &str) -> Option<Cow<'_, Value>> {
-        self.fields.value(field).map(Cow::Owned)
-    }
-
-    fn raw(&self) -> &[u8] {
-        self.raw
     }
 }
 

@@ -119,13 +119,25 @@ pub struct RuleSet {
 impl Default for RuleSet {
     fn default() -> Self {
         let names = FieldNames::default();
-        let program = Arc::new(Program::compile(&[], &names));
+        let program = Arc::new(Program::compile(&[], &names, &BTreeSet::new()));
         let (rules, rule_alerts, correlations, tenancy, filters, shadowed) = Default::default();
         Self { names, rules, rule_alerts, correlations, program, tenancy, filters, shadowed }
     }
 }
 
 impl RuleSet {
+    /// Compiles the rules into `program`.
+    fn compile(&mut self) {
+        let feeds = self.correlations.iter().flat_map(|plan| &plan.feeds);
+        let counted = feeds.flat_map(|feed| feed.group_fields.iter().chain(&feed.value_fields)).flatten();
+        let mut read: BTreeSet<&str> = counted.map(String::as_str).collect();
+        // Without correlations every match is an alert, and so it is rare.
+        if !self.correlations.is_empty() {
+            read.extend(crate::entity::entity_fields(None).map(|(name, _)| name).chain(crate::summary::FIELDS));
+        }
+        self.program = Arc::new(Program::compile(&self.rules, &self.names, &read));
+    }
+
     /// Returns for each rule or correlation the correlations that it feeds, each with its position in their feeds.
     pub(crate) fn feeds(&self) -> BTreeMap<Origin, Vec<(usize, usize)>> {
         let mut feeds: BTreeMap<Origin, Vec<(usize, usize)>> = BTreeMap::new();

@@ -7,6 +7,24 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
+/// The fields that summaries and the detector read of most events that match, beside those that name entities.
+pub(crate) const FIELDS: [&str; 14] = [
+    "api.operation",
+    "call.direction",
+    "call.outcome",
+    "message",
+    events::event::PARSER_FIELD,
+    "metadata.uid",
+    "privileges",
+    "process.cmd_line",
+    "resources.name",
+    "service.name",
+    "status",
+    "status_detail",
+    "status_id",
+    "type",
+];
+
 /// A short form of an event, as listed in alerts and incidents.
 ///
 /// It is the only part of an event that is replicated with its alert. If the tenant's events must stay in their region,

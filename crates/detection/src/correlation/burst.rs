@@ -5,7 +5,9 @@
 //! Pending events are counted anew on a copy for each report, so that the result does not depend on the order of
 //! arrival.
 
-use super::entry::Match;
+use super::entry::{OrderKey, Role};
+use super::pending::PendingEntries;
+use super::reading::Growth;
 use crate::alert::Alert;
 use crate::entity_counts::EntityCounts;
 use crate::id::{AlertId, EventId};
@@ -18,38 +20,8 @@ use std::sync::Arc;
 const NAMES_WITHIN_MS: u64 = 60_000;
 /// The maximum delay before a higher count is reported.
 const COUNT_WITHIN_MS: u64 = 3_600_000;
-
-/// The role of an event in the bursts of its key.
-#[derive(Clone, Debug)]
-pub(super) enum Role {
-    /// The event completes no satisfied window.
-    Unsatisfied,
-    /// The event completes a satisfied window of the current burst.
-    Continues,
-    /// The event completes a satisfied window that begins a burst.
-    Begins(Arc<Alert>),
-}
-
-impl Role {
-    pub(super) fn of(matched: Option<&Match>) -> Self {
-        match matched.map(|matched| &matched.alert) {
-            None => Self::Unsatisfied,
-            Some(None) => Self::Continues,
-            Some(Some(alert)) => Self::Begins(Arc::clone(alert)),
-        }
-    }
-}
-
-/// A burst that has grown since it was last reported.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Growth {
-    pub(crate) alert: AlertId,
-    /// The number of events so far.
-    pub(crate) count: u64,
-    pub(crate) last_ms: u64,
-    /// The entities that the events concern.
-    pub(crate) whom: EntityCounts,
-}
+/// The number of pending entries from which their counts are kept between two reports.
+const CACHED_ENTRIES_MIN: usize = 16;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Burst {
@@ -90,6 +62,9 @@ pub(super) struct Bursts {
     /// Whether everything is reported and no entry has changed since, so that `take_reports` has nothing to do.
     #[serde(skip)]
     rests: bool,
+    /// A cache: `last` and later bursts, with the pending entries up to this one counted in.
+    #[serde(skip)]
+    counted: Option<(OrderKey, Vec<Burst>)>,
 }
 
 impl Burst {
@@ -164,18 +139,20 @@ impl Bursts {
     }
 
     /// Counts events that the watermark has passed, in order.
-    pub(super) fn fold(&mut self, at_ms: u64, events: &[Arc<EventSummary>], role: &Role) {
+    pub(super) fn fold(&mut self, key: OrderKey, events: &[Arc<EventSummary>], role: &Role) {
         self.rests = false;
+        self.counted.take_if(|(last, _)| key > *last || matches!(role, Role::Begins(_)));
         if let Role::Begins(alert) = role {
             self.over.extend(self.last.replace(Box::new(Burst::new(alert))).map(|before| *before));
         } else if let Some(last) = &mut self.last {
-            last.count_events(at_ms, events, matches!(role, Role::Continues));
+            last.count_events(key.time_ms, events, matches!(role, Role::Continues));
         }
     }
 
     /// Counts late events if they lie within the last burst. Others may still complete windows of pending events.
     pub(super) fn add_late(&mut self, at_ms: u64, events: &[Arc<EventSummary>]) {
         self.rests = false;
+        self.counted = None;
         if let Some(last) = self.last.as_mut().filter(|last| (last.first_ms..=last.last_ms).contains(&at_ms)) {
             last.count += events.len() as u64;
             events.iter().for_each(|event| last.whom.note(event));
@@ -183,17 +160,44 @@ impl Bursts {
     }
 
     /// Records that a pending entry was added or removed.
-    pub(super) const fn mark_dirty(&mut self) {
+    pub(super) fn mark_dirty(&mut self, key: OrderKey) {
         self.rests = false;
+        self.recount_from(key);
     }
 
-    /// Returns the reports that are due, and whether the stored row of the bursts changes. `pending` holds the pending
-    /// entries in order. If `is_over` is set, everything unreported is reported.
-    pub(super) fn take_reports<'a>(
+    /// Records that the roles of the pending entries from this one on may change.
+    pub(super) fn recount_from(&mut self, key: OrderKey) {
+        self.counted.take_if(|(last, _)| key <= *last);
+    }
+
+    /// Returns `last` and later bursts with the pending entries counted in. Only the new entries are read.
+    fn count_pending(&mut self, pending: Option<&PendingEntries>) -> Vec<Burst> {
+        let (after, mut bursts) = match self.counted.take() {
+            Some((last, bursts)) => (Some(last), bursts),
+            None => (None, Vec::from_iter(self.last.as_deref().cloned())),
+        };
+        let Some(pending) = pending.filter(|pending| !bursts.is_empty() || pending.has_matches()) else {
+            return bursts;
+        };
+        for (entry, role) in pending.roles_after(after) {
+            match (&role, bursts.last_mut()) {
+                (Role::Begins(alert), _) => bursts.push(Burst::new(alert)),
+                (_, Some(last)) => last.count_events(entry.key.time_ms, &entry.events, matches!(role, Role::Continues)),
+                (_, None) => {}
+            }
+        }
+        let last = pending.entries().last_key().filter(|_| pending.entries().len() >= CACHED_ENTRIES_MIN);
+        self.counted = last.map(|last| (last, bursts.clone()));
+        bursts
+    }
+
+    /// Returns the reports that are due, and whether the stored row of the bursts changes. If `is_over` is set,
+    /// everything unreported is reported.
+    pub(super) fn take_reports(
         &mut self,
         now_ms: u64,
         is_over: bool,
-        pending: impl Iterator<Item = (u64, &'a [Arc<EventSummary>], Role)>,
+        pending: Option<&PendingEntries>,
     ) -> (Vec<Growth>, bool) {
         let is_throttled = |report: &LastReport| now_ms < report.next_due_ms(now_ms, true);
         let all_throttled = || !self.told.is_empty() && self.told.values().all(is_throttled);
@@ -204,14 +208,7 @@ impl Bursts {
         // `all` has the ended bursts, then a copy of the last one, extended by the pending entries and their bursts.
         let mut all = std::mem::take(&mut self.over);
         let ended = all.len();
-        all.extend(self.last.as_deref().cloned());
-        for (at_ms, events, role) in pending {
-            match (&role, all.get_mut(ended..).and_then(<[Burst]>::last_mut)) {
-                (Role::Begins(alert), _) => all.push(Burst::new(alert)),
-                (_, Some(last)) => last.count_events(at_ms, events, matches!(role, Role::Continues)),
-                (_, None) => {}
-            }
-        }
+        all.extend(self.count_pending(pending));
         let (mut growths, mut is_up_to_date) = (Vec::new(), true);
         let mut before = std::mem::take(&mut self.told);
         let reports_before = before.len();

@@ -1,43 +1,43 @@
 //! The changes to a set of keys since it was last stored.
 
-use std::collections::BTreeSet;
+use super::ordered::OrderedMap;
 
 /// Keys that were added or removed. A key that was added and removed since the last store leaves no trace.
 #[derive(Clone, Debug)]
 pub(crate) struct Delta<K> {
-    added: BTreeSet<K>,
-    removed: BTreeSet<K>,
+    added: OrderedMap<K, ()>,
+    removed: OrderedMap<K, ()>,
 }
 
 impl<K> Default for Delta<K> {
     fn default() -> Self {
-        Self { added: BTreeSet::new(), removed: BTreeSet::new() }
+        Self { added: OrderedMap::default(), removed: OrderedMap::default() }
     }
 }
 
 impl<K: Ord + Copy> Delta<K> {
     pub(crate) fn put(&mut self, key: K) {
-        self.added.insert(key);
+        self.added.insert(key, ());
     }
 
     pub(crate) fn remove(&mut self, key: K) {
-        if !self.added.remove(&key) {
-            self.removed.insert(key);
+        if self.added.remove(&key).is_none() {
+            self.removed.insert(key, ());
         }
     }
 
     /// Returns whether a key was added since the last store.
     pub(crate) fn is_added(&self, key: &K) -> bool {
-        self.added.contains(key)
+        self.added.contains_key(key)
     }
 
     /// Reports every change, with `true` for an added key, and clears the record.
     pub(crate) fn take(&mut self, mut emit: impl FnMut(K, bool)) {
-        for key in std::mem::take(&mut self.removed) {
+        for key in std::mem::take(&mut self.removed).keys() {
             emit(key, false);
         }
         // A key that was removed and added again is reported as added last.
-        for key in std::mem::take(&mut self.added) {
+        for key in std::mem::take(&mut self.added).keys() {
             emit(key, true);
         }
     }

@@ -174,6 +174,27 @@ pub(super) struct Match {
     pub(super) alert: Option<Arc<Alert>>,
 }
 
+/// The role of an event in the bursts of its key.
+#[derive(Clone, Debug)]
+pub(super) enum Role {
+    /// The event completes no satisfied window.
+    Unsatisfied,
+    /// The event completes a satisfied window of the current burst.
+    Continues,
+    /// The event completes a satisfied window that begins a burst.
+    Begins(Arc<Alert>),
+}
+
+impl Role {
+    pub(super) fn of(matched: Option<&Match>) -> Self {
+        match matched.map(|matched| &matched.alert) {
+            None => Self::Unsatisfied,
+            Some(None) => Self::Continues,
+            Some(Some(alert)) => Self::Begins(Arc::clone(alert)),
+        }
+    }
+}
+
 /// A satisfied window: the entry that identifies it, and its events, each once and ordered by time.
 #[derive(Debug)]
 pub(super) struct Satisfied {

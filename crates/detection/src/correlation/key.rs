@@ -3,11 +3,11 @@
 //! `plan.shape.is_closed()` means that windows are judged at their end, by `fold`; pending entries are then only kept.
 //! Other shapes evaluate them at once. A burst (`chain`, `bursts`) is a run of satisfied windows with one alert.
 
-use super::burst::{Bursts, Growth, Role};
+use super::burst::Bursts;
 use super::delta::Delta;
-use super::entry::{Entry, GroupKey, KEY_BYTES, OrderKey, PENDING_MAX, Pace, Usage, Watermarks};
+use super::entry::{Entry, GroupKey, KEY_BYTES, OrderKey, PENDING_MAX, Pace, Role, Usage, Watermarks};
 use super::pending::PendingEntries;
-use super::reading::{Context, Evaluator, Outcome};
+use super::reading::{Context, Evaluator, Growth, Outcome};
 use super::shape::Shape;
 use super::window_state::{Chain, ExtraState, WindowState};
 use crate::id::AlertId;
@@ -160,6 +160,7 @@ impl KeyState {
 
     /// Evaluates pending entries again after a restore or a change of the plan. The results were reported before.
     pub(super) fn reevaluate(&mut self, ctx: Context<'_>) {
+        self.bursts.recount_from(OrderKey::at(0));
         if !ctx.plan.shape.is_closed() {
             self.pending.reevaluate(ctx, &self.folded);
         }
@@ -172,8 +173,7 @@ impl KeyState {
     /// Returns the bursts whose growth must be reported now, and whether the row of the bursts changes.
     pub(super) fn growth(&mut self, plan: &CorrelationPlan, now_ms: u64, is_over: bool) -> (Vec<Growth>, bool) {
         // Pending entries have no results if windows are judged at their end.
-        let pending = self.pending.roles().filter(|_| !plan.shape.is_closed());
-        self.bursts.take_reports(now_ms, is_over, pending)
+        self.bursts.take_reports(now_ms, is_over, Some(&self.pending).filter(|_| !plan.shape.is_closed()))
     }
 
     /// Returns a kept entry, pending or not.
@@ -261,7 +261,7 @@ impl KeyState {
 
     /// Returns the time of the newest entry or satisfied window.
     pub(super) fn newest_ms(&self) -> u64 {
-        let pending_ms = self.pending.entries().last_key_value().map_or(0, |(key, _)| key.time_ms);
+        let pending_ms = self.pending.entries().last_key().map_or(0, |key| key.time_ms);
         pending_ms.max(self.folded.window_state.newest_ms()).max(self.folded.chain.last_ms.unwrap_or(0))
     }
 
@@ -322,7 +322,7 @@ impl KeyState {
         }
         self.bytes += entry.bytes;
         self.changed.entries.put(entry.key);
-        self.bursts.mark_dirty();
+        self.bursts.mark_dirty(entry.key);
         let mut outcome = Outcome::default();
         if ctx.plan.shape.is_closed() {
             self.pending.insert_only(entry);
@@ -349,6 +349,7 @@ impl KeyState {
             return;
         }
         self.pending.thin_out(ctx, &self.folded, &mut drop_accounting(&mut self.changed.entries, &mut self.bytes));
+        self.bursts.recount_from(OrderKey::at(0));
         self.thin_at = BUSY_ENTRIES.max(2 * self.pending.entries().len());
     }
 
@@ -369,11 +370,14 @@ impl KeyState {
 
     /// Returns whether entries wait for [`Self::settle`].
     pub(super) fn is_unsettled(&self) -> bool {
-        self.pending.unsettled_ms().is_some()
+        self.pending.first_unsettled().is_some()
     }
 
     /// Evaluates the entries that were inserted out of order.
     pub(super) fn settle(&mut self, ctx: Context<'_>) -> Outcome {
+        if let Some(first) = self.pending.first_unsettled() {
+            self.bursts.recount_from(first);
+        }
         self.pending.settle(ctx, &self.folded)
     }
 
@@ -382,7 +386,7 @@ impl KeyState {
         let Some(removed) = self.pending.take(key) else { return outcome };
         self.bytes = self.bytes.saturating_sub(removed.bytes);
         self.changed.entries.remove(*key);
-        self.bursts.mark_dirty();
+        self.bursts.mark_dirty(*key);
         if !ctx.plan.shape.is_closed() {
             outcome.add(self.pending.replay_without(ctx, &self.folded, *key));
         }
@@ -393,7 +397,7 @@ impl KeyState {
     /// Returns the outcome and whether anything changed.
     pub(super) fn fold(&mut self, ctx: Context<'_>, watermark_ms: u64) -> (Outcome, bool) {
         // Out-of-order entries must be evaluated before they become final.
-        let is_due = self.pending.unsettled_ms().is_some_and(|first_ms| first_ms < watermark_ms);
+        let is_due = self.pending.first_unsettled().is_some_and(|first| first.time_ms < watermark_ms);
         let (mut outcome, mut changed) = (if is_due { self.settle(ctx) } else { Outcome::default() }, false);
         let before_lost = self.folded.lost;
         let is_closed = ctx.plan.shape.is_closed();
@@ -401,7 +405,7 @@ impl KeyState {
         let mut close = |folded: &mut Evaluator, bursts: &mut Bursts, until_ms, on_drop: &mut dyn FnMut(&Entry)| {
             while let Some(matched) = folded.close(ctx, until_ms, on_drop) {
                 outcome.record(&matched);
-                bursts.fold(matched.occurrence.key.time_ms, &matched.occurrence.events, &Role::of(Some(&matched)));
+                bursts.fold(matched.occurrence.key, &matched.occurrence.events, &Role::of(Some(&matched)));
             }
         };
         // Move the entries in order. Closed shapes first judge the windows that end before each entry, and after the
@@ -412,7 +416,7 @@ impl KeyState {
             }
             let role = self.folded.step_again(ctx, &entry, matched.as_ref(), &mut on_drop);
             if !is_closed {
-                self.bursts.fold(entry.key.time_ms, &entry.events, &role);
+                self.bursts.fold(entry.key, &entry.events, &role);
             }
             changed = true;
         }

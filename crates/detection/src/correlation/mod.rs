@@ -16,16 +16,16 @@ mod burst;
 mod delta;
 mod entry;
 mod key;
+mod ordered;
 mod pending;
 mod reading;
 mod shape;
 mod window;
 mod window_state;
 
-pub(crate) use burst::Growth;
 pub(crate) use delta::Delta;
 pub(crate) use entry::{Amount, Entry, GroupKey, Occurrence, OrderKey, Pace, Source, Usage, Watermark, Watermarks};
-pub(crate) use reading::{EvictionCounts, Outcome};
+pub(crate) use reading::{EvictionCounts, Growth, Outcome};
 pub(crate) use shape::{Measure, Shape, from_fixed, to_fixed, within};
 
 use crate::alert::{Alert, RuleReference};
@@ -129,23 +129,25 @@ impl Correlator {
         // 1. Choose the key. An entry that is in time for its own stream but behind the group's state or watermark gets
         // an isolated key, so that a replayed log can satisfy an eager rule on its own.
         let may_be_isolated = !source.is_late && !self.plan.shape.is_closed();
-        let known = self.keys.get(group);
-        let hurried = known.filter(|state| !source.is_late && state.was_not_awaited(time_ms, watermarks));
+        let known = self.keys.get_mut(group);
+        let hurried = known.as_deref().filter(|state| !source.is_late && state.was_not_awaited(time_ms, watermarks));
         let is_absorbed = hurried.is_some_and(|state| state.absorbs(&self.plan, &entry.key));
         lost.early = u64::from(hurried.is_some() && !is_absorbed);
-        let is_isolated = may_be_isolated && known.is_some_and(is_behind);
+        let is_isolated = may_be_isolated && known.as_deref().is_some_and(is_behind);
         let isolated = is_isolated.then(|| isolated(group, source.streams));
         let group = isolated.as_ref().unwrap_or(group);
-        let is_new = if is_isolated { !self.keys.contains_key(group) } else { known.is_none() };
-        if is_new {
+        let known = if is_isolated { self.keys.get_mut(group) } else { known };
+        let is_new = known.is_none();
+        let state = if let Some(state) = known {
+            state
+        } else {
             if self.keys.len() >= self.keys_max {
                 lost.keys = self.evict_oldest();
             }
             let state = KeyState::new(&self.plan, group);
             self.usage.change(Usage::default(), state.usage());
-            self.keys.insert(group.clone(), state);
-        }
-        let Some(state) = self.keys.get_mut(group) else { return Outcome::default() };
+            self.keys.entry(group.clone()).or_insert(state)
+        };
         let make = alert_maker(&self.plan, &self.tenant, group);
         let ctx = Context { plan: &self.plan, make: &make };
         let before = state.usage();

@@ -5,16 +5,14 @@
 //! change little. Out-of-order entries that arrive together are replayed once, when the caller settles them.
 //! An `Evaluator` is the state after some entries. Its `peak` is the most entries kept since the checkpoint before.
 
-use super::burst::Role;
-use super::entry::{Amount, Entry, Match, OrderKey};
+use super::entry::{Amount, Entry, Match, OrderKey, Role};
+use super::ordered::OrderedMap;
 use super::reading::{Context, Evaluator, Outcome};
 use super::shape::Shape;
 use crate::alert::Alert;
 use crate::id::AlertId;
 use crate::rules::CorrelationPlan;
-use crate::summary::EventSummary;
 use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -24,11 +22,11 @@ const CHECKPOINT_EVERY: usize = 64;
 /// Pending entries and the results of their evaluation.
 #[derive(Clone, Debug)]
 pub(super) struct PendingEntries {
-    entries: BTreeMap<OrderKey, Entry>,
+    entries: OrderedMap<OrderKey, Entry>,
     /// The state after all entries.
     live: Evaluator,
     /// The satisfied windows, by the entry that completed them.
-    results: BTreeMap<OrderKey, Match>,
+    results: OrderedMap<OrderKey, Match>,
     /// Checkpoints: the state after some of the entries.
     checkpoints: BTreeMap<OrderKey, Evaluator>,
     since_checkpoint: usize,
@@ -39,17 +37,23 @@ pub(super) struct PendingEntries {
 impl PendingEntries {
     /// Returns an empty list. `initial` is the state before its first entry.
     pub(super) fn new(initial: Evaluator) -> Self {
-        let (entries, results, checkpoints) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { entries, live: initial, results, checkpoints, since_checkpoint: 0, unsettled: None }
+        Self {
+            entries: OrderedMap::default(),
+            live: initial,
+            results: OrderedMap::default(),
+            checkpoints: BTreeMap::new(),
+            since_checkpoint: 0,
+            unsettled: None,
+        }
     }
 
-    pub(super) fn entries(&self) -> &BTreeMap<OrderKey, Entry> {
+    pub(super) fn entries(&self) -> &OrderedMap<OrderKey, Entry> {
         &self.entries
     }
 
     /// Returns the time of the first entry, or 0.
     pub(super) fn first_ms(&self) -> u64 {
-        self.entries.first_key_value().map_or(0, |(key, _)| key.time_ms)
+        self.entries.first_key().map_or(0, |key| key.time_ms)
     }
 
     /// Returns whether all entries are evaluated, and none completes a satisfied window.
@@ -63,7 +67,8 @@ impl PendingEntries {
         // For each value, the last entry that stays for certain, and the last entry.
         let mut last_of: BTreeMap<&Option<Amount>, (OrderKey, OrderKey)> = BTreeMap::new();
         let mut surplus = Vec::new();
-        for (key, entry) in &self.entries {
+        for entry in self.entries.values() {
+            let key = &entry.key;
             let (kept, last) = last_of.entry(&entry.value).or_insert((*key, *key));
             if last != kept && key.time_ms - kept.time_ms <= ctx.plan.timespan_ms {
                 surplus.push(*last);
@@ -76,10 +81,19 @@ impl PendingEntries {
         self.reevaluate(ctx, folded);
     }
 
-    /// Returns the time, the events and the role in bursts of each entry.
-    pub(super) fn roles(&self) -> impl Iterator<Item = (u64, &[Arc<EventSummary>], Role)> {
-        let role = |entry: &Entry| Role::of(self.results.get(&entry.key));
-        self.entries.values().map(move |entry| (entry.key.time_ms, &entry.events[..], role(entry)))
+    /// Returns whether an entry completes a satisfied window.
+    pub(super) fn has_matches(&self) -> bool {
+        !self.results.is_empty()
+    }
+
+    /// Returns the entries after a key, or all of them, each with its role in bursts.
+    pub(super) fn roles_after(&self, key: Option<OrderKey>) -> impl Iterator<Item = (&Entry, Role)> {
+        let mut results = self.results.values_after(key).peekable();
+        self.entries.values_after(key).map(move |entry| {
+            // The result of an entry that was just removed may still be there.
+            while results.next_if(|matched| matched.occurrence.key < entry.key).is_some() {}
+            (entry, Role::of(results.next_if(|matched| matched.occurrence.key == entry.key)))
+        })
     }
 
     /// Inserts an entry without evaluating it.
@@ -97,7 +111,7 @@ impl PendingEntries {
             return Outcome::default();
         }
         // In order: evaluate it now. Otherwise patch the later states, or leave it to `settle`.
-        if self.entries.last_key_value().is_none_or(|(last, _)| *last < key) {
+        if self.entries.last_key().is_none_or(|last| last < key) {
             let mut outcome = Outcome::default();
             let matched = self.live.step(ctx, &entry, None, &mut |_| {});
             self.entries.insert(key, entry);
@@ -115,9 +129,9 @@ impl PendingEntries {
         Outcome::default()
     }
 
-    /// Returns the time of the first entry that waits to be evaluated.
-    pub(super) fn unsettled_ms(&self) -> Option<u64> {
-        self.unsettled.map(|(first, _)| first.time_ms)
+    /// Returns the first entry that waits to be evaluated.
+    pub(super) fn first_unsettled(&self) -> Option<OrderKey> {
+        self.unsettled.map(|(first, _)| first)
     }
 
     /// Replays the unsettled entries and returns what changes. `folded` is the state before all pending entries.
@@ -128,14 +142,14 @@ impl PendingEntries {
     /// Evaluates all entries from scratch. The results are not returned, because they were reported before.
     pub(super) fn reevaluate(&mut self, ctx: Context<'_>, folded: &Evaluator) {
         self.checkpoints.clear();
-        self.results.clear();
+        self.results = OrderedMap::default();
         let _ = self.replay_all(ctx, folded);
     }
 
     /// Removes the first entry if it is older than `time_ms`. Returns it with the satisfied window that it completed.
     pub(super) fn pop_before(&mut self, time_ms: u64) -> Option<(Entry, Option<Match>)> {
-        let first = self.entries.first_entry().filter(|first| first.key().time_ms < time_ms)?;
-        let entry = first.remove();
+        let first = self.entries.first_key().filter(|first| first.time_ms < time_ms)?;
+        let entry = self.entries.remove(&first)?;
         self.checkpoints.remove(&entry.key);
         let matched = self.results.remove(&entry.key);
         Some((entry, matched))
@@ -162,13 +176,13 @@ impl PendingEntries {
     /// later checkpoints and to `live` without a replay. Returns whether it did so.
     fn try_patch(&mut self, plan: &CorrelationPlan, entry: &Entry) -> bool {
         let Shape::Distinct { at_least } = plan.shape else { return false };
-        let Some((last, _)) = self.entries.last_key_value() else { return false };
+        let Some(last) = self.entries.last_key() else { return false };
         let after = || self.checkpoints.range(entry.key..).map(|(_, mark)| mark).chain([&self.live]);
         if after().any(|state| state.peak + 1 >= at_least as usize) {
             return false;
         }
         let after =
-            self.checkpoints.range_mut(entry.key..).map(|(key, mark)| (*key, mark)).chain([(*last, &mut self.live)]);
+            self.checkpoints.range_mut(entry.key..).map(|(key, mark)| (*key, mark)).chain([(last, &mut self.live)]);
         for (until, state) in after {
             state.window_state.patch(plan, entry, until);
             state.peak += 1;
@@ -192,7 +206,7 @@ impl PendingEntries {
         let (from, until) = changed.into_inner();
         self.unsettled = None;
         let mark = self.checkpoints.range(..from).next_back();
-        let (begin, start) = mark.map_or((Unbounded, folded), |(key, state)| (Excluded(*key), state));
+        let (begin, start) = mark.map_or((None, folded), |(key, state)| (Some(*key), state));
         // The peak is counted from this checkpoint on.
         let peak = start.window_state.len();
         let before = std::mem::replace(&mut self.live, Evaluator { peak, ..start.clone() });
@@ -204,7 +218,8 @@ impl PendingEntries {
             change.compare(from, self.results.remove(&from), None);
         }
         let mut is_same = false;
-        for (key, entry) in self.entries.range((begin, Unbounded)) {
+        for entry in self.entries.values_after(begin) {
+            let key = &entry.key;
             // Entries before the range only rebuild the state; the results of the others are compared with the old.
             if *key < from {
                 self.live.step_again(ctx, entry, self.results.get(key), &mut |_| {});
@@ -275,7 +290,7 @@ impl Change {
 
     /// Raises the new alerts. An alert that no longer holds is superseded by the latest one that begins no later than
     /// its end, or else by `fallback`.
-    fn outcome(self, results: &BTreeMap<OrderKey, Match>, fallback: Option<AlertId>) -> Outcome {
+    fn outcome(self, results: &OrderedMap<OrderKey, Match>, fallback: Option<AlertId>) -> Outcome {
         let Self { mut outcome, old_alerts, new_alerts } = self;
         for old in old_alerts.values().filter(|old| !new_alerts.contains_key(&old.id)) {
             let all = results.values().filter_map(|matched| matched.alert.as_deref());

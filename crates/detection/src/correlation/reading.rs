@@ -1,11 +1,11 @@
 //! The evaluator, which reads a key's entries in order, and the outcome that a correlation reports to the detector.
 //! A burst is a run of satisfied windows, each within the timespan of the one before. Only its first raises an alert.
 
-use super::burst::{Growth, Role};
-use super::entry::{Entry, Match, Occurrence, OrderKey, Satisfied};
+use super::entry::{Entry, Match, Occurrence, OrderKey, Role, Satisfied};
 use super::window::EVIDENCE_MAX;
 use super::window_state::{Chain, WindowState};
 use crate::alert::Alert;
+use crate::entity_counts::EntityCounts;
 use crate::id::AlertId;
 use crate::rules::CorrelationPlan;
 use crate::summary::EventSummary;
@@ -37,6 +37,17 @@ pub(crate) struct Outcome {
     pub(crate) isolated: bool,
     /// State that was dropped because of a limit.
     pub(crate) lost: EvictionCounts,
+}
+
+/// A burst that has grown since it was last reported.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Growth {
+    pub(crate) alert: AlertId,
+    /// The number of events so far.
+    pub(crate) count: u64,
+    pub(crate) last_ms: u64,
+    /// The entities that the events concern.
+    pub(crate) whom: EntityCounts,
 }
 
 /// State that was dropped because of a limit. Detection may miss something from then on.

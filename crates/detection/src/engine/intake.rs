@@ -1,16 +1,11 @@
 //! Input of events, either normalised or as the bytes that were received.
 //!
-//! Both paths must have the same effects. Raw bytes are normalised only if a rule matches, which is rare, or if the
-//! fast path cannot read them.
+//! Both paths must have the same effects. Raw bytes are normalised only if the fast path cannot read them.
 
 use super::streams::Delay;
 use super::{Arrival, Detector, Effect};
-use crate::matched::AuditEntry;
 use events::event::HOST_FIELD;
-use events::normalise::audit::AuditFields;
-use events::normalise::normalise_for;
-use events::source::audit;
-use events::{Event, Owner, Position, RawEvent, Reject, SourceKind};
+use events::{Event, Owner, Position, RawEvent, Reject};
 use std::sync::Arc;
 
 impl Detector {
@@ -22,7 +17,7 @@ impl Detector {
         self.raw_for(now_ms, raw, Owner::Itself, effects)
     }
 
-    /// Processes a raw event of `owner`, with the effects of [`Self::step`] on the result of [`normalise_for`].
+    /// Processes a raw event of `owner`, with the effects of [`Self::step`] on the result of [`events::normalise::normalise_for`].
     ///
     /// # Errors
     /// Returns a dead letter if the event cannot be normalised. Nothing else happens then.
@@ -65,13 +60,14 @@ impl Detector {
         let of_tenant = if let Owner::Tenant(tenant) = owner { Some([tenant, host].join("/")) } else { None };
         let (stream, delay) = self.streams.arrive(raw.received_ms, name, of_tenant.as_deref().unwrap_or(host), time_ms);
         let arrival = self.arrival(raw.received_ms, stream, delay, is_clamped);
-        let has_hits = self.worker.hits().len() > 0;
-        if has_hits && scanned.event.is_none() && (raw.source, owner) == (SourceKind::Audit, Owner::Itself) {
-            let entry = audit::parse(&raw.bytes).map_err(|reason| Reject::of(raw, reason))?;
-            self.process_matches(now_ms, arrival, &AuditEntry::new(raw, AuditFields::of(&entry), time_ms), effects);
-        } else if has_hits {
-            let normalised = scanned.event.map_or_else(|| normalise_for(raw, owner), Ok)?;
-            self.process_matches(now_ms, arrival, &Event { time_ms, ..normalised }, effects);
+        match scanned.event {
+            _ if self.worker.hits().len() == 0 => {}
+            Some(event) => self.process_matches(now_ms, arrival, &Event { time_ms, ..event }, effects),
+            None => {
+                let event = rules.program.scanned(&mut self.worker, raw, owner, time_ms);
+                self.process_matches(now_ms, arrival, &event, effects);
+                self.worker.reuse(event);
+            }
         }
         self.report_stream_loss(raw.received_ms, effects);
         Ok(())

@@ -72,9 +72,8 @@ pub(crate) struct AuditFields {
 }
 
 impl AuditFields {
-    /// Returns the fields to fill. Rules use only fields with numbers below `used`; other system fields stay empty.
-    pub(crate) fn new(index: &FieldIndex, used: u32) -> Self {
-        let id = |name: &str| index.get(name).filter(|id| id.0 < used);
+    pub(crate) fn new(index: &FieldIndex) -> Self {
+        let id = |name: &str| index.get(name);
         let copies = KEYS.map(|key| {
             let names: &[&str] = match key {
                 "region" => &["cloud.region"],

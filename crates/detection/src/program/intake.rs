@@ -63,6 +63,14 @@ impl SystemFields {
         }
     }
 
+    /// Returns the OCSF class and activity of a scanned event.
+    pub(super) fn class_and_activity(&self, slots: &Slots) -> (u32, u32) {
+        (
+            number(slots, self.class_uid, class::BASE).unwrap_or(class::BASE),
+            number(slots, self.activity_id, 0).unwrap_or(0),
+        )
+    }
+
     /// Adds the owner of the event. An event that names an owner itself takes the slow path, which removes the name.
     pub(super) fn stamp(&self, owner: Owner<'_>, slots: &mut Slots) -> Result<(), SlowPath> {
         match owner {

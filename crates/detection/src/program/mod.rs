@@ -20,9 +20,11 @@ pub(crate) mod predicate;
 mod prefilter;
 mod probe;
 mod scan;
+mod scanned;
 mod slots;
 mod source;
 
+use crate::matched::Head;
 use crate::sigma::matcher::Node;
 use crate::sigma::{FieldId, FieldNames, LogSourceFilter, Rule};
 use audit::AuditFields;
@@ -35,9 +37,11 @@ use item::SlowPath;
 use predicate::Predicates;
 use probe::Probes;
 use rustc_hash::FxHashMap;
+use scanned::ScannedEvent;
 use serde::Serialize;
 use slots::{FieldIndex, Slots};
-use std::collections::BTreeMap;
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The maximum number of log sources whose rules a worker caches.
@@ -48,6 +52,9 @@ const SOURCES_MAX: usize = 1_024;
 pub struct Program {
     index: FieldIndex,
     field_count: usize,
+    /// The fields that are read after a match. Those that no rule tests have slots beyond `field_count`.
+    read_fields: Vec<FieldId>,
+    slot_count: usize,
     system: SystemFields,
     audit: AuditFields,
     /// Whether a rule for audit events looks at every value. If so, audit events take the slow path.
@@ -129,6 +136,9 @@ impl Worker {
     pub fn hits(&self) -> impl ExactSizeIterator<Item = usize> {
         self.hits.iter().map(|rule| *rule as usize)
     }
+    pub(crate) fn reuse(&mut self, event: ScannedEvent<'_>) {
+        self.slots = event.slots;
+    }
     /// Returns the number of candidate rules that were evaluated so far.
     pub fn evaluated(&self) -> u64 {
         self.evaluated
@@ -152,17 +162,17 @@ impl Worker {
 pub struct Scanned {
     /// The time of the event in milliseconds since 1970.
     pub time_ms: u64,
-    /// The normalised event, if the raw event took the slow path. Otherwise the caller normalises it if a rule matched.
+    /// The normalised event, if the raw event took the slow path.
     pub event: Option<Event>,
 }
 
 impl Program {
-    /// Compiles rules whose fields are numbered by `names`.
-    pub fn compile(rules: &[Rule], names: &FieldNames) -> Self {
+    /// Compiles rules whose fields are numbered by `names`. `read` are the fields that are often read after a match.
+    pub fn compile(rules: &[Rule], names: &FieldNames, read: &BTreeSet<&str>) -> Self {
         let mut names = names.clone();
-        // Fields that rules test have ids below `used`; the system fields that no rule tests follow.
-        let used = u32::try_from(names.len()).expect("field names are bounded");
         let system = SystemFields::new(&mut names);
+        let field_count = names.len();
+        let read_fields = read.iter().map(|name| names.intern(name)).collect();
         let mut predicates = Predicates::default();
         let mut steps = Steps::default();
         let mut entries = Vec::with_capacity(rules.len());
@@ -180,10 +190,12 @@ impl Program {
             LogSource { product: Some(OWN_PRODUCT.into()), services: vec!["audit".into()], ..LogSource::default() };
         let index = FieldIndex::new(names.names(), rules.iter().any(|rule| has_keywords(&rule)));
         Self {
-            audit: AuditFields::new(&index, used),
+            audit: AuditFields::new(&index),
             audit_needs_all: rules.iter().filter(has_keywords).any(|rule| rule.source.admits(&audit_source)),
             index,
-            field_count: names.len(),
+            field_count,
+            read_fields,
+            slot_count: names.len(),
             system,
             predicates,
             steps,
@@ -210,7 +222,7 @@ impl Program {
     /// Returns a worker for one thread.
     pub fn worker(&self) -> Worker {
         Worker {
-            slots: Slots::new(self.field_count),
+            slots: Slots::new(self.slot_count),
             results: vec![CachedResult::default(); self.predicates.len()],
             seen: vec![0; self.entries.len()],
             ..Worker::default()
@@ -264,12 +276,30 @@ impl Program {
         }
     }
 
+    /// Returns the raw event that has just taken the fast path. It has the worker's slots until [`Worker::reuse`].
+    pub(crate) fn scanned<'a>(
+        &'a self,
+        worker: &mut Worker,
+        raw: &'a RawEvent,
+        owner: Owner<'a>,
+        time_ms: u64,
+    ) -> ScannedEvent<'a> {
+        let mut slots = std::mem::take(&mut worker.slots);
+        self.read_fields.iter().for_each(|field| slots.prepare_text(*field));
+        let (class_uid, activity_id) = self.system.class_and_activity(&slots);
+        let sequence = raw.position.as_ref().map(|position| position.sequence);
+        let head = Head { id: raw.id(), time_ms, sequence, class_uid, activity_id };
+        ScannedEvent { head, slots, index: &self.index, raw, owner, normalised: OnceCell::new() }
+    }
+
     fn scan_raw(&self, worker: &mut Worker, raw: &RawEvent, owner: Owner<'_>) -> Result<Intake, SlowPath> {
         let Worker { slots, paths, path, origin, .. } = worker;
         origin.host.clear();
         match raw.source {
             _ if raw.bytes.len() > RAW_SIZE_BYTES_MAX => Err(SlowPath),
-            SourceKind::Audit if !self.audit_needs_all => audit::audit(&raw.bytes, &self.audit, path, slots, origin),
+            SourceKind::Audit if !self.audit_needs_all && owner == Owner::Itself => {
+                audit::audit(&raw.bytes, &self.audit, path, slots, origin)
+            }
             SourceKind::Ndjson => {
                 let intake =
                     intake::ndjson(&raw.bytes, raw.received_ms, &self.index, &self.system, paths, slots, origin)?;

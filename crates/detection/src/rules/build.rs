@@ -6,7 +6,6 @@
 use super::bitmap::Bitmap;
 use super::{COST_BYTES_MAX, FILTERS_OF_RULE_MAX, Origin, RULES_MAX, RuleSet, Tenancy, error_at, keys_of, resolve};
 use crate::id::{Digest, SemanticHash};
-use crate::program::Program;
 use crate::sigma::budget::{Budget, FILE_COST_BYTES_MAX, PART_COST_BYTES};
 use crate::sigma::matcher::Selection;
 use crate::sigma::{
@@ -186,7 +185,7 @@ impl Builder {
 
     /// Returns the rule set and the errors in its files.
     pub(crate) fn finish(mut self, tenancy: Tenancy) -> (RuleSet, Vec<RuleError>) {
-        self.set.program = Arc::new(Program::compile(&self.set.rules, &self.set.names));
+        self.set.compile();
         self.set.tenancy = tenancy;
         (self.set, self.errors)
     }

@@ -8,7 +8,6 @@ use super::regions::TWIN;
 use super::shard::root;
 use super::{Origin, RuleSet};
 use crate::id::SemanticHash;
-use crate::program::Program;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -107,7 +106,7 @@ impl RuleSet {
             let (rules, correlations) = other.select(|id| ids.contains(id));
             whole.add(other, &rules, &correlations);
         }
-        whole.program = Arc::new(Program::compile(&whole.rules, &whole.names));
+        whole.compile();
         whole
     }
 

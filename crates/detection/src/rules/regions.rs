@@ -5,7 +5,6 @@
 //! generated rule that matches its match records and feeds the correlation in its place.
 
 use super::{Origin, RuleSet};
-use crate::program::Program;
 use crate::sigma::{Document, FieldNames, Rule, parse};
 use events::match_record::RULE_FIELD;
 use events::normalise::{MATCH_RECORDS, OWN_PRODUCT};
@@ -48,7 +47,7 @@ impl RuleSet {
             }
         }
         if !twins.is_empty() {
-            self.program = Arc::new(Program::compile(&self.rules, &self.names));
+            self.compile();
         }
         self
     }

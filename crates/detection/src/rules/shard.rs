@@ -5,7 +5,6 @@
 
 use super::{Feed, Origin, RuleSet};
 use crate::id::Digest;
-use crate::program::Program;
 use crate::sigma::renumber::Renumbering;
 use std::sync::Arc;
 
@@ -74,7 +73,7 @@ impl RuleSet {
     pub(super) fn only(&self, rules: &[bool], correlations: &[bool]) -> Self {
         let mut part = Self { names: self.names.clone(), ..self.settings() };
         part.add(self, rules, correlations);
-        part.program = Arc::new(Program::compile(&part.rules, &part.names));
+        part.compile();
         part
     }
 

@@ -42,7 +42,7 @@ fn a_large_public_pack_fits_into_its_memory() {
     assert!(errors.is_empty(), "{errors:?}");
     let taken = memory_bytes().saturating_sub(before);
     let begun = thread_ms();
-    let program = Program::compile(rules.rules(), rules.names());
+    let program = Program::compile(rules.rules(), rules.names(), &Default::default());
     let compile_ms = begun.zip(thread_ms()).map(|(begun, ended)| ended - begun);
     eprintln!("{taken} bytes, {compile_ms:?} ms to compile, {:?}", program.size());
     assert!(taken < RULES_BYTES_MAX, "{taken}");

@@ -109,11 +109,6 @@ impl<'a> AuditFields<'a> {
         }
     }
 
-    /// Returns a field as [`crate::Event::fields`] has it.
-    pub fn value(&self, name: &str) -> Option<Value> {
-        self.fields.iter().find(|(known, _)| *known == name)?.1.map(Value::from)
-    }
-
     /// Appends the same JSON as [`crate::Event::fields`] has.
     pub fn write_json(&self, json: &mut Vec<u8>) {
         for (index, (name, field)) in self.present().enumerate() {
