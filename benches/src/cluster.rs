@@ -1,6 +1,7 @@
 //! A Holdfast cluster of real processes in its own folder, created by `holdfast init` on free ports.
 
 use crate::process::Server;
+use crate::proxy::Proxy;
 use anyhow::{Context as _, Result, bail, ensure};
 use model::address::Address;
 use model::cluster::{Cluster, Node};
@@ -72,13 +73,24 @@ impl Lab {
         Ok(Self { binary: binary.to_owned(), folder: folder.to_owned(), description, servers: Vec::new() })
     }
 
-    /// Gives one node its own cluster description, for example with other nodes behind a proxy.
-    pub fn describe_for(&self, node: &str, description: &Cluster) -> Result<()> {
-        let home = self.folder.join("nodes").join(node);
-        std::fs::write(home.join("cluster.toml"), description.to_toml())?;
-        let config = std::fs::read_to_string(home.join("node.toml"))?;
-        std::fs::write(home.join("node.toml"), config.replace("../../cluster.toml", "cluster.toml"))?;
-        Ok(())
+    /// Puts each node behind a proxy, which delays the nodes of other regions. Does nothing without a delay.
+    pub async fn delay_regions(&mut self, round_trip: Duration) -> Result<Vec<Proxy>> {
+        let mut proxies = Vec::new();
+        if round_trip.is_zero() {
+            return Ok(proxies);
+        }
+        for region in &mut self.description.regions {
+            let near = region.nodes.iter().map(|node| local(&node.link)).collect::<Result<Vec<_>>>()?;
+            for (node, link) in region.nodes.iter_mut().zip(&near) {
+                let path = self.folder.join("nodes").join(&node.name).join("node.toml");
+                std::fs::write(&path, format!("{}\n[listen]\nlink = \"{link}\"\n", std::fs::read_to_string(&path)?))?;
+                let proxy = Proxy::start(*link, round_trip / 2, near.clone()).await?;
+                node.link = proxy.address.into();
+                proxies.push(proxy);
+            }
+        }
+        std::fs::write(self.folder.join("cluster.toml"), self.description.to_toml())?;
+        Ok(proxies)
     }
 
     /// Has no node encrypt its disk.

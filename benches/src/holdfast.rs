@@ -1,5 +1,6 @@
 //! Holdfast under load: one region of three nodes, with clients over HTTPS with keep-alive.
 
+use crate::alerts::Alerts;
 use crate::cluster::{Lab, local};
 use crate::load::{Client, Operation, Product};
 use crate::process::{metrics, sample};
@@ -40,6 +41,7 @@ pub struct Holdfast {
     admin: holdfast_client::Cluster,
     tenancies: Vec<Tenancy>,
     authority: Vec<u8>,
+    alerts: Alerts,
 }
 
 impl Holdfast {
@@ -65,7 +67,8 @@ impl Holdfast {
     pub async fn over(lab: Lab, tenants: usize) -> Result<Self> {
         let (admin, tenancies) = tenancy::create(&lab, tenants).await?;
         let authority = lab.authority()?;
-        Ok(Self { name: NAME, lab, admin, tenancies, authority })
+        let alerts = Alerts::watch(&admin).await?;
+        Ok(Self { name: NAME, lab, admin, tenancies, authority, alerts })
     }
 
     /// Returns the cluster.
@@ -214,6 +217,11 @@ impl Product for Holdfast {
 
     async fn paced_seconds(&self) -> Result<f64> {
         self.total("holdfast_detection_backpressure_seconds_total", "").await
+    }
+
+    async fn check_alerts(&self) -> Result<()> {
+        // Another build is measured as it is.
+        if self.name == NAME { self.alerts.check().await } else { Ok(()) }
     }
 }
 

@@ -69,6 +69,10 @@ pub trait Product {
     fn paced_seconds(&self) -> impl Future<Output = Result<f64>> {
         std::future::ready(Ok(0.0))
     }
+    /// Fails if the load so far has raised a false alert.
+    fn check_alerts(&self) -> impl Future<Output = Result<()>> {
+        std::future::ready(Ok(()))
+    }
 }
 
 /// The operation that clients perform.
@@ -203,11 +207,13 @@ pub async fn run<P: Product>(
     }
     let count = latency_us.len() as f64;
     let syncs = (after.2 - before.2) / product.processes().len() as f64;
+    let used_s = rest(&servers).await? - at_rest;
+    product.check_alerts().await?;
     Ok(Reading {
         per_second: count / plan.seconds,
         p50_ms: latency_us.value_at_quantile(0.5) as f64 / 1_000.0,
         p99_ms: latency_us.value_at_quantile(0.99) as f64 / 1_000.0,
-        per_cpu_second: (sent - failures) as f64 / (rest(&servers).await? - at_rest).max(0.01),
+        per_cpu_second: (sent - failures) as f64 / used_s.max(0.01),
         server_cores: (after.0 - before.0) / plan.seconds,
         client_cores: (after.1 - before.1) / plan.seconds,
         per_sync: (syncs >= 1.0).then(|| count / syncs),

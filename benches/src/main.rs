@@ -2,6 +2,7 @@
 //!
 //! It starts and stops everything it measures, in a temporary folder.
 
+mod alerts;
 mod arguments;
 mod bucket;
 mod centre;

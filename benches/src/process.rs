@@ -181,6 +181,16 @@ pub fn sample(text: &str, name: &str, label: &str) -> f64 {
     samples.sum()
 }
 
+/// Returns the bytes that some processes have written to files so far.
+pub fn written_bytes(processes: &[u32]) -> Result<u64> {
+    let written = |id: &u32| {
+        let text = std::fs::read_to_string(format!("/proc/{id}/io"))?;
+        let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<u64>().ok());
+        bytes.context("the kernel does not count written bytes")
+    };
+    processes.iter().map(written).sum()
+}
+
 /// Returns the processor seconds that the running threads of some processes have used so far, by their names.
 pub fn thread_seconds(processes: &[u32]) -> BTreeMap<String, f64> {
     let mut seconds = BTreeMap::new();

@@ -17,6 +17,8 @@ use tokio::time::Instant;
 /// The number of datagrams in transit in one direction of a connection. Further ones are dropped, as a router would.
 const HELD_MAX: usize = 65_536;
 const DATAGRAM_BYTES_MAX: usize = 65_536;
+/// Holds what arrives while the proxy waits for a core. The kernel grants at most `net.core.rmem_max`.
+const BUFFER_BYTES: usize = 4 << 20;
 
 /// A proxy in front of one node's link. It ends when dropped.
 pub struct Proxy {
@@ -26,13 +28,13 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts a proxy on a free port that forwards datagrams to `target`.
-    pub async fn start(target: SocketAddr, one_way: Duration) -> Result<Self> {
-        let front = Arc::new(UdpSocket::bind("127.0.0.1:0").await.context("a proxy's socket")?);
+    /// Starts a proxy on a free port that forwards datagrams to `target`. Those from `near` are not delayed.
+    pub async fn start(target: SocketAddr, one_way: Duration, near: Vec<SocketAddr>) -> Result<Self> {
+        let front = bind().await?;
         let address = front.local_addr()?;
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
-            if let Err(error) = forward(front, target, one_way).await {
+            if let Err(error) = forward(front, target, one_way, near).await {
                 eprintln!("      the delayed link to {target} broke: {error:#}");
             }
         });
@@ -40,17 +42,24 @@ impl Proxy {
     }
 }
 
+async fn bind() -> Result<Arc<UdpSocket>> {
+    let socket = UdpSocket::bind("127.0.0.1:0").await.context("a proxy's socket")?;
+    socket2::SockRef::from(&socket).set_recv_buffer_size(BUFFER_BYTES)?;
+    Ok(Arc::new(socket))
+}
+
 /// Forwards datagrams from any number of sources. Each source gets its own socket towards the target, so that answers
 /// find their way back.
-async fn forward(front: Arc<UdpSocket>, target: SocketAddr, one_way: Duration) -> Result<()> {
+async fn forward(front: Arc<UdpSocket>, target: SocketAddr, far: Duration, near: Vec<SocketAddr>) -> Result<()> {
     let mut sources: HashMap<SocketAddr, mpsc::Sender<(Instant, Vec<u8>)>> = HashMap::new();
     let mut tasks = JoinSet::new();
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {
         let (length, source) = front.recv_from(&mut buffer).await?;
+        let one_way = if near.contains(&source) { Duration::ZERO } else { far };
         let due = Instant::now() + one_way;
         if let Entry::Vacant(unknown) = sources.entry(source) {
-            let back = Arc::new(UdpSocket::bind("127.0.0.1:0").await?);
+            let back = bind().await?;
             back.connect(target).await?;
             let (there, held) = mpsc::channel(HELD_MAX);
             tasks.spawn(release(held, Arc::clone(&back), None));
@@ -96,7 +105,7 @@ mod tests {
     #[tokio::test]
     async fn datagrams_go_there_and_back_in_order_and_late() {
         let echo = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-        let proxy = Proxy::start(echo.local_addr().unwrap(), Duration::from_millis(20)).await.unwrap();
+        let proxy = Proxy::start(echo.local_addr().unwrap(), Duration::from_millis(20), Vec::new()).await.unwrap();
         let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         client.connect(proxy.address).await.unwrap();
         let sent = Instant::now();

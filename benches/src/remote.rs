@@ -4,12 +4,11 @@
 //! write that waits for the other region (`Holdfast-Durability: remote:1`), the time until a client there sees the write,
 //! and that until followers of changes get it.
 
-use crate::cluster::{Lab, local};
+use crate::cluster::Lab;
 use crate::feed;
 use crate::holdfast::Holdfast;
 use crate::load::Client as _;
 use crate::process::{metrics, sample};
-use crate::proxy::Proxy;
 use crate::wire::Protocol;
 use anyhow::{Context as _, Result, bail};
 use hdrhistogram::Histogram;
@@ -54,7 +53,7 @@ pub struct Remote {
 /// Measures one round trip time.
 pub async fn run(binary: &Path, folder: &Path, round_trip_ms: u64, seconds: f64, samples: usize) -> Result<Remote> {
     let mut lab = Lab::init(binary, folder, "eu,us", 1, None)?;
-    let _proxies = delay(&lab, Duration::from_millis(round_trip_ms) / 2).await?;
+    let _proxies = lab.delay_regions(Duration::from_millis(round_trip_ms)).await?;
     lab.start().await?;
     let store = Holdfast::over(lab, 1).await?;
     let mut here = store.client(0, 0, Protocol::Http1).await?;
@@ -87,26 +86,6 @@ pub async fn run(binary: &Path, folder: &Path, round_trip_ms: u64, seconds: f64,
         fed_there_p50_ms: ms(&fed_there_us, 0.5),
         target_p50_ms: round_trip_ms as f64 / 2.0 + 20.0,
     })
-}
-
-/// Puts each node behind a proxy for the nodes of other regions. Does nothing without a delay.
-async fn delay(lab: &Lab, one_way: Duration) -> Result<Vec<Proxy>> {
-    let mut proxies = Vec::new();
-    if one_way.is_zero() {
-        return Ok(proxies);
-    }
-    for (region, node) in lab.description.nodes() {
-        let mut seen = lab.description.clone();
-        for other in seen.regions.iter_mut().filter(|other| other.id != region.id) {
-            for peer in &mut other.nodes {
-                let proxy = Proxy::start(local(&peer.link)?, one_way).await?;
-                peer.link = proxy.address.into();
-                proxies.push(proxy);
-            }
-        }
-        lab.describe_for(&node.name, &seen)?;
-    }
-    Ok(proxies)
 }
 
 type Client = crate::holdfast::HoldfastClient;

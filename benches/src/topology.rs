@@ -16,6 +16,7 @@ const QUICK_SIZES_MB: [f64; 2] = [1.0, 10.0];
 #[derive(Clone, Debug, Serialize)]
 pub struct Topology {
     pub spread: spread::Spread,
+    pub loads: Vec<moves::Load>,
     pub moves: Vec<moves::Move>,
 }
 
@@ -26,7 +27,7 @@ pub struct Asked<'a> {
     /// The sizes of the moved tenant. The first is also that of all tenants together that are spread.
     pub sizes_mb: &'a [f64],
     pub quick: bool,
-    /// The duration of the load before a move.
+    /// The least duration of the control, which is the load before a move.
     pub seconds: f64,
 }
 
@@ -39,18 +40,22 @@ pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Topology> {
     let folder = tempfile::tempdir_in(home)?;
     let spread = spread::run(binary, folder.path(), rules, sizes_mb[0]).await?;
     drop(folder);
+    let mut loads = Vec::new();
     let mut moves = Vec::new();
     for size_mb in sizes_mb {
-        moves.extend(moves::run(binary, tempfile::tempdir_in(home)?.path(), rules, *size_mb, seconds).await?);
+        let (load, in_region) =
+            moves::run(binary, tempfile::tempdir_in(home)?.path(), rules, *size_mb, seconds).await?;
+        loads.push(load);
+        moves.extend(in_region);
         moves.push(moves::across_regions(binary, tempfile::tempdir_in(home)?.path(), rules, *size_mb, seconds).await?);
     }
-    Ok(Topology { spread, moves })
+    Ok(Topology { spread, loads, moves })
 }
 
 impl Topology {
     /// Writes the measurements as tables.
     pub fn write_tables(&self, out: &mut impl std::fmt::Write) -> std::fmt::Result {
         self.spread.write_table(out)?;
-        moves::write_table(out, &self.moves)
+        moves::write_tables(out, &self.loads, &self.moves)
     }
 }

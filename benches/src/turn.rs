@@ -149,6 +149,7 @@ pub async fn run<P: Product, W: Worker>(
         sync: probing.await??,
     };
     turn.print();
+    product.check_alerts().await?;
     Ok(turn)
 }
 
@@ -199,6 +200,14 @@ impl Turn {
     }
 }
 
+/// Formats the ratios of all rounds.
+fn median_and_range(ratios: impl Iterator<Item = f64>) -> String {
+    let mut ratios: Vec<f64> = ratios.collect();
+    ratios.sort_by(f64::total_cmp);
+    let range = if let [least, .., most] = ratios[..] { format!(" ({least:.2} – {most:.2})") } else { String::new() };
+    format!("**{:.2}**{range}", middle(ratios.into_iter()))
+}
+
 /// Writes the medians of each workload and product as a table.
 pub fn write_table(out: &mut impl Write, turns: &[Turn]) -> std::fmt::Result {
     writeln!(
@@ -216,7 +225,7 @@ pub fn write_table(out: &mut impl Write, turns: &[Turn]) -> std::fmt::Result {
         let of = |name: &'static str| turns.iter().filter(move |one| (one.workload, one.product) == (workload, name));
         let median = |figure: fn(&Turn) -> f64| middle(of(product).map(figure));
         let ratio = |figure: fn(&Turn) -> f64| match product != NAME && rows.contains(&(workload, NAME)) {
-            true => format!("**{:.2}**", middle(of(NAME).map(figure)) / median(figure)),
+            true => median_and_range(of(NAME).zip(of(product)).map(|(ours, theirs)| figure(ours) / figure(theirs))),
             false => String::new(),
         };
         writeln!(

@@ -118,6 +118,7 @@ async fn measured(
     rest_within(&product.processes(), REST_WITHIN).await?;
     let (deferred_s, disk_bytes) = (began.elapsed().as_secs_f64() - seconds, size_bytes(folder));
     eprintln!("    {name}: idle after {deferred_s:.0} s more, with {} MB", disk_bytes / 1_000_000);
+    product.check_alerts().await?;
     Ok(Load { product: name, seconds, deferred_s, disk_bytes })
 }
 

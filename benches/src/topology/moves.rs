@@ -1,8 +1,8 @@
 //! Measures a tenant's writes, and the memory of the nodes, while its partition, its replica or all of it moves.
 
-use super::operator::Operator;
-use crate::load::value;
-use crate::process::resident_bytes;
+use super::operator::{Operator, ROUND_TRIP};
+use crate::load::{rest_within, value};
+use crate::process::{resident_bytes, written_bytes};
 use crate::tenancy::{FIELD, TABLE};
 use anyhow::{Context as _, Result};
 use holdfast_client::{Table, Update};
@@ -22,6 +22,20 @@ const WARM_UP: Duration = Duration::from_secs(1);
 /// The interval at which memory is sampled.
 const SAMPLE_EVERY: Duration = Duration::from_millis(50);
 
+/// The rate that moves aim at. The control lasts as long as a move at this rate.
+const AIM_MB_PER_SECOND: f64 = 10.0;
+const COPIES: f64 = 3.0;
+const REST_WITHIN: Duration = Duration::from_secs(600);
+
+/// The loading of a tenant.
+#[derive(Clone, Debug, Serialize)]
+pub struct Load {
+    pub size_mb: f64,
+    pub seconds: f64,
+    /// The bytes that a node with a copy writes for a byte of value, until it is idle again.
+    pub write_amplification: f64,
+}
+
 /// One move.
 #[derive(Clone, Debug, Serialize)]
 pub struct Move {
@@ -30,6 +44,7 @@ pub struct Move {
     /// The size of the tenant's values.
     pub size_mb: f64,
     pub seconds: f64,
+    /// The control: the same clients, without a move.
     pub before: Writes,
     pub during: Writes,
     /// The highest resident memory of a node before the move, and during it.
@@ -66,7 +81,13 @@ impl Writes {
     }
 }
 
-pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, size_mb: f64, seconds: f64) -> Result<[Move; 2]> {
+pub async fn run(
+    binary: &Path,
+    folder: &Path,
+    rules: Option<&Path>,
+    size_mb: f64,
+    seconds: f64,
+) -> Result<(Load, [Move; 2])> {
     eprintln!("    one tenant with {size_mb} MB on four nodes");
     let mut operator = Operator::start(binary, folder, rules, ("eu", GROUPS), 1).await?;
     operator.add_node("eu-4").await?;
@@ -74,13 +95,13 @@ pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, size_mb: f6
     let (source, target) = ((home + 1) % GROUPS, (home + 2) % GROUPS);
     let move_to = |group: u16| json!({"type": "move_partition", "tenant": tenancy.tenant, "group": group});
     operator.change(&move_to(source)).await?;
-    operator.fill(&tenancy, size_mb).await?;
+    let load = load(&operator, size_mb).await?;
 
     let partition = measure(&mut operator, "partition", &move_to(target), size_mb, seconds).await?;
     // The leader's replica is the dearest one to move. The fourth node has none so far, and takes it.
     let leader = operator.settled().await?.into_iter().find(|node| node.leads.contains(&target));
     let drain = json!({"type": "drain", "node": leader.context("the tenant's group has no leader")?.name});
-    Ok([partition, measure(&mut operator, "replica", &drain, size_mb, seconds).await?])
+    Ok((load, [partition, measure(&mut operator, "replica", &drain, size_mb, seconds).await?]))
 }
 
 /// Measures the move to another region, until the old one has erased the tenant.
@@ -95,8 +116,21 @@ pub async fn across_regions(
     let tenancy = operator.tenancies[0].clone();
     let move_to = |region: &str| json!({"type": "move_tenant", "tenant": tenancy.tenant, "regions": [region]});
     operator.change(&move_to("eu")).await?;
-    operator.fill(&tenancy, size_mb).await?;
+    load(&operator, size_mb).await?;
     measure(&mut operator, "tenant", &move_to("us"), size_mb, seconds).await
+}
+
+async fn load(operator: &Operator, size_mb: f64) -> Result<Load> {
+    let processes = operator.lab.processes();
+    let before = written_bytes(&processes)?;
+    let began = Instant::now();
+    operator.fill(&operator.tenancies[0], size_mb).await?;
+    let seconds = began.elapsed().as_secs_f64();
+    rest_within(&processes, REST_WITHIN).await?;
+    let write_amplification = (written_bytes(&processes)? - before) as f64 / 1e6 / size_mb / COPIES;
+    let load = Load { size_mb, seconds, write_amplification };
+    eprintln!("    {load:.1?}");
+    Ok(load)
 }
 
 async fn measure(
@@ -115,7 +149,7 @@ async fn measure(
     }
     tokio::time::sleep(WARM_UP).await;
     let warm = Instant::now();
-    tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
+    tokio::time::sleep(Duration::from_secs_f64(seconds.max(size_mb / AIM_MB_PER_SECOND))).await;
     let (planned, processes) = (Instant::now(), operator.lab.processes());
     let before = processes.iter().map(|id| resident_bytes(*id)).collect::<Result<Vec<u64>>>()?;
     let mut peaks = before.clone();
@@ -144,6 +178,7 @@ async fn measure(
         memory_rise_mb: highest_mb(&rises),
     };
     eprintln!("    {measured:.1?}");
+    operator.alerts.check().await?;
     Ok(measured)
 }
 
@@ -169,20 +204,26 @@ async fn watch(processes: &[u32], peaks: &mut [u64]) -> Result<Infallible> {
     }
 }
 
-pub fn write_table(out: &mut impl std::fmt::Write, moves: &[Move]) -> std::fmt::Result {
+pub fn write_tables(out: &mut impl std::fmt::Write, loads: &[Load], moves: &[Move]) -> std::fmt::Result {
+    writeln!(out, "\n### Loading records of 2 kB\n")?;
+    writeln!(out, "| values MB | seconds | bytes written on a node for a byte of value | target |\n|--:|--:|--:|--:|")?;
+    for Load { size_mb, seconds, write_amplification } in loads {
+        writeln!(out, "| {size_mb} | {seconds:.1} | {write_amplification:.1} | ≤ 7 |")?;
+    }
     writeln!(out, "\n### Moves under load\n")?;
     writeln!(out, "{CLIENTS} clients of the moved tenant write as fast as they can.")?;
-    writeln!(out, "Targets: a stall below 1,000 ms, at most 30 % of the writes lost, the same memory at each size.\n")?;
+    writeln!(out, "A round trip between regions takes {} ms.", ROUND_TRIP.as_millis())?;
+    writeln!(out, "Targets: 10 MB/s, a stall below 1,000 ms, at most 30 % of the writes lost, flat memory.\n")?;
     writeln!(
         out,
-        "| move | values MB | seconds | longest stall ms: before | during | slowest write ms | writes a second: before \
+        "| move | values MB | MB/s | longest stall ms: control | during | slowest write ms | writes a second: control \
          | during | lost | memory MB: before | peak | largest rise |"
     )?;
     writeln!(out, "|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|")?;
     for one in moves {
         let (before, during) = (&one.before, &one.during);
         let lost = 100.0 * (1.0 - during.per_second / before.per_second);
-        write!(out, "| {} | {} | {:.1} ", one.kind, one.size_mb, one.seconds)?;
+        write!(out, "| {} | {} | {:.1} ", one.kind, one.size_mb, one.size_mb / one.seconds)?;
         write!(out, "| {:.0} | {:.0} | {:.0} ", before.stall_ms, during.stall_ms, during.slowest_ms)?;
         write!(out, "| {:.0} | {:.0} | {lost:.0} % ", before.per_second, during.per_second)?;
         writeln!(out, "| {:.0} | {:.0} | {:.0} |", one.memory_before_mb, one.memory_peak_mb, one.memory_rise_mb)?;

@@ -1,7 +1,9 @@
 //! A region that begins with three nodes, is filled with records, and is changed through the API.
 
+use crate::alerts::Alerts;
 use crate::cluster::Lab;
 use crate::load::{VALUE_BYTES, value};
+use crate::proxy::Proxy;
 use crate::tenancy::{self, FIELD, TABLE, Tenancy};
 use anyhow::{Context as _, Result, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -16,6 +18,8 @@ const RECORD_BYTES: usize = 2_000;
 const RECORDS: usize = 50;
 /// The number of transactions in flight while a tenant is filled.
 const AT_ONCE: usize = 4;
+/// The time of a round trip between regions.
+pub const ROUND_TRIP: Duration = Duration::from_millis(80);
 const REQUEST_WITHIN: Duration = Duration::from_secs(60);
 const SETTLED_WITHIN: Duration = Duration::from_secs(3_600);
 const POLL: Duration = Duration::from_millis(250);
@@ -49,7 +53,9 @@ struct View {
 pub struct Operator {
     pub lab: Lab,
     pub tenancies: Vec<Tenancy>,
+    pub alerts: Alerts,
     admin: Cluster,
+    _proxies: Vec<Proxy>,
 }
 
 impl Operator {
@@ -61,9 +67,12 @@ impl Operator {
         tenants: usize,
     ) -> Result<Self> {
         let mut lab = Lab::with_groups(binary, folder, regions, 3, rules, groups)?;
+        let round_trip = if regions.contains(',') { ROUND_TRIP } else { Duration::ZERO };
+        let proxies = lab.delay_regions(round_trip).await?;
         lab.start().await?;
         let (admin, tenancies) = tenancy::create(&lab, tenants).await?;
-        let mut operator = Self { lab, tenancies, admin: admin.within(REQUEST_WITHIN) };
+        let alerts = Alerts::watch(&admin).await?;
+        let mut operator = Self { lab, tenancies, alerts, admin: admin.within(REQUEST_WITHIN), _proxies: proxies };
         // Only the measured change may run.
         operator.change(&json!({"type": "set_healing", "enabled": false})).await?;
         operator.settled().await?;

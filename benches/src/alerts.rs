@@ -1,0 +1,46 @@
+//! Checks that a measurement raises no false alert.
+
+use anyhow::{Context as _, Result, ensure};
+use holdfast_client::{Cluster, Method, Request};
+use serde::Deserialize;
+use serde_json::json;
+
+/// The beginnings of the titles of true alerts: the benchmark's users are people who read in bulk, and add nodes.
+const EXPECTED: [&str; 3] = ["Bulk reads", "Bulk export", "Token for a new node issued"];
+
+#[derive(Deserialize)]
+struct AlertList {
+    #[serde(default)]
+    counts: Vec<AlertsOfRule>,
+}
+
+#[derive(Deserialize)]
+struct AlertsOfRule {
+    title: String,
+    alerts: u64,
+}
+
+pub struct Alerts {
+    soc: Cluster,
+    since_ms: i64,
+}
+
+impl Alerts {
+    /// Creates a service account that reads alerts. Those about the set-up so far do not count.
+    pub async fn watch(admin: &Cluster) -> Result<Self> {
+        let account = json!({"name": "watcher", "tenant": "platform", "grants": [{"role": "soc"}]});
+        let created: serde_json::Value =
+            admin.send(Request::new(Method::POST, "/v1/programs").json(&account)).await?.json()?;
+        let soc = admin.with_token(created["secret"].as_str().context("a service account without a secret")?);
+        Ok(Self { soc, since_ms: jiff::Timestamp::now().as_millisecond() + 1 })
+    }
+
+    pub async fn check(&self) -> Result<()> {
+        let path = format!("/v1/alerts?counts=true&limit=1&from_ms={}", self.since_ms);
+        let AlertList { counts } = self.soc.send(Request::get(path)).await?.json()?;
+        let unexpected = counts.iter().filter(|rule| !EXPECTED.iter().any(|title| rule.title.starts_with(title)));
+        let unexpected: Vec<String> = unexpected.map(|rule| format!("{} ({})", rule.title, rule.alerts)).collect();
+        ensure!(unexpected.is_empty(), "the load has raised false alerts: {}", unexpected.join(", "));
+        Ok(())
+    }
+}
