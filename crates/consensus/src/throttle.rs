@@ -1,21 +1,24 @@
 //! Throttles copies by the number of requests that they may delay: from full speed on a quiet group to a quarter of the
-//! time on a busy one.
+//! time on a busy one. Only processor time counts, and not the time in which a step waits for a disk or the network.
 //!
 //! That share is small because most of a step's cost comes later: followers apply it, and rows are compacted.
 
+use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
-/// The longest pause. A step that would earn a longer one has mostly waited, for a disk or a quorum.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const PAUSE_PER_REQUEST: Duration = Duration::from_millis(5);
 
-/// Runs a step, and then pauses for each request since its start, at most three times as long as it took. `served`
-/// counts requests. Callers pass the size of the group's audit log, to which copies add nothing.
+/// Runs a step, and then pauses for each request since its start, at most three times as long as this process
+/// has worked during it. `served` counts requests. Callers pass the size of the group's audit log, to which copies add nothing.
 pub async fn throttled<T>(served: impl Fn() -> u64, step: impl Future<Output = T>) -> T {
     let (began, before) = (Instant::now(), served());
+    let used = processor_time();
     let done = step.await;
-    let (ended, longest) = (Instant::now(), PAUSE_MAX.min(3 * began.elapsed()));
+    let ended = Instant::now();
+    let longest = longest_pause(ended - began, processor_time().zip(used).map(|(now, used)| now - used));
     loop {
         let requests = u32::try_from(served().saturating_sub(before)).unwrap_or(u32::MAX);
         let until = ended + longest.min(PAUSE_PER_REQUEST * requests);
@@ -26,9 +29,25 @@ pub async fn throttled<T>(served: impl Fn() -> u64, step: impl Future<Output = T
     }
 }
 
+fn longest_pause(elapsed: Duration, processor_time: Option<Duration>) -> Duration {
+    PAUSE_MAX.min(3 * elapsed.min(processor_time.unwrap_or(elapsed)))
+}
+
+/// Returns the processor time of all threads. The simulator has none, to stay deterministic.
+fn processor_time() -> Option<Duration> {
+    let is_real = Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread;
+    is_real.then(|| clock_gettime(ClockId::ProcessCPUTime).try_into().ok())?
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn waiting_earns_no_pause() {
+        let pause_ms = |used_ms| longest_pause(Duration::from_millis(100), Some(Duration::from_millis(used_ms)));
+        assert_eq!([0, 10, 800].map(|used_ms| pause_ms(used_ms).as_millis()), [0, 30, 300]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn the_pause_grows_with_the_load() {

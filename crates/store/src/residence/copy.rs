@@ -1,11 +1,14 @@
 //! Carries the pieces of a tenant from a region that serves it to one that copies it. Both check that it may go there.
 
+use machine::compat::since;
+use machine::data::DataMachine;
 use machine::regions::residence::{Cursor, Piece};
 use model::{Tenant, TenantId, VersionVector};
 use replica::Node;
 use replica::call::Call;
-use replica::wait::SEEN_WAIT;
+use replica::wait::{SEEN_WAIT, aside};
 use serde::{Deserialize, Serialize};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use transport::Peer;
@@ -25,30 +28,64 @@ impl Call for Fetch {
     type Response = Piece;
 }
 
-pub(super) async fn serve(node: Arc<Node>, peer: Peer, Fetch { tenant, at, floor }: Fetch) -> Option<Piece> {
+/// Like [`Fetch`], for one or more consecutive pieces. The previous release knows only [`Fetch`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct FetchMany(Fetch);
+
+impl Call for FetchMany {
+    const NAME: &'static str = "residence.fetch-many";
+    const TIMEOUT: Duration = Duration::from_secs(30);
+    const CROSSES_REGIONS: bool = true;
+    type Response = Vec<Piece>;
+}
+
+pub(super) async fn serve(node: Arc<Node>, peer: Peer, request: Fetch) -> Option<Piece> {
+    let read_one = |machine: &DataMachine, tenant, at| machine.tenant_piece(tenant, &at).map(Vec::from_iter);
+    read(&node, &peer, request, read_one).await?.pop()
+}
+
+pub(super) async fn serve_many(node: Arc<Node>, peer: Peer, FetchMany(request): FetchMany) -> Option<Vec<Piece>> {
+    read(&node, &peer, request, DataMachine::tenant_pieces).await
+}
+
+async fn read(
+    node: &Node,
+    peer: &Peer,
+    Fetch { tenant, at, floor }: Fetch,
+    read_pieces: fn(&DataMachine, TenantId, Cursor) -> io::Result<Vec<Piece>>,
+) -> Option<Vec<Piece>> {
     if !node.serves(tenant) || !node.has_seen(tenant, &floor, SEEN_WAIT).await {
         return None;
     }
-    let (control, place) = (node.control(), node.place(tenant));
-    let owner = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM && node.serves(tenant))?;
-    if !control.topology.receives(owner, peer.region) || node.resident(owner).is_err() {
+    let place = node.place(tenant);
+    let may_send = || {
+        let control = node.control();
+        let owner = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM && node.serves(tenant));
+        owner.is_some_and(|owner| control.topology.receives(owner, peer.region) && node.resident(owner).is_ok())
+    };
+    if !may_send() {
         return None;
     }
-    let piece = node.data_of(tenant).machine.tenant_piece(tenant, &at);
-    let piece = piece.inspect_err(|error| tracing::error!(%error, %tenant, "a tenant cannot be read")).ok()??;
-    (piece.seen.covers(&floor) && node.place(tenant) == place).then_some(piece)
+    let machine = Arc::clone(&node.data_of(tenant).machine);
+    let pieces = aside(move || read_pieces(&machine, tenant, at)).await.ok()?;
+    let pieces = pieces.inspect_err(|error| tracing::error!(%error, %tenant, "a tenant cannot be read")).ok()?;
+    let are_recent = !pieces.is_empty() && pieces.iter().all(|piece| piece.seen.covers(&floor));
+    (are_recent && node.place(tenant) == place && may_send()).then_some(pieces)
 }
 
-/// Returns the piece at a cursor from the first of the tenant's regions that sends it.
-pub(super) async fn fetch(node: &Node, owner: &Tenant, at: &Cursor, floor: &VersionVector) -> Option<Piece> {
-    let (topology, request) = (node.topology(), Fetch { tenant: owner.id, at: at.clone(), floor: floor.clone() });
+/// Returns the pieces from a cursor on, from the first of the tenant's regions that sends them; none if no region does.
+pub(super) async fn fetch(node: &Node, owner: &Tenant, at: Cursor, floor: &VersionVector) -> Vec<Piece> {
+    let request = FetchMany(Fetch { tenant: owner.id, at, floor: floor.clone() });
+    let topology = node.topology();
     let group = topology.group_of(node.partition_of(owner.id));
-    for region in node.other_regions(owner) {
-        if topology.is_source(region)
-            && let Some(piece) = node.call_region(region, group, &request).await
-        {
-            return Some(piece);
+    for region in node.other_regions(owner).into_iter().filter(|region| topology.is_source(*region)) {
+        let pieces = match node.control().edition >= since::FETCHED_AHEAD {
+            true => node.call_region(region, group, &request).await,
+            false => node.call_region(region, group, &request.0).await.map(|piece| vec![piece]),
+        };
+        if let Some(pieces) = pieces {
+            return pieces;
         }
     }
-    None
+    Vec::new()
 }

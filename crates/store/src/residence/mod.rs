@@ -21,6 +21,7 @@ use std::sync::Arc;
 /// Registers the handlers of the requests of other nodes.
 pub fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(node, copy::serve);
+    calls.on(node, copy::serve_many);
     calls.on(node, compare::serve);
     calls.on(node, report::serve);
     calls.on(node, report::measure);

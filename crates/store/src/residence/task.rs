@@ -1,10 +1,10 @@
 //! Brings this region's state of each moved tenant in line with the topology, one command at a time.
 //!
-//! It keeps nothing in memory, so a new leader continues where the last one stopped.
+//! It keeps only fetched pieces in memory, so a new leader continues where the last one stopped.
 
 use super::copy;
 use super::report::{Inspect, State, has_indexes};
-
+use futures::future::try_join;
 use machine::command::{Command, Outcome};
 use machine::control::gaps::Gap;
 use machine::regions::residence::{Action, Fill, Presence, ResidenceCommand, ResidenceOutcome, Role};
@@ -18,12 +18,22 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The interval at which leadership is checked, and failed steps are tried again.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// An action with the epoch that asks for it.
-type Next = Option<(u64, Action)>;
+/// The time after which a copy lets the other tenants take their steps.
+const COPY_TURN: Duration = Duration::from_secs(2);
+
+enum Step {
+    Commit(Action),
+    /// Continues a copy.
+    Copy(Fill),
+}
+
+/// A step with the epoch that asks for it.
+type Next = Option<(u64, Step)>;
 
 /// Runs until the node stops.
 pub async fn run(node: Arc<Node>) {
@@ -33,7 +43,8 @@ pub async fn run(node: Arc<Node>) {
         for (tenant, residence) in &control.topology.residences {
             let Some(owner) = control.tenants.get(tenant).filter(|_| leads(&node, *tenant)) else { continue };
             match next(&node, owner, residence).await {
-                Ok(Some((epoch, action))) => has_progressed |= take(&node, *tenant, epoch, action).await,
+                Ok(Some((epoch, Step::Commit(action)))) => has_progressed |= take(&node, *tenant, epoch, action).await,
+                Ok(Some((epoch, Step::Copy(fill)))) => has_progressed |= copy_pieces(&node, owner, epoch, fill).await,
                 Ok(None) => {}
                 Err(error) => tracing::error!(%error, %tenant, "a tenant cannot be read"),
             }
@@ -71,10 +82,10 @@ async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<
     if let Some(moving) = residence.moving.as_ref().filter(|_| residence.filling.contains(&here)) {
         let epoch = moving.id.max(residence.epoch);
         return match presence {
-            Some(Presence { epoch, role: Role::Filling(fill), .. }) => next_piece(node, owner, epoch, &fill).await,
+            Some(Presence { epoch, role: Role::Filling(fill), .. }) => copy_step(node, owner.id, epoch, fill),
             // The coordinator has confirmed the copy. That holds for one barrier only.
             Some(own) if own.epoch >= epoch => Ok(None),
-            _ => Ok(Some((epoch, Action::Begin))),
+            _ => Ok(Some((epoch, Step::Commit(Action::Begin)))),
         };
     }
     // A region becomes a former one only by a commit, which follows the proof that others have all its changes.
@@ -87,7 +98,7 @@ async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<
     let is_done = presence.is_some_and(|own| {
         own.role == Role::Left && (own.epoch >= residence.epoch || !residence.leaving.contains(&here))
     });
-    Ok((!is_done).then_some((residence.epoch, Action::Erase)))
+    Ok((!is_done).then_some((residence.epoch, Step::Commit(Action::Erase))))
 }
 
 /// Returns whether the backup after a hand-over is pending. It needs the tenant's last changes, or else no time since
@@ -113,11 +124,13 @@ async fn next_of_member(node: &Node, owner: &Tenant, residence: &Residence, own:
     };
     Ok(match &own.role {
         // A copy in a region that is a member already has no barrier to wait for.
-        Role::Filling(Fill { next: None, .. }) => Some((residence.epoch, Action::Confirm(VersionVector::new()))),
-        Role::Filling(fill) => next_piece(node, owner, own.epoch, fill).await?,
-        Role::Closed if residence.epoch > own.epoch => Some((residence.epoch, Action::Open)),
+        Role::Filling(Fill { next: None, .. }) => {
+            Some((residence.epoch, Step::Commit(Action::Confirm(VersionVector::new()))))
+        }
+        Role::Filling(fill) => copy_step(node, owner.id, own.epoch, fill.clone())?,
+        Role::Closed if residence.epoch > own.epoch => Some((residence.epoch, Step::Commit(Action::Open))),
         Role::Left if residence.epoch > own.epoch => recover(node, owner, residence.epoch).await,
-        Role::Erasing(_) | Role::Withholding(_) => Some((own.epoch, Action::Erase)),
+        Role::Erasing(_) | Role::Withholding(_) => Some((own.epoch, Step::Commit(Action::Erase))),
         _ => None,
     })
 }
@@ -132,7 +145,7 @@ async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
     // A copy would refuse the tenant meanwhile, and for good if its source were lost too.
     let is_restored = epoch == 0 && node.control().knows_gaps(node.region.id) && lacks(node.region.id).is_empty();
     if is_restored {
-        return Some((epoch, Action::Open));
+        return Some((epoch, Step::Commit(Action::Open)));
     }
     let (topology, request) =
         (node.topology(), Inspect { tenant: owner.id, wanted: VersionVector::new(), order: None });
@@ -142,40 +155,74 @@ async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
             continue;
         }
         match node.call_region(region, group, &request).await {
-            Some(report) if report.state == State::Serving => return Some((epoch, Action::Begin)),
+            Some(report) if report.state == State::Serving => return Some((epoch, Step::Commit(Action::Begin))),
             // A region that was restored too has no role, and its gaps tell whether it has more than this one.
             Some(report) if report.state == State::Unmoved => {
                 node.confirmed_now().await?;
                 let (there, here) = (lacks(region), lacks(node.region.id));
                 if there.len() < here.len() && there.is_subset(&here) {
-                    return Some((epoch, Action::Begin));
+                    return Some((epoch, Step::Commit(Action::Begin)));
                 }
             }
             Some(_) => {}
             None => have_all_responded = false,
         }
     }
-    have_all_responded.then_some((epoch, Action::Open))
+    have_all_responded.then_some((epoch, Step::Commit(Action::Open)))
 }
 
-/// Fetches the next piece, and waits for the changes that it has.
-async fn next_piece(node: &Node, owner: &Tenant, epoch: u64, fill: &Fill) -> io::Result<Next> {
-    let Some(at) = &fill.next else { return Ok(None) };
-    // Changes that arrive during the copy must leave versions, so the tables' settings come first.
-    if !has_indexes(node, owner.id)? {
-        return Ok(None);
+/// Copies for one turn, and fetches each response while the pieces of the one before are committed. Returns whether
+/// any piece took effect.
+async fn copy_pieces(node: &Node, owner: &Tenant, epoch: u64, Fill { next, floor, .. }: Fill) -> bool {
+    let Some(at) = next else { return false };
+    // Pieces are dropped if anything is decided meanwhile, such as an erasure or the end of the move.
+    let version = node.control().version;
+    let turn_end = Instant::now() + COPY_TURN;
+    let mut pieces = copy::fetch(node, owner, at, &floor).await;
+    let mut has_progressed = false;
+    while let Some(last) = pieces.last() {
+        let following = last.next_in_stage(owner.id).filter(|_| Instant::now() < turn_end);
+        let fetch = async {
+            Ok(match following {
+                Some(at) => copy::fetch(node, owner, at, &floor).await,
+                None => Vec::new(),
+            })
+        };
+        let commit = async {
+            for piece in pieces {
+                let is_outdated = has_progressed && (node.control().version != version || !leads(node, owner.id));
+                // A piece is ignored if the one before was cut short, or was too old to be brought up to date.
+                if is_outdated
+                    || !catch_up(node, owner.id, &piece.seen).await
+                    || !take(node, owner.id, epoch, Action::Copy(piece)).await
+                {
+                    return Err(());
+                }
+                has_progressed = true;
+            }
+            Ok(())
+        };
+        pieces = try_join(fetch, commit).await.map(|(fetched, ())| fetched).unwrap_or_default();
     }
-    let Some(piece) = copy::fetch(node, owner, at, &fill.floor).await else { return Ok(None) };
-    // A region that lags would wait in vain for each newer piece, so it keeps this one for as long as it catches up.
-    let applied = || node.data_of(owner.id).machine.vector(node.partition_of(owner.id)).meet(&piece.seen);
+    has_progressed
+}
+
+/// Waits for the changes that a piece has. A region that lags would wait in vain for each newer piece, so it keeps this
+/// one for as long as it catches up.
+async fn catch_up(node: &Node, tenant: TenantId, seen: &VersionVector) -> bool {
+    let applied = || node.data_of(tenant).machine.vector(node.partition_of(tenant)).meet(seen);
     loop {
         let before = applied();
-        if node.has_seen(owner.id, &piece.seen, SEEN_WAIT).await {
-            break;
+        if node.has_seen(tenant, seen, SEEN_WAIT).await {
+            return true;
         }
         if applied() == before {
-            return Ok(None);
+            return false;
         }
     }
-    Ok(Some((epoch, Action::Copy(piece))))
+}
+
+fn copy_step(node: &Node, tenant: TenantId, epoch: u64, fill: Fill) -> io::Result<Next> {
+    // Changes that arrive during the copy must leave versions, so the tables' settings come first.
+    Ok((fill.next.is_some() && has_indexes(node, tenant)?).then_some((epoch, Step::Copy(fill))))
 }

@@ -50,6 +50,12 @@ impl Piece {
         stamp.sequence <= self.seen.get(stamp.origin)
     }
 
+    /// Returns the cursor of the piece after this one, if that is of the same stage. The next stage may need a source
+    /// with newer changes.
+    pub fn next_in_stage(&self, tenant: TenantId) -> Option<Cursor> {
+        self.next(tenant).filter(|next| next.stage == self.at.stage)
+    }
+
     fn next(&self, tenant: TenantId) -> Option<Cursor> {
         let stage = self.at.stage;
         match self.last_field.get().checked_add(1) {

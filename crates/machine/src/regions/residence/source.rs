@@ -10,7 +10,25 @@ use model::codec::encode;
 use model::{Record, TenantId, VersionVector};
 use std::io;
 
+/// The limits of the pieces in one response: their size as a multiple of the largest piece's, and their number.
+const RESPONSE_SIZE: usize = 4;
+const RESPONSE_PIECES_MAX: usize = 16;
+
 impl DataMachine {
+    /// Reads consecutive pieces of one stage, so that a round trip between regions brings more than one commit takes.
+    pub fn tenant_pieces(&self, tenant: TenantId, at: Cursor) -> io::Result<Vec<Piece>> {
+        let (mut pieces, mut size_bytes, mut next) = (Vec::new(), 0, Some(at));
+        while let Some(at) = next.filter(|_| size_bytes < RESPONSE_SIZE * self.sizes.piece_bytes)
+            && pieces.len() < RESPONSE_PIECES_MAX
+            && let Some(piece) = self.tenant_piece(tenant, &at)?
+        {
+            size_bytes += piece.rows.iter().map(|(key, row)| key.len() + row.len()).sum::<usize>();
+            next = piece.next_in_stage(tenant);
+            pieces.push(piece);
+        }
+        Ok(pieces)
+    }
+
     /// Estimates the size of all pieces.
     pub fn copy_bytes(&self, tenant: TenantId) -> io::Result<u64> {
         let ranges = std::iter::successors(Some(Stage::Records), |stage| stage.next()).map(|stage| stage.range(tenant));
