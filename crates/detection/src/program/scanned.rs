@@ -21,7 +21,7 @@ pub(crate) struct ScannedEvent<'a> {
     pub(super) normalised: OnceCell<Option<Event>>,
 }
 
-/// What the slots know of a field.
+/// The content of a field's slot.
 enum Slot<'a> {
     Absent,
     Scalar(Kind, &'a str),

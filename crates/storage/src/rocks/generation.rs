@@ -9,7 +9,7 @@ use super::stream_file::StreamFile;
 use crate::engine::FileMeta;
 use encryption::Files;
 use parking_lot::Mutex;
-use rocksdb::{BoundColumnFamily, ColumnFamilyDescriptor, DB};
+use rocksdb::{BoundColumnFamily, ColumnFamilyDescriptor, DB, Range};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,6 +23,8 @@ pub(super) const PREFIX: &str = "generation-";
 pub(super) const CHECKPOINT_PREFIX: &str = "checkpoint-";
 /// Buffer size for hashing a file.
 const READ_BYTES: usize = 256 << 10;
+/// The number of levels of a database.
+const LEVELS: u8 = 7;
 
 /// An open database. Its directory is removed on drop once a newer generation has replaced it.
 pub(super) struct Generation {
@@ -186,4 +188,15 @@ pub(super) fn current(space: &Path, part: &Part) -> Result<Option<u64>, OpenErro
         drop(Removal::of(path));
     }
     Ok(number)
+}
+
+/// Estimates the uncompressed size of a range in the tables, from their indexes.
+pub(super) fn table_bytes(generation: &Generation, name: &str, from: &[u8], to: &[u8]) -> u64 {
+    let family = generation.family(name);
+    let stored: u64 = generation.db.get_approximate_sizes_cf(&family, &[Range::new(from, to)]).into_iter().sum();
+    let ratio = |level: u8| {
+        let property = format!("rocksdb.compression-ratio-at-level{level}");
+        generation.db.property_value_cf(&family, property.as_str()).ok()??.parse::<f64>().ok()
+    };
+    (stored as f64 * (0..LEVELS).filter_map(ratio).fold(1.0, f64::max)) as u64
 }

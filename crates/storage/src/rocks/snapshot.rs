@@ -4,10 +4,9 @@
 
 use super::core::{Core, Scan, read_only};
 use super::error::io_error;
-use super::generation::Generation;
+use super::generation::{Generation, table_bytes};
 use super::options::{CACHED, POSITIONS};
 use super::row_cache::RowCache;
-use super::space::table_bytes;
 use crate::batch::{Batch, Keyspace};
 use crate::engine::{Checkpoint, Install, StateStore, Visitor};
 use rocksdb::{Range, ReadOptions, Snapshot};

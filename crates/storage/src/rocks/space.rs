@@ -4,7 +4,7 @@ use super::checkpoint::{RocksCheckpoint, link_tables};
 use super::core::{Core, Readers, Scan};
 use super::disk::{self, Removal};
 use super::error::{OpenError, Part, io_error};
-use super::generation::{self, Generation};
+use super::generation::{self, Generation, table_bytes};
 use super::install::RocksInstall;
 use super::options::{CACHED, Shared};
 use super::snapshot::RocksSnapshot;
@@ -28,8 +28,6 @@ const BATCH_HEAD_BYTES: usize = 1024;
 const ESTIMATED_BYTES_MIN: u64 = 256 << 10;
 /// The size at which that reading stops, in bytes.
 const SCANNED_BYTES_MAX: u64 = 64 << 20;
-/// The number of levels of a database.
-const LEVELS: u8 = 7;
 /// The size of a deleted range that is worth a compaction of its own, in bytes.
 const RECLAIMED_BYTES_MIN: u64 = 16 << 20;
 
@@ -215,17 +213,6 @@ impl StateStore for RocksSpace {
         }
         scanned_bytes(self, keyspace, (from, to), SCANNED_BYTES_MAX)
     }
-}
-
-/// Estimates the uncompressed size of a range in the tables, from their indexes.
-pub(super) fn table_bytes(generation: &Generation, name: &str, from: &[u8], to: &[u8]) -> u64 {
-    let family = generation.family(name);
-    let stored: u64 = generation.db.get_approximate_sizes_cf(&family, &[Range::new(from, to)]).into_iter().sum();
-    let ratio = |level: u8| {
-        let property = format!("rocksdb.compression-ratio-at-level{level}");
-        generation.db.property_value_cf(&family, property.as_str()).ok()??.parse::<f64>().ok()
-    };
-    (stored as f64 * (0..LEVELS).filter_map(ratio).fold(1.0, f64::max)) as u64
 }
 
 /// Returns the path of a state store's directory in the data directory.
