@@ -83,8 +83,6 @@ pub mod since {
     pub const OBJECT_STORAGE: Edition = Fifth;
     /// A region has one archive of events, whose files are blobs.
     pub const SHARED_ARCHIVE: Edition = Fifth;
-    /// A region that copies a tenant asks for several pieces at once.
-    pub const FETCHED_AHEAD: Edition = Fifth;
 }
 
 /// The last edition with the legacy dialect of SQL.

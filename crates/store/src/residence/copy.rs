@@ -1,6 +1,5 @@
 //! Carries the pieces of a tenant from a region that serves it to one that copies it. Both check that it may go there.
 
-use machine::compat::since;
 use machine::data::DataMachine;
 use machine::regions::residence::{Cursor, Piece};
 use model::{Tenant, TenantId, VersionVector};
@@ -28,13 +27,13 @@ impl Call for Fetch {
     type Response = Piece;
 }
 
-/// Like [`Fetch`], for one or more consecutive pieces. The previous release knows only [`Fetch`].
+/// Like [`Fetch`], for one or more consecutive pieces. The previous release refuses it.
 #[derive(Serialize, Deserialize)]
 pub(super) struct FetchMany(Fetch);
 
 impl Call for FetchMany {
     const NAME: &'static str = "residence.fetch-many";
-    const TIMEOUT: Duration = Duration::from_secs(30);
+    const TIMEOUT: Duration = Fetch::TIMEOUT;
     const CROSSES_REGIONS: bool = true;
     type Response = Vec<Piece>;
 }
@@ -73,19 +72,25 @@ async fn read(
     (are_recent && node.place(tenant) == place && may_send()).then_some(pieces)
 }
 
-/// Returns the pieces from a cursor on, from the first of the tenant's regions that sends them; none if no region does.
-pub(super) async fn fetch(node: &Node, owner: &Tenant, at: Cursor, floor: &VersionVector) -> Vec<Piece> {
-    let request = FetchMany(Fetch { tenant: owner.id, at, floor: floor.clone() });
+/// Returns the piece at a cursor, from the first of the tenant's regions that sends it.
+pub(super) async fn fetch_one(node: &Node, owner: &Tenant, at: Cursor, floor: &VersionVector) -> Option<Piece> {
+    ask(node, owner, &Fetch { tenant: owner.id, at, floor: floor.clone() }).await
+}
+
+/// Like [`fetch_one`], with the pieces after it.
+pub(super) async fn fetch_many(node: &Node, owner: &Tenant, at: Cursor, floor: &VersionVector) -> Option<Vec<Piece>> {
+    ask(node, owner, &FetchMany(Fetch { tenant: owner.id, at, floor: floor.clone() })).await
+}
+
+async fn ask<C: Call>(node: &Node, owner: &Tenant, request: &C) -> Option<C::Response> {
     let topology = node.topology();
     let group = topology.group_of(node.partition_of(owner.id));
-    for region in node.other_regions(owner).into_iter().filter(|region| topology.is_source(*region)) {
-        let pieces = match node.control().edition >= since::FETCHED_AHEAD {
-            true => node.call_region(region, group, &request).await,
-            false => node.call_region(region, group, &request.0).await.map(|piece| vec![piece]),
-        };
-        if let Some(pieces) = pieces {
-            return pieces;
+    for region in node.other_regions(owner) {
+        if topology.is_source(region)
+            && let Some(response) = node.call_region(region, group, request).await
+        {
+            return Some(response);
         }
     }
-    Vec::new()
+    None
 }

@@ -178,13 +178,14 @@ async fn copy_pieces(node: &Node, owner: &Tenant, epoch: u64, Fill { next, floor
     // Pieces are dropped if anything is decided meanwhile, such as an erasure or the end of the move.
     let version = node.control().version;
     let turn_end = Instant::now() + COPY_TURN;
-    let mut pieces = copy::fetch(node, owner, at, &floor).await;
+    // A turn begins with one piece, so that a link which is too slow for more still makes progress.
+    let mut pieces = Vec::from_iter(copy::fetch_one(node, owner, at, &floor).await);
     let mut has_progressed = false;
     while let Some(last) = pieces.last() {
         let following = last.next_in_stage(owner.id).filter(|_| Instant::now() < turn_end);
         let fetch = async {
             Ok(match following {
-                Some(at) => copy::fetch(node, owner, at, &floor).await,
+                Some(at) => copy::fetch_many(node, owner, at, &floor).await.unwrap_or_default(),
                 None => Vec::new(),
             })
         };
