@@ -3,6 +3,7 @@
 
 use crate::Node;
 use crate::call::Call;
+use crate::holdings::AbsentFiles;
 use futures::future::join_all;
 use machine::control::Control;
 use machine::control::destroy::Discarded;
@@ -142,6 +143,28 @@ impl Backlog {
         }
         join_all(calls).await.into_iter().flatten().flatten().collect()
     }
+}
+
+/// The files of a tenant of which a region finds no intact copy.
+pub struct LostFiles {
+    pub ids: BTreeSet<[u8; 16]>,
+    /// False if the tenant's leader is silent or has not finished checking the files.
+    pub is_complete: bool,
+}
+
+pub async fn lost_files(node: &Node, region: RegionId, tenant: TenantId) -> LostFiles {
+    let control = node.control();
+    let members = control.topology.nodes_in(region);
+    // Asked first: a pass that has ended by now has put all that it found into the lists below.
+    let arrears = Backlog { epoch: 0, scope: Scope::All }.ask(node, members.clone()).await;
+    let request = AbsentFiles(tenant);
+    let calls = Vec::from_iter(members.iter().map(|to| node.call(*to, &request)));
+    let ids = BTreeSet::from_iter(join_all(calls).await.into_iter().flatten().flatten().map(|(id, _)| id));
+    let is_complete = match arrears.get(&tenant) {
+        Some(arrears) => !arrears.is_partial && arrears.absent <= ids.len() as u64,
+        None => !tenants(&control, region).contains(&tenant),
+    };
+    LostFiles { ids, is_complete }
 }
 
 /// Asks a node for the files that it has yet to hand over or remove. One that has not applied this epoch refuses.

@@ -58,6 +58,19 @@ async fn a_staying_region_replaces_its_damaged_file_before_the_last_good_one_is_
 }
 
 #[tokio::test]
+async fn a_silent_region_counts_as_unchecked_and_not_as_without_losses() {
+    let mut site = Site::on(Bed::start("eu,us", "1").await, &["eu", "us"]).await;
+    site.write("eu-1", "call").await;
+    let unchecked = async |site: &Site| {
+        site.admin.get("/v1/tenants/acme/missing").await.is(200).json()["unchecked_regions"].clone()
+    };
+    until("both regions have checked", async || (unchecked(&site).await == json!([])).then_some(())).await;
+    site.bed.kill("us-1");
+    assert_eq!(unchecked(&site).await, json!(["us"]));
+    fails(&site.run("tenants accept-loss acme --yes"), "may have lost more (1): us");
+}
+
+#[tokio::test]
 async fn a_region_without_backups_neither_replaces_one_with_them_nor_goes_unasked() {
     let mut bed = backed_up("eu,us", "1").await;
     bed.kill("us-1");

@@ -142,7 +142,11 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
         Command::AcceptLoss { tenant, confirmation } => {
             let path = format!("{}/missing", path(&tenant));
             let found: MissingData = client.read(&path).await?;
-            anyhow::ensure!(found != MissingData::default(), "nothing of {tenant} is known to be missing");
+            let is_nothing = found.lost.is_empty() && found.waiting.is_empty() && found.files.is_empty();
+            anyhow::ensure!(
+                !is_nothing,
+                format!("nothing of {tenant} is known to be missing\n{}", missing(&found)).trim_end().to_owned()
+            );
             eprintln!("{}", missing(&found));
             if tenant == "platform" && !found.files.is_empty() {
                 let mut lost: LostEventFiles = client.read(events::PATH).await?;
@@ -167,9 +171,13 @@ fn missing(found: &MissingData) -> String {
         ("Tables and buckets that no region has", &found.lost),
         ("Tables and buckets that wait for another region", &found.waiting),
         ("Files of recordings or events that no running node can read", &found.files),
+        ("Regions that are silent or still check their files, and may have lost more", &found.unchecked_regions),
     ];
     let lists = lists.into_iter().filter(|(_, all)| !all.is_empty());
-    lists.map(|(title, all)| format!("{title} ({}): {}", all.len(), all.join(", "))).collect::<Vec<_>>().join("\n")
+    let lists = lists.map(|(title, all)| format!("{title} ({}): {}", all.len(), all.join(", ")));
+    let more =
+        (found.more_files > 0).then(|| format!("{} more files are lost: run this again for them", found.more_files));
+    lists.chain(more).collect::<Vec<_>>().join("\n")
 }
 
 fn list(tenants: &[TenantView]) -> String {

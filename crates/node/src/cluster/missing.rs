@@ -10,7 +10,7 @@ use machine::draft::AuditDraft;
 use model::{RegionId, Tenant, TenantId};
 use recordings::Id;
 use replica::Node;
-use replica::holdings::AbsentFiles;
+use replica::backlog::lost_files;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -56,14 +56,16 @@ async fn permitted(node: &Node, who: &Who, tenant: &str) -> ApiResult<(Arc<Tenan
 }
 
 async fn find(node: &Node, owner: &Tenant) -> MissingData {
-    let (control, request, mut calls) = (node.control(), AbsentFiles(owner.id), Vec::new());
-    for to in owner.allowed_regions.iter().flat_map(|region| control.topology.nodes_in(*region)) {
-        calls.push(node.call(to, &request));
+    let control = node.control();
+    let calls = Vec::from_iter(owner.allowed_regions.iter().map(|region| lost_files(node, *region, owner.id)));
+    let mut found = MissingData::default();
+    let mut ids = BTreeSet::new();
+    for (region, lost) in owner.allowed_regions.iter().zip(futures::future::join_all(calls).await) {
+        ids.extend(lost.ids.into_iter().filter(|id| !control.is_given_up(owner.id, *id)));
+        found.unchecked_regions.extend((!lost.is_complete).then(|| node.region_name(*region)));
     }
-    let ids = futures::future::join_all(calls).await.into_iter().flatten().flatten().map(|(id, _)| id);
-    let ids: BTreeSet<_> = ids.filter(|id| !control.is_given_up(owner.id, *id)).collect();
-    let files = ids.into_iter().take(FILES_MAX).map(|id| Id(id).to_string()).collect();
-    let mut found = MissingData { files, ..MissingData::default() };
+    found.more_files = ids.len().saturating_sub(FILES_MAX) as u64;
+    found.files = ids.into_iter().take(FILES_MAX).map(|id| Id(id).to_string()).collect();
     for table in control.incomplete(owner, &owner.allowed_regions) {
         if control.is_missing(owner, table.id) { &mut found.lost } else { &mut found.waiting }.push(table.name.clone());
     }

@@ -213,6 +213,12 @@ pub struct MissingData {
     pub waiting: Vec<String>,
     /// The ids of the files of recordings that no running node can read; at most 10,000.
     pub files: Vec<String>,
+    /// The number of further such files.
+    #[serde(default)]
+    pub more_files: u64,
+    /// The regions that are silent or have not finished checking their files. More files may be lost there.
+    #[serde(default)]
+    pub unchecked_regions: Vec<String>,
 }
 
 /// The missing data that is to be served as it is from now on.

@@ -9,14 +9,11 @@ use api::types::Who;
 use api::{ApiResult, Problem};
 use blobs::Id;
 use bytes::Bytes;
-use futures::future::join_all;
 use futures::{Stream, TryStreamExt as _};
 use identity::Action;
 use machine::draft::AuditDraft;
 use model::TenantId;
-use replica::backlog::{Backlog, Scope};
-use replica::holdings::AbsentFiles;
-use std::collections::BTreeSet;
+use replica::backlog::{LostFiles, lost_files};
 
 const RESOURCE: &str = "archive/files";
 const LISTED_MAX: usize = 10_000;
@@ -27,16 +24,8 @@ impl Recordings {
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         node.viewed(who, RESOURCE).await?;
         let control = node.control();
-        let members = control.topology.nodes_in(node.region.id);
-        // Asked first: a pass that has ended by now has put all that it found into the lists below.
-        let arrears = Backlog { epoch: 0, scope: Scope::All }.ask(node, members.clone()).await;
-        let request = AbsentFiles(TenantId::PLATFORM);
-        let calls = Vec::from_iter(members.iter().map(|to| node.call(*to, &request)));
-        let absent = BTreeSet::from_iter(join_all(calls).await.into_iter().flatten().flatten().map(|(id, _)| id));
-        let mut complete = match arrears.get(&TenantId::PLATFORM) {
-            Some(arrears) => !arrears.is_partial && arrears.absent <= absent.len() as u64,
-            None => !control.has_shared_archive,
-        };
+        let LostFiles { ids: absent, is_complete: mut complete } =
+            lost_files(node, node.region.id, TenantId::PLATFORM).await;
         // Accepted losses come last, so that they keep no other file off the list.
         let accepted = control.given_up(TenantId::PLATFORM).filter(|id| !absent.contains(id));
         let mut files = Vec::new();
