@@ -15,6 +15,9 @@ use std::ops::Bound;
 use std::sync::atomic::Ordering::Relaxed;
 use storage::Keyspace;
 
+/// The size that one step reads, in pieces. It writes only keys and headers, and each step waits for a commit.
+const ERASED_PIECES: usize = 4;
+
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
 impl DataMachine {
@@ -75,15 +78,15 @@ impl Step<'_> {
         Ok(next.map_or(Role::Left, Role::Withholding))
     }
 
-    /// Returns as many rows of a range as a piece has, and the key at which to go on if there may be more.
+    /// Returns the rows of a range for one step, and the key at which to go on if there may be more.
     fn next_rows(&self, keyspace: Keyspace, from: &[u8], end: &[u8]) -> io::Result<(Rows, Option<Vec<u8>>)> {
         let (mut rows, mut size_bytes) = (Rows::new(), 0);
         for row in self.view.rows(keyspace, Bound::Included(from), Bound::Excluded(end), PIECE_ROWS) {
             let (key, row) = row?;
             size_bytes += row.len();
             self.machine.erased_bytes.fetch_add(row.len() as u64, Relaxed);
-            let next =
-                (rows.len() + 1 >= PIECE_ROWS || size_bytes >= self.machine.sizes.piece_bytes).then(|| after(&key));
+            let next = (rows.len() + 1 >= PIECE_ROWS || size_bytes >= ERASED_PIECES * self.machine.sizes.piece_bytes)
+                .then(|| after(&key));
             rows.push((key, row));
             if next.is_some() {
                 return Ok((rows, next));
