@@ -6,7 +6,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 /// The beginnings of the titles of true alerts: the benchmark's users are people who read in bulk, and add nodes.
-const EXPECTED: [&str; 3] = ["Bulk reads", "Bulk export", "Token for a new node issued"];
+const EXPECTED: [&str; 5] =
+    ["Bulk reads", "Bulk export", "Mass download", "Slow mass download", "Token for a new node issued"];
 
 #[derive(Deserialize)]
 struct AlertList {

@@ -40,7 +40,7 @@ pub struct Arguments {
     /// A short run: one round of two seconds (one for YCSB), fewer records and samples.
     #[arg(long)]
     pub quick: bool,
-    /// The published run: all parts, with one round of two minutes for YCSB, writes, look-ups and fairness.
+    /// The published run: all parts, with rounds of 40 seconds for YCSB, writes, look-ups and fairness.
     #[arg(long, conflicts_with = "quick")]
     pub sustained: bool,
     /// Numbers of concurrent clients, one row for each.

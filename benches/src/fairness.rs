@@ -160,6 +160,7 @@ pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, quiet: usiz
         );
         phases.push(phase);
     }
+    store.check_alerts().await?;
     Ok(Fairness { quiet, per_second: 1.0 / EVERY.as_secs_f64(), flooding: FLOODING, phases, readers, rates })
 }
 

@@ -13,6 +13,7 @@ mod transfers;
 
 use crate::cluster::Lab;
 use crate::holdfast::{Holdfast, NAME};
+use crate::load::Product as _;
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
 use client::Endpoint;
@@ -132,6 +133,7 @@ pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
         let lasting = Duration::from_secs_f64(asked.seconds);
         objects.records = Some(records::run(&store, &endpoint, asked.rounds, lasting, asked.bytes_max()).await?);
     }
+    store.check_alerts().await?;
     if wanted(Part::Repair) {
         if options.stored_recordings > 0 {
             repair::fill(&endpoint, options.stored_recordings).await?;
@@ -160,8 +162,10 @@ async fn compare(asked: &Asked<'_>, home: &Path) -> Result<Vec<rates::Rate>> {
     };
     let mut all = {
         let folder = tempfile::tempdir_in(home)?;
-        let (_store, ours) = start(asked, folder.path()).await?;
-        rates::run(&ours, &plan).await?
+        let (store, ours) = start(asked, folder.path()).await?;
+        let rates = rates::run(&ours, &plan).await?;
+        store.check_alerts().await?;
+        rates
     };
     for program in programs {
         let folder = tempfile::tempdir_in(home)?;

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 /// The round trip times between regions that are measured, in milliseconds.
 const ROUND_TRIPS_MS: [u64; 2] = [0, 80];
-const SUSTAINED_SECONDS: f64 = 120.0;
+const SUSTAINED_SECONDS: f64 = 40.0;
 
 pub async fn run(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path) -> Result<()> {
     let blank = empty(arguments, Probe::new(home)?.at_rest()?);
@@ -70,7 +70,7 @@ async fn measure(
     let Arguments { quick, sustained, .. } = *arguments;
     let (rules, folder, short) =
         ((!arguments.no_rules).then_some(all_rules), home.join("cluster"), report.plan.clone());
-    let long = if sustained { Plan { seconds: SUSTAINED_SECONDS, rounds: 1, ..short.clone() } } else { short.clone() };
+    let long = if sustained { Plan { seconds: SUSTAINED_SECONDS, ..short.clone() } } else { short.clone() };
     let _spinners = (arguments.spinners && part <= Part::Index).then(spin::Spinners::start).transpose()?;
     let lineup = || lineup(arguments, binary, rules);
     match part {

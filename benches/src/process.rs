@@ -12,8 +12,6 @@ use std::process::{Child, Command, Stdio};
 
 /// The ticks of `/proc/PID/stat` in a second, fixed by Linux' interface to programs (`USER_HZ`).
 const TICKS_PER_SECOND: f64 = 100.0;
-/// The number of servers that share this machine's cores.
-const SERVERS: usize = 3;
 /// The length of the log excerpt that is shown when a server fails, in bytes.
 const TAIL_BYTES: usize = 2_000;
 
@@ -28,17 +26,12 @@ impl Server {
     /// Starts a program with its output in `log`.
     pub fn start(name: &str, program: &Path, arguments: &[String], log: &Path) -> Result<Self> {
         let file = File::create(log).with_context(|| log.display().to_string())?;
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let threads = cores.div_ceil(SERVERS).to_string();
         // setpriv replaces itself by the program, so the process id is the program's. The kernel kills it when this
         // program dies.
         let child = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "--"])
             .arg(program)
             .args(arguments)
-            // Go and Tokio start a thread for each core, and threads of servers that share cores interrupt each other.
-            .env("GOMAXPROCS", &threads)
-            .env("TOKIO_WORKER_THREADS", &threads)
             .stdin(Stdio::null())
             .stdout(file.try_clone()?)
             .stderr(file)

@@ -96,20 +96,16 @@ pub struct Row {
     pub readings: Vec<(&'static str, Reading)>,
 }
 
-/// The median of a product, with its ratio to Holdfast.
+/// The median of a product.
 #[derive(Clone, Debug, Serialize)]
 pub struct Compared {
     pub product: &'static str,
     /// The median.
     pub reading: Reading,
-    /// Holdfast's operations per second divided by this product's.
-    pub ratio: Option<f64>,
-    /// Holdfast's operations per processor second divided by this product's.
-    pub ratio_per_cpu: Option<f64>,
 }
 
 impl Row {
-    /// Computes the medians and ratios of a row.
+    /// Computes the medians of a row.
     pub fn new(operation: Operation, clients: usize, plan: &Plan, readings: Vec<(&'static str, Reading)>) -> Self {
         let mut names: Vec<&'static str> = Vec::new();
         for (name, _) in &readings {
@@ -122,18 +118,17 @@ impl Row {
                 readings.iter().filter(|(name, _)| *name == wanted).map(|(_, one)| *one).collect();
             load::median(&of_one)
         };
-        let ours = names.contains(&holdfast::NAME).then(|| middle(holdfast::NAME));
-        let products = names.into_iter().map(|product| {
-            let reading = middle(product);
-            let ours = ours.filter(|_| product != holdfast::NAME);
-            Compared {
-                product,
-                reading,
-                ratio: ours.map(|ours| ours.per_second / reading.per_second),
-                ratio_per_cpu: ours.map(|ours| ours.per_cpu_second / reading.per_cpu_second),
-            }
-        });
+        let products = names.into_iter().map(|product| Compared { product, reading: middle(product) });
         Self { operation, plan: plan.clone(), clients, products: products.collect(), readings }
+    }
+
+    /// Formats Holdfast's figure divided by that of another product.
+    fn ratio(&self, product: &'static str, figure: fn(&Reading) -> f64) -> String {
+        let rounds = |wanted| self.readings.iter().filter(move |(name, _)| *name == wanted).map(|(_, one)| figure(one));
+        if product == holdfast::NAME || rounds(holdfast::NAME).next().is_none() {
+            return String::new();
+        }
+        crate::turn::median_and_range(rounds(holdfast::NAME).zip(rounds(product)).map(|(ours, theirs)| ours / theirs))
     }
 }
 
@@ -263,9 +258,9 @@ impl Report {
         )?;
         writeln!(out, "|--:|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|")?;
         for row in rows {
-            let ratio = |ratio: Option<f64>| ratio.map_or(String::new(), |ratio| format!("**{ratio:.2}**"));
-            for Compared { product, reading, ratio: wall, ratio_per_cpu } in &row.products {
-                let (wall, cpu) = (ratio(*wall), ratio(*ratio_per_cpu));
+            for Compared { product, reading } in &row.products {
+                let wall = row.ratio(product, |one| one.per_second);
+                let cpu = row.ratio(product, |one| one.per_cpu_second);
                 writeln!(
                     out,
                     "| {} | {product} | {:.0} | {wall} | {:.2} | {:.2} | {:.0} | {cpu} | {:.2} | {:.2} | {} | {} |",

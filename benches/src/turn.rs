@@ -201,7 +201,7 @@ impl Turn {
 }
 
 /// Formats the ratios of all rounds.
-fn median_and_range(ratios: impl Iterator<Item = f64>) -> String {
+pub fn median_and_range(ratios: impl Iterator<Item = f64>) -> String {
     let mut ratios: Vec<f64> = ratios.collect();
     ratios.sort_by(f64::total_cmp);
     let range = if let [least, .., most] = ratios[..] { format!(" ({least:.2} – {most:.2})") } else { String::new() };

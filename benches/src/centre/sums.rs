@@ -124,6 +124,7 @@ pub async fn run(stores: &Stores, runs: usize) -> Result<Sums> {
         eprintln!("    {scope}: Holdfast {:.0?} ms, PostgreSQL {:.0?} ms", sum.holdfast.wall_ms, sum.postgres.wall_ms);
         sums.push(sum);
     }
+    stores.holdfast.check_alerts().await?;
     Ok(Sums { calls: stores.rows, loads: stores.loads.clone(), sums })
 }
 
@@ -148,7 +149,10 @@ impl Sums {
         for Sum { scope, calls, holdfast: ours, postgres: theirs, refusal } in &self.sums {
             let (cells, ratio) = match refusal {
                 Some(refusal) => (format!("refused: `{refusal}` | | |"), String::new()),
-                None => (ours.cells(""), format!("**{:.2}**", theirs.median_ms() / ours.median_ms())),
+                None => {
+                    let runs = theirs.wall_ms.iter().zip(&ours.wall_ms).skip(1);
+                    (ours.cells(""), crate::turn::median_and_range(runs.map(|(theirs, ours)| theirs / ours)))
+                }
             };
             writeln!(out, "| {scope} | {calls} | {} | {cells} |", holdfast::NAME)?;
             writeln!(out, "| {scope} | {calls} | {} | {} |", postgres::NAME, theirs.cells(&ratio))?;

@@ -45,6 +45,7 @@ pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, size_mb: f6
         operator.add_node(name).await?;
     }
     let seconds = operator.change(&json!({"type": "rebalance"})).await?.elapsed().as_secs_f64();
+    operator.alerts.check().await?;
     Ok(Spread { size_mb, seconds, before, after: holdings(&mut operator).await? })
 }
 
