@@ -210,6 +210,16 @@ async fn a_parallel_scan_reads_each_record_once_and_in_order() {
         .await
         .is(204);
     let left = COUNT - 1;
+    acme.agent.put(&format!("{CALLS}/records/%C3%A915000x"), json!({"fields": {"notes": "x"}})).await.is(201);
+    let rita =
+        people::person(&acme.admin, "rita", "acme", json!([{"role": "reader", "tables": {"calls": ["secs"]}}])).await;
+    assert_eq!(rows(&rita, "SELECT count(*) FROM calls").await, json!([[left]]), "a record with only hidden fields");
+    acme.agent
+        .ask(Method::DELETE, &format!("{CALLS}/records/%C3%A915000x"))
+        .header("if-match", "*")
+        .send()
+        .await
+        .is(204);
     for (sql, expected) in [
         ("SELECT count(*), count(DISTINCT key), sum(length(notes)) FROM calls", json!([[left, left, left * 700]])),
         ("SELECT secs FROM calls LIMIT 2 OFFSET 19999", json!([[19_999], [20_001]])),

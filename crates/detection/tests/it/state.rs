@@ -153,6 +153,26 @@ fn losing_what_waits_for_the_watermark_is_noticed() {
     assert!(!whole.is_empty() && lossy != whole);
 }
 
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    /// A restart drops the cached counts of pending entries, so they are counted from the beginning.
+    #[test]
+    fn cached_counts_of_bursts_equal_a_recount(parts in proptest::collection::vec(drawn(), 4)) {
+        let dense = |one: Drawn| Drawn {
+            kind: one.kind / 3,
+            user: 0,
+            gap_ms: one.gap_ms / 30,
+            delay_ms: if one.value == 0 { one.delay_ms / 2 } else { 0 },
+            uid: None,
+            restart: one.tick,
+            ..one
+        };
+        let drawn = Vec::from_iter(parts.into_iter().flatten().map(dense));
+        prop_assert_eq!(run(&drawn, false, |_| {}), run(&drawn, true, |_| {}));
+    }
+}
+
 #[test]
 fn rows_of_a_rule_that_is_gone_are_dropped_and_others_stay() {
     let mut detector = Detector::new(rules(), options());
