@@ -6800,6 +6800,13 @@ export interface components {
             files: string[];
             /** @description The tables and buckets that no region has. */
             lost: string[];
+            /**
+             * Format: int64
+             * @description The number of further such files.
+             */
+            more_files?: number;
+            /** @description The regions that are silent or have not finished checking their files. More files may be lost there. */
+            unchecked_regions?: string[];
             /** @description The tables and buckets for which a region waits for another one. */
             waiting: string[];
         };

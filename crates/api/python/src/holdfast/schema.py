@@ -2584,6 +2584,10 @@ class MissingData(TypedDict):
     """The ids of the files of recordings that no running node can read; at most 10,000."""
     lost: list[str]
     """The tables and buckets that no region has."""
+    more_files: NotRequired[int]
+    """The number of further such files."""
+    unchecked_regions: NotRequired[list[str]]
+    """The regions that are silent or have not finished checking their files. More files may be lost there."""
     waiting: list[str]
     """The tables and buckets for which a region waits for another one."""
 
