@@ -9,6 +9,7 @@ use crate::client::Client;
 use crate::encryption::places;
 use crate::people::{self, Tenant, person, record};
 use crate::restores::{destroy, restore};
+use crate::site::is_archived;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use reqwest::Method;
@@ -40,7 +41,7 @@ async fn account(admin: &Client, name: &str, role: &str) -> Client {
 /// Returns the files of recordings on a node, also the unfinished ones.
 fn copies(bed: &Bed, node: &str) -> Vec<PathBuf> {
     let folder = PathBuf::from(bed.path(&format!("nodes/{node}/data/recordings")));
-    files(&folder).into_iter().filter(|file| file.parent() != Some(folder.as_path())).collect()
+    files(&folder).into_iter().filter(|file| file.parent() != Some(folder.as_path()) && !is_archived(file)).collect()
 }
 
 /// Waits until a node has the file of a version.

@@ -6,7 +6,7 @@ use crate::backups::{RECIPIENT, back_up, done, files, now};
 use crate::bed::{Bed, until};
 use crate::people::{self, Tenant, record};
 use crate::settings::append;
-use crate::site::Site;
+use crate::site::{Site, is_archived};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -125,7 +125,9 @@ async fn recordings(operator: &mut Operator) {
             own.first()?;
             own.iter().for_each(|path| *copies.entry(path.file_name().unwrap().to_owned()).or_default() += 1);
         }
-        (copies.len() == RECORDINGS && copies.values().all(|count| *count == 3)).then_some(())
+        // The archive adds its first files after a minute.
+        let recordings = copies.keys().filter(|name| !is_archived(name)).count();
+        (recordings == RECORDINGS && copies.values().all(|count| *count == 3)).then_some(())
     })
     .await;
 }
