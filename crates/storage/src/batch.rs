@@ -84,7 +84,7 @@ impl Batch {
     pub fn decode(bytes: Vec<u8>) -> io::Result<Self> {
         check(&bytes).map(|()| Self { bytes })
     }
-    pub fn writes(&self) -> impl Iterator<Item = Write<'_>> {
+    pub fn writes(&self) -> impl Iterator<Item = Write<'_>> + Clone {
         let mut rest = self.bytes.as_slice();
         std::iter::from_fn(move || take_write(&mut rest))
     }

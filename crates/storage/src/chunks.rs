@@ -243,6 +243,10 @@ impl StateStore for Chunked {
         }
     }
 
+    fn projections(&self, keyspace: Keyspace) -> Option<&dyn crate::engine::Projections> {
+        self.inner.projections(keyspace).filter(|_| key_bytes(self.logs, keyspace).is_none())
+    }
+
     fn write(&self, batch: Batch) -> io::Result<()> {
         let deletes =
             |(keyspace, _, update): Write<'_>| update.value().is_none() && key_bytes(self.logs, keyspace).is_some();

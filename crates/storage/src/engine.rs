@@ -10,8 +10,9 @@ use crate::batch::Batch;
 use crate::many;
 use model::GroupId;
 use serde::{Deserialize, Serialize};
+use std::any::Any;
 use std::io;
-use std::ops::{Bound, ControlFlow};
+use std::ops::{Bound, ControlFlow, Range};
 use std::sync::Arc;
 
 /// The storage of one node.
@@ -88,6 +89,25 @@ pub struct LogCounters {
 /// Takes the key and the value of a row.
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
+/// A value that was computed from a range of rows.
+pub type Computed = Arc<dyn Any + Send + Sync>;
+
+/// What is cached of the beginning of a range.
+#[derive(Default)]
+pub struct Cached {
+    /// The end of the value's range. Without a value, a range that is computed now should end there.
+    pub end: Option<Vec<u8>>,
+    pub value: Option<Computed>,
+}
+
+/// Keeps computed values until a row of their range is written. Equal names must mean the same computation.
+pub trait Projections {
+    fn get(&self, name: &[u8], range: Range<&[u8]>) -> Cached;
+
+    /// Offers a value that was computed from this snapshot, with its size in bytes.
+    fn insert(&self, name: &[u8], range: Range<&[u8]>, value: (Computed, usize));
+}
+
 /// The state store of one group.
 pub trait StateStore: Send + Sync + 'static {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
@@ -124,6 +144,11 @@ pub trait StateStore: Send + Sync + 'static {
     /// tables: an engine need not copy the rows, and keeps them out of its caches.
     fn visit(&self, keyspace: Keyspace, from: &[u8], to: &[u8], each: &mut Visitor<'_>) -> io::Result<()> {
         visit_scanned(self, keyspace, (from, to), each)
+    }
+
+    /// Returns the cache of a [`StateStore::snapshot`], if the engine has one for the keyspace.
+    fn projections(&self, _: Keyspace) -> Option<&dyn Projections> {
+        None
     }
 
     /// Applies a batch atomically. It is visible at once and durable after [`StateStore::flush`].

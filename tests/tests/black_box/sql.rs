@@ -226,7 +226,20 @@ async fn a_parallel_scan_reads_each_record_once_and_in_order() {
         ("SELECT count(*), max(secs) FROM calls WHERE key >= 'é00100' AND key <= 'é19099'", json!([[19_000, 19_099]])),
         ("SELECT count(*) FROM calls a JOIN calls b ON a.secs = b.secs + 1", json!([[left - 2]])),
     ] {
-        assert_eq!(rows(&acme.agent, sql).await, expected, "{sql}");
+        for attempt in ["read", "cached"] {
+            assert_eq!(rows(&acme.agent, sql).await, expected, "{sql}, {attempt}");
+        }
     }
+    // Each write hits a range that the query before has cached.
+    let mut sum = COUNT * left / 2 - 20_000;
+    for secs in [9_000, 16_000, COUNT - 1, COUNT] {
+        assert_eq!(rows(&acme.agent, "SELECT sum(secs) FROM calls").await, json!([[sum]]));
+        let mut operation = put(secs);
+        operation["fields"]["secs"] = json!(1);
+        operation["if_match"] = if secs < COUNT { json!("*") } else { Value::Null };
+        acme.agent.post("/v1/tenants/acme/transactions", json!({"operations": [operation]})).await.is(200);
+        sum = sum + 1 - secs % COUNT;
+    }
+    assert_eq!(rows(&acme.agent, "SELECT sum(secs) FROM calls").await, json!([[sum]]));
     bed.assert_no_panic();
 }

@@ -9,36 +9,68 @@ use model::limit::PAGE_RECORDS_MAX;
 use model::{TableId, TenantId};
 use std::io;
 use std::ops::{Bound, ControlFlow};
+use storage::engine::Computed;
 
 /// The number of steps through a table that cost as much as one search.
 const STEPS_MAX: usize = 8;
+
+/// Returns the first key in storage of a range of records, and the one after the last.
+fn stored_range((tenant, table): (TenantId, TableId), (from, to): (&str, Option<&str>)) -> (Vec<u8>, Vec<u8>) {
+    let end = to.map_or_else(|| keys::table_end(tenant, table), |to| keys::record(tenant, table, to));
+    (keys::record(tenant, table, from), end)
+}
 
 impl Reader {
     /// Calls `each` with the key and the stored form of the records from the key `from` on that are before `to`, in
     /// order, until it breaks. Deleted and hidden records are among them.
     pub fn visit(
         &self,
-        (tenant, table): (TenantId, TableId),
-        (from, to): (&str, Option<&str>),
+        table: (TenantId, TableId),
+        range: (&str, Option<&str>),
         mut each: impl FnMut(&str, &[u8]) -> ControlFlow<()>,
     ) -> io::Result<()> {
-        let end = to.map_or_else(|| keys::table_end(tenant, table), |to| keys::record(tenant, table, to));
-        let first = keys::record(tenant, table, from);
+        let (first, end) = stored_range(table, range);
         if first >= end {
             return Ok(());
         }
         self.space.visit(keys::DATA, &first, &end, &mut |key, row| each(keys::record_key(key), row))
     }
 
+    /// Looks for the value of a computation for the first records of a range. Also returns the key before which they
+    /// end, unless that is the end of the range; without a value, a new one should end there.
+    pub fn cached(
+        &self,
+        table: (TenantId, TableId),
+        name: &[u8],
+        range: (&str, Option<&str>),
+    ) -> (Option<Computed>, Option<String>) {
+        let (start, end) = stored_range(table, range);
+        let cached = self.space.projections(keys::DATA).map(|all| all.get(name, &start..&end)).unwrap_or_default();
+        (cached.value, cached.end.filter(|key| *key < end).map(|key| keys::record_key(&key).to_owned()))
+    }
+
+    /// Offers a value that was computed from all records of a range, with its size in bytes.
+    pub fn cache(
+        &self,
+        table: (TenantId, TableId),
+        name: &[u8],
+        range: (&str, Option<&str>),
+        value: (Computed, usize),
+    ) {
+        let (start, end) = stored_range(table, range);
+        if let Some(projections) = self.space.projections(keys::DATA) {
+            projections.insert(name, &start..&end, value);
+        }
+    }
+
     /// Returns a record's key that divides a range into two with records, if it has more than about `size_bytes`.
     pub fn split_key(
         &self,
-        (tenant, table): (TenantId, TableId),
-        (from, to): (&str, Option<&str>),
+        table: (TenantId, TableId),
+        range: (&str, Option<&str>),
         size_bytes: u64,
     ) -> io::Result<Option<String>> {
-        let end = to.map_or_else(|| keys::table_end(tenant, table), |to| keys::record(tenant, table, to));
-        let start = keys::record(tenant, table, from);
+        let (start, end) = stored_range(table, range);
         if start >= end || self.space.range_bytes(keys::DATA, &start, &end)? <= size_bytes {
             return Ok(None);
         }

@@ -4,6 +4,7 @@
 use super::disk::{self, Removal};
 use super::error::{OpenError, Part, io_error};
 use super::options::{CACHED, Shared};
+use super::range_cache::{Owner, RangeCache};
 use super::row_cache::RowCache;
 use super::stream_file::StreamFile;
 use crate::engine::FileMeta;
@@ -14,6 +15,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The file in a state store's directory that names the current generation. Each generation also has RocksDB's own
 /// `CURRENT`, which exists once its database is complete.
@@ -26,6 +28,8 @@ const READ_BYTES: usize = 256 << 10;
 /// The number of levels of a database.
 const LEVELS: u8 = 7;
 
+static NEXT_OWNER: AtomicU64 = AtomicU64::new(0);
+
 /// An open database. Its directory is removed on drop once a newer generation has replaced it.
 pub(super) struct Generation {
     // Field order matters: the database must close before its directory is removed.
@@ -33,10 +37,21 @@ pub(super) struct Generation {
     pub(super) directory: Removal,
     pub(super) number: u64,
     pub(super) rows: [RowCache; CACHED.len()],
+    /// The node's cache, which has ranges of the first of those keyspaces.
+    pub(super) ranges: Arc<RangeCache>,
+    pub(super) owner: Owner,
+    /// Held during a write, because the range cache relies on writes ending in the order in which they begin.
+    pub(super) writing: Mutex<()>,
     /// The large ranges that were deleted and not compacted yet: the end of each, by keyspace and first key.
     pub(super) deleted: Mutex<BTreeMap<(&'static str, Vec<u8>), Vec<u8>>>,
     /// Cached digests of immutable files, by name and size.
     digests: Mutex<BTreeMap<(String, u64), [u8; 32]>>,
+}
+
+impl Drop for Generation {
+    fn drop(&mut self) {
+        self.ranges.clear(self.owner);
+    }
 }
 
 impl Generation {
@@ -88,6 +103,9 @@ impl Generation {
             directory,
             number,
             rows: CACHED.map(|(_, slots)| RowCache::new(slots)),
+            ranges: Arc::clone(&shared.ranges),
+            owner: NEXT_OWNER.fetch_add(1, Relaxed),
+            writing: Mutex::default(),
             digests: Mutex::default(),
             deleted: Mutex::default(),
         })

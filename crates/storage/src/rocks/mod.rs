@@ -16,6 +16,7 @@ mod install;
 mod log;
 mod merge;
 mod options;
+mod range_cache;
 mod rewrite;
 mod row_cache;
 mod snapshot;

@@ -1,6 +1,7 @@
 //! RocksDB settings: bounded memory, durability of the log, and the handling of fatal errors.
 
 use super::env;
+use super::range_cache::RangeCache;
 use encryption::Files;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Env, LogLevel, LruCacheOptions,
@@ -8,7 +9,7 @@ use rocksdb::{
 };
 use std::fs::File;
 use std::io;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 /// Callback for a fatal disk error, with the reason. Called at most once.
 ///
@@ -63,6 +64,7 @@ fn operator_message(reason: &str) -> &'static str {
 pub(super) struct Shared {
     pub(super) options: Options,
     cache: Cache,
+    pub(super) ranges: Arc<RangeCache>,
     write_buffers: WriteBufferManager,
     /// The environment that encrypts files; `None` without a key.
     env: Option<Env>,
@@ -107,6 +109,8 @@ const WINDOW_BITS: i32 = -14;
 const MEMTABLE_FILTER_SHARE: f64 = 0.01;
 /// The number of the cache's shards, each with its own lock, as a power of two.
 const CACHE_SHARD_BITS: i32 = 2;
+/// The range cache may take this part of the block cache's size, in addition to it.
+const RANGE_CACHE_PARTS: usize = 4;
 /// Small, so that a rarely used keyspace does not allocate a megabyte.
 const ARENA_BLOCK_BYTES: usize = 64 << 10;
 /// Size of the write-ahead log at which its memtable is flushed and the log file removed.
@@ -132,6 +136,7 @@ impl Shared {
         super::threads::start();
         Self {
             cache: cache(options.cache_bytes),
+            ranges: Arc::new(RangeCache::new(options.cache_bytes / RANGE_CACHE_PARTS)),
             write_buffers: WriteBufferManager::new_write_buffer_manager(options.write_buffers_bytes, false),
             env: options.files.key().map(env::encrypted),
             options,

@@ -73,6 +73,11 @@ impl RowCache {
         self.ended.load(SeqCst)
     }
 
+    /// Returns the number of writes that have begun.
+    pub(super) fn begun(&self) -> u64 {
+        self.begun.load(SeqCst)
+    }
+
     /// Returns the result of a read of the latest state, if that was the state of a version throughout.
     pub(super) fn while_at<T>(&self, version: u64, read: impl FnOnce() -> T) -> Option<T> {
         let is_latest = || self.begun.load(SeqCst) == version;

@@ -6,12 +6,13 @@ use super::core::{Core, Scan, read_only};
 use super::error::io_error;
 use super::generation::{Generation, table_bytes};
 use super::options::{CACHED, POSITIONS};
+use super::range_cache::Version;
 use super::row_cache::RowCache;
 use crate::batch::{Batch, Keyspace};
-use crate::engine::{Checkpoint, Install, StateStore, Visitor};
+use crate::engine::{Cached, Checkpoint, Computed, Install, Projections, StateStore, Visitor};
 use rocksdb::{Range, ReadOptions, Snapshot};
 use std::io;
-use std::ops::Bound;
+use std::ops::{self, Bound};
 use std::sync::Arc;
 
 /// A scan whose compressed size exceeds this part of the block cache leaves that alone.
@@ -82,6 +83,19 @@ impl RocksSnapshot {
     }
 }
 
+impl Projections for RocksSnapshot {
+    fn get(&self, name: &[u8], range: ops::Range<&[u8]>) -> Cached {
+        let generation = self.0.0.borrow_owner();
+        generation.ranges.get(Version { owner: generation.owner, writes: self.1[0] }, name, range)
+    }
+
+    fn insert(&self, name: &[u8], range: ops::Range<&[u8]>, value: (Computed, usize)) {
+        let generation = self.0.0.borrow_owner();
+        let version = Version { owner: generation.owner, writes: self.1[0] };
+        generation.ranges.insert(version, || generation.rows[0].begun(), name, range, value);
+    }
+}
+
 impl StateStore for RocksSnapshot {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let (generation, name) = (self.0.0.borrow_owner(), self.0.1.space.name_of(keyspace)?);
@@ -129,6 +143,10 @@ impl StateStore for RocksSnapshot {
             rows.next();
         }
         rows.status().map_err(io_error)
+    }
+
+    fn projections(&self, keyspace: Keyspace) -> Option<&dyn Projections> {
+        self.0.1.space.name_of(keyspace).is_ok_and(|name| name == CACHED[0].0).then_some(self)
     }
 
     fn write(&self, _: Batch) -> io::Result<()> {

@@ -148,7 +148,12 @@ impl StateStore for RocksSpace {
             updates.map(|(_, key, update)| (key, update))
         });
         let (rows, write) = (&generation.rows, || generation.db.write_opt(writes, &options));
-        let written = rows[0].write(first, || rows[1].write(second, || rows[2].write(third, write)));
+        let writing = generation.writing.lock();
+        let written = rows[0].write(first.clone(), || {
+            generation.ranges.evict(generation.owner, &first);
+            rows[1].write(second, || rows[2].write(third, write))
+        });
+        drop(writing);
         self.0.fail_on_error("writing", written.map_err(io_error))?;
         for (keyspace, from, to) in ranges {
             let sizes = generation.db.get_approximate_sizes_cf(&families[keyspace], &[Range::new(from, to)]);

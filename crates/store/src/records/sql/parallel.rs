@@ -1,6 +1,7 @@
-//! Reads a large table on several threads, each a part of its keys.
+//! Reads a large table on several threads, each a part of its keys. Storage caches a part until one of its records is
+//! written.
 //!
-//! The parts depend on the files of storage, and thus on hidden data. So their rows are cut into batches again, at the
+//! The parts depend on the files and the cache, and thus on hidden data. So their rows are cut into batches again, at the
 //! places where one thread would end them: those decide how sums are rounded, and how many rows count as read.
 
 use super::rows::{BATCH_RECORDS_MAX, Source, is_full, remaining_keys, successor};
@@ -10,7 +11,7 @@ use machine::reads::reader::Reader;
 use model::sql::{Batch, Scan};
 use replica::problems::internal;
 use std::collections::VecDeque;
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::thread::{self, Scope, ScopedJoinHandle};
 
@@ -29,13 +30,34 @@ type Keys = (String, Option<String>);
 struct Part {
     cells: Vec<u8>,
     keys: String,
-    /// The places of each row in `cells` and in `keys`.
-    rows: VecDeque<(Range<usize>, Range<usize>)>,
+    /// The end of each row in `cells` and in `keys`.
+    ends: Vec<(u32, u32)>,
     /// The number of stored records, hidden ones included, and the key of the last.
     records: usize,
     last_key: String,
-    /// The keys that it has left.
-    rest: Option<Keys>,
+}
+
+impl Part {
+    /// Returns the cells and the key of a row.
+    fn row(&self, index: usize) -> Option<(&[u8], &str)> {
+        let end = *self.ends.get(index)?;
+        let start = index.checked_sub(1).map_or((0, 0), |before| self.ends[before]);
+        Some((&self.cells[start.0 as usize..end.0 as usize], &self.keys[start.1 as usize..end.1 as usize]))
+    }
+
+    /// Frees spare capacity, and returns the size in bytes.
+    fn shrink(&mut self) -> usize {
+        self.cells.shrink_to_fit();
+        self.keys.shrink_to_fit();
+        self.ends.shrink_to_fit();
+        self.cells.len() + self.keys.len() + size_of_val(self.ends.as_slice())
+    }
+}
+
+enum Pending<'scope> {
+    Cached(Arc<Part>),
+    /// The thread also returns the keys that it has left.
+    Reading(ScopedJoinHandle<'scope, ApiResult<(Arc<Part>, Option<Keys>)>>),
 }
 
 pub(super) struct ParallelScan<'scope, 'env> {
@@ -46,8 +68,9 @@ pub(super) struct ParallelScan<'scope, 'env> {
     threads: usize,
     /// The ranges that no thread has got, the last one first.
     unassigned: Vec<Keys>,
-    running: VecDeque<ScopedJoinHandle<'scope, ApiResult<Part>>>,
-    current: Part,
+    pending: VecDeque<Pending<'scope>>,
+    current: Arc<Part>,
+    next_row: usize,
 }
 
 impl<'scope, 'env> ParallelScan<'scope, 'env> {
@@ -65,8 +88,9 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
             first: Arc::new(first.clone()),
             threads: thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX),
             unassigned: vec![remaining_keys(first)],
-            running: VecDeque::new(),
-            current: Part::default(),
+            pending: VecDeque::new(),
+            current: Arc::default(),
+            next_row: 0,
         };
         scan.assign()?;
         Ok(scan)
@@ -77,70 +101,101 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
         let mut rows = self.source.no_rows(&self.first);
         let mut records = 0;
         let last_key = 'batch: loop {
-            while let Some((cells, key)) = self.current.rows.pop_front() {
-                rows.cells.extend_from_slice(&self.current.cells[cells]);
+            while let Some((cells, key)) = self.current.row(self.next_row) {
+                self.next_row += 1;
+                rows.cells.extend_from_slice(cells);
                 rows.count += 1;
                 if is_full(&rows, &self.first) {
-                    break 'batch Some(&self.current.keys[key]);
+                    break 'batch Some(key);
                 }
             }
             if records >= BATCH_RECORDS_MAX {
                 break Some(self.current.last_key.as_str());
             }
-            let Some(thread) = self.running.pop_front() else { break None };
-            self.current = thread.join().map_err(|_| internal("a scan ended", &"its thread panicked"))??;
-            records += self.current.records;
-            if let Some(rest) = self.current.rest.take() {
+            let (part, rest) = match self.pending.pop_front() {
+                None => break None,
+                Some(Pending::Cached(part)) => (part, None),
+                Some(Pending::Reading(thread)) => {
+                    thread.join().map_err(|_| internal("a scan ended", &"its thread panicked"))??
+                }
+            };
+            records += part.records;
+            (self.current, self.next_row) = (part, 0);
+            if let Some(rest) = rest {
                 let thread = self.spawn(rest)?;
-                self.running.push_front(thread);
+                self.pending.push_front(thread);
             }
             self.assign()?;
         };
         Ok((Batch { rows: rows.count, more: last_key.map(|key| key.as_bytes().to_vec()) }, rows.cells))
     }
 
-    /// Gives the next parts to new threads.
+    /// Takes the next parts from the cache, or gives them to new threads.
     fn assign(&mut self) -> ApiResult<()> {
         let table = (self.source.target.tenant.id, self.source.target.table.id);
-        while self.running.len() < self.threads
-            && let Some((from, to)) = self.unassigned.pop()
+        let projection = self.source.projection(&self.first);
+        while self.pending.len() < self.threads
+            && let Some((from, mut to)) = self.unassigned.pop()
         {
+            let cached = projection.as_ref().map(|name| self.reader.cached(table, name, (&from, to.as_deref())));
+            let (part, end) = cached.unwrap_or_default();
+            if let Some(end) = end {
+                self.unassigned.push((end.clone(), to.replace(end)));
+            }
+            if let Some(part) = part.and_then(|part| part.downcast().ok()) {
+                self.pending.push_back(Pending::Cached(part));
+                continue;
+            }
             let middle = self.reader.split_key(table, (&from, to.as_deref()), PART_BYTES);
             if let Some(middle) = middle.map_err(|error| internal("records cannot be read", &error))? {
                 self.unassigned.extend([(middle.clone(), to), (from, Some(middle))]);
             } else {
                 let thread = self.spawn((from, to))?;
-                self.running.push_back(thread);
+                self.pending.push_back(thread);
             }
         }
         Ok(())
     }
 
-    fn spawn(&self, keys: Keys) -> ApiResult<ScopedJoinHandle<'scope, ApiResult<Part>>> {
+    fn spawn(&self, keys: Keys) -> ApiResult<Pending<'scope>> {
         let (reader, source, scan) = (self.reader, Arc::clone(&self.source), Arc::clone(&self.first));
         let builder = thread::Builder::new().name("scan".into());
         let thread = builder.spawn_scoped(self.scope, move || read_part(reader, &source, &scan, keys));
-        thread.map_err(|error| internal("a scan cannot start a thread", &error))
+        thread.map(Pending::Reading).map_err(|error| internal("a scan cannot start a thread", &error))
     }
 }
 
-fn read_part(reader: &Reader, source: &Source, scan: &Scan, (from, until): Keys) -> ApiResult<Part> {
+/// Returns the first rows of a range, and the keys that are left.
+fn read_part(
+    reader: &Reader,
+    source: &Source,
+    scan: &Scan,
+    (from, until): Keys,
+) -> ApiResult<(Arc<Part>, Option<Keys>)> {
     let (_, end) = remaining_keys(scan);
     let mut rows = source.no_rows(scan);
     let mut part = Part::default();
+    let mut next = None;
     source.visit(reader, (&from, end.as_deref()), until.as_deref(), &mut rows, |key, rows| {
         part.records += 1;
         key.clone_into(&mut part.last_key);
-        if rows.count > part.rows.len() {
-            let cells_at = part.rows.back().map_or(0, |(cells, _)| cells.end);
-            part.rows.push_back((cells_at..rows.cells.len(), part.keys.len()..part.keys.len() + key.len()));
+        if rows.count > part.ends.len() {
             part.keys.push_str(key);
+            part.ends.push((rows.cells.len() as u32, part.keys.len() as u32));
         }
         if part.records < BATCH_RECORDS_MAX && rows.cells.len() + part.keys.len() < READ_BYTES_MAX {
             return ControlFlow::Continue(());
         }
-        part.rest = Some((successor(key), until.clone()));
+        next = Some(successor(key));
         ControlFlow::Break(())
     })?;
-    Ok(Part { cells: rows.cells, ..part })
+    part.cells = rows.cells;
+    let size_bytes = part.shrink();
+    let part = Arc::new(part);
+    if let Some(name) = source.projection(scan) {
+        let table = (source.target.tenant.id, source.target.table.id);
+        let range = (from.as_str(), next.as_deref().or(until.as_deref()));
+        reader.cache(table, &name, range, (Arc::<Part>::clone(&part), size_bytes));
+    }
+    Ok((part, next.map(|next| (next, until))))
 }

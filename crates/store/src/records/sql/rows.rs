@@ -9,7 +9,7 @@ use machine::command::IndexRange;
 use machine::reads::reader::Reader;
 use machine::records::index::{IndexState, Phase};
 use model::cells::Rows;
-use model::codec::decode;
+use model::codec::{decode, encode};
 use model::column::Form;
 use model::filter::Filter;
 use model::index::Compare;
@@ -77,6 +77,15 @@ impl Source {
     pub(super) fn no_rows(&self, scan: &Scan) -> Rows {
         let columns = scan.columns.iter().map(|column| self.field(*column).map(|field| field.id)).collect();
         Rows::new(columns, visible_ids(&self.target))
+    }
+
+    /// Returns all that the rows of a scan depend on beside the stored records, or `None` if they depend on more.
+    pub(super) fn projection(&self, scan: &Scan) -> Option<Vec<u8>> {
+        let target = &self.target;
+        let columns = Vec::from_iter(scan.columns.iter().map(|column| self.field(*column).map(|field| field.id)));
+        let fields = Vec::from_iter(target.table.fields.iter().map(|field| field.id));
+        let is_plain = keeps_values(target) && target.restricted.keys().is_empty();
+        is_plain.then(|| encode(&(target.tenant.id, target.table.id, columns, fields, visible_ids(target))))
     }
 
     /// Returns the field of a column, or `None` for the key.
