@@ -58,13 +58,17 @@ pub async fn run(mut lab: Lab, mut endpoint: Endpoint, count: u64) -> Result<Rep
     Ok(Repair { recordings, seconds: began.elapsed().as_secs_f64() })
 }
 
-/// Returns the finished files below a node's folder of recordings.
+/// Returns the finished recordings in a node's folder, which also has the files of the archive.
 fn files(folder: &Path) -> Result<BTreeSet<PathBuf>> {
+    let of_archive = format!("-{}", model::bucket::ARCHIVE.get());
     let mut all = BTreeSet::new();
     for slot in (0..=u8::MAX).map(|slot| PathBuf::from(format!("{slot:02x}"))).filter(|slot| folder.join(slot).is_dir())
     {
         for file in std::fs::read_dir(folder.join(&slot))? {
-            all.insert(slot.join(file?.file_name()));
+            let name = file?.file_name();
+            if !name.to_string_lossy().contains(&of_archive) {
+                all.insert(slot.join(name));
+            }
         }
     }
     Ok(all)
