@@ -1,4 +1,5 @@
 //! Applies the same operations to both engines and expects the same content, also after crashes.
+//! What RocksDB's engine caches of ranges must equal their rows.
 
 use encryption::Files;
 use model::GroupId;
@@ -6,7 +7,7 @@ use proptest::prelude::*;
 use std::fs;
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use storage::rocks::Options;
 use storage::suite::ship;
 use storage::{Batch, Engine, Keyspace, LogWrite, MemoryEngine, RocksEngine, StateStore};
@@ -54,7 +55,7 @@ fn commit(engine: &dyn Engine, write: LogWrite) {
     told.recv().expect("the engine lives").expect("the disk takes writes");
 }
 
-fn space(engine: &dyn Engine, number: usize) -> std::sync::Arc<dyn StateStore> {
+fn space(engine: &dyn Engine, number: usize) -> Arc<dyn StateStore> {
     engine.space(SPACES[number], &KEYSPACES).expect("the space opens")
 }
 
@@ -178,4 +179,37 @@ proptest! {
         }
         prop_assert_eq!(view(&rocks), view(&memory));
     }
+
+    #[test]
+    fn cached_ranges_equal_the_rows_of_each_snapshot(
+        steps in prop::collection::vec((operation(), 0..SPACES.len(), 0_u8..4, any::<prop::sample::Index>()), 1..60),
+    ) {
+        let directory = tempfile::tempdir().expect("a directory");
+        let rocks = RocksEngine::open(directory.path(), Options::default()).expect("it opens");
+        let mut snapshots = Vec::new();
+        for (operation, number, part, older) in steps {
+            if matches!(operation, Operation::Write { .. } | Operation::DeleteRange { .. } | Operation::Copy { .. }) {
+                apply(&rocks, &operation);
+            }
+            let latest = space(&rocks, number).snapshot().expect("a snapshot");
+            snapshots.push(Arc::clone(&latest));
+            let (from, to) = ([part * 5], [part * 5 + 5]);
+            check_cached_range(&**older.get(&snapshots), &from, &to);
+            check_cached_range(&*latest, &from, &to);
+            prop_assert!(check_cached_range(&*latest, &from, &to), "the latest rows are not cached");
+        }
+    }
+}
+
+/// Compares the cached rows of a range with the stored ones, or offers these. Returns whether they were cached.
+fn check_cached_range(snapshot: &dyn StateStore, from: &[u8], to: &[u8]) -> bool {
+    let stored = snapshot.scan(Keyspace(0), Bound::Included(from), Bound::Excluded(to), false, usize::MAX);
+    let stored = stored.expect("the rows are readable");
+    let cache = snapshot.projections(Keyspace(0)).expect("records have a cache");
+    let Some(cached) = cache.get(b"rows", from..to).value else {
+        cache.insert(b"rows", from..to, (Arc::new(stored), 1));
+        return false;
+    };
+    assert_eq!(cached.downcast_ref(), Some(&stored));
+    true
 }

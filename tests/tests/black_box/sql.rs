@@ -240,6 +240,28 @@ async fn a_parallel_scan_reads_each_record_once_and_in_order() {
         acme.agent.post("/v1/tenants/acme/transactions", json!({"operations": [operation]})).await.is(200);
         sum = sum + 1 - secs % COUNT;
     }
-    assert_eq!(rows(&acme.agent, "SELECT sum(secs) FROM calls").await, json!([[sum]]));
+    cached_columns_follow_restrictions_and_types(&acme, sum).await;
     bed.assert_no_panic();
+}
+
+async fn cached_columns_follow_restrictions_and_types(acme: &Tenant, sum: u64) {
+    let assert_sum = async |expected: u64| {
+        for attempt in ["read", "cached"] {
+            let sql = "SELECT sum(CAST(secs AS bigint)) FROM calls";
+            assert_eq!(rows(&acme.agent, sql).await, json!([[expected]]), "{attempt}");
+        }
+    };
+    let step = async |step: Value| acme.admin.post("/v1/subject-requests/t-1", step).await.is(200);
+    assert_sum(sum).await;
+    acme.admin.post("/v1/subject-requests", json!({"id": "t-1", "right": "restriction"})).await.is(201);
+    step(json!({"step": "add", "records": {"calls": ["é18000"]}})).await;
+    step(json!({"step": "restrict"})).await;
+    assert_sum(sum - 18_000).await;
+    step(json!({"step": "lift"})).await;
+    assert_sum(sum).await;
+    for kind in ["text", "int"] {
+        let change = json!({"change_fields": [{"name": "secs", "kind": kind}]});
+        acme.admin.ask(Method::PATCH, CALLS).json(&change).send().await.is(200);
+        assert_sum(sum).await;
+    }
 }

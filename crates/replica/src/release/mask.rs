@@ -1,6 +1,7 @@
 //! Applies a session's field mask, and the restrictions of data subjects, to stored records.
 
 use crate::auth::authorize::Target;
+use model::codec::encode;
 use model::counter::Totals;
 use model::{FieldId, FieldState, Record, Value};
 use replication::evolve::seen;
@@ -35,6 +36,13 @@ pub fn masked<'a>(target: &Target, key: &str, record: &'a Record) -> Cow<'a, Rec
         }
     }
     record
+}
+
+/// Encodes all that [`masked`] reads of a target. Caches of masked records rely on that being complete.
+pub fn encode_masking(target: &Target) -> Vec<u8> {
+    let stock = target.details.iter().flat_map(|details| details.stock(&target.table));
+    let erased = Vec::from_iter(stock.map(|field| (field, Vec::from_iter(erased_stock(target, field)))));
+    encode(&(&target.table.fields, visible_ids(target), target.restricted.keys(), target.evolved(), erased))
 }
 
 /// Returns whether [`masked`] changes no value of a record that is not restricted.

@@ -65,6 +65,8 @@ pub(super) struct ParallelScan<'scope, 'env> {
     reader: &'env Reader,
     source: Arc<Source>,
     first: Arc<Scan>,
+    /// The name of the parts in the cache.
+    projection: [u8; 32],
     threads: usize,
     /// The ranges that no thread has got, the last one first.
     unassigned: Vec<Keys>,
@@ -86,6 +88,7 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
             reader,
             source: Arc::new(Source::new(copy_target(&source.target))),
             first: Arc::new(first.clone()),
+            projection: source.projection(first),
             threads: thread::available_parallelism().map_or(1, usize::from).min(THREADS_MAX),
             unassigned: vec![remaining_keys(first)],
             pending: VecDeque::new(),
@@ -133,12 +136,10 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
     /// Takes the next parts from the cache, or gives them to new threads.
     fn assign(&mut self) -> ApiResult<()> {
         let table = (self.source.target.tenant.id, self.source.target.table.id);
-        let projection = self.source.projection(&self.first);
         while self.pending.len() < self.threads
             && let Some((from, mut to)) = self.unassigned.pop()
         {
-            let cached = projection.as_ref().map(|name| self.reader.cached(table, name, (&from, to.as_deref())));
-            let (part, end) = cached.unwrap_or_default();
+            let (part, end) = self.reader.cached(table, &self.projection, (&from, to.as_deref()));
             if let Some(end) = end {
                 self.unassigned.push((end.clone(), to.replace(end)));
             }
@@ -159,8 +160,9 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
 
     fn spawn(&self, keys: Keys) -> ApiResult<Pending<'scope>> {
         let (reader, source, scan) = (self.reader, Arc::clone(&self.source), Arc::clone(&self.first));
+        let projection = self.projection;
         let builder = thread::Builder::new().name("scan".into());
-        let thread = builder.spawn_scoped(self.scope, move || read_part(reader, &source, &scan, keys));
+        let thread = builder.spawn_scoped(self.scope, move || read_part(reader, &source, &scan, &projection, keys));
         thread.map(Pending::Reading).map_err(|error| internal("a scan cannot start a thread", &error))
     }
 }
@@ -170,6 +172,7 @@ fn read_part(
     reader: &Reader,
     source: &Source,
     scan: &Scan,
+    projection: &[u8],
     (from, until): Keys,
 ) -> ApiResult<(Arc<Part>, Option<Keys>)> {
     let (_, end) = remaining_keys(scan);
@@ -192,10 +195,8 @@ fn read_part(
     part.cells = rows.cells;
     let size_bytes = part.shrink();
     let part = Arc::new(part);
-    if let Some(name) = source.projection(scan) {
-        let table = (source.target.tenant.id, source.target.table.id);
-        let range = (from.as_str(), next.as_deref().or(until.as_deref()));
-        reader.cache(table, &name, range, (Arc::<Part>::clone(&part), size_bytes));
-    }
+    let table = (source.target.tenant.id, source.target.table.id);
+    let range = (from.as_str(), next.as_deref().or(until.as_deref()));
+    reader.cache(table, projection, range, (Arc::<Part>::clone(&part), size_bytes));
     Ok((part, next.map(|next| (next, until))))
 }

@@ -17,7 +17,7 @@ use model::sql::{Batch, Condition, Scan, Schema};
 use model::{Field, FieldKind, Record, Value};
 use replica::auth::authorize::Target;
 use replica::problems::internal;
-use replica::release::mask::{keeps_values, masked, visible_ids};
+use replica::release::mask::{encode_masking, keeps_values, masked, visible_ids};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
@@ -79,13 +79,10 @@ impl Source {
         Rows::new(columns, visible_ids(&self.target))
     }
 
-    /// Returns all that the rows of a scan depend on beside the stored records, or `None` if they depend on more.
-    pub(super) fn projection(&self, scan: &Scan) -> Option<Vec<u8>> {
+    /// Returns a hash of all that the rows of a scan depend on beside the stored records.
+    pub(super) fn projection(&self, scan: &Scan) -> [u8; 32] {
         let target = &self.target;
-        let columns = Vec::from_iter(scan.columns.iter().map(|column| self.field(*column).map(|field| field.id)));
-        let fields = Vec::from_iter(target.table.fields.iter().map(|field| field.id));
-        let is_plain = keeps_values(target) && target.restricted.keys().is_empty();
-        is_plain.then(|| encode(&(target.tenant.id, target.table.id, columns, fields, visible_ids(target))))
+        blake3::hash(&encode(&(target.tenant.id, target.table.id, &scan.columns, encode_masking(target)))).into()
     }
 
     /// Returns the field of a column, or `None` for the key.
