@@ -5,9 +5,15 @@ use holdfast_client::{Cluster, Method, Request};
 use serde::Deserialize;
 use serde_json::json;
 
-/// The beginnings of the titles of true alerts: the benchmark's users are people who read in bulk, and add nodes.
-const EXPECTED: [&str; 5] =
-    ["Bulk reads", "Bulk export", "Mass download", "Slow mass download", "Token for a new node issued"];
+/// The beginnings of the titles of true alerts: the benchmark's users read in bulk, combine reads, and add nodes.
+const EXPECTED: [&str; 6] = [
+    "Bulk reads",
+    "Bulk export",
+    "Mass download",
+    "Slow mass download",
+    "Reads of a table are combined",
+    "Token for a new node issued",
+];
 
 #[derive(Deserialize)]
 struct AlertList {

@@ -6,7 +6,7 @@ use super::transfers::{Direction, Load};
 use super::{endpoint, memory};
 use crate::cluster::Lab;
 use crate::holdfast::Holdfast;
-use crate::load::rest;
+use crate::load::{Product as _, rest};
 use anyhow::{Result, ensure};
 use http::Method;
 use serde::Serialize;
@@ -64,6 +64,7 @@ pub async fn run(mut lab: Lab, store: &Endpoint, folder: &Path, size_mb: u64) ->
     control.run(store, Direction::Put, WITHIN).await?;
     rest(&[&ours.processes[..], &store.processes].concat()).await?;
     let (moved_ms, store_ms) = (first_byte_ms(&ours, load).await?, first_byte_ms(store, control).await?);
+    cluster.check_alerts().await?;
     Ok(MoveOut { recordings: load.count, moving, local_ms, moved_ms, store_ms })
 }
 
