@@ -92,7 +92,7 @@ pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 /// A value that was computed from a range of rows.
 pub type Computed = Arc<dyn Any + Send + Sync>;
 
-/// What is cached of the beginning of a range.
+/// The cached value for the beginning of a range.
 #[derive(Default)]
 pub struct Cached {
     /// The end of the value's range. Without a value, a range that is computed now should end there.

@@ -1,5 +1,5 @@
 //! Applies the same operations to both engines and expects the same content, also after crashes.
-//! What RocksDB's engine caches of ranges must equal their rows.
+//! The ranges that RocksDB's engine caches must equal their rows.
 
 use encryption::Files;
 use model::GroupId;

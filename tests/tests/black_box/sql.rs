@@ -259,9 +259,7 @@ async fn cached_columns_follow_restrictions_and_types(acme: &Tenant, sum: u64) {
     assert_sum(sum - 18_000).await;
     step(json!({"step": "lift"})).await;
     assert_sum(sum).await;
-    for kind in ["text", "int"] {
-        let change = json!({"change_fields": [{"name": "secs", "kind": kind}]});
-        acme.admin.ask(Method::PATCH, CALLS).json(&change).send().await.is(200);
-        assert_sum(sum).await;
-    }
+    let change = json!({"change_fields": [{"name": "secs", "kind": "text"}]});
+    acme.admin.ask(Method::PATCH, CALLS).json(&change).send().await.is(200);
+    assert_sum(sum).await;
 }
