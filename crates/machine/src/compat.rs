@@ -83,6 +83,10 @@ pub mod since {
     pub const OBJECT_STORAGE: Edition = Fifth;
     /// A region has one archive of events, whose files are blobs.
     pub const SHARED_ARCHIVE: Edition = Fifth;
+    /// A filter can compare the key.
+    pub const KEY_FILTERS: Edition = Fifth;
+    /// The changes of a bucket tell an upload from a rewritten row, and a purge from the removal of parts.
+    pub const BUCKET_FEEDS: Edition = Fifth;
 }
 
 /// The last edition with the legacy dialect of SQL.

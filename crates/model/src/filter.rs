@@ -14,6 +14,8 @@ pub enum Filter {
     All(Vec<Filter>),
     Any(Vec<Filter>),
     Not(Box<Filter>),
+    /// A comparison of the record's key with a text.
+    Key(Compare, String),
 }
 
 /// A comparison that holds if any value of a field in this form fulfils it.
@@ -38,8 +40,18 @@ impl Filter {
     pub const EVERYTHING: Self = Self::All(Vec::new());
 
     /// Returns whether a record, as readers see it, fulfils the filter.
-    pub fn holds(&self, record: &Record) -> bool {
-        self.evaluate(record, &mut BTreeMap::new())
+    pub fn holds(&self, key: &str, record: &Record) -> bool {
+        self.evaluate(key, record, &mut BTreeMap::new())
+    }
+
+    /// Returns whether the filter reads the key.
+    pub fn has_key(&self) -> bool {
+        match self {
+            Self::Test(_) => false,
+            Self::All(parts) | Self::Any(parts) => parts.iter().any(Self::has_key),
+            Self::Not(part) => part.has_key(),
+            Self::Key(..) => true,
+        }
     }
 
     /// Returns the fields that the filter reads.
@@ -48,19 +60,21 @@ impl Filter {
             Self::Test(test) => [test.field].into(),
             Self::All(parts) | Self::Any(parts) => parts.iter().flat_map(Self::fields).collect(),
             Self::Not(part) => part.fields(),
+            Self::Key(..) => BTreeSet::new(),
         }
     }
 
     /// `known` keeps converted values, so that a long `IN` folds a text only once.
-    fn evaluate(&self, record: &Record, known: &mut BTreeMap<(FieldId, Form), Vec<Value>>) -> bool {
+    fn evaluate(&self, key: &str, record: &Record, known: &mut BTreeMap<(FieldId, Form), Vec<Value>>) -> bool {
         match self {
             Self::Test(Test { field, form, compare, value }) => {
                 let values = known.entry((*field, *form)).or_insert_with(|| form.values(value_of(record, *field)));
                 values.iter().any(|found| compare.holds(found, value))
             }
-            Self::All(parts) => parts.iter().all(|part| part.evaluate(record, known)),
-            Self::Any(parts) => parts.iter().any(|part| part.evaluate(record, known)),
-            Self::Not(part) => !part.evaluate(record, known),
+            Self::All(parts) => parts.iter().all(|part| part.evaluate(key, record, known)),
+            Self::Any(parts) => parts.iter().any(|part| part.evaluate(key, record, known)),
+            Self::Not(part) => !part.evaluate(key, record, known),
+            Self::Key(compare, text) => compare.holds(&Value::Text(key.into()), &Value::Text(text.clone())),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Counting records. With an index range and no further conditions, only the index is read.
 
-use crate::command::{IndexRange, PAGE_BYTES, Search};
+use crate::command::{IndexRange, PAGE_BYTES, Plan, Search};
 use crate::keys;
 use crate::reads::merge::Merge;
 use crate::reads::reader::Reader;
@@ -30,8 +30,8 @@ impl IndexRange {
 
 impl Search {
     /// Returns whether a stored record fulfils the filter.
-    pub(crate) fn holds(&self, record: &Record) -> bool {
-        self.filter == Filter::EVERYTHING || self.filter.holds(&seen(record, &self.evolved))
+    pub(crate) fn holds(&self, key: &str, record: &Record) -> bool {
+        self.filter == Filter::EVERYTHING || self.filter.holds(key, &seen(record, &self.evolved))
     }
 }
 
@@ -86,7 +86,7 @@ impl Reader {
         Ok(Some(count))
     }
 
-    /// Counts the matching records in the spans of a search, like [`Reader::count`].
+    /// Counts the matching records of a search, like [`Reader::count`].
     pub fn count_found(
         &self,
         tenant: TenantId,
@@ -96,14 +96,31 @@ impl Reader {
         may_continue: impl Fn() -> bool,
     ) -> io::Result<Option<u64>> {
         let view = self.view();
+        let mut count = 0;
+        if let Plan::Table { from, to, .. } = &search.plan {
+            let key = |key: &str| keys::record(tenant, table, key);
+            let (first, end) = (key(from), to.as_deref().map_or_else(|| keys::table_end(tenant, table), key));
+            if first >= end {
+                return Ok(Some(0));
+            }
+            for row in view.rows(keys::DATA, Bound::Included(&first), Bound::Excluded(&end), ROWS_AT_ONCE) {
+                let (row, value) = row?;
+                let record: Record = stored(&value)?;
+                let is_visible = record.exists() && mask::passes(fields, &record);
+                count += u64::from(is_visible && search.holds(keys::record_key(&row), &record));
+                if !may_continue() {
+                    return Ok(None);
+                }
+            }
+            return Ok(Some(count));
+        }
         // The order does not matter, so hidden columns need no sorting.
         let merge = Merge::open(&view, (tenant, table), search.plan.spans(), None, false)?;
-        let mut count = 0;
         for entry in merge.entries(&view, ROWS_AT_ONCE) {
             let entry = entry?;
-            let found = self.record(tenant, table, record_of(&entry.0, &entry.1).unwrap_or_default())?;
-            count += u64::from(found.is_some_and(|(record, _)| {
-                search.holds(&record) && mask::passes(fields, &record) && merge.is_first(&entry, &record)
+            let key = record_of(&entry.0, &entry.1).unwrap_or_default();
+            count += u64::from(self.record(tenant, table, key)?.is_some_and(|(record, _)| {
+                search.holds(key, &record) && mask::passes(fields, &record) && merge.is_first(&entry, &record)
             }));
             if !may_continue() {
                 return Ok(None);

@@ -191,7 +191,8 @@ impl Query<'_> {
                     merged.skip_to(after);
                 }
                 let holds = |entry: &Entry, record: &Record| {
-                    search.holds(record) && (self.repeats_records || merged.is_first(entry, record))
+                    let key = index::record_of(&entry.0, &entry.1).unwrap_or_default();
+                    search.holds(key, record) && (self.repeats_records || merged.is_first(entry, record))
                 };
                 self.fill(view, merged.entries(view, limit), limit, holds, merge::position)
             }
@@ -235,7 +236,8 @@ impl Query<'_> {
         for (row, count) in view.rows_in(keys::DATA, first, end, backwards, limit.max(ROWS_AT_ONCE_MIN)).zip(1..) {
             let (key, row) = row?;
             let key = keys::record_key(&key);
-            found += usize::from(self.add(&mut page, key, &row, |record| record.exists() && search.holds(record))?);
+            found +=
+                usize::from(self.add(&mut page, key, &row, |record| record.exists() && search.holds(key, record))?);
             if found == limit || count == ENTRIES_MAX || page.size_bytes >= PAGE_BYTES {
                 page.more = Some(hex::encode(key));
                 break;

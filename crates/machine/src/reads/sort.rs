@@ -42,7 +42,7 @@ pub(crate) fn sorted(
     for (name, row) in names.into_iter().zip(rows).filter_map(|(name, row)| Some((name, row?))) {
         let record: Record = stored(&row)?;
         let record = seen(&record, &search.evolved);
-        if search.filter.holds(&record) {
+        if search.filter.holds(name, &record) {
             let mut bytes = Vec::new();
             for column in order {
                 append_in(&mut bytes, *column, &column.form.value(value_of(&record, column.field)));

@@ -52,7 +52,7 @@ pub(crate) fn check_precondition(
     if existing.is_none() && matches!(operation.change, OperationChange::Patch { .. } | OperationChange::Delete) {
         return Some(Refusal::NotFound(index));
     }
-    if let Some(refusal) = check(index, &operation.condition, existing) {
+    if let Some(refusal) = check(index, &operation.condition, &operation.key, existing) {
         return Some(refusal);
     }
     match operation.change {
@@ -65,7 +65,7 @@ pub(crate) fn check_precondition(
     }
 }
 
-fn check(index: u32, condition: &Condition, existing: Option<(&Record, Stamp)>) -> Option<Refusal> {
+fn check(index: u32, condition: &Condition, key: &str, existing: Option<(&Record, Stamp)>) -> Option<Refusal> {
     let is_at = |stamps: &[Stamp]| existing.is_some_and(|(_, version)| stamps.contains(&version));
     let holds = match condition {
         Condition::Nothing => true,
@@ -77,10 +77,14 @@ fn check(index: u32, condition: &Condition, existing: Option<(&Record, Stamp)>) 
         Condition::NotBeAt(stamps) => !is_at(stamps),
         Condition::OnValues(values) => {
             let is_unmatched = values.filter.as_ref().is_some_and(|(filter, _)| match existing {
-                Some((record, _)) => !filter.holds(record),
+                Some((record, _)) => !filter.holds(key, record),
                 None => values.base == Condition::Exist,
             });
-            return if is_unmatched { Some(Refusal::Unmatched(index)) } else { check(index, &values.base, existing) };
+            return if is_unmatched {
+                Some(Refusal::Unmatched(index))
+            } else {
+                check(index, &values.base, key, existing)
+            };
         }
     };
     (!holds).then_some(Refusal::PreconditionFailed(index))

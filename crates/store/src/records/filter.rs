@@ -6,11 +6,13 @@ pub(super) use syntax::Expression;
 
 use api::ApiResult;
 use api::problem::{Problem, Violation};
+use machine::compat::since;
 use model::column::Form;
 use model::filter::{Filter, Test};
 use model::index::Compare;
 use model::{Field, FieldKind, Table, Value};
 use replica::auth::authorize::Target;
+use replica::control::OLD_NODES;
 use syntax::Comparison;
 
 /// The number of words in one `words(FIELD):"…"`. More are refused.
@@ -30,6 +32,9 @@ pub(super) fn convert(target: &Target, expression: &Expression<'_>, at: &str) ->
     let mut violations = Vec::new();
     let filter = converted(&target.table, expression, at, &mut violations);
     violations.dedup();
+    if filter.has_key() && target.control.edition < since::KEY_FILTERS {
+        return Err(Problem::conflict(OLD_NODES));
+    }
     if violations.is_empty() { Ok(filter) } else { Err(Problem::Invalid { violations }) }
 }
 
@@ -49,8 +54,18 @@ fn converted(table: &Table, expression: &Expression<'_>, at: &str, violations: &
     }
 }
 
+/// Returns whether a name that no field has stands for the key.
+pub(super) fn is_key(name: &str) -> bool {
+    matches!(name, "key" | "_key")
+}
+
 fn comparison(table: &Table, one: &Comparison<'_>) -> Result<Filter, String> {
-    let field = table.field(one.field).ok_or("there is no such field")?;
+    let field = match (table.field(one.field), one.form, &one.value) {
+        (Some(field), ..) => field,
+        (None, ..) if !is_key(one.field) => return Err("there is no such field".into()),
+        (None, Form::Plain, Some(text)) => return Ok(Filter::Key(one.compare, text.to_string())),
+        (None, ..) => return Err("the key is a text that is never null, and is compared as it is".into()),
+    };
     one.form.suits(field.kind)?;
     let test = |compare, value| Filter::Test(Test { field: field.id, form: one.form, compare, value });
     match (one.form, one.value.as_deref()) {

@@ -3,10 +3,12 @@
 //! A list keeps its plan from page to page: its positions name the indexes, and a hash of the plan.
 
 mod bounds;
+mod keys;
 mod planner;
 mod query;
 mod simple;
 
+pub(super) use keys::after_prefix;
 pub(super) use query::{Asked, Query};
 
 use super::cursor::{Basis, invalid_token, outdated};

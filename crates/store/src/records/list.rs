@@ -2,7 +2,7 @@
 
 use super::Records;
 use super::cursor::{Basis, Position, bind, outdated, parse_index_position, unbind};
-use super::find::{Asked, Finder, PLAN_MARK, fields_basis, with_mask};
+use super::find::{Asked, Finder, PLAN_MARK, after_prefix, fields_basis, with_mask};
 use super::read::{Fetched, ReadEntry, requested_fields, unsortable, view};
 use super::visibility::Visibility;
 use crate::defects;
@@ -172,7 +172,7 @@ impl Records {
         let may_sort = plans.is_empty();
         for mut plan in plans {
             let (start, is_sort) = (finder.start(&plan), plan.is_sort());
-            if let Plan::Table { from, to, .. } = &mut plan {
+            if let (Plan::Table { from, to, .. }, None) = (&mut plan, &request.range.filter) {
                 (*from, *to) = key_bounds(request.range);
             }
             let search = finder.search(plan, after.clone().filter(|after| !after.is_empty()), request.range.limit);
@@ -201,33 +201,4 @@ fn key_bounds(range: &KeyRange) -> (String, Option<String>) {
         (to, end) => to.or(end),
     };
     (range.from.as_deref().unwrap_or("").max(prefix).to_owned(), to)
-}
-
-/// Returns the end of the range of keys that begin with `prefix`.
-fn after_prefix(prefix: &str) -> Option<String> {
-    let mut characters: Vec<char> = prefix.chars().collect();
-    while let Some(last) = characters.pop() {
-        // Skip the surrogates, which are not characters.
-        let next = if last as u32 == 0xD7FF { Some('\u{E000}') } else { char::from_u32(last as u32 + 1) };
-        if let Some(next) = next {
-            characters.push(next);
-            return Some(characters.into_iter().collect());
-        }
-    }
-    None
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    proptest! {
-        #[test]
-        fn a_prefix_holds_exactly_the_keys_that_begin_with_it(prefix in "\\PC{1,6}", key in "\\PC{0,8}") {
-            let end = after_prefix(&prefix);
-            let inside = key.as_str() >= prefix.as_str() && end.as_ref().is_none_or(|end| key < *end);
-            prop_assert_eq!(inside, key.starts_with(&prefix));
-        }
-    }
 }

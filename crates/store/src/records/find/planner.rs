@@ -4,6 +4,7 @@
 //! Each branch gets a span of the index that fits it best. Branches only narrow the search; the filter itself decides.
 
 use super::bounds::{Fit, bounds, is_range};
+use super::keys;
 use super::query::Order;
 use machine::command::{Plan, Span};
 use model::column::Form;
@@ -20,6 +21,8 @@ pub(super) struct Planner<'a> {
     /// The table, with its visible fields.
     table: &'a Table,
     branches: Vec<Branch<'a>>,
+    /// The first key that can match, and the end of those keys.
+    keys: (String, Option<String>),
     /// The order, without the columns that have one value in all matching records.
     order: Order,
 }
@@ -47,7 +50,7 @@ impl<'a> Planner<'a> {
             first.is_some() && values.all(|value| value == first)
         };
         let columns = order.columns.iter().copied().filter(|column| !is_constant(column)).collect();
-        Self { table, branches, order: Order { columns, key: order.key } }
+        Self { table, branches, keys: keys::range(filter), order: Order { columns, key: order.key } }
     }
 
     /// Returns the columns that decide the order.
@@ -71,11 +74,13 @@ impl<'a> Planner<'a> {
             let (order, backwards) = (self.need(preferred, false).columns, preferred);
             plans.extend(self.spans(indexes, &Need::default()).map(|spans| Plan::Sort { spans, order, backwards }));
         }
+        // Only equalities leave the entries of an index in the order of their keys.
+        let needs_table = || self.branches.iter().any(|branch| equalities(branch, &[]).is_empty());
+        let (from, to) = self.keys.clone();
         if has_columns {
             plans.extend(merges(true));
-        } else if self.order.key.is_some() && self.branches.iter().any(|branch| equalities(branch, &[]).is_empty()) {
-            // Only equalities leave the entries of an index in the order of their keys.
-            plans.push(Plan::Table { from: String::new(), to: None, backwards: preferred });
+        } else if !from.is_empty() || to.is_some() || self.order.key.is_some() && needs_table() {
+            plans.push(Plan::Table { from, to, backwards: preferred });
         }
         plans
     }
@@ -189,7 +194,7 @@ fn branches<'a>(table: &Table, filter: &'a Filter) -> Vec<Branch<'a>> {
     };
     match filter {
         Filter::Test(test) if test.compare != Compare::NotEqual && is_indexable(test) => vec![vec![test]],
-        Filter::Test(_) | Filter::Not(_) => vec![Vec::new()],
+        Filter::Test(_) | Filter::Not(_) | Filter::Key(..) => vec![Vec::new()],
         Filter::Any(parts) => {
             let all: Vec<Branch<'a>> = parts.iter().flat_map(|part| branches(table, part)).collect();
             if all.len() > BRANCHES_MAX || all.iter().any(Vec::is_empty) { vec![Vec::new()] } else { all }

@@ -75,7 +75,7 @@ fn order(table: &Table, names: &[ColumnName<'_>]) -> Result<Order, String> {
         }
         let column = match table.field(name.field) {
             Some(field) => name.column(field.id, field.kind)?,
-            None if name.form == Form::Plain && matches!(name.field, "key" | "_key") => {
+            None if name.form == Form::Plain && filter::is_key(name.field) => {
                 order.key = Some(name.descending);
                 continue;
             }
