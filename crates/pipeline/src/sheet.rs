@@ -115,6 +115,18 @@ impl File {
         Ok(Self::Sheet(Sheet { names, quoted, key: None, delimiter, is_spaced: false, is_verbatim: false, text }))
     }
 
+    /// Opens a table without a header. Its delimiter is the one that gives the first row the most fitting width.
+    pub fn open_with(from: impl Read + Send + 'static, names: &[String]) -> Result<Self, OpenError> {
+        let text = Text::open(from)?;
+        let misfit = |delimiter: &u8| {
+            let first = split(text.buffered().trim_ascii_start(), *delimiter, false);
+            (first.is_open, first.cells.len() < names.len().min(2), first.cells.len().abs_diff(names.len()))
+        };
+        let delimiter = [b','].into_iter().chain(DELIMITERS).min_by_key(misfit).unwrap_or(b',');
+        let (names, quoted) = (names.to_vec(), Vec::new());
+        Ok(Self::Sheet(Sheet { names, quoted, key: None, delimiter, is_spaced: false, is_verbatim: false, text }))
+    }
+
     /// Opens a file. The header of a table is the first row with a column of this name.
     ///
     /// # Errors

@@ -44,6 +44,7 @@ const MERGE_HINT: &str = "--merge keeps the fields for which a row has no value"
     holdfast records import acme/contacts contacts.csv --key id --merge --dry-run\n  \
     holdfast records import acme/contacts contacts.xlsx --sheet Customers --merge\n  \
     holdfast records import acme/calls calls.ndjson --merge --refused refused.csv\n  \
+    holdfast records import acme/calls calls.csv --columns at,caller,-,seconds --zone UTC\n  \
     holdfast records import acme/visits visits.parquet --zone UTC --merge"
 )]
 pub struct Import {
@@ -64,6 +65,11 @@ pub struct Import {
     /// Read a text file as a list of keys, one on each line.
     #[arg(long)]
     no_header: bool,
+    /// The columns of a CSV file without a header, with commas between them; - leaves one out. If none is `key`, and
+    /// --key names no other, each key is a hash of its row.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', allow_hyphen_values = true, conflicts_with = "no_header",
+        value_parser = |name: &str| Ok::<_, std::convert::Infallible>(name.trim().to_owned()))]
+    columns: Vec<String>,
     /// Begin at this line, or at this row of a Parquet file.
     #[arg(long, default_value_t = 1)]
     from_line: u64,
@@ -97,7 +103,8 @@ impl Import {
         // A pipe is copied to a temporary file, because it is read several times. Its progress is not saved.
         let spooled = if file.is_file() && !is_standard_input(file) { None } else { Some(spool(file)?) };
         let input = spooled.as_ref().map_or(file, |spooled| spooled.path());
-        let subject = Subject::of(input, self.table.to_string(), &self.key, self.mode())?;
+        let key = [std::slice::from_ref(&self.key), &self.columns].concat().join(",");
+        let subject = Subject::of(input, self.table.to_string(), &key, self.mode())?;
         let mut saved = (spooled.is_none() && !self.dry_run).then(|| ProgressFile::beside(file));
         let earlier = match &saved {
             Some(saved) if self.resume => saved.load(&subject)?,
@@ -181,7 +188,7 @@ impl Import {
         // The error may have names from the file.
         let input = input.map_err(|error| anyhow::Error::msg(plain(&format!("{error:#}"))))?;
         let (skips_unknown, is_list) = (self.skip_unknown, self.no_header);
-        let layout = Layout { key: &self.key, fields, skips_unknown, is_list, old_export: None };
+        let layout = Layout { key: &self.key, fields, skips_unknown, is_list, names: &self.columns, old_export: None };
         let reader = RowReader::new(input, layout, &self.cells, self.mode(), &bar);
         bar.finish_and_clear();
         let reader = reader?;

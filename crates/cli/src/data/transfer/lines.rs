@@ -21,6 +21,10 @@ use store::types::FieldSpec as Field;
 
 /// The beginning of the names of columns that pandas adds for its row numbers.
 const INDEX: &str = "__index_level_";
+/// The name in `--columns` of a column that is left out.
+const SKIPPED: &str = "-";
+/// The number of hexadecimal digits of a generated key.
+const GENERATED_DIGITS: usize = 32;
 /// Spreadsheets keep 15 digits of a number, and replace further ones with zeros.
 const SPREADSHEET_EXACT: f64 = 1e15;
 const UNKNOWN_FORMAT: &str = "the number is shown otherwise than it is stored: format the column as text or as General";
@@ -70,6 +74,8 @@ pub(super) struct Layout<'a> {
     pub(super) skips_unknown: bool,
     /// Whether the file is a list of keys without a header.
     pub(super) is_list: bool,
+    /// The names of the columns of a file without a header.
+    pub(super) names: &'a [String],
     pub(super) old_export: Option<OldExport>,
 }
 
@@ -112,10 +118,17 @@ impl Line {
 }
 
 impl<'a> Layout<'a> {
+    /// Returns whether each row gets a key that is made of its cells.
+    pub(super) fn generates_keys(self) -> bool {
+        let key = self.key_among(self.names.iter());
+        !self.names.is_empty() && self.key == KEY && !self.names.iter().any(|name| name.eq_ignore_ascii_case(key))
+    }
+
     pub(super) fn open(self, input: &Input, bar: &ProgressBar) -> Result<Lines<'a>> {
         match input.open(bar)? {
             Opened::Text(text) => self.text(text),
             _ if self.is_list => bail!("--no-header is for text files: name the column with --key"),
+            _ if !self.names.is_empty() => bail!("--columns is for text files: name the columns in the file"),
             Opened::Parquet(table) => self.parquet(table, bar.clone()),
             Opened::Workbook(mut rows) => {
                 let names = rows.next().context("the sheet is empty")??.names();
@@ -136,7 +149,12 @@ impl<'a> Layout<'a> {
     }
 
     fn text(self, text: Box<dyn std::io::Read + Send>) -> Result<Lines<'a>> {
-        match if self.is_list { sheet::File::open_list(text, self.key) } else { sheet::File::open(text, self.key) } {
+        let opened = match self.names {
+            _ if self.is_list => sheet::File::open_list(text, self.key),
+            [] => sheet::File::open(text, self.key),
+            names => sheet::File::open_with(text, names),
+        };
+        match opened {
             Ok(sheet::File::Objects(objects)) => {
                 let rows = objects.map(move |object| anyhow::Ok(object.map(|(at, text)| self.json_line(at, &text))?));
                 Ok(Lines { style: Style::Typed, left_out: Vec::new(), columns: Vec::new(), rows: Box::new(rows) })
@@ -204,7 +222,11 @@ impl<'a> Layout<'a> {
         if names.iter().any(|name| name.contains(|letter: char| letter.is_control() && !letter.is_whitespace())) {
             return anyhow!("the file is not CSV, JSON, Parquet or an .xlsx workbook");
         }
-        let list = if names.len() == 1 { "; a list of keys without a header needs --no-header" } else { "" };
+        let list = match names {
+            _ if !self.names.is_empty() => "",
+            [_] => "; a list of keys without a header needs --no-header",
+            _ => "; --columns is for a file without a header, or without keys",
+        };
         let names = plain(&names.join(", "));
         anyhow!("no column is named '{}'; --key names the one with the keys: {names}{list}", self.key)
     }
@@ -218,13 +240,17 @@ impl<'a> Layout<'a> {
     /// Returns the meaning of each column, and the names of those that are left out.
     fn columns(self, names: &[String]) -> Result<(Vec<Column>, Vec<String>)> {
         let key = self.key_among(names.iter());
-        let key = names.iter().position(|name| name.eq_ignore_ascii_case(key)).ok_or_else(|| self.no_key(names))?;
+        let key = names.iter().position(|name| name.eq_ignore_ascii_case(key));
+        if key.is_none() && !self.generates_keys() {
+            return Err(self.no_key(names));
+        }
         let (mut columns, mut left_out) = (Vec::new(), Vec::new());
         for (at, name) in names.iter().enumerate() {
             let snake = name.to_lowercase().replace(' ', "_");
             let has_name = |field: &Field| field.name.eq_ignore_ascii_case(name) || field.name == snake;
             let column = match self.fields.iter().position(has_name) {
-                _ if at == key => Column::Key,
+                _ if Some(at) == key => Column::Key,
+                None if name == SKIPPED && !self.names.is_empty() => Column::Skipped,
                 Some(field) => Column::Field(field),
                 None if name.is_empty() => Column::Unnamed,
                 None if self.skips_unknown || name.starts_with(INDEX) => Column::Skipped,
@@ -239,7 +265,7 @@ impl<'a> Layout<'a> {
             };
             let is_repeated = matches!(column, Column::Field(_)) && columns.contains(&column);
             ensure!(!is_repeated, "column {}, '{}', repeats an earlier one: rename or remove it", at + 1, plain(name));
-            left_out.extend((column == Column::Skipped).then(|| name.clone()));
+            left_out.extend((column == Column::Skipped && name != SKIPPED).then(|| name.clone()));
             columns.push(column);
         }
         Ok((columns, left_out))
@@ -256,6 +282,9 @@ impl<'a> Layout<'a> {
             );
             line.refuse("all", reason);
             return line;
+        }
+        if self.generates_keys() {
+            line.key = Cell::Exact(generated_key(&row.cells));
         }
         let width = columns.iter().rposition(|column| *column != Column::Unnamed).map_or(0, |last| last + 1);
         line.outline = Outline::of(&row.cells, width, row.has_end);
@@ -334,6 +363,15 @@ impl<'a> Layout<'a> {
         }
         line
     }
+}
+
+/// Returns a hash of a row, so that importing a file again, or after it has grown, adds no record twice.
+fn generated_key(cells: &[String]) -> String {
+    let mut hasher = blake3::Hasher::new();
+    for (at, cell) in cells.iter().enumerate().filter(|(_, cell)| !cell.is_empty()) {
+        hasher.update(format!("{at} {} {cell}", cell.len()).as_bytes());
+    }
+    hasher.finalize().to_hex()[..GENERATED_DIGITS].to_owned()
 }
 
 fn fields_of(columns: &[Column]) -> Vec<usize> {

@@ -33,7 +33,7 @@ pub(super) enum Mode {
     Clear,
 }
 
-/// Identifies an import: the table, the key column, the mode, and the size and modification time of the file.
+/// Identifies an import: the table, the key column and any others that were named, the mode, and the size and modification time of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Subject {
     pub(super) table: String,

@@ -41,7 +41,7 @@ impl<'a> RowReader<'a> {
         bar: &ProgressBar,
     ) -> Result<Self> {
         let (old_export, warnings) = earlier::recognise(&input, layout.key, layout.fields, cells)?;
-        let layout = Layout { old_export: old_export.filter(|_| !layout.is_list), ..layout };
+        let layout = Layout { old_export: old_export.filter(|_| !layout.is_list && layout.names.is_empty()), ..layout };
         let mut survey = Survey::of(layout.open(&input, bar)?, layout, cells)?;
         survey.assumptions.extend(warnings);
         Ok(Self { input, layout, cells, mode, survey })

@@ -59,6 +59,9 @@ impl<'a> Scan<'a> {
     /// Refuses a row that has the key or the unique values of an earlier one.
     pub(super) fn refuse_repeated(&self, row: ValidRow) -> Checked {
         let (column, reason) = match (self.keys.get(&row.line), self.values.get(&row.line)) {
+            (Some(line), _) if self.reader.layout.generates_keys() => {
+                ("all", format!("the row equals line {line}: add a column with keys to keep both"))
+            }
             (Some(line), _) => (self.reader.layout.key, format!("'{}' is the key of line {line} too", row.key)),
             (None, Some(line)) => {
                 let names: Vec<String> = self.unique.iter().map(|index| index.fields.join(", ")).collect();

@@ -538,3 +538,22 @@ fn parquet_refuses_a_masked_number() {
     let refused = writer.push(&fields, "k".into(), Map::from_iter([("card".into(), json!("[masked card]"))]));
     assert!(refused.unwrap_err().to_string().contains("export CSV"));
 }
+
+#[test]
+fn a_file_without_a_header_gets_its_columns_by_name_and_the_same_keys_when_it_has_grown() {
+    let fields = fields(&FIELDS);
+    let read = |file: &str, names: &str| {
+        let names: Vec<String> = names.split(',').map(str::to_owned).collect();
+        let layout = Layout { key: "key", fields: &fields, names: &names, ..Layout::default() };
+        let rows = import(file.as_bytes(), layout, &Cells::default(), None).unwrap();
+        rows.into_iter().map(|row| row.map(|row| (row.key, Json::from(row.fields)))).collect::<Vec<_>>()
+    };
+    let first = "\"\",\"\"\"Ann; B\"\" <030>\",7\n";
+    let (short, grown) = (read(first, "-,name,calls"), read(&format!("{first}x,Bo,8\n"), "-,name,calls"));
+    assert_eq!(short[0].as_ref().unwrap().1, json!({"name": "\"Ann; B\" <030>", "calls": 7}));
+    assert_eq!(short[0], grown[0]);
+    assert_ne!(grown[0].as_ref().unwrap().0, grown[1].as_ref().unwrap().0);
+    let keyed = [Ok(("k1".to_owned(), json!({"name": "Ann, B"})))];
+    assert_eq!(read("name\tkey\nAnn, B\tk1\n", "name,key"), keyed);
+    assert_eq!(read("Ann,7,surplus\n", "name,calls")[0].as_ref().unwrap_err()[0].column, "column 3");
+}
