@@ -2673,6 +2673,28 @@ export interface paths {
         patch: operations["change_bucket"];
         trace?: never;
     };
+    "/v1/tenants/{tenant}/buckets/{bucket}/changes": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Follow the uploads, deletions and erasures of a bucket
+         * @description Send the `Holdfast-Session` of the previous response to get the changes after it. Without one, the response has no
+         *     changes, and the token for those to come. The token works in every region. With `Accept: text/event-stream`, changes
+         *     come as server-sent events, as those of a table do.
+         */
+        get: operations["follow_bucket"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/tenants/{tenant}/buckets/{bucket}/recording": {
         parameters: {
             query?: never;
@@ -8037,6 +8059,47 @@ export interface components {
              * @description The number of the backup up to which each file is copied, or counted as missing or purged.
              */
             through: number;
+        };
+        /** @description A change of a bucket. */
+        RecordingChange: {
+            /**
+             * Format: int64
+             * @description The time of the change, in Unix milliseconds.
+             */
+            changed_ms: number;
+            /** @description The media type of an upload that still exists. */
+            content_type?: string | null;
+            /** @description The id of the change, which is the same in every region. */
+            id: string;
+            /** @description The kind of the change. */
+            kind: components["schemas"]["RecordingChangeKind"];
+            /** @description The user's metadata of an upload that still exists. */
+            metadata?: {
+                [key: string]: string;
+            } | null;
+            /** @description The name of an upload or a deletion; `null` if it may have been erased since. */
+            name?: string | null;
+            /** @description The region that made the change. */
+            region: string;
+            /**
+             * Format: int64
+             * @description The size of an upload in bytes; `null` if the version is gone by now.
+             */
+            size?: number | null;
+            /** @description The id of the version or delete marker. The parameter `version` accepts it. */
+            version: string;
+        };
+        /**
+         * @description The kind of a change of a bucket.
+         * @enum {string}
+         */
+        RecordingChangeKind: "upload" | "deletion" | "purge" | "erasure";
+        /** @description Changes of a bucket, each after those that it depends on. */
+        RecordingChangeList: {
+            /** @description The changes. */
+            changes: components["schemas"]["RecordingChange"][];
+            /** @description Whether the node has later changes already, which may be of this bucket: ask again at once. */
+            more: boolean;
         };
         /** @description A range of a recording's bytes. */
         RecordingContent: {
@@ -18592,6 +18655,72 @@ export interface operations {
             413: components["responses"]["TooLarge"];
             415: components["responses"]["UnsupportedMediaType"];
             422: components["responses"]["Invalid"];
+            429: components["responses"]["TooMany"];
+            500: components["responses"]["Internal"];
+            503: components["responses"]["Unavailable"];
+            /** @description Problem details */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    follow_bucket: {
+        parameters: {
+            query?: {
+                /** @description The time in seconds to wait for the first change: 0 to 20, default 20. */
+                wait?: number;
+                /** @description The highest number of changes to return: 1 to 500, default 100. */
+                limit?: number;
+                /** @description Whether to begin now, also if the request has a token. */
+                now?: boolean;
+            };
+            header?: {
+                /** @description The consistency token of the previous response, or of the read or write after which to begin. */
+                "Holdfast-Session"?: string;
+                /** @description The same, as clients of server-sent events send it. */
+                "Last-Event-ID"?: string;
+                /** @description The registered recipient for whom the records are exported; `-` for an export that names none. */
+                "Holdfast-Recipient"?: string;
+            };
+            path: {
+                /**
+                 * @description The tenant's name.
+                 * @example acme
+                 */
+                tenant: string;
+                /**
+                 * @description The bucket's name.
+                 * @example recordings
+                 */
+                bucket: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    "Holdfast-Session"?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RecordingChangeList"];
+                    "text/event-stream": string;
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Forbidden"];
+            404: components["responses"]["NotFound"];
+            410: components["responses"]["LostWrites"];
+            422: components["responses"]["Invalid"];
+            425: components["responses"]["Behind"];
             429: components["responses"]["TooMany"];
             500: components["responses"]["Internal"];
             503: components["responses"]["Unavailable"];

@@ -24,6 +24,7 @@ pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
         .topic(store::records::routes::router(), |topics| &topics.records)
         .topic(store::catalog::routes::router(), |topics| &topics.catalog)
         .topic(recordings::routes::router(), |topics| &topics.recordings)
+        .topic(recordings::routes::feed_router(), |topics| &topics.bucket_feed)
         .topic(store::retention::routes::router(), |topics| &topics.retention)
         .topic(iam::accounts::routes::router(), |topics| &topics.accounts)
         .topic(iam::access::routes::router(), |topics| &topics.workflow)

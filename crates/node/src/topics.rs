@@ -23,6 +23,7 @@ use iam::audit::Auditor;
 use pipeline::sink::Sink;
 use pipeline::transform::enrich::Addresses;
 use recordings::Recordings;
+use recordings::feed::Feed;
 use replica::Node;
 use replica::call::Calls;
 use replica::leases::assign::LeasedTasks;
@@ -74,6 +75,7 @@ pub struct Topics {
     pub records: Arc<Records>,
     pub catalog: Arc<Catalog>,
     pub recordings: Arc<Recordings>,
+    pub bucket_feed: Arc<Feed>,
     pub retention: Arc<Retention>,
     pub accounts: Arc<Accounts>,
     pub workflow: Arc<Workflow>,
@@ -173,6 +175,7 @@ impl Topics {
         };
         let (records, processing) = (Arc::new(Records::new(node())), Arc::new(Processing::new(node())));
         records.locate_engine_with(archive::searcher::program);
+        let bucket_feed = Arc::new(Feed { recordings: Arc::clone(&recordings), records: Arc::clone(&records) });
         let detection = Arc::new(Detection::new(node(), rules));
         let assessor =
             Arc::new(Assessor::new(node(), Arc::clone(&backups), Arc::clone(&detection), Arc::clone(&incidents)));
@@ -210,6 +213,7 @@ impl Topics {
             relays: Arc::default(),
             records,
             recordings,
+            bucket_feed,
             retention,
             detection,
             assessor,

@@ -4,6 +4,7 @@
 //! move, and are backed up and erased as records are. A row names its blobs, and has their keys. Read first:
 //!
 //! - [`objects`]: the handlers of [`Recordings`], which the crate `s3` and the [`routes`] of the Core API call;
+//! - [`feed`]: the uploads, deletions and erasures of a bucket, in order;
 //! - [`rows`]: how any node reads and writes the rows of a bucket;
 //! - [`lifecycle`]: locks, purges and erasures, which only a tenant's home region decides;
 //! - [`copies`]: how bytes get to and from the nodes that keep them;
@@ -15,6 +16,7 @@ pub mod copies;
 pub mod defects;
 pub mod encrypted;
 mod error;
+pub mod feed;
 pub mod keys;
 pub mod lifecycle;
 mod lineage;

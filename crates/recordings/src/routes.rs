@@ -3,6 +3,7 @@
 //! The name of a recording is never in a path, and no route logs one: names often contain telephone numbers.
 
 mod buckets;
+mod feed;
 mod indexed;
 mod listeners;
 mod objects;
@@ -13,6 +14,7 @@ mod restore;
 mod search;
 mod views;
 
+pub use feed::router as feed_router;
 pub(crate) use indexed::index_listens;
 pub use player::{PLAYER_POLICY, playable};
 pub(crate) use search::register;

@@ -17,6 +17,9 @@ use std::collections::BTreeMap;
 /// The version id of an object that was written without versioning.
 pub const NULL: &str = "null";
 
+/// The field that a rewrite of a version sets to null, by which the change log tells it from an upload. No row reaches it.
+const REWRITTEN: FieldId = FieldId::new(255);
+
 /// New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Row {
@@ -258,7 +261,7 @@ impl Row {
             | Self::Upload(Upload { id, .. })
             | Self::Part(Part { id, .. })
             | Self::Discarded(id) => id.to_string(),
-            Self::Subject { version, number, .. } => format!("{version}s{number}"),
+            Self::Subject { version, number, .. } => Self::subject_key(*version, *number),
         }
     }
 
@@ -299,8 +302,21 @@ impl Row {
         for id in old.into_iter().flat_map(|old| old.fields().into_keys()) {
             fields.entry(id).or_insert(Value::Null);
         }
+        if let (Self::Version(_), Some(Self::Version(_))) = (self, old) {
+            fields.insert(REWRITTEN, Value::Null);
+        }
         let set = |(id, value)| (id, FieldWrite::Set { value, merge: Merge::Lww });
         Op::upsert(table, self.key(), fields.into_iter().map(set).collect())
+    }
+
+    /// Returns whether an operation writes a version that existed, as for a lock, tags or a new key.
+    pub fn is_rewrite(op: &Op) -> bool {
+        matches!(&op.kind, OpKind::Upsert { fields } if fields.iter().any(|(id, _)| *id == REWRITTEN))
+    }
+
+    /// Returns the key of the row for a version's subject with this number.
+    pub fn subject_key(version: Id, number: u8) -> String {
+        format!("{version}s{number}")
     }
 
     /// Decodes a record of a bucket that exists.

@@ -309,6 +309,52 @@ pub struct RecordingList {
     pub next: Option<String>,
 }
 
+/// The kind of a change of a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum RecordingChangeKind {
+    /// It was uploaded, copied or restored.
+    Upload,
+    /// It is a delete marker, which hides the earlier versions of its name.
+    Deletion,
+    /// It was removed for good: by its id, at its expiry, or after it was replaced or deleted without versioning.
+    Purge,
+    /// An erasure has taken it.
+    Erasure,
+}
+
+/// A change of a bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordingChange {
+    /// The id of the change, which is the same in every region.
+    pub id: String,
+    /// The kind of the change.
+    pub kind: RecordingChangeKind,
+    /// The id of the version or delete marker. The parameter `version` accepts it.
+    pub version: String,
+    /// The name of an upload or a deletion; `null` if it may have been erased since.
+    pub name: Option<String>,
+    /// The size of an upload in bytes; `null` if the version is gone by now.
+    pub size: Option<u64>,
+    /// The media type of an upload that still exists.
+    pub content_type: Option<String>,
+    /// The user's metadata of an upload that still exists.
+    pub metadata: Option<BTreeMap<String, String>>,
+    /// The region that made the change.
+    pub region: String,
+    /// The time of the change, in Unix milliseconds.
+    pub changed_ms: u64,
+}
+
+/// Changes of a bucket, each after those that it depends on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecordingChangeList {
+    /// The changes.
+    pub changes: Vec<RecordingChange>,
+    /// Whether the node has later changes already, which may be of this bucket: ask again at once.
+    pub more: bool,
+}
+
 /// A range of a recording's bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordingContent {

@@ -178,3 +178,49 @@ async fn listens_to_purged_versions_are_found_by_name_and_only_in_their_bucket()
         assert_eq!(alice.add_user(login, "acme", Grant::whole(role)).await.get(&path).await.status, status);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_feed_has_what_happens_to_versions_and_no_name_that_was_erased() {
+    const DOTTED: &str = "/v1/tenants/acme/buckets/calls.eu";
+    let alice = Client::start("alice").await;
+    accepted(&alice.post("/v1/tenants/acme/buckets", json!({"name": "calls.eu", "object_lock": true})).await);
+    let start = alice.get(&format!("{DOTTED}/changes")).await.header("holdfast-session").to_owned();
+    let follow = async |client: &Client, token: &str, limit: usize| {
+        client.send("GET", &format!("{DOTTED}/changes?wait=0&limit={limit}"), &[("holdfast-session", token)], "").await
+    };
+    let mut ids = Vec::new();
+    for name in ["kept", "purged", NAME] {
+        let put = alice.post(&format!("{DOTTED}/recordings"), json!({"name": name, "content": "UklG"})).await;
+        ids.push(accepted(&put)["id"].as_str().unwrap().to_owned());
+    }
+    for (request, body) in [
+        (format!("PUT {DOTTED}/recording/lock?name=kept"), json!({"hold": true})),
+        (format!("DELETE {DOTTED}/recording?name=kept"), Null),
+        (format!("DELETE {DOTTED}/recording?name=purged&version={}", ids[1]), Null),
+        ("POST /v1/tenants/acme/erasures".into(), json!({"records": {"calls.eu": [NAME]}})),
+    ] {
+        let answer = send(&alice, &request, &body).await;
+        assert!(answer.status.is_success(), "{request}: {}", answer.text());
+    }
+    let (mut token, mut changes) = (start.clone(), Vec::new());
+    for _ in 0..8 {
+        let answer = follow(&alice, &token, 1).await;
+        changes.extend(accepted(&answer)["changes"].as_array().unwrap().iter().cloned());
+        token = answer.header("holdfast-session").to_owned();
+    }
+    assert_eq!(accepted(&follow(&alice, &start, 100).await)["changes"], json!(changes));
+    let place = |id: &Value| ids.iter().position(|known| id == known);
+    let shown: Value =
+        changes.iter().map(|one| json!([one["kind"], place(&one["version"]), one["name"], one["size"]])).collect();
+    let expected = json!([
+        ["upload", 0, "kept", 3],
+        ["upload", 1, null, null],
+        ["upload", 2, null, null],
+        ["deletion", null, "kept", null],
+        ["purge", 1, null, null],
+        ["erasure", 2, null, null],
+    ]);
+    assert_eq!(shown, expected);
+    let stranger = alice.add_user("sven", "acme", Grant::whole(Role::Auditor)).await;
+    assert!(follow(&stranger, &start, 100).await.status.is_client_error());
+}

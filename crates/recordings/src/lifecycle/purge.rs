@@ -70,6 +70,10 @@ pub(super) async fn version(rows: &Rows<'_>, stored: &Stored, grounds: Grounds, 
     let is_bypassed = obstacle(version.lock, Grounds { bypasses: false, ..grounds }).is_some();
     let bypass = is_bypassed.then(|| AuditDraft { action: audit::Action::RecordingUnlock, ..draft.clone() });
     let mut ops: Vec<Op> = version.subject_rows().iter().map(|row| Op::delete(rows.table, row.key())).collect();
+    // The feed tells a version from a part by the deletion of its first subject, even if it has none.
+    if ops.is_empty() && version.body != Body::Deletion {
+        ops.push(Op::delete(rows.table, Row::subject_key(version.id, 0)));
+    }
     let has_parts = !version.parts().is_empty();
     ops.push(match has_parts {
         true => Row::Discarded(version.id).write(rows.table, Some(&stored.row)),

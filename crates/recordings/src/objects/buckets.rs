@@ -62,7 +62,7 @@ impl Recordings {
     }
 
     /// Checks the session and its rights again, for a request that has run for some time.
-    pub(super) async fn confirm(&self, who: &Who, bucket: &Bucket) -> Result<Bucket> {
+    pub(crate) async fn confirm(&self, who: &Who, bucket: &Bucket) -> Result<Bucket> {
         let who = Who { session: self.node.verified(&who.caller).await?, caller: who.caller.clone() };
         let now = self.permitted_bucket(&who, bucket.action, &bucket.name).await?;
         if now.id == bucket.id { Ok(now) } else { Err(Error::NoSuchBucket) }

@@ -118,7 +118,7 @@ impl Records {
         let proof = proof.or_else(|| self.proof_at(target, own, seen.get(own)));
         let token = self.sign(target.tenant.id, seen)?;
         let rest = partial.map(|(of, sequence, op)| format!(".{}.{}.{sequence}.{op}", of.region.get(), of.incarnation));
-        let (name, id) = (&target.table.name, target.table.id.get());
+        let (name, id) = (name_in_token(target), target.table.id.get());
         let proof = proof.map(|proof| format!("{SEPARATOR}{proof}")).unwrap_or_default();
         let visibility = visibility.map(|visibility| format!("{SEPARATOR}{visibility}{proof}")).unwrap_or_default();
         Ok(format!("{token}{SEPARATOR}{name}.{id}{}{visibility}", rest.unwrap_or_default()))
@@ -157,7 +157,7 @@ impl Records {
         let seen = self.seen_by(target.tenant.id, token)?;
         let mut parts = token.split(SEPARATOR);
         let named = parts.find_map(|part| part.split_once('.'));
-        let Some((_, numbers)) = named.filter(|(name, _)| *name == target.table.name) else {
+        let Some((_, numbers)) = named.filter(|(name, _)| *name == name_in_token(target)) else {
             return Ok(Position { seen, ..Position::default() });
         };
         let changed = || Problem::invalid("Holdfast-Session", "its end was changed");
@@ -169,6 +169,11 @@ impl Records {
             _ => Err(Problem::ChangesGone),
         }
     }
+}
+
+/// The name of a bucket may have points, which end a name in a token.
+fn name_in_token(target: &Target) -> String {
+    target.table.name.replace('.', "_")
 }
 
 /// Parses `ID` or `ID.REGION.INCARNATION.SEQUENCE.OPERATION`: a table's id, and the partial change.

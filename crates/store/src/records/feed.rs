@@ -2,6 +2,7 @@
 //!
 //! A consumer's position is a consistency token, so it can continue after any read or write, and in any region.
 
+mod log;
 mod restrictions;
 
 use super::cursor::Position;
@@ -94,11 +95,7 @@ impl Records {
         }
         // A consumer that does not wait has no other chance to see a write that was acknowledged just now.
         if follow.wait.is_zero() {
-            let Some(index) = data.group.read_index().await else {
-                let detail = "this node cannot confirm that it has the latest changes: retry, or use another node";
-                return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
-            };
-            reach(data, index).await?;
+            self.require_latest(tenant).await?;
         }
         let (at_start, until) = (data.machine.vector(partition), began + follow.wait);
         let (mut applied, mut schema) = (data.machine.changes(), self.node.control.machine.changes());
@@ -140,6 +137,25 @@ impl Records {
                 Rest::UnknownField => _ = timeout(POLL_INTERVAL, schema.changed()).await,
             }
         }
+    }
+
+    /// Waits until this node has all that its region had acknowledged before the call.
+    async fn require_latest(&self, tenant: TenantId) -> ApiResult<()> {
+        let data = self.node.data_of(tenant);
+        let Some(index) = data.group.read_index().await else {
+            let detail = "this node cannot confirm that it has the latest changes: retry, or use another node";
+            return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
+        };
+        reach(data, index).await
+    }
+
+    /// Returns the next changes of the tenant's partition, at least `limit` if there are so many.
+    fn changes_after(&self, reader: &Reader, tenant: TenantId, at: &Position, limit: usize) -> ApiResult<Vec<Change>> {
+        let (found, _) = reader
+            .changes_beyond(&at.seen, limit.max(SCAN_CHANGES_MIN))
+            .map_err(|error| internal("the change log cannot be read", &error))?
+            .ok_or(Problem::ChangesGone)?;
+        if self.has_copied_change(tenant, &found)? { Err(Problem::ChangesGone) } else { Ok(found) }
     }
 
     /// Gives a position the present visibility, and returns whether records look different. That ends a live view.
@@ -222,13 +238,7 @@ impl Records {
             return Ok(step);
         }
         let reader = self.reader(tenant)?;
-        let (found, _) = reader
-            .changes_beyond(&at.seen, limit.max(SCAN_CHANGES_MIN))
-            .map_err(|error| internal("the change log cannot be read", &error))?
-            .ok_or(Problem::ChangesGone)?;
-        if self.has_copied_change(tenant, &found)? {
-            return Err(Problem::ChangesGone);
-        }
+        let found = self.changes_after(&reader, tenant, at, limit)?;
         let (last_field, mut count, mut passed) = (last_field(consumer.target), 0, Passed::new(&at.seen));
         for change in &found {
             if consumer.ops(change).any(|(_, op)| has_new_field(op, last_field)) && !machine.has(defects::FEED_OUTDATED)

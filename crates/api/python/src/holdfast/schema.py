@@ -32,6 +32,7 @@ MeasureClass: TypeAlias = Literal["enforced", "evidenced", "organisational"]
 MeasureState: TypeAlias = Literal["satisfied", "no-evidence", "failed", "waiting", "not-applicable", "risk-accepted"]
 Priority: TypeAlias = Literal["low", "medium", "high", "critical"]
 ReaderDoubt: TypeAlias = Literal["no-keys", "keys-erased", "name-reused", "purged"]
+RecordingChangeKind: TypeAlias = Literal["upload", "deletion", "purge", "erasure"]
 RestoreState: TypeAlias = Literal["present", "restored", "incomplete", "withheld", "replaced"]
 RetentionMode: TypeAlias = Literal["governance", "compliance"]
 SearchLanguage: TypeAlias = Literal["words", "sql"]
@@ -3580,6 +3581,38 @@ class RecordingBackups(TypedDict):
     """The number of files that were deleted before they could be copied."""
     through: int
     """The number of the backup up to which each file is copied, or counted as missing or purged."""
+
+
+class RecordingChange(TypedDict):
+    """A change of a bucket."""
+
+    changed_ms: int
+    """The time of the change, in Unix milliseconds."""
+    content_type: NotRequired[str | None]
+    """The media type of an upload that still exists."""
+    id: str
+    """The id of the change, which is the same in every region."""
+    kind: RecordingChangeKind
+    """The kind of the change."""
+    metadata: NotRequired[dict[str, str] | None]
+    """The user's metadata of an upload that still exists."""
+    name: NotRequired[str | None]
+    """The name of an upload or a deletion; `null` if it may have been erased since."""
+    region: str
+    """The region that made the change."""
+    size: NotRequired[int | None]
+    """The size of an upload in bytes; `null` if the version is gone by now."""
+    version: str
+    """The id of the version or delete marker. The parameter `version` accepts it."""
+
+
+class RecordingChangeList(TypedDict):
+    """Changes of a bucket, each after those that it depends on."""
+
+    changes: list[RecordingChange]
+    """The changes."""
+    more: bool
+    """Whether the node has later changes already, which may be of this bucket: ask again at once."""
 
 
 class RecordingContent(TypedDict):

@@ -2,7 +2,7 @@
 
 use super::records::read_options;
 use crate::records::Records;
-use crate::types::{ChangeList, Follow, ValueForm};
+use crate::types::{ChangeList, Follow, Read, ValueForm};
 use api::ApiResult;
 use api::extract::{InTable, Query, State, page_limit};
 use api::headers::{FollowHeaderDoc, SESSION, consumer_token};
@@ -14,7 +14,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::header::ACCEPT;
 use http::{HeaderMap, StatusCode};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use utoipa::IntoParams;
@@ -84,12 +84,8 @@ async fn follow(
     Query(query): Query<FollowQuery>,
     headers: HeaderMap,
 ) -> ApiResult<Response> {
-    let wait = query.wait.unwrap_or(WAIT_S_MAX);
-    if wait > WAIT_S_MAX {
-        return Err(Problem::invalid("wait", format!("0 to {WAIT_S_MAX} seconds")));
-    }
     let follow = Follow {
-        wait: Duration::from_secs(wait),
+        wait: wait_time(query.wait)?,
         limit: page_limit(query.limit)?,
         live: query.live,
         filter: query.filter.filter(|filter| !filter.trim().is_empty()),
@@ -98,9 +94,27 @@ async fn follow(
     };
     let options = read_options(None, query.fields.as_deref(), query.values, consumer_token(&headers)?)?;
     let read = topic.changes(&who, &at.tenant, &at.table, &follow, &options).await?;
+    changes_response(&headers, &read, &read.value.changes, (read.value.more, read.value.stale))
+}
+
+/// Validates the parameter `wait`.
+pub fn wait_time(seconds: Option<u64>) -> ApiResult<Duration> {
+    match seconds.unwrap_or(WAIT_S_MAX) {
+        seconds @ ..=WAIT_S_MAX => Ok(Duration::from_secs(seconds)),
+        _ => Err(Problem::invalid("wait", format!("0 to {WAIT_S_MAX} seconds"))),
+    }
+}
+
+/// Returns a list of changes as JSON, or its parts as server-sent events if the request accepts them.
+pub fn changes_response(
+    headers: &HeaderMap,
+    read: &Read<impl Serialize>,
+    changes: &[impl Serialize],
+    (more, stale): (bool, bool),
+) -> ApiResult<Response> {
     let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();
     let mut response = match accepted.contains(EVENT_STREAM) {
-        true => raw(StatusCode::OK, EVENT_STREAM, events(&read.value, &read.token)?),
+        true => raw(StatusCode::OK, EVENT_STREAM, events(changes, &read.token, more, stale)?),
         false => json(StatusCode::OK, &read.value)?,
     };
     response.headers_mut().insert(SESSION, header(&read.token)?);
@@ -109,14 +123,14 @@ async fn follow(
 
 /// Returns changes as server-sent events. Only the end has an id: a client that has not read up to there gets all of
 /// them again.
-fn events(list: &ChangeList, token: &str) -> Result<Bytes, Problem> {
+fn events(changes: &[impl Serialize], token: &str, more: bool, stale: bool) -> Result<Bytes, Problem> {
     let mut text = format!("retry: {RETRY_MS}\n\n").into_bytes();
-    for change in &list.changes {
+    for change in changes {
         // JSON has no line breaks, which would divide the data.
         text.extend([b"event: change\ndata: ", &*serialised(change)?, b"\n\n"].concat());
     }
-    let stale = if list.stale { r#","stale":true"# } else { "" };
+    let stale = if stale { r#","stale":true"# } else { "" };
     // Some clients drop the id of a block without data. The event name hides it from handlers of `change` events.
-    text.extend(format!("event: position\nid: {token}\ndata: {{\"more\":{}{stale}}}\n\n", list.more).into_bytes());
+    text.extend(format!("event: position\nid: {token}\ndata: {{\"more\":{more}{stale}}}\n\n").into_bytes());
     Ok(text.into())
 }

@@ -3,7 +3,7 @@
 mod count;
 mod duplicates;
 mod export;
-mod feed;
+pub mod feed;
 mod history;
 mod list;
 mod records;

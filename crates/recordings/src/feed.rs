@@ -1,0 +1,135 @@
+//! The feed of a bucket: its uploads, deletions, purges and erasures, read from this region's change log.
+//!
+//! The log keeps what an erasure has removed for another day, so a recording is described as it is now.
+
+use crate::Recordings;
+use crate::error::{Error, Result};
+use crate::objects::Bucket;
+use crate::row::{Body, Row, Version};
+use crate::rows::Rows;
+use crate::types::{RecordingChange, RecordingChangeKind as Kind, RecordingChangeList};
+use api::Problem;
+use api::types::Who;
+use blobs::Id;
+use identity::Action;
+use machine::compat::since;
+use machine::control::erasure::Subject;
+use model::Tenant;
+use replica::control::OLD_NODES;
+use replica::release::Gate;
+use replication::stamp::SKEW_MS_MAX;
+use replication::{Header, Op, OpKind};
+use std::sync::Arc;
+use std::time::Duration;
+use store::records::Records;
+use store::types::Read;
+
+/// The handler of consumers.
+pub struct Feed {
+    pub recordings: Arc<Recordings>,
+    pub records: Arc<Records>,
+}
+
+/// A change that consumers are told of.
+#[derive(Debug, PartialEq)]
+struct Event {
+    kind: Kind,
+    id: Id,
+    /// The version that an upload or a deletion has added.
+    added: Option<Version>,
+}
+
+impl Feed {
+    /// Returns the changes after a position. Without one it returns none, and the position for those to come.
+    pub async fn follow(
+        &self,
+        who: &Who,
+        bucket: &Bucket,
+        token: Option<&str>,
+        (wait, limit): (Duration, usize),
+    ) -> Result<Read<RecordingChangeList>> {
+        let (topic, node) = (&*self.recordings, &*self.recordings.node);
+        if node.control().edition < since::BUCKET_FEEDS {
+            return Err(Problem::conflict(OLD_NODES).into());
+        }
+        let target = node.target_by(Tenant::bucket, who, Action::RecordRead, &bucket.tenant.name, &bucket.name).await?;
+        let has_rewrites = node.home().machine.has(crate::defects::REWRITE_ANNOUNCED);
+        let select = |header: &Header, ops: &[Op]| {
+            Some((header.clone(), event(ops).filter(|_| has_rewrites || !ops.iter().any(Row::is_rewrite))?))
+        };
+        let Read { value: (events, more), token } =
+            self.records.follow_log((who, &target), token, (wait, limit), select).await?;
+        let gate = Gate::open(node, who);
+        let bucket = topic.confirm(who, bucket).await?;
+        if bucket.id != target.table.id {
+            return Err(Error::NoSuchBucket);
+        }
+        let rows = topic.rows(&bucket, Action::RecordRead)?;
+        let stored = rows.get_all(&Vec::from_iter(events.iter().map(|(_, event)| event.id))).await?;
+        let views = events
+            .into_iter()
+            .zip(stored)
+            .map(|((header, event), now)| view(&rows, &header, event, now.map(|stored| stored.row)));
+        let changes: Vec<RecordingChange> = views.flatten().collect();
+        if !changes.is_empty() {
+            // As for a list, the entry has ids only.
+            let seen: Vec<String> = changes.iter().map(|change| format!("{}@{}", change.version, change.id)).collect();
+            let mut draft = topic.draft(who, audit::Action::RecordingList, &rows, "*");
+            draft.values = Some((None, serde_json::to_string(&seen).ok()));
+            node.record(bucket.tenant.id, draft).await?;
+        }
+        gate.confirm().await?;
+        Ok(Read { value: RecordingChangeList { changes, more }, token })
+    }
+}
+
+/// Returns what a write of rows has done to a version. A write concerns at most one.
+fn event(ops: &[Op]) -> Option<Event> {
+    ops.iter().find_map(|op| {
+        let id = Id::parse(&op.key)?;
+        let is_deletion = |op: &Op| matches!(op.kind, OpKind::Delete { .. });
+        let is_purge = || ops.iter().any(|other| is_deletion(other) && other.key == Row::subject_key(id, 0));
+        let (kind, added) = match Row::of_op(op) {
+            Some(Row::Version(version)) if version.content().is_some() => (Kind::Upload, Some(version)),
+            Some(Row::Version(version)) => (Kind::Deletion, Some(version)),
+            Some(Row::Erasing(version, _)) if version.body != Body::Deletion => (Kind::Erasure, None),
+            Some(Row::Discarded(_)) if is_purge() => (Kind::Purge, None),
+            None if is_deletion(op) && is_purge() => (Kind::Purge, None),
+            _ => return None,
+        };
+        Some(Event { kind, id, added })
+    })
+}
+
+/// Describes an event, given its version's present row. Returns `None` for the upload of a restricted version.
+fn view(rows: &Rows<'_>, header: &Header, event: Event, now: Option<Row>) -> Option<RecordingChange> {
+    let Event { kind, id, added } = event;
+    let changed_ms = header.hlc.wall_ms();
+    let (name, present) = match (added, now) {
+        (None, _) | (_, Some(Row::Erasing(..))) => (None, None),
+        (Some(added), _) if rows.restricts(&added) => return None,
+        (Some(added), Some(Row::Version(now))) => (Some(added.name), Some(now)),
+        (Some(added), _) => (Some(added.name).filter(|_| !has_erasure_since(rows, changed_ms)), None),
+    };
+    let content = present.as_ref().and_then(Version::content);
+    Some(RecordingChange {
+        id: format!("{}-{}", header.origin, header.sequence),
+        kind,
+        version: id.to_string(),
+        name,
+        size: content.map(|content| content.size),
+        content_type: content.and_then(|content| content.metadata.headers.get("content-type").cloned()),
+        metadata: content.map(|content| content.metadata.user.clone()),
+        region: rows.node.region_name(header.origin.region),
+        changed_ms,
+    })
+}
+
+/// Returns whether anything in the bucket was erased after a time. An erasure need not know the ids of all purged
+/// versions and markers that had its name.
+fn has_erasure_since(rows: &Rows<'_>, since_ms: u64) -> bool {
+    rows.node.control().erasures.values().any(|erasure| {
+        let is_of_bucket = matches!(&erasure.subject, Subject::Records(all) if all.contains_key(&rows.table));
+        erasure.tenant == rows.tenant.id && is_of_bucket && erasure.at_ms + SKEW_MS_MAX >= since_ms
+    })
+}
