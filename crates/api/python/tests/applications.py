@@ -185,6 +185,22 @@ class Typed(unittest.TestCase):
                 next(self.table.export())
         self.assertEqual(len(list(self.table.export())), 512)
 
+    def test_a_bulk_write_leaves_out_and_reports_what_is_refused(self) -> None:
+        records: list[Any] = [(f"k{at:03}", {"a_int": at, "a_text": "x" * 9000 * (at < len(KEYS))}) for at in range(250)]
+        records[7:10] = [("k007", {"a_int": "seven"}), (8, {"a_int": 8}), ("k009", {"a_float": math.nan})]
+        records += [("k249", {"a_int": -1}), ("large", {"a_text": "x" * 2_000_000})]
+        with self.assertRaises(holdfast.BulkError) as raised:
+            self.table.upsert_many(iter(records))
+        report = raised.exception.report
+        self.assertEqual(([one.index for one in report.refused], report.done), ([7, 8, 9, 251], 252))
+        self.assertEqual((len(report.keys), self.table.count(), self.table.count({"key": "k249"})), (248, 247, 1))
+        self.assertEqual([one.fields["a_int"] for one in self.table.find('key > "k247"')], [248, -1])
+        self.assertEqual(self.table.delete_many(["k007", "k000", "k001", "k000"]).keys, ["k000", "k001"])
+        keys = self.table.insert_many({"a_int": at} for at in range(3)).keys
+        self.assertEqual([self.table.lookup(keys)[key].fields["a_int"] for key in keys], [0, 1, 2])
+        with self.assertRaisesRegex(holdfast.BulkError, "stopped after 0 records: 404"):
+            self.cluster.table("acme", "absent").upsert_many({"a": {"a_int": 1}})
+
 
 class Tasks(unittest.IsolatedAsyncioTestCase):
     """Many tasks on one client."""

@@ -1,3 +1,4 @@
+import { Bucket } from "./bucket.js";
 import { Kinds } from "./kinds.js";
 import { type Answer, type Options } from "./request.js";
 import type { Input, Method, Output, Path, Schema } from "./routes.js";
@@ -41,10 +42,14 @@ export declare class Cluster {
     copy(): Cluster;
     /** The kinds of the fields of the tables that this client has used. */
     get kinds(): Kinds;
+    /** Whether large integers are read and written as numbers. */
+    get rounds(): boolean;
     /** Begins a session. `code` is the one-time code, if the user has a second factor. */
     login(login: string, password: string, code?: string): Promise<void>;
     /** Returns a tenant's table. `F` is the type of its fields. */
     table<F extends object = Fields>(tenant: string, name: string): Table<F>;
+    /** Returns a tenant's bucket of recordings. */
+    bucket(tenant: string, name: string): Bucket;
     tables(tenant: string): Promise<Schema<"TableList">>;
     /** Creates a table. Refused with the kind `conflict` if it exists. */
     createTable<F extends object = Fields>(tenant: string, table: Schema<"NewTable">, options?: Abortable): Promise<Table<F>>;

@@ -1,4 +1,5 @@
 // Access to a cluster: sessions, tables, transactions, SQL, and requests to any route.
+import { Bucket } from "./bucket.js";
 import { Delivery } from "./delivery.js";
 import { HoldfastError } from "./errors.js";
 import { Kinds, read } from "./kinds.js";
@@ -54,6 +55,10 @@ export class Cluster {
     get kinds() {
         return this.#kinds;
     }
+    /** Whether large integers are read and written as numbers. */
+    get rounds() {
+        return this.#rounds;
+    }
     /** Begins a session. `code` is the one-time code, if the user has a second factor. */
     async login(login, password, code) {
         this.token = undefined;
@@ -63,6 +68,10 @@ export class Cluster {
     /** Returns a tenant's table. `F` is the type of its fields. */
     table(tenant, name) {
         return new Table(this, tenant, name);
+    }
+    /** Returns a tenant's bucket of recordings. */
+    bucket(tenant, name) {
+        return new Bucket(this, tenant, name);
     }
     tables(tenant) {
         return this.request("GET", "/v1/tenants/{tenant}/tables", { path: { tenant } });

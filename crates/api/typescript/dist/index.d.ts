@@ -1,3 +1,5 @@
+export { Bucket, type RecordingChange } from "./bucket.js";
+export { BulkError, type Refusal, type Report } from "./bulk.js";
 export { Cluster, connect, type Settings } from "./cluster.js";
 export { HoldfastError, OutcomeUnknownError, UnavailableError } from "./errors.js";
 export type { Answer, Options } from "./request.js";

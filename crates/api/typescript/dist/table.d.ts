@@ -1,3 +1,4 @@
+import { type Many, type Report } from "./bulk.js";
 import type { Kinds } from "./kinds.js";
 import type { Answer, Options } from "./request.js";
 import type { Schema } from "./routes.js";
@@ -51,8 +52,9 @@ export interface Sent extends Options {
     /** Whether later writes of this client wait for the response. */
     ahead?: boolean;
 }
-interface Sender {
+export interface Sender {
     readonly kinds?: Kinds;
+    readonly rounds?: boolean;
     send<Body>(method: string, path: string, sent?: Sent): Promise<Answer<Body>>;
 }
 /** Values to write. A time may be a `Date`, a whole number a `bigint`, and bytes a `Uint8Array`. */
@@ -112,6 +114,12 @@ export declare class Table<F extends object = Fields> {
         if?: Filter;
     }, ...surplus: never[]): Promise<string>;
     delete(key: string, when?: Conditions, ...surplus: never[]): Promise<void>;
+    /** Creates any number of records with generated keys. Throws `BulkError` unless all are written. */
+    insertMany(records: Many<Written<F>>, options?: Abortable): Promise<Report>;
+    /** Does as `upsert` does for each key and its fields, in order. Throws `BulkError` unless all are written. */
+    upsertMany(records: Many<readonly [string, Written<F>]>, options?: Abortable): Promise<Report>;
+    /** Deletes those of these records that exist. Throws `BulkError` if one stays. */
+    deleteMany(keys: Many<string>, options?: Abortable): Promise<Report>;
     /** Yields the records that match, up to `limit`. A filter and an order need an index; `prefix` is that of the keys. */
     find(filter?: Filter, options?: Finding): AsyncGenerator<TableRecord<F>>;
     /** Returns a page of `find`, of up to 500 records. `after` is the `next` of the previous page. */

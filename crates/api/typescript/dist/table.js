@@ -1,14 +1,10 @@
 // A tenant's table: its records, changes and fields.
+import { writeAll } from "./bulk.js";
 import { HoldfastError } from "./errors.js";
-import { conditionText, filterText, keyText, only, segment } from "./values.js";
+import { FOLLOW, follow, positionOf, WAIT_SECONDS } from "./feed.js";
+import { conditionText, filterText, json, keyText, only, segment } from "./values.js";
 /** The time limit of a request that may read whole tables: enough for two nodes to try. */
 export const SCAN = { timeoutMs: 60_000 };
-/** The time that a node waits for changes. */
-const WAIT_SECONDS = 10;
-/** The limits of a follower's request. */
-const FOLLOW = { timeoutMs: 60_000, attemptMs: 15_000 };
-/** The number of changes that are recognised if they come again. */
-const KNOWN_MAX = 10_000;
 const PAGE_RECORDS = 500;
 /** The time after which an export reads its next page early. A node keeps the snapshot for a minute after each page. */
 const READ_AHEAD_MS = 15_000;
@@ -38,13 +34,16 @@ function unchanged(etag) {
         throw new RangeError("`etag` is empty: give the record's etag, or leave it out");
     return { "if-match": etag ? `"${etag}"` : "*" };
 }
-const positionOf = ({ headers }) => headers.get("holdfast-session") ?? "";
 /** A table. Methods throw `HoldfastError` if a request is refused; writes return the new etag. */
 export class Table {
     path;
     #cluster;
+    #tenant;
+    #name;
     constructor(cluster, tenant, name) {
         this.#cluster = cluster;
+        this.#tenant = tenant;
+        this.#name = name;
         this.path = `/v1/tenants/${segment(tenant)}/tables/${segment(name)}`;
     }
     /** Returns a record, or `null` if the table has none with this key. */
@@ -110,6 +109,18 @@ export class Table {
         const sent = { query: { if: conditionText(when.if) }, headers: unchanged(etag), signal };
         await this.#ask("DELETE", `/records/${segment(key)}`, sent);
     }
+    /** Creates any number of records with generated keys. Throws `BulkError` unless all are written. */
+    async insertMany(records, options = {}) {
+        return this.#bulk(records, (fields) => ({ op: "put", fields }), options);
+    }
+    /** Does as `upsert` does for each key and its fields, in order. Throws `BulkError` unless all are written. */
+    async upsertMany(records, options = {}) {
+        return this.#bulk(records, ([key, set]) => ({ op: "patch", key: keyText(key), set, create: true }), options);
+    }
+    /** Deletes those of these records that exist. Throws `BulkError` if one stays. */
+    async deleteMany(keys, options = {}) {
+        return this.#bulk(keys, (key) => ({ op: "delete", key: keyText(key), if_match: "*" }), options);
+    }
     /** Yields the records that match, up to `limit`. A filter and an order need an index; `prefix` is that of the keys. */
     find(filter, options = {}) {
         only(options, ...FINDING);
@@ -149,10 +160,19 @@ export class Table {
         only(options, ...LISTING, "filter", "images", "restrictions", "live", "limit", "onPosition");
         const { filter, signal, onPosition, ...rest } = options;
         const query = { ...rest, filter: filterText(filter), wait: WAIT_SECONDS };
-        const start = Promise.resolve(position ?? this.#position({ signal, ahead: true }));
-        // The loop gets the error, if it ever begins.
-        start.catch(() => { });
-        return this.#changes(start, { ...FOLLOW, query, signal }, onPosition);
+        let wasStale = false;
+        const request = async (headers) => {
+            const sent = { ...FOLLOW, query, signal, headers };
+            const answer = await this.#cluster.send("GET", `${this.path}/changes`, sent);
+            const { changes, stale = false } = answer.body;
+            const records = changes.flatMap((change) => [change.record ?? [], change.old ?? [], change.new ?? []].flat());
+            await this.#convert(records, sent);
+            if (stale && !wasStale)
+                console.warn(`a copy of ${this.path} may be wrong from here on: list its records again`);
+            wasStale = stale;
+            return answer;
+        };
+        return follow(position ?? this.#position({ signal, ahead: true }), request, onPosition);
     }
     describe() {
         return this.#ask("GET", "");
@@ -173,6 +193,25 @@ export class Table {
     }
     async #write(method, key, fields, sent) {
         return (await this.#ask(method, `/records/${segment(key)}`, this.#checked(fields, sent))).etag;
+    }
+    #bulk(items, operationOf, options) {
+        const { signal } = only(options, "signal");
+        if (typeof items !== "object" || !(Symbol.iterator in items || Symbol.asyncIterator in items)) {
+            throw new TypeError("give an array, a Map or an iterator; Object.entries() makes one of an object");
+        }
+        const { kinds, rounds } = this.#cluster;
+        const prepare = async (item) => {
+            const operation = operationOf(item);
+            const text = json({ ...operation, table: this.#name }, kinds?.typed, rounds);
+            await kinds?.check(this.#describer({ signal }), this.path, operation.fields ?? operation.set);
+            return { key: operation.key, text };
+        };
+        return writeAll(items, prepare, async (operations) => {
+            const body = new TextEncoder().encode(`{"operations":[${operations}]}`).buffer;
+            const sent = { ...SCAN, body, headers: { "content-type": "application/json" }, signal };
+            const path = `/v1/tenants/${segment(this.#tenant)}/transactions`;
+            return (await this.#cluster.send("POST", path, sent)).body.results;
+        });
     }
     #describer({ signal }) {
         return (path) => this.#cluster.send("GET", path, { signal });
@@ -225,31 +264,6 @@ export class Table {
             const ended = { ...RELEASE, node: page.node, query: { ...sent.query, end: true } };
             if (page.next)
                 await this.#page("/export", ended, page.next).catch(() => { });
-        }
-    }
-    async *#changes(start, sent, onPosition) {
-        const known = new Set();
-        let wasStale = false;
-        for (let at = await start;;) {
-            await onPosition?.(at);
-            const answer = await this.#cluster.send("GET", `${this.path}/changes`, {
-                ...sent,
-                headers: { "holdfast-session": at },
-            });
-            const { changes, stale = false } = answer.body;
-            await this.#convert(changes.flatMap((change) => [change.record ?? [], change.old ?? [], change.new ?? []].flat()), sent);
-            if (stale && !wasStale)
-                console.warn(`a copy of ${this.path} may be wrong from here on: list its records again`);
-            wasStale = stale;
-            for (const change of changes) {
-                if (known.has(change.id))
-                    continue;
-                known.add(change.id);
-                if (known.size > KNOWN_MAX)
-                    known.delete(known.values().next().value ?? "");
-                yield { ...change, position: change === changes.at(-1) ? positionOf(answer) : at };
-            }
-            at = positionOf(answer);
         }
     }
 }

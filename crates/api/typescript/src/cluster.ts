@@ -1,5 +1,6 @@
 // Access to a cluster: sessions, tables, transactions, SQL, and requests to any route.
 
+import { Bucket } from "./bucket.js";
 import { Delivery, type Route } from "./delivery.js";
 import { HoldfastError } from "./errors.js";
 import { Kinds, read } from "./kinds.js";
@@ -91,6 +92,11 @@ export class Cluster {
     return this.#kinds;
   }
 
+  /** Whether large integers are read and written as numbers. */
+  get rounds(): boolean {
+    return this.#rounds;
+  }
+
   /** Begins a session. `code` is the one-time code, if the user has a second factor. */
   async login(login: string, password: string, code?: string): Promise<void> {
     this.token = undefined;
@@ -101,6 +107,11 @@ export class Cluster {
   /** Returns a tenant's table. `F` is the type of its fields. */
   table<F extends object = Fields>(tenant: string, name: string): Table<F> {
     return new Table(this, tenant, name);
+  }
+
+  /** Returns a tenant's bucket of recordings. */
+  bucket(tenant: string, name: string): Bucket {
+    return new Bucket(this, tenant, name);
   }
 
   tables(tenant: string): Promise<Schema<"TableList">> {

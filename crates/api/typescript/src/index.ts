@@ -1,5 +1,7 @@
 // A client of Holdfast. It turns to another node or region when one does not respond, and reads its own writes.
 
+export { Bucket, type RecordingChange } from "./bucket.js";
+export { BulkError, type Refusal, type Report } from "./bulk.js";
 export { Cluster, connect, type Settings } from "./cluster.js";
 export { HoldfastError, OutcomeUnknownError, UnavailableError } from "./errors.js";
 export type { Answer, Options } from "./request.js";

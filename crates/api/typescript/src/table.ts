@@ -1,19 +1,15 @@
 // A tenant's table: its records, changes and fields.
 
+import { type Many, type Report, writeAll } from "./bulk.js";
 import { HoldfastError } from "./errors.js";
+import { FOLLOW, follow, positionOf, WAIT_SECONDS } from "./feed.js";
 import type { Kinds } from "./kinds.js";
 import type { Answer, Options } from "./request.js";
 import type { Schema } from "./routes.js";
-import { conditionText, type Filter, filterText, keyText, only, segment } from "./values.js";
+import { conditionText, type Filter, filterText, json, keyText, only, segment } from "./values.js";
 
 /** The time limit of a request that may read whole tables: enough for two nodes to try. */
 export const SCAN = { timeoutMs: 60_000 };
-/** The time that a node waits for changes. */
-const WAIT_SECONDS = 10;
-/** The limits of a follower's request. */
-const FOLLOW = { timeoutMs: 60_000, attemptMs: 15_000 };
-/** The number of changes that are recognised if they come again. */
-const KNOWN_MAX = 10_000;
 const PAGE_RECORDS = 500;
 /** The time after which an export reads its next page early. A node keeps the snapshot for a minute after each page. */
 const READ_AHEAD_MS = 15_000;
@@ -72,8 +68,9 @@ export interface Sent extends Options {
   ahead?: boolean;
 }
 
-interface Sender {
+export interface Sender {
   readonly kinds?: Kinds;
+  readonly rounds?: boolean;
   send<Body>(method: string, path: string, sent?: Sent): Promise<Answer<Body>>;
 }
 
@@ -133,15 +130,17 @@ function unchanged(etag?: string) {
   return { "if-match": etag ? `"${etag}"` : "*" };
 }
 
-const positionOf = ({ headers }: Answer) => headers.get("holdfast-session") ?? "";
-
 /** A table. Methods throw `HoldfastError` if a request is refused; writes return the new etag. */
 export class Table<F extends object = Fields> {
   readonly path: string;
   readonly #cluster: Sender;
+  readonly #tenant: string;
+  readonly #name: string;
 
   constructor(cluster: Sender, tenant: string, name: string) {
     this.#cluster = cluster;
+    this.#tenant = tenant;
+    this.#name = name;
     this.path = `/v1/tenants/${segment(tenant)}/tables/${segment(name)}`;
   }
 
@@ -221,6 +220,21 @@ export class Table<F extends object = Fields> {
     await this.#ask("DELETE", `/records/${segment(key)}`, sent);
   }
 
+  /** Creates any number of records with generated keys. Throws `BulkError` unless all are written. */
+  async insertMany(records: Many<Written<F>>, options: Abortable = {}): Promise<Report> {
+    return this.#bulk(records, (fields) => ({ op: "put", fields }), options);
+  }
+
+  /** Does as `upsert` does for each key and its fields, in order. Throws `BulkError` unless all are written. */
+  async upsertMany(records: Many<readonly [string, Written<F>]>, options: Abortable = {}): Promise<Report> {
+    return this.#bulk(records, ([key, set]) => ({ op: "patch", key: keyText(key), set, create: true }), options);
+  }
+
+  /** Deletes those of these records that exist. Throws `BulkError` if one stays. */
+  async deleteMany(keys: Many<string>, options: Abortable = {}): Promise<Report> {
+    return this.#bulk(keys, (key) => ({ op: "delete", key: keyText(key), if_match: "*" }), options);
+  }
+
   /** Yields the records that match, up to `limit`. A filter and an order need an index; `prefix` is that of the keys. */
   find(filter?: Filter, options: Finding = {}): AsyncGenerator<TableRecord<F>> {
     only(options, ...FINDING);
@@ -267,10 +281,19 @@ export class Table<F extends object = Fields> {
     only(options, ...LISTING, "filter", "images", "restrictions", "live", "limit", "onPosition");
     const { filter, signal, onPosition, ...rest } = options;
     const query = { ...rest, filter: filterText(filter), wait: WAIT_SECONDS };
-    const start = Promise.resolve(position ?? this.#position({ signal, ahead: true }));
-    // The loop gets the error, if it ever begins.
-    start.catch(() => {});
-    return this.#changes(start, { ...FOLLOW, query, signal }, onPosition);
+    let wasStale = false;
+    const request = async (headers: Record<string, string>) => {
+      type Body = { changes: Change<F>[]; stale?: boolean };
+      const sent = { ...FOLLOW, query, signal, headers };
+      const answer = await this.#cluster.send<Body>("GET", `${this.path}/changes`, sent);
+      const { changes, stale = false } = answer.body;
+      const records = changes.flatMap((change) => [change.record ?? [], change.old ?? [], change.new ?? []].flat());
+      await this.#convert(records, sent);
+      if (stale && !wasStale) console.warn(`a copy of ${this.path} may be wrong from here on: list its records again`);
+      wasStale = stale;
+      return answer;
+    };
+    return follow(position ?? this.#position({ signal, ahead: true }), request, onPosition);
   }
 
   describe(): Promise<Schema<"TableView">> {
@@ -299,6 +322,30 @@ export class Table<F extends object = Fields> {
 
   async #write(method: string, key: string, fields: object, sent: Sent): Promise<string> {
     return (await this.#ask<{ etag: string }>(method, `/records/${segment(key)}`, this.#checked(fields, sent))).etag;
+  }
+
+  #bulk<Item>(
+    items: Many<Item>,
+    operationOf: (item: Item) => { op: string; key?: string; fields?: object; set?: object },
+    options: Abortable,
+  ): Promise<Report> {
+    const { signal } = only(options, "signal");
+    if (typeof items !== "object" || !(Symbol.iterator in items || Symbol.asyncIterator in items)) {
+      throw new TypeError("give an array, a Map or an iterator; Object.entries() makes one of an object");
+    }
+    const { kinds, rounds } = this.#cluster;
+    const prepare = async (item: Item) => {
+      const operation = operationOf(item);
+      const text = json({ ...operation, table: this.#name }, kinds?.typed, rounds);
+      await kinds?.check(this.#describer({ signal }), this.path, operation.fields ?? operation.set);
+      return { key: operation.key, text };
+    };
+    return writeAll(items, prepare, async (operations) => {
+      const body = new TextEncoder().encode(`{"operations":[${operations}]}`).buffer;
+      const sent = { ...SCAN, body, headers: { "content-type": "application/json" }, signal };
+      const path = `/v1/tenants/${segment(this.#tenant)}/transactions`;
+      return (await this.#cluster.send<{ results: Schema<"OperationResult">[] }>("POST", path, sent)).body.results;
+    });
   }
 
   #describer({ signal }: Sent) {
@@ -354,37 +401,6 @@ export class Table<F extends object = Fields> {
     } finally {
       const ended = { ...RELEASE, node: page.node, query: { ...sent.query, end: true } };
       if (page.next) await this.#page("/export", ended, page.next).catch(() => {});
-    }
-  }
-
-  async *#changes(
-    start: Promise<string>,
-    sent: Sent,
-    onPosition: Following["onPosition"],
-  ): AsyncGenerator<Change<F>, never> {
-    type Body = { changes: Change<F>[]; stale?: boolean };
-    const known = new Set<string>();
-    let wasStale = false;
-    for (let at = await start; ; ) {
-      await onPosition?.(at);
-      const answer = await this.#cluster.send<Body>("GET", `${this.path}/changes`, {
-        ...sent,
-        headers: { "holdfast-session": at },
-      });
-      const { changes, stale = false } = answer.body;
-      await this.#convert(
-        changes.flatMap((change) => [change.record ?? [], change.old ?? [], change.new ?? []].flat()),
-        sent,
-      );
-      if (stale && !wasStale) console.warn(`a copy of ${this.path} may be wrong from here on: list its records again`);
-      wasStale = stale;
-      for (const change of changes) {
-        if (known.has(change.id)) continue;
-        known.add(change.id);
-        if (known.size > KNOWN_MAX) known.delete(known.values().next().value ?? "");
-        yield { ...change, position: change === changes.at(-1) ? positionOf(answer) : at };
-      }
-      at = positionOf(answer);
     }
   }
 }

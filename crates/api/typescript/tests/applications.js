@@ -145,3 +145,20 @@ test("a time in seconds is refused by a typed client, and another one warns once
   await assert.rejects(typed.transact("acme", [{ op: "patch", table: name, key: "x", set }]), /looks like seconds/);
   await table.insert({ a_int: set.a_time, a_time: set.a_time * 1000 });
 });
+
+test("a bulk write leaves out and reports what is refused", async () => {
+  const many = await cluster.createTable("acme", { name: `${name}-many`, fields });
+  const key = (at) => `k${String(at).padStart(3, "0")}`;
+  const records = Array.from({ length: 250 }, (_, at) => [key(at), { a_int: at, a_text: "ä".repeat(at < 40 && 9000) }]);
+  records.splice(7, 3, ["k007", { a_int: "seven" }], [null, { a_int: 8 }], ["k009", { a_float: NaN }]);
+  records.push(["k249", { a_int: LARGE }], ["large", { a_text: "x".repeat(2_000_000) }]);
+  const { report } = await many.upsertMany(records.values()).catch((error) => error);
+  assert.deepEqual([report.refused.map(({ index }) => index), report.done], [[7, 8, 9, 251], 252]);
+  assert.deepEqual([report.keys.length, await many.count(), await many.count({ key: "k249" })], [248, 247, 1]);
+  const last = (await many.page('key > "k247"')).records.map((record) => record.fields.a_int);
+  assert.deepEqual(last, [248, LARGE]);
+  assert.deepEqual((await many.deleteMany(["k007", "k000", "k001", "k000"])).keys, ["k000", "k001"]);
+  const { keys } = await many.insertMany([{ a_int: 0 }, { a_int: 1 }]);
+  assert.equal((await many.get(keys[1])).fields.a_int, 1);
+  await assert.rejects(cluster.table("acme", "absent").deleteMany(["a"]), /stopped after 0 records: 404/);
+});

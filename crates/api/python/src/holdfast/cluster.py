@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 from urllib.parse import urlencode
 
 from holdfast import blocking, kinds
+from holdfast.bucket import AsyncBucket, Bucket
 from holdfast.connections import Blocking, Connection, Message, Pool, Streams
 from holdfast.delivery import IDEMPOTENCY_KEY, Delivery, is_read, takes_key
 from holdfast.errors import Answer, HoldfastError, OutcomeUnknownError, UnavailableError
@@ -114,6 +115,10 @@ class AsyncCluster:
     def table(self, tenant: str, name: str) -> AsyncTable:
         """Return a tenant's table."""
         return AsyncTable(self, tenant, name)
+
+    def bucket(self, tenant: str, name: str) -> AsyncBucket:
+        """Return a tenant's bucket of recordings."""
+        return AsyncBucket(self, tenant, name)
 
     async def tables(self, tenant: str) -> TableList:
         """Return the descriptions of a tenant's tables."""
@@ -265,6 +270,10 @@ class Cluster:
     def table(self, tenant: str, name: str) -> Table:
         """Return a tenant's table."""
         return Table(self, tenant, name)
+
+    def bucket(self, tenant: str, name: str) -> Bucket:
+        """Return a tenant's bucket of recordings."""
+        return Bucket(self, tenant, name)
 
     login = blocking.call(AsyncCluster.login)
     tables = blocking.call(AsyncCluster.tables)

@@ -3,38 +3,31 @@
 from __future__ import annotations
 
 import contextlib
-import inspect
 import logging
 import math
 import os
 import time
 from collections import deque
+from collections.abc import Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 
-from holdfast import blocking
-from holdfast.errors import HoldfastError
+from holdfast import blocking, feed
+from holdfast.bulk import Bulk, Operation, Report
+from holdfast.errors import Answer, HoldfastError
 from holdfast.values import Filter, Key, Value, filter_text, segment, where
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 
     from holdfast.cluster import AsyncCluster, Cluster
     from holdfast.schema import TableChanges, TableView
 
 __all__ = ["SCAN_SECONDS", "AsyncTable", "Change", "Page", "Record", "Table", "Value", "where"]
 
-WAIT_SECONDS = 10
-"""The time that a node waits for changes."""
-ANSWER_SECONDS = 15
-"""The time in which it must have answered then."""
-GIVE_UP_SECONDS = 60
-"""The time after which a follower says that no node answers."""
 SCAN_SECONDS = 60
 """The time limit of a request that may read whole tables: enough for two nodes to try."""
-KNOWN_MAX = 10_000
-"""The number of changes that are recognised if they come again."""
 PAGE_RECORDS = 500
 READ_AHEAD_SECONDS = 15
 """The time after which an export reads its next page early. A node keeps the snapshot for a minute after each page."""
@@ -180,6 +173,21 @@ class AsyncTable:
         """Delete a record."""
         await self.cluster.request("DELETE", self._record(key), query=_condition(only_if), headers=_unchanged(etag))
 
+    async def insert_many(self, records: Iterable[Mapping[str, object]]) -> Report:
+        """Create any number of records with generated keys. Raise `BulkError` unless all are written."""
+        return await self._bulk({"op": "put", "fields": fields} for fields in records)
+
+    async def upsert_many(
+        self, records: Mapping[Any, Mapping[str, object]] | Iterable[tuple[Key, Mapping[str, object]]]
+    ) -> Report:
+        """Do as `upsert` does for each key and its fields, in order. Raise `BulkError` unless all are written."""
+        pairs = records.items() if isinstance(records, Mapping) else records
+        return await self._bulk({"op": "patch", "key": key, "set": fields, "create": True} for key, fields in pairs)
+
+    async def delete_many(self, keys: Iterable[Key]) -> Report:
+        """Delete those of these records that exist. Raise `BulkError` if one stays."""
+        return await self._bulk({"op": "delete", "key": key, "if_match": "*"} for key in _texts("keys", keys))
+
     def find(
         self,
         conditions: Filter = None,
@@ -288,6 +296,14 @@ class AsyncTable:
         answer = await self.cluster.request(method, path, query=query, body=body, headers=headers)
         return str(answer.body["etag"])
 
+    async def _bulk(self, operations: Iterable[Operation]) -> Report:
+        async def send(batch: list[Operation]) -> list[dict[str, Any]]:
+            path, seconds = f"/v1/tenants/{segment(self.tenant)}/transactions", max(self.cluster.seconds, SCAN_SECONDS)
+            body = {"operations": [{"table": self.name, **one} for one in batch]}
+            return list((await self.cluster.request("POST", path, body=body, seconds=seconds)).body["results"])
+
+        return await Bulk(self._check, send).run(operations)
+
     async def _check(self, fields: object) -> None:
         await self.cluster.kinds.check(self.path, fields, typed=self.cluster.typed)
 
@@ -338,31 +354,20 @@ class AsyncTable:
         options: Mapping[str, object],
         on_position: Callable[[str], object] | None,
     ) -> AsyncGenerator[Change, None]:
-        known: dict[str, None] = {}
-        at, was_stale = await start() if callable(start) else start, False
-        while True:
-            if on_position and inspect.isawaitable(kept := on_position(at)):
-                await kept
-            answer = await self.cluster.request(
-                "GET",
-                f"{self.path}/changes",
-                query={"wait": WAIT_SECONDS, "filter": filter_text(conditions), **options},
-                headers={"holdfast-session": at},
-                seconds=GIVE_UP_SECONDS,
-                attempt_seconds=ANSWER_SECONDS,
-            )
-            changes, after = answer.body["changes"], answer.headers["holdfast-session"]
+        was_stale = False
+
+        async def request(**sent: Any) -> Answer:  # noqa: ANN401
+            nonlocal was_stale
+            answer = await self.cluster.request("GET", f"{self.path}/changes", **sent)
+            changes = answer.body["changes"]
             await self._convert([item[name] for item in changes for name in ("record", "old", "new") if item.get(name)])
             if answer.body.get("stale") and not was_stale:
                 LOG.warning("a copy of %s may be wrong from here on: list its records again", self.path)
             was_stale = answer.body.get("stale", False)
-            for item in changes:
-                if item["id"] not in known:
-                    known[item["id"]] = None
-                    if len(known) > KNOWN_MAX:
-                        del known[next(iter(known))]
-                    yield Change.read(item, after if item is changes[-1] else at)
-            at = after
+            return answer
+
+        async for item, at in feed.follow(request, {"filter": filter_text(conditions), **options}, start, on_position):
+            yield Change.read(item, at)
 
 
 @dataclass(frozen=True)
@@ -391,6 +396,9 @@ class Table:
     update = blocking.call(AsyncTable.update)
     upsert = blocking.call(AsyncTable.upsert)
     delete = blocking.call(AsyncTable.delete)
+    insert_many = blocking.call(AsyncTable.insert_many)
+    upsert_many = blocking.call(AsyncTable.upsert_many)
+    delete_many = blocking.call(AsyncTable.delete_many)
     page = blocking.call(AsyncTable.page)
     find = blocking.iterate(AsyncTable.find)
     export = blocking.iterate(AsyncTable.export)
@@ -402,7 +410,7 @@ class Table:
     drop = blocking.call(AsyncTable.drop)
 
 
-def _texts(name: str, texts: Sequence[T]) -> list[T]:
+def _texts(name: str, texts: Iterable[T]) -> list[T]:
     if isinstance(texts, str | bytes):
         message = f"`{name}` must be a list: put a single one in brackets"
         raise TypeError(message)
