@@ -26,6 +26,8 @@ pub const PREFER: HeaderName = HeaderName::from_static("prefer");
 pub const PREFERENCE_APPLIED: HeaderName = HeaderName::from_static("preference-applied");
 /// The registered recipient for whom a read exports records.
 pub const RECIPIENT: HeaderName = HeaderName::from_static("holdfast-recipient");
+/// Marks a request that a node has made itself. The server removes it from those of clients.
+pub const INTERNAL: HeaderName = HeaderName::from_static("holdfast-internal");
 /// The value of [`RECIPIENT`] in an export that names none.
 pub const NO_RECIPIENT: &str = "-";
 pub(crate) const RECIPIENT_BYTES_MAX: usize = 128;

@@ -48,4 +48,4 @@ pub use proxy::Proxies;
 pub use proxy::{header::Header, protocol::Preamble, protocol::parse_preamble};
 pub use render::TYPE_BASE;
 pub use router::Routes;
-pub use server::{Profile, client_address, serve, serve_with};
+pub use server::{Admission, Profile, StreamListener, client_address, serve, serve_with};

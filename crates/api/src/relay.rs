@@ -97,6 +97,11 @@ impl RelayedRequest {
         Self { id, address, method: parts.method.to_string(), target, headers: pairs(&parts.headers), body }
     }
 
+    /// Returns the id of the request, which is random.
+    pub const fn id(&self) -> u128 {
+        self.id
+    }
+
     /// Serves the request with this node's router. Returns `None` if nothing was done, because the tenant is not here.
     pub async fn serve(self, mut router: Router) -> Option<RelayedResponse> {
         if !is_routed(&self.target) {
@@ -123,6 +128,16 @@ impl RelayedResponse {
     /// Returns the HTTP status.
     pub const fn status(&self) -> u16 {
         self.status
+    }
+
+    /// Returns the body, of which a sender may keep back a part.
+    pub const fn body_mut(&mut self) -> &mut Bytes {
+        &mut self.body
+    }
+
+    /// Returns the headers, to which a sender may add its own.
+    pub const fn headers_mut(&mut self) -> &mut Vec<(String, Vec<u8>)> {
+        &mut self.headers
     }
 }
 

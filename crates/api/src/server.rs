@@ -8,6 +8,7 @@ mod wire;
 
 use crate::gateway::Gateway;
 use crate::limit::{ACCEPT_PAUSE, SHUTDOWN_TIME_MAX, STALL_TIME_MAX};
+use crate::problem::Problem;
 use crate::proxy::Proxies;
 use axum::Router;
 use client::Clients;
@@ -89,6 +90,45 @@ pub async fn serve_with(
     if tokio::time::timeout(profile.drain, drained).await.is_err() {
         tracing::warn!(connections = connections.len(), "requests in flight were aborted");
         connections.shutdown().await;
+    }
+}
+
+/// A listener for another protocol than HTTP, with the limits on connections and the trusted proxies of [`serve`].
+pub struct StreamListener {
+    listener: TcpListener,
+    clients: Arc<Clients>,
+}
+
+/// The place of a connection within the limits of its [`StreamListener`], released when dropped.
+pub struct Admission {
+    peer: IpAddr,
+    clients: Arc<Clients>,
+    permit: Option<Permit>,
+    _slot: Slot,
+}
+
+impl StreamListener {
+    /// Only `proxies` may report a client's address.
+    pub fn new(listener: TcpListener, proxies: Proxies) -> Self {
+        Self { listener, clients: Arc::new(Clients::new(proxies)) }
+    }
+
+    /// Waits for the next connection that the limits allow.
+    pub async fn accept(&self) -> (TcpStream, Admission) {
+        let (stream, peer, slot, permit) = accept(&self.listener, &self.clients).await;
+        (stream, Admission { peer, clients: Arc::clone(&self.clients), permit, _slot: slot })
+    }
+}
+
+impl Admission {
+    /// Reads a trusted proxy's PROXY protocol header. Returns the client's address or the reason why it has none, and
+    /// `None` if the connection must be closed. The caller limits the time.
+    pub async fn client(&mut self, stream: &mut TcpStream) -> Option<Result<IpAddr, Problem>> {
+        let (sender, permit) = self.clients.sender(self.peer, stream).await?;
+        self.permit = permit.or(self.permit.take());
+        let mut request = http::Request::new(());
+        sender.identify(&mut request);
+        Some(client_address(request.extensions()))
     }
 }
 

@@ -3,6 +3,10 @@
 //! The node sends the [`Query`], and from then on only responds to the program's [`Request`]s. The program has no
 //! other way to records, so it gets no more than the caller may see. Both are of one version: nothing here is stored.
 
+pub mod array;
+pub mod port;
+pub mod types;
+
 use crate::codec::{decode, encode};
 use crate::index::Compare;
 use crate::{FieldKind, Value};
@@ -16,7 +20,7 @@ pub const ARGUMENT: &str = "tables";
 /// The exit status of a program whose time is over.
 pub const TIMEOUT_STATUS: i32 = 124;
 /// The size limit of a message, in bytes.
-const FRAME_BYTES_MAX: usize = 64 << 20;
+const FRAME_BYTES_MAX: usize = 2 * port::RESULT_BYTES_MAX;
 
 /// The meaning of the expressions in which releases differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -50,16 +54,20 @@ pub struct Query {
     /// The result ends after this many rows, or before the row with which its values exceed `result_bytes_max`.
     pub rows_max: usize,
     pub result_bytes_max: usize,
+    /// Set for a query from PostgreSQL's port, whose result is never cut.
+    pub session: Option<port::Session>,
 }
 
 /// A message of the program.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub enum Request {
+    /// May precede the names. The node responds with a [`port::CatalogTable`] for each table that the caller may read.
+    Catalog,
     /// Names the tables of the query. The node responds with a [`Schema`] for each.
     Tables(Vec<String>),
     /// The node responds with a [`Batch`], and then with a frame of its [cells](crate::cells).
     Rows(Scan),
-    /// The last message.
+    /// The last message. A frame with the cells of [`Answer::texts`] follows it, if there are any.
     Done(Result<Answer, Failure>),
 }
 
@@ -107,6 +115,8 @@ pub struct Answer {
     pub is_truncated: bool,
     /// The number of one table's records whose values a row can have.
     pub records_per_row: usize,
+    /// Takes the place of the columns and rows for PostgreSQL's port.
+    pub texts: Option<port::TextResult>,
 }
 
 /// The reason why a query has no result.

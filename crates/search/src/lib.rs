@@ -104,7 +104,17 @@ async fn run_sql(
 fn environment(table: EventsTable, dialect: Dialect, rows_max: usize) -> Environment<'static> {
     let tables = [("events".to_owned(), Arc::new(table) as _)].into();
     let zone = "UTC".parse().expect("the zones are built in");
-    Environment { tables, parameters: &[], dialect, zone, rows_max, lower_case: &row::BLOOM }
+    Environment {
+        tables,
+        parameters: &[],
+        dialect,
+        zone,
+        rows_max,
+        lower_case: &row::BLOOM,
+        session: None,
+        constants: Vec::new(),
+        inferred: Default::default(),
+    }
 }
 
 async fn plan_sql(

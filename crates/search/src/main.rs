@@ -7,6 +7,7 @@
 use archive::ArchiveError;
 use archive::question::{Ask, Limits, Progress};
 use archive::searcher::{Counts, Message, PROGRESS_INTERVAL, Work, read_line, write_line};
+use model::sql::port::CatalogTable;
 use model::sql::{self, Batch, Query, Request, Scan, Schema};
 use parking_lot::Mutex;
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getppid, set_dumpable_behavior, setrlimit};
@@ -92,7 +93,11 @@ fn serve_tables() -> io::Result<()> {
     exit_after(query.time);
     exit_with_node();
     let node: Arc<dyn Node> = Arc::new(Pipes);
-    sql::send(&mut io::stdout(), &Request::Done(search::tables::run(&query, &node)))
+    let mut result = search::tables::run(&query, &node);
+    let cells =
+        result.as_mut().ok().and_then(|answer| answer.texts.as_mut()).map(|texts| std::mem::take(&mut texts.cells));
+    sql::send(&mut io::stdout(), &Request::Done(result))?;
+    cells.map_or(Ok(()), |cells| sql::write_frame(&mut io::stdout(), &cells))
 }
 
 /// The node at the other end of standard input and output.
@@ -100,6 +105,11 @@ fn serve_tables() -> io::Result<()> {
 struct Pipes;
 
 impl Node for Pipes {
+    fn catalog(&self) -> io::Result<Vec<CatalogTable>> {
+        sql::send(&mut io::stdout(), &Request::Catalog)?;
+        sql::receive(&mut io::stdin())
+    }
+
     fn tables(&self, names: Vec<String>) -> io::Result<Vec<Schema>> {
         sql::send(&mut io::stdout(), &Request::Tables(names))?;
         sql::receive(&mut io::stdin())

@@ -204,7 +204,6 @@ fn no_trick_of_sql_reaches_another_tenant() {
         "SELECT * FROM range(1, 10)".into(),
         "SELECT repeat('x', 1000000000) FROM events".into(),
         "SELECT lpad('x', 2000000000) FROM events".into(),
-        "SELECT array_agg(raw) FROM events".into(),
         "WITH RECURSIVE r AS (SELECT 1 AS n UNION ALL SELECT n + 1 FROM r) SELECT * FROM r".into(),
         "".into(),
         "nonsense".into(),

@@ -1,6 +1,7 @@
 //! A client connection: the TLS handshake, HTTP/1 or HTTP/2, and a graceful close when it is idle or the node stops.
 
 use crate::gateway::Gateway;
+use crate::headers::INTERNAL;
 use crate::limit::{
     GRACE_TIME_MAX, HANDSHAKE_TIME_MAX, HEADER_BYTES_MAX, HEADER_TIME_MAX, IDLE_TIME_MAX, LINGER_TIME_MAX, STREAMS_MAX,
 };
@@ -165,6 +166,7 @@ impl Handler {
         let _in_flight = self.activity.begin_request();
         self.clients.warn_if_unlisted(&self.sender, request.headers());
         let _permit = self.sender.identify(&mut request);
+        request.headers_mut().remove(INTERNAL);
         let is_h2 = request.version() == http::Version::HTTP_2;
         // `drain` discards the part of the body that the route leaves unread; `is_read` is false if that fails.
         let drain = Drain::default();

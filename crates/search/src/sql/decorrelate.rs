@@ -93,7 +93,9 @@ impl<'a> Domain<'a> {
         let plan = match node {
             LogicalPlan::Projection(_) => plan::project(input, [exprs, keys.clone()].concat()),
             LogicalPlan::Sort(_) => node.with_new_exprs(exprs, vec![input]),
-            LogicalPlan::Unnest(unnest) => plan::unnest(input, unnest.exec_columns[0].name()),
+            LogicalPlan::Unnest(unnest) => {
+                plan::unnest(input, &unnest.exec_columns.iter().map(|one| one.name.clone()).collect::<Vec<_>>())
+            }
             LogicalPlan::Window(_) => self.window(input, exprs, &keys),
             _ => internal_err!("the binder builds no other operator"),
         };

@@ -3,6 +3,8 @@
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::catalog::TableProvider;
 use model::sql::Dialect;
+use model::sql::port::Session;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,4 +17,10 @@ pub(crate) struct Environment<'a> {
     pub(crate) rows_max: usize,
     /// The columns that are stored in lower case. `WHERE` ignores the case of constants beside them.
     pub(crate) lower_case: &'a [&'a str],
+    /// Set for a query from PostgreSQL's port, which also has the catalog.
+    pub(crate) session: Option<&'a Session>,
+    /// The texts that the catalog's functions know by name.
+    pub(crate) constants: Vec<(&'static str, String)>,
+    /// The types that their places suggest for parameters without one, by position. The binder fills it.
+    pub(crate) inferred: Mutex<BTreeMap<usize, u32>>,
 }

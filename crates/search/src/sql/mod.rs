@@ -5,17 +5,20 @@
 //! expressions and subqueries give other answers, and must stay out.
 
 mod bind;
+pub(crate) mod catalog;
 mod decorrelate;
 mod distinct_sum;
 mod environment;
 mod generated;
 mod guard;
 mod optimise;
+mod order_text;
 mod output;
 mod packing;
 mod parse;
 mod plan;
 mod prune;
+mod recursion;
 pub(crate) mod refusal;
 mod scalar;
 mod shared;
@@ -28,11 +31,12 @@ use datafusion::execution::SessionStateBuilder;
 use datafusion::logical_expr::LogicalPlanBuilder;
 use datafusion::prelude::DataFrame;
 use datafusion::sql::sqlparser::ast::Query;
+use model::sql::types;
 
 pub(crate) use environment::Environment;
 pub(crate) use guard::conjunction;
 pub(crate) use parse::{parse, table_names};
-pub(crate) use term::{JSON, Kind, SCALE};
+pub(crate) use term::{JSON, KEY, Kind, SCALE};
 
 /// Checks the names and types of a query, and runs nothing.
 pub(crate) fn check(query: &Query, environment: &Environment<'_>) -> Result<()> {
@@ -44,6 +48,10 @@ pub(crate) struct Planned {
     pub(crate) frame: DataFrame,
     /// The names of its columns, which need not be distinct.
     pub(crate) names: Vec<String>,
+    /// PostgreSQL's types for them.
+    pub(crate) types: Vec<u32>,
+    /// The types of the parameters, for a query from the port.
+    pub(crate) parameter_types: Vec<u32>,
     pub(crate) records_per_row: usize,
 }
 
@@ -54,10 +62,25 @@ pub(crate) async fn plan(
 ) -> Result<Planned> {
     let relation = bind::bind(query, environment)?;
     let names = output::names(query, &relation, environment);
+    let types = relation.attributes.iter().map(|one| one.term.oid()).collect();
     let session = optimise::session(session);
-    let plan = output::convert(relation, environment)?;
+    let mut plan = output::convert(relation, environment)?;
     let records_per_row = packing::records_per_row(&plan);
-    let plan = shared::run(plan, &session).await?;
-    let plan = LogicalPlanBuilder::new(plan).limit(0, Some(environment.rows_max))?.build()?;
-    Ok(Planned { frame: DataFrame::new(session, optimise::rewrite(plan)?), names, records_per_row })
+    if !environment.session.is_some_and(|session| session.is_described_only) {
+        let limited =
+            LogicalPlanBuilder::new(shared::run(plan, &session).await?).limit(0, Some(environment.rows_max))?;
+        plan = optimise::rewrite(limited.build()?)?;
+    }
+    let parameter_types = parameter_types(environment);
+    Ok(Planned { frame: DataFrame::new(session, plan), names, types, parameter_types, records_per_row })
+}
+
+fn parameter_types(environment: &Environment<'_>) -> Vec<u32> {
+    let inferred = environment.inferred.lock();
+    let declared = environment.session.iter().flat_map(|session| &session.parameter_types);
+    let resolve = |(position, oid): (usize, &u32)| match *oid {
+        types::UNSPECIFIED => inferred.get(&position).copied().unwrap_or(types::TEXT),
+        oid => oid,
+    };
+    declared.enumerate().map(resolve).collect()
 }

@@ -1,14 +1,31 @@
 //! The number of a table's records whose values one row of a result can have, for the rules about bulk reads.
 //!
 //! Each total, window function and repeated use of a table can bring the values of another record into a row.
+//! `string_agg`, `array_agg` and a recursion can bring those of all records.
 
+use super::scalar::Kernel;
+use super::{plan, recursion};
 use datafusion::common::JoinType;
-use datafusion::logical_expr::LogicalPlan;
+use datafusion::common::tree_node::TreeNode as _;
+use datafusion::logical_expr::{Expr, LogicalPlan};
 use std::collections::BTreeMap;
 
 /// Returns the number for the table that has the highest.
 pub(super) fn records_per_row(plan: &LogicalPlan) -> usize {
+    if plan.exists(|node| Ok(collects(node))).unwrap_or(true) {
+        return usize::MAX;
+    }
     by_table(plan).into_values().max().unwrap_or(1)
+}
+
+fn collects(node: &LogicalPlan) -> bool {
+    let is_collection = |part: &Expr| {
+        Ok(Kernel::called(part).is_some_and(|(one, _)| ["array of", "string of"].contains(&one.names[0])))
+    };
+    match node {
+        LogicalPlan::TableScan(scan) => plan::label(scan.table_name.table()) == recursion::LABEL,
+        _ => node.expressions().iter().any(|expr| expr.exists(is_collection).unwrap_or(true)),
+    }
 }
 
 fn by_table(plan: &LogicalPlan) -> BTreeMap<&str, usize> {
@@ -17,7 +34,7 @@ fn by_table(plan: &LogicalPlan) -> BTreeMap<&str, usize> {
         LogicalPlan::Join(join) if matches!(join.join_type, JoinType::LeftSemi | JoinType::LeftAnti) => {
             return by_table(&join.left);
         }
-        LogicalPlan::Aggregate(groups) if !super::plan::picks_one_row(groups) => groups.aggr_expr.len().max(1),
+        LogicalPlan::Aggregate(groups) if !plan::picks_one_row(groups) => groups.aggr_expr.len().max(1),
         LogicalPlan::Window(window) => window.window_expr.len() + 1,
         _ => 1,
     };

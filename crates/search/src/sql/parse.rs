@@ -4,7 +4,9 @@ use super::refusal::{refusal, refuse};
 use datafusion::common::Result;
 use datafusion::sql::parser;
 use datafusion::sql::resolve::resolve_table_references;
-use datafusion::sql::sqlparser::ast::{Expr, Query, Statement, TableFactor, UnaryOperator, Visit as _, Visitor};
+use datafusion::sql::sqlparser::ast::{
+    Expr, ObjectName, Query, Statement, TableFactor, UnaryOperator, Visit, Visitor, visit_relations,
+};
 use datafusion::sql::sqlparser::dialect::{Dialect, GenericDialect, PostgreSqlDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword::{
     DAY, DISTINCT, FROM, HOUR, IN, INTERVAL, IS, LEADING, MINUTE, MONTH, NOT, SECOND, TRAILING, TRIM, YEAR,
@@ -12,12 +14,25 @@ use datafusion::sql::sqlparser::keywords::Keyword::{
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use std::any::TypeId;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-const QUALIFIED: &str = "name a table without its tenant or a schema";
+/// The schema of all stored tables.
+pub(super) const SCHEMA: &str = "public";
+const QUALIFIED: &str = "name a table without its tenant: all are in the schema public";
 
 pub(crate) fn parse(text: &str) -> Result<Box<Query>> {
-    let statements = statements(text).map_err(|error| match error {
+    parse_with(text, |tokens| tokens)
+}
+
+/// Lets `rewrite` change the tokens first.
+pub(super) fn parse_with(
+    text: &str,
+    rewrite: impl FnOnce(Vec<TokenWithSpan>) -> Vec<TokenWithSpan>,
+) -> Result<Box<Query>> {
+    let statements =
+        tokens(text).and_then(|all| Parser::new(&Grammar).with_tokens_with_locations(rewrite(all)).parse_statements());
+    let statements = statements.map_err(|error| match error {
         ParserError::RecursionLimitExceeded => refusal("the query is nested too deeply: name its parts in WITH"),
         ParserError::ParserError(why) if why.contains("found: -") => {
             refusal(format!("syntax error: {why}; a name with a hyphen needs double quotes, as in \"calls-restored\""))
@@ -37,15 +52,27 @@ pub(crate) fn parse(text: &str) -> Result<Box<Query>> {
     }
 }
 
-/// Returns the stored tables that a query names.
-pub(crate) fn table_names(query: &Query) -> Result<Vec<String>> {
+/// Returns the stored tables that a query names. A name without a schema may be one that `is_built_in`.
+pub(crate) fn table_names(query: &Query, is_built_in: impl Fn(&str) -> bool) -> Result<Vec<String>> {
     let mut functions = Functions(Vec::new());
     let _ = query.visit(&mut functions);
     let Ok((all, _)) = resolve_table_references(&statement(query), false) else { refuse!("{QUALIFIED}") };
-    if all.iter().any(|one| one.schema().is_some()) {
+    if all.iter().any(|one| one.catalog().is_some() || one.schema().is_some_and(|schema| schema != SCHEMA)) {
         refuse!("{QUALIFIED}");
     }
-    Ok(all.iter().map(|one| one.table().to_owned()).filter(|name| !functions.0.contains(name)).collect())
+    let is_other = |name: &str| is_built_in(name) || functions.0.iter().any(|function| function == name);
+    let stored = all.iter().filter(|one| one.schema().is_some() || !is_other(one.table()));
+    Ok(stored.map(|one| one.table().to_owned()).collect::<BTreeSet<_>>().into_iter().collect())
+}
+
+/// Returns how often a part of a query names a table without a schema.
+pub(super) fn uses(part: &impl Visit, name: &str) -> usize {
+    let mut count = 0;
+    let _ = visit_relations(part, |ObjectName(parts)| {
+        count += usize::from(matches!(&parts[..], [only] if only.as_ident().is_some_and(|one| one.value == name)));
+        ControlFlow::<()>::Continue(())
+    });
+    count
 }
 
 pub(super) fn statement(query: &Query) -> parser::Statement {
@@ -66,7 +93,7 @@ impl Visitor for Functions {
     }
 }
 
-fn statements(text: &str) -> Result<Vec<Statement>, ParserError> {
+fn tokens(text: &str) -> Result<Vec<TokenWithSpan>, ParserError> {
     let mut tokens: Vec<TokenWithSpan> = Vec::new();
     for mut one in Tokenizer::new(&Grammar, text).tokenize_with_location()? {
         match &mut one.token {
@@ -82,7 +109,7 @@ fn statements(text: &str) -> Result<Vec<Statement>, ParserError> {
         tokens.push(one);
     }
     check(&tokens).map_err(|advice| ParserError::ParserError(advice.into()))?;
-    Parser::new(&Grammar).with_tokens_with_locations(tokens).parse_statements()
+    Ok(tokens)
 }
 
 /// Refuses the sequences of which the library would drop a part, or take it for an alias.

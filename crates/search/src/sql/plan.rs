@@ -1,6 +1,6 @@
 //! Builds the engine's operators. Every column has a name of its own, so the engine resolves none.
 
-use datafusion::common::{JoinConstraint, JoinType, NullEquality, Result, UnnestOptions};
+use datafusion::common::{Column, JoinConstraint, JoinType, NullEquality, Result, UnnestOptions};
 use datafusion::logical_expr::expr::{AggregateFunction, WindowFunction};
 use datafusion::logical_expr::{
     Aggregate, Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Projection, SortExpr, Union, Unnest, Window,
@@ -127,8 +127,8 @@ pub(super) fn number(
     Ok((window(plan, vec![Expr::from(call).alias(&name)], names)?, ident(name)))
 }
 
-/// Repeats each row for each element of a list.
-pub(super) fn unnest(plan: LogicalPlan, name: &str) -> Result<LogicalPlan> {
+/// Repeats each row for each element of its longest list. The shorter ones give nulls.
+pub(super) fn unnest(plan: LogicalPlan, names: &[String]) -> Result<LogicalPlan> {
     let options = UnnestOptions::new().with_preserve_nulls(false);
-    Unnest::try_new(plan.into(), vec![datafusion::common::Column::from_name(name)], options).map(LogicalPlan::Unnest)
+    Unnest::try_new(plan.into(), names.iter().map(Column::from_name).collect(), options).map(LogicalPlan::Unnest)
 }

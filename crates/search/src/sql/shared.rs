@@ -2,11 +2,12 @@
 //! otherwise pick another of several rows that tie.
 
 use super::{optimise, plan};
+use datafusion::arrow::array::RecordBatch;
 use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
 use datafusion::common::{Result, TableReference};
 use datafusion::datasource::{MemTable, provider_as_source};
 use datafusion::execution::SessionState;
-use datafusion::execution::memory_pool::MemoryConsumer;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 use datafusion::prelude::DataFrame;
 use futures::TryStreamExt as _;
@@ -15,13 +16,9 @@ use std::sync::Arc;
 pub(super) async fn run(mut whole: LogicalPlan, session: &SessionState) -> Result<LogicalPlan> {
     let memory = MemoryConsumer::new("shared").register(&session.runtime_env().memory_pool);
     while let Some(part) = innermost(&whole)? {
-        let mut rows = DataFrame::new(session.clone(), optimise::rewrite(part.clone())?).execute_stream().await?;
-        let mut batches = Vec::new();
-        while let Some(batch) = rows.try_next().await? {
-            memory.try_grow(batch.get_array_memory_size())?;
-            batches.push(batch);
-        }
-        let table = provider_as_source(Arc::new(MemTable::try_new(rows.schema(), vec![batches])?));
+        let batches = collect(part.clone(), session, &memory).await?;
+        let schema = batches.first().map_or_else(|| Arc::clone(part.schema().inner()), RecordBatch::schema);
+        let table = provider_as_source(Arc::new(MemTable::try_new(schema, vec![batches])?));
         let scan = LogicalPlanBuilder::scan(TableReference::bare("shared"), table, None)?.build()?;
         let columns = scan.schema().columns().into_iter().map(|one| Expr::Column(one.clone()).alias(one.name));
         let stored = plan::project(scan, columns)?;
@@ -29,6 +26,21 @@ pub(super) async fn run(mut whole: LogicalPlan, session: &SessionState) -> Resul
         whole = whole.transform_down(replace)?.data;
     }
     Ok(whole)
+}
+
+/// Runs a plan, and counts its rows against the query's memory.
+pub(super) async fn collect(
+    plan: LogicalPlan,
+    session: &SessionState,
+    memory: &MemoryReservation,
+) -> Result<Vec<RecordBatch>> {
+    let mut rows = DataFrame::new(session.clone(), optimise::rewrite(plan)?).execute_stream().await?;
+    let mut batches = Vec::new();
+    while let Some(batch) = rows.try_next().await? {
+        memory.try_grow(batch.get_array_memory_size())?;
+        batches.push(batch);
+    }
+    Ok(batches)
 }
 
 fn innermost(whole: &LogicalPlan) -> Result<Option<LogicalPlan>> {

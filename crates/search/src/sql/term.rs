@@ -4,11 +4,34 @@ use datafusion::arrow::array::timezone::Tz;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Case, Expr, ident, lit};
+use model::sql::types;
 
 /// The number of digits that a numeric has after the point: those of a product of two fields.
 pub(crate) const SCALE: u8 = 36;
 /// The key in the metadata of a column of lists or maps.
 pub(crate) const JSON: &str = "json";
+/// The key in the metadata of the column that identifies a table's rows.
+pub(crate) const KEY: &str = "key";
+
+/// The first number of a type is the one that results have.
+const OIDS: [(Kind, u32); 16] = [
+    (Kind::Bool, types::BOOL),
+    (Kind::Int, types::INT4),
+    (Kind::Int, types::INT2),
+    (Kind::BigInt, types::INT8),
+    (Kind::BigInt, types::OID),
+    (Kind::Numeric, types::NUMERIC),
+    (Kind::Float, types::FLOAT8),
+    (Kind::Float, types::FLOAT4),
+    (Kind::Date, types::DATE),
+    (Kind::Local, types::TIMESTAMP),
+    (Kind::Instant, types::TIMESTAMPTZ),
+    (Kind::Time, types::TIME),
+    (Kind::Interval, types::INTERVAL),
+    (Kind::Bytes, types::BYTEA),
+    (Kind::Json, types::JSONB),
+    (Kind::Json, types::JSON),
+];
 
 /// A type. Among numbers and among points in time, an earlier one converts to a later one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -30,6 +53,8 @@ pub(crate) enum Kind {
     Text,
     Bytes,
     Json,
+    /// The texts of its elements as a list in JSON. Its style has their type.
+    Array,
     /// Lists on their way into or out of the engine's operators.
     Texts,
     Floats,
@@ -38,7 +63,7 @@ pub(crate) enum Kind {
 impl Kind {
     pub(crate) fn data_type(self) -> DataType {
         match self {
-            Self::Unknown | Self::Text | Self::Json => DataType::Utf8,
+            Self::Unknown | Self::Text | Self::Json | Self::Array => DataType::Utf8,
             Self::Bool => DataType::Boolean,
             Self::Int | Self::BigInt | Self::Time => DataType::Int64,
             Self::Numeric => DataType::Decimal256(76, SCALE as i8),
@@ -67,8 +92,18 @@ impl Kind {
             Self::Interval => "interval",
             Self::Bytes => "bytea",
             Self::Json => "jsonb",
-            Self::Texts | Self::Floats => "array",
+            Self::Array | Self::Texts | Self::Floats => "array",
         }
+    }
+
+    /// Returns PostgreSQL's number for a type that is no array.
+    pub(super) fn oid(self) -> u32 {
+        OIDS.iter().find(|(kind, _)| *kind == self).map_or(types::TEXT, |(_, oid)| *oid)
+    }
+
+    /// Returns the type of a parameter. A text takes the type of its place, however the client declares it.
+    pub(super) fn from_oid(oid: u32) -> Self {
+        OIDS.iter().find(|(_, known)| *known == oid).map_or(Self::Unknown, |(kind, _)| *kind)
     }
 
     pub(super) fn is_number(self) -> bool {
@@ -117,6 +152,10 @@ pub(super) struct Style {
     pub(super) has_nanos: bool,
     /// Whether the legacy dialect writes this time without an offset, in a result about events.
     pub(super) is_bare: bool,
+    /// The type of the elements of an array or a list, unless they are texts.
+    pub(super) element: Option<Kind>,
+    /// The position of the parameter that this value is.
+    pub(super) parameter: Option<usize>,
 }
 
 impl Style {
@@ -134,6 +173,8 @@ impl Style {
             is_stored_json: false,
             has_nanos: a.has_nanos || b.has_nanos,
             is_bare: a.is_bare && b.is_bare,
+            element: a.element.max(b.element),
+            parameter: None,
         };
         styles.reduce(both).unwrap_or_default()
     }
@@ -180,6 +221,30 @@ impl Term {
     pub(super) fn in_form(mut self, form: Form) -> Self {
         self.style.form = form;
         self
+    }
+
+    pub(super) fn with_elements(mut self, kind: Kind) -> Self {
+        self.style.element = Some(kind).filter(|kind| !matches!(kind, Kind::Unknown | Kind::Text));
+        self
+    }
+
+    pub(super) fn element(&self) -> Kind {
+        self.style.element.unwrap_or(Kind::Text)
+    }
+
+    /// Returns the type that PostgreSQL has for this value.
+    pub(super) fn postgresql_kind(&self) -> Kind {
+        match self.kind {
+            Kind::Text if self.style.form == Form::Json => Kind::Json,
+            Kind::Numeric if self.style.rounds_to_even => Kind::Float,
+            Kind::Unknown => Kind::Text,
+            kind => kind,
+        }
+    }
+
+    pub(super) fn oid(&self) -> u32 {
+        let array = types::find(self.element().oid()).filter(|_| self.kind == Kind::Array);
+        array.map_or(self.postgresql_kind().oid(), |element| element.array_oid)
     }
 
     pub(super) fn is_null(&self) -> bool {

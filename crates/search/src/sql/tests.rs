@@ -145,6 +145,7 @@ fn compare(script: &[&str], refusals: &[&str], mut agreed: impl FnMut(&Query, &A
                 memory_bytes: 256 << 20,
                 rows_max: 1 << 20,
                 result_bytes_max: usize::MAX,
+                session: None,
             };
             let answer = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| tables::run(&query, &node)));
             let verdict = match (&answer, &case.rows) {
@@ -170,8 +171,11 @@ fn compare(script: &[&str], refusals: &[&str], mut agreed: impl FnMut(&Query, &A
 
 fn binder_source() -> String {
     let files = std::fs::read_dir("src/sql/bind").unwrap().map(|file| file.unwrap().path());
-    // PostgreSQL cannot judge the legacy dialect.
-    files.filter(|path| !path.ends_with("legacy.rs")).map(|path| std::fs::read_to_string(path).unwrap()).collect()
+    // PostgreSQL cannot judge the legacy dialect, and has another catalog.
+    files
+        .filter(|path| !path.ends_with("legacy.rs") && !path.ends_with("catalog.rs"))
+        .map(|path| std::fs::read_to_string(path).unwrap())
+        .collect()
 }
 
 /// Returns the syntax and the functions that the binder's source names.

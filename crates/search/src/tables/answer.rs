@@ -1,13 +1,19 @@
-//! Runs a plan, and converts its rows to values of the types that fields have.
+//! Runs a plan, and converts its rows to values of the types that fields have, or to texts for PostgreSQL's port.
 
-use datafusion::arrow::array::ArrayRef;
+use crate::sql::Planned;
+use crate::sql::refusal::refuse;
+use datafusion::arrow::array::{Array as _, ArrayRef, AsArray as _, StringArray};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue};
 use datafusion::prelude::DataFrame;
 use futures::TryStreamExt as _;
+use model::sql::port::{Session, TextResult, put_cell};
 use model::sql::{Answer, Query};
 use model::{FieldKind, Value};
+
+/// PostgreSQL's limit too.
+const COLUMNS_MAX: usize = 1_664;
 
 pub(super) async fn collect(frame: DataFrame, names: Vec<String>, query: &Query) -> Result<Answer> {
     let mut stream = frame.execute_stream().await?;
@@ -28,6 +34,32 @@ pub(super) async fn collect(frame: DataFrame, names: Vec<String>, query: &Query)
         }
     }
     Ok(answer)
+}
+
+pub(super) async fn texts(planned: Planned, query: &Query, session: &Session) -> Result<TextResult> {
+    let Planned { frame, names, types, parameter_types, records_per_row: _ } = planned;
+    let mut result =
+        TextResult { columns: names.into_iter().zip(types).collect(), parameter_types, ..TextResult::default() };
+    if result.columns.len() > COLUMNS_MAX {
+        refuse!("the result has more than {COLUMNS_MAX} columns: select fewer");
+    } else if session.is_described_only {
+        return Ok(result);
+    }
+    let mut stream = frame.execute_stream().await?;
+    while let Some(batch) = stream.try_next().await? {
+        let columns: Vec<&StringArray> = batch.columns().iter().map(|column| column.as_string()).collect();
+        for row in 0..batch.num_rows() {
+            for column in &columns {
+                put_cell(&mut result.cells, column.is_valid(row).then(|| column.value(row).as_bytes()));
+            }
+            result.row_count += 1;
+            if result.row_count > query.rows_max || result.cells.len() > query.result_bytes_max {
+                let (rows, size) = (query.rows_max, query.result_bytes_max >> 20);
+                refuse!("the result has more than {rows} rows or {size} MiB: group them, or read a range at a time");
+            }
+        }
+    }
+    Ok(result)
 }
 
 fn kind_of(data_type: &DataType) -> FieldKind {

@@ -10,7 +10,8 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
-use crate::{session, sql};
+use crate::session;
+use crate::sql::{self, catalog};
 use archive::ArchiveError;
 use archive::question::Limits;
 use datafusion::arrow::array::timezone::Tz;
@@ -28,8 +29,13 @@ pub fn run(query: &Query, node: &Arc<dyn Node>) -> Result<Answer, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(|_| Failure::Memory)?;
     let session = session::builder(limits).map_err(|_| Failure::Memory)?;
     let answer = runtime.block_on(async {
-        let sql::Planned { frame, names, records_per_row } = plan(query, zone, node, session).await?;
-        Ok(Answer { records_per_row, ..answer::collect(frame, names, query).await? })
+        let planned = plan(query, zone, node, session).await?;
+        let records_per_row = planned.records_per_row;
+        let answer = match &query.session {
+            Some(session) => Answer { texts: Some(answer::texts(planned, query, session).await?), ..Answer::default() },
+            None => answer::collect(planned.frame, planned.names, query).await?,
+        };
+        Ok(Answer { records_per_row, ..answer })
     });
     answer.map_err(|error| match session::map_error(error, limits) {
         ArchiveError::Memory(_) => Failure::Memory,
@@ -44,20 +50,29 @@ pub(crate) async fn plan(
     node: &Arc<dyn Node>,
     session: SessionStateBuilder,
 ) -> Result<sql::Planned> {
-    let parsed = sql::parse(&query.sql)?;
-    let names = sql::table_names(&parsed)?;
+    let port = query.session.as_ref();
+    let (parsed, needs_catalog) = match port {
+        Some(_) => catalog::parse_query(&query.sql)?,
+        None => (sql::parse(&query.sql)?, false),
+    };
+    let names = sql::table_names(&parsed, |name| port.is_some() && catalog::has_table(name))?;
+    let listed = if needs_catalog { node.catalog()? } else { Vec::new() };
+    let base_tables = port.map(|port| catalog::base_tables(port, &listed)).transpose()?.unwrap_or_default();
     let schemas = node.tables(names.clone())?;
     let tables = (0..).zip(&schemas).map(|(number, one)| Arc::new(scan::Table::new(number, one, node.clone())) as _);
     let parameters = query.parameters.iter().map(|json| serde_json::from_str(json).map_err(std::io::Error::from));
     let parameters = &parameters.collect::<Result<Vec<_>, _>>()?;
     let environment = sql::Environment {
-        tables: names.into_iter().zip(tables).collect(),
+        tables: names.into_iter().zip(tables).chain(base_tables).collect(),
         parameters,
         dialect: query.dialect,
         zone,
         // One more row than wanted shows whether there are more.
         rows_max: query.rows_max + 1,
         lower_case: &[],
+        session: port,
+        constants: port.map(|port| catalog::constants(port, &listed)).unwrap_or_default(),
+        inferred: Default::default(),
     };
     sql::plan(&parsed, &environment, session).await
 }

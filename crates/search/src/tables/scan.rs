@@ -1,6 +1,7 @@
 //! A table whose rows the node sends on demand.
 
 use super::{columns, conditions};
+use crate::sql::KEY;
 use async_trait::async_trait;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{Field, Schema as ArrowSchema, SchemaRef};
@@ -16,12 +17,17 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
 };
+use model::sql::port::CatalogTable;
 use model::sql::{Batch, Scan, Schema};
 use std::sync::Arc;
 use std::{fmt, io};
 
 /// The node that has started the query.
 pub trait Node: fmt::Debug + Send + Sync {
+    /// Returns all tables that the caller may read.
+    fn catalog(&self) -> io::Result<Vec<CatalogTable>> {
+        Ok(Vec::new())
+    }
     /// Returns the schema of each table.
     fn tables(&self, names: Vec<String>) -> io::Result<Vec<Schema>>;
     /// Returns the next rows with their cells.
@@ -39,7 +45,8 @@ pub(super) struct Table {
 impl Table {
     pub(super) fn new(number: usize, schema: &Schema, node: Arc<dyn Node>) -> Self {
         let fields = schema.columns.iter().map(|(name, kind)| columns::field(name, *kind));
-        let fields: Vec<Field> = fields.collect();
+        let mut fields: Vec<Field> = fields.collect();
+        fields[0].metadata_mut().insert(KEY.to_owned(), String::new());
         Self { number, schema: Arc::new(ArrowSchema::new(fields)), size_rows: schema.size_rows, node }
     }
 }

@@ -54,6 +54,7 @@ fn query(sql: &str) -> Query {
         memory_bytes: 64 << 20,
         rows_max: 10,
         result_bytes_max: 1_000,
+        session: None,
     }
 }
 
@@ -83,6 +84,10 @@ fn an_answer_says_how_many_records_fit_into_a_row() {
         ("SELECT a.key || b.key FROM calls a JOIN calls b ON a.at < b.at", 2),
         // An upper bound: each subquery has a second total, which checks that it has one row.
         ("SELECT (SELECT min(key) FROM calls) || (SELECT max(key) FROM calls)", 4),
+        ("SELECT string_agg(key, '') FROM calls", usize::MAX),
+        ("SELECT ARRAY(SELECT secs FROM calls)", usize::MAX),
+        ("WITH RECURSIVE r (k) AS (SELECT '' UNION SELECT key FROM r, calls) SELECT * FROM r", usize::MAX),
+        ("SELECT percentile_disc(0.5) WITHIN GROUP (ORDER BY secs) FROM calls", 1),
     ] {
         assert_eq!(ask(&query(sql)).0.unwrap().records_per_row, expected, "{sql}");
     }
@@ -161,8 +166,17 @@ fn a_constant_beside_a_folded_text_is_folded_too() {
 #[test]
 fn a_refusal_says_what_to_write() {
     let mistakes = [
-        ("SELECT to_char(at, 'YYYY-MM-DD') FROM calls", "%Y-%m-%d"),
-        ("SELECT to_date('2026', 'YYYY')", "%Y-%m-%d"),
+        ("SELECT to_char(at, 'HH24 TZ') FROM calls", "write OF"),
+        ("SELECT to_char(secs, 'L999') FROM calls", "double quotes"),
+        ("SELECT to_date('2026 1', 'YYYY Q')", "%Y-%m-%d"),
+        ("SELECT key FROM calls WHERE unnest(tags) = 'vip'", "FROM calls, unnest(tags)"),
+        ("SELECT generate_series(1, 2000000)", "larger step"),
+        ("SELECT secs FROM (SELECT * FROM calls) t GROUP BY key", "must be in GROUP BY"),
+        ("SELECT string_agg(DISTINCT key, ',' ORDER BY secs) FROM calls", "its own value"),
+        ("SELECT array_length(tags, 1) FROM calls", "jsonb_array_length"),
+        ("SELECT * FROM acme.calls", "schema public"),
+        ("WITH RECURSIVE r (n) AS (SELECT 1 UNION SELECT n + 0.5 FROM r) SELECT * FROM r", "::numeric"),
+        ("WITH RECURSIVE r AS (SELECT * FROM calls), calls AS (SELECT 1) SELECT * FROM r", "put it earlier"),
         ("SELECT * FROM calls TABLESAMPLE SYSTEM (1)", "WHERE or LIMIT"),
         ("SELECT to_local_time(at) FROM calls", "AT TIME ZONE"),
         ("SELECT unaccent(key) FROM calls", "fold(x)"),

@@ -13,6 +13,7 @@ from postgres import server
 from queries import TABLES, Query, side
 
 QUERIES_OF_SEED = 100
+REPORTS_OF_SEED = 5
 ROWS = {"calls": 14, "notes": 7, "empty": 0}
 ZONES = ["UTC", "Europe/Berlin", "Europe/Berlin", "America/New_York", "Africa/Cairo", "Australia/Lord_Howe"]
 # Changes of the clock in these zones.
@@ -59,10 +60,11 @@ def run_seed(seed, psql):
         ]
         tables[name] = {"columns": [[column, KINDS[kind][0]] for column, kind in columns.items()], "rows": rows}
         script.append(f"CREATE TEMP TABLE {name} ({', '.join(f'{c} {KINDS[k][1]}' for c, k in columns.items())})")
+        script.append(f"ALTER TABLE {name} ADD PRIMARY KEY (key)")
         script += [f"INSERT INTO {name} VALUES ({', '.join(map(literal, kinds, row))})" for row in rows]
-    for _ in range(QUERIES_OF_SEED):
+    for at in range(QUERIES_OF_SEED + REPORTS_OF_SEED):
         query, zone = Query(draw), draw.choice(ZONES)
-        text, is_ordered = query.statement()
+        text, is_ordered = query.statement() if at < QUERIES_OF_SEED else query.report(seed * REPORTS_OF_SEED + at)
         while query.parameters and f"«${len(query.parameters)}¦" not in text:
             query.parameters.pop()
         cases.append({"sql": side(text, 0), "parameters": query.parameters, "zone": zone, "is_ordered": is_ordered})

@@ -264,6 +264,12 @@ class Query:
             text += self.order(kinds) + " " + self.fill(self.pick(*limits, "LIMIT «1, 3¦3 OFFSET 1»"), [], 0)
         return text
 
+    def report(self, number):
+        self.subqueries_left = 0
+        scope = [(f"t0.{name}", kind) for name, kind in TABLES["calls"].items()]
+        generic = self.pick("int", "text", "bool", "instant", "date")
+        return self.fill(FORMS["report"][number % len(FORMS["report"])], scope, 1, generic), False
+
     def statement(self):
         """Return the text, and whether its rows have an order."""
         scope = [(f"t0.{name}", kind) for name, kind in TABLES["calls"].items()]

@@ -4,13 +4,14 @@
 //! log gets the tables, fields and numbers of records, but never the text: no erasure could find a person in it.
 
 mod parallel;
+mod port;
 mod program;
 mod rows;
 
 use super::Records;
 use super::report::copy_target;
 use super::validity::Validity;
-use crate::types::{Read, ReadOptions, SQL_BYTES_MAX, SqlColumn, SqlQuery, SqlResult, ValueForm};
+use crate::types::{Read, ReadOptions, SQL_BYTES_MAX, SqlColumn, SqlQuery, SqlResult};
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Who;
@@ -41,6 +42,9 @@ const TABLES_MAX: usize = 16;
 /// The size of values that counts as one returned record, because a row can have the values of many.
 const RECORD_BYTES: usize = 64;
 
+/// The fields that a query has read, each with its table.
+type Fields = BTreeSet<(String, String)>;
+
 /// A row of a result.
 #[derive(Serialize)]
 struct Row(Vec<serde_json::Value>);
@@ -57,7 +61,6 @@ impl Records {
         self.locate_engine.get_or_init(|| locate);
     }
 
-    /// Runs a query. Its reads are audited also if it fails, because that tells something about the values.
     pub async fn sql(
         &self,
         who: &Who,
@@ -68,14 +71,40 @@ impl Records {
         let tenant = self.node.own_tenant(who, tenant).await?;
         self.node.resident(&tenant)?;
         let dialect = self.node.dialect(query.dialect);
-        let mut program = self.start_program(&tenant, with_limits(query, dialect)?).await?;
+        let tenant = &*tenant;
+        let release = |answer: Answer, fields: Fields| async move {
+            let row = |row: &Vec<model::Value>| Row(row.iter().map(|value| options.values.write(value)).collect());
+            let mut rows: Vec<Row> = answer.rows.iter().map(row).collect();
+            self.release_rows(who, tenant, fields, &mut rows).await?;
+            let columns = answer.columns.into_iter().map(|(name, kind)| SqlColumn { name, kind: kind.name().into() });
+            let rows = rows.into_iter().map(|row| row.0).collect();
+            Ok(SqlResult { columns: columns.collect(), rows, truncated: answer.is_truncated, dialect: Some(dialect) })
+        };
+        self.run_query(who, tenant, with_limits(query, dialect)?, options.token.as_deref(), release).await
+    }
+
+    /// Runs a query, and passes its result through `release`. Its reads are audited also if it fails, because that
+    /// tells something about the values.
+    async fn run_query<T, F: Future<Output = ApiResult<T>>>(
+        &self,
+        who: &Who,
+        tenant: &Tenant,
+        query: Query,
+        token: Option<&str>,
+        release: impl FnOnce(Answer, Fields) -> F,
+    ) -> ApiResult<Read<T>> {
+        let mut program = self.start_program(tenant, query).await?;
         let _stop = program.stop_on_drop();
-        let (names, mut program) = self.in_background(move || (program.tables(), program)).await?;
-        let mut readings = self.open_tables(who, &tenant.name, &names?).await?;
+        let (mut names, mut program) = self.in_background(move || (program.begin(), program)).await?;
+        if matches!(names, Ok(None)) {
+            let catalog = self.catalog(who, tenant).await?;
+            (names, program) = self.in_background(move || (program.send_catalog(&catalog), program)).await?;
+        }
+        let mut readings = self.open_tables(who, &tenant.name, &names?.ok_or_else(program::unexpected)?).await?;
         let tables: Vec<TableId> = readings.iter().map(|reading| reading.target.table.id).collect();
         let validity = Validity::of(&self.node, tenant.id, &tables);
         let resource = format!("tenants/{}/sql", tenant.name);
-        let reader = self.report_snapshot(who, &tenant, options.token.as_deref(), resource).await?;
+        let reader = self.report_snapshot(who, tenant, token, resource).await?;
         let token = self.sign(tenant.id, reader.vector())?;
         let source = |reading: &Reading<'_>| Source::new(copy_target(&reading.target));
         let mut sources: Vec<Source> = readings.iter().map(source).collect();
@@ -87,7 +116,7 @@ impl Records {
                 self.node.require_fields(target, false).await?;
                 // An error can quote values too, and is no export.
                 if self.node.recipient(who).is_none() || answer.is_err() {
-                    self.node.spend_budget(who, (&tenant, &target.table), fields, returned.min(*count)).await?;
+                    self.node.spend_budget(who, (tenant, &target.table), fields, returned.min(*count)).await?;
                 }
             }
             for reading in &mut readings {
@@ -100,7 +129,7 @@ impl Records {
                 return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
             }
             match answer {
-                Ok(answer) => self.release_answer(who, &tenant, &sources, answer, options.values).await.map(Ok),
+                Ok(answer) => release(answer, fields_read(&sources)).await.map(Ok),
                 Err(error) => Ok(Err(error)),
             }
         }
@@ -114,8 +143,7 @@ impl Records {
                 audited?;
             }
         }
-        let result = released??;
-        Ok(Read { value: SqlResult { dialect: Some(dialect), ..result }, token })
+        Ok(Read { value: released??, token })
     }
 
     async fn start_program(&self, tenant: &Tenant, query: Query) -> ApiResult<Program> {
@@ -164,39 +192,40 @@ impl Records {
         }
     }
 
-    /// Converts a result, and treats it as an export if it names a recipient or is longer than a page.
-    async fn release_answer(
+    /// Masks the rows of a result, and treats them as an export if they are for a recipient or longer than a page.
+    async fn release_rows<R: Exported>(
         &self,
         who: &Who,
         tenant: &Tenant,
-        sources: &[Source],
-        answer: Answer,
-        form: ValueForm,
-    ) -> ApiResult<SqlResult> {
-        if answer.rows.len() > PAGE_RECORDS_MAX {
+        fields: Fields,
+        rows: &mut [R],
+    ) -> ApiResult<()> {
+        if rows.len() > PAGE_RECORDS_MAX {
             self.node.require_recipient(who, tenant).await?;
         }
-        let row = |row: &Vec<model::Value>| Row(row.iter().map(|value| form.write(value)).collect());
-        let mut rows: Vec<Row> = answer.rows.iter().map(row).collect();
-        let mut fields = BTreeSet::new();
-        for source in sources {
-            fields.extend(source.fields.iter().map(|field| (source.target.table.name.clone(), field.clone())));
-        }
-        self.node.export(who, tenant, fields, &mut rows).await?;
-        let columns = answer.columns.into_iter().map(|(name, kind)| SqlColumn { name, kind: kind.name().into() });
-        let rows = rows.into_iter().map(|row| row.0).collect();
-        Ok(SqlResult { columns: columns.collect(), rows, truncated: answer.is_truncated, dialect: None })
+        self.node.export(who, tenant, fields, rows).await
     }
+}
+
+fn fields_read(sources: &[Source]) -> Fields {
+    let fields = sources.iter().flat_map(|source| source.fields.iter().map(|field| (&source.target.table.name, field)));
+    fields.map(|(table, field)| (table.clone(), field.clone())).collect()
 }
 
 /// Returns the number of records that a result or an error counts as.
 fn returned(answer: &ApiResult<Answer>) -> u64 {
     let count = match answer {
-        Ok(Answer { rows, records_per_row, .. }) => {
-            let size_bytes: usize = rows.iter().flatten().map(model::Value::size_bytes).sum();
+        Ok(Answer { rows, records_per_row, texts, .. }) => {
+            let (rows, size_bytes) = match texts {
+                Some(texts) => {
+                    let lengths_bytes = size_of::<u32>() * texts.row_count * texts.columns.len();
+                    (texts.row_count, texts.cells.len().saturating_sub(lengths_bytes))
+                }
+                None => (rows.len(), rows.iter().flatten().map(model::Value::size_bytes).sum()),
+            };
             // A result cannot show more records than it has bits.
-            let packed = rows.len().saturating_mul(*records_per_row).min(8 * size_bytes);
-            rows.len().max(packed).max(size_bytes.div_ceil(RECORD_BYTES))
+            let packed = rows.saturating_mul(*records_per_row).min(8 * size_bytes);
+            rows.max(packed).max(size_bytes.div_ceil(RECORD_BYTES))
         }
         // An error can quote a value that is made of one character of each record.
         Err(Problem::Invalid { violations }) => violations.iter().map(|one| one.message.len()).sum(),
@@ -226,6 +255,7 @@ fn with_limits(query: &SqlQuery, dialect: Dialect) -> ApiResult<Query> {
         memory_bytes: MEMORY_BYTES,
         rows_max: ROWS_MAX,
         result_bytes_max: RESULT_BYTES_MAX,
+        session: None,
     })
 }
 

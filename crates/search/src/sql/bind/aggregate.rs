@@ -52,6 +52,7 @@ impl Binder<'_> {
             }
             ("median", [value]) => self.of_floats(call, median_udaf(), &[value])?,
             ("percentile_cont" | "quantile_cont" | "approx_percentile_cont", _) => self.percentile(call)?,
+            ("array_agg" | "string_agg" | "percentile_disc", _) => self.collection(call)?,
             ("approx_distinct", [value]) => {
                 let text = scalars.cast(scalars.key(value.clone())?, Kind::Text)?;
                 let estimate = cast(self.total(call, approx_distinct_udaf(), &[&text])?, DataType::Int64);
@@ -62,7 +63,7 @@ impl Binder<'_> {
     }
 
     /// Returns the column of one of the engine's aggregates.
-    fn total(&mut self, call: &Call<'_>, function: Arc<AggregateUDF>, arguments: &[&Term]) -> Result<Expr> {
+    pub(super) fn total(&mut self, call: &Call<'_>, function: Arc<AggregateUDF>, arguments: &[&Term]) -> Result<Expr> {
         let is_whole = matches!(arguments[0].kind, Kind::Int | Kind::BigInt);
         let mut arguments: Vec<Expr> = arguments.iter().map(|one| one.expr.clone()).collect();
         let is_ordered = call.name.ends_with("_value");
@@ -164,7 +165,7 @@ impl Binder<'_> {
         self.scalars.call("in range", [Term::new(total, Kind::Float)])
     }
 
-    fn float(&self, call: &Call<'_>, value: &Term) -> Result<Term> {
+    pub(super) fn float(&self, call: &Call<'_>, value: &Term) -> Result<Term> {
         if !value.kind.is_number() && value.kind != Kind::Unknown {
             let (name, kind) = (call.name, value.kind.name());
             refuse!("{name} takes numbers, not {kind}: write CAST(x AS NUMERIC), or extract(epoch FROM x) for times");

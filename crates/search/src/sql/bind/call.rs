@@ -1,5 +1,6 @@
 //! Calls of functions, and those functions that look at nulls or take any number of arguments.
 
+use super::array::{array, concatenate};
 use super::{Binder, Pending, simple_name};
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::Scalars;
@@ -26,8 +27,9 @@ pub(super) struct Call<'s> {
 }
 
 fn is_aggregate(name: &str) -> bool {
-    let all = "approx_distinct approx_percentile_cont avg bool_and bool_or count first_value last_value max mean \
-        median min percentile_cont quantile_cont stddev stddev_samp sum var var_samp var_sample variance";
+    let all = "approx_distinct approx_percentile_cont array_agg avg bool_and bool_or count first_value last_value max \
+        mean median min percentile_cont percentile_disc quantile_cont stddev stddev_samp string_agg sum var var_samp \
+        var_sample variance";
     all.split(' ').any(|one| one == name)
 }
 
@@ -49,13 +51,20 @@ impl Binder<'_> {
         match (parameters, args) {
             (FunctionArguments::None, FunctionArguments::None) => {}
             (FunctionArguments::None, FunctionArguments::List(list)) => self.read_list(list, &mut call)?,
+            (FunctionArguments::None, FunctionArguments::Subquery(rows)) if call.name == "array" => {
+                return self.array_of_rows(rows);
+            }
             _ => return Err(unsupported(function, SEE_MANUAL)),
         }
         if let Some(term) = self.window_function(&call)? {
             return Ok(term);
         } else if is_aggregate(call.name) {
             let is_ordered = call.name.ends_with("_value");
-            if !within_group.is_empty() && !is_ordered && !call.name.ends_with("_cont") {
+            if !within_group.is_empty()
+                && !is_ordered
+                && !call.name.ends_with("_cont")
+                && call.name != "percentile_disc"
+            {
                 refuse!("{name} takes no WITHIN GROUP: write {name}(x), or percentile_cont(0.5) WITHIN GROUP (…)");
             } else if call.nulls == Some(NullTreatment::RespectNulls) && !is_ordered {
                 refuse!("{name} always ignores nulls: replace them with coalesce");
@@ -65,10 +74,10 @@ impl Binder<'_> {
         let term = self.scalar(call.name, call.arguments)?;
         if call.is_distinct || filter.is_some() || over.is_some() || call.nulls.is_some() || !call.order.is_empty() {
             refuse!("{name} is no aggregate: put DISTINCT, FILTER, ORDER BY and OVER on the aggregate inside it");
-        } else if term.kind == Kind::Texts || call.name.contains([' ', ':']) {
-            refuse!("{name} cannot be called here: write FROM calls, unnest(tags) AS tag for the elements of a list");
+        } else if call.name.contains([' ', ':']) {
+            return Err(unsupported(name, SEE_MANUAL));
         }
-        Ok(term)
+        if term.kind == Kind::Texts { self.rows_of(term) } else { Ok(term) }
     }
 
     fn read_list<'s>(&mut self, list: &'s ast::FunctionArgumentList, call: &mut Call<'s>) -> Result<()> {
@@ -113,8 +122,14 @@ impl Binder<'_> {
     }
 
     pub(super) fn scalar(&mut self, name: &str, mut arguments: Vec<Term>) -> Result<Term> {
-        if let Some(term) = self.legacy_call(name, &arguments) {
+        if let ("||", [a, b]) = (name, arguments.as_slice())
+            && let Some(whole) = [a, b].into_iter().find(|one| one.kind == Kind::Array)
+        {
+            return concatenate(self.scalars, whole.element(), [a, b]);
+        } else if let Some(term) = self.legacy_call(name, &arguments) {
             return term;
+        } else if let Some(term) = self.catalog_call(name, &arguments)? {
+            return Ok(term);
         }
         let scalars = self.scalars;
         let mut now = Term::new(lit(ScalarValue::TimestampMicrosecond(Some(self.now_ms * 1_000), None)), Kind::Instant);
@@ -176,9 +191,20 @@ impl Binder<'_> {
                     .moment(time.clone())
                     .and_then(|(time, there)| there.call(name, [time, pattern.clone()]));
             }
-            ("to_char" | "date_format", [span, _]) if span.kind == Kind::Interval => {
-                refuse!("{name} takes no interval: write x::text, or to_char(TIME '00:00' + x, '%H:%M') within a day")
+            ("to_char", [float, pattern]) if float.style.rounds_to_even => {
+                return scalars.call(name, [scalars.cast(float.clone(), Kind::Float)?, pattern.clone()]);
             }
+            ("format", [pattern, values @ ..]) => {
+                return scalars.call("format with", [pattern.clone(), array(scalars, values.to_vec())?]);
+            }
+            ("array_length", [list, _]) if list.postgresql_kind() == Kind::Json => {
+                refuse!("a list is no array: write jsonb_array_length(x)")
+            }
+            ("generate_series", [_, _, _]) if arguments.iter().all(|one| one.kind <= Kind::Int) => {
+                let series = scalars.call(name, arguments)?;
+                return Ok(if series.element() == Kind::BigInt { series.with_elements(Kind::Int) } else { series });
+            }
+            ("generate_series", [first, _]) if !first.kind.is_point_in_time() => Term::int(1),
             ("from_unixtime", [seconds, zone]) => {
                 return scalars.call("timezone", [zone.clone(), scalars.call(name, [seconds.clone()])?]);
             }
@@ -212,15 +238,14 @@ fn needs_zone(pattern: &str) -> bool {
 
 /// PostgreSQL's `concat` writes booleans as `t` and `f`.
 fn as_text(scalars: Scalars, term: &Term) -> Result<Expr> {
-    let text = scalars.cast(term.clone(), Kind::Text)?;
-    Ok(if term.kind == Kind::Bool && !scalars.is_legacy() { scalars.call("left", [text, Term::int(1)])? } else { text }
-        .expr)
+    let is_letter = term.kind == Kind::Bool && !scalars.is_legacy();
+    Ok(if is_letter { scalars.output(term.clone())? } else { scalars.cast(term.clone(), Kind::Text)? }.expr)
 }
 
 pub(super) fn arguments(all: &[FunctionArg]) -> Result<Vec<&Sql>> {
     let plain = all.iter().map(|one| match one {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
-        _ => Err(unsupported(one, "give a function its arguments as values, in their order")),
+        _ => Err(unsupported(one, "give arguments by their place; for make_interval, write n * INTERVAL '1 second'")),
     });
     plain.collect()
 }

@@ -1,9 +1,10 @@
 //! Conditions, in three-valued logic.
 
+use super::array::constant_elements;
 use super::{Binder, Pending, Relation};
 use crate::sql::guard::may_fail;
 use crate::sql::plan;
-use crate::sql::refusal::{refuse, unsupported};
+use crate::sql::refusal::refuse;
 use crate::sql::scalar::Scalars;
 use crate::sql::term::{Form, Kind, Term, case, same};
 use datafusion::common::Result;
@@ -162,6 +163,9 @@ impl Binder<'_> {
             refuse!("a text is compared with a list or map: write x = ANY ($1) for one of a list, or x::jsonb");
         }
         check_json(&terms)?;
+        if let Some(typed) = terms.iter().find(|one| one.kind != Kind::Unknown) {
+            terms.iter().for_each(|one| self.infer(one, typed));
+        }
         self.scalars.comparable(terms)?.into_iter().map(|one| self.scalars.key(one)).collect()
     }
 
@@ -177,24 +181,40 @@ impl Binder<'_> {
         let values = match right {
             Sql::Subquery(query) => return self.subquery(query).and_then(|rows| self.any_row(&left, op, rows)),
             Sql::Array(ast::Array { elem, named: _ }) => self.exprs(elem)?,
-            Sql::Value(ValueWithSpan { value: ast::Value::Placeholder(name), span: _ }) => {
+            Sql::Value(ValueWithSpan { value: ast::Value::Placeholder(name), span: _ })
+                if self.environment.session.is_none() =>
+            {
                 // The command line has texts only.
-                let given = self.parameter(name)?;
+                let given = self.parameter(name)?.1;
                 let all = given.as_array().cloned().or_else(|| serde_json::from_str(given.as_str()?).ok());
                 let Some(all) = all else { refuse!("{name} must be a list for ANY or ALL, such as [\"a\", \"b\"]") };
                 all.iter().map(|one| self.json(one)).collect::<Result<_>>()?
             }
-            Sql::Cast { data_type: ast::DataType::Array(_), kind: _, expr: _, array: _, format: _ } => {
-                return Err(unsupported(right, "leave out the cast: the values take the type of the left side"));
-            }
-            Sql::Value(_) => return Err(unsupported(right, "write ANY (ARRAY['a', 'b']), or IN ('a', 'b')")),
-            list => {
-                let is_there = self.each(list, Expr::is_not_null)?;
-                let rows = self.once(list.to_string(), |binder| binder.elements("unnest", [list], None))?;
-                return Ok(case([(is_there, self.any_row(&left, op, rows)?)], None));
-            }
+            list => return self.any_element(&left, op, list),
         };
         self.any_value(&left, op, values.into_iter().map(|one| vec![one]).collect())
+    }
+
+    fn any_element(&mut self, left: &[Term], op: Operator, sql: &Sql) -> Result<Expr> {
+        let list = self.expr(sql)?;
+        if list.is_null() {
+            left.iter().for_each(|one| self.infer(&list, &Term::null(Kind::Array).with_elements(one.kind)));
+            return Ok(Term::null(Kind::Bool).expr);
+        } else if matches!(list.kind, Kind::Unknown | Kind::Array)
+            && let Some(values) = constant_elements(&list)?
+        {
+            let typed = |one: Term| match list.style.element {
+                Some(kind) => self.scalars.input(one.expr, kind).map(|one| vec![one]),
+                None => Ok(vec![one]),
+            };
+            return self.any_value(left, op, values.into_iter().map(typed).collect::<Result<_>>()?);
+        } else if let ([value], Operator::Eq, Kind::Array) = (left, op, list.kind)
+            && let Some(has) = self.has_element(&list, value)?
+        {
+            return Ok(has);
+        }
+        let rows = self.once(format!("unnest {sql}"), |binder| binder.elements("unnest", [sql], None))?;
+        Ok(case([(list.expr.is_not_null(), self.any_row(left, op, rows)?)], None))
     }
 
     fn any_value(&self, left: &[Term], op: Operator, rows: Vec<Vec<Term>>) -> Result<Expr> {

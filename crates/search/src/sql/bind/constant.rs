@@ -1,5 +1,6 @@
 //! Literals, parameters and casts.
 
+use super::array::cast_to_array;
 use super::{Binder, legacy};
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::{Scalars, written_scale};
@@ -7,6 +8,7 @@ use crate::sql::term::{Form, Kind, SCALE, Term};
 use datafusion::common::Result;
 use datafusion::logical_expr::lit;
 use datafusion::sql::sqlparser::ast::{self, DataType as Type, ExactNumberInfo as Digits, TimezoneInfo, Value};
+use model::sql::types;
 use serde_json::Value as Json;
 
 impl<'a> Binder<'a> {
@@ -21,7 +23,7 @@ impl<'a> Binder<'a> {
             Value::HexStringLiteral(digits) => {
                 self.scalars.postgresql().cast(Term::quoted(&format!("\\x{digits}")), Kind::Bytes)
             }
-            Value::Placeholder(name) => self.parameter(name).and_then(|value| self.json(value)),
+            Value::Placeholder(name) => self.typed_parameter(name),
             _ => Err(unsupported(value, "write a text in single quotes")),
         }
     }
@@ -41,14 +43,37 @@ impl<'a> Binder<'a> {
         }
     }
 
-    pub(super) fn parameter(&mut self, name: &str) -> Result<&'a Json> {
+    /// Returns a parameter with the type that a client of the port has declared for it.
+    fn typed_parameter(&mut self, name: &str) -> Result<Term> {
+        let (position, value) = self.parameter(name)?;
+        let mut term = self.json(value)?;
+        let Some(oid) = self.environment.session.and_then(|session| session.parameter_types.get(position)) else {
+            return Ok(term);
+        };
+        let kind = Kind::from_oid(types::element_of(*oid).unwrap_or(*oid));
+        let scalars = self.scalars;
+        let convert = |text: Term| if kind == Kind::Unknown { Ok(text) } else { scalars.cast(text, kind) };
+        term = if types::element_of(*oid).is_some() { cast_to_array(scalars, term, &convert)? } else { convert(term)? };
+        term.style.parameter = Some(position);
+        Ok(term)
+    }
+
+    /// Notes the type of the value that stands beside a parameter without one.
+    pub(super) fn infer(&self, term: &Term, like: &Term) {
+        if let (Some(position), Kind::Unknown) = (term.style.parameter, term.kind) {
+            self.environment.inferred.lock().entry(position).or_insert(like.oid());
+        }
+    }
+
+    /// Returns the position of a parameter, and its value.
+    pub(super) fn parameter(&mut self, name: &str) -> Result<(usize, &'a Json)> {
         let Some(number @ 1..) = name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) else {
             return Err(unsupported(name, "write parameters as $1, $2 and so on"));
         };
         let given = self.environment.parameters;
         let Some(value) = given.get(number - 1) else { refuse!("{name} has no value: {} were given", given.len()) };
         self.parameters_used = self.parameters_used.max(number);
-        Ok(value)
+        Ok((number - 1, value))
     }
 
     pub(super) fn json(&self, value: &Json) -> Result<Term> {
@@ -120,7 +145,7 @@ pub(super) fn cast(scalars: Scalars, term: Term, to: &Type) -> Result<Term> {
             let rounded = scalars.call("round", [exact, Term::int(scale)])?;
             scalars.call("with digits", [rounded, Term::int(precision.min(1_000) as i64 - scale)])
         }
-        Type::Text | Type::String(None) | Type::Varchar(None) => plain(Kind::Text),
+        Type::Text | Type::String(None) | Type::Varchar(None) | Type::CharacterVarying(None) => plain(Kind::Text),
         Type::Varchar(Some(ast::CharacterLength::IntegerLength { length, unit: None })) => {
             scalars.call("left", [plain(Kind::Text)?, Term::int((*length).try_into().unwrap_or(i64::MAX))])
         }
@@ -136,6 +161,9 @@ pub(super) fn cast(scalars: Scalars, term: Term, to: &Type) -> Result<Term> {
             Ok(time.with(scalars.call("round time", arguments)?.expr))
         }
         Type::Interval { fields: None, precision: None } => plain(Kind::Interval),
+        Type::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => {
+            cast_to_array(scalars, term, &|one| cast(scalars, one, element))
+        }
         Type::JSONB => plain(Kind::Json),
         Type::JSON => Err(unsupported(to, "write JSONB")),
         Type::Char(_) | Type::Character(_) => Err(unsupported(to, "write TEXT, or rpad(x, n) for a fixed width")),

@@ -1,7 +1,9 @@
 //! Expressions.
 
+use super::array::array;
 use super::constant::cast;
 use super::{Binder, Pending, Relation};
+use crate::sql::parse::SCHEMA;
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::Scalars;
 use crate::sql::term::{Kind, Term, case};
@@ -24,7 +26,9 @@ impl Binder<'_> {
     }
 
     pub(super) fn expr_as(&mut self, sql: &Sql, kind: Kind) -> Result<Term> {
-        self.expr(sql).and_then(|term| self.scalars.cast(term, kind))
+        let term = self.expr(sql)?;
+        self.infer(&term, &Term::null(kind));
+        self.scalars.cast(term, kind)
     }
 
     fn value(&mut self, sql: &Sql) -> Result<Term> {
@@ -32,6 +36,7 @@ impl Binder<'_> {
             Sql::Identifier(name) => self.column(None, &name.value),
             Sql::CompoundIdentifier(names) => match names.as_slice() {
                 [table, name] => self.column(Some(&table.value), &name.value),
+                [schema, table, name] if schema.value == SCHEMA => self.column(Some(&table.value), &name.value),
                 _ => Err(unsupported(sql, "write table.column, and column ->> 'name' for a member of a map")),
             },
             Sql::CompoundFieldAccess { root, access_chain } => self.member(root, access_chain),
@@ -46,7 +51,17 @@ impl Binder<'_> {
                     CastKind::TryCast | CastKind::SafeCast => true,
                     CastKind::Cast | CastKind::DoubleColon => false,
                 };
-                cast(Scalars { is_lenient, ..self.scalars }, self.expr(expr)?, data_type)
+                let term = self.expr(expr)?;
+                let result = match self.catalog_cast(&term, data_type)? {
+                    Some(result) => result,
+                    None => cast(Scalars { is_lenient, ..self.scalars }, term.clone(), data_type)?,
+                };
+                self.infer(&term, &result);
+                Ok(result)
+            }
+            Sql::Array(ast::Array { elem, named: true }) => {
+                let elements = self.exprs(elem)?;
+                array(self.scalars, self.scalars.alike(elements)?)
             }
             Sql::UnaryOp { op: UnaryOperator::Minus, expr } => match &**expr {
                 Sql::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), span: _ }) => {
@@ -128,7 +143,18 @@ impl Binder<'_> {
         };
         path.iter().try_fold(whole, |whole, step| match step {
             AccessExpr::Subscript(Subscript::Index { index }) => {
-                self.expr(index).and_then(|index| self.scalars.call("member of", [whole, index]))
+                let index = self.expr(index)?;
+                if whole.kind != Kind::Array {
+                    return self.scalars.call("member of", [whole, index]);
+                }
+                let kind = whole.element();
+                self.scalars.input(self.scalars.call("element of", [whole, index])?.expr, kind)
+            }
+            // The catalog has a map where PostgreSQL has a record of numbers.
+            AccessExpr::Dot(Sql::Identifier(name))
+                if whole.style.element == Some(Kind::Int) && whole.kind == Kind::Json =>
+            {
+                self.scalars.input(self.scalars.call("->>", [whole, Term::quoted(&name.value)])?.expr, Kind::Int)
             }
             _ => Err(unsupported(step, "write x -> 'name', or x ->> 0 for the first element as a text")),
         })

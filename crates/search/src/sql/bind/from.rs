@@ -2,11 +2,11 @@
 
 use super::call::arguments;
 use super::stage::Stage;
-use super::{Attribute, Binder, ELEMENT, Relation, find, simple_name};
+use super::{Attribute, Binder, ELEMENT, Relation, find, simple_name, table_name};
 use crate::sql::decorrelate::{decorrelate, outer_columns};
 use crate::sql::plan;
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
-use crate::sql::term::{Form, JSON, Kind, Style, Term, coalesce};
+use crate::sql::term::{Form, JSON, KEY, Kind, Style, Term, coalesce};
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::{JoinType, Result, TableReference};
 use datafusion::datasource::provider_as_source;
@@ -62,7 +62,7 @@ impl Binder<'_> {
                 name, alias, args, with_hints, partitions, index_hints,
                 version: None, with_ordinality: false, json_path: None, sample: None,
             } if with_hints.iter().all(is_nolock) && partitions.is_empty() && index_hints.is_empty() => match args {
-                None => (self.table(simple_name(name)?)?, alias),
+                None => (self.table(name)?, alias),
                 Some(ast::TableFunctionArgs { args, settings: None }) => {
                     (elements(simple_name(name)?, arguments(args)?, alias)?, alias)
                 }
@@ -81,6 +81,9 @@ impl Binder<'_> {
                 (self.scoped(visible, |binder| binder.query(subquery))?, alias)
             }
             TableFactor::NestedJoin { table_with_joins, alias } => (self.joined(table_with_joins, before)?, alias),
+            _ if factor.to_string().contains(" WITH ORDINALITY") => {
+                return Err(unsupported("WITH ORDINALITY", "write generate_subscripts(a, 1) AS n, and a[n]"));
+            }
             _ if factor.to_string().contains("SAMPLE ") => {
                 return Err(unsupported("TABLESAMPLE", "narrow the rows with WHERE or LIMIT"));
             }
@@ -89,9 +92,14 @@ impl Binder<'_> {
         alias.iter().try_fold(relation, aliased)
     }
 
-    fn table(&self, name: &str) -> Result<Relation> {
-        if let Some((_, defined)) = self.defined.iter().rfind(|(defined, _)| defined == name) {
-            return self.project(defined.plan.clone(), defined.attributes.clone());
+    fn table(&mut self, written: &ast::ObjectName) -> Result<Relation> {
+        let name = table_name(written)?;
+        if written.0.len() == 1 {
+            if let Some((_, defined)) = self.defined.iter().rfind(|(defined, _)| defined == name) {
+                return self.project(defined.plan.clone(), defined.attributes.clone());
+            } else if let Some(relation) = self.catalog_table(name)? {
+                return Ok(relation);
+            }
         }
         let Some(table) = self.environment.tables.get(name) else { refuse!("there is no table '{name}'") };
         let scan =
@@ -101,10 +109,13 @@ impl Binder<'_> {
             ..Attribute::new(field.name(), stored(column, field, self.scalars.is_legacy()))
         });
         let attributes = attributes.collect();
-        self.project(scan, attributes)
+        let has_key = table.schema().fields().first().is_some_and(|first| first.metadata().contains_key(KEY));
+        let relation = self.project(scan, attributes)?;
+        self.keyed_rows.extend(has_key.then(|| relation.attributes.iter().map(|one| one.term.clone()).collect()));
+        Ok(relation)
     }
 
-    /// Returns a row for each element of a list that belongs to the enclosing query.
+    /// Returns a row for each element of a list that belongs to the enclosing query, or one row for any other value.
     pub(super) fn elements<'s>(
         &mut self,
         function: &str,
@@ -112,17 +123,23 @@ impl Binder<'_> {
         alias: Option<&TableAlias>,
     ) -> Result<Relation> {
         let (mut stage, name) = (Stage::new(plan::one_row()?), self.names.fresh(""));
-        let list = self.scoped(Vec::new(), |binder| {
-            match binder.exprs(arguments).and_then(|arguments| binder.scalars.call(function, arguments))? {
-                Term { expr, kind: Kind::Texts, style: _ } => binder.provide(&mut stage, expr),
-                _ => refuse!("{function} gives no rows: call it in SELECT"),
-            }
+        let value = self.scoped(Vec::new(), |binder| {
+            let value = binder.exprs(arguments).and_then(|arguments| binder.scalar(function, arguments))?;
+            Ok(value.with(binder.provide(&mut stage, value.expr.clone())?))
         })?;
-        let plan = plan::unnest(plan::project(stage.plan, [list.alias(&name)])?, &name)?;
-        let element = Term::null(Kind::Text).in_column(&name);
+        let mut plan = plan::project(stage.plan, [value.expr.clone().alias(&name)])?;
+        let mut element = value.in_column(&name);
+        if function.contains([' ', ':']) {
+            return Err(unsupported(function, SEE_MANUAL));
+        } else if value.kind == Kind::Texts {
+            plan = plan::unnest(plan, &[name])?;
+            element = self.scalars.input(element.expr, value.element())?;
+        }
         let name = alias.map_or(function, |alias| &alias.name.value);
-        let attribute = Attribute::new(if function == "jsonb_array_elements_text" { ELEMENT } else { name }, element);
-        Ok(Relation { plan, attributes: vec![attribute] })
+        self.project(
+            plan,
+            vec![Attribute::new(if function == "jsonb_array_elements_text" { ELEMENT } else { name }, element)],
+        )
     }
 
     fn join(&mut self, left: Relation, kind: JoinType, right: Relation, on: &JoinConstraint) -> Result<Relation> {

@@ -2,6 +2,7 @@
 
 use super::stage::Stage;
 use super::{Attribute, Binder, Pending, find};
+use crate::sql::decorrelate::outer_columns;
 use crate::sql::plan;
 use crate::sql::refusal::{refuse, unsupported};
 use crate::sql::term::{Kind, Term, case};
@@ -9,6 +10,7 @@ use datafusion::common::{JoinType, Result};
 use datafusion::functions_aggregate::expr_fn::min;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, ident, lit};
 use datafusion::sql::sqlparser::ast::{Expr as Sql, GroupByExpr};
+use std::collections::BTreeSet;
 
 /// PostgreSQL's limit too.
 const SETS_MAX: usize = 4_096;
@@ -57,8 +59,47 @@ impl Binder<'_> {
     /// Returns whether a table has such a column, and only aggregates can use it.
     pub(super) fn drops(&self, grouping: &Grouping, name: &str) -> bool {
         let Ok(Some(column)) = find(&self.scope.attributes, None, name) else { return false };
+        if self.dependents(grouping).any(|one| one.expr == column.term.expr) {
+            return false;
+        }
         let mut used = grouping.keys.iter().flat_map(|key| key.expr.column_refs());
         !used.any(|one| column.term.expr.try_as_col() == Some(one) || self.scope.pending.contains_key(&one.name))
+    }
+
+    /// Returns the fields of the tables whose key is in every set. Each has one value in a group.
+    fn dependents(&self, grouping: &Grouping) -> impl Iterator<Item = &Term> {
+        let is_grouped =
+            |key: &Term| grouping.sets.iter().all(|set| set.iter().any(|at| grouping.keys[*at].expr == key.expr));
+        let rows: Vec<_> = self.keyed_rows.iter().filter(|row| is_grouped(&row[0])).collect();
+        rows.into_iter().flat_map(|row| &row[1..])
+    }
+
+    /// Groups also by the dependent fields that the later clauses use.
+    pub(super) fn add_dependents<'e>(
+        &self,
+        grouping: &mut Grouping,
+        exprs: impl Iterator<Item = &'e Expr>,
+    ) -> Result<()> {
+        let names = |expr: &Expr| expr.column_refs().into_iter().map(|one| one.name.clone()).collect::<Vec<_>>();
+        let mut used: BTreeSet<String> = exprs.flat_map(names).collect();
+        for pending in self.scope.pending.values() {
+            match pending {
+                Pending::Window(expr) | Pending::Rows(expr) => used.extend(names(expr)),
+                Pending::Single(plan, _) => used.extend(outer_columns(plan)?.into_keys()),
+                Pending::Exists(plan, condition) => {
+                    used.extend(outer_columns(plan)?.into_keys().chain(condition.iter().flat_map(names)));
+                }
+                Pending::Aggregate(_) | Pending::Grouping(_) => {}
+            }
+        }
+        let is_used = |field: &&Term| field.expr.try_as_col().is_some_and(|column| used.contains(&column.name));
+        for field in self.dependents(grouping).filter(is_used).cloned().collect::<Vec<_>>() {
+            let count = grouping.keys.len();
+            if grouping.add(&field) == count {
+                grouping.sets.iter_mut().for_each(|set| set.push(count));
+            }
+        }
+        Ok(())
     }
 
     fn sets(&mut self, part: &Sql, items: &[Attribute], grouping: &mut Grouping) -> Result<Vec<Vec<usize>>> {
@@ -92,9 +133,11 @@ impl Binder<'_> {
             }
         }
         let mut values = Vec::new();
+        stage.lists = Some(Vec::new());
         for key in keys {
             values.push(key.with(self.provide(&mut stage, key.expr.clone())?));
         }
+        stage.unnest()?;
         // A column keeps its name, by which subqueries refer to it.
         let name =
             |key: &Term| key.expr.try_as_col().map_or_else(|| self.names.fresh(""), |column| column.name.clone());

@@ -7,7 +7,10 @@
 //! that uses the expression then adds the operator for it ([`stage`]).
 
 mod aggregate;
+mod array;
 mod call;
+mod catalog;
+mod collection;
 mod condition;
 mod constant;
 mod expr;
@@ -15,6 +18,7 @@ mod from;
 mod group;
 mod legacy;
 mod query;
+mod recursive;
 mod select;
 mod stage;
 mod window;
@@ -22,6 +26,7 @@ mod window;
 use super::decorrelate::outer_columns;
 use super::environment::Environment;
 use super::generated;
+use super::parse::SCHEMA;
 use super::plan::{self, Names};
 use super::refusal::{refusal, refuse, unsupported};
 use super::scalar::Scalars;
@@ -94,6 +99,8 @@ enum Pending {
     Aggregate(Expr),
     Grouping(Vec<Expr>),
     Window(Expr),
+    /// Each element of a list, in a row of its own.
+    Rows(Expr),
     /// Whether a subquery has a row that fulfils the condition.
     Exists(LogicalPlan, Option<Expr>),
     /// The value of a column in the only row of a subquery.
@@ -112,6 +119,8 @@ struct Binder<'a> {
     enclosing: Vec<Scope>,
     /// The tables that `WITH` defines.
     defined: Vec<(String, Relation)>,
+    /// The columns of each use of a stored table that has a key, which is the first.
+    keyed_rows: Vec<Vec<Term>>,
     depth: usize,
     parameters_used: usize,
     has_outer_join: bool,
@@ -128,12 +137,13 @@ pub(super) fn bind(query: &ast::Query, environment: &Environment<'_>) -> Result<
         scope: Scope::default(),
         enclosing: Vec::new(),
         defined: Vec::new(),
+        keyed_rows: Vec::new(),
         depth: 0,
         parameters_used: 0,
         has_outer_join: false,
     };
     let relation = binder.query(query)?;
-    if binder.parameters_used < environment.parameters.len() {
+    if binder.parameters_used < environment.parameters.len() && environment.session.is_none() {
         refuse!("the query has no ${} for its last parameter; write that without quotes", environment.parameters.len());
     }
     // A reference that no join has taken is to a column that a grouping has dropped.
@@ -237,6 +247,13 @@ fn simple_name(name: &ast::ObjectName) -> Result<&str> {
     match parts.as_slice() {
         [ast::ObjectNamePart::Identifier(ast::Ident { value, quote_style: _, span: _ })] => Ok(value),
         _ => Err(unsupported(name, "write the name without a tenant or a schema")),
+    }
+}
+
+fn table_name(name: &ast::ObjectName) -> Result<&str> {
+    match name.0.iter().map(|part| part.as_ident().map(|one| &*one.value)).collect::<Vec<_>>()[..] {
+        [Some(table)] | [Some(SCHEMA), Some(table)] => Ok(table),
+        _ => Err(unsupported(name, "write the table without its tenant: all are in the schema public")),
     }
 }
 

@@ -4,6 +4,7 @@ use super::from::aliased;
 use super::select::Tail;
 use super::stage::Stage;
 use super::{Attribute, Binder, Relation, check_distinct};
+use crate::sql::parse::uses;
 use crate::sql::plan;
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::term::{Kind, Term, same};
@@ -37,15 +38,22 @@ impl Binder<'_> {
     }
 
     fn define(&mut self, with: &With) -> Result<()> {
-        let With { with_token: _, recursive: false, cte_tables } = with else {
-            return Err(unsupported("WITH RECURSIVE", "join the table once for each level"));
-        };
+        let With { with_token: _, recursive, cte_tables } = with;
         check_distinct(cte_tables.iter().map(|table| &table.alias.name))?;
-        for table in cte_tables {
-            let Cte { alias, query, from: None, materialized: None, closing_paren_token: _ } = table else {
+        for (at, table) in cte_tables.iter().enumerate() {
+            // A part that picks rows is computed once in any case, and for others the hint changes nothing.
+            let Cte { alias, query, from: None, materialized: _, closing_paren_token: _ } = table else {
                 return Err(unsupported(table, "write WITH name AS (SELECT …)"));
             };
-            let relation = aliased(self.deeper(|binder| binder.query(query))?, alias)?;
+            let is_used = |other: &Cte| *recursive && uses(query, &other.alias.name.value) > 0;
+            if let Some(later) = cte_tables[at + 1..].iter().find(|later| is_used(later)) {
+                refuse!("'{}' is used before it is defined: put it earlier in WITH", later.alias.name.value);
+            }
+            let relation = if is_used(table) {
+                self.deeper(|binder| binder.recursive(query, alias))?
+            } else {
+                aliased(self.deeper(|binder| binder.query(query))?, alias)?
+            };
             self.defined.push((alias.name.value.clone(), relation));
         }
         Ok(())
@@ -82,6 +90,25 @@ impl Binder<'_> {
             }
             Some(other) => return Err(unsupported(other, "write one LIMIT with a number of rows")),
         })
+    }
+
+    /// Binds a table of `WITH RECURSIVE` that names itself.
+    fn recursive(&mut self, query: &Query, alias: &ast::TableAlias) -> Result<Relation> {
+        let name = &alias.name.value;
+        let is_bare =
+            query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none();
+        let (seed, step, is_distinct) = match &*query.body {
+            SetExpr::SetOperation { left, op: SetOperator::Union, set_quantifier, right }
+                if is_bare
+                    && matches!(set_quantifier, SetQuantifier::All | SetQuantifier::Distinct | SetQuantifier::None)
+                    && (uses(left, name), uses(right, name)) == (0, 1) =>
+            {
+                (left, right, *set_quantifier != SetQuantifier::All)
+            }
+            _ => refuse!("write {name} AS (SELECT … UNION ALL SELECT … FROM {name}), with {name} once, and no LIMIT"),
+        };
+        let seed = aliased(self.body(seed, &Tail::default())?, alias)?;
+        self.recursion(name, seed, is_distinct, |binder| binder.body(step, &Tail::default()))
     }
 
     fn body(&mut self, body: &SetExpr, tail: &Tail<'_>) -> Result<Relation> {

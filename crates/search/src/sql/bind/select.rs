@@ -2,7 +2,7 @@
 
 use super::stage::Stage;
 use super::window::order_key;
-use super::{Attribute, Binder, Relation, check_distinct, find, simple_name};
+use super::{Attribute, Binder, Relation, check_distinct, find, simple_name, table_name};
 use crate::sql::plan;
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::undo_reading;
@@ -57,11 +57,14 @@ impl Binder<'_> {
         };
         let first_by = first_by.iter().map(|key| self.item_or_expr(key, &items).and_then(|key| self.scalars.key(key)));
         let mut first_by = first_by.map(|key| Ok(key?.expr)).collect::<Result<Vec<_>>>()?;
-        if let Some(grouping) = self.grouping(&select.group_by, &items, having.is_some())? {
+        if let Some(mut grouping) = self.grouping(&select.group_by, &items, having.is_some())? {
+            let selected = items.iter().map(|one| &one.term.expr).chain(order.iter().map(|one| &one.expr));
+            self.add_dependents(&mut grouping, selected.chain(&first_by).chain(&having).chain(&qualify))?;
             stage = self.group(stage, &grouping)?;
         }
         having.map_or(Ok(()), |having| self.filter(&mut stage, having))?;
         stage.allows_windows = true;
+        stage.lists = Some(Vec::new());
         let mut qualify = Vec::from_iter(qualify);
         for item in &mut items {
             item.term.expr = self.provide(&mut stage, take(&mut item.term.expr))?;
@@ -70,14 +73,15 @@ impl Binder<'_> {
         for expr in order.iter_mut().map(|one| &mut one.expr).chain(&mut first_by).chain(&mut qualify) {
             *expr = self.provide(&mut stage, take(expr))?;
         }
+        stage.unnest()?;
         let mut plan = plan::filter(stage.plan, qualify)?;
         if !first_by.is_empty() {
             plan = self.first_rows(plan, first_by, &order)?;
         } else if is_distinct {
             plan = self.without_duplicates(plan, &mut items, &mut order)?;
         }
-        // The result of the whole query has moments in place of timestamps.
-        if self.enclosing.len() == 1 && self.depth == 1 {
+        // The result of the whole query has moments in place of timestamps, except on the port.
+        if self.enclosing.len() == 1 && self.depth == 1 && self.environment.session.is_none() {
             items.iter_mut().for_each(|item| item.term = undo_reading(item.term.clone()));
         }
         self.finish(plan, items, order, tail)
@@ -102,7 +106,7 @@ impl Binder<'_> {
             }
             SelectItem::Wildcard(options) => self.wildcard(None, options),
             SelectItem::QualifiedWildcard(Qualifier::ObjectName(table), options) => {
-                self.wildcard(Some(simple_name(table)?), options)
+                self.wildcard(Some(table_name(table)?), options)
             }
             _ => Err(unsupported(item, SEE_MANUAL)),
         }
@@ -231,8 +235,8 @@ fn implied_name(sql: &Sql) -> &str {
         Sql::Identifier(name) => &name.value,
         Sql::CompoundIdentifier(names) => names.last().map_or("", |name| &name.value),
         Sql::Cast { expr, kind: _, data_type: _, array: _, format: _ } | Sql::Nested(expr) => implied_name(expr),
-        Sql::Case { else_result: Some(expr), case_token: _, end_token: _, operand: _, conditions: _ } => {
-            implied_name(expr)
+        Sql::Case { else_result, case_token: _, end_token: _, operand: _, conditions: _ } => {
+            else_result.as_deref().map(implied_name).filter(|name| *name != "?column?").unwrap_or("case")
         }
         Sql::Subquery(query) => match query.body.as_select().and_then(|select| select.projection.first()) {
             Some(SelectItem::ExprWithAlias { expr: _, alias }) => &alias.value,
@@ -240,6 +244,12 @@ fn implied_name(sql: &Sql) -> &str {
             _ => "?column?",
         },
         Sql::Function(function) => simple_name(&function.name).unwrap_or_default(),
+        Sql::Extract { field: _, expr: _, syntax: _ } => "extract",
+        Sql::AtTimeZone { timestamp: _, time_zone: _ } => "timezone",
+        Sql::Exists { subquery: _, negated: false } => "exists",
+        Sql::Floor { expr: _, field: _ } => "floor",
+        Sql::Ceil { expr: _, field: _ } => "ceil",
+        Sql::Array(_) => "array",
         _ => "?column?",
     }
 }

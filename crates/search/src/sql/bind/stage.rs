@@ -21,11 +21,22 @@ pub(super) struct Stage {
     /// Expressions, and those that have their values in the plan.
     pub(super) computed: Vec<(Expr, Expr)>,
     pub(super) allows_windows: bool,
+    /// The lists whose elements are to become rows, each with the name of its column. `None` where there can be none.
+    pub(super) lists: Option<Vec<(Expr, String)>>,
 }
 
 impl Stage {
     pub(super) fn new(plan: LogicalPlan) -> Self {
-        Self { base: plan.clone(), plan, computed: Vec::new(), allows_windows: false }
+        Self { base: plan.clone(), plan, computed: Vec::new(), allows_windows: false, lists: None }
+    }
+
+    /// Repeats each row for the elements of its lists, which advance together.
+    pub(super) fn unnest(&mut self) -> Result<()> {
+        let Some(lists) = self.lists.take().filter(|lists| !lists.is_empty()) else { return Ok(()) };
+        let names: Vec<String> = lists.iter().map(|(_, name)| name.clone()).collect();
+        let extended = plan::extend(take(&mut self.plan), lists.into_iter().map(|(list, name)| list.alias(name)))?;
+        self.plan = plan::unnest(extended, &names)?;
+        Ok(())
     }
 }
 
@@ -65,8 +76,17 @@ impl Binder<'_> {
                 )
             }
             Pending::Window(call) => return self.add_windows(stage, &call).map(|()| ident(pending)),
+            Pending::Rows(list) => {
+                let Some(mut lists) = stage.lists.take() else {
+                    refuse!("a function that gives rows cannot be here: write FROM calls, unnest(tags) AS tag")
+                };
+                lists.push((self.provide(stage, list)?, name.clone()));
+                stage.lists = Some(lists);
+            }
             Pending::Exists(subquery, condition) => {
+                let lists = stage.lists.take();
                 let condition = condition.map(|one| self.provide_beside(stage, one, &subquery)).transpose()?;
+                stage.lists = lists;
                 let unnest = if condition.is_none() { decorrelate_exists } else { decorrelate };
                 let (subquery, keys) = unnest(subquery, &stage.base, &self.names)?;
                 let kept = plan::columns(&stage.plan);
@@ -95,11 +115,13 @@ impl Binder<'_> {
             _ => None,
         };
         stage.allows_windows = false;
+        let lists = stage.lists.take();
         let calls = self.scope.pending.iter().filter_map(|(name, pending)| match pending {
             Pending::Window(call) if order(call) == order(first) => Some(self.provide(stage, call.clone().alias(name))),
             _ => None,
         });
         let calls = calls.collect::<Result<_>>()?;
+        stage.lists = lists;
         (stage.plan, stage.allows_windows) = (plan::window(take(&mut stage.plan), calls, &self.names)?, true);
         Ok(())
     }

@@ -1,8 +1,7 @@
 //! The members of lists and maps, with the operators of `jsonb`.
 
 use super::kernel::overloads;
-use super::values::Outcome;
-use datafusion::common::ScalarValue;
+use super::values::{Elements, Outcome};
 use serde_json::Value;
 
 const NO_LIST: &str = "a value is no list: test it with jsonb_typeof(x) = 'array'";
@@ -19,19 +18,15 @@ overloads! { _;
     "jsonb_array_length" | "cardinality"(a: Json) -> Int = parse(a)?.as_array().ok_or(NO_LIST)?.len() as i64;
     "jsonb_typeof"(a: Json) -> Text = type_name(&parse(a)?).to_owned();
     "jsonb_array_elements_text" | "unnest"(a: Json) -> Texts =
-        list(parse(a)?.as_array().ok_or(NO_LIST)?.iter().map(text));
+        parse(a)?.as_array().ok_or(NO_LIST)?.iter().map(text).collect::<Elements>();
     "jsonb_object_keys"(a: Json) -> Texts =
-        list(parse(a)?.as_object().ok_or("a value is no map")?.keys().cloned().map(Some));
+        parse(a)?.as_object().ok_or("a value is no map")?.keys().cloned().map(Some).collect::<Elements>();
     "as canonical"(a: Text) -> Text = parse(a).map_or_else(|_| a.to_owned(), |a| print(&a));
     "::"(a: Text) -> Json = print(&parse(a)?);
 }
 
 fn parse(json: &str) -> Outcome<Value> {
     serde_json::from_str(json).map_err(|_| "a text is no JSON: take a member as a text with ->>")
-}
-
-fn list(texts: impl Iterator<Item = Option<String>>) -> Vec<ScalarValue> {
-    texts.map(ScalarValue::Utf8).collect()
 }
 
 fn element(value: &Value, index: i64) -> Option<&Value> {

@@ -1,15 +1,20 @@
 //! Functions, operators and casts with PostgreSQL's meaning. Every conversion between types is decided here.
 
+mod array;
+mod catalog;
 mod interval;
 mod json;
 mod kernel;
 mod legacy;
 mod legacy_calls;
+mod number_pattern;
 mod numeric;
 mod pattern;
 mod regex;
+mod series;
 mod text;
 mod time;
+mod time_pattern;
 mod values;
 
 use super::environment::Environment;
@@ -20,16 +25,17 @@ use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Expr, lit};
 use model::sql::Dialect;
 
+pub(super) use array::NO_ARRAY;
 pub(super) use interval::Span;
 pub(super) use kernel::{Kernel, Overload};
+pub(super) use text::KEYWORDS;
 
 /// The functions of texts that PostgreSQL has for bytes too, with another result than for their digits.
 const BY_POSITION: [&str; 8] = ["btrim", "length", "ltrim", "overlay", "rtrim", "strpos", "substr", "substring"];
 
 pub(super) fn overloads() -> impl Iterator<Item = &'static Overload> {
-    [text::OVERLOADS, pattern::OVERLOADS, numeric::OVERLOADS, time::OVERLOADS, interval::OVERLOADS, json::OVERLOADS]
-        .into_iter()
-        .flatten()
+    let values = [text::OVERLOADS, pattern::OVERLOADS, numeric::OVERLOADS, time::OVERLOADS, interval::OVERLOADS];
+    values.into_iter().chain([json::OVERLOADS, array::OVERLOADS, series::OVERLOADS]).flatten()
 }
 
 /// Builds calls for a query's dialect and zone.
@@ -57,7 +63,7 @@ impl Scalars {
 
     /// Of two overloads that fit equally well, the first one counts.
     fn overloads(self) -> impl Iterator<Item = &'static Overload> {
-        legacy::OVERLOADS.iter().filter(move |_| self.is_legacy()).chain(overloads())
+        legacy::OVERLOADS.iter().filter(move |_| self.is_legacy()).chain(overloads()).chain(catalog::OVERLOADS)
     }
 
     pub(super) fn call(self, name: &str, arguments: impl Into<Vec<Term>>) -> Result<Term> {
@@ -198,6 +204,10 @@ impl Scalars {
         match (term.kind, term.style.form) {
             (Kind::Interval, _) => self.call("length of", [term]),
             (Kind::Text, Form::Json) => self.call("as canonical", [term]),
+            // Equal values of these types can have different texts.
+            (Kind::Array, _) if matches!(term.element(), Kind::Numeric | Kind::Interval) => {
+                refuse!("arrays of numerics and of intervals are not compared: compare x::text, or their elements")
+            }
             _ => Ok(term),
         }
     }
@@ -206,8 +216,26 @@ impl Scalars {
     pub(super) fn sort_key(self, term: Term) -> Result<Term> {
         if term.kind == Kind::Json {
             refuse!("members of lists and maps have no order: take them with ->>, and CAST them to their type");
+        } else if term.kind == Kind::Array {
+            refuse!("arrays have no order: write x[1], or array_to_string(x, ',')");
         }
         self.key(term)
+    }
+
+    /// Returns the text that PostgreSQL sends for a value. Unlike a cast, it writes booleans as `t` and `f`.
+    pub(super) fn output(self, term: Term) -> Result<Term> {
+        let scalars = self.postgresql();
+        match term.postgresql_kind() {
+            Kind::Bool => scalars.call("left", [scalars.cast(term, Kind::Text)?, Term::int(1)]),
+            Kind::Json => scalars.cast(scalars.key(term)?, Kind::Text),
+            _ => scalars.cast(term, Kind::Text),
+        }
+    }
+
+    /// Returns the value of a text from [`Self::output`].
+    pub(super) fn input(self, text: Expr, kind: Kind) -> Result<Term> {
+        let value = self.postgresql().cast(Term::new(text, Kind::Text), kind)?;
+        Ok(if kind == Kind::Numeric { value.in_form(Form::Decimal) } else { value })
     }
 }
 
@@ -255,6 +283,8 @@ fn call_cost(kinds: &[Kind], overload: &Overload) -> Option<u32> {
         (Unknown, Text) | (Text, Json) => Some(1),
         // `day - '7'` means days, where an interval would count seconds.
         (Unknown, BigInt) if kinds.contains(&Date) => Some(1),
+        // PostgreSQL has `to_char` for whole numbers too, and a quoted constant is a time there.
+        (BigInt, Numeric) | (Unknown, Instant) if overload.names[0] == "to_char" => Some(1),
         (Unknown, Float | Instant | Interval) | (BigInt | Numeric, Float) | (Date | Local, Instant) => Some(2),
         (Unknown, _) | (BigInt, Numeric) | (Date, Local) => Some(3),
         (Float, Numeric) | (Numeric, BigInt) | (Text, Instant) if is_function => Some(10),
@@ -296,6 +326,9 @@ fn style_of(overload: &Overload, arguments: &[Term]) -> Style {
             Style { zone: name.as_text().and_then(|name| time::named_zone(name).ok()), ..style }
         }
         (Kind::Local, "+" | "-" | "::", _) if arguments.iter().all(is_whole_days) => in_form(Form::Date),
+        (Kind::Texts, "unnest", [list]) => Style { element: list.style.element, ..style },
+        (Kind::Texts, "generate_series", [first, ..]) => Style { element: Some(first.kind), ..style },
+        (Kind::Texts, "generate_subscripts", _) => Style { element: Some(Kind::Int), ..style },
         (Kind::Local, ..) => in_form(Form::Plain),
         _ => style,
     }
@@ -318,22 +351,24 @@ pub(super) fn as_span(term: &Term) -> Option<Span> {
 fn instead_of(function: &str) -> &'static str {
     match function {
         "to_local_time" => "write x::timestamp, or x AT TIME ZONE 'UTC'",
-        "string_agg" | "array_agg" | "group_concat" => "select the rows, and join their values in your program",
+        "group_concat" | "listagg" => "write string_agg(x, ', ' ORDER BY x)",
+        "json_agg" | "jsonb_agg" => "write array_agg(x ORDER BY x)",
+        "regexp_split_to_table" | "string_to_table" => "write unnest(string_to_array(x, ','))",
         "unaccent" => "write fold(x)",
         "age" | "datediff" | "date_diff" | "timestampdiff" => "write a - b, or extract(epoch FROM a - b) for seconds",
         "make_interval" | "dateadd" | "date_add" => "write x + n * INTERVAL '1 day'",
-        "generate_series" => "write (VALUES (1), (2)) AS t (n), or select from a table of days",
         "if" | "iif" => "write CASE WHEN … THEN … ELSE … END",
         "year" | "month" | "day" | "hour" => "write extract(year FROM x), or another unit",
-        "strftime" => "write to_char(x, '%Y-%m-%d')",
-        "format" => "write concat(a, b), or a || b",
+        "strftime" => "write to_char(x, 'YYYY-MM-DD')",
         "to_number" => "write x::numeric",
         "regexp_match" | "regexp_substr" => "write substring(x FROM 'pattern')",
-        "array_length" => "write jsonb_array_length(x)",
         "every" => "write bool_and(x)",
         "mode" => "write GROUP BY x ORDER BY count(*) DESC LIMIT 1",
+        "repeat" => "write rpad('', n * length(x), x)",
+        "width_bucket" => "write floor(x / width)",
+        "justify_hours" | "justify_interval" => "write extract(epoch FROM x), or to_char(x, 'HH24:MI:SS')",
+        "array_position" | "array_append" => "write x = ANY (a) to find an element, and a || x to add one",
         "row" => "write (a, b)",
-        "percentile_disc" => "take min(x) of the rows whose cume_dist() reaches the fraction",
         "#>" | "#>>" | "json_extract" | "jsonb_extract_path_text" => "write x -> 'a' ->> 'b'",
         _ => SEE_MANUAL,
     }

@@ -1,6 +1,7 @@
 //! Arithmetic. Nothing wraps around, and only floats have binary fractions.
 
 use super::kernel::overloads;
+use super::number_pattern::NumberPattern;
 use super::values::{Codec, Numeric, OUT_OF_RANGE, Outcome};
 use crate::sql::term::SCALE;
 use bigdecimal::num_bigint::{BigInt, Sign};
@@ -34,7 +35,7 @@ overloads! { _;
     "<<"(a: BigInt, b: BigInt) -> BigInt = fitting(i128::from(a) << shift(b)?)?;
     ">>"(a: BigInt, b: BigInt) -> BigInt = a >> shift(b)?;
 
-    "+"(a: Numeric, b: Numeric) -> Numeric = Exact(a.0.checked_add(b.0).ok_or(OUT_OF_RANGE)?);
+    "+"(a: Numeric, b: Numeric) -> Numeric = a.plus(b).ok_or(OUT_OF_RANGE)?;
     "-"(a: Numeric, b: Numeric) -> Numeric = Exact(a.0.checked_sub(b.0).ok_or(OUT_OF_RANGE)?);
     "*"(a: Numeric, b: Numeric) -> Numeric = a.multiply(b)?;
     "/"(a: Numeric, b: Numeric) -> Numeric = a.divide(divisor(b)?)?;
@@ -78,6 +79,8 @@ overloads! { _;
     "variance of"(count: BigInt, sum: Numeric, squares: Numeric) -> Float = variance(count, sum, squares);
     "as amount"(a: Numeric) -> Float = a.amount()?;
     "as real"(a: Float) -> Float = f64::from(a as f32);
+    "to_char"(a: Numeric, pattern: Text) -> Text = a.format(&NumberPattern::parse(pattern)?)?;
+    "to_char"(a: Float, pattern: Text) -> Text = format_float(a, &NumberPattern::parse(pattern)?)?;
     "percentile of"(all: Floats, fraction: Float) -> Float = percentile(&all, fraction)?;
     "is single"(rows: BigInt) -> Bool =
         (rows < 2).then_some(true).ok_or("a subquery for one value has several rows: add LIMIT 1, or use IN")?;
@@ -89,7 +92,7 @@ overloads! { _;
     "::"(a: Bool) -> BigInt = i64::from(a);
     "::"(a: Numeric) -> BigInt = a.round(0, RoundingMode::HalfUp)?.whole()?;
     "::"(a: Numeric) -> Float = a.float();
-    "::"(a: Numeric) -> Text = a.big().normalized().to_plain_string();
+    "::"(a: Numeric) -> Text = a.text();
     "as text"(a: Numeric, scale: BigInt) -> Text = a.big().with_scale(scale).to_plain_string();
     "::"(a: Float) -> BigInt = fitting(a.round_ties_even() as i128)?;
     "::"(a: Float) -> Numeric = Exact::parse(&format!("{a:.14e}"))?;
@@ -101,7 +104,7 @@ overloads! { _;
 }
 
 /// A numeric, in units of 10^-[`SCALE`].
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Exact(i256);
 
 impl Codec for Numeric {
@@ -138,6 +141,20 @@ impl Exact {
         let (short, mut bytes) = (units.to_signed_bytes_le(), [if units.sign() == Sign::Minus { 0xff } else { 0 }; 32]);
         bytes.get_mut(..short.len()).ok_or(OUT_OF_RANGE)?.copy_from_slice(&short);
         Ok(Self(i256::from_le_bytes(bytes)))
+    }
+
+    pub(super) fn plus(self, other: Self) -> Option<Self> {
+        self.0.checked_add(other.0).map(Self)
+    }
+
+    pub(super) fn text(self) -> String {
+        self.big().normalized().to_plain_string()
+    }
+
+    fn format(self, pattern: &NumberPattern) -> Outcome<String> {
+        let text = self.round(pattern.scale() as i64, RoundingMode::HalfUp)?.text();
+        let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
+        Ok(pattern.format(&format!("{whole}.{fraction:0<scale$}", scale = pattern.scale())))
     }
 
     fn big(self) -> BigDecimal {
@@ -253,6 +270,13 @@ fn shift(bits: i64) -> Outcome<i64> {
 
 fn defined(result: f64) -> Outcome<f64> {
     if result.is_nan() { Err(UNDEFINED) } else { Ok(result) }
+}
+
+/// PostgreSQL would cut the pattern after the digits that a float has for certain.
+fn format_float(number: f64, pattern: &NumberPattern) -> Outcome<String> {
+    let text = format!("{number:.scale$}", scale = pattern.scale());
+    let fits = text.bytes().filter(u8::is_ascii_digit).count() <= f64::DIGITS as usize;
+    fits.then(|| pattern.format(&text)).ok_or("a float is out of range for its pattern: write x::numeric")
 }
 
 fn float_text(number: f64) -> String {

@@ -1,10 +1,22 @@
 //! Texts. Positions count characters from 1.
 
 use super::kernel::overloads;
-use super::values::Outcome;
+use super::values::{Elements, Outcome};
 
 /// The longest padded text, in characters.
 const PADDED_MAX: i64 = 1 << 20;
+/// The words that PostgreSQL 15 puts in quotes if they are names.
+pub(in crate::sql) const KEYWORDS: &str = "all analyse analyze and any array as asc asymmetric authorization between \
+    bigint binary bit boolean both case cast char character check coalesce collate collation column concurrently \
+    constraint create cross current_catalog current_date current_role current_schema current_time current_timestamp \
+    current_user dec decimal default deferrable desc distinct do else end except exists extract false fetch float for \
+    foreign freeze from full grant greatest group grouping having ilike in initially inner inout int integer \
+    intersect interval into is isnull join lateral leading least left like limit localtime localtimestamp national \
+    natural nchar none normalize not notnull null nullif numeric offset on only or order out outer overlaps overlay \
+    placing position precision primary real references returning right row select session_user setof similar smallint \
+    some substring symmetric table tablesample then time timestamp to trailing treat trim true union unique user \
+    using values varchar variadic verbose when where window with xmlattributes xmlconcat xmlelement xmlexists \
+    xmlforest xmlnamespaces xmlparse xmlpi xmlroot xmlserialize xmltable";
 
 overloads! { _;
     "||"(a: Text, b: Text) -> Text = [a, b].concat();
@@ -36,6 +48,9 @@ overloads! { _;
     "ends_with"(a: Text, b: Text) -> Bool = a.ends_with(b);
     "contains"(a: Text, b: Text) -> Bool = a.contains(b);
     "replace"(a: Text, old: Text, new: Text) -> Text = if old.is_empty() { a.to_owned() } else { a.replace(old, new) };
+    "translate"(a: Text, old: Text, new: Text) -> Text = translate(a, old, new);
+    "quote_ident"(a: Text) -> Text = quote_name(a);
+    "format with"(pattern: Text, values: Array) -> Text = format(pattern, values)?;
 
     "::"(a: Bool) -> Text = a.to_string();
     "::"(a: Text) -> Bool = boolean(a)?;
@@ -85,6 +100,34 @@ fn split_part<'a>(text: &'a str, separator: &str, number: i64) -> Outcome<&'a st
     }
     let index = number.unsigned_abs().checked_sub(1).ok_or("split_part counts from 1")?;
     Ok(parts.get(index as usize).unwrap_or(&""))
+}
+
+fn translate(text: &str, old: &str, new: &str) -> String {
+    let replace = |letter| old.chars().position(|one| one == letter).map_or(Some(letter), |at| new.chars().nth(at));
+    text.chars().filter_map(replace).collect()
+}
+
+fn quote_name(name: &str) -> String {
+    let is_plain = name.starts_with(|first: char| !first.is_ascii_digit())
+        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'))
+        && KEYWORDS.split(' ').all(|keyword| keyword != name);
+    if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+}
+
+fn format(pattern: &str, values: Elements) -> Outcome<String> {
+    let mut values = values.into_iter();
+    let mut next = || values.next().ok_or("format has more places in its pattern than values");
+    let mut letters = pattern.chars();
+    let mut result = String::new();
+    while let Some(letter) = letters.next() {
+        match if letter == '%' { letters.next().or(Some(' ')) } else { None } {
+            None | Some('%') => result.push(letter),
+            Some('s') => result.extend(next()?),
+            Some('I') => result += &quote_name(&next()?.ok_or("format cannot write null as a name")?),
+            Some(_) => return Err("format has %s, %I and %%: write lpad(x, n) or to_char(x, '990.00') for a width"),
+        }
+    }
+    Ok(result)
 }
 
 fn boolean(text: &str) -> Outcome<bool> {

@@ -1,8 +1,9 @@
 //! Dates and times. Days and months follow the clock of the query's zone; all values are in microseconds.
 
-use super::interval::{DAY, HOUR, NO_UNIT, SECOND, Span, clock_text, micros_of, parse_clock, unit};
+use super::interval::{DAY, HOUR, MINUTE, NO_UNIT, SECOND, Span, clock_text, micros_of, parse_clock, unit};
 use super::kernel::overloads;
 use super::numeric::Exact;
+use super::time_pattern::{self, Calendar, Fields};
 use super::values::Outcome;
 use chrono::format::{Parsed, StrftimeItems};
 use chrono::{DateTime, Datelike as _, Months, NaiveDate, NaiveDateTime, Offset as _, TimeZone as _};
@@ -11,7 +12,7 @@ use std::fmt::{Display, Write as _};
 
 const OUT_OF_RANGE: &str = "a date or time is out of range";
 const NO_TIME: &str = "a text is no date or time: write one as '2026-12-29 09:00:00', or use TRY_CAST";
-const NO_PATTERN: &str = "patterns are those of strftime: write '%Y-%m-%d %H:%M' for 'YYYY-MM-DD HH24:MI'";
+const NO_PATTERN: &str = "a pattern with % is one of strftime, such as '%Y-%m-%d %H:%M', and this one is invalid";
 const NO_SECONDS: &str =
     "a number that becomes a time counts seconds, up to the year 9999: write to_timestamp_millis(x) for milliseconds";
 const NO_DAYS: &str = "a number that becomes a date counts days, up to the year 9999: give the date as a text";
@@ -64,10 +65,19 @@ overloads! { zone;
     "to_timestamp" | "to_timestamp_millis"(a: Text, pattern: Text) -> Instant = scan(a, pattern)?.instant(zone)?;
     "to_date"(a: Text, pattern: Text) -> Date = date_of(scan(a, pattern)?.local)?;
     "to_unixtime"(a: Instant) -> BigInt = a / SECOND;
-    "to_char" | "date_format"(a: Instant, pattern: Text) -> Text =
-        print(zone.from_utc_datetime(&civil(a)?).format(strftime(pattern)?))?;
-    "to_char" | "date_format"(a: Local, pattern: Text) -> Text = print(civil(a)?.format(strftime(pattern)?))?;
-    "to_char" | "date_format"(a: Time, pattern: Text) -> Text = print(civil(a)?.time().format(strftime(pattern)?))?;
+    "to_char" | "date_format"(a: Instant, pattern: Text) -> Text = if is_strftime(pattern) {
+        Some(print(zone.from_utc_datetime(&civil(a)?).format(pattern))?)
+    } else {
+        format(fields(local(a, zone)?, offset(a, zone)?)?, pattern)?
+    };
+    "to_char" | "date_format"(a: Local, pattern: Text) -> Text =
+        if is_strftime(pattern) { Some(print(civil(a)?.format(pattern))?) } else { format(fields(a, 0)?, pattern)? };
+    "to_char" | "date_format"(a: Time, pattern: Text) -> Text = if is_strftime(pattern) {
+        Some(print(civil(a)?.time().format(pattern))?)
+    } else {
+        format_interval(Span::of_micros(a), pattern)?
+    };
+    "to_char"(a: Interval, pattern: Text) -> Text = format_interval(a, pattern)?;
     "round time"(a: Instant, unit: BigInt) -> Instant = round(checked(a)?, unit);
     "in frame"(a: Instant, offset: Interval) -> Instant = check_frame(a, offset, zone)?;
 
@@ -144,7 +154,7 @@ fn add_months(local: i64, months: i64) -> Outcome<i64> {
     checked(micros(moved.ok_or(OUT_OF_RANGE)?))
 }
 
-fn add(mut time: i64, span: Span, zone: Option<Tz>) -> Outcome<i64> {
+pub(super) fn add(mut time: i64, span: Span, zone: Option<Tz>) -> Outcome<i64> {
     for (months, days) in [(span.months, 0), (0, span.days)].into_iter().filter(|step| *step != (0, 0)) {
         let moved = add_months(zone.map_or(Ok(time), |zone| local(time, zone))?, months)? + days * DAY;
         time = zone.map_or(Ok(moved), |zone| instant(moved, zone))?;
@@ -311,13 +321,45 @@ fn parse_time(text: &str) -> Option<i64> {
     Some(if text.ends_with("pm") { time + 12 * HOUR } else { time })
 }
 
-fn strftime(pattern: &str) -> Outcome<&str> {
-    pattern.contains('%').then_some(pattern).ok_or(NO_PATTERN)
+fn is_strftime(pattern: &str) -> bool {
+    pattern.contains('%')
+}
+
+fn fields(local: i64, offset: i64) -> Outcome<Fields> {
+    let time = Some(civil(local)?).filter(|time| time.year() > 0).ok_or(OUT_OF_RANGE)?;
+    let calendar = Calendar {
+        day_of_year: time.ordinal().into(),
+        weekday: time.weekday().number_from_monday().into(),
+        iso_year: time.iso_week().year().into(),
+        iso_week: time.iso_week().week().into(),
+        offset_minutes: offset / MINUTE,
+    };
+    let micros = local.rem_euclid(DAY);
+    Ok(Fields {
+        year: time.year().into(),
+        month: time.month().into(),
+        day: time.day().into(),
+        micros,
+        calendar: Some(calendar),
+    })
+}
+
+/// An empty pattern gives null.
+fn format(fields: Fields, pattern: &str) -> Outcome<Option<String>> {
+    (!pattern.is_empty()).then(|| time_pattern::format(fields, pattern)).transpose()
+}
+
+fn format_interval(Span { months, days, micros }: Span, pattern: &str) -> Outcome<Option<String>> {
+    if is_strftime(pattern) {
+        return Err("an interval takes no pattern with %: write to_char(x, 'HH24:MI:SS'), or x::text");
+    }
+    format(Fields { year: months / 12, month: months % 12, day: days, micros, calendar: None }, pattern)
 }
 
 fn scan(text: &str, pattern: &str) -> Outcome<Written> {
     let (mut parsed, mismatch) = (Parsed::new(), |_| "a text does not match the pattern of its date or time");
-    chrono::format::parse(&mut parsed, text, StrftimeItems::new(strftime(pattern)?)).map_err(mismatch)?;
+    let pattern = if is_strftime(pattern) { pattern.to_owned() } else { time_pattern::to_strftime(pattern)? };
+    chrono::format::parse(&mut parsed, text, StrftimeItems::new(&pattern)).map_err(mismatch)?;
     let (time, zone) = match parsed.to_datetime() {
         Ok(time) => (time.naive_local(), time.offset().to_string().parse().ok()),
         Err(_) if parsed.hour_mod_12().is_none() => (parsed.to_naive_date().map_err(mismatch)?.into(), None),
@@ -331,11 +373,11 @@ fn print(formatted: impl Display) -> Outcome<String> {
     write!(text, "{formatted}").map(|()| text).map_err(|_| NO_PATTERN)
 }
 
-fn local_text(local: i64) -> Outcome<String> {
+pub(super) fn local_text(local: i64) -> Outcome<String> {
     Ok(format!("{} {}", civil(local)?.date(), clock_text(local.rem_euclid(DAY))))
 }
 
-fn instant_text(time: i64, zone: Tz) -> Outcome<String> {
+pub(super) fn instant_text(time: i64, zone: Tz) -> Outcome<String> {
     let offset = offset(time, zone)?;
     let (sign, length) = (if offset < 0 { '-' } else { '+' }, clock_text(offset.abs()));
     Ok(format!("{}{sign}{}", local_text(time + offset)?, length.trim_end_matches(":00")))

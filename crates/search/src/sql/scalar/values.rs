@@ -1,11 +1,16 @@
 //! Reads the arguments of each type from arrays, and writes results.
 
-use datafusion::arrow::array::{ArrayRef, AsArray as _};
-use datafusion::arrow::datatypes::{DataType, Date32Type, Float64Type, Int64Type, TimestampMicrosecondType};
+use datafusion::arrow::array::{ArrayRef, AsArray as _, StringArray};
+use datafusion::arrow::datatypes::{Date32Type, Float64Type, Int64Type, TimestampMicrosecondType};
 use datafusion::common::ScalarValue;
+use datafusion::common::utils::SingleRowListArrayBuilder;
+use std::sync::Arc;
 
 /// An error is a constant, so it cannot quote a value.
 pub(super) type Outcome<T> = Result<T, &'static str>;
+
+/// The texts of the elements of an array.
+pub(super) type Elements = Vec<Option<String>>;
 
 pub(super) const OUT_OF_RANGE: &str = "a number is out of range: cast whole numbers to NUMERIC before you calculate";
 
@@ -47,8 +52,10 @@ codecs! { array, row, value;
         i64 = ScalarValue::TimestampMicrosecond(value, None);
     Text: &'a str = array.as_string::<i32>().value(row), String = ScalarValue::Utf8(value);
     Bytes: &'a [u8] = array.as_binary::<i32>().value(row), Vec<u8> = ScalarValue::Binary(value);
-    Texts: ArrayRef = array.as_list::<i32>().value(row), Vec<ScalarValue> =
-        ScalarValue::List(ScalarValue::new_list_nullable(&value.unwrap_or_default(), &DataType::Utf8));
+    Array: Elements = serde_json::from_str(array.as_string::<i32>().value(row)).unwrap_or_default(),
+        Elements = ScalarValue::Utf8(value.map(|all| serde_json::Value::from(all).to_string()));
+    Texts: ArrayRef = array.as_list::<i32>().value(row), Elements =
+        SingleRowListArrayBuilder::new(Arc::new(StringArray::from(value.unwrap_or_default()))).build_list_scalar();
 }
 
 pub(super) use {Instant as Local, Int as BigInt, Int as Time, Text as Json, Texts as Floats};

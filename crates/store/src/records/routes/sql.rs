@@ -2,14 +2,16 @@
 
 use crate::records::Records;
 use crate::types::{ReadOptions, SqlQuery, SqlResult, ValueForm};
-use api::ApiResult;
 use api::extract::{InTenant, Json, Query, State};
-use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
+use api::headers::{INTERNAL, ReadHead, ReadHeaderDoc, SESSION};
 use api::openapi::parameters::TenantDoc;
-use api::response::{header, json};
+use api::response::{header, json, raw};
 use api::types::Who;
+use api::{ApiResult, Problem};
 use axum::response::Response;
-use http::StatusCode;
+use axum::routing::post;
+use http::{HeaderMap, StatusCode};
+use model::sql::port::Statement;
 use serde::Deserialize;
 use std::sync::Arc;
 use utoipa::IntoParams;
@@ -17,7 +19,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub(super) fn router() -> OpenApiRouter<Arc<Records>> {
-    OpenApiRouter::new().routes(routes!(run_sql))
+    OpenApiRouter::new().routes(routes!(run_sql)).route("/v1/tenants/{tenant}/sql/port", post(run_port_sql))
 }
 
 /// The parameters of a query in SQL.
@@ -51,4 +53,21 @@ async fn run_sql(
     let mut response = json(StatusCode::OK, &read.value)?;
     response.headers_mut().insert(SESSION, header(&read.token)?);
     Ok(response)
+}
+
+/// Serves a query of PostgreSQL's port. As a route it is relayed, counted and guarded like any other request, but it
+/// is no part of the API: the port alone bounds the memory of such large results.
+async fn run_port_sql(
+    topic: State<Records>,
+    headers: HeaderMap,
+    who: Who,
+    InTenant(tenant): InTenant,
+    head: ReadHead,
+    body: Json<Statement>,
+) -> ApiResult<Response> {
+    if !headers.contains_key(INTERNAL) {
+        return Err(Problem::not_found("resource"));
+    }
+    let result = topic.port_sql(&who, &tenant, body.value, head.token.as_deref()).await?;
+    Ok(raw(StatusCode::OK, "application/octet-stream", result.into_body().into()))
 }

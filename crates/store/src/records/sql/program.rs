@@ -7,6 +7,7 @@ use crate::records::spare::Spare;
 use api::ApiResult;
 use api::problem::Problem;
 use machine::reads::reader::Reader;
+use model::sql::port::CatalogTable;
 use model::sql::{self, Answer, Batch, Failure, Query, Request};
 use parking_lot::Mutex;
 use replica::problems::internal;
@@ -60,11 +61,21 @@ impl Program {
         Stop(Arc::clone(&self.child))
     }
 
-    /// Sends the query, and returns the names of its tables.
-    pub(super) fn tables(&mut self) -> ApiResult<Vec<String>> {
+    /// Sends the query. Returns the names of its tables, or `None` if the program needs the catalog first.
+    pub(super) fn begin(&mut self) -> ApiResult<Option<Vec<String>>> {
         sql::send(&mut self.input, &self.query).map_err(|error| self.lost(&error))?;
+        self.tables()
+    }
+
+    pub(super) fn send_catalog(&mut self, catalog: &[CatalogTable]) -> ApiResult<Option<Vec<String>>> {
+        sql::send(&mut self.input, &catalog).map_err(|error| self.lost(&error))?;
+        self.tables()
+    }
+
+    fn tables(&mut self) -> ApiResult<Option<Vec<String>>> {
         match self.receive()? {
-            Request::Tables(names) => Ok(names),
+            Request::Catalog => Ok(None),
+            Request::Tables(names) => Ok(Some(names)),
             Request::Done(Err(failure)) => Err(self.problem(failure)),
             Request::Rows(_) | Request::Done(Ok(_)) => Err(unexpected()),
         }
@@ -80,8 +91,9 @@ impl Program {
             loop {
                 let scan = match self.receive()? {
                     Request::Rows(scan) => scan,
-                    Request::Done(result) => return result.map_err(|failure| self.problem(failure)),
-                    Request::Tables(_) => return Err(unexpected()),
+                    Request::Done(Ok(answer)) => return self.with_cells(answer),
+                    Request::Done(Err(failure)) => return Err(self.problem(failure)),
+                    Request::Catalog | Request::Tables(_) => return Err(unexpected()),
                 };
                 let source = sources.get_mut(scan.table).ok_or_else(unexpected)?;
                 let ((batch, cells), parallel) = match ahead.take().filter(|(expected, _)| *expected == scan) {
@@ -104,6 +116,13 @@ impl Program {
                 ahead = Some((next, rows));
             }
         })
+    }
+
+    fn with_cells(&mut self, mut answer: Answer) -> ApiResult<Answer> {
+        if let Some(texts) = &mut answer.texts {
+            texts.cells = sql::read_frame(&mut self.output).map_err(|error| self.lost(&error))?;
+        }
+        Ok(answer)
     }
 
     fn receive(&mut self) -> ApiResult<Request> {
@@ -151,6 +170,6 @@ pub(super) fn unknown_zone() -> Problem {
     Problem::invalid("time_zone", "not a time zone such as Europe/Berlin or +01:00")
 }
 
-fn unexpected() -> Problem {
+pub(super) fn unexpected() -> Problem {
     internal("holdfast-search does not speak as this node does", &"install both of one version")
 }

@@ -14,7 +14,7 @@ use model::column::Form;
 use model::filter::Filter;
 use model::index::Compare;
 use model::sql::{Batch, Condition, Scan, Schema};
-use model::{Field, FieldKind, Record, Value};
+use model::{Field, FieldKind, Record, Table, Value};
 use replica::auth::authorize::Target;
 use replica::problems::internal;
 use replica::release::mask::{encode_masking, keeps_values, masked, visible_ids};
@@ -38,15 +38,17 @@ pub(super) struct Source {
 
 pub(super) fn schemas(reader: &Reader, sources: &[Source]) -> ApiResult<Vec<Schema>> {
     let schema = |source: &Source| -> ApiResult<Schema> {
-        let table = &source.target.table;
-        let key = if table.field("key").is_some() { "_key" } else { "key" };
-        let fields = table.fields.iter().map(|field| (field.name.clone(), field.kind));
-        let columns = std::iter::once((key.to_owned(), FieldKind::Text)).chain(fields).collect();
         // The stored size is known, but hidden data must not decide the plan, and with it the order of rows.
         let size_rows = if sources.len() > 1 { source.size_rows(reader)? } else { SIZE_ROWS.1 };
-        Ok(Schema { columns, size_rows })
+        Ok(Schema { columns: columns(&source.target.table), size_rows })
     };
     sources.iter().map(schema).collect()
+}
+
+pub(super) fn columns(table: &Table) -> Vec<(String, FieldKind)> {
+    let key = if table.field("key").is_some() { "_key" } else { "key" };
+    let fields = table.fields.iter().map(|field| (field.name.clone(), field.kind));
+    std::iter::once((key.to_owned(), FieldKind::Text)).chain(fields).collect()
 }
 
 impl Source {

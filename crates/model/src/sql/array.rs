@@ -1,0 +1,70 @@
+//! PostgreSQL's text of an array with one dimension, such as `{a,"b c",NULL}`.
+
+const SPACE: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
+
+pub fn print(elements: &[Option<String>]) -> String {
+    let is_special = |letter| "{},\"\\".contains(letter) || SPACE.contains(&letter);
+    let element = |element: &Option<String>| match element {
+        None => "NULL".to_owned(),
+        Some(text) if text.is_empty() || text.eq_ignore_ascii_case("null") || text.contains(is_special) => {
+            format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+        }
+        Some(text) => text.clone(),
+    };
+    format!("{{{}}}", elements.iter().map(element).collect::<Vec<_>>().join(","))
+}
+
+/// Returns `None` for a text that is no such array.
+pub fn parse(text: &str) -> Option<Vec<Option<String>>> {
+    let mut rest = text.trim_matches(SPACE).strip_prefix('{')?.strip_suffix('}')?.trim_matches(SPACE);
+    let mut elements = Vec::new();
+    while !rest.is_empty() {
+        let (element, after) = rest.strip_prefix('"').map_or_else(|| take_bare(rest), take_quoted)?;
+        elements.push(element);
+        rest = after.trim_start_matches(SPACE);
+        if !rest.is_empty() {
+            rest = Some(rest.strip_prefix(',')?.trim_start_matches(SPACE)).filter(|next| !next.is_empty())?;
+        }
+    }
+    Some(elements)
+}
+
+fn take_bare(text: &str) -> Option<(Option<String>, &str)> {
+    let (element, rest) = text.split_at(text.find(',').unwrap_or(text.len()));
+    let element = element.trim_end_matches(SPACE);
+    let is_valid = !element.is_empty() && !element.contains(['{', '}', '"', '\\']);
+    is_valid.then(|| ((!element.eq_ignore_ascii_case("null")).then(|| element.to_owned()), rest))
+}
+
+fn take_quoted(text: &str) -> Option<(Option<String>, &str)> {
+    let mut letters = text.chars();
+    let mut element = String::new();
+    loop {
+        match letters.next()? {
+            '"' => return Some((Some(element), letters.as_str())),
+            '\\' => element.push(letters.next()?),
+            letter => element.push(letter),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn malformed_arrays_are_refused() {
+        for text in ["", "a", "{a", "{a,}", "{,a}", "{{1},{2}}", "{\"a\"b}", "{\"a}"] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+        assert_eq!(parse(" { a b , null } "), Some(vec![Some("a b".into()), None]));
+    }
+
+    proptest! {
+        #[test]
+        fn printed_arrays_are_parsed(elements in prop::collection::vec(prop::option::of(r#"null|[a {},"\\\né]{0,4}"#), 0..4)) {
+            prop_assert_eq!(parse(&print(&elements)), Some(elements));
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! PostgreSQL's types, by the numbers (OIDs) that its protocol and its catalog have for them.
+
+/// The type of a parameter that takes its type from its place.
+pub const UNSPECIFIED: u32 = 0;
+pub const BOOL: u32 = 16;
+pub const BYTEA: u32 = 17;
+pub const NAME: u32 = 19;
+pub const INT8: u32 = 20;
+pub const INT2: u32 = 21;
+pub const INT4: u32 = 23;
+pub const TEXT: u32 = 25;
+pub const OID: u32 = 26;
+pub const JSON: u32 = 114;
+pub const FLOAT4: u32 = 700;
+pub const FLOAT8: u32 = 701;
+pub const BPCHAR: u32 = 1042;
+pub const VARCHAR: u32 = 1043;
+pub const DATE: u32 = 1082;
+pub const TIME: u32 = 1083;
+pub const TIMESTAMP: u32 = 1114;
+pub const TIMESTAMPTZ: u32 = 1184;
+pub const INTERVAL: u32 = 1186;
+pub const NUMERIC: u32 = 1700;
+pub const UUID: u32 = 2950;
+pub const JSONB: u32 = 3802;
+
+pub struct Type {
+    pub oid: u32,
+    pub array_oid: u32,
+    pub name: &'static str,
+    /// The name in the SQL standard, where that is another.
+    pub sql_name: &'static str,
+    /// -1 if it varies.
+    pub size_bytes: i16,
+}
+
+pub const ALL: [Type; 21] = [
+    Type::new(BOOL, 1000, "bool", "boolean", 1),
+    Type::new(BYTEA, 1001, "bytea", "bytea", -1),
+    Type::new(NAME, 1003, "name", "name", 64),
+    Type::new(INT8, 1016, "int8", "bigint", 8),
+    Type::new(INT2, 1005, "int2", "smallint", 2),
+    Type::new(INT4, 1007, "int4", "integer", 4),
+    Type::new(TEXT, 1009, "text", "text", -1),
+    Type::new(OID, 1028, "oid", "oid", 4),
+    Type::new(JSON, 199, "json", "json", -1),
+    Type::new(FLOAT4, 1021, "float4", "real", 4),
+    Type::new(FLOAT8, 1022, "float8", "double precision", 8),
+    Type::new(BPCHAR, 1014, "bpchar", "character", -1),
+    Type::new(VARCHAR, 1015, "varchar", "character varying", -1),
+    Type::new(DATE, 1182, "date", "date", 4),
+    Type::new(TIME, 1183, "time", "time without time zone", 8),
+    Type::new(TIMESTAMP, 1115, "timestamp", "timestamp without time zone", 8),
+    Type::new(TIMESTAMPTZ, 1185, "timestamptz", "timestamp with time zone", 8),
+    Type::new(INTERVAL, 1187, "interval", "interval", 16),
+    Type::new(NUMERIC, 1231, "numeric", "numeric", -1),
+    Type::new(UUID, 2951, "uuid", "uuid", 16),
+    Type::new(JSONB, 3807, "jsonb", "jsonb", -1),
+];
+
+impl Type {
+    const fn new(oid: u32, array_oid: u32, name: &'static str, sql_name: &'static str, size_bytes: i16) -> Self {
+        Self { oid, array_oid, name, sql_name, size_bytes }
+    }
+}
+
+pub fn find(oid: u32) -> Option<&'static Type> {
+    ALL.iter().find(|one| one.oid == oid)
+}
+
+/// Returns the type of an array's elements, or `None` for any other type.
+pub fn element_of(array_oid: u32) -> Option<u32> {
+    ALL.iter().find(|one| one.array_oid == array_oid).map(|one| one.oid)
+}

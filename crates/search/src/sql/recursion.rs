@@ -1,0 +1,90 @@
+//! Runs a recursive table step by step. The engine's own operator would bypass our rewrites.
+
+use super::refusal::refuse;
+use super::shared;
+use async_trait::async_trait;
+use datafusion::arrow::array::{BooleanArray, RecordBatch};
+use datafusion::arrow::compute::filter_record_batch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::row::{RowConverter, SortField};
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::Result;
+use datafusion::datasource::MemTable;
+use datafusion::execution::SessionState;
+use datafusion::execution::memory_pool::MemoryConsumer;
+use datafusion::logical_expr::{Expr, LogicalPlan, TableType};
+use datafusion::physical_plan::ExecutionPlan;
+use std::collections::HashSet;
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+/// The beginning of the name under which such a table is scanned.
+pub(super) const LABEL: &str = "recursive table";
+const STEPS_MAX: usize = 5_000;
+
+#[derive(Debug)]
+pub(super) struct Recursion {
+    /// Both have the table's columns. Any further ones are the keys by which duplicates are dropped.
+    seed: LogicalPlan,
+    step: LogicalPlan,
+    schema: SchemaRef,
+    /// The table that `step` reads. The engine plans several scans at once, and each needs it for itself.
+    previous: Mutex<Arc<MemTable>>,
+}
+
+impl Recursion {
+    pub(super) fn new(seed: LogicalPlan, step: LogicalPlan, previous: Arc<MemTable>) -> Self {
+        Self { seed, step, schema: previous.schema(), previous: Mutex::new(previous) }
+    }
+
+    async fn run(&self, session: &SessionState) -> Result<Vec<RecordBatch>> {
+        let previous = self.previous.lock().await;
+        let memory = MemoryConsumer::new(LABEL).register(&session.runtime_env().memory_pool);
+        let mut all = Vec::new();
+        let mut seen = HashSet::new();
+        for plan in [&self.seed].into_iter().chain(std::iter::repeat_n(&self.step, STEPS_MAX)) {
+            let batches = shared::collect(shared::run(plan.clone(), session).await?, session, &memory).await?;
+            let new = batches.iter().map(|batch| self.new_rows(batch, &mut seen)).collect::<Result<Vec<_>>>()?;
+            if new.iter().all(|batch| batch.num_rows() == 0) {
+                return Ok(all);
+            }
+            all.extend_from_slice(&new);
+            *previous.batches[0].write().await = new;
+        }
+        refuse!("WITH RECURSIVE takes more than {STEPS_MAX} steps: end it with WHERE, or write generate_series")
+    }
+
+    fn new_rows(&self, batch: &RecordBatch, seen: &mut HashSet<Vec<u8>>) -> Result<RecordBatch> {
+        let (columns, keys) = batch.columns().split_at(self.schema.fields().len());
+        let rows = RecordBatch::try_new(Arc::clone(&self.schema), columns.to_vec())?;
+        if keys.is_empty() {
+            return Ok(rows);
+        }
+        let converter = RowConverter::new(keys.iter().map(|key| SortField::new(key.data_type().clone())).collect())?;
+        let is_new: Vec<bool> =
+            converter.convert_columns(keys)?.iter().map(|key| seen.insert(key.data().to_vec())).collect();
+        Ok(filter_record_batch(&rows, &BooleanArray::from(is_new))?)
+    }
+}
+
+#[async_trait]
+impl TableProvider for Recursion {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Temporary
+    }
+
+    async fn scan(
+        &self,
+        session: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let state = session.as_any().downcast_ref().expect("the engine has one type of sessions");
+        MemTable::try_new(self.schema(), vec![self.run(state).await?])?.scan(session, projection, filters, limit).await
+    }
+}

@@ -1,0 +1,78 @@
+//! Arrays of one dimension, and the aggregates that collect values. An element is the text of its value.
+
+use super::kernel::overloads;
+use super::values::{Elements, Outcome};
+use datafusion::arrow::array::{ArrayRef, AsArray as _};
+use model::sql::array::{parse, print};
+
+pub(in crate::sql) const NO_ARRAY: &str = "a text is no array of one dimension: write ARRAY['a', 'b'] or '{a,b}'";
+
+overloads! { _;
+    "||"(a: Array, b: Array) -> Array = [a, b].concat();
+    "cardinality"(a: Array) -> Int = a.len() as i64;
+    "array_length" | "array_upper"(a: Array, dimension: BigInt) -> Int =
+        (dimension == 1 && !a.is_empty()).then_some(a.len() as i64);
+    "array_lower"(a: Array, dimension: BigInt) -> Int = (dimension == 1 && !a.is_empty()).then_some(1);
+    "array_to_string"(a: Array, separator: Text) -> Text = a.into_iter().flatten().collect::<Vec<_>>().join(separator);
+    "string_to_array"(a: Text, separator: Text) -> Array = split(a, separator);
+    "unnest"(a: Array) -> Texts = a;
+    "generate_subscripts"(a: Array, dimension: BigInt) -> Texts =
+        (1..=a.len()).filter(|_| dimension == 1).map(|at| Some(at.to_string())).collect::<Elements>();
+    "element of"(a: Array, index: BigInt) -> Text =
+        usize::try_from(index.saturating_sub(1)).ok().and_then(|at| a.into_iter().nth(at)).flatten();
+    "has element"(a: Array, wanted: Text) -> Bool =
+        Some(a.contains(&Some(wanted.to_owned()))).filter(|has| *has || !a.contains(&None));
+    "as element"(a: Text) -> Text = serde_json::Value::from(a).to_string();
+    "as list"(a: Array, is_bare: Bool) -> Text = list(a, is_bare);
+    "::"(a: Text) -> Array = parse(a).ok_or(NO_ARRAY)?;
+    "::"(a: Array) -> Text = print(&a);
+
+    "as entry"(order: Text, separator: Text, value: Text) -> Text =
+        format!("{order} {} {separator}{value}", separator.len());
+    "array of"(all: Texts) -> Array =
+        Some(sorted(&all).map(|one| Some(one?.1.to_owned())).collect::<Elements>()).filter(|all| !all.is_empty());
+    "string of"(all: Texts) -> Text = join(&all);
+    "percentile among"(all: Texts, fraction: Float) -> Text = percentile(&all, fraction)?;
+}
+
+fn split(text: &str, separator: &str) -> Elements {
+    match (text, separator) {
+        ("", _) => Vec::new(),
+        (_, "") => vec![Some(text.to_owned())],
+        _ => text.split(separator).map(|part| Some(part.to_owned())).collect(),
+    }
+}
+
+/// Writes an array as a list in JSON. Numbers, booleans, lists and maps are bare: they have no quotes.
+fn list(elements: Elements, is_bare: bool) -> String {
+    let element = |element: Option<String>| match element {
+        Some(text) if is_bare && ["t", "f"].contains(&text.as_str()) => (text == "t").to_string(),
+        Some(text) if is_bare => text,
+        other => serde_json::Value::from(other).to_string(),
+    };
+    format!("[{}]", elements.into_iter().map(element).collect::<Vec<_>>().join(","))
+}
+
+/// Returns the separator and the value of each entry, in their order. An entry with only an order stands for null.
+fn sorted(entries: &ArrayRef) -> impl Iterator<Item = Option<(&str, &str)>> {
+    let split = entries.as_string::<i32>().iter().flatten().map(|entry| entry.split_once(' ').unwrap_or((entry, "")));
+    let mut all: Vec<(&str, &str)> = split.collect();
+    all.sort_by_key(|(order, _)| *order);
+    all.into_iter()
+        .map(|(_, rest)| rest.split_once(' ').and_then(|(size, both)| both.split_at_checked(size.parse().ok()?)))
+}
+
+fn join(entries: &ArrayRef) -> Option<String> {
+    let mut all = sorted(entries).flatten();
+    let first = all.next()?.1.to_owned();
+    Some(all.fold(first, |joined, (separator, value)| joined + separator + value))
+}
+
+fn percentile(entries: &ArrayRef, fraction: f64) -> Outcome<Option<String>> {
+    if !(0.0..=1.0).contains(&fraction) {
+        return Err("a percentile is between 0 and 1");
+    }
+    let all: Vec<(&str, &str)> = sorted(entries).flatten().collect();
+    let place = (fraction * all.len() as f64).ceil() as usize;
+    Ok(all.get(place.saturating_sub(1)).map(|(_, value)| (*value).to_owned()))
+}

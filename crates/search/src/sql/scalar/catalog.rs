@@ -1,0 +1,12 @@
+//! The function that only the definitions of the catalog need.
+
+use super::kernel::overloads;
+use super::values::Outcome;
+
+overloads! { _;
+    "pg_unknown"(_name: Text) -> Text = unknown()?;
+}
+
+fn unknown() -> Outcome<String> {
+    Err("the catalog has no such name or function: docs/operate/reports.md lists what it has")
+}

@@ -1,0 +1,150 @@
+//! The queries of PostgreSQL's port. They differ from the route's only in their limits and in the form of the result.
+
+use super::{Fields, MEMORY_BYTES, program, rows};
+use crate::records::Records;
+use api::ApiResult;
+use api::problem::Problem;
+use api::types::Who;
+use identity::Action;
+use model::sensitive::Inspection;
+use model::sql::port::{self, CatalogTable, Session, Statement, TextResult, put_cell, take_cell, take_row};
+use model::sql::{Answer, Dialect, Query, types};
+use model::{Table, Tenant};
+use replica::release::export::Exported;
+use serde::{Serialize, Serializer};
+use std::borrow::Cow;
+use std::time::Duration;
+
+impl Records {
+    pub async fn port_sql(
+        &self,
+        who: &Who,
+        tenant: &str,
+        statement: Statement,
+        token: Option<&str>,
+    ) -> ApiResult<TextResult> {
+        let tenant = &*self.node.own_tenant(who, tenant).await?;
+        self.node.resident(tenant)?;
+        if statement.sql.is_empty() {
+            return Ok(TextResult::default());
+        }
+        let release = |answer: Answer, fields: Fields| async move {
+            let mut result = answer.texts.ok_or_else(program::unexpected)?;
+            let mut rows = Row::split(&result).ok_or_else(program::unexpected)?;
+            self.release_rows(who, tenant, fields, &mut rows).await?;
+            if rows.iter().any(|row| matches!(row.cells, Cow::Owned(_))) {
+                result.cells = rows.iter().flat_map(|row| row.cells.iter().copied()).collect();
+            }
+            Ok(result)
+        };
+        Ok(self.run_query(who, tenant, with_limits(who, tenant, statement)?, token, release).await?.value)
+    }
+
+    /// Returns the tables and fields that the session may read. The audit log has it like a list of the tables.
+    pub(super) async fn catalog(&self, who: &Who, tenant: &Tenant) -> ApiResult<Vec<CatalogTable>> {
+        self.node.viewed(who, &format!("tenants/{}/tables", tenant.name)).await?;
+        let capability = self.node.capability(&self.node.verified(&who.caller).await?);
+        let readable = |table: &Table| {
+            let mask = capability.allows(Action::RecordRead, table.id).ok()?;
+            Some(CatalogTable {
+                id: table.id.get(),
+                name: table.name.clone(),
+                columns: rows::columns(&mask.table(table)),
+            })
+        };
+        Ok(tenant.tables.iter().filter(|table| !table.is_bucket()).filter_map(readable).collect())
+    }
+}
+
+fn with_limits(who: &Who, tenant: &Tenant, statement: Statement) -> ApiResult<Query> {
+    let Statement { sql, parameters, time_zone, timeout_ms, session } = statement;
+    if sql.len() > port::SQL_BYTES_MAX {
+        return Err(Problem::TooLarge { max_bytes: port::SQL_BYTES_MAX as u64 });
+    }
+    let user = who.session.account().login.as_str().to_owned();
+    Ok(Query {
+        sql,
+        dialect: Dialect::Postgresql,
+        parameters: parameters.into_iter().map(|text| serde_json::Value::from(text).to_string()).collect(),
+        time_zone,
+        time: Duration::from_millis(timeout_ms.min(port::TIME_MS_MAX)),
+        memory_bytes: MEMORY_BYTES,
+        rows_max: port::ROWS_MAX,
+        result_bytes_max: port::RESULT_BYTES_MAX,
+        session: Some(Session { user, database: tenant.name.clone(), ..session }),
+    })
+}
+
+struct Row<'a> {
+    columns: &'a [(String, u32)],
+    /// Owned once it is masked.
+    cells: Cow<'a, [u8]>,
+}
+
+impl<'a> Row<'a> {
+    fn split(result: &'a TextResult) -> Option<Vec<Self>> {
+        let columns = &result.columns[..];
+        let mut rest = &result.cells[..];
+        (0..result.row_count)
+            .map(|_| Some(Self { columns, cells: take_row(&mut rest, columns.len())?.into() }))
+            .collect()
+    }
+
+    fn texts(&self) -> impl Iterator<Item = Option<Cow<'_, str>>> {
+        let mut rest = &self.cells[..];
+        std::iter::from_fn(move || take_cell(&mut rest)).map(|cell| cell.map(String::from_utf8_lossy))
+    }
+}
+
+impl Serialize for Row<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.texts())
+    }
+}
+
+impl Exported for Row<'_> {
+    fn mask(&mut self, inspection: &mut Inspection) -> bool {
+        let mut masked = Vec::with_capacity(self.cells.len());
+        for (text, (_, oid)) in self.texts().zip(self.columns) {
+            let text = text.and_then(|text| mask(text.into_owned(), *oid, inspection));
+            put_cell(&mut masked, text.as_ref().map(String::as_bytes));
+        }
+        let is_masked = masked != *self.cells;
+        if is_masked {
+            self.cells = masked.into();
+        }
+        is_masked
+    }
+}
+
+/// Keeps a value valid in its type. A number has no place for the mask's text, and becomes null.
+fn mask(text: String, oid: u32, inspection: &mut Inspection) -> Option<String> {
+    let mut masked = text.clone();
+    if !inspection.text(&mut masked) {
+        return Some(text);
+    }
+    match (oid, types::element_of(oid)) {
+        (types::TEXT, _) | (_, Some(types::TEXT)) => Some(masked),
+        (types::JSONB, _) => {
+            let mut value = serde_json::from_str(&text).ok()?;
+            inspection.json(&mut value);
+            Some(value.to_string())
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn masked_values_stay_valid_in_their_types() {
+        let masked = |text: &str, oid| mask(text.replace('#', "4111111111111111"), oid, &mut Inspection::except([]));
+        assert_eq!(masked("card #", types::TEXT).unwrap(), "card [masked card]");
+        assert_eq!(masked("{a,#}", 1009).unwrap(), "{a,[masked card]}");
+        assert_eq!(masked("[1, #]", types::JSONB).unwrap(), r#"[1,"[masked card]"]"#);
+        assert_eq!(masked("#", types::INT8), None);
+        assert_eq!(masked("12", types::INT8).unwrap(), "12");
+    }
+}
