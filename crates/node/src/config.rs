@@ -78,6 +78,8 @@ pub struct Config {
     pub api: Api,
     /// The S3 endpoint. Without this section the node has none, and still keeps its copies of recordings.
     pub s3: Option<S3>,
+    /// The port for clients of PostgreSQL. Without this section it is closed.
+    pub postgres: Option<Postgres>,
     #[serde(default)]
     pub recordings: Recordings,
     #[serde(default)]
@@ -110,6 +112,8 @@ pub struct Sockets {
     pub metrics: SocketAddr,
     /// The address for clients of S3 (TCP), if there is one.
     pub s3: Option<SocketAddr>,
+    /// The address for clients of PostgreSQL (TCP), if there is one.
+    pub postgres: Option<SocketAddr>,
 }
 
 /// Paths of certificates and keys (PEM).
@@ -258,6 +262,14 @@ pub struct Api {
     /// The dialect of SQL for requests that name none: `postgresql` or `legacy`. The default is `legacy` in a cluster
     /// that came directly from the third or an earlier release, and `postgresql` in any other.
     pub sql_dialect: Option<model::sql::Dialect>,
+}
+
+/// The port for clients of PostgreSQL. It has the certificate and the proxies of the API.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a section: [postgres]")]
+pub struct Postgres {
+    /// The address, such as `0.0.0.0:5432`.
+    pub listen: SocketAddr,
 }
 
 /// The S3 endpoint. It has the certificate and the proxies of the API.
@@ -417,6 +429,7 @@ impl Config {
             api: or_described(self.listen.api, &member.api),
             metrics: or_described(self.listen.metrics, &member.metrics),
             s3: self.s3.as_ref().map(|s3| usable(s3.listen)),
+            postgres: self.postgres.map(|postgres| usable(postgres.listen)),
         }
     }
 

@@ -1,8 +1,11 @@
 //! Carries the requests of clients to a node that has their tenant; see [`api::relay`].
 
+mod remainder;
+
 use api::relay::{RelayFailed, RelayedRequest, RelayedResponse};
 use consensus::Group;
 use model::TenantId;
+use remainder::Remainders;
 use replica::Node;
 use replica::call::{Call, Calls, has_done_nothing};
 use serde::{Deserialize, Serialize};
@@ -29,11 +32,14 @@ impl Call for Relay {
 
 /// The receiving side. It refuses requests until the node serves clients.
 #[derive(Default)]
-pub struct Relays(OnceLock<api::Router>);
+pub struct Relays {
+    router: OnceLock<api::Router>,
+    remainders: Arc<Remainders>,
+}
 
 impl Relays {
     pub(crate) fn open(&self, router: &api::Router) {
-        self.0.get_or_init(|| router.clone());
+        self.router.get_or_init(|| router.clone());
     }
 }
 
@@ -41,10 +47,13 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>, relays: &Arc<Relays>
     let both = Arc::new((Arc::clone(node), Arc::clone(relays)));
     calls.on(&both, |both, _: Peer, relay: Relay| async move {
         let (node, relays) = (&both.0, &both.1);
-        let (router, (control, home)) = (relays.0.get()?.clone(), relay.applied);
+        let (router, (control, home)) = (relays.router.get()?.clone(), relay.applied);
         futures::join!(catch_up(&node.control.group, control), catch_up(&node.home().group, home));
-        relay.request.serve(router).await
+        let id = relay.request.id();
+        let response = relay.request.serve(router).await?;
+        Some(relays.remainders.cut(node, id, response))
     });
+    remainder::register(calls, &relays.remainders);
 }
 
 /// Waits for an entry that the sender has applied, such as a table's new version or a revocation. The request is served
@@ -74,7 +83,8 @@ pub(crate) async fn send(
     if node.holds(group) {
         return Err(RelayFailed::NothingDone);
     }
-    node.call_other_holder(group, &relay(node, request)).await.map_err(|error| failure(&error))
+    let response = node.call_other_holder(group, &relay(node, request)).await.map_err(|error| failure(&error))?;
+    remainder::complete(node, request.id(), response).await
 }
 
 pub(crate) async fn send_to(
@@ -82,7 +92,8 @@ pub(crate) async fn send_to(
     to: model::NodeId,
     request: &RelayedRequest,
 ) -> Result<RelayedResponse, RelayFailed> {
-    node.call(to, &relay(node, request)).await.map_err(|error| failure(&error))
+    let response = node.call(to, &relay(node, request)).await.map_err(|error| failure(&error))?;
+    remainder::complete(node, request.id(), response).await
 }
 
 fn relay(node: &Node, request: &RelayedRequest) -> Relay {

@@ -263,3 +263,27 @@ async fn cached_columns_follow_restrictions_and_types(acme: &Tenant, sum: u64) {
     acme.admin.ask(Method::PATCH, CALLS).json(&change).send().await.is(200);
     assert_sum(sum).await;
 }
+
+#[tokio::test]
+async fn a_result_of_the_port_that_is_larger_than_a_frame_passes_a_node_without_the_tenant() {
+    let open_ports = |bed: &Bed| {
+        for (_, node) in bed.cluster.nodes() {
+            let (path, port) = (bed.config(&node.name), node.api.port);
+            let section = format!("\n[postgres]\nlisten = \"127.0.0.5:{port}\"\n");
+            std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + &section).unwrap();
+        }
+    };
+    // A group has three voters, so at least one of four nodes relays.
+    let bed = Bed::start_changed(&["--regions", "eu", "--nodes", "4"], open_ports).await;
+    let first = people::first(&bed, &bed.client("eu-1")).await;
+    first.post("/v1/tenants", json!({"name": "acme"})).await.is(201);
+    let admin = people::person(&first, "tina", "acme", json!([{"role": "tenant-admin"}])).await;
+    let expected: String = (1..=20_000).map(|number| format!("{number:x<1000}\n")).collect();
+    for (_, node) in bed.cluster.nodes() {
+        let mut psql = tokio::process::Command::new("psql");
+        psql.args(["-XAtw", "-h", "127.0.0.5", "-d", "acme", "-p", &node.api.port.to_string(), "-c"]);
+        psql.arg("SELECT rpad(n::text, 1000, 'x') FROM generate_series(1, 20000) n ORDER BY n");
+        let output = psql.env("PGPASSWORD", admin.token.as_deref().unwrap()).output().await.unwrap();
+        assert!(output.stdout == expected.as_bytes(), "{}: {}", node.name, String::from_utf8_lossy(&output.stderr));
+    }
+}

@@ -3,6 +3,7 @@
 mod access;
 mod papers;
 mod people;
+mod postgres;
 mod recorder;
 mod stories;
 mod week;
@@ -27,7 +28,7 @@ use papers::Shell;
 use people::{AGENT, ANALYST, AUDITOR, NEIGHBOUR, USER, codes, new_user, own_password};
 use pipeline::gate::{Gate, Passage};
 use serde_json::{Value, json};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use week::Week;
@@ -54,6 +55,7 @@ pub struct Dev {
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
     /// The first of four consecutive ports on 127.0.0.1, for nodes, clients, metrics and S3; 0 picks free ports.
+    /// Clients of PostgreSQL get the fifth, or any free one if that is taken.
     #[arg(long, default_value_t = 7400)]
     port: u16,
     /// When the cluster is ready, print one line of JSON instead of text. Implies --no-samples.
@@ -109,6 +111,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
         cluster.node_named(NODE).with_context(|| format!("{}: not made by this command", folder.display()))?;
     let (api, ready) = (format!("https://{}", node.api), format!("http://{}/readyz", node.metrics));
     recorder::listen(&mut config, node.metrics.port);
+    let postgres = postgres::listen(&mut config, node.metrics.port)?;
     let runtimes = super::background::Runtimes::start()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -121,7 +124,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
         let mut node = std::pin::pin!(host::run(prepared, gate, runtimes.threads()));
         let set_up = async {
             wait_until_ready(&ready).await?;
-            set_up(dev, &Client::new(&api, Some(&folder.join("ca.pem")))?, &folder, kept).await
+            set_up(dev, &Client::new(&api, Some(&folder.join("ca.pem")))?, &folder, kept, postgres).await
         };
         // The node runs while it is set up. After the announcement it runs on, and handles signals itself.
         let (session, samples) = tokio::select! {
@@ -155,6 +158,7 @@ async fn set_up(
     client: &Client,
     folder: &Path,
     kept: Option<Access>,
+    postgres: SocketAddr,
 ) -> anyhow::Result<(Client, Option<Samples>)> {
     let is_new = kept.is_none();
     let (mut access, session, operator) = match kept {
@@ -173,6 +177,10 @@ async fn set_up(
         }
         s3 => Some(s3?),
     };
+    // The secret outlasts the developer's session, so a tool can keep the URL.
+    let secret = access.recorder.as_deref().filter(|_| s3.is_some());
+    let account = secret.map_or((USER, session.token()), |secret| (recorder::NAME, secret));
+    let postgres = postgres::url(postgres, TENANT, account, &std::path::absolute(folder.join("ca.pem"))?);
     let samples = operator.filter(|_| dev.has_samples());
     let samples = samples.map(|operator| Samples { week: Week::until(now_ms()), operator, developer: session.clone() });
     if let Some(samples) = &samples {
@@ -184,7 +192,7 @@ async fn set_up(
         };
         first.await.context("the samples cannot be made")?;
     }
-    announce(dev, folder, &access, &session, s3.as_ref(), is_new)?;
+    announce(dev, folder, &access, &session, s3.as_ref(), &postgres, is_new)?;
     Ok((session, samples))
 }
 
@@ -299,6 +307,7 @@ fn announce(
     access: &Access,
     session: &Client,
     s3: Option<&S3Credentials>,
+    postgres: &str,
     is_new: bool,
 ) -> anyhow::Result<()> {
     // The path is used in other terminals, which may be in other folders.
@@ -306,7 +315,7 @@ fn announce(
     if dev.json {
         let mut output: Value = serde_json::to_value(access)?;
         let more = json!({"api": api, "ca": ca, "token": token, "tenant": TENANT, "table": TABLE,
-            "bucket": s3.map(|_| recorder::BUCKET), "s3": s3});
+            "bucket": s3.map(|_| recorder::BUCKET), "s3": s3, "postgres": postgres});
         output.as_object_mut().context("an object")?.extend(more.as_object().cloned().unwrap_or_default());
         println!("{output}");
         return Ok(());
@@ -333,12 +342,13 @@ fn announce(
         "Holdfast runs at {api}, with the tenant '{TENANT}' and its table '{TABLE}'.\n{bucket}{week}{kept}\n\n{console}\n\n\
          In another terminal:\n\n\
          export HOLDFAST_API={api} HOLDFAST_CA={ca} HOLDFAST_TOKEN={token} \
-         HOLDFAST_SOC_TOKEN={soc}\n{aws}{path}\
+         HOLDFAST_SOC_TOKEN={soc}\n{aws}export HOLDFAST_POSTGRES='{postgres}'\n{path}\
          ask() {{ curl -sS --cacert $HOLDFAST_CA -H \"authorization: Bearer $HOLDFAST_TOKEN\" \
          -H 'content-type: application/json' \"$@\"; echo; }}\n\n\
          ask $HOLDFAST_API{record}\n\
          ask $HOLDFAST_API{record} -X PATCH -H 'if-match: *' -d '{{\"set\":{{\"city\":\"Basel\"}},\"increment\":{{\"visits\":1}}}}'\n\
-         ask \"$HOLDFAST_API/v1/audit/entries?tenant={TENANT}&key=c-1\"\n"
+         ask \"$HOLDFAST_API/v1/audit/entries?tenant={TENANT}&key=c-1\"\n\
+         psql \"$HOLDFAST_POSTGRES\" -c 'SELECT * FROM {TABLE}'\n"
     );
     Ok(())
 }

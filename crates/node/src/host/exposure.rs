@@ -150,7 +150,7 @@ mod tests {
                     tls = { authority = 'a', certificate = 'c', key = 'k', api_certificate = 'c', api_key = 'k' }\n";
         let config: Config = toml::from_str(&format!("{base}{sections}")).unwrap();
         let address = metrics.parse().unwrap();
-        let sockets = Sockets { link: address, api: address, metrics: address, s3: None };
+        let sockets = Sockets { link: address, api: address, metrics: address, s3: None, postgres: None };
         let found = find(&config, sockets, &Topology::read("t", topology, ".".into()).0);
         found.iter().map(|one| one.split(':').next().unwrap().to_owned()).collect()
     }

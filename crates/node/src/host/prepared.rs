@@ -268,9 +268,9 @@ fn entropy() -> Arc<dyn Entropy> {
 /// Returns all addresses that a node listens on, or an error if two of them clash.
 fn listens(config: &Config, cluster: &Cluster, topology: &Topology) -> anyhow::Result<Vec<Resource>> {
     let (_, member) = cluster.node_named(&config.node).context("the configuration was checked")?;
-    let Sockets { link, api, metrics, s3 } = config.sockets(member);
+    let Sockets { link, api, metrics, s3, postgres } = config.sockets(member);
     let mut all = vec![Resource::Udp(link), Resource::Tcp(api), Resource::Tcp(metrics)];
-    all.extend(s3.map(Resource::Tcp));
+    all.extend(s3.into_iter().chain(postgres).map(Resource::Tcp));
     all.extend(topology.sources.iter().flat_map(|source| source.config.resources()));
     for (index, one) in all.iter().enumerate() {
         if let Some(other) = all[..index].iter().find(|other| one.clashes(other)) {

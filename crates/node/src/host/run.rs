@@ -63,7 +63,7 @@ pub struct Threads {
     /// For work that no client waits for.
     pub background: Handle,
     pub detection: Handle,
-    /// For the S3 endpoint, whose hashing and encryption can occupy every core.
+    /// For the S3 endpoint and PostgreSQL's port, whose large transfers can occupy every core.
     pub s3: Handle,
 }
 
@@ -112,6 +112,9 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let api = bind_only(sockets.api).with_context(api_context)?;
     let s3_context = |address: SocketAddr| format!("the S3 endpoint's address {address}");
     let s3_socket = sockets.s3.map(|address| bind_only(address).with_context(|| s3_context(address))).transpose()?;
+    let postgres_context = |address: SocketAddr| format!("the address for clients of PostgreSQL {address}");
+    let postgres_socket =
+        sockets.postgres.map(|address| bind_only(address).with_context(|| postgres_context(address))).transpose()?;
     let metrics = TcpListener::bind(sockets.metrics)
         .await
         .with_context(|| format!("the metrics' address {}", sockets.metrics))?;
@@ -281,6 +284,15 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         let (tls, stop) = (certificate.config()?, until(stopped.clone()));
         let served = s3_server::serve(listener, settings, tls, &config.api, Arc::clone(&gateway), &topics, stop)?;
         transfers.spawn_on(served, &s3_threads);
+    }
+    if let Some((socket, address)) = postgres_socket.zip(sockets.postgres) {
+        let _inside = s3_threads.enter();
+        let listener = socket.listen(LISTEN_BACKLOG).with_context(|| postgres_context(address))?;
+        tracing::info!(listen = %address, "serving PostgreSQL's protocol");
+        let listener = api::StreamListener::new(listener, config.api.proxies.clone());
+        let (gateway, stop) = (Arc::clone(&gateway), until(stopped.clone()));
+        serving
+            .spawn_on(postgres::serve(listener, &*certificate.config()?, gateway, router.clone(), stop), &s3_threads);
     }
     serving.spawn(api::serve(
         api,

@@ -17,7 +17,7 @@ pub(super) const NODE: &str = "node rule_pack listen.link listen.api listen.metr
     backup.* backup.to? backup.bucket? backup.zone? backup.continuity? backup.environment \
     telemetry.* telemetry.log telemetry.otlp? metrics.token? \
     sessions.* sessions.when_cut_off sessions.oidc? sessions.leaked_passwords? api.origins? api.proxies? stop.* \
-    s3.* s3.listen s3.url? recordings.* object_storage.bring_back";
+    s3.* s3.listen s3.url? postgres.listen recordings.* object_storage.bring_back";
 
 pub(super) const CLUSTER: &str = "* name environment regions.* regions.name regions.nodes.* regions.nodes.name \
     regions.nodes.zone regions.nodes.link regions.nodes.api regions.nodes.metrics links.* links.from links.to";

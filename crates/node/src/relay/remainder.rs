@@ -1,0 +1,83 @@
+//! Relays a response that is too large for one frame: its node keeps the remainder, and the other fetches the pieces.
+
+use api::relay::{RelayFailed, RelayedResponse};
+use bytes::Bytes;
+use model::NodeId;
+use model::codec::{decode, encode};
+use parking_lot::Mutex;
+use replica::Node;
+use replica::call::{Call, Calls};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use transport::{FRAME_BYTES_MAX, Peer, Service};
+
+/// Leaves room for the headers. The previous release reads no remainder, and gets nothing that needs one.
+const FIRST_BYTES: usize = FRAME_BYTES_MAX - (64 << 10);
+/// Small enough not to hold up the other calls of a link.
+const PIECE_BYTES: usize = 4 << 20;
+/// The header with the node that has the remainder, and the size of that.
+const HEADER: &str = "holdfast-remainder";
+
+#[derive(Serialize, Deserialize)]
+struct NextPiece {
+    request: u128,
+}
+
+impl Call for NextPiece {
+    const NAME: &'static str = "request-remainder";
+    const TIMEOUT: Duration = api::limit::REQUEST_TIME_MAX;
+    const SERVICE: Service = Service::Forward;
+    type Response = Bytes;
+}
+
+/// By the id of the request. One that nobody fetches is dropped when its request has timed out.
+#[derive(Default)]
+pub(super) struct Remainders(Mutex<BTreeMap<u128, Bytes>>);
+
+impl Remainders {
+    pub(super) fn cut(self: &Arc<Self>, node: &Node, request: u128, mut response: RelayedResponse) -> RelayedResponse {
+        if response.body_mut().len() > FIRST_BYTES {
+            let remainder = response.body_mut().split_off(PIECE_BYTES);
+            response.headers_mut().push((HEADER.into(), encode(&(node.local.id, remainder.len()))));
+            self.0.lock().insert(request, remainder);
+            let all = Arc::clone(self);
+            node.world.background.spawn(async move {
+                tokio::time::sleep(NextPiece::TIMEOUT).await;
+                all.0.lock().remove(&request);
+            });
+        }
+        response
+    }
+
+    fn take_piece(&self, request: u128) -> Option<Bytes> {
+        let mut all = self.0.lock();
+        let mut remainder = all.remove(&request)?;
+        let piece = remainder.split_to(remainder.len().min(PIECE_BYTES));
+        all.extend((!remainder.is_empty()).then_some((request, remainder)));
+        Some(piece)
+    }
+}
+
+pub(super) fn register(calls: &mut Calls, remainders: &Arc<Remainders>) {
+    calls.on(remainders, |all, _: Peer, next: NextPiece| async move { all.take_piece(next.request) });
+}
+
+/// Fetches the remainder of a response, if it has one.
+pub(super) async fn complete(
+    node: &Node,
+    request: u128,
+    mut response: RelayedResponse,
+) -> Result<RelayedResponse, RelayFailed> {
+    let Some((_, header)) = response.headers_mut().pop_if(|(name, _)| name == HEADER) else { return Ok(response) };
+    let (keeper, size_bytes): (NodeId, usize) = decode(&header).map_err(|_| RelayFailed::Unknown)?;
+    let mut body = Vec::from(std::mem::take(response.body_mut()));
+    let end = body.len() + size_bytes;
+    body.reserve_exact(size_bytes);
+    while body.len() < end {
+        body.extend_from_slice(&node.call(keeper, &NextPiece { request }).await.map_err(|_| RelayFailed::Unknown)?);
+    }
+    *response.body_mut() = body.into();
+    Ok(response)
+}

@@ -1,0 +1,74 @@
+//! Sends the queries of a connection to the API, as requests from the client's address with the client's password.
+
+use crate::error::{Error, INTERNAL, INVALID_VALUE, Result};
+use crate::settings::{RECIPIENT, SESSION, Settings};
+use api::types::Caller;
+use api::{Gateway, Peer, Router, headers};
+use axum::body::{Body, to_bytes};
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use model::sql::port::{Statement, TextResult};
+use std::net::IpAddr;
+use std::sync::Arc;
+use tower::Service as _;
+
+/// The beginning of the refusal of a query that has waited in vain for those of other connections and of the route.
+const BUSY: &str = "other queries are running";
+
+pub(crate) struct Backend {
+    pub(crate) gateway: Arc<dyn Gateway>,
+    pub(crate) router: Router,
+    pub(crate) address: IpAddr,
+    pub(crate) password: String,
+    pub(crate) tenant: String,
+}
+
+impl Backend {
+    /// Checks that the password is still valid, for what needs no request.
+    pub(crate) async fn verify(&self) -> Result<()> {
+        let caller =
+            Caller { request: self.gateway.request_id(), ..Caller::new(self.address, Some(self.password.clone())) };
+        Ok(self.gateway.verify(&caller).await?)
+    }
+
+    /// Runs a query as soon as its node has room for it. The caller limits the time.
+    pub(crate) async fn run(&self, statement: &Statement, settings: &Settings) -> Result<TextResult> {
+        loop {
+            match self.request(statement, settings).await {
+                Err(error) if error.message.starts_with(BUSY) => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn request(&self, statement: &Statement, settings: &Settings) -> Result<TextResult> {
+        let tenant: String = self.tenant.bytes().map(escape).collect();
+        let mut request = http::Request::post(format!("/v1/tenants/{tenant}/sql/port"))
+            .extension(Peer(self.address))
+            .header(headers::INTERNAL, "1")
+            .header(CONTENT_TYPE, "application/json")
+            .header(
+                AUTHORIZATION,
+                format!("Bearer {}", self.password.replace(|one: char| !one.is_ascii_graphic(), "?")),
+            );
+        for (header, setting) in [(headers::RECIPIENT, RECIPIENT), (headers::SESSION, SESSION)] {
+            if let Some(value) = settings.get(setting).filter(|value| !value.is_empty()) {
+                request = request.header(header, value);
+            }
+        }
+        let body = Body::from(serde_json::to_vec(statement).expect("it has only texts and numbers"));
+        let invalid = |_| Error::new(INVALID_VALUE, format!("{RECIPIENT} and {SESSION} have no control characters"));
+        let Ok(response) = self.router.clone().call(request.body(body).map_err(invalid)?).await;
+        let is_success = response.status().is_success();
+        let damaged = || Error::new(INTERNAL, "the response of the node is damaged");
+        let body = to_bytes(response.into_body(), usize::MAX).await.map_err(|_| damaged())?;
+        if !is_success {
+            return Err(Error::from_problem(&serde_json::from_slice(&body).map_err(|_| damaged())?));
+        }
+        TextResult::from_body(body.into()).ok_or_else(damaged)
+    }
+}
+
+/// Keeps the name of a database within one segment of the path.
+fn escape(byte: u8) -> String {
+    if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) { char::from(byte).into() } else { format!("%{byte:02X}") }
+}

@@ -1,0 +1,367 @@
+//! Serves the messages of a connection that has logged in: the simple and the extended protocol for queries.
+//!
+//! The password is verified for each statement, and again for each part of a result.
+
+use crate::backend::Backend;
+use crate::cancel::Cancel;
+use crate::command::{self, Command};
+use crate::error::{self, CANCELLED, Error, OVER_LIMIT, PROTOCOL_VIOLATION, Result};
+use crate::portal::{self, Portal, Prepared};
+use crate::session::Session;
+use crate::settings::{self, Settings};
+use crate::shares::{Permits, Share};
+use crate::wire::Wire;
+use api::limit::STALL_TIME_MAX;
+use futures::FutureExt as _;
+use model::sql::port::{self, Statement, TextResult, put_cell};
+use model::sql::types;
+use pgwire::messages::PgWireFrontendMessage as Incoming;
+use pgwire::messages::data::{NoData, ParameterDescription};
+use pgwire::messages::extendedquery::{
+    Bind, BindComplete, CloseComplete, Parse, ParseComplete, PortalSuspended, TARGET_TYPE_BYTE_STATEMENT,
+};
+use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus};
+use pgwire::messages::startup::{BackendKeyData, ParameterStatus, SecretKey};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_rustls::server::TlsStream;
+
+/// The time without a message after which a connection is closed.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(3_600);
+/// The time for which a query waits for its turn and runs, unless `statement_timeout` is shorter.
+const WAIT_MS_MAX: u64 = 300_000;
+const STATEMENT_BYTES_MAX: usize = 4 << 20;
+const PORTALS_MAX: usize = 16;
+
+/// The name of a statement or a portal. One of each may have none.
+type Name = Option<String>;
+
+pub(crate) struct Connection {
+    wire: Wire<TlsStream<TcpStream>>,
+    backend: Backend,
+    share: Share,
+    session: Session,
+    cancel: Cancel,
+    statements: BTreeMap<Name, Prepared>,
+    portals: BTreeMap<Name, Portal>,
+    /// The settings that the client was told last.
+    reported: Option<Settings>,
+    /// Whether an error has voided the messages up to the next `Sync`.
+    is_skipping: bool,
+}
+
+impl Connection {
+    pub(crate) fn new(
+        wire: Wire<TlsStream<TcpStream>>,
+        backend: Backend,
+        share: Share,
+        session: Session,
+        cancel: Cancel,
+    ) -> Self {
+        let (statements, portals) = Default::default();
+        Self { wire, backend, share, session, cancel, statements, portals, reported: None, is_skipping: false }
+    }
+
+    /// Serves the client until it leaves, fails fatally, or the sender of `stopped` is dropped.
+    pub(crate) async fn run(mut self, stopped: watch::Receiver<()>) {
+        let ended = self.serve(stopped).await;
+        let Self { mut wire, share, portals, .. } = self;
+        drop((share, portals));
+        wire.close(ended.err()).await;
+    }
+
+    async fn serve(&mut self, mut stopped: watch::Receiver<()>) -> Result<()> {
+        self.wire.put(&BackendKeyData::new(self.cancel.key.0, SecretKey::I32(self.cancel.key.1)))?;
+        self.ready().await?;
+        loop {
+            let has_rows = self.portals.values().any(Portal::has_rows);
+            let message = tokio::select! {
+                biased;
+                _ = stopped.changed() => return Err(Error::new(error::SHUTDOWN, "this node is stopping: connect to another")),
+                message = self.wire.receive() => message?,
+                () = sleep(STALL_TIME_MAX), if has_rows => {
+                    self.portals.retain(|_, portal| !portal.has_rows());
+                    continue;
+                }
+                () = sleep(IDLE_TIME_MAX) => return Err(Error::new(error::IDLE, "the connection was idle for an hour")),
+            };
+            match message {
+                Incoming::Terminate(_) => return Ok(()),
+                Incoming::Sync(_) => self.ready().await?,
+                _ if self.is_skipping => {}
+                Incoming::Flush(_) => self.wire.flush().await?,
+                Incoming::Query(query) => {
+                    let result = self.simple_query(&query.query).await;
+                    self.report(result)?;
+                    self.ready().await?;
+                }
+                other => {
+                    let result = self.extended(other).await;
+                    self.is_skipping = result.is_err();
+                    self.report(result)?;
+                    if self.is_skipping || self.wire.is_full() {
+                        self.wire.flush().await?;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Sends an error that leaves the connection usable, and passes any other on.
+    fn report(&mut self, result: Result<()>) -> Result<()> {
+        match result {
+            Err(error) if !error.is_fatal => {
+                self.session.fail();
+                self.wire.put(&error.response())
+            }
+            other => other,
+        }
+    }
+
+    async fn ready(&mut self) -> Result<()> {
+        self.is_skipping = false;
+        if self.session.status() == TransactionStatus::Idle {
+            self.portals.clear();
+        }
+        let settings = self.session.settings();
+        for (name, value) in settings.reported() {
+            if self.reported.as_ref().is_none_or(|before| before.get(name) != Some(value)) {
+                self.wire.put(&ParameterStatus::new(name.into(), value.into()))?;
+            }
+        }
+        self.reported = Some(settings.clone());
+        self.wire.put(&ReadyForQuery::new(self.session.status()))?;
+        self.wire.flush().await
+    }
+
+    async fn simple_query(&mut self, text: &str) -> Result<()> {
+        self.statements.remove(&None);
+        self.portals.remove(&None);
+        for command in command::parse(text) {
+            let mut portal = Portal::new(Prepared::new(command?));
+            self.start(&mut portal).await?;
+            portal.description().map_or(Ok(()), |description| self.wire.put(&description))?;
+            self.execute(&mut portal, 0).await?;
+        }
+        Ok(())
+    }
+
+    async fn extended(&mut self, message: Incoming) -> Result<()> {
+        match message {
+            Incoming::Parse(parse) => self.prepare(parse),
+            Incoming::Bind(bind) => self.bind(bind),
+            Incoming::Describe(what) if what.target_type == TARGET_TYPE_BYTE_STATEMENT => {
+                self.describe(what.name).await
+            }
+            Incoming::Describe(what) => {
+                let mut portal = self.take_portal(&what.name)?;
+                self.start(&mut portal).await?;
+                let description = portal.description();
+                self.portals.insert(what.name, portal);
+                match description {
+                    Some(description) => self.wire.put(&description),
+                    None => self.wire.put(&NoData::new()),
+                }
+            }
+            Incoming::Execute(execute) => {
+                let mut portal = self.take_portal(&execute.name)?;
+                self.start(&mut portal).await?;
+                self.execute(&mut portal, usize::try_from(execute.max_rows).unwrap_or(0)).await?;
+                self.portals.insert(execute.name, portal);
+                Ok(())
+            }
+            Incoming::Close(what) => {
+                if what.target_type == TARGET_TYPE_BYTE_STATEMENT {
+                    self.statements.remove(&what.name);
+                } else {
+                    self.portals.remove(&what.name);
+                }
+                self.wire.put(&CloseComplete::new())
+            }
+            _ => Err(Error::new(PROTOCOL_VIOLATION, "this message has no place here").fatal()),
+        }
+    }
+
+    fn prepare(&mut self, message: Parse) -> Result<()> {
+        let name = message.name.clone();
+        if name.is_some() && self.statements.contains_key(&name) {
+            return Err(Error::new(
+                error::DUPLICATE_STATEMENT,
+                format!("prepared statement {} already exists", quoted(&name)),
+            ));
+        }
+        self.statements.remove(&name);
+        let statement = Prepared::parse(message)?;
+        if self.statements.values().chain([&statement]).map(|one| one.size_bytes).sum::<usize>() > STATEMENT_BYTES_MAX {
+            return Err(Error::new(OVER_LIMIT, "the prepared statements have more than 4 MiB: close some"));
+        }
+        self.statements.insert(name, statement);
+        self.wire.put(&ParseComplete::new())
+    }
+
+    fn statement(&self, name: &Name) -> Result<Prepared> {
+        let missing = || Error::new(error::NO_STATEMENT, format!("prepared statement {} does not exist", quoted(name)));
+        self.statements.get(name).cloned().ok_or_else(missing)
+    }
+
+    fn take_portal(&mut self, name: &Name) -> Result<Portal> {
+        self.portals.remove(name).ok_or_else(|| {
+            let why = "a portal ends with its transaction, and after a minute in which its rows are not read";
+            Error::new(error::NO_PORTAL, format!("portal {} does not exist: {why}", quoted(name)))
+        })
+    }
+
+    fn bind(&mut self, message: Bind) -> Result<()> {
+        let name = message.portal_name.clone();
+        if name.is_some() && self.portals.contains_key(&name) {
+            return Err(Error::new(error::DUPLICATE_PORTAL, format!("portal {} already exists", quoted(&name))));
+        }
+        self.portals.remove(&name);
+        // Some drivers name each portal, and leave it to the end of the transaction to close them.
+        if self.portals.len() >= PORTALS_MAX {
+            self.portals.retain(|_, portal| portal.rows.is_none() || portal.has_rows());
+        }
+        if self.portals.len() >= PORTALS_MAX {
+            return Err(Error::new(OVER_LIMIT, format!("a connection has {PORTALS_MAX} open portals: close some")));
+        }
+        let portal = Portal::bind(self.statement(&message.statement_name)?, message)?;
+        self.portals.insert(name, portal);
+        self.wire.put(&BindComplete::new())
+    }
+
+    async fn describe(&mut self, name: Name) -> Result<()> {
+        let mut portal = Portal::new(self.statement(&name)?);
+        portal.parameters = vec![None; portal.statement.parameter_types.len()];
+        let result = self.result(&portal, true).await?;
+        let mut statement = portal.statement;
+        let Some((mut result, _)) = result else {
+            self.wire.put(&ParameterDescription::new(statement.parameter_types))?;
+            return self.wire.put(&NoData::new());
+        };
+        (result.cells, result.row_count) = (Vec::new(), 0);
+        self.wire.put(&ParameterDescription::new(result.parameter_types.clone()))?;
+        self.wire.put(&portal::describe(&result, &[]))?;
+        if statement.description.is_none() {
+            statement.size_bytes +=
+                result.columns.iter().map(|column| size_of_val(column) + column.0.len()).sum::<usize>();
+        }
+        statement.description = Some(Arc::new(result));
+        self.statements.insert(name, statement);
+        Ok(())
+    }
+
+    /// Gets the rows of a portal, unless it has them already or its statement gives none.
+    async fn start(&mut self, portal: &mut Portal) -> Result<()> {
+        self.session.admit(&portal.statement.command)?;
+        if portal.rows.is_none()
+            && let Some((result, permits)) = self.result(portal, false).await?
+        {
+            portal.fill(result, permits)?;
+        }
+        Ok(())
+    }
+
+    async fn result(
+        &mut self,
+        portal: &Portal,
+        is_described_only: bool,
+    ) -> Result<Option<(TextResult, Option<Permits>)>> {
+        self.session.admit(&portal.statement.command)?;
+        let settings = self.session.settings();
+        let sql = match &*portal.statement.command {
+            Command::Query { sql, .. } => sql.clone(),
+            Command::Show(name) => return Ok(Some((show(settings, name.as_deref())?, None))),
+            _ => return Ok(None),
+        };
+        let session = port::Session {
+            parameter_types: portal.statement.parameter_types.clone(),
+            is_described_only,
+            settings: settings.all().map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned())).collect(),
+            ..Default::default()
+        };
+        let timeout_ms = settings.timeout_ms().unwrap_or(WAIT_MS_MAX).min(WAIT_MS_MAX);
+        let statement = Statement {
+            sql,
+            parameters: portal.parameters.clone(),
+            time_zone: settings.time_zone(),
+            timeout_ms,
+            session,
+        };
+        let (share, backend) = (&self.share, &self.backend);
+        let run = async {
+            let _turn = share.turn().await;
+            let result = backend.run(&statement, settings).await?;
+            share.hold(result.cells.len()).map(|permits| Some((result, Some(permits))))
+        };
+        tokio::select! {
+            biased;
+            () = self.cancel.signal.notified() => Err(cancelled("user request")),
+            result = run => result,
+            error = self.wire.closed() => Err(error),
+            () = sleep(Duration::from_millis(timeout_ms)) => Err(cancelled("statement timeout")),
+        }
+    }
+
+    /// Sends up to `rows_max` rows, or all for 0. A statement without rows takes effect here.
+    async fn execute(&mut self, portal: &mut Portal, rows_max: usize) -> Result<()> {
+        let signal = Arc::clone(&self.cancel.signal);
+        let mut cancellation = std::pin::pin!(signal.notified());
+        self.backend.verify().await?;
+        let mut count = 0;
+        while let Some(row) = portal.next_row()? {
+            self.wire.put(&row)?;
+            count += 1;
+            if count == rows_max && portal.has_rows() {
+                return self.wire.put(&PortalSuspended::new());
+            } else if self.wire.is_full() {
+                self.wire.flush().await?;
+                self.backend.verify().await?;
+                cancellation.as_mut().now_or_never().map_or(Ok(()), |()| Err(cancelled("user request")))?;
+            }
+        }
+        let tag = match &*portal.statement.command {
+            Command::Empty => return self.wire.put(&EmptyQueryResponse::new()),
+            Command::Query { .. } => format!("SELECT {count}"),
+            Command::Show(_) => "SHOW".into(),
+            other => self.apply(other)?.into(),
+        };
+        self.wire.put(&CommandComplete::new(tag))?;
+        if self.wire.is_full() { self.wire.flush().await } else { Ok(()) }
+    }
+
+    fn apply(&mut self, command: &Command) -> Result<&'static str> {
+        match command {
+            Command::Deallocate(name @ Some(_)) => {
+                self.statement(name)?;
+                self.statements.remove(name);
+            }
+            Command::Deallocate(None) | Command::DiscardAll => self.statements.retain(|name, _| name.is_none()),
+            Command::Commit | Command::Rollback => self.portals.clear(),
+            _ => {}
+        }
+        self.session.apply(command)
+    }
+}
+
+fn show(settings: &Settings, name: Option<&str>) -> Result<TextResult> {
+    let (columns, cells): (Vec<&str>, Vec<&str>) = match name {
+        Some(name) => (vec![settings::spelling(name)?], settings.get(name).into_iter().collect()),
+        None => (vec!["name", "setting"], settings.all().flat_map(|(name, value)| [name, value]).collect()),
+    };
+    let mut result = TextResult { row_count: cells.len() / columns.len(), ..TextResult::default() };
+    result.columns = columns.into_iter().map(|name| (name.to_owned(), types::TEXT)).collect();
+    cells.into_iter().for_each(|cell| put_cell(&mut result.cells, Some(cell.as_bytes())));
+    Ok(result)
+}
+
+fn quoted(name: &Name) -> String {
+    format!("\"{:.64}\"", name.as_deref().unwrap_or_default())
+}
+
+fn cancelled(cause: &str) -> Error {
+    Error::new(CANCELLED, format!("canceling statement due to {cause}"))
+}

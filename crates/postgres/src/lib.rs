@@ -1,0 +1,100 @@
+//! PostgreSQL's protocol, for reading. Each query becomes a request to the API, and the port decides nothing itself.
+//!
+//! The crate `pgwire` encodes and decodes the messages. Read first:
+//!
+//! - `startup`: TLS and the password;
+//! - `connection`: the simple and the extended protocol;
+//! - `session`: the statements that change only the connection, such as `SET` and `BEGIN`;
+//! - `backend`: the request that runs a query.
+
+mod backend;
+mod binary;
+mod cancel;
+mod command;
+mod connection;
+mod error;
+mod lexer;
+mod portal;
+mod session;
+mod settings;
+mod shares;
+mod startup;
+mod wire;
+
+use api::limit::SHUTDOWN_TIME_MAX;
+use api::{Gateway, Router, StreamListener};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use startup::Port;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// Serves clients until `stop` completes, then lets running queries finish for at most [`SHUTDOWN_TIME_MAX`].
+pub fn serve(
+    listener: StreamListener,
+    tls: &rustls::ServerConfig,
+    gateway: Arc<dyn Gateway>,
+    router: Router,
+    stop: impl Future<Output = ()> + Send + 'static,
+) -> BoxFuture<'static, ()> {
+    let mut tls = tls.clone();
+    tls.alpn_protocols = vec![b"postgresql".to_vec()];
+    let port = Arc::new(Port {
+        tls: Arc::new(tls).into(),
+        gateway,
+        router,
+        shares: Default::default(),
+        cancels: Arc::default(),
+    });
+    run(listener, port, stop.boxed()).boxed()
+}
+
+async fn run(listener: StreamListener, port: Arc<Port>, mut stop: BoxFuture<'static, ()>) {
+    let (stopping, stopped) = watch::channel(());
+    let mut connections = JoinSet::new();
+    loop {
+        let (stream, admission) = tokio::select! {
+            biased;
+            () = &mut stop => break,
+            Some(_) = connections.join_next(), if !connections.is_empty() => continue,
+            accepted = listener.accept() => accepted,
+        };
+        connections.spawn(Arc::clone(&port).serve(stream, admission, stopped.clone()));
+    }
+    drop((listener, stopping));
+    let _ = tokio::time::timeout(SHUTDOWN_TIME_MAX, async { while connections.join_next().await.is_some() {} }).await;
+}
+
+/// Feeds bytes to all that reads those of clients.
+#[cfg(any(fuzzing, test))]
+pub fn read_anything(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let mut session = session::Session::new(settings::Settings::default());
+    for command in command::parse(&text).into_iter().flatten() {
+        let _ = session.apply(&command);
+    }
+    for oid in model::sql::types::ALL.iter().flat_map(|one| [one.oid, one.array_oid]) {
+        let _ = (binary::decode(oid, bytes), binary::encode(oid, &text));
+    }
+    for is_started in [false, true] {
+        let _ = wire::decode(&mut bytes.into(), &mut wire::context(is_started));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(prop_oneof![0..4_u8, any::<u8>()], 0..48)) {
+            super::read_anything(&bytes);
+        }
+
+        #[test]
+        fn arbitrary_statements_never_panic(text in r#"(set |show |begin |time zone |local |to |E?'|\$\w?\$?|/\*|\*/|--|[-+;,="\\0-9:. é]){0,12}"#) {
+            super::read_anything(text.as_bytes());
+        }
+    }
+}

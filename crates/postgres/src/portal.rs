@@ -1,0 +1,160 @@
+//! Prepared statements, and portals: statements with their parameters, and then with the rows that are left of them.
+
+use crate::binary;
+use crate::command::{self, Command};
+use crate::error::{
+    CHANGED_TYPE, Error, INTERNAL, INVALID_BINARY, INVALID_ENCODING, NOT_SUPPORTED, PROTOCOL_VIOLATION, Result, SYNTAX,
+};
+use crate::shares::Permits;
+use bytes::BytesMut;
+use model::sql::port::{TextResult, put_cell, take_cell, take_row};
+use model::sql::types;
+use pgwire::messages::data::{DataRow, FORMAT_CODE_BINARY, FORMAT_CODE_TEXT, FieldDescription, RowDescription};
+use pgwire::messages::extendedquery::{Bind, Parse};
+use std::sync::Arc;
+
+#[derive(Clone)]
+pub(crate) struct Prepared {
+    pub(crate) command: Arc<Command>,
+    /// As declared, with one for each parameter.
+    pub(crate) parameter_types: Vec<u32>,
+    /// The types that the client was told, by which it writes parameters and reads rows. It has no rows.
+    pub(crate) description: Option<Arc<TextResult>>,
+    pub(crate) size_bytes: usize,
+}
+
+pub(crate) struct Portal {
+    pub(crate) statement: Prepared,
+    pub(crate) parameters: Vec<Option<String>>,
+    formats: Vec<i16>,
+    pub(crate) rows: Option<Rows>,
+}
+
+pub(crate) struct Rows {
+    result: TextResult,
+    /// The position of the next row among the cells.
+    offset: usize,
+    permits: Option<Permits>,
+}
+
+impl Prepared {
+    pub(crate) fn new(command: Command) -> Self {
+        Self { command: command.into(), parameter_types: Vec::new(), description: None, size_bytes: 0 }
+    }
+
+    pub(crate) fn parse(message: Parse) -> Result<Self> {
+        let Ok([command]) = <[_; 1]>::try_from(command::parse(&message.query)) else {
+            return Err(Error::new(SYNTAX, "cannot insert multiple commands into a prepared statement"));
+        };
+        let command = command?;
+        let mut parameter_types = message.type_oids;
+        if let Command::Query { parameter_count, .. } = command {
+            parameter_types.resize(parameter_count.max(parameter_types.len()), types::UNSPECIFIED);
+        }
+        let size_bytes = size_of::<Self>()
+            + message.name.map_or(0, |name| name.len())
+            + message.query.len()
+            + 8 * parameter_types.len();
+        Ok(Self { parameter_types, size_bytes, ..Self::new(command) })
+    }
+}
+
+impl Portal {
+    pub(crate) fn new(statement: Prepared) -> Self {
+        Self { statement, parameters: Vec::new(), formats: Vec::new(), rows: None }
+    }
+
+    pub(crate) fn bind(statement: Prepared, message: Bind) -> Result<Self> {
+        let types = statement.description.as_ref().map_or(&statement.parameter_types, |told| &told.parameter_types);
+        let (given, needed) = (message.parameters.len(), types.len());
+        if given != needed {
+            let message = format!("bind message supplies {given} parameters, but the statement requires {needed}");
+            return Err(Error::new(PROTOCOL_VIOLATION, message));
+        }
+        let formats = each_format(&message.parameter_format_codes, given)?;
+        let mut parameters = Vec::with_capacity(given);
+        for ((value, oid), format) in message.parameters.iter().zip(types).zip(formats) {
+            parameters
+                .push(value.as_deref().map(|bytes| parameter(parameters.len() + 1, *oid, format, bytes)).transpose()?);
+        }
+        Ok(Self { statement, parameters, formats: message.result_column_format_codes, rows: None })
+    }
+
+    pub(crate) fn fill(&mut self, result: TextResult, permits: Option<Permits>) -> Result<()> {
+        if self.statement.description.as_ref().is_some_and(|told| told.columns != result.columns) {
+            return Err(Error::new(NOT_SUPPORTED, CHANGED_TYPE));
+        }
+        self.formats = each_format(&self.formats, result.columns.len())?;
+        self.rows = Some(Rows { result, offset: 0, permits });
+        Ok(())
+    }
+
+    pub(crate) fn description(&self) -> Option<RowDescription> {
+        self.rows.as_ref().map(|rows| describe(&rows.result, &self.formats))
+    }
+
+    pub(crate) fn has_rows(&self) -> bool {
+        self.rows.as_ref().is_some_and(|rows| rows.result.row_count > 0)
+    }
+
+    pub(crate) fn next_row(&mut self) -> Result<Option<DataRow>> {
+        let Some(rows) = self.rows.as_mut().filter(|rows| rows.result.row_count > 0) else { return Ok(None) };
+        let columns = &rows.result.columns;
+        let damaged = || Error::new(INTERNAL, "a row is damaged");
+        let mut cells = take_row(&mut &rows.result.cells[rows.offset..], columns.len()).ok_or_else(damaged)?;
+        rows.offset += cells.len();
+        let mut converted = Vec::new();
+        if self.formats.contains(&FORMAT_CODE_BINARY) {
+            for ((name, oid), format) in columns.iter().zip(&self.formats) {
+                match take_cell(&mut cells).ok_or_else(damaged)? {
+                    Some(text) if *format == FORMAT_CODE_BINARY => {
+                        let bytes = str::from_utf8(text).ok().and_then(|text| binary::encode(*oid, text));
+                        let refusal = || {
+                            Error::new(NOT_SUPPORTED, format!("a value of '{name}' has no binary form: write x::text"))
+                        };
+                        put_cell(&mut converted, Some(&bytes.ok_or_else(refusal)?));
+                    }
+                    cell => put_cell(&mut converted, cell),
+                }
+            }
+            cells = &converted;
+        }
+        let row = DataRow::new(BytesMut::from(cells), columns.len() as i16);
+        rows.result.row_count -= 1;
+        if rows.result.row_count == 0 {
+            rows.result.cells = Vec::new();
+            rows.permits = None;
+        }
+        Ok(Some(row))
+    }
+}
+
+pub(crate) fn describe(result: &TextResult, formats: &[i16]) -> RowDescription {
+    let formats = formats.iter().copied().chain(std::iter::repeat(FORMAT_CODE_TEXT));
+    let field = |((name, oid), format): (&(String, u32), i16)| {
+        let size_bytes = types::find(*oid).map_or(-1, |one| one.size_bytes);
+        FieldDescription::new(name.clone(), 0, 0, *oid, size_bytes, -1, format)
+    };
+    RowDescription::new(result.columns.iter().zip(formats).map(field).collect())
+}
+
+/// No code means text, and one code is for all.
+fn each_format(codes: &[i16], count: usize) -> Result<Vec<i16>> {
+    match codes {
+        _ if codes.iter().any(|code| ![FORMAT_CODE_TEXT, FORMAT_CODE_BINARY].contains(code)) => None,
+        [] => Some(vec![FORMAT_CODE_TEXT; count]),
+        [only] => Some(vec![*only; count]),
+        _ => (codes.len() == count).then(|| codes.to_vec()),
+    }
+    .ok_or_else(|| Error::new(PROTOCOL_VIOLATION, "bind message has invalid format codes"))
+}
+
+fn parameter(number: usize, oid: u32, format: i16, bytes: &[u8]) -> Result<String> {
+    if format == FORMAT_CODE_TEXT {
+        let invalid = |_| Error::new(INVALID_ENCODING, format!("parameter ${number} is not in UTF-8"));
+        return str::from_utf8(bytes).map(str::to_owned).map_err(invalid);
+    }
+    let invalid =
+        || Error::new(INVALID_BINARY, format!("parameter ${number} is no binary value of a known type: send a text"));
+    binary::decode(oid, bytes).ok_or_else(invalid)
+}

@@ -1,0 +1,112 @@
+//! Limits on connections, running queries and unread results, so that no tenant takes the port from another.
+
+use crate::error::{Error, OUT_OF_MEMORY, Result, TOO_MANY_CONNECTIONS};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
+
+const TENANT_CONNECTIONS_MAX: usize = 100;
+const NODE_CONNECTIONS_MAX: usize = 500;
+/// As many as a node runs for a tenant. Further ones wait here, in their order.
+const TENANT_QUERIES_MAX: usize = 2;
+const TENANT_RESULT_BYTES_MAX: usize = 256 << 20;
+const NODE_RESULT_BYTES_MAX: usize = 512 << 20;
+/// Results count in these units, so a smaller one is never refused.
+const UNIT_BYTES: usize = 64 << 10;
+
+pub(crate) struct Shares {
+    node: Limits,
+    tenants: Mutex<BTreeMap<String, Weak<Tenant>>>,
+}
+
+#[derive(Clone)]
+struct Limits {
+    connections: Arc<Semaphore>,
+    results: Arc<Semaphore>,
+}
+
+struct Tenant {
+    limits: Limits,
+    queries: Semaphore,
+}
+
+/// A part of the limits of the tenant and of the node, released when dropped.
+pub(crate) type Permits = [OwnedSemaphorePermit; 2];
+
+/// The share of one connection.
+pub(crate) struct Share {
+    node: Limits,
+    tenant: Arc<Tenant>,
+    _connection: Permits,
+}
+
+impl Limits {
+    fn new(connections: usize, result_bytes: usize) -> Self {
+        Self {
+            connections: Semaphore::new(connections).into(),
+            results: Semaphore::new(result_bytes / UNIT_BYTES).into(),
+        }
+    }
+}
+
+impl Default for Shares {
+    fn default() -> Self {
+        Self { node: Limits::new(NODE_CONNECTIONS_MAX, NODE_RESULT_BYTES_MAX), tenants: Mutex::default() }
+    }
+}
+
+impl Shares {
+    /// Counts a connection whose password is valid for the tenant.
+    pub(crate) fn admit(&self, name: &str) -> Result<Share> {
+        let mut tenants = self.tenants.lock();
+        tenants.retain(|_, tenant| tenant.strong_count() > 0);
+        let tenant = tenants.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let limits = Limits::new(TENANT_CONNECTIONS_MAX, TENANT_RESULT_BYTES_MAX);
+            Arc::new(Tenant { limits, queries: Semaphore::new(TENANT_QUERIES_MAX) })
+        });
+        tenants.insert(name.to_owned(), Arc::downgrade(&tenant));
+        let connection = take(&tenant.limits.connections, &self.node.connections, 1).ok_or_else(|| {
+            let limits = format!("{TENANT_CONNECTIONS_MAX} of a tenant, and {NODE_CONNECTIONS_MAX} of all");
+            Error::new(TOO_MANY_CONNECTIONS, format!("too many connections: a node has {limits}; use a smaller pool"))
+        })?;
+        Ok(Share { node: self.node.clone(), tenant, _connection: connection })
+    }
+}
+
+impl Share {
+    pub(crate) async fn turn(&self) -> SemaphorePermit<'_> {
+        self.tenant.queries.acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// Counts a result until its client has read it.
+    pub(crate) fn hold(&self, size_bytes: usize) -> Result<Permits> {
+        take(&self.tenant.limits.results, &self.node.results, (size_bytes / UNIT_BYTES) as u32).ok_or_else(|| {
+            Error::new(
+                OUT_OF_MEMORY,
+                "the node has too many large results that are not read yet: retry, or use another node",
+            )
+        })
+    }
+}
+
+fn take(tenant: &Arc<Semaphore>, node: &Arc<Semaphore>, count: u32) -> Option<Permits> {
+    Some([Arc::clone(tenant).try_acquire_many_owned(count).ok()?, Arc::clone(node).try_acquire_many_owned(count).ok()?])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenant_at_its_limits_leaves_room_for_others() {
+        let shares = Shares::default();
+        let mut own: Vec<Share> = std::iter::from_fn(|| shares.admit("acme").ok()).collect();
+        assert_eq!(own.len(), TENANT_CONNECTIONS_MAX);
+        let _large = own[0].hold(TENANT_RESULT_BYTES_MAX).unwrap();
+        assert!(own[1].hold(UNIT_BYTES).is_err() && own[1].hold(100).is_ok());
+        assert!(shares.admit("globex").unwrap().hold(UNIT_BYTES).is_ok());
+        own.pop();
+        assert!(shares.admit("acme").is_ok());
+    }
+}
