@@ -8,6 +8,7 @@ mod endpoints;
 mod fleet;
 mod mishaps;
 mod nemesis;
+mod port;
 mod site;
 
 use crate::cluster::Lab;
@@ -94,6 +95,7 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
         (Instant::now(), if Random::new(seed, 0x40de).percent(50) && plant.is_none() { "3" } else { "1" });
     let directory = place::scratch(&format!("model-{seed}"))?;
     let mut lab = Lab::init(binary, &directory, &["--name", "model", "--regions", "eu,us,ap", "--nodes", nodes])?;
+    port::open(&lab)?;
     let mut nemesis = Nemesis::new(seed, &mut lab)?;
     if let Some(name) = plant {
         // Such a bug needs requests that meet, and faults only keep them apart.
@@ -107,7 +109,7 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
     let swarm = Swarm::new(seed).without(Feature::Backups);
     // The first seed has recordings, because a short run may have no other.
     let swarm = if seed % 2 == 1 { swarm.with(Feature::Recordings) } else { swarm };
-    let swarm = if swarm.has(Feature::Queries) { swarm.with(Feature::Sql) } else { swarm };
+    let swarm = if swarm.has(Feature::Queries) { swarm.with(Feature::Sql).with(Feature::Port) } else { swarm };
     // A trial has only the bank, so that no other check finds the bug first and ends the run.
     let swarm = if plant.is_some() { Swarm { features: vec![Feature::Bank], ..swarm } } else { swarm };
     let played = play(&mut lab, &mut nemesis, &endpoints, swarm).await;

@@ -54,6 +54,9 @@ impl reference::Cluster for Endpoints {
         let (client, all) = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let endpoint = all.iter().find(|endpoint| endpoint.node == name(node));
         let (Some(endpoint), Ok(method)) = (endpoint, request.method.parse::<Method>()) else { return Sent::NotSent };
+        if request.headers.iter().any(|(name, _)| *name == reference::THROUGH_PORT) {
+            return super::port::query(endpoint, request, PATIENCE).await;
+        }
         let call = holdfast_client::Request::new(method, request.path.as_str()).within(PATIENCE);
         let call = request.headers.iter().fold(call, |call, (name, value)| call.header(name, value));
         let call = request.body.iter().fold(call, |call, body| call.json(body));

@@ -9,6 +9,9 @@ pub struct Node {
     pub index: usize,
 }
 
+/// The header of a query in SQL that is to be sent with PostgreSQL's protocol. Its response has only `rows`.
+pub const THROUGH_PORT: &str = "through-port";
+
 #[derive(Clone, Debug)]
 pub struct Request {
     pub method: &'static str,

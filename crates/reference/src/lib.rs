@@ -14,7 +14,7 @@ mod swarm;
 pub mod topology;
 mod workload;
 
-pub use cluster::{Administrator, Cluster, Node, Request, Response, Sent};
+pub use cluster::{Administrator, Cluster, Node, Request, Response, Sent, THROUGH_PORT};
 pub use model::recording::PLAINTEXT;
 pub use random::Random;
 pub use route::Route;

@@ -83,6 +83,7 @@ routes! {
     ChangeBucket = "PATCH" "/v1/tenants/{tenant}/buckets/{bucket}",
     DeleteBucket = "DELETE" "/v1/tenants/{tenant}/buckets/{bucket}",
     Recordings = "GET" "/v1/tenants/{tenant}/buckets/{bucket}/recordings",
+    BucketChanges = "GET" "/v1/tenants/{tenant}/buckets/{bucket}/changes",
     Upload = "POST" "/v1/tenants/{tenant}/buckets/{bucket}/recordings",
     Recording = "GET" "/v1/tenants/{tenant}/buckets/{bucket}/recording",
     DeleteRecording = "DELETE" "/v1/tenants/{tenant}/buckets/{bucket}/recording",

@@ -62,6 +62,8 @@ pub enum Feature {
     Images,
     /// Tables are queried in SQL. No seed draws it, because the simulator cannot run the program `holdfast-search`.
     Sql,
+    /// Half of those queries go to the port for clients of PostgreSQL.
+    Port,
     /// A further tenant has an agreement, restricted records and strict mode.
     Protections,
 }

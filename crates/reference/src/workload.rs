@@ -152,6 +152,9 @@ impl Workload {
                 tasks.spawn(protections::read(Arc::clone(run), Random::new(random.next_u64(), 0)));
             }
         }
+        for (tenant, bucket) in [(0, 0), (0, 1)].into_iter().filter(|_| run.swarm.has(Feature::Recordings)) {
+            tasks.spawn(Client::new(run, tenant, Random::new(random.next_u64(), 0)).follow_bucket(bucket));
+        }
     }
 
     /// Changes the topology while the clients work, until the course is over or the run has failed. No tenant may go

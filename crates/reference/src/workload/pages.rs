@@ -40,6 +40,8 @@ pub enum Query {
     Rank(i64, bool),
     /// Those that match a filter, in this order; in any if it is empty.
     Search(Filter, &'static str),
+    /// Those that match a filter, from this key on, by key.
+    From(&'static str, Filter),
 }
 
 impl Query {
@@ -49,6 +51,15 @@ impl Query {
             Self::Group(group) => call.query("filter", format_args!("group = \"{group}\"")),
             Self::Rank(least, _) => call.query("filter", format_args!("rank >= {least}")),
             Self::Search(filter, _) => call.query("filter", filter),
+            Self::From(first, filter) => call.query("filter", format_args!("key >= \"{first}\" AND {filter}")),
+        }
+    }
+
+    /// Adds a condition on the key to a search in any order.
+    fn with_keys(self, is_wanted: bool) -> Self {
+        match self {
+            Self::Search(filter, "") if is_wanted => Self::From("k/", filter),
+            other => other,
         }
     }
 
@@ -56,6 +67,7 @@ impl Query {
         match self {
             Self::Prefix("") | Self::Group(_) | Self::Search(_, "") => self.filter(call),
             Self::Search(_, order) => self.filter(call).query("order", order),
+            Self::From(..) => self.filter(call).query("order", "key"),
             Self::Prefix(prefix) => call.query("prefix", prefix),
             Self::Rank(_, descends) => self.filter(call).query("order", if descends { "rank desc" } else { "rank" }),
         }
@@ -67,6 +79,7 @@ impl Query {
             Self::Group(group) => record["fields"]["group"] == group,
             Self::Rank(least, _) => Filter::Rank(least).holds(&record["fields"]),
             Self::Search(filter, _) => filter.holds(&record["fields"]),
+            Self::From(first, filter) => key_of(record) >= first && filter.holds(&record["fields"]),
         }
     }
 
@@ -81,6 +94,7 @@ impl Query {
             }
             Self::Rank(least, _) => return Filter::Rank(least).judge(history),
             Self::Search(filter, _) => return filter.judge(history),
+            Self::From(first, filter) => return if key >= first { filter.judge(history) } else { (false, false) },
         };
         (must && !history.may_be_absent(), may && history.may_exist())
     }
@@ -88,7 +102,7 @@ impl Query {
     fn is_in_order(self, one: &Value, next: &Value) -> bool {
         let rank = |record: &Value| record["fields"]["rank"].as_i64();
         match self {
-            Self::Prefix(_) => one["key"].as_str() < next["key"].as_str(),
+            Self::Prefix(_) | Self::From(..) => one["key"].as_str() < next["key"].as_str(),
             Self::Group(_) => true,
             Self::Rank(_, false) => rank(one) <= rank(next),
             Self::Rank(_, true) => rank(one) >= rank(next),
@@ -134,6 +148,7 @@ impl Client {
     pub async fn scan(&mut self) {
         let Some(table) = self.table(Role::Notes) else { return };
         let (query, limit, level) = (self.query(), self.random.between(2, 6), self.level());
+        let query = query.with_keys(limit == 3);
         let call = query.of(self.call(Route::List, table, "")).query("limit", limit);
         let (mut first, mut token, mut records) = (None::<Baseline>, None, Vec::new());
         loop {
@@ -221,7 +236,9 @@ impl Client {
             return self.duplicates(table).await;
         }
         let query = Some(self.query()).filter(|query| !matches!(query, Query::Prefix(_))).unwrap_or(Query::Prefix(""));
-        let (node, call) = (self.node(), query.filter(self.call(Route::Count, table, "")));
+        let node = self.node();
+        let query = query.with_keys(node.region == 1);
+        let call = query.filter(self.call(Route::Count, table, ""));
         let Some((baseline, response)) = self.read(node, table, None, call).await else { return };
         let (Some(count), model) = (response.body["count"].as_u64(), self.model()) else { return };
         let (mut least, mut most) = (0, 0);

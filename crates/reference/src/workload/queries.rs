@@ -31,7 +31,10 @@ impl Client {
                 72..84 => self.look_up(node, table).await,
                 84..88 => self.export(node, table).await,
                 88..92 if bank.is_none() => _ = self.dry_run(node, table).await,
-                92..94 if self.has(Feature::Sql) => _ = self.report(node, table).await,
+                92..94 if self.has(Feature::Sql) => {
+                    let is_through_port = self.has(Feature::Port) && self.random.percent(50);
+                    self.report(node, table, is_through_port).await;
+                }
                 _ => {}
             }
         }
@@ -103,7 +106,7 @@ impl Client {
     }
 
     /// Sums up the bank, or selects notes, in SQL. Returns whether the query had a result.
-    pub async fn report(&mut self, node: Node, table: usize) -> bool {
+    pub async fn report(&mut self, node: Node, table: usize, is_through_port: bool) -> bool {
         let (is_bank, least) = (self.is_bank(table), self.rank());
         let name = self.model().tables[table].name.clone();
         let (filter, condition) = match self.random.percent(50) {
@@ -115,6 +118,7 @@ impl Client {
             false => format!("SELECT \"key\" FROM {name} WHERE {condition}"),
         };
         let call = Route::Sql.call(&[self.tenant().name]).json(json!({"sql": sql}));
+        let call = if is_through_port { call.header(crate::THROUGH_PORT, self.tenant().name) } else { call };
         let read = self.read(node, table, None, call).await;
         // A table that the node does not have is an error of the query.
         let Some((baseline, response)) = read.filter(|(_, response)| response.status == 200) else { return false };

@@ -1,9 +1,10 @@
 //! Clients of buckets, through the routes of the Core API.
 //!
-//! `change` uploads, locks and removes, `read` reads and lists, `judge` compares their responses with the model, and
-//! `verify` checks all recordings and listens at the end.
+//! `change` uploads, locks and removes, `read` reads and lists, `follow` consumes a feed, `judge` compares their
+//! responses with the model, and `verify` checks all recordings and listens at the end.
 
 mod change;
+mod follow;
 mod judge;
 mod read;
 mod request;

@@ -193,7 +193,8 @@ impl Client {
         loop {
             // After a change of the topology, the node may not have the tenant's records.
             let checks = self.run.is_elastic() || self.dry_run(node, table).await;
-            let reports = !self.has(Feature::Sql) || table > 0 || self.report(node, table).await;
+            let reports = !self.has(Feature::Sql) || table > 0 || self.report(node, table, false).await;
+            let reports = reports && (!self.has(Feature::Port) || table > 0 || self.report(node, table, true).await);
             if checks && reports {
                 return Ok(());
             }

@@ -3,6 +3,7 @@
 use super::history::{ACME, History, MARKER, is_hidden, tables};
 use crate::fixture::{Answer, Client};
 use model::Table;
+use model::sql::port::Statement;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ const PRINTER: &[(&str, &str)] = &[("holdfast-recipient", "printer")];
 const ENTRIES: &str = "/v1/audit/entries?tenant=acme&limit=500";
 
 pub fn routes() -> impl Iterator<Item = &'static str> {
-    OF_TABLES.into_iter().chain(["sql", "audit"])
+    OF_TABLES.into_iter().chain(["sql", "port", "audit"])
 }
 
 /// Tries one route for each table, in one region.
@@ -36,7 +37,8 @@ pub async fn search(history: &mut History) -> Result<BTreeSet<&'static str>, Str
     // SQL starts a process, so it gets one table.
     let queried = history.one(tables(&alice));
     for table in tables(&alice) {
-        for route in OF_TABLES.into_iter().chain((queried.as_ref() == Some(&table)).then_some("sql")) {
+        let is_queried = queried.as_ref() == Some(&table);
+        for route in OF_TABLES.into_iter().chain(["sql", "port"].into_iter().filter(|_| is_queried)) {
             hides(history, &alice, &table, route).await?;
             shown.extend(ask(history, &alice, &[], &table, route).await.text().contains(MARKER).then_some(route));
         }
@@ -102,6 +104,12 @@ async fn ask(history: &History, client: &Client, headers: &[(&str, &str)], table
     let field = |hidden| &table.fields.iter().find(|one| is_hidden(one) == hidden).unwrap_or(&table.fields[0]).name;
     let (method, path, body) = match route {
         "sql" => ("POST", format!("{ACME}/sql"), Some(json!({"sql": format!("SELECT * FROM \"{}\"", table.name)}))),
+        "port" => {
+            headers.push(("holdfast-internal", "1"));
+            let (sql, time_zone) = (format!("SELECT * FROM \"{}\"", table.name), "UTC".into());
+            let statement = Statement { sql, time_zone, timeout_ms: 20_000, ..Statement::default() };
+            ("POST", format!("{ACME}/sql/port"), Some(json!(statement)))
+        }
         "lookup" => ("POST", format!("{path}/lookup"), Some(json!({"keys": ["k", "l"]}))),
         "conflicts" => ("GET", format!("{ACME}/conflicts"), None),
         "duplicates" => ("GET", format!("{path}/duplicates?fields={}", field(true)), None),

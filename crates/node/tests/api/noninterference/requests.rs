@@ -2,9 +2,10 @@
 
 use super::routes::Request;
 use super::store::{KEYS, PEOPLE, Random, SLOT_MS, STEPS, Store, overwrite, transaction};
+use model::sql::port::Statement;
 use serde_json::{Value, json};
 
-const FILTERS: [&str; 18] = [
+const FILTERS: [&str; 21] = [
     "city=Bern",
     "city=null",
     "city>=B",
@@ -23,6 +24,9 @@ const FILTERS: [&str; 18] = [
     "phones:\"+41*\"",
     "phones:\"+49\" OR words(name):ann",
     "visits<2",
+    "key>=b",
+    "key IN (a, c, e) AND name=null",
+    "city=Bern AND key<d",
 ];
 const ORDERS: [&str; 10] = [
     "city",
@@ -43,6 +47,12 @@ const QUERIES: [&str; 5] = [
     "SELECT count(*) FROM people a JOIN people b ON a.city = b.city WHERE a.name = 'eva'",
     "SELECT max(salary) FROM people",
     "SELECT count(*) FROM calls",
+];
+/// The queries of PostgreSQL's port, which also has a catalog.
+const PORT_QUERIES: [&str; 3] = [
+    "SELECT string_agg(key || ' ' || coalesce(city, ''), ',' ORDER BY key) FROM people WHERE key >= 'a'",
+    "SELECT table_name, column_name, ordinal_position FROM information_schema.columns ORDER BY 1, 3",
+    "SELECT relname, reltuples, relnatts FROM pg_class ORDER BY 1",
 ];
 
 fn encoded(text: &str) -> String {
@@ -121,6 +131,12 @@ impl Store {
         let (filter, is_plain) = (random.pick(&FILTERS), round % 3 < 2);
         let guarded = |key: &str| format!("{PEOPLE}/records/{key}?if={}", encoded(filter));
         match (method, route) {
+            ("POST", "/sql") if round >= QUERIES.len() => {
+                let (sql, time_zone) = (PORT_QUERIES[round - QUERIES.len()].into(), "UTC".into());
+                let statement = Statement { sql, time_zone, timeout_ms: 20_000, ..Statement::default() };
+                let request = Request::with("/v1/tenants/acme/sql/port", json!(statement));
+                Request { headers: vec![("holdfast-internal", "1")], ..request }
+            }
             ("POST", "/sql") => Request::with("/v1/tenants/acme/sql", json!({"sql": QUERIES[round]})),
             ("POST", "/tables/{table}/lookup") => {
                 Request::with(format!("{PEOPLE}/lookup"), json!({"keys": KEYS[round % KEYS.len()..]}))

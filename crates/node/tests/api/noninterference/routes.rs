@@ -85,7 +85,8 @@ impl Route {
             _ if caller == CHECKER => 5 * usize::from(self.method == "PATCH" && self.path.ends_with("/{table}")),
             Some("records") if may_read && self.method == "GET" && self.path.ends_with("/records") => 80,
             // Each query in SQL starts a process.
-            Some("records") if may_read && (self.path.ends_with("/sql") || self.path.ends_with("/records")) => 5,
+            Some("records") if may_read && self.path.ends_with("/sql") => 8,
+            Some("records") if may_read && self.path.ends_with("/records") => 5,
             Some("records") if may_read => 12,
             Some("tables") if caller == "tara" && self.method == "PATCH" => 4,
             _ => 1,

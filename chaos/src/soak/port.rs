@@ -1,0 +1,47 @@
+//! The queries of the reference workload that `psql` sends to the nodes' ports.
+
+use crate::client::{Endpoint, endpoints};
+use crate::cluster::Lab;
+use anyhow::Result;
+use reference::{Request, Response, Sent, THROUGH_PORT};
+use serde_json::{Value, json};
+use std::time::Duration;
+use tokio::process::Command;
+
+/// An address of this machine on which the number of each node's API is free.
+const HOST: &str = "127.0.0.5";
+
+fn number(endpoint: &Endpoint) -> &str {
+    endpoint.base.rsplit(':').next().unwrap_or_default()
+}
+
+/// Configures the port of each node.
+pub(super) fn open(lab: &Lab) -> Result<()> {
+    for endpoint in endpoints(lab) {
+        let path = lab.directory().join("nodes").join(&endpoint.node).join("node.toml");
+        let (text, number) = (std::fs::read_to_string(&path)?, number(&endpoint));
+        std::fs::write(path, format!("{text}\n[postgres]\nlisten = \"{HOST}:{number}\"\n"))?;
+    }
+    Ok(())
+}
+
+/// Runs a query whose values are keys and whole numbers.
+pub(super) async fn query(endpoint: &Endpoint, request: &Request, patience: Duration) -> Sent {
+    let header = |name| request.headers.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value);
+    let sql = request.body.as_ref().and_then(|body| body["sql"].as_str()).unwrap_or_default();
+    let mut psql = Command::new("psql");
+    psql.args(["-XAtw", "-F", "\t", "-h", HOST, "-p", number(endpoint), "-d", header(THROUGH_PORT), "-c", sql])
+        .env("PGPASSWORD", header("authorization").trim_start_matches("Bearer "))
+        .env("PGOPTIONS", format!("-c holdfast.session={}", header("holdfast-session")))
+        .envs([("PGSSLMODE", "require"), ("PGCLIENTENCODING", "UTF8")])
+        .kill_on_drop(true);
+    let Ok(Ok(output)) = tokio::time::timeout(patience, psql.output()).await else { return Sent::Lost };
+    let cell = |text: &str| text.parse::<i64>().map_or_else(|_| text.into(), Value::from);
+    let rows: Vec<Value> =
+        String::from_utf8_lossy(&output.stdout).lines().map(|row| row.split('\t').map(cell).collect()).collect();
+    let (status, body) = match output.status.success() {
+        true => (200, json!({"rows": rows})),
+        false => (503, json!({"detail": String::from_utf8_lossy(&output.stderr)})),
+    };
+    Sent::Answered(Response { status, session: None, body, bytes: Vec::new() })
+}
