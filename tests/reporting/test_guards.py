@@ -1,9 +1,11 @@
 """The port refuses what the API refuses, and keeps its limits."""
 # ruff: noqa: ANN001, ANN201, ANN202, D103, INP001, PLR2004, S101
 
+import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import asyncpg
 import holdfast
 import psycopg
 import pytest
@@ -57,6 +59,27 @@ def test_an_account_sees_only_its_fields_until_its_secret_is_revoked(node):
         node.run("holdfast", "service-accounts", "rotate", "acme-few", "--revoke")
         assert state(connection, "SELECT 1").startswith("28")
         assert connection.closed
+
+
+def test_the_rest_of_a_result_is_not_sent_after_an_erasure_or_without_the_right(node):
+    node.api.create_table("acme", name="parts", fields=[{"name": "n", "kind": "int"}])
+    node.api.table("acme", "parts").upsert_many({key: {"n": 1} for key in "abcd"})
+    url = node.account("acme-parts", "--table", "acme/parts")
+
+    async def fetch_around(change):
+        connection = await asyncpg.connect(url)
+        await connection.execute("BEGIN")
+        cursor = await connection.cursor("SELECT key FROM parts ORDER BY key")
+        assert [(await cursor.fetchrow())["key"] for _ in range(2)] == ["a", "b"]
+        change()
+        with pytest.raises(asyncpg.SerializationError):
+            await cursor.fetchrow()
+        await connection.close()
+
+    erasure = {"records": {"parts": ["c"]}}
+    asyncio.run(fetch_around(lambda: node.api.request("POST", "/v1/tenants/acme/erasures", body=erasure)))
+    change = "service-accounts change acme-parts --role reader --table acme/kinds"
+    asyncio.run(fetch_around(lambda: node.run("holdfast", *change.split())))
 
 
 @pytest.mark.parametrize(

@@ -8093,7 +8093,7 @@ export interface components {
          * @description The kind of a change of a bucket.
          * @enum {string}
          */
-        RecordingChangeKind: "upload" | "deletion" | "purge" | "erasure";
+        RecordingChangeKind: "upload" | "deletion" | "purge" | "erasure" | "restriction" | "release";
         /** @description Changes of a bucket, each after those that it depends on. */
         RecordingChangeList: {
             /** @description The changes. */

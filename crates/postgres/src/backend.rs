@@ -1,11 +1,12 @@
 //! Sends the queries of a connection to the API, as requests from the client's address with the client's password.
 
-use crate::error::{Error, INTERNAL, INVALID_VALUE, Result};
+use crate::error::{Error, INTERNAL, INVALID_VALUE, REPEAT, Result};
 use crate::settings::{RECIPIENT, SESSION, Settings};
 use api::types::Caller;
 use api::{Gateway, Peer, Router, headers};
 use axum::body::{Body, to_bytes};
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::HeaderValue;
+use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG};
 use model::sql::port::{Statement, TextResult};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,6 +14,9 @@ use tower::Service as _;
 
 /// The beginning of the refusal of a query that has waited in vain for those of other connections and of the route.
 const BUSY: &str = "other queries are running";
+
+/// Changes with the rights, erasures and restrictions under which a result was made.
+pub(crate) type Tag = Option<HeaderValue>;
 
 pub(crate) struct Backend {
     pub(crate) gateway: Arc<dyn Gateway>,
@@ -30,8 +34,15 @@ impl Backend {
         Ok(self.gateway.verify(&caller).await?)
     }
 
+    /// Checks that the client would still get the rest of a result.
+    pub(crate) async fn confirm(&self, tag: &Tag) -> Result<()> {
+        let (_, now) = self.run(&Statement::default(), &Settings::default()).await?;
+        let message = "rights have changed, or records were erased or restricted, since this query ran: repeat it";
+        if now == *tag { Ok(()) } else { Err(Error::new(REPEAT, message)) }
+    }
+
     /// Runs a query as soon as its node has room for it. The caller limits the time.
-    pub(crate) async fn run(&self, statement: &Statement, settings: &Settings) -> Result<TextResult> {
+    pub(crate) async fn run(&self, statement: &Statement, settings: &Settings) -> Result<(TextResult, Tag)> {
         loop {
             match self.request(statement, settings).await {
                 Err(error) if error.message.starts_with(BUSY) => {}
@@ -40,7 +51,7 @@ impl Backend {
         }
     }
 
-    async fn request(&self, statement: &Statement, settings: &Settings) -> Result<TextResult> {
+    async fn request(&self, statement: &Statement, settings: &Settings) -> Result<(TextResult, Tag)> {
         let tenant: String = self.tenant.bytes().map(escape).collect();
         let mut request = http::Request::post(format!("/v1/tenants/{tenant}/sql/port"))
             .extension(Peer(self.address))
@@ -58,13 +69,13 @@ impl Backend {
         let body = Body::from(serde_json::to_vec(statement).expect("it has only texts and numbers"));
         let invalid = |_| Error::new(INVALID_VALUE, format!("{RECIPIENT} and {SESSION} have no control characters"));
         let Ok(response) = self.router.clone().call(request.body(body).map_err(invalid)?).await;
-        let is_success = response.status().is_success();
+        let (is_success, tag) = (response.status().is_success(), response.headers().get(ETAG).cloned());
         let damaged = || Error::new(INTERNAL, "the response of the node is damaged");
         let body = to_bytes(response.into_body(), usize::MAX).await.map_err(|_| damaged())?;
         if !is_success {
             return Err(Error::from_problem(&serde_json::from_slice(&body).map_err(|_| damaged())?));
         }
-        TextResult::from_body(body.into()).ok_or_else(damaged)
+        Ok((TextResult::from_body(body.into()).ok_or_else(damaged)?, tag))
     }
 }
 

@@ -120,6 +120,9 @@ fn check_modes(mut modes: &[&str]) -> Result<()> {
 
 fn set(tokens: &[Token], is_local: bool) -> Result<Command> {
     let is = |token: &Token, word: &str| matches!(token, Token::Word(own) if own == word);
+    if tokens.iter().any(|token| is(token, "interval")) {
+        return Err(Error::new(NOT_SUPPORTED, "this SET is not supported: write SET TIME ZONE 'Asia/Kolkata'"));
+    }
     let (name, value) = match tokens.iter().position(|token| is(token, "to") || *token == Token::Symbol('=')) {
         Some(at) => (setting(&tokens[..at]), &tokens[at + 1..]),
         None => match tokens {

@@ -1,15 +1,16 @@
 //! Serves the messages of a connection that has logged in: the simple and the extended protocol for queries.
 //!
-//! The password is verified for each statement, and again for each part of a result.
+//! The password is verified for each statement, and again for each part of a result. Rows that have waited for their
+//! client are sent only if the rights, erasures and restrictions are still the same.
 
 use crate::backend::Backend;
 use crate::cancel::Cancel;
 use crate::command::{self, Command};
 use crate::error::{self, CANCELLED, Error, OVER_LIMIT, PROTOCOL_VIOLATION, Result};
-use crate::portal::{self, Portal, Prepared};
+use crate::portal::{self, Held, Portal, Prepared};
 use crate::session::Session;
 use crate::settings::{self, Settings};
-use crate::shares::{Permits, Share};
+use crate::shares::Share;
 use crate::wire::Wire;
 use api::limit::STALL_TIME_MAX;
 use futures::FutureExt as _;
@@ -79,6 +80,8 @@ impl Connection {
         self.ready().await?;
         loop {
             let has_rows = self.portals.values().any(Portal::has_rows);
+            let is_pipelined = self.wire.has_message();
+            self.portals.values_mut().for_each(|portal| portal.has_waited |= !is_pipelined);
             let message = tokio::select! {
                 biased;
                 _ = stopped.changed() => return Err(Error::new(error::SHUTDOWN, "this node is stopping: connect to another")),
@@ -258,18 +261,14 @@ impl Connection {
     async fn start(&mut self, portal: &mut Portal) -> Result<()> {
         self.session.admit(&portal.statement.command)?;
         if portal.rows.is_none()
-            && let Some((result, permits)) = self.result(portal, false).await?
+            && let Some((result, held)) = self.result(portal, false).await?
         {
-            portal.fill(result, permits)?;
+            portal.fill(result, held)?;
         }
         Ok(())
     }
 
-    async fn result(
-        &mut self,
-        portal: &Portal,
-        is_described_only: bool,
-    ) -> Result<Option<(TextResult, Option<Permits>)>> {
+    async fn result(&mut self, portal: &Portal, is_described_only: bool) -> Result<Option<(TextResult, Option<Held>)>> {
         self.session.admit(&portal.statement.command)?;
         let settings = self.session.settings();
         let sql = match &*portal.statement.command {
@@ -294,8 +293,8 @@ impl Connection {
         let (share, backend) = (&self.share, &self.backend);
         let run = async {
             let _turn = share.turn().await;
-            let result = backend.run(&statement, settings).await?;
-            share.hold(result.cells.len()).map(|permits| Some((result, Some(permits))))
+            let (result, tag) = backend.run(&statement, settings).await?;
+            share.hold(result.cells.len()).map(|_permits| Some((result, Some(Held { _permits, tag }))))
         };
         tokio::select! {
             biased;
@@ -311,11 +310,15 @@ impl Connection {
         let signal = Arc::clone(&self.cancel.signal);
         let mut cancellation = std::pin::pin!(signal.notified());
         self.backend.verify().await?;
+        if let Some(tag) = portal.tag_to_confirm() {
+            self.backend.confirm(tag).await?;
+        }
         let mut count = 0;
         while let Some(row) = portal.next_row()? {
             self.wire.put(&row)?;
             count += 1;
             if count == rows_max && portal.has_rows() {
+                portal.has_waited = true;
                 return self.wire.put(&PortalSuspended::new());
             } else if self.wire.is_full() {
                 self.wire.flush().await?;

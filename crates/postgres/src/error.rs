@@ -17,6 +17,8 @@ pub(crate) const INVALID_PASSWORD: &str = "28P01";
 pub(crate) const NO_PORTAL: &str = "34000";
 pub(crate) const NO_SAVEPOINT: &str = "3B001";
 pub(crate) const NO_DATABASE: &str = "3D000";
+/// Clients repeat a transaction that fails with this state.
+pub(crate) const REPEAT: &str = "40001";
 pub(crate) const SYNTAX: &str = "42601";
 pub(crate) const NO_OBJECT: &str = "42704";
 pub(crate) const DUPLICATE_PORTAL: &str = "42P03";
@@ -30,7 +32,7 @@ pub(crate) const IDLE: &str = "57P05";
 pub(crate) const INTERNAL: &str = "XX000";
 
 /// The states of the errors of queries, by a part of their message. The first that matches counts.
-const STATES: [(&str, &str); 27] = [
+const STATES: [(&str, &str); 29] = [
     ("syntax error", SYNTAX),
     ("there is no table", "42P01"),
     ("there is no column", "42703"),
@@ -48,6 +50,8 @@ const STATES: [(&str, &str); 27] = [
     ("takes more than", OVER_LIMIT),
     ("is nested", "54001"),
     ("division by zero", "22012"),
+    ("cannot be zero", INVALID_VALUE),
+    ("is between 0 and 1", "22003"),
     ("has several rows", "21000"),
     ("date or time is out of range", "22008"),
     ("out of range", "22003"),
@@ -101,8 +105,7 @@ impl Error {
                 STATES.iter().find(|(part, _)| message.contains(part)).map_or("42000", |(_, state)| *state)
             }
             (429, _) => "53400",
-            // Clients repeat a transaction that fails with this state.
-            (425, _) | (503, "timeout") => "40001",
+            (425, _) | (503, "timeout") => REPEAT,
             (503, _) => "57P03",
             (400..500, _) => INVALID_VALUE,
             _ => INTERNAL,

@@ -1,5 +1,6 @@
 //! Prepared statements, and portals: statements with their parameters, and then with the rows that are left of them.
 
+use crate::backend::Tag;
 use crate::binary;
 use crate::command::{self, Command};
 use crate::error::{
@@ -28,13 +29,21 @@ pub(crate) struct Portal {
     pub(crate) parameters: Vec<Option<String>>,
     formats: Vec<i16>,
     pub(crate) rows: Option<Rows>,
+    /// Whether the connection has waited for the client since the rows were made.
+    pub(crate) has_waited: bool,
+}
+
+/// The room that the rows of a query take, and their tag.
+pub(crate) struct Held {
+    pub(crate) _permits: Permits,
+    pub(crate) tag: Tag,
 }
 
 pub(crate) struct Rows {
     result: TextResult,
     /// The position of the next row among the cells.
     offset: usize,
-    permits: Option<Permits>,
+    held: Option<Held>,
 }
 
 impl Prepared {
@@ -61,7 +70,7 @@ impl Prepared {
 
 impl Portal {
     pub(crate) fn new(statement: Prepared) -> Self {
-        Self { statement, parameters: Vec::new(), formats: Vec::new(), rows: None }
+        Self { statement, parameters: Vec::new(), formats: Vec::new(), rows: None, has_waited: false }
     }
 
     pub(crate) fn bind(statement: Prepared, message: Bind) -> Result<Self> {
@@ -77,15 +86,16 @@ impl Portal {
             parameters
                 .push(value.as_deref().map(|bytes| parameter(parameters.len() + 1, *oid, format, bytes)).transpose()?);
         }
-        Ok(Self { statement, parameters, formats: message.result_column_format_codes, rows: None })
+        Ok(Self { statement, parameters, formats: message.result_column_format_codes, rows: None, has_waited: false })
     }
 
-    pub(crate) fn fill(&mut self, result: TextResult, permits: Option<Permits>) -> Result<()> {
+    pub(crate) fn fill(&mut self, result: TextResult, held: Option<Held>) -> Result<()> {
         if self.statement.description.as_ref().is_some_and(|told| told.columns != result.columns) {
             return Err(Error::new(NOT_SUPPORTED, CHANGED_TYPE));
         }
         self.formats = each_format(&self.formats, result.columns.len())?;
-        self.rows = Some(Rows { result, offset: 0, permits });
+        self.rows = Some(Rows { result, offset: 0, held });
+        self.has_waited = false;
         Ok(())
     }
 
@@ -95,6 +105,11 @@ impl Portal {
 
     pub(crate) fn has_rows(&self) -> bool {
         self.rows.as_ref().is_some_and(|rows| rows.result.row_count > 0)
+    }
+
+    /// Returns the tag of rows that may be outdated.
+    pub(crate) fn tag_to_confirm(&self) -> Option<&Tag> {
+        Some(&self.rows.as_ref().filter(|_| self.has_waited)?.held.as_ref()?.tag)
     }
 
     pub(crate) fn next_row(&mut self) -> Result<Option<DataRow>> {
@@ -123,7 +138,7 @@ impl Portal {
         rows.result.row_count -= 1;
         if rows.result.row_count == 0 {
             rows.result.cells = Vec::new();
-            rows.permits = None;
+            rows.held = None;
         }
         Ok(Some(row))
     }

@@ -75,6 +75,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         std::future::pending().await
     }
 
+    /// Returns whether the next message has arrived as a whole. It has a type, and then its length.
+    pub(crate) fn has_message(&self) -> bool {
+        let length = self.input.get(1..).and_then(<[u8]>::first_chunk).map(|bytes| u32::from_be_bytes(*bytes));
+        length.is_some_and(|length| self.input.len() > length as usize)
+    }
+
     pub(crate) fn has_input(&self) -> bool {
         !self.input.is_empty()
     }

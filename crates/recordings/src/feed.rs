@@ -21,7 +21,7 @@ use replication::stamp::SKEW_MS_MAX;
 use replication::{Header, Op, OpKind};
 use std::sync::Arc;
 use std::time::Duration;
-use store::records::Records;
+use store::records::{News, Records};
 use store::types::Read;
 
 /// The handler of consumers.
@@ -54,10 +54,10 @@ impl Feed {
         }
         let target = node.target_by(Tenant::bucket, who, Action::RecordRead, &bucket.tenant.name, &bucket.name).await?;
         let has_rewrites = node.home().machine.has(crate::defects::REWRITE_ANNOUNCED);
-        let select = |header: &Header, ops: &[Op]| {
-            Some((header.clone(), event(ops).filter(|_| has_rewrites || !ops.iter().any(Row::is_rewrite))?))
+        let select = |header: &Header, ops: &[&Op]| {
+            Some((header.clone(), event(ops).filter(|_| has_rewrites || !ops.iter().any(|op| Row::is_rewrite(op)))?))
         };
-        let Read { value: (events, more), token } =
+        let Read { value: News { changes: events, restrictions, has_more: more }, token } =
             self.records.follow_log((who, &target), token, (wait, limit), select).await?;
         let gate = Gate::open(node, who);
         let bucket = topic.confirm(who, bucket).await?;
@@ -70,7 +70,12 @@ impl Feed {
             .into_iter()
             .zip(stored)
             .map(|((header, event), now)| view(&rows, &header, event, now.map(|stored| stored.row)));
-        let changes: Vec<RecordingChange> = views.flatten().collect();
+        let mut changes: Vec<RecordingChange> = views.flatten().collect();
+        for (at_ms, id) in restrictions.into_iter().filter_map(|(at_ms, key)| Some((at_ms, Id::parse(&key)?))) {
+            if let Some(Row::Version(version)) = rows.get(id).await?.map(|stored| stored.row) {
+                changes.push(restriction_view(&rows, at_ms, version));
+            }
+        }
         if !changes.is_empty() {
             // As for a list, the entry has ids only.
             let seen: Vec<String> = changes.iter().map(|change| format!("{}@{}", change.version, change.id)).collect();
@@ -84,7 +89,7 @@ impl Feed {
 }
 
 /// Returns what a write of rows has done to a version. A write concerns at most one.
-fn event(ops: &[Op]) -> Option<Event> {
+fn event(ops: &[&Op]) -> Option<Event> {
     ops.iter().find_map(|op| {
         let id = Id::parse(&op.key)?;
         let is_deletion = |op: &Op| matches!(op.kind, OpKind::Delete { .. });
@@ -111,18 +116,35 @@ fn view(rows: &Rows<'_>, header: &Header, event: Event, now: Option<Row>) -> Opt
         (Some(added), Some(Row::Version(now))) => (Some(added.name), Some(now)),
         (Some(added), _) => (Some(added.name).filter(|_| !has_erasure_since(rows, changed_ms)), None),
     };
-    let content = present.as_ref().and_then(Version::content);
     Some(RecordingChange {
         id: format!("{}-{}", header.origin, header.sequence),
+        name,
+        region: rows.node.region_name(header.origin.region),
+        ..describe(rows, (kind, id, changed_ms), present)
+    })
+}
+
+/// Describes the beginning or the end of a version's restriction. After the end, a consumer may need the upload.
+fn restriction_view(rows: &Rows<'_>, at_ms: u64, version: Version) -> RecordingChange {
+    match rows.restricts(&version) {
+        true => describe(rows, (Kind::Restriction, version.id, at_ms), None),
+        false => describe(rows, (Kind::Release, version.id, at_ms), Some(version)),
+    }
+}
+
+fn describe(rows: &Rows<'_>, (kind, id, changed_ms): (Kind, Id, u64), shown: Option<Version>) -> RecordingChange {
+    let content = shown.as_ref().and_then(Version::content);
+    RecordingChange {
+        id: format!("{id}-{changed_ms}"),
         kind,
         version: id.to_string(),
-        name,
         size: content.map(|content| content.size),
         content_type: content.and_then(|content| content.metadata.headers.get("content-type").cloned()),
         metadata: content.map(|content| content.metadata.user.clone()),
-        region: rows.node.region_name(header.origin.region),
+        name: shown.map(|version| version.name),
+        region: rows.node.region.name.clone(),
         changed_ms,
-    })
+    }
 }
 
 /// Returns whether anything in the bucket was erased after a time. An erasure need not know the ids of all purged

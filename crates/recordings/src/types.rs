@@ -321,6 +321,10 @@ pub enum RecordingChangeKind {
     Purge,
     /// An erasure has taken it.
     Erasure,
+    /// A data subject has had it restricted.
+    Restriction,
+    /// Its restriction has ended. It is described as an upload is.
+    Release,
 }
 
 /// A change of a bucket.

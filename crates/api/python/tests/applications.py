@@ -186,7 +186,9 @@ class Typed(unittest.TestCase):
         self.assertEqual(len(list(self.table.export())), 512)
 
     def test_a_bulk_write_leaves_out_and_reports_what_is_refused(self) -> None:
-        records: list[Any] = [(f"k{at:03}", {"a_int": at, "a_text": "x" * 9000 * (at < len(KEYS))}) for at in range(250)]
+        records: list[Any] = [
+            (f"k{at:03}", {"a_int": at, "a_text": "x" * 9000 * (at < len(KEYS))}) for at in range(250)
+        ]
         records[7:10] = [("k007", {"a_int": "seven"}), (8, {"a_int": 8}), ("k009", {"a_float": math.nan})]
         records += [("k249", {"a_int": -1}), ("large", {"a_text": "x" * 2_000_000})]
         with self.assertRaises(holdfast.BulkError) as raised:

@@ -48,7 +48,8 @@ export class Bucket {
     const sent = { ...FOLLOW, query: { wait: WAIT_SECONDS }, signal };
     return follow(
       position ?? this.#position({ signal, ahead: true }),
-      (headers) => this.#cluster.send<Schema<"RecordingChangeList">>("GET", `${this.path}/changes`, { ...sent, headers }),
+      (headers) =>
+        this.#cluster.send<Schema<"RecordingChangeList">>("GET", `${this.path}/changes`, { ...sent, headers }),
       onPosition,
     );
   }

@@ -2,6 +2,7 @@
 
 use crate::fixture::{Answer, Client, HOME, until};
 use crate::globex::{accepted, assert_refused, send};
+use crate::restrictions::ok;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use identity::{Grant, Role};
@@ -221,6 +222,23 @@ async fn the_feed_has_what_happens_to_versions_and_no_name_that_was_erased() {
         ["erasure", 2, null, null],
     ]);
     assert_eq!(shown, expected);
+
+    let (put, request) = (format!("POST {DOTTED}/recordings"), "POST /v1/subject-requests/t-1");
+    ok(&alice, &put, json!({"name": "hers", "content": "UklG"})).await;
+    ok(&alice, "POST /v1/subject-requests", json!({"id": "t-1", "right": "restriction"})).await;
+    ok(&alice, request, json!({"step": "add", "records": {"calls.eu": ["hers"]}})).await;
+    for (step, expected) in [("restrict", json!([["restriction", null]])), ("lift", json!([["release", "hers"]]))] {
+        ok(&alice, request, json!({"step": step})).await;
+        let mut shown = Vec::new();
+        for _ in 0..2 {
+            let answer = follow(&alice, &token, 100).await;
+            shown.extend(
+                accepted(&answer)["changes"].as_array().unwrap().iter().map(|one| json!([one["kind"], one["name"]])),
+            );
+            token = answer.header("holdfast-session").to_owned();
+        }
+        assert_eq!(json!(shown), expected);
+    }
     let stranger = alice.add_user("sven", "acme", Grant::whole(Role::Auditor)).await;
     assert!(follow(&stranger, &start, 100).await.status.is_client_error());
 }

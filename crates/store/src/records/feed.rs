@@ -2,7 +2,7 @@
 //!
 //! A consumer's position is a consistency token, so it can continue after any read or write, and in any region.
 
-mod log;
+pub(super) mod log;
 mod restrictions;
 
 use super::cursor::Position;

@@ -30,6 +30,8 @@ mod versions;
 mod visibility;
 mod write;
 
+pub use feed::log::News;
+
 use crate::patterns::Patterns;
 use replica::Node;
 use std::path::PathBuf;

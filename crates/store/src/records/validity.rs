@@ -25,4 +25,8 @@ impl Validity {
         let erasures = control.erasures.iter().filter(|(_, one)| one.tenant == tenant && concerns(&one.subject));
         Self { place, erasures: erasures.map(|(id, one)| (*id, one.regions.contains_key(&node.region.id))).collect() }
     }
+
+    pub(super) fn last_erasure(&self) -> Option<u64> {
+        self.erasures.iter().map(|(id, _)| *id).max()
+    }
 }

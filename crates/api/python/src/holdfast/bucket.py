@@ -23,7 +23,7 @@ class RecordingChange:
     position: str
     """A later `follow` from here has all changes after this one. It may repeat some."""
     id: str
-    kind: Literal["upload", "deletion", "purge", "erasure"]
+    kind: Literal["upload", "deletion", "purge", "erasure", "restriction", "release"]
     version: str
     name: str | None
     """The name of an upload or a deletion; `None` if it may have been erased since."""

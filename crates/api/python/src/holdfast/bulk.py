@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
-from holdfast.errors import HoldfastError, UnavailableError
+from holdfast.errors import HoldfastError
 from holdfast.values import plain, segment
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class Bulk:
         report = self.report
         try:
             await self._write_all(operations)
-        except (HoldfastError, UnavailableError) as error:
+        except Exception as error:
             report.refused[:] = sorted((one for one in report.refused if one.index < report.done), key=_index)
             message = f"stopped after {report.done} records: {error}"
             raise BulkError(message, report) from error

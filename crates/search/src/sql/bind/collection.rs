@@ -20,6 +20,7 @@ impl Binder<'_> {
         let scalars = self.scalars;
         let value = match (call.name, call.arguments.as_slice(), call.order) {
             _ if call.nulls.is_some() => refuse!("{} takes no NULLS: write FILTER (WHERE x IS NOT NULL)", call.name),
+            ("percentile_disc", [all], _) if all.kind == Kind::Array => refuse!("write a call for each fraction"),
             ("percentile_disc", [_], [order]) => self.expr(order_key(order)?.0)?,
             ("percentile_disc", ..) => refuse!("write percentile_disc(0.95) WITHIN GROUP (ORDER BY x)"),
             ("string_agg", [value, _], _) if value.kind != Kind::Bytes => scalars.cast(value.clone(), Kind::Text)?,

@@ -6,7 +6,7 @@ use super::{Attribute, Binder, Relation, check_distinct, find, simple_name, tabl
 use crate::sql::plan;
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
 use crate::sql::scalar::undo_reading;
-use crate::sql::term::{Form, Term};
+use crate::sql::term::{Form, Kind, Term};
 use datafusion::common::Result;
 use datafusion::functions_aggregate::expr_fn::first_value;
 use datafusion::functions_window::rank::rank_udwf;
@@ -72,6 +72,19 @@ impl Binder<'_> {
 
         for expr in order.iter_mut().map(|one| &mut one.expr).chain(&mut first_by).chain(&mut qualify) {
             *expr = self.provide(&mut stage, take(expr))?;
+        }
+        if let Some(lists) = stage.lists.as_mut().filter(|lists| !lists.is_empty()) {
+            if !first_by.is_empty() {
+                refuse!("DISTINCT ON does not go with a function that gives rows: put it into a subquery");
+            }
+            // PostgreSQL sorts before it makes the rows, so the elements of a list stay in their order.
+            let is_sorted = !order.is_empty() && !is_distinct && !tail.has_ties;
+            for (list, name) in lists.clone().into_iter().filter(|_| is_sorted) {
+                let places = self.scalars.call("places of", [Term::new(list, Kind::Texts)])?;
+                let name = format!("{name} place");
+                order.push(ident(&name).sort(true, false));
+                lists.push((places.expr, name));
+            }
         }
         stage.unnest()?;
         let mut plan = plan::filter(stage.plan, qualify)?;

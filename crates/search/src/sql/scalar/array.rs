@@ -18,6 +18,7 @@ overloads! { _;
     "unnest"(a: Array) -> Texts = a;
     "generate_subscripts"(a: Array, dimension: BigInt) -> Texts =
         (1..=a.len()).filter(|_| dimension == 1).map(|at| Some(at.to_string())).collect::<Elements>();
+    "places of"(all: Texts) -> Texts = (0..all.len()).map(|at| Some(format!("{at:010}"))).collect::<Elements>();
     "element of"(a: Array, index: BigInt) -> Text =
         usize::try_from(index.saturating_sub(1)).ok().and_then(|at| a.into_iter().nth(at)).flatten();
     "has element"(a: Array, wanted: Text) -> Bool =

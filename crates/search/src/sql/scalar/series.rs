@@ -8,7 +8,8 @@ use super::values::{Elements, Outcome};
 use std::cmp::Ordering;
 
 const VALUES_MAX: usize = 1_000_000;
-const TOO_LONG: &str = "a series has more than a million values: take a larger step";
+const TOO_LONG: &str =
+    "a series has more than a million values: take a larger step, or leave such rows out in a subquery";
 
 overloads! { zone;
     "generate_series"(first: BigInt, last: BigInt, step: BigInt) -> Texts =
@@ -32,7 +33,7 @@ fn series<T: Copy + Ord>(
     text: impl Fn(T) -> Outcome<String>,
 ) -> Outcome<Elements> {
     if direction.is_eq() {
-        return Err("the step of a series cannot be zero");
+        return Err("the step of a series cannot be zero: leave such rows out in a subquery");
     }
     let values = std::iter::successors(Some(first), |at| next(*at)).take_while(|at| at.cmp(&last) != direction);
     let values: Vec<T> = values.take(VALUES_MAX + 1).collect();

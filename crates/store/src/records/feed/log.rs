@@ -9,30 +9,53 @@ use api::ApiResult;
 use api::types::Who;
 use replica::auth::authorize::Target;
 use replication::{Header, Op};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
+/// The news after a position.
+pub struct News<T> {
+    pub changes: Vec<T>,
+    /// The keys whose restrictions have begun or ended, each with the time. They come in a response of their own.
+    pub restrictions: Vec<(u64, String)>,
+    /// Whether the node has further news.
+    pub has_more: bool,
+}
+
 impl Records {
-    /// Waits for changes after the position `token` of which `select` makes something, and returns at most `limit` of
-    /// those, with whether the node has further ones. The caller checks the session afterwards, and audits.
+    /// Waits for changes after the position `token` of whose operations on the table `select` makes something, and
+    /// returns at most `limit` of those.
+    /// The caller checks the session afterwards, and audits.
     pub async fn follow_log<T: Send>(
         &self,
         (who, target): (&Who, &Target),
         token: Option<&str>,
         (wait, limit): (Duration, usize),
-        select: impl Fn(&Header, &[Op]) -> Option<T> + Send,
-    ) -> ApiResult<Read<(Vec<T>, bool)>> {
+        select: impl Fn(&Header, &[&Op]) -> Option<T> + Send,
+    ) -> ApiResult<Read<News<T>>> {
         let (tenant, began) = (target.tenant.id, Instant::now());
         let (machine, partition) = (&self.node.data_of(tenant).machine, self.node.partition_of(tenant));
         let visibility = Visibility::of(&self.node, who, target);
+        let respond = |changes, restrictions, has_more, at| {
+            Ok(Read { value: News { changes, restrictions, has_more }, token: self.sign_position(target, at)? })
+        };
         let Some(token) = token else {
-            let now = Position::new(machine.vector(partition), visibility);
-            return Ok(Read { value: (Vec::new(), false), token: self.sign_position(target, now)? });
+            return respond(Vec::new(), Vec::new(), false, Position::new(machine.vector(partition), visibility));
         };
         let mut at = self.position_in(target, token)?;
-        at.visibility = Some(visibility);
         Box::pin(self.refuse_undone(target, &at)).await?;
+        let known_ms = at.visibility.get_or_insert(visibility).restrictions_ms;
+        Box::pin(self.require_restrictions(known_ms > visibility.restrictions_ms)).await?;
+        // A region that is behind the consumer may lack a record that the consumer has.
+        if known_ms < visibility.restrictions_ms && machine.vector(partition).covers(&at.seen) {
+            let later = target.restricted.changes().filter(|(at_ms, _)| *at_ms > known_ms);
+            let later: BTreeSet<_> = later.map(|(at_ms, key)| (at_ms, key.to_owned())).collect();
+            // No position points between the restrictions of one moment.
+            let last_ms = later.iter().take(limit).next_back().map_or(known_ms, |(at_ms, _)| *at_ms);
+            at.visibility = Some(visibility.knowing(last_ms));
+            return respond(Vec::new(), later.into_iter().filter(|(at_ms, _)| *at_ms <= last_ms).collect(), true, at);
+        }
         if wait.is_zero() {
             self.require_latest(tenant).await?;
         }
@@ -46,9 +69,7 @@ impl Records {
                 }
                 let header = &change.header;
                 let ops = change.body().filter(|_| header.tenant == tenant).map_or(&[][..], |body| &body.ops);
-                if ops.first().is_some_and(|op| op.table == target.table.id) {
-                    found.extend(select(header, ops));
-                }
+                found.extend(select(header, &Vec::from_iter(ops.iter().filter(|op| op.table == target.table.id))));
                 at.seen.raise(header.origin, header.sequence);
             }
             self.check_proof(target, &mut at)?;
@@ -56,7 +77,7 @@ impl Records {
             let is_scanned = !has_more || at.seen.covers(&at_start) || began.elapsed() >= SCAN_WAIT;
             let is_over = began.elapsed() >= wait && is_scanned || self.node.stopping.load(Ordering::Relaxed);
             if is_over || !found.is_empty() {
-                return Ok(Read { value: (found, has_more), token: self.sign_position(target, at)? });
+                return respond(found, Vec::new(), has_more, at);
             }
             match has_more {
                 true => tokio::task::yield_now().await,

@@ -21,8 +21,8 @@ pub(super) struct Planner<'a> {
     /// The table, with its visible fields.
     table: &'a Table,
     branches: Vec<Branch<'a>>,
-    /// The first key that can match, and the end of those keys.
-    keys: (String, Option<String>),
+    /// If the filter compares the key: the first one that can match, and the end of those.
+    keys: Option<(String, Option<String>)>,
     /// The order, without the columns that have one value in all matching records.
     order: Order,
 }
@@ -50,7 +50,12 @@ impl<'a> Planner<'a> {
             first.is_some() && values.all(|value| value == first)
         };
         let columns = order.columns.iter().copied().filter(|column| !is_constant(column)).collect();
-        Self { table, branches, keys: keys::range(filter), order: Order { columns, key: order.key } }
+        Self {
+            table,
+            branches,
+            keys: filter.has_key().then(|| keys::range(filter)),
+            order: Order { columns, key: order.key },
+        }
     }
 
     /// Returns the columns that decide the order.
@@ -76,10 +81,10 @@ impl<'a> Planner<'a> {
         }
         // Only equalities leave the entries of an index in the order of their keys.
         let needs_table = || self.branches.iter().any(|branch| equalities(branch, &[]).is_empty());
-        let (from, to) = self.keys.clone();
+        let (from, to) = self.keys.clone().unwrap_or_default();
         if has_columns {
             plans.extend(merges(true));
-        } else if !from.is_empty() || to.is_some() || self.order.key.is_some() && needs_table() {
+        } else if self.keys.is_some() || self.order.key.is_some() && needs_table() {
             plans.push(Plan::Table { from, to, backwards: preferred });
         }
         plans

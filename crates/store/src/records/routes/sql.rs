@@ -68,6 +68,9 @@ async fn run_port_sql(
     if !headers.contains_key(INTERNAL) {
         return Err(Problem::not_found("resource"));
     }
+    let tag = topic.port_tag(&who, &tenant).await?;
     let result = topic.port_sql(&who, &tenant, body.value, head.token.as_deref()).await?;
-    Ok(raw(StatusCode::OK, "application/octet-stream", result.into_body().into()))
+    let mut response = raw(StatusCode::OK, "application/octet-stream", result.into_body().into());
+    response.headers_mut().insert(http::header::ETAG, header(&tag)?);
+    Ok(response)
 }

@@ -2,10 +2,12 @@
 
 use super::{Fields, MEMORY_BYTES, program, rows};
 use crate::records::Records;
+use crate::records::validity::Validity;
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
+use model::codec::encode;
 use model::sensitive::Inspection;
 use model::sql::port::{self, CatalogTable, Session, Statement, TextResult, put_cell, take_cell, take_row};
 use model::sql::{Answer, Dialect, Query, types};
@@ -38,6 +40,20 @@ impl Records {
             Ok(result)
         };
         Ok(self.run_query(who, tenant, with_limits(who, tenant, statement)?, token, release).await?.value)
+    }
+
+    /// Returns a digest of the fields that the session may read, and of the erasures and restrictions of their tables.
+    /// The rest of a result is sent only while it stays the same.
+    pub async fn port_tag(&self, who: &Who, tenant: &str) -> ApiResult<String> {
+        let tenant = self.node.own_tenant(who, tenant).await?;
+        let (control, capability) = (self.node.control(), self.node.capability(&who.session));
+        let facts = tenant.tables.iter().filter(|table| !table.is_bucket()).filter_map(|table| {
+            let mask = capability.allows(Action::RecordRead, table.id).ok()?;
+            let fields = Vec::from_iter(mask.table(table).fields.iter().map(|field| field.id));
+            let restricted_ms = control.restrictions(tenant.id, table.id).changes().map(|(at_ms, _)| at_ms).max();
+            Some((table.id, fields, restricted_ms, Validity::of(&self.node, tenant.id, &[table.id]).last_erasure()))
+        });
+        Ok(blake3::hash(&encode(&Vec::from_iter(facts))).to_hex().to_string())
     }
 
     /// Returns the tables and fields that the session may read. The audit log has it like a list of the tables.
