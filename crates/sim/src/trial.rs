@@ -129,7 +129,7 @@ pub const TRIALS: &[Trial] = {
         recording(recordings::defects::LISTEN_UNRECORDED, "listens", 1_000_005),
         recording(recordings::defects::PURGED_ANYWHERE, "locks", 1_000_005),
         recording(recordings::defects::TAGS_DROPPED, "bytes", 1_000_005),
-        recording(recordings::defects::REWRITE_ANNOUNCED, "feed", 1_000_005),
+        recording(recordings::defects::REWRITE_ANNOUNCED, "feed", 1_000_015),
         recording(recordings::defects::OBJECT_UNREAD, "files", 1_500_014).under(&[Fault::FailingStore]),
         recording(recordings::defects::OBJECT_KEPT, "files", 1_500_001),
         recording(siem::defects::POSITIONS_APART, "archive", 1_500_002),
