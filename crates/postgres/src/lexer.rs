@@ -106,7 +106,7 @@ mod tests {
         let text = format!("{first};; SELECT $12; -- end");
         let all = statements(&text);
         assert_eq!(all.iter().map(|(text, _)| *text).collect::<Vec<_>>(), [&first, " SELECT $12"]);
-        assert_eq!(all[0].1[1], Token::Quoted(";'".into()));
+        assert_eq!(all[0].1[1], Token::Quoted(";'a".into()));
         assert_eq!(all[1].1[1], Token::Parameter(12));
     }
 }

@@ -76,7 +76,8 @@ async function write(all, send, report) {
         });
     }
 }
-const isGone = ({ status, problem }) => status === 404 && problem.object === "record";
+/** The error of an operation names its object in `detail` only. */
+const isGone = ({ status, detail }) => status === 404 && detail.endsWith(" record");
 /** Returns the reason for each operation that an error names. */
 function blamed({ problem, detail }, count) {
     const reasons = new Map();

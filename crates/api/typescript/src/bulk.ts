@@ -110,7 +110,8 @@ async function write(all: Batch, send: Send, report: Report): Promise<void> {
   }
 }
 
-const isGone = ({ status, problem }: HoldfastError) => status === 404 && problem.object === "record";
+/** The error of an operation names its object in `detail` only. */
+const isGone = ({ status, detail }: HoldfastError) => status === 404 && detail.endsWith(" record");
 
 /** Returns the reason for each operation that an error names. */
 function blamed({ problem, detail }: HoldfastError, count: number): Map<number, string> {

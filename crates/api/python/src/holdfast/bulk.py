@@ -122,7 +122,8 @@ class Bulk:
     async def _leave_out(self, batch: dict[int, Operation], error: HoldfastError) -> None:
         """Remove the operations that an error is about, or write the first half of a batch that is too large."""
         places = list(batch)
-        is_gone = error.status == HTTPStatus.NOT_FOUND and error.problem.get("object") == "record"
+        # The error of an operation names its object in `detail` only.
+        is_gone = error.status == HTTPStatus.NOT_FOUND and error.detail.endswith(" record")
         if error.kind not in OF_A_RECORD and not is_gone:
             raise error
         if blamed := _blamed(error, len(batch)):

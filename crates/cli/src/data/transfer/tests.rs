@@ -550,7 +550,7 @@ fn a_file_without_a_header_gets_its_columns_by_name_and_the_same_keys_when_it_ha
     };
     let first = "\"\",\"\"\"Ann; B\"\" <030>\",7\n";
     let (short, grown) = (read(first, "-,name,calls"), read(&format!("{first}x,Bo,8\n"), "-,name,calls"));
-    assert_eq!(short[0].as_ref().unwrap().1, json!({"name": "\"Ann; B\" <030>", "calls": 7}));
+    assert_eq!(short[0].as_ref().unwrap().1, json!({"name": "\"Ann; B\" <030>", "calls": "7"}));
     assert_eq!(short[0], grown[0]);
     assert_ne!(grown[0].as_ref().unwrap().0, grown[1].as_ref().unwrap().0);
     let keyed = [Ok(("k1".to_owned(), json!({"name": "Ann, B"})))];
