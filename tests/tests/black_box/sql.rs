@@ -273,15 +273,22 @@ async fn a_result_of_the_port_that_is_larger_than_a_frame_passes_a_node_without_
             std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + &section).unwrap();
         }
     };
-    // A group has three voters, so at least one of four nodes relays.
-    let bed = Bed::start_changed(&["--regions", "eu", "--nodes", "4"], open_ports).await;
+    let bed = Bed::start_changed(&["--regions", "eu", "--nodes", "4", "--groups", "4"], open_ports).await;
     let first = people::first(&bed, &bed.client("eu-1")).await;
-    first.post("/v1/tenants", json!({"name": "acme"})).await.is(201);
-    let admin = people::person(&first, "tina", "acme", json!([{"role": "tenant-admin"}])).await;
+    // All nodes have the home group, and only three of them any other.
+    let mut tenant = String::new();
+    for number in 0.. {
+        tenant = format!("t{number}");
+        let created = first.post("/v1/tenants", json!({ "name": tenant })).await.is(201).json();
+        if bed.cluster.group(model::TenantId::new(created["id"].as_u64().unwrap())) != bed.cluster.home() {
+            break;
+        }
+    }
+    let admin = people::person(&first, "tina", &tenant, json!([{"role": "tenant-admin"}])).await;
     let expected: String = (1..=20_000).map(|number| format!("{number:x<1000}\n")).collect();
     for (_, node) in bed.cluster.nodes() {
         let mut psql = tokio::process::Command::new("psql");
-        psql.args(["-XAtw", "-h", "127.0.0.5", "-d", "acme", "-p", &node.api.port.to_string(), "-c"]);
+        psql.args(["-XAtw", "-h", "127.0.0.5", "-d", &tenant, "-p", &node.api.port.to_string(), "-c"]);
         psql.arg("SELECT rpad(n::text, 1000, 'x') FROM generate_series(1, 20000) n ORDER BY n");
         let output = psql.env("PGPASSWORD", admin.token.as_deref().unwrap()).output().await.unwrap();
         assert!(output.stdout == expected.as_bytes(), "{}: {}", node.name, String::from_utf8_lossy(&output.stderr));

@@ -91,6 +91,11 @@ class Bucket:
         """Return the bucket that does the work."""
         return AsyncBucket(self.cluster.inner, self.tenant, self.name)
 
+    @property
+    def path(self) -> str:
+        """Return the bucket's path."""
+        return self.inner.path
+
     read = blocking.call(AsyncBucket.read)
     position = blocking.call(AsyncBucket.position)
     follow = blocking.iterate(AsyncBucket.follow, is_lazy=False)

@@ -125,6 +125,8 @@ impl<'a> Layout<'a> {
     }
 
     pub(super) fn open(self, input: &Input, bar: &ProgressBar) -> Result<Lines<'a>> {
+        let is_json = input.begins_with("{")? || input.begins_with("[")?;
+        ensure!(self.names.is_empty() || !is_json, "--columns is for CSV, and the file is JSON: leave the option out");
         match input.open(bar)? {
             Opened::Text(text) => self.text(text),
             _ if self.is_list => bail!("--no-header is for text files: name the column with --key"),

@@ -556,4 +556,7 @@ fn a_file_without_a_header_gets_its_columns_by_name_and_the_same_keys_when_it_ha
     let keyed = [Ok(("k1".to_owned(), json!({"name": "Ann, B"})))];
     assert_eq!(read("name\tkey\nAnn, B\tk1\n", "name,key"), keyed);
     assert_eq!(read("Ann,7,surplus\n", "name,calls")[0].as_ref().unwrap_err()[0].column, "column 3");
+    let layout = Layout { key: "key", fields: &fields, names: &["name".into()], ..Layout::default() };
+    let error = import(br#"{"name":"Ann"}"#, layout, &Cells::default(), None).unwrap_err();
+    assert!(error.to_string().contains("the file is JSON"), "{error}");
 }
