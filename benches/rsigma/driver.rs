@@ -46,7 +46,8 @@ impl Beside {
         for (place, error) in engine.add_rules(&rules) {
             eprintln!("rsigma left out {:?}: {error}", rules[place].id);
         }
-        let (parted, parted_indexed) = (HashMap::new(), HashMap::new());
+        let parted = HashMap::new();
+        let parted_indexed = HashMap::new();
         Self { rules, engine, indexed: None, parted, parted_indexed, extractor: LogSourceExtractor::new() }
     }
 
@@ -103,7 +104,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let [_, rules, events] = &arguments[..] else { return Err("rsigma-beside RULES EVENTS".into()) };
     let text = std::fs::read_to_string(events)?;
     let lines: Vec<&str> = text.lines().collect();
-    let (memory, begun) = (memory_bytes(), thread_seconds());
+    let memory = memory_bytes();
+    let begun = thread_seconds();
     let collection = parse_sigma_directory(Path::new(rules))?;
     for error in &collection.errors {
         eprintln!("rsigma says: {error}");
@@ -122,7 +124,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         beside.prepare(way, &lines)?;
         match verb {
             "round" => {
-                let (mut hits, begun) = (0, thread_seconds());
+                let mut hits = 0;
+                let begun = thread_seconds();
                 for line in &lines {
                     hits += beside.judge(way, line)?.len();
                 }

@@ -198,7 +198,9 @@ impl Arguments {
         ensure!((0.5..=1e6).contains(&self.seconds), "--seconds {}: from 0.5 to a million", self.seconds);
         ensure!((0.0..=1e6).contains(&self.warm_up), "--warm-up {}: from 0 to a million", self.warm_up);
         if self.quick {
-            (self.seconds, self.warm_up, self.rounds) = (2.0, 0.5, 1);
+            self.seconds = 2.0;
+            self.warm_up = 0.5;
+            self.rounds = 1;
         }
         Ok(self)
     }

@@ -25,7 +25,8 @@ type Body = BoxBody<Bytes, io::Error>;
 
 /// Serves the files that a folder has now, as the bucket `backups`, until it is dropped.
 pub async fn serve(listener: TcpListener, folder: &Path, delay: Duration) -> Result<()> {
-    let (mut files, mut folders) = (Files::new(), vec![folder.to_owned()]);
+    let mut files = Files::new();
+    let mut folders = vec![folder.to_owned()];
     while let Some(next) = folders.pop() {
         for entry in std::fs::read_dir(next)? {
             match entry?.path() {
@@ -36,7 +37,8 @@ pub async fn serve(listener: TcpListener, folder: &Path, delay: Duration) -> Res
     }
     let files = Arc::new(files);
     loop {
-        let ((stream, _), files) = (listener.accept().await?, Arc::clone(&files));
+        let (stream, _) = listener.accept().await?;
+        let files = Arc::clone(&files);
         stream.set_nodelay(true)?;
         let service = hyper::service::service_fn(move |request| respond(Arc::clone(&files), request, delay));
         tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service));

@@ -130,7 +130,8 @@ impl Lab {
     pub fn start_last(&mut self) -> Result<()> {
         let name = self.nodes().last().context("a cluster has nodes")?.name.clone();
         let config = self.folder_of(&name).join("node.toml").display().to_string();
-        let (arguments, log) = (["start".into(), "--config".into(), config], self.folder.join(format!("{name}.log")));
+        let arguments = ["start".into(), "--config".into(), config];
+        let log = self.folder.join(format!("{name}.log"));
         self.servers.push(Server::start(&name, &self.binary, &arguments, &log)?);
         Ok(())
     }
@@ -153,7 +154,8 @@ impl Lab {
 
     /// Writes the folder of a new node with its token, and starts it.
     pub fn join(&mut self, name: &str, token: &str) -> Result<()> {
-        let (folder, mut join) = (self.folder_of(name), Command::new(&self.binary));
+        let folder = self.folder_of(name);
+        let mut join = Command::new(&self.binary);
         join.args(["join", token, "--folder"]).arg(&folder).arg("--like").arg(self.first("node.toml"));
         let joined = join.output().with_context(|| self.binary.display().to_string())?;
         ensure!(joined.status.success(), "holdfast join: {}", String::from_utf8_lossy(&joined.stderr));

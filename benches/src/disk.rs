@@ -33,7 +33,8 @@ pub async fn run(binary: &Path, home: &Path, lasting: Duration) -> Result<()> {
         store.administer(http::Method::PATCH, "/v1/retention", &json!({ "logs": logs })).await?;
         stores.push((name, store, Arc::new(AtomicU64::new(0))));
     }
-    let (began, mut writers) = (Instant::now(), JoinSet::new());
+    let began = Instant::now();
+    let mut writers = JoinSet::new();
     for (_, store, count) in &stores {
         for (number, client) in store.clients(CLIENTS, 1).await?.into_iter().enumerate() {
             writers.spawn(write(client, number, began, Arc::clone(count)));
@@ -65,7 +66,8 @@ async fn write(mut client: HoldfastClient, number: usize, began: Instant, count:
     let mut ticks = tokio::time::interval_at(began, EVERY);
     for turn in 0.. {
         ticks.tick().await;
-        let (key, value) = (format!("{number}-{}", turn % RECORDS), value(turn * CLIENTS + number));
+        let key = format!("{number}-{}", turn % RECORDS);
+        let value = value(turn * CLIENTS + number);
         if turn < RECORDS { client.write(&key, &value).await } else { client.update(&key, &value).await }?;
         count.fetch_add(1, Ordering::Relaxed);
     }
@@ -74,7 +76,8 @@ async fn write(mut client: HoldfastClient, number: usize, began: Instant, count:
 
 /// Returns the space that the files below a folder take. A file with several links counts once.
 pub fn size_bytes(folder: &Path) -> u64 {
-    let (mut folders, mut sizes) = (vec![folder.to_owned()], BTreeMap::new());
+    let mut folders = vec![folder.to_owned()];
+    let mut sizes = BTreeMap::new();
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
             // The node may have removed it meanwhile.

@@ -87,10 +87,12 @@ impl Etcd {
         let (clients, peers) = ports.split_at(MEMBERS);
         let scheme = if wire == Wire::Tls { "https" } else { "http" };
         let cluster: Vec<String> = (0..MEMBERS).map(|i| format!("m{i}={scheme}://127.0.0.1:{}", peers[i])).collect();
-        let (mut tls, mut trusted) = (Vec::new(), None);
+        let mut tls = Vec::new();
+        let mut trusted = None;
         if wire == Wire::Tls {
             let (file, key, text) = certificate(directory)?;
-            let (file, key) = (file.display(), key.display());
+            let file = file.display();
+            let key = key.display();
             tls = vec![
                 format!("--cert-file={file}"),
                 format!("--key-file={key}"),
@@ -104,7 +106,8 @@ impl Etcd {
         let mut members = Vec::new();
         for i in 0..MEMBERS {
             let address = |ports: &[u16]| format!("{scheme}://127.0.0.1:{}", ports[i]);
-            let (client, peer) = (address(clients), address(peers));
+            let client = address(clients);
+            let peer = address(peers);
             let mut arguments = vec![
                 format!("--name=m{i}"),
                 format!("--data-dir={}", directory.join(format!("m{i}")).display()),

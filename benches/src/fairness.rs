@@ -134,9 +134,11 @@ pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, quiet: usiz
         anyhow::Ok((number, client))
     };
     let mut clients: Vec<_> = futures::stream::iter(0..quiet).map(connect).buffered(CONNECTING).try_collect().await?;
-    let (readers, lasting) = (quiet.min(READERS), Duration::from_secs_f64(plan.seconds));
+    let readers = quiet.min(READERS);
+    let lasting = Duration::from_secs_f64(plan.seconds);
     let short = lasting.min(SIDE_PHASE_MAX);
-    let (mut rates, mut phases) = (Vec::new(), Vec::new());
+    let mut rates = Vec::new();
+    let mut phases = Vec::new();
     for round in 0..plan.rounds {
         let alone = rate(&store, &mut [], &format!("alone-{round}"), short).await?;
         let beside = rate(&store, &mut clients[..readers], &format!("beside-{round}"), short).await?;
@@ -173,7 +175,8 @@ async fn rate(
 ) -> Result<f64> {
     let flooded = Arc::new(Flooded::default());
     let _flood = start_flood(store, label, &flooded)?;
-    let (began, count) = (Instant::now(), readers.len() as u32);
+    let began = Instant::now();
+    let count = readers.len() as u32;
     let reading = (0_u32..).zip(readers).map(async |(place, (_, client))| {
         let mut due = began + READ_EVERY * place / count;
         while due < began + SETTLE + lasting {
@@ -185,7 +188,8 @@ async fn rate(
     });
     let counting = async {
         tokio::time::sleep(SETTLE).await;
-        let (since, [before, _]) = (Instant::now(), flooded.counts());
+        let since = Instant::now();
+        let [before, _] = flooded.counts();
         tokio::time::sleep(lasting).await;
         (flooded.counts()[0] - before) / since.elapsed().as_secs_f64()
     };
@@ -202,9 +206,12 @@ async fn measure(
     lasting: Duration,
 ) -> Result<Phase> {
     // Makes the keys of this measurement unique.
-    let (label, flooded) = (format!("{beside:?}-{number}"), Arc::new(Flooded::default()));
+    let label = format!("{beside:?}-{number}");
+    let flooded = Arc::new(Flooded::default());
     let flood = if beside == Beside::Nothing { None } else { Some(start_flood(store, &label, &flooded)?) };
-    let (quiet, began, mut tenants) = (clients.len(), Instant::now() + LEAD, JoinSet::new());
+    let quiet = clients.len();
+    let began = Instant::now() + LEAD;
+    let mut tenants = JoinSet::new();
     let turns = (0..).take_while(|turn| due_after(*turn) < SETTLE + lasting).count();
     for (place, (number, client)) in clients.drain(..).enumerate() {
         let schedule = (place..turns).step_by(quiet).map(|turn| began + due_after(turn as u32)).collect();
@@ -212,9 +219,11 @@ async fn measure(
         tenants.spawn(async move { sending.await.map(|sent| (place, number, sent)) });
     }
     tokio::time::sleep_until(began + SETTLE).await;
-    let (before, stolen) = (flooded.counts(), stolen_seconds()?);
+    let before = flooded.counts();
+    let stolen = stolen_seconds()?;
     let mut done = tenants.join_all().await.into_iter().collect::<Result<Vec<_>>>()?;
-    let (after, took) = (flooded.counts(), (began + SETTLE).elapsed().as_secs_f64());
+    let after = flooded.counts();
+    let took = (began + SETTLE).elapsed().as_secs_f64();
     drop(flood);
     let mut latency_us: Histogram<u64> = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?;
     done.sort_by_key(|(place, ..)| *place);
@@ -266,7 +275,9 @@ fn start_flood(store: &Arc<Holdfast>, label: &str, flooded: &Arc<Flooded>) -> Re
     };
     let runtime = builder.worker_threads(1).on_thread_start(yields).enable_all().build().context("a flood")?;
     for number in 0..FLOODING {
-        let (store, flooded, label) = (Arc::clone(store), Arc::clone(flooded), format!("{label}-{number}"));
+        let store = Arc::clone(store);
+        let flooded = Arc::clone(flooded);
+        let label = format!("{label}-{number}");
         runtime.spawn(async move {
             let Ok(mut client) = store.client(number, store.stores() - 1, Protocol::Http1).await else { return };
             for count in 0_u64.. {

@@ -41,7 +41,8 @@ pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, seconds: f6
     let rates = |after: Vec<f64>, before: Vec<f64>| -> Vec<f64> {
         after.iter().zip(before).map(|(after, before)| (after - before) / seconds).collect()
     };
-    let (cores, wake_ups) = (rates(used(&lab)?, before.0), rates(woken(&lab)?, before.1));
+    let cores = rates(used(&lab)?, before.0);
+    let wake_ups = rates(woken(&lab)?, before.1);
     let memory: Vec<f64> =
         lab.processes().iter().map(|id| Ok(resident_bytes(*id)? as f64 / 1e6)).collect::<Result<_>>()?;
     let mean = |figures: &[f64]| figures.iter().sum::<f64>() / figures.len().max(1) as f64;

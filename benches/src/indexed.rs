@@ -53,7 +53,8 @@ pub struct IndexCost {
 pub async fn run(store: &Holdfast, plan: &Plan) -> Result<Vec<IndexCost>> {
     let mut costs = Vec::new();
     for &clients in &plan.clients {
-        let (mut plain, mut indexed) = (Vec::new(), Vec::new());
+        let mut plain = Vec::new();
+        let mut indexed = Vec::new();
         for round in 1..=plan.rounds {
             let label = format!("i{clients}r{round}");
             plain.push(load::run(store, Operation::Write, clients, plan, &label).await?);

@@ -34,7 +34,8 @@ pub async fn run(binary: &Path, folder: &Path, rules: &Path, plan: &Plan, second
     lab.start().await?;
     let store = Holdfast::over(lab, 4).await?;
     load::prepare(&store).await?;
-    let (plan, mut lags) = (Plan { seconds, ..plan.clone() }, Vec::new());
+    let plan = Plan { seconds, ..plan.clone() };
+    let mut lags = Vec::new();
     let reading = tokio::select! {
         biased;
         reading = load::run(&store, Operation::Read, CLIENTS, &plan, "lag") => reading?,
@@ -42,7 +43,8 @@ pub async fn run(binary: &Path, folder: &Path, rules: &Path, plan: &Plan, second
     };
     ensure!(!lags.is_empty(), "no node reports the lag of detection");
     let highest_lag_s = lags.iter().copied().fold(0.0, f64::max);
-    let (per_second, p99_ms) = (reading.per_second, reading.p99_ms);
+    let per_second = reading.per_second;
+    let p99_ms = reading.p99_ms;
     Ok(Lag { seconds, per_second, p99_ms, median_lag_s: load::middle(lags.into_iter()), highest_lag_s })
 }
 

@@ -193,7 +193,8 @@ pub async fn run<P: Product>(
     tokio::time::sleep_until(end.into()).await;
     let after = (cpu_seconds_of(&product.processes())?, cpu_seconds("self")?, product.syncs().await?);
     let mut latency_us: Histogram<u64> = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?;
-    let (mut sent, mut failures) = (0, 0);
+    let mut sent = 0;
+    let mut failures = 0;
     let mut last_failure = None;
     while let Some(done) = tasks.join_next().await {
         let counts = done??;
@@ -228,7 +229,8 @@ pub async fn rest(servers: &[u32]) -> Result<f64> {
 
 /// Like [`rest`], with another time limit.
 pub async fn rest_within(servers: &[u32], limit: Duration) -> Result<f64> {
-    let (began, mut used) = (Instant::now(), cpu_seconds_of(servers)?);
+    let began = Instant::now();
+    let mut used = cpu_seconds_of(servers)?;
     while began.elapsed() < limit {
         tokio::time::sleep(REST_FOR).await;
         let before = std::mem::replace(&mut used, cpu_seconds_of(servers)?);

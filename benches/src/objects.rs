@@ -105,7 +105,8 @@ impl Asked<'_> {
 }
 
 pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
-    let (options, mut objects) = (asked.options, Objects::default());
+    let options = asked.options;
+    let mut objects = Objects::default();
     let wanted = |part| options.object_parts.is_empty() || options.object_parts.contains(&part);
     ensure!(
         !(options.alone && options.object_parts.contains(&Part::MoveOut)),
@@ -145,7 +146,8 @@ pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
 
 /// Measures one product after the other. Garage keeps deleted blocks for ten minutes, so room is made by deleting clusters.
 async fn compare(asked: &Asked<'_>, home: &Path) -> Result<Vec<rates::Rate>> {
-    let (options, mut programs) = (asked.options, Vec::new());
+    let options = asked.options;
+    let mut programs = Vec::new();
     for name in ["garage", "minio"].into_iter().filter(|_| !options.alone) {
         programs.push(options.peer(name)?);
     }

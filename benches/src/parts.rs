@@ -33,7 +33,8 @@ pub async fn run(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path
         }
         say(&name);
         // Each part gets the room that the one before it has taken.
-        let (mut report, folder) = (blank.clone(), tempfile::tempdir_in(home)?);
+        let mut report = blank.clone();
+        let folder = tempfile::tempdir_in(home)?;
         let measured = measure(part, arguments, binary, folder.path(), rules, &mut report).await;
         measured.inspect_err(|_| println!("Incomplete.\n{}", journal.markdown()))?;
         journal.parts.push(Finished { name, tables: report.tables(), readings: serde_json::to_value(&report)? });
@@ -68,8 +69,9 @@ async fn measure(
     report: &mut Report,
 ) -> Result<()> {
     let Arguments { quick, sustained, .. } = *arguments;
-    let (rules, folder, short) =
-        ((!arguments.no_rules).then_some(all_rules), home.join("cluster"), report.plan.clone());
+    let rules = (!arguments.no_rules).then_some(all_rules);
+    let folder = home.join("cluster");
+    let short = report.plan.clone();
     let long = if sustained { Plan { seconds: SUSTAINED_SECONDS, ..short.clone() } } else { short.clone() };
     let _spinners = (arguments.spinners && part <= Part::Index).then(spin::Spinners::start).transpose()?;
     let lineup = || lineup(arguments, binary, rules);

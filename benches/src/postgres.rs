@@ -68,7 +68,9 @@ impl Postgres {
     /// Starts the servers in `folder`, waits until both standbys stream, and creates the table `items`.
     pub async fn start(programs: &Path, folder: &Path) -> Result<Self> {
         std::fs::create_dir_all(folder)?;
-        let (folder, password, ports) = (folder.canonicalize()?, scram::secret()?, free_ports(SERVERS.len())?);
+        let folder = folder.canonicalize()?;
+        let password = scram::secret()?;
+        let ports = free_ports(SERVERS.len())?;
         let pem = initialise(programs, &folder, &password, &ports)?;
         let mut tls = Arc::unwrap_or_clone(trust(pem.as_bytes(), Protocol::Http1)?);
         tls.alpn_protocols.clear();
@@ -173,7 +175,8 @@ impl Drop for Postgres {
 
 /// Creates the data folders of all servers. Returns their certificate.
 fn initialise(programs: &Path, folder: &Path, password: &str, ports: &[u16]) -> Result<String> {
-    let ((file, key, pem), secret) = (certificate(folder)?, folder.join("password"));
+    let (file, key, pem) = certificate(folder)?;
+    let secret = folder.join("password");
     std::fs::write(&secret, password)?;
     for (path, mode) in [(folder, 0o700), (file.as_path(), 0o600), (key.as_path(), 0o600), (secret.as_path(), 0o600)] {
         std::fs::set_permissions(path, Permissions::from_mode(mode))?;
@@ -186,7 +189,8 @@ fn initialise(programs: &Path, folder: &Path, password: &str, ports: &[u16]) -> 
     run(folder, &programs.join("initdb"), &options.split(' ').collect::<Vec<_>>())
         .with_context(|| format!("PostgreSQL needs a --folder that all users can reach, as {}", folder.display()))?;
     for (name, port) in SERVERS.into_iter().zip(ports) {
-        let (data, mut settings) = (folder.join(name), format!("{SETTINGS}port = {port}\n"));
+        let data = folder.join(name);
+        let mut settings = format!("{SETTINGS}port = {port}\n");
         if name != SERVERS[0] {
             // The primary has not run yet, so a copy of its folder is a base backup.
             run(folder, Path::new("cp"), &["-a", SERVERS[0], name])?;

@@ -47,7 +47,8 @@ pub async fn run(binary: &Path, home: &Path, gigabytes: &[f64], increments: usiz
 
 async fn measure(binary: &Path, folder: &Path, gigabytes: f64, increments: usize) -> Result<()> {
     let mut lab = Lab::init(binary, folder, "eu", 1, None)?;
-    let (backups, identity) = (folder.join("backups"), folder.join("backup.key"));
+    let backups = folder.join("backups");
+    let identity = folder.join("backup.key");
     std::fs::create_dir(&backups)?;
     std::fs::write(&identity, IDENTITY)?;
     lab.configure(&format!("[backup]\nto = {backups:?}\nrecipients = [{RECIPIENT:?}]"))?;
@@ -55,10 +56,12 @@ async fn measure(binary: &Path, folder: &Path, gigabytes: f64, increments: usize
     let store = Holdfast::over(lab, 1).await?;
     at_risk(&store, fill(&store, (gigabytes * 1e9) as usize / RECORD_BYTES, increments)).await?;
     let steady_s = at_risk(&store, write_steadily(&store, "steady")).await?;
-    let ((count, at_ms), stored) = (last_backup(&store).await?, size_bytes(&backups) as f64 / 1e9);
+    let (count, at_ms) = last_backup(&store).await?;
+    let stored = size_bytes(&backups) as f64 / 1e9;
     let began = Instant::now();
     back_up(&store, true).await?;
-    let (full_s, full_ms) = (began.elapsed().as_secs_f64(), last_backup(&store).await?.1);
+    let full_s = began.elapsed().as_secs_f64();
+    let full_ms = last_backup(&store).await?.1;
     // The backup has flushed everything, so there would be no log to replay.
     write_steadily(&store, "late").await?;
     let mut lab = store.into_lab();
@@ -78,12 +81,15 @@ async fn measure(binary: &Path, folder: &Path, gigabytes: f64, increments: usize
 
 /// Returns the cells with the time until the node is ready, and with the memory of the restore.
 async fn restore(binary: &Path, folder: &Path, lab: &mut Lab, at_ms: u64) -> Result<String> {
-    let (backups, identity) = (folder.join("backups"), folder.join("backup.key"));
+    let backups = folder.join("backups");
+    let identity = folder.join("backup.key");
     lab.kill();
     std::fs::remove_dir_all(lab.first("data"))?;
-    let (listener, credentials) = (tokio::net::TcpListener::bind("127.0.0.1:0").await?, folder.join("s3.credentials"));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let credentials = folder.join("s3.credentials");
     std::fs::write(&credentials, "aws_access_key_id = key\naws_secret_access_key = secret\n")?;
-    let (began, mut restore) = (Instant::now(), Command::new(binary));
+    let began = Instant::now();
+    let mut restore = Command::new(binary);
     restore.args(["restore", "region", "--config"]).arg(lab.first("node.toml")).arg("--identity").arg(identity);
     restore.args(["--from", "s3://backups", "--endpoint", &format!("http://{}", listener.local_addr()?)]);
     restore.args(["--at", &jiff::Timestamp::from_millisecond(at_ms.try_into()?)?.to_string()]);
@@ -97,7 +103,8 @@ async fn restore(binary: &Path, folder: &Path, lab: &mut Lab, at_ms: u64) -> Res
 
 /// Runs a command to its end, and returns the most memory that it had.
 async fn peak_memory_mb(command: &mut Command) -> Result<u64> {
-    let (mut child, mut peak_kb) = (command.stdout(Stdio::null()).spawn()?, 0);
+    let mut child = command.stdout(Stdio::null()).spawn()?;
+    let mut peak_kb = 0;
     loop {
         let status = std::fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap_or_default();
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next()?.parse().ok());
@@ -127,7 +134,10 @@ async fn back_up(store: &Holdfast, is_full: bool) -> Result<()> {
 /// Runs a load, and waits until all of it is in a backup. Returns the longest time for which a write was in no backup.
 async fn at_risk(store: &Holdfast, load: impl Future<Output = Result<()>>) -> Result<f64> {
     let now_s = || UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
-    let (mut load, began_s, mut ended_s, mut longest_s) = (std::pin::pin!(load), now_s(), None, 0.0_f64);
+    let mut load = std::pin::pin!(load);
+    let began_s = now_s();
+    let mut ended_s = None;
+    let mut longest_s = 0.0_f64;
     loop {
         if ended_s.is_some() {
             tokio::time::sleep(POLL).await;
@@ -146,7 +156,8 @@ async fn at_risk(store: &Holdfast, load: impl Future<Output = Result<()>>) -> Re
 
 async fn fill(store: &Holdfast, records: usize, increments: usize) -> Result<()> {
     let phrases: Vec<String> = (0..PHRASES as usize).map(|seed| value(seed)[..24].to_owned()).collect();
-    let (mut text, mut state) = (String::new(), 1_u64);
+    let mut text = String::new();
+    let mut state = 1_u64;
     while text.len() < TEXT_BYTES + RECORD_BYTES {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         text += &phrases[((state >> 33) % PHRASES) as usize];
@@ -164,7 +175,8 @@ async fn fill(store: &Holdfast, records: usize, increments: usize) -> Result<()>
 }
 
 async fn write_steadily(store: &Holdfast, prefix: &str) -> Result<()> {
-    let (mut client, mut ticks) = (store.client(0, 0, Protocol::Http1).await?, tokio::time::interval(STEADY.0));
+    let mut client = store.client(0, 0, Protocol::Http1).await?;
+    let mut ticks = tokio::time::interval(STEADY.0);
     for number in 0..STEADY.1 {
         ticks.tick().await;
         client.write(&format!("{prefix}-{number}"), &value(number)).await?;

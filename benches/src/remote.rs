@@ -61,7 +61,8 @@ pub async fn run(binary: &Path, folder: &Path, round_trip_ms: u64, seconds: f64,
     there.level = crate::holdfast::LOCAL;
     // The link must work and both sides must have the tenant before measuring starts.
     settle(&mut here, &mut there).await?;
-    let (near, far) = (store.client(0, 0, Protocol::Http1).await?, store.client(1, 0, Protocol::Http1).await?);
+    let near = store.client(0, 0, Protocol::Http1).await?;
+    let far = store.client(1, 0, Protocol::Http1).await?;
     let fed_here_us = feed::run(&mut here, near, "near", samples).await?;
     let fed_there_us = feed::run(&mut here, far, "far", samples).await?;
     let peer = store.lab().nodes()[1].metrics.to_string();
@@ -169,12 +170,14 @@ fn middle(before: &[(f64, f64)], after: &[(f64, f64)]) -> f64 {
     let earlier = |bound: f64| before.iter().find(|(known, _)| *known == bound).map_or(0.0, |(_, count)| *count);
     let counts: Vec<(f64, f64)> = after.iter().map(|(bound, count)| (*bound, count - earlier(*bound))).collect();
     let half = counts.last().map_or(0.0, |(_, count)| *count) / 2.0;
-    let (mut below, mut from) = (0.0, 0.0);
+    let mut below = 0.0;
+    let mut from = 0.0;
     for (bound, count) in counts {
         if count >= half && count > below {
             return if bound.is_finite() { from + (bound - from) * (half - below) / (count - below) } else { from };
         }
-        (below, from) = (count, bound);
+        below = count;
+        from = bound;
     }
     0.0
 }
@@ -195,7 +198,8 @@ mod tests {
                 "{METRIC}_bucket{{from=\"eu\",le=\"0.05\"}} {a}\n{METRIC}_bucket{{from=\"eu\",le=\"0.1\"}} {b}\n{METRIC}_bucket{{from=\"eu\",le=\"+Inf\"}} {c}\n"
             )
         };
-        let (before, after) = (buckets(&text(5, 5, 5)), buckets(&text(5, 15, 15)));
+        let before = buckets(&text(5, 5, 5));
+        let after = buckets(&text(5, 15, 15));
         assert!((middle(&before, &after) - 0.075).abs() < 1e-9);
         assert_eq!(middle(&after, &after), 0.0);
     }

@@ -216,8 +216,8 @@ impl Report {
                 "| nodes | memory mean / largest | share of a core mean / busiest | target | most wake-ups a second |\n\
                  |--:|--:|--:|--:|--:|"
             )?;
-            let (memory, share) =
-                ((idle.resident_mb_mean, idle.resident_mb_max), (idle.core_percent_mean, idle.core_percent_max));
+            let memory = (idle.resident_mb_mean, idle.resident_mb_max);
+            let share = (idle.core_percent_mean, idle.core_percent_max);
             writeln!(
                 out,
                 "| {} | {:.0} / {:.0} MB | {:.2} / {:.2} % | 150 MB, 1 % | {:.0} |",
@@ -245,7 +245,8 @@ impl Report {
         } else {
             format!("{} clients to a connection", plan.sharing)
         };
-        let (spinners, rules) = (if self.spinners { "on" } else { "off" }, if self.rules { "on" } else { "off" });
+        let spinners = if self.spinners { "on" } else { "off" };
+        let rules = if self.rules { "on" } else { "off" };
         writeln!(
             out,
             "Medians of {} rounds of {} s after {} s of warm-up, products in turn; {connections} for all; \

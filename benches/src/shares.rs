@@ -56,7 +56,8 @@ pub async fn run(binary: &Path, folder: &Path, rules: &Path, plan: &Plan) -> Res
         Holdfast::over(lab, 1).await
     };
     let section = format!("[backup]\nto = {backups:?}\nrecipients = [{RECIPIENT:?}]");
-    let (bare, mut shares) = (start("bare", "eu", None, "").await?, Vec::new());
+    let bare = start("bare", "eu", None, "").await?;
+    let mut shares = Vec::new();
     load::prepare(&bare).await?;
     // Each read matches the rules about bulk reads, and the tenant's class has backups made as often as they can be.
     for (work, rules, section, operation) in
@@ -66,14 +67,16 @@ pub async fn run(binary: &Path, folder: &Path, rules: &Path, plan: &Plan) -> Res
         load::prepare(&store).await?;
         for round in 0..plan.rounds {
             let run = async |store| load::run(store, operation, CLIENTS, plan, &format!("w{round}")).await;
-            let (alone, beside) = (run(&bare).await?.per_second, run(&store).await?.per_second);
+            let alone = run(&bare).await?.per_second;
+            let beside = run(&store).await?.per_second;
             shares.push(Share { work, alone, beside, seconds: plan.seconds }.told());
         }
     }
     drop(bare);
     let store = start("regions", "eu,us", None, "").await?;
     for round in 0..plan.rounds {
-        let (last, label) = (HERE.end - 1..HERE.end, format!("node{round}"));
+        let last = HERE.end - 1..HERE.end;
+        let label = format!("node{round}");
         signal(&store, last.clone(), Signal::STOP)?;
         fill(&store, HERE.start, &label).await?;
         shares.push(catch_up(&store, "a node catches up", last.clone(), last.start, &label, plan).await?);
@@ -105,7 +108,8 @@ async fn catch_up(
     label: &str,
     plan: &Plan,
 ) -> Result<Share> {
-    let (written, mut clients) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
+    let written = Arc::new(AtomicU64::new(0));
+    let mut clients = JoinSet::new();
     for number in 0..CLIENTS {
         let client = store.client(number % (HERE.end - 1), 0, Protocol::Http1).await?;
         clients.spawn(write(client, format!("{label}-{number}"), Arc::clone(&written)));

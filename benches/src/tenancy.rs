@@ -81,8 +81,10 @@ fn name_of(number: usize) -> String {
 }
 
 async fn one(node: &Cluster, admin: &Cluster, id: TenantId, number: usize) -> Result<Tenancy> {
-    let (tenant, name) = (name_of(number), format!("grace{number}"));
-    let (first, password) = ("Quiet-Harbour-Lamp-71", "Amber-Window-Stone-38");
+    let tenant = name_of(number);
+    let name = format!("grace{number}");
+    let first = "Quiet-Harbour-Lamp-71";
+    let password = "Amber-Window-Stone-38";
     let roles = json!([{"role": "tenant-admin"}, {"role": "agent"}]);
     let user = json!({"login": name, "person": "Grace Bench", "tenant": tenant, "password": first, "grants": roles});
     let created = must(admin, Method::POST, "/v1/users", &user).await?;
@@ -91,7 +93,8 @@ async fn one(node: &Cluster, admin: &Cluster, id: TenantId, number: usize) -> Re
     let secret = secret(text)?;
     // The server accepts the codes of the previous, the current and the next 30-second step, each once and in order.
     settle().await;
-    let (now, step) = (now_ms(), STEP_SECONDS * 1_000);
+    let now = now_ms();
+    let step = STEP_SECONDS * 1_000;
     let codes = [now - step, now, now + step].map(|at| secret.code(at));
     let session = login(node, &name, first, &codes[0]).await?;
     let change = json!({"current": first, "new": password, "totp": codes[1]});

@@ -58,7 +58,8 @@ struct Cores {
 
 impl Cores {
     fn so_far(servers: &[u32]) -> Result<Self> {
-        let (servers, clients) = (cpu_seconds_of(servers)?, cpu_seconds("self")?);
+        let servers = cpu_seconds_of(servers)?;
+        let clients = cpu_seconds("self")?;
         Ok(Self { servers, clients, others: busy_seconds()? - servers - clients, stolen: stolen_seconds()? })
     }
 
@@ -97,7 +98,8 @@ impl Counts {
     fn add(&mut self, other: Self) -> Result<()> {
         self.latency_us.add(other.latency_us)?;
         self.each_second.iter_mut().zip(other.each_second).for_each(|(sum, count)| *sum += count);
-        (self.done, self.failures) = (self.done + other.done, self.failures + other.failures);
+        self.done = self.done + other.done;
+        self.failures = self.failures + other.failures;
         Ok(())
     }
 }
@@ -110,10 +112,14 @@ pub async fn run<P: Product, W: Worker>(
     plan: &Plan,
     folder: &Path,
 ) -> Result<Turn> {
-    let (servers, clients, probe) = (product.processes(), workers.len() as f64, Probe::new(folder)?);
-    let (syncs, paced_s) = (product.syncs().await?, product.paced_seconds().await?);
+    let servers = product.processes();
+    let clients = workers.len() as f64;
+    let probe = Probe::new(folder)?;
+    let syncs = product.syncs().await?;
+    let paced_s = product.paced_seconds().await?;
     let threads_before = thread_seconds(&servers);
-    let (before, start) = (Cores::so_far(&servers)?, Instant::now());
+    let before = Cores::so_far(&servers)?;
+    let start = Instant::now();
     let begin = start + Duration::from_secs_f64(plan.warm_up_s);
     let times = Times { start, begin, end: begin + Duration::from_secs_f64(plan.seconds) };
     // The probe ends with this function, so that an interrupted run does not wait for it.
@@ -121,7 +127,8 @@ pub async fn run<P: Product, W: Worker>(
     let probing = tokio::task::spawn_blocking(move || probe.until(times.end, || running.is_closed()));
     let mut tasks: JoinSet<Result<Counts>> = workers.into_iter().map(|worker| drive(worker, times)).collect();
     tokio::time::sleep_until(times.end.into()).await;
-    let (after, seconds) = (Cores::so_far(&servers)?, start.elapsed().as_secs_f64());
+    let after = Cores::so_far(&servers)?;
+    let seconds = start.elapsed().as_secs_f64();
     let mut threads = thread_seconds(&servers);
     threads.retain(|name, used| {
         *used = (*used - threads_before.get(name).unwrap_or(&0.0)) / seconds;

@@ -131,7 +131,9 @@ pub fn trust(authority_pem: &[u8], protocol: Protocol) -> Result<Arc<rustls::Cli
 /// key, and the certificate as PEM.
 pub fn certificate(directory: &Path) -> Result<(PathBuf, PathBuf, String)> {
     let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()])?;
-    let (file, key, text) = (directory.join("tls.pem"), directory.join("tls.key"), made.cert.pem());
+    let file = directory.join("tls.pem");
+    let key = directory.join("tls.key");
+    let text = made.cert.pem();
     std::fs::write(&file, &text)?;
     std::fs::write(&key, made.signing_key.serialize_pem())?;
     Ok((file, key, text))

@@ -132,8 +132,10 @@ pub async fn run(lineup: &Lineup<'_>, options: &YcsbOptions, plan: &Plan, quick:
     if let Some(postgres) = &postgres {
         prepare(postgres, records).await?;
     }
-    let (popularity, clients) = (Arc::new(Popularity::new(records)), options.ycsb_clients.get());
-    let (mut turns, mut etcd): (Vec<Turn>, Option<(Etcd, TempDir)>) = (Vec::new(), None);
+    let popularity = Arc::new(Popularity::new(records));
+    let clients = options.ycsb_clients.get();
+    let mut turns: Vec<Turn> = Vec::new();
+    let mut etcd: Option<(Etcd, TempDir)> = None;
     for (number, &workload) in options.workloads.repeat(plan.rounds).iter().enumerate() {
         // etcd 3.4 reads more slowly after a burst of writes, so each workload gets a new one.
         etcd = etcd.filter(|_| options.keep_etcd);
@@ -262,7 +264,8 @@ mod tests {
 
     #[test]
     fn few_records_get_most_requests_and_every_rank_has_its_own_key() {
-        let (popularity, mut random) = (Popularity::new(10_000), Random::new(1));
+        let popularity = Popularity::new(10_000);
+        let mut random = Random::new(1);
         let popular = (0..20_000).filter(|_| popularity.draw(&mut random) < 100).count();
         assert!((9_000..13_000).contains(&popular), "{popular} of 20000 for a hundredth of the records");
         assert_eq!((0..10_000).map(|rank| popularity.key_of(rank)).collect::<BTreeSet<_>>().len(), 10_000);

@@ -188,7 +188,8 @@ impl Lab {
 
     /// Waits until a node says that it may be stopped.
     pub async fn stoppable(&self, name: &str, within: Duration) -> Result<()> {
-        let ((_, node), began) = (self.description.node_named(name).context("no such node")?, Instant::now());
+        let (_, node) = self.description.node_named(name).context("no such node")?;
+        let began = Instant::now();
         loop {
             let reason = match self.health.get(format!("http://{}/stoppable", node.metrics)).send().await {
                 Ok(response) if response.status().is_success() => return Ok(()),

@@ -86,7 +86,8 @@ impl House {
 
 /// Configures every node to send alerts to the receiver.
 fn have_told(lab: &Lab, receiver: &Receiver) -> Result<()> {
-    let (secret, topology) = (lab.directory().join("outside.secret"), lab.directory().join("outside.toml"));
+    let secret = lab.directory().join("outside.secret");
+    let topology = lab.directory().join("outside.toml");
     std::fs::write(&secret, "a secret of a drill")?;
     std::fs::write(&topology, receiver.topology(&secret))?;
     for (_, node) in lab.description().nodes() {
@@ -109,7 +110,8 @@ pub struct Forcing {
 impl Forcing {
     /// Starts the clients.
     pub fn start(site: &Arc<Site>) -> Self {
-        let (stop, next) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let next = Arc::new(AtomicU64::new(0));
         let mut clients = JoinSet::new();
         for _ in 0..AT_ONCE {
             clients.spawn(force_doors(Arc::clone(site), Arc::clone(&stop), Arc::clone(&next)));
@@ -120,7 +122,8 @@ impl Forcing {
     /// Stops the clients, waits for the alerts, and checks them.
     pub async fn judge(mut self, house: &House) -> Result<Judged> {
         self.stop.store(true, Ordering::Relaxed);
-        let (mut judged, mut doors) = (Judged::default(), BTreeMap::new());
+        let mut judged = Judged::default();
+        let mut doors = BTreeMap::new();
         while let Some(forced) = self.clients.join_next().await {
             let (forced, repeated) = forced?;
             doors.extend(forced);
@@ -131,11 +134,13 @@ impl Forcing {
         judged.unknown = doors.values().map(|door| door.unknown.len() as u64).sum();
         let deadline = Instant::now() + SETTLED_WITHIN;
         loop {
-            let (alerts, incidents) = (all(&self.site, "alerts").await?, all(&self.site, "incidents").await?);
+            let alerts = all(&self.site, "alerts").await?;
+            let incidents = all(&self.site, "incidents").await?;
             let told = house.receiver.told();
             judged.findings = judge(&doors, &alerts, &told);
             judged.notices = told.values().map(|told| told.times).sum();
-            (judged.alerts, judged.incidents) = (alerts.len(), incidents.len());
+            judged.alerts = alerts.len();
+            judged.incidents = incidents.len();
             if judged.findings.is_empty() || Instant::now() >= deadline {
                 return Ok(judged);
             }
@@ -147,10 +152,12 @@ impl Forcing {
 /// Forces one door after the other, every second one once less than the rule needs. Returns the doors and the number of
 /// repeated events.
 async fn force_doors(site: Arc<Site>, stop: Arc<AtomicBool>, next: Arc<AtomicU64>) -> (BTreeMap<String, Door>, u64) {
-    let (mut doors, mut repeated) = (BTreeMap::new(), 0);
+    let mut doors = BTreeMap::new();
+    let mut repeated = 0;
     while !stop.load(Ordering::Relaxed) {
         let number = next.fetch_add(1, Ordering::Relaxed);
-        let (name, mut door) = (format!("door-{number}"), Door::default());
+        let name = format!("door-{number}");
+        let mut door = Door::default();
         for place in 0..FORCINGS - number as usize % 2 {
             let now_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();
             let time_ms = u64::try_from(now_ms).unwrap_or(u64::MAX);
@@ -174,7 +181,8 @@ async fn tell(site: &Site, door: &str, place: u64, time_ms: u64) -> (bool, u64) 
     let call = if place.is_multiple_of(2) { call } else { call.header("idempotency-key", format!("{door}-{place}")) };
     let call = call.within(Duration::from_secs(6));
     let more = u64::from(time_ms.is_multiple_of(TOLD_AGAIN_EACH));
-    let (mut taken, mut tellings) = (0, 0);
+    let mut taken = 0;
+    let mut tellings = 0;
     while tellings < TELLINGS_MAX && taken < 1 + more {
         let at = &site.endpoints[((time_ms + tellings) % site.endpoints.len() as u64) as usize];
         match site.client.send(at, &call).await {
@@ -189,7 +197,8 @@ async fn tell(site: &Site, door: &str, place: u64, time_ms: u64) -> (bool, u64) 
 
 /// Returns every item of a list.
 async fn all(site: &Site, what: &str) -> Result<Vec<Value>> {
-    let (mut items, mut token) = (Vec::new(), None::<String>);
+    let mut items = Vec::new();
+    let mut token = None::<String>;
     loop {
         let page = token.as_ref().map(|token| format!("&page_token={token}")).unwrap_or_default();
         let call = call(Method::GET, format!("/v1/{what}?limit=500{page}"), &site.admin.token);

@@ -338,7 +338,9 @@ pub async fn examine(
 ) -> Result<(Vec<Finding>, BTreeMap<String, BTreeSet<String>>)> {
     let Stage { site, agent, settings, .. } = stage;
     let Prefixes { created, hot, counters } = prefixes(RUN);
-    let (mut held, mut hots, mut counts) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let mut held = BTreeMap::new();
+    let mut hots = BTreeMap::new();
+    let mut counts = BTreeMap::new();
     for (index, region) in site.regions.iter().enumerate() {
         let endpoint = site.endpoint(index);
         let found = probe::records(&site.client, endpoint, &agent.token, &settings.table, &created).await?;

@@ -103,7 +103,8 @@ async fn drill(binary: &Path, lab: &mut Lab) -> Result<()> {
 
 /// Creates the folder of three regions of three nodes, each with an address of its own.
 fn create(binary: &Path) -> Result<Lab> {
-    let (directory, mut text) = (place::scratch("firewall")?, String::new());
+    let directory = place::scratch("firewall")?;
+    let mut text = String::new();
     for (index, region) in ["eu", "us", "ap"].into_iter().enumerate() {
         text += &format!("[[regions]]\nname = '{region}'\n");
         for id in index * 3 + 1..=index * 3 + 3 {
@@ -128,7 +129,8 @@ fn connect_machines(lab: &mut Lab) -> Result<()> {
     lines.push(format!("route add {NODES}.0/24 dev switch src {MANAGEMENT}"));
     let description = lab.description().clone();
     for (_, node) in description.nodes() {
-        let (name, address) = (&node.name, &node.link.host);
+        let name = &node.name;
+        let address = &node.link.host;
         lines.extend([
             format!("netns add {name}"),
             format!("link add to-{name} type veth peer name eth0 netns {name}"),
@@ -144,7 +146,8 @@ fn connect_machines(lab: &mut Lab) -> Result<()> {
 }
 
 fn load_rules(binary: &Path, lab: &Lab) -> Result<()> {
-    let (bia, cluster) = (place::data("cluster/bia.toml")?, lab.directory().join("cluster.toml"));
+    let bia = place::data("cluster/bia.toml")?;
+    let cluster = lab.directory().join("cluster.toml");
     for (_, node) in lab.description().nodes() {
         let mut generate = Command::new(binary);
         generate.args(["bia", "firewall", "--node"]).arg(&node.name).arg("--cluster").arg(&cluster);
@@ -163,9 +166,11 @@ async fn replicate(lab: &Lab) -> Result<()> {
     site.create_table(&manager, "acme", "orders", &json!([{"name": "note", "kind": "text"}])).await?;
     let agent = site.enrol(&manager, AGENT, "acme").await?.pass;
     site.everywhere(&agent, "acme", "orders").await?;
-    let (path, body) = ("/v1/tenants/acme/tables/orders/records/k", json!({"fields": {"note": "passed"}}));
+    let path = "/v1/tenants/acme/tables/orders/records/k";
+    let body = json!({"fields": {"note": "passed"}});
     site.client.must(site.front(), &call(Method::PUT, path, &agent.token).json(&body)).await?;
-    let (read, deadline) = (call(Method::GET, path, &agent.token), Instant::now() + REPLICATED_WITHIN);
+    let read = call(Method::GET, path, &agent.token);
+    let deadline = Instant::now() + REPLICATED_WITHIN;
     for endpoint in &site.endpoints {
         while !site.client.send(endpoint, &read).await.is_ok_and(|answer| answer.body["fields"] == body["fields"]) {
             ensure!(Instant::now() < deadline, "{} lacks the record after {REPLICATED_WITHIN:?}", endpoint.node);

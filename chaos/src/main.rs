@@ -24,7 +24,8 @@ async fn main() -> ExitCode {
 /// Completes when the program is interrupted. The caller then drops the running drill, which removes its processes and
 /// firewall rules.
 async fn interrupted() -> anyhow::Result<ExitCode> {
-    let (mut interrupt, mut end) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut end = signal(SignalKind::terminate())?;
     tokio::select! {
         biased;
         _ = interrupt.recv() => {}

@@ -105,7 +105,8 @@ mod tests {
     fn a_one_way_cut_drops_one_way_and_is_removed() {
         can_cut().expect("root and nftables are needed");
         let socket = || UdpSocket::bind("127.0.0.1:0").unwrap();
-        let (one, other) = (socket(), socket());
+        let one = socket();
+        let other = socket();
         let port = |socket: &UdpSocket| socket.local_addr().unwrap().port();
         let arrives = |from: &UdpSocket, to: &UdpSocket| {
             to.set_read_timeout(Some(Duration::from_millis(300))).unwrap();

@@ -271,7 +271,8 @@ pub fn machine() -> Machine {
 /// Formats a day in UTC (Howard Hinnant, chrono-compatible low-level date algorithms).
 pub fn date(time_s: u64) -> String {
     let days = time_s / DAY_SECONDS + 719_468;
-    let (era, of_era) = (days / 146_097, days % 146_097);
+    let era = days / 146_097;
+    let of_era = days % 146_097;
     let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
     let of_year = of_era - (365 * year + year / 4 - year / 100);
     let month = (5 * of_year + 2) / 153;

@@ -144,7 +144,8 @@ pub async fn run(line: Line) -> Result<ExitCode> {
 async fn drills(binary: &Path, options: &Drill) -> Result<ExitCode> {
     let mut scenario = scenario::find(&options.scenario)?;
     if let Some(rate) = options.rate {
-        (scenario.phases.rate, scenario.short.rate) = (rate, rate);
+        scenario.phases.rate = rate;
+        scenario.short.rate = rate;
     }
     if let Some(reason) = scenario.fault.impossible() {
         println!("{}: skipped, this machine cannot do it: {reason}", scenario.name);
@@ -186,7 +187,8 @@ fn tell(run: &drill::Run) {
         healing.write_stop_ms
     );
     println!("  RPO {} writes, {} ms (target {} ms): {}", run.loss.writes, run.loss.window_ms, target.rpo_ms, run.rpo);
-    let (counts, other) = (recovery.counts, run.elsewhere.counts);
+    let counts = recovery.counts;
+    let other = run.elsewhere.counts;
     println!(
         "  struck region until healed: {} asked, {} failed, {} unknown, {} slow",
         counts.operations, counts.failed, counts.unknown, recovery.slow

@@ -58,13 +58,17 @@ pub async fn run(binary: &Path, options: &Soak) -> Result<bool> {
         let (name, check) = plant.split_once(':').context("--plant takes NAME:CHECK, such as page-torn:atomicity")?;
         return trial(binary, options, name, check).await;
     }
-    let (began, mut failed, mut seeds, mut requests) = (Instant::now(), Vec::new(), 0, 0);
+    let began = Instant::now();
+    let mut failed = Vec::new();
+    let mut seeds = 0;
+    let mut requests = 0;
     while seeds == 0 || began.elapsed().as_secs() < options.seconds {
         let seed = options.from + seeds;
         let report = one(binary, options, seed, None).await?;
         report.violations.iter().for_each(|violation| println!("VIOLATION {violation}"));
         failed.extend((!report.violations.is_empty()).then_some(seed));
-        (seeds, requests) = (seeds + 1, requests + report.requests);
+        seeds = seeds + 1;
+        requests = requests + report.requests;
     }
     println!("{seeds} seeds, {requests} requests, {} s, failed: {failed:?}", began.elapsed().as_secs());
     Ok(failed.is_empty())
@@ -91,8 +95,8 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
     if PASTS.contains(&seed) {
         return Box::pin(with_mishaps(binary, options, seed)).await;
     }
-    let (began, nodes) =
-        (Instant::now(), if Random::new(seed, 0x40de).percent(50) && plant.is_none() { "3" } else { "1" });
+    let began = Instant::now();
+    let nodes = if Random::new(seed, 0x40de).percent(50) && plant.is_none() { "3" } else { "1" };
     let directory = place::scratch(&format!("model-{seed}"))?;
     let mut lab = Lab::init(binary, &directory, &["--name", "model", "--regions", "eu,us,ap", "--nodes", nodes])?;
     port::open(&lab)?;
@@ -118,7 +122,9 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
 }
 
 async fn with_mishaps(binary: &Path, options: &Soak, seed: u64) -> Result<Report> {
-    let (began, mut random, (regions, nodes, all)) = (Instant::now(), Random::new(seed, 0x40de), mishaps::plan(seed));
+    let began = Instant::now();
+    let mut random = Random::new(seed, 0x40de);
+    let (regions, nodes, all) = mishaps::plan(seed);
     let directory = place::scratch(&format!("model-{seed}"))?;
     let lab = Lab::init(binary, &directory, &["--name", "model", "--regions", regions, "--nodes", nodes])?;
     let endpoints = Arc::new(Endpoints::of(&lab, options.verbose)?);
@@ -152,7 +158,8 @@ async fn restore(site: &mut Site, workload: &mut Workload) -> Result<()> {
 }
 
 async fn mixed(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> Result<Report> {
-    let (began, mut random) = (Instant::now(), Random::new(seed, 0x40de));
+    let began = Instant::now();
+    let mut random = Random::new(seed, 0x40de);
     let (regions, nodes) = [("eu", "1"), ("eu", "3"), ("eu,us", "1"), ("eu,us,ap", "1")][random.index(4)];
     let directory = place::scratch(&format!("model-{seed}"))?;
     let lab = Lab::init(binary, &directory, &["--name", "model", "--regions", regions, "--nodes", nodes])?;
@@ -209,7 +216,9 @@ fn conclude(
 ) -> Result<Report> {
     let report = played.unwrap_or_else(|error| Report { violations: vec![format!("{error:#}")], ..Report::default() });
     let verdict = if report.violations.is_empty() { "ok" } else { "FAILED" };
-    let (requests, successes, seconds) = (report.requests, report.successes, began.elapsed().as_secs());
+    let requests = report.requests;
+    let successes = report.successes;
+    let seconds = began.elapsed().as_secs();
     println!("seed {seed} {verdict}: {requests} requests, {successes} succeeded, {seconds} s, {kind}");
     if let Some((lab, endpoints)) = kept.filter(|_| !report.violations.is_empty()) {
         lab.keep_files();

@@ -108,8 +108,10 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
         bank.start_transfers();
     }
     tokio::time::sleep(PHASE).await;
-    let (lab, now_us) = (&mut house.lab, || load.origin().elapsed().as_micros() as u64);
-    let (nodes, mut of_upgrade) = (lab.nodes_of("eu"), Vec::new());
+    let lab = &mut house.lab;
+    let now_us = || load.origin().elapsed().as_micros() as u64;
+    let nodes = lab.nodes_of("eu");
+    let mut of_upgrade = Vec::new();
     let (last, first) = nodes.split_last().context("a region without nodes")?;
     // From the third release on, a new cluster records its own edition too.
     let old_editions = editions(&stage.site).await?;

@@ -160,7 +160,8 @@ impl Load {
             settings,
             run,
         });
-        let (mut tickers, mut watcher) = (JoinSet::new(), JoinSet::new());
+        let mut tickers = JoinSet::new();
+        let mut watcher = JoinSet::new();
         let watched = Arc::clone(&shared);
         watcher.spawn(async move { watched.compass.watch(&watched.client).await });
         for home in 0..shared.settings.regions.len() {

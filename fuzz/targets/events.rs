@@ -14,7 +14,8 @@ static RULES: LazyLock<RuleSet> = LazyLock::new(|| load_texts(vec![("r.yml".to_o
 
 fuzz_target!(|bytes: &[u8]| {
     let rules = &*RULES;
-    let (mut fast, mut slow) = (rules.program().worker(), rules.program().worker());
+    let mut fast = rules.program().worker();
+    let mut slow = rules.program().worker();
     use SourceKind::{Audit, Badge, Ndjson, Otlp, Parsed, Syslog, SyslogFrom};
     for source in [Audit, Syslog, SyslogFrom, Ndjson, Otlp, Badge, Parsed] {
         let raw = RawEvent { source, received_ms: 1_795_467_600_000, position: None, bytes: bytes.to_vec().into() };

@@ -50,7 +50,8 @@ fuzz_target!(|input: (u16, Vec<(u16, u8)>)| {
     }
     std::fs::write(&FILLED.path, bytes).expect("the disk is there");
     for text in QUESTIONS {
-        let (ask, tenants) = (Ask::Sql(text.to_owned(), Default::default()), Tenants::one("acme"));
+        let ask = Ask::Sql(text.to_owned(), Default::default());
+        let tenants = Tenants::one("acme");
         let question = Question { tenants, audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 100 };
         let _ = search::run(
             FILLED.archive.snapshot(&question.tenants, question.span),

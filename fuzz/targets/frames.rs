@@ -10,7 +10,8 @@ const SIZE_BYTES_MAX: usize = 64;
 fuzz_target!(|input: (u8, &[u8])| {
     let (piece, bytes) = input;
     let cut = |piece: usize| {
-        let (mut framer, mut frames) = (Framer::syslog(SIZE_BYTES_MAX), Vec::new());
+        let mut framer = Framer::syslog(SIZE_BYTES_MAX);
+        let mut frames = Vec::new();
         bytes.chunks(piece).for_each(|piece| framer.push(piece, &mut frames));
         frames.extend(framer.finish());
         frames

@@ -116,7 +116,8 @@ async fn measured(
     let seconds = began.elapsed().as_secs_f64();
     eprintln!("    {name}: loaded in {seconds:.0} s; waiting until its servers are idle");
     rest_within(&product.processes(), REST_WITHIN).await?;
-    let (deferred_s, disk_bytes) = (began.elapsed().as_secs_f64() - seconds, size_bytes(folder));
+    let deferred_s = began.elapsed().as_secs_f64() - seconds;
+    let disk_bytes = size_bytes(folder);
     eprintln!("    {name}: idle after {deferred_s:.0} s more, with {} MB", disk_bytes / 1_000_000);
     product.check_alerts().await?;
     Ok(Load { product: name, seconds, deferred_s, disk_bytes })
@@ -125,7 +126,8 @@ async fn measured(
 /// Returns the free bytes, if they are enough for `needed_bytes` and the reserve.
 fn require_space(folder: &Path, needed_bytes: u64) -> Result<u64> {
     let disk = rustix::fs::statvfs(folder)?;
-    let (free_bytes, least_bytes) = (disk.f_bavail * disk.f_frsize, needed_bytes + RESERVE_BYTES);
+    let free_bytes = disk.f_bavail * disk.f_frsize;
+    let least_bytes = needed_bytes + RESERVE_BYTES;
     let [free, least] = [free_bytes, least_bytes].map(|bytes| bytes as f64 / 1e9);
     ensure!(free_bytes >= least_bytes, "{free:.1} GB are free, {least:.1} needed: use fewer rows or another --folder");
     Ok(free_bytes)
@@ -156,7 +158,9 @@ async fn transact(holdfast: &Holdfast, table: Table, home: &Path) -> Result<()> 
     let new = json!({"name": table.name, "fields": fields, "indexes": indexes}).to_string();
     holdfast.clients(1, 1).await?.remove(0).request(Method::POST, "/tables", new.into()).await?.accepted()?;
     for begin in (0..table.rows).step_by(STEP_ROWS) {
-        let (began, end, mut tasks) = (Instant::now(), table.rows.min(begin + STEP_ROWS), JoinSet::new());
+        let began = Instant::now();
+        let end = table.rows.min(begin + STEP_ROWS);
+        let mut tasks = JoinSet::new();
         for (number, mut client) in holdfast.clients(LOADERS, 1).await?.into_iter().enumerate() {
             tasks.spawn(async move {
                 for first in (begin + number * TRANSACTION_ROWS..end).step_by(LOADERS * TRANSACTION_ROWS) {
@@ -168,7 +172,8 @@ async fn transact(holdfast: &Holdfast, table: Table, home: &Path) -> Result<()> 
         while let Some(done) = tasks.join_next().await {
             done??;
         }
-        let (rate, free_bytes) = ((end - begin) as f64 / began.elapsed().as_secs_f64(), require_space(home, 0)?);
+        let rate = (end - begin) as f64 / began.elapsed().as_secs_f64();
+        let free_bytes = require_space(home, 0)?;
         eprintln!("    {end} of {} rows, {rate:.0}/s, {:.1} GB free", table.rows, free_bytes as f64 / 1e9);
     }
     Ok(())
@@ -186,7 +191,8 @@ fn transaction(table: Table, first: usize) -> Bytes {
 }
 
 async fn commit(client: &mut HoldfastClient, body: Bytes) -> Result<()> {
-    let (deadline, mut is_retry) = (Instant::now() + RETRY_WITHIN, false);
+    let deadline = Instant::now() + RETRY_WITHIN;
+    let mut is_retry = false;
     loop {
         let answer = client.request(Method::POST, "/transactions", body.clone()).await?;
         // The records exist, so an earlier attempt with an unknown outcome has succeeded.

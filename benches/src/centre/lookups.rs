@@ -137,7 +137,8 @@ pub struct Lookups {
 }
 
 pub async fn run(stores: &Stores, counts: &[NonZeroUsize], plan: &Plan, home: &Path) -> Result<Lookups> {
-    let (Stores { holdfast, postgres, rows, .. }, mut turns) = (stores, Vec::new());
+    let Stores { holdfast, postgres, rows, .. } = stores;
+    let mut turns = Vec::new();
     for by in [By::Name, By::Phone] {
         compare(stores, by).await?;
         for count in counts.iter().map(|count| count.get()) {
@@ -170,10 +171,12 @@ async fn connections(postgres: &Postgres, count: usize) -> Result<Vec<Connection
 /// Checks that both products find the same callers, in the same order.
 async fn compare(stores: &Stores, by: By) -> Result<()> {
     let mut holdfast = stores.holdfast.clients(1, 1).await?.remove(0);
-    let (mut postgres, mut random) = (stores.postgres.application(&STATEMENTS).await?, Random::new(0));
+    let mut postgres = stores.postgres.application(&STATEMENTS).await?;
+    let mut random = Random::new(0);
     for _ in 0..COMPARED {
         let text = by.text(random.below(stores.rows));
-        let (ours, theirs) = (holdfast.find(by, &text).await?, postgres.find(by, &text).await?);
+        let ours = holdfast.find(by, &text).await?;
+        let theirs = postgres.find(by, &text).await?;
         ensure!(ours == theirs && !ours.is_empty(), "'{text}': Holdfast finds {ours:?}, PostgreSQL {theirs:?}");
     }
     Ok(())

@@ -82,7 +82,8 @@ struct Runs {
 impl Runs {
     async fn add<T>(&mut self, product: &impl Product, query: impl Future<Output = Result<T>>) -> Result<T> {
         let servers = product.processes();
-        let (before, began) = (cpu_seconds_of(&servers)?, Instant::now());
+        let before = cpu_seconds_of(&servers)?;
+        let began = Instant::now();
         let answer = query.await?;
         self.wall_ms.push(began.elapsed().as_secs_f64() * 1_000.0);
         self.cpu_ms.push((rest(&servers).await? - before) * 1_000.0);

@@ -76,7 +76,8 @@ fn audit_event(number: u64) -> String {
 /// Generates a line of sshd. Half are failed logins, from a hundred addresses; the others are successful ones.
 fn syslog_line(number: u64) -> String {
     let at = jiff::Timestamp::from_millisecond((BEGIN_MS + number / EVENTS_PER_MS).cast_signed()).unwrap_or_default();
-    let (user, address) = (number.wrapping_mul(2_654_435_761) % 50, number % 100 + 1);
+    let user = number.wrapping_mul(2_654_435_761) % 50;
+    let address = number % 100 + 1;
     let message = if number % 4 < 2 {
         format!(
             "Failed password for invalid user user{user} from 203.0.113.{address} port {} ssh2",

@@ -59,7 +59,8 @@ pub(super) fn run(rate: &Rate, rules: &Rules, raws: &[RawEvent], seconds: f64) -
     }
     let steps = (pace() / rate.median()).max(1.0) as u64;
     let mut detector = rules.detector();
-    let (mut waited, mut machine) = (Waited::new()?, Waited::new()?);
+    let mut waited = Waited::new()?;
+    let mut machine = Waited::new()?;
     let mut effects = Vec::new();
     let mut next_tick_ms = BEGIN_MS;
     let mut events = raws.iter().cycle().take(count).enumerate().peekable();

@@ -120,7 +120,8 @@ fn others(asked: &Asked, packs: &Packs, measured: &mut Detection) -> Result<()> 
         None => None,
     };
     if let Some(beside) = &beside {
-        let (here, there) = (rules.set.rules().len(), beside.hello.rules);
+        let here = rules.set.rules().len();
+        let there = beside.hello.rules;
         ensure!(here == there, "Holdfast loaded {here} rules, rsigma {there}");
         let hello = &beside.hello;
         let like = Rate { load_ms: hello.load_ms, rules_bytes: hello.rules_bytes, ..rates[0].clone() };

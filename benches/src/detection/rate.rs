@@ -98,7 +98,8 @@ impl Rules {
 
 /// Feeds events to a detector as a node does. Returns the number of alerts.
 pub(super) fn feed(detector: &mut Detector, raws: &[RawEvent], told: &mut dyn FnMut(&Effect)) -> Result<u64> {
-    let (mut effects, mut alerts) = (Vec::new(), 0);
+    let mut effects = Vec::new();
+    let mut alerts = 0;
     for (number, raw) in raws.iter().enumerate() {
         let taken = detector.raw(raw.received_ms, raw, &mut effects);
         taken.map_err(|reject| anyhow::anyhow!("event {number}: {}", reject.reason))?;

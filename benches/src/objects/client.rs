@@ -99,7 +99,8 @@ impl Endpoint {
 impl Client {
     pub async fn put(&mut self, object: Object) -> Result<()> {
         let frames = object.pieces().map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
-        let (path, length) = (format!("{BUCKET}/{}", object.number), ("content-length", object.size.to_string()));
+        let path = format!("{BUCKET}/{}", object.number);
+        let length = ("content-length", object.size.to_string());
         let body = StreamBody::new(stream::iter(frames)).boxed();
         self.send(Method::PUT, &path, Some(length), body).await?.collect().await?;
         Ok(())
@@ -107,10 +108,12 @@ impl Client {
 
     /// Reads an object or a range of it, and compares every byte. Returns the time until the first one.
     pub async fn get(&mut self, object: Object, range: Option<Range<u64>>) -> Result<Duration> {
-        let (path, began) = (format!("{BUCKET}/{}", object.number), Instant::now());
+        let path = format!("{BUCKET}/{}", object.number);
+        let began = Instant::now();
         let header = range.as_ref().map(|range| ("range", format!("bytes={}-{}", range.start, range.end - 1)));
         let mut body = self.send(Method::GET, &path, header, Empty::new().boxed()).await?;
-        let (mut left, mut first) = (range.unwrap_or(0..object.size), None);
+        let mut left = range.unwrap_or(0..object.size);
+        let mut first = None;
         while let Some(frame) = body.frame().await {
             let Ok(bytes) = frame?.into_data() else { continue };
             first = first.or_else(|| Some(began.elapsed()));

@@ -40,7 +40,8 @@ impl Object {
             if length == 0 || piece[..length] != bytes[..length] {
                 return false;
             }
-            (offset, bytes) = (offset + length as u64, &bytes[length..]);
+            offset = offset + length as u64;
+            bytes = &bytes[length..];
         }
         true
     }

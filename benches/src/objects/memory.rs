@@ -39,7 +39,8 @@ pub fn resident(endpoint: &Endpoint) -> Result<Vec<(u32, u64)>> {
 }
 
 pub async fn watch<T>(before: &[(u32, u64)], transfer: impl Future<Output = Result<T>>) -> Result<Transfer> {
-    let (began, mut rise) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut rise = 0;
     let mut transfer = std::pin::pin!(transfer);
     loop {
         let ended = tokio::time::timeout(SAMPLE_INTERVAL, &mut transfer).await;

@@ -39,7 +39,8 @@ pub async fn run(mut lab: Lab, store: &Endpoint, folder: &Path, size_mb: u64) ->
     lab.configure(&settings(store, folder)?)?;
     lab.start().await?;
     let cluster = Holdfast::over(lab, 1).await?;
-    let (ours, lab) = (endpoint::open(&cluster).await?, cluster.lab());
+    let ours = endpoint::open(&cluster).await?;
+    let lab = cluster.lab();
     let mut load = Load::new(SIZE_BYTES, size_mb * 1_000_000);
     load.count = load.run(&ours, Direction::Put, WITHIN).await?.count;
     cluster.ask(Method::POST, "/v1/backups").await?;
@@ -63,14 +64,17 @@ pub async fn run(mut lab: Lab, store: &Endpoint, folder: &Path, size_mb: u64) ->
     let control = Load::new(SIZE_BYTES, CONTROL_OBJECTS * SIZE_BYTES);
     control.run(store, Direction::Put, WITHIN).await?;
     rest(&[&ours.processes[..], &store.processes].concat()).await?;
-    let (moved_ms, store_ms) = (first_byte_ms(&ours, load).await?, first_byte_ms(store, control).await?);
+    let moved_ms = first_byte_ms(&ours, load).await?;
+    let store_ms = first_byte_ms(store, control).await?;
     cluster.check_alerts().await?;
     Ok(MoveOut { recordings: load.count, moving, local_ms, moved_ms, store_ms })
 }
 
 /// Returns the sections of `node.toml`. A file moves only once a backup has it.
 fn settings(store: &Endpoint, folder: &Path) -> Result<String> {
-    let (home, address, key) = (folder.display(), store.addresses[0], &store.key);
+    let home = folder.display();
+    let address = store.addresses[0];
+    let key = &store.key;
     let credentials =
         format!("aws_access_key_id = {}\naws_secret_access_key = {}\n", key.access_key_id, key.secret_access_key);
     fs::write(folder.join("credentials"), credentials)?;

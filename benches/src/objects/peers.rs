@@ -26,8 +26,8 @@ impl Peer {
     fn new(name: &'static str, ports: &[u16], certificate: &str, servers: Vec<Server>) -> Result<Self> {
         let addresses = ports.iter().map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, *port))).collect();
         let key = Key { access_key_id: KEY_ID.into(), secret_access_key: SECRET.into(), region: REGION.into() };
-        let (tls, processes) =
-            (trust(certificate.as_bytes(), Protocol::Http1)?, servers.iter().map(Server::id).collect());
+        let tls = trust(certificate.as_bytes(), Protocol::Http1)?;
+        let processes = servers.iter().map(Server::id).collect();
         Ok(Self { endpoint: Endpoint { name, addresses, tls, key, processes }, servers })
     }
 
@@ -47,14 +47,18 @@ fn self_signed() -> Result<(String, String)> {
 /// Starts three nodes of Garage, and HAProxy for their TLS.
 pub async fn garage(program: &Path, folder: &Path) -> Result<Peer> {
     fs::create_dir_all(folder)?;
-    let (ports, home, (certificate, key)) = (free_ports(3 * NODES)?, folder.display(), self_signed()?);
+    let ports = free_ports(3 * NODES)?;
+    let home = folder.display();
+    let (certificate, key) = self_signed()?;
     fs::write(folder.join("tls.pem"), format!("{certificate}{key}"))?;
     let mut proxy = "global\n  nbthread 1\n  maxconn 256\n  tune.bufsize 262144\n\
         defaults\n  mode tcp\n  timeout connect 5s\n  timeout client 10m\n  timeout server 10m\n"
         .to_owned();
     let mut servers = Vec::new();
     for node in 0..NODES {
-        let (secured, plain, rpc) = (ports[node], ports[NODES + node], ports[2 * NODES + node]);
+        let secured = ports[node];
+        let plain = ports[NODES + node];
+        let rpc = ports[2 * NODES + node];
         let config = format!(
             "metadata_dir = '{home}/{node}/meta'\ndata_dir = '{home}/{node}/data'\ndb_engine = 'lmdb'\n\
              replication_factor = {NODES}\ndata_fsync = true\nmetadata_fsync = true\ncompression_level = 'none'\n\
@@ -114,7 +118,8 @@ async fn command(program: &Path, folder: &Path, node: usize, words: &str) -> Res
 /// Starts three nodes of MinIO with the highest parity. In a container it refuses nodes on loopback, so there one
 /// process gets all drives, and the result has another name.
 pub async fn minio(program: &Path, folder: &Path, drives: u8) -> Result<Peer> {
-    let (home, (certificate, key)) = (folder.display(), self_signed()?);
+    let home = folder.display();
+    let (certificate, key) = self_signed()?;
     fs::create_dir_all(folder.join("certs/CAs"))?;
     for (name, text) in [("public.crt", &certificate), ("CAs/public.crt", &certificate), ("private.key", &key)] {
         fs::write(folder.join("certs").join(name), text)?;

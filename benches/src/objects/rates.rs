@@ -41,7 +41,8 @@ struct Turn {
 }
 
 pub async fn run(endpoint: &Endpoint, plan: &Plan<'_>) -> Result<Vec<Rate>> {
-    let (mut all, turn_bytes) = (Vec::new(), plan.bytes_max / (plan.sizes_kib.len() * plan.rounds) as u64);
+    let mut all = Vec::new();
+    let turn_bytes = plan.bytes_max / (plan.sizes_kib.len() * plan.rounds) as u64;
     for &size_kib in plan.sizes_kib {
         let mut rate =
             Rate { product: endpoint.name, size_kib, puts: Vec::new(), gets: Vec::new(), first_byte_ms: Vec::new() };
@@ -64,7 +65,8 @@ async fn turn(endpoint: &Endpoint, load: Load, direction: Direction, lasting: Du
     let Done { count, seconds } = load.run(endpoint, direction, lasting).await?;
     let used = (rest(&endpoint.processes).await? - before).max(0.01);
     let turn = Turn { per_second: count as f64 / seconds, per_cpu_second: count as f64 / used };
-    let (size_kib, name) = (load.size >> 10, endpoint.name);
+    let size_kib = load.size >> 10;
+    let name = endpoint.name;
     eprintln!(
         "    {direction:?} {size_kib:>6} KiB  {name:<18} {:>7.1}/s  {:>7.1} per CPU-second  {count} in {seconds:.1} s",
         turn.per_second, turn.per_cpu_second
@@ -73,7 +75,8 @@ async fn turn(endpoint: &Endpoint, load: Load, direction: Direction, lasting: Du
 }
 
 pub async fn first_byte_ms(endpoint: &Endpoint, load: Load) -> Result<f64> {
-    let (mut times, length) = (Vec::new(), RANGE_BYTES.min(load.size));
+    let mut times = Vec::new();
+    let length = RANGE_BYTES.min(load.size);
     for server in 0..endpoint.addresses.len() {
         let mut client = endpoint.client(server).await?;
         for index in (0..RANGES).skip(server).step_by(endpoint.addresses.len()) {
@@ -105,7 +108,8 @@ pub fn write_table(out: &mut impl std::fmt::Write, rates: &[Rate]) -> std::fmt::
         for (direction, operation) in [(Direction::Put, "put"), (Direction::Get, "get")] {
             let ours = size[0].median(direction);
             for rate in size {
-                let (Turn { per_second, per_cpu_second }, bytes) = (rate.median(direction), rate.size_kib << 10);
+                let Turn { per_second, per_cpu_second } = rate.median(direction);
+                let bytes = rate.size_kib << 10;
                 let ratio = |ratio: f64| if rate.product == NAME { String::new() } else { format!("**{ratio:.2}**") };
                 let first_byte = match direction {
                     Direction::Put => String::new(),

@@ -43,7 +43,9 @@ pub async fn run(
     bytes_max: u64,
 ) -> Result<Records> {
     store.client(0, 0, Protocol::Http1).await?.write(READ, &value(0)).await?;
-    let (mut alone, mut beside, mut rates) = (Samples::default(), Samples::default(), Vec::new());
+    let mut alone = Samples::default();
+    let mut beside = Samples::default();
+    let mut rates = Vec::new();
     for round in 0..rounds {
         rest(&endpoint.processes).await?;
         let pause = tokio::time::sleep(lasting);
@@ -67,7 +69,9 @@ async fn measure<T>(
     for number in 0..CLIENTS {
         clients.push((number, store.client(number as usize, 0, Protocol::Http1).await?));
     }
-    let (began, has_ended, mut tasks) = (Instant::now(), Arc::new(AtomicBool::new(false)), JoinSet::new());
+    let began = Instant::now();
+    let has_ended = Arc::new(AtomicBool::new(false));
+    let mut tasks = JoinSet::new();
     for (number, client) in clients {
         let prefix = number.is_multiple_of(2).then(|| format!("{label}-{number}"));
         let times = send(client, prefix, began + EVERY * number, Arc::clone(&has_ended));
@@ -113,7 +117,8 @@ impl Records {
         writeln!(out, "\n### Records beside uploads of {:.0} MB/s\n", self.uploads_mb_per_second)?;
         writeln!(out, "| request | p99 alone, ms | p99 beside uploads, ms | ratio | target |\n|---|--:|--:|--:|--:|")?;
         for (kind, name) in ["write", "linearizable read"].into_iter().enumerate() {
-            let (alone, beside) = (self.alone_p99_ms[kind], self.beside_p99_ms[kind]);
+            let alone = self.alone_p99_ms[kind];
+            let beside = self.beside_p99_ms[kind];
             writeln!(out, "| {name} | {alone:.1} | {beside:.1} | {:.1} | ≤ 3 |", beside / alone)?;
         }
         Ok(())

@@ -38,7 +38,8 @@ pub async fn fill(endpoint: &Endpoint, count: u64) -> Result<()> {
 pub async fn run(mut lab: Lab, mut endpoint: Endpoint, count: u64) -> Result<Repair> {
     let folders: Vec<PathBuf> =
         lab.nodes().iter().map(|node| lab.folder_of(&node.name).join("data/recordings")).collect();
-    let (first, last) = (&folders[0], &folders[folders.len() - 1]);
+    let first = &folders[0];
+    let last = &folders[folders.len() - 1];
     lab.kill_last();
     endpoint.addresses.pop();
     endpoint.prepare().await?;

@@ -51,7 +51,9 @@ impl Load {
         for number in 0..clients(self.size) {
             opened.push(endpoint.client(number).await?);
         }
-        let (next, began, mut tasks) = (Arc::new(AtomicU64::new(0)), Instant::now(), JoinSet::new());
+        let next = Arc::new(AtomicU64::new(0));
+        let began = Instant::now();
+        let mut tasks = JoinSet::new();
         for client in opened {
             tasks.spawn(self.drive(client, direction, Arc::clone(&next), began + lasting));
         }

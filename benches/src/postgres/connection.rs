@@ -151,7 +151,8 @@ impl Connection {
     /// Sends the messages so far, and reads until the server is ready for more.
     async fn reply(&mut self) -> Result<Reply> {
         self.flush().await?;
-        let (mut reply, mut failure) = (Reply::default(), None);
+        let mut reply = Reply::default();
+        let mut failure = None;
         loop {
             // The server closes the connection after a fatal error, which is the better explanation.
             match self.receive().await.map_err(|closed| failure.take().unwrap_or(closed))? {

@@ -18,7 +18,8 @@ pub fn prove(password: &str, first: &str, challenge: &str) -> Result<(String, St
     let part = |name: &str| {
         challenge.split(',').find_map(|part| part.strip_prefix(name)).with_context(|| format!("SCRAM without {name}"))
     };
-    let (salt, mut salted) = (STANDARD.decode(part("s=")?)?, [0; 32]);
+    let salt = STANDARD.decode(part("s=")?)?;
+    let mut salted = [0; 32];
     pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, part("i=")?.parse()?, &salt, password.as_bytes(), &mut salted);
     // "biws" is the header "n,," in base64.
     let last = format!("c=biws,r={}", part("r=")?);

@@ -90,7 +90,8 @@ fn values(out: &mut impl Write, all: &[Values]) -> Result {
     )?;
     for one in all {
         let cell = |of: fn(&Values) -> f64| format!("{:.0} (× {:.1})", of(one), of(one) / of(first));
-        let (below, above) = (cell(|one| one.below_ns), cell(|one| one.above_ns));
+        let below = cell(|one| one.below_ns);
+        let above = cell(|one| one.above_ns);
         writeln!(out, "| {} | {below} | {above} | {} |", one.distinct, cell(|one| one.disorder_ns))?;
     }
     Ok(())

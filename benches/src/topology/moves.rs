@@ -91,8 +91,10 @@ pub async fn run(
     eprintln!("    one tenant with {size_mb} MB on four nodes");
     let mut operator = Operator::start(binary, folder, rules, ("eu", GROUPS), 1).await?;
     operator.add_node("eu-4").await?;
-    let (tenancy, home) = (operator.tenancies[0].clone(), operator.lab.description.home().get());
-    let (source, target) = ((home + 1) % GROUPS, (home + 2) % GROUPS);
+    let tenancy = operator.tenancies[0].clone();
+    let home = operator.lab.description.home().get();
+    let source = (home + 1) % GROUPS;
+    let target = (home + 2) % GROUPS;
     let move_to = |group: u16| json!({"type": "move_partition", "tenant": tenancy.tenant, "group": group});
     operator.change(&move_to(source)).await?;
     let load = load(&operator, size_mb).await?;
@@ -141,7 +143,8 @@ async fn measure(
     seconds: f64,
 ) -> Result<Move> {
     eprintln!("    the {kind} moves");
-    let (mut clients, ends) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
+    let mut clients = JoinSet::new();
+    let ends = Arc::new(AtomicBool::new(false));
     for number in 0..CLIENTS {
         let tenancy = &operator.tenancies[0];
         let table = operator.client(tenancy, number)?.table(&tenancy.tenant, TABLE);
@@ -150,7 +153,8 @@ async fn measure(
     tokio::time::sleep(WARM_UP).await;
     let warm = Instant::now();
     tokio::time::sleep(Duration::from_secs_f64(seconds.max(size_mb / AIM_MB_PER_SECOND))).await;
-    let (planned, processes) = (Instant::now(), operator.lab.processes());
+    let planned = Instant::now();
+    let processes = operator.lab.processes();
     let before = processes.iter().map(|id| resident_bytes(*id)).collect::<Result<Vec<u64>>>()?;
     let mut peaks = before.clone();
     let began = tokio::select! {
@@ -221,7 +225,8 @@ pub fn write_tables(out: &mut impl std::fmt::Write, loads: &[Load], moves: &[Mov
     )?;
     writeln!(out, "|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|--:|")?;
     for one in moves {
-        let (before, during) = (&one.before, &one.during);
+        let before = &one.before;
+        let during = &one.during;
         let lost = 100.0 * (1.0 - during.per_second / before.per_second);
         write!(out, "| {} | {} | {:.1} ", one.kind, one.size_mb, one.size_mb / one.seconds)?;
         write!(out, "| {:.0} | {:.0} | {:.0} ", before.stall_ms, during.stall_ms, during.slowest_ms)?;

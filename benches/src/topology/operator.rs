@@ -87,7 +87,8 @@ impl Operator {
 
     /// Writes records whose values have this size together.
     pub async fn fill(&self, tenancy: &Tenancy, size_mb: f64) -> Result<()> {
-        let (client, count) = (self.client(tenancy, 0)?, (size_mb * 1e6) as usize / RECORD_BYTES);
+        let client = self.client(tenancy, 0)?;
+        let count = (size_mb * 1e6) as usize / RECORD_BYTES;
         let path = format!("/v1/tenants/{}/transactions", tenancy.tenant);
         let put = |number: usize| {
             const PARTS: usize = RECORD_BYTES / VALUE_BYTES;
@@ -96,7 +97,8 @@ impl Operator {
         };
         let write = |first: usize| {
             let operations: Vec<Value> = (first..count.min(first + RECORDS)).map(put).collect();
-            let (client, body) = (client.copy(), json!({"operations": operations}));
+            let client = client.copy();
+            let body = json!({"operations": operations});
             let request = Request::new(Method::POST, path.as_str()).json(&body);
             async move { client.send(request).await.map(drop) }
         };
@@ -135,7 +137,8 @@ impl Operator {
 
     /// Returns the nodes, once no change runs, none joins, and each has deleted the replicas that it has lost.
     pub async fn settled(&mut self) -> Result<Vec<Node>> {
-        let (deadline, home) = (Instant::now() + SETTLED_WITHIN, self.lab.description.home().get());
+        let deadline = Instant::now() + SETTLED_WITHIN;
+        let home = self.lab.description.home().get();
         let is_settled = |node: &Node| {
             node.state != "joining" && node.holds.iter().all(|group| *group == home || node.groups.contains(group))
         };

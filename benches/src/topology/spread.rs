@@ -62,7 +62,8 @@ async fn holdings(operator: &mut Operator) -> Result<Vec<Holding>> {
 impl Spread {
     pub fn write_table(&self, out: &mut impl std::fmt::Write) -> std::fmt::Result {
         let mean = |of: fn(&Holding) -> f64| self.before.iter().map(of).sum::<f64>() / self.before.len() as f64;
-        let (records_mb, folder_mb) = (mean(|one| one.records_mb), mean(|one| one.folder_mb));
+        let records_mb = mean(|one| one.records_mb);
+        let folder_mb = mean(|one| one.folder_mb);
         writeln!(out, "\n### Three nodes become six\n")?;
         writeln!(
             out,
@@ -73,7 +74,8 @@ impl Spread {
         writeln!(out, "|---|--:|--:|--:|--:|--:|")?;
         writeln!(out, "| mean of three, before | {records_mb:.1} | | | {folder_mb:.0} | |")?;
         for one in &self.after {
-            let (records, folder) = (100.0 * one.records_mb / records_mb, 100.0 * one.folder_mb / folder_mb);
+            let records = 100.0 * one.records_mb / records_mb;
+            let folder = 100.0 * one.folder_mb / folder_mb;
             writeln!(
                 out,
                 "| {} | {:.1} | {records:.0} % | ≤ 60 % | {:.0} | {folder:.0} % |",

@@ -49,21 +49,25 @@ impl Shared {
     fn draw(&self) -> Transfer {
         let number = self.number.fetch_add(1, Ordering::Relaxed);
         let draw = mix(number);
-        let (from, step) = (draw % ACCOUNT_COUNT, 1 + (draw >> 16) % (ACCOUNT_COUNT - 1));
+        let from = draw % ACCOUNT_COUNT;
+        let step = 1 + (draw >> 16) % (ACCOUNT_COUNT - 1);
         let amount = (1 + (draw >> 32) % AMOUNT_MAX).cast_signed();
         let (serial, amount) = match (self.rules, number % BROKEN_EACH) {
             (Rules::Constrained, 0) => (number, TOTAL + 1),
             (Rules::Constrained, 2) => (number - 1, amount),
             _ => (number, amount),
         };
-        let (receipt, from, to) = (format!("t-{number:07}"), account(from), account(from + step));
+        let to = account(from + step);
+        let from = account(from);
+        let receipt = format!("t-{number:07}");
         Transfer { receipt, serial, from, to, amount, outcome: Outcome::Failed }
     }
 
     /// Tries the nodes of a region, from the one with this number on, and notes the outcome. Returns whether one has
     /// accepted the transfer or refused it for a rule.
     async fn carry_out(&self, transfer: &mut Transfer, region: usize, first: usize) -> bool {
-        let (request, deadline) = (self.request(transfer), Instant::now() + TRANSFER_WITHIN);
+        let request = self.request(transfer);
+        let deadline = Instant::now() + TRANSFER_WITHIN;
         for turn in first.. {
             match self.client.send(self.node(region, turn), &request).await.map(|answer| answer.status) {
                 Ok(200..300) => {
@@ -93,7 +97,8 @@ impl Shared {
 
     /// Reads pages from the nodes of a region in turn until the bank stops. Returns them with their times.
     pub(super) async fn read_in(self: Arc<Self>, region: usize) -> Vec<(Instant, Page)> {
-        let (mut pages, mut turn) = (Vec::new(), 0);
+        let mut pages = Vec::new();
+        let mut turn = 0;
         while self.is_running() {
             let page = self.page(self.node(region, turn), LEVELS[turn % LEVELS.len()]).await;
             turn += 1;

@@ -58,7 +58,8 @@ pub fn check_pages(opening: &Balances, pages: &[Page]) -> Finding {
 pub fn check_books(opening: &Balances, transfers: &[Transfer], found: &BTreeMap<String, Books>) -> Finding {
     let mut finding = Finding::new("each transfer counts once or not at all");
     for (region, books) in found {
-        let (mut balances, mut unclaimed) = (opening.clone(), books.receipts.clone());
+        let mut balances = opening.clone();
+        let mut unclaimed = books.receipts.clone();
         for Transfer { receipt, from, to, amount, outcome, .. } in transfers {
             finding.examined += 1;
             let has_counted = unclaimed.remove(receipt);

@@ -23,7 +23,8 @@ pub fn check(history: &[Operation]) -> Finding {
         match (&operation.act, operation.outcome) {
             (_, Outcome::Failed) => {}
             (Act::RoamWrite { value, .. }, Outcome::Ok) => {
-                (seen.least, seen.most) = (seen.least.max(*value), seen.most.max(*value));
+                seen.least = seen.least.max(*value);
+                seen.most = seen.most.max(*value);
             }
             (Act::RoamWrite { value, .. }, Outcome::Unknown) => seen.most = seen.most.max(*value),
             (Act::RoamRead { key, value }, Outcome::Ok) => {

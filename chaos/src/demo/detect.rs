@@ -93,13 +93,15 @@ async fn attack(tour: &mut Tour) -> Result<()> {
 /// Waits until no new incidents appear, and returns them with their alerts and events.
 async fn settle(tour: &mut Tour) -> Result<Vec<Value>> {
     let began = Instant::now();
-    let (mut known, mut changed) = (Value::Null, Instant::now());
+    let mut known = Value::Null;
+    let mut changed = Instant::now();
     loop {
         let call = call(Method::GET, "/v1/incidents?limit=500", &tour.site.admin.token);
         let answer = tour.site.client.must(tour.site.front(), &call).await?;
         let now = answer.body["incidents"].clone();
         if now != known {
-            (known, changed) = (now, Instant::now());
+            known = now;
+            changed = Instant::now();
         }
         // The calls were sent last.
         let has_calls = known.as_array().is_some_and(|list| list.iter().any(telephony::names_a_number));
@@ -155,7 +157,9 @@ fn line(event: &Value) -> String {
     let said = event["text"].as_str().map(|text| text.split_whitespace().collect::<Vec<_>>().join(" "));
     let kind = || format!("class {}, activity {}", event["class_uid"], event["activity_id"]);
     let time_s = event["time_ms"].as_u64().unwrap_or(0) / 1_000;
-    let (hour, minute, second) = (time_s / 3_600 % 24, time_s / 60 % 60, time_s % 60);
+    let hour = time_s / 3_600 % 24;
+    let minute = time_s / 60 % 60;
+    let second = time_s % 60;
     let mut parts = vec![format!("{} {hour:02}:{minute:02}:{second:02}", date(time_s))];
     parts.extend(["user", "address", "host", "node"].into_iter().filter_map(named));
     parts.push(said.filter(|said| !said.is_empty()).unwrap_or_else(kind));

@@ -57,7 +57,8 @@ async fn begin(tour: &Tour, bank: &mut Bank, run: u64) -> Result<Load> {
 
 /// Keeps the load running until the return of the nodes can be judged, as a drill does. Returns the end of that window.
 async fn settle(tour: &Tour, load: &Load, region: usize, down: Range<Instant>, disruption: Disruption) -> Result<u64> {
-    let (origin, target) = (load.origin(), promise(&tour.bia, "orders", disruption)?.target);
+    let origin = load.origin();
+    let target = promise(&tour.bia, "orders", disruption)?.target;
     let clients = Clients { region, is_struck: true, fault_us: us(origin, down.start) };
     let planned = Window::after(us(origin, down.end), us(origin, Instant::now() + SETTLE), CLEAN_US);
     loop {
@@ -71,7 +72,8 @@ async fn settle(tour: &Tour, load: &Load, region: usize, down: Range<Instant>, d
 
 async fn held(tour: &Tour, run: u64, region: usize, prefix: &str) -> Result<BTreeSet<String>> {
     let prefix = format!("{}{prefix}", prefixes(run).created);
-    let (endpoint, table) = (tour.site.endpoint(region), tour.table());
+    let endpoint = tour.site.endpoint(region);
+    let table = tour.table();
     let found = probe::records(&tour.site.client, endpoint, &tour.agents[0].token, &table, &prefix).await?;
     Ok(found.into_keys().collect())
 }
@@ -94,7 +96,8 @@ pub(super) async fn leader(tour: &mut Tour, bank: &mut Bank) -> Result<()> {
     let returned = Instant::now();
     tour.lab.restart(std::slice::from_ref(&led.node))?;
     tour.lab.ready(READY_WITHIN).await?;
-    let (origin, end_us) = (load.origin(), settle(tour, &load, 0, struck..returned, Disruption::ProcessKill).await?);
+    let origin = load.origin();
+    let end_us = settle(tour, &load, 0, struck..returned, Disruption::ProcessKill).await?;
     let (history, pages) = tokio::join!(load.stop(), bank.stop());
     let mut watch = Watch {
         struck: 0,

@@ -22,7 +22,8 @@ pub(super) async fn step(tour: &mut Tour) -> Result<()> {
             |one: &&Expected| one.actions.iter().any(|action| begins.iter().any(|begin| action.starts_with(begin)));
         tour.kept.iter().filter(is_one).count()
     };
-    let (logins, views) = (count(&["login"]), count(&["record.view"]));
+    let logins = count(&["login"]);
+    let views = count(&["record.view"]);
     let changes = tour.kept.len() - logins - views;
     let finding = audit::check(&tour.kept, &entries);
     tour.say(format!("clients kept the numbers of {logins} logins, {views} views and {changes} changes"));

@@ -21,12 +21,15 @@ const SAMPLES_PER_SECOND: u32 = 8_000;
 
 /// Uploads the recording to the last region, and writes the record of its call there.
 pub(super) async fn upload(tour: &mut Tour, manager: &Pass) -> Result<()> {
-    let (secret, region) = (prepare(tour, manager).await?, tour.site.regions.len() - 1);
-    let (client, endpoint) = (&tour.site.client, tour.site.endpoint(region));
+    let secret = prepare(tour, manager).await?;
+    let region = tour.site.regions.len() - 1;
+    let client = &tour.site.client;
+    let endpoint = tour.site.endpoint(region);
     let credentials = client.must(endpoint, &call(Method::POST, "/v1/s3-credentials", &secret)).await?.body;
     let s3 = Endpoint { base: text(&credentials, "endpoint")?, ..endpoint.clone() };
     let sound = wav();
-    let (request, began) = (put_object(&credentials, &s3.base, &sound)?, Instant::now());
+    let request = put_object(&credentials, &s3.base, &sound)?;
+    let began = Instant::now();
     let answer = client.send(&s3, &request).await.context("the upload over S3")?;
     let took = began.elapsed();
     ensure!(answer.is_success(), "the upload got {}: {}", answer.status, String::from_utf8_lossy(&answer.bytes));
@@ -61,12 +64,15 @@ async fn prepare(tour: &Tour, manager: &Pass) -> Result<String> {
 
 /// Follows the record to its recording, and reads that as the console's player does: from the middle, then the rest.
 pub(super) async fn play(tour: &mut Tour) -> Result<()> {
-    let (client, endpoint, token) = (&tour.site.client, tour.site.endpoint(LISTENER), &tour.agents[LISTENER].token);
+    let client = &tour.site.client;
+    let endpoint = tour.site.endpoint(LISTENER);
+    let token = &tour.agents[LISTENER].token;
     let began = Instant::now();
     let record = client.must(endpoint, &call(Method::GET, record_path(), token)).await?;
     let link = call(Method::POST, recording_path("links"), token);
     let link = client.must(endpoint, &link.query("name", text(&record.body["fields"], "recording")?)).await?;
-    let (url, sound) = (text(&link.body, "url")?, wav());
+    let url = text(&link.body, "url")?;
+    let sound = wav();
     for range in [sound.len() / 2..sound.len(), 0..sound.len() / 2] {
         let wanted = format!("bytes={}-{}", range.start, range.end - 1);
         let answer = client.must(endpoint, &call(Method::GET, url.as_str(), "").header("range", &wanted)).await?;
@@ -76,7 +82,8 @@ pub(super) async fn play(tour: &mut Tour) -> Result<()> {
             answer.status
         );
     }
-    let (node, took) = (endpoint.node.clone(), began.elapsed());
+    let node = endpoint.node.clone();
+    let took = began.elapsed();
     tour.keep_view(record.request, KEY);
     tour.measured("play_ms", took.as_millis());
     tour.say(format!(
@@ -117,9 +124,12 @@ fn text(object: &Value, name: &str) -> Result<String> {
 
 /// Returns S3's PutObject, signed with SigV4.
 fn put_object(credentials: &Value, base: &str, sound: &[u8]) -> Result<Request> {
-    let (key_id, secret_key) = (text(credentials, "access_key_id")?, text(credentials, "secret_access_key")?);
-    let (credential, region) = (AwsCredential { key_id, secret_key, token: None }, text(credentials, "region")?);
-    let (path, kind) = (format!("/{BUCKET}/{NAME}"), "audio/wav");
+    let key_id = text(credentials, "access_key_id")?;
+    let secret_key = text(credentials, "secret_access_key")?;
+    let credential = AwsCredential { key_id, secret_key, token: None };
+    let region = text(credentials, "region")?;
+    let path = format!("/{BUCKET}/{NAME}");
+    let kind = "audio/wav";
     let mut signed = HttpRequest::new(HttpRequestBody::from(sound.to_vec()));
     *signed.method_mut() = Method::PUT;
     *signed.uri_mut() = format!("{base}{path}").parse()?;

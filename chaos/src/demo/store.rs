@@ -98,8 +98,8 @@ async fn different_fields(tour: &mut Tour) -> Result<()> {
     for region in 1..tour.site.regions.len() {
         read(tour, region, key, made.seen.as_deref()).await?;
     }
-    let (one, other) =
-        (json!({"set": {"state": "paid"}}), json!({"set": {"customer": "Fen & Sons"}, "increment": {"calls": 2}}));
+    let one = json!({"set": {"state": "paid"}});
+    let other = json!({"set": {"customer": "Fen & Sons"}, "increment": {"calls": 2}});
     both(tour, key, &one, &other).await?;
     let wanted =
         |fields: &Value| fields["state"] == "paid" && fields["customer"] == "Fen & Sons" && fields["calls"] == 2;
@@ -122,7 +122,8 @@ async fn same_field(tour: &mut Tour) -> Result<()> {
         let took = agree(tour, &key, |fields| fields["state"] != "new").await?;
         if let Some(conflict) = conflict(tour, &key).await? {
             let text = |name: &str| conflict[name].as_str().unwrap_or("?").to_owned();
-            let (won, lost) = (text("won"), text("lost"));
+            let won = text("won");
+            let lost = text("lost");
             tour.say(format!(
                 "both changed the state at once: {won} of {} won everywhere after {}; {lost} of {} is in the conflict list",
                 text("won_region"),
@@ -197,11 +198,13 @@ async fn both(tour: &mut Tour, key: &str, one: &Value, other: &Value) -> Result<
             .json(body)
             .header("if-match", "*")
     };
-    let (first, second) = (call(0, one), call(1, other));
+    let first = call(0, one);
+    let second = call(1, other);
     let endpoints: [&Endpoint; 2] = [tour.site.endpoint(0), tour.site.endpoint(1)];
     let client = &tour.site.client;
     let (first, second) = tokio::join!(client.must(endpoints[0], &first), client.must(endpoints[1], &second));
-    let (first, second) = (first?.request, second?.request);
+    let first = first?.request;
+    let second = second?.request;
     tour.keep_change(first, key);
     tour.keep_change(second, key);
     Ok(())

@@ -33,7 +33,8 @@ pub(super) fn judge(tour: &mut Tour, incidents: &[&Value]) {
         return tour.fall_short(format!("the toll fraud became {} incidents instead of one", incidents.len()));
     };
     let text = |value: &Value| value.as_str().unwrap_or("?").to_owned();
-    let (addresses, numbers) = (named(incident, "address"), named(incident, "number"));
+    let addresses = named(incident, "address");
+    let numbers = named(incident, "number");
     tour.say(format!("{:<8} {}", text(&incident["severity"]), text(&incident["title"])));
     tour.say(format!(
         "           extension {STOLEN_EXTENSION}, taken from {}, calls {}",

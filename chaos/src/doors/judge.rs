@@ -28,12 +28,14 @@ impl Door {
 /// Returns descriptions of everything that is wrong.
 pub(super) fn judge(doors: &BTreeMap<String, Door>, alerts: &[Value], told: &BTreeMap<String, Told>) -> Vec<String> {
     let mut findings = Vec::new();
-    let (mut raised, mut events) = (BTreeMap::<&str, usize>::new(), BTreeMap::<String, String>::new());
+    let mut raised = BTreeMap::<&str, usize>::new();
+    let mut events = BTreeMap::<String, String>::new();
     let stored: BTreeSet<String> =
         alerts.iter().map(|alert| format!("alert/{}", alert["id"].as_str().unwrap_or_default())).collect();
     for alert in alerts.iter().filter(|alert| alert["rule"] == "doors_forced") {
         let text = |name: &str| alert[name].as_str().unwrap_or_default();
-        let (id, door) = (text("id"), alert["group"]["door"].as_str().unwrap_or_default());
+        let id = text("id");
+        let door = alert["group"]["door"].as_str().unwrap_or_default();
         *raised.entry(door).or_default() += 1;
         if alert["incident"].as_str().is_none() {
             findings.push(format!("alert {id} is under no incident"));
@@ -47,7 +49,8 @@ pub(super) fn judge(doors: &BTreeMap<String, Door>, alerts: &[Value], told: &BTr
     for (name, door) in doors {
         let count = raised.get(name.as_str()).copied().unwrap_or(0);
         if !door.expected().contains(&count) {
-            let (taken, unknown) = (door.taken.len(), door.unknown.len());
+            let taken = door.taken.len();
+            let unknown = door.unknown.len();
             findings.push(format!("{name}: {count} alerts of {taken} events and {unknown} unknown"));
         }
     }

@@ -33,8 +33,11 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
 
 impl Collector {
     pub async fn start() -> Result<Self> {
-        let (listener, state) = (TcpListener::bind("127.0.0.1:0").await?, Arc::<Mutex<State>>::default());
-        let (address, shared, mut server) = (listener.local_addr()?, Arc::clone(&state), JoinSet::new());
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let state = Arc::<Mutex<State>>::default();
+        let address = listener.local_addr()?;
+        let shared = Arc::clone(&state);
+        let mut server = JoinSet::new();
         server.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 // A node may be killed or stopped in the middle of a request.
@@ -87,14 +90,17 @@ impl Collector {
 }
 
 async fn serve(stream: TcpStream, state: &Mutex<State>) -> Result<()> {
-    let (mut stream, mut line, mut body) = (BufReader::new(stream), String::new(), Vec::new());
+    let mut stream = BufReader::new(stream);
+    let mut line = String::new();
+    let mut body = Vec::new();
     while stream.read_line(&mut line).await? > 2 {
         if let Some(length) = std::mem::take(&mut line).to_lowercase().strip_prefix("content-length:") {
             body = vec![0; length.trim().parse()?];
         }
     }
     stream.read_exact(&mut body).await?;
-    let (is_down, text) = (lock(state).is_down, String::from_utf8_lossy(&body));
+    let is_down = lock(state).is_down;
+    let text = String::from_utf8_lossy(&body);
     lock(state).owed.retain(|message| is_down || !text.contains(message));
     let status = if is_down { "503 Service Unavailable" } else { "200 OK" };
     Ok(stream

@@ -42,7 +42,9 @@ impl Fleet {
                 continue;
             };
             state.strikes -= 1;
-            let (fault, time, names) = (random.below(4), tokio::time::sleep(random.millis(0, 2_000)), [node]);
+            let fault = random.below(4);
+            let time = tokio::time::sleep(random.millis(0, 2_000));
+            let names = [node];
             state
                 .site
                 .endpoints
@@ -156,7 +158,8 @@ impl Machines for Fleet {
         token: &str,
         on_loss: &(dyn Fn() + Sync),
     ) -> Result<(), String> {
-        let (site, region) = (&mut self.0.lock().await.site, region_name(region));
+        let site = &mut self.0.lock().await.site;
+        let region = region_name(region);
         text(site.stop_region(&region, token).await)?;
         on_loss();
         text(site.replace_region(&region, restores).await)

@@ -61,7 +61,8 @@ pub async fn inject(site: &mut Site, workload: &Workload, random: &mut Random, m
     site.endpoints.note(&format!("{mishap:?} {one:?}"));
     match mishap {
         Mishap::RolledBackNode | Mishap::RolledBackRegion => {
-            let (data, image) = (site.path(&one[0], "data"), site.lab.directory().join("image"));
+            let data = site.path(&one[0], "data");
+            let image = site.lab.directory().join("image");
             copy_paused(site, &one[0], &data, &image)?;
             tokio::time::sleep(random.millis(3_000, 6_000)).await;
             site.lab.kill(&one)?;
@@ -95,7 +96,8 @@ pub async fn inject(site: &mut Site, workload: &Workload, random: &mut Random, m
         Mishap::ExchangedAddresses => {
             let both = [one[0].clone(), names.swap_remove(0)];
             let [first, second] = [&both[0], &both[1]].map(|name| port(site, name).map(|port| format!(":{port}\"")));
-            let (first, second) = (first?, second?);
+            let first = first?;
+            let second = second?;
             site.lab.kill(&both)?;
             site.describe(|text| text.replace(&first, "\0").replace(&second, &first).replace('\0', &second))?;
             site.lab.restart(&both)?;
@@ -155,7 +157,8 @@ fn port(site: &Site, name: &str) -> Result<u16> {
 }
 
 fn isolate(site: &Site, name: &str) -> Result<Cut> {
-    let (own, all) = (port(site, name)?, site.lab.description().nodes().map(|(_, node)| node.link.port));
+    let own = port(site, name)?;
+    let all = site.lab.description().nodes().map(|(_, node)| node.link.port);
     Cut::between(&Vec::from_iter(all.filter(|port| *port != own)), &[own], true)
 }
 
@@ -173,7 +176,8 @@ async fn await_end(node: &mut NodeProcess) -> Result<i32> {
 /// Waits until the status, as a node shows it to Prometheus, is critical about a region that does not respond.
 async fn await_alarm(site: &Site, asked: &str, region: &str) -> Result<()> {
     let (_, node) = site.lab.description().node_named(asked).context("no such node")?;
-    let (client, until) = (reqwest::Client::builder().no_proxy().build()?, Instant::now() + ALARM_WITHIN);
+    let client = reqwest::Client::builder().no_proxy().build()?;
+    let until = Instant::now() + ALARM_WITHIN;
     let series = format!("holdfast_status{{area=\"nodes\",place=\"{region}\"}} 3");
     while !client.get(format!("http://{}/metrics", node.metrics)).send().await?.text().await?.contains(&series) {
         ensure!(Instant::now() < until, "status: it stays OK although region {region} has stopped");

@@ -19,7 +19,8 @@ fn number(endpoint: &Endpoint) -> &str {
 pub(super) fn open(lab: &Lab) -> Result<()> {
     for endpoint in endpoints(lab) {
         let path = lab.directory().join("nodes").join(&endpoint.node).join("node.toml");
-        let (text, number) = (std::fs::read_to_string(&path)?, number(&endpoint));
+        let text = std::fs::read_to_string(&path)?;
+        let number = number(&endpoint);
         std::fs::write(path, format!("{text}\n[postgres]\nlisten = \"{HOST}:{number}\"\n"))?;
     }
     Ok(())

@@ -32,7 +32,9 @@ impl Site {
         fs::write(lab.directory().join("backup.key"), keys)?;
         fs::create_dir(lab.directory().join("backups"))?;
         fs::write(lab.directory().join("bundle.pem"), lab.authority()?)?;
-        let (binary, plant, collector) = (binary.canonicalize()?, plant.map(str::to_owned), Collector::start().await?);
+        let binary = binary.canonicalize()?;
+        let plant = plant.map(str::to_owned);
+        let collector = Collector::start().await?;
         let mut site = Self { lab, collector, endpoints, binary, had_wrong_clock: false, plant, recipient };
         site.names().iter().try_for_each(|name| site.configure(name))?;
         Ok(site)
@@ -103,7 +105,8 @@ impl Site {
 
     /// Kills the nodes of a region, after it has noted the present description.
     pub async fn stop_region(&mut self, region: &str, token: &str) -> Result<()> {
-        let (running, mut text) = (self.running(), Err(anyhow::anyhow!("no node runs")));
+        let running = self.running();
+        let mut text = Err(anyhow::anyhow!("no node runs"));
         // A node that was just removed may be ending.
         for node in self.lab.nodes_of(region).iter().rev().filter(|name| running.contains(name)) {
             text = self.holdfast(&format!("cluster describe {}", self.session(node, token)?)).await;
@@ -169,7 +172,8 @@ impl Site {
             let at = at_ms.map(|at_ms| {
                 format!("--accept-gap --at {}", model::Value::Time(at_ms.cast_signed()).to_text_json()).replace('"', "")
             });
-            let (mut restored, mut has_gap) = (Vec::new(), false);
+            let mut restored = Vec::new();
+            let mut has_gap = false;
             for region in self.lab.description().regions.clone() {
                 self.wipe(&region.name, "ca.pem")?;
                 let line =

@@ -82,7 +82,8 @@ pub(super) async fn check(site: &Site, nodes: &[String], door_events: u64) -> Re
         let job = site.client.must(at, &search.within(READY_WITHIN)).await?.body;
         let rows = job["rows"].as_array().with_context(|| format!("the search has no rows: {job}"))?;
         let number = |row: &Value, column: &str| row[column].as_u64().unwrap_or(0);
-        let (mut lacking, mut others) = (sizes.clone(), 0);
+        let mut lacking = sizes.clone();
+        let mut others = 0;
         for row in rows {
             let events = number(row, "events");
             finding.examined += events;

@@ -45,7 +45,8 @@ pub(crate) fn decompress(compressed: &[u8], bytes_max: usize) -> Result<Bytes, P
 /// Whether a client accepts gzip (RFC 9110, section 12.5.3), by name or by `*`. An entry by name takes precedence.
 pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
-    let (mut named, mut any) = (None, None);
+    let mut named = None;
+    let mut any = None;
     for element in lines.flat_map(|line| line.split(',')) {
         let mut parts = element.split(';').map(str::trim);
         let coding = parts.next().unwrap_or_default();

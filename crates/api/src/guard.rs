@@ -67,7 +67,9 @@ impl Service<Request> for Guarded {
 
     fn call(&mut self, mut request: Request) -> Self::Future {
         let guard = Arc::clone(&self.guard);
-        let (started, epoch, traffic) = (guard.gateway.monotonic(), guard.gateway.epoch(), Traffic::default());
+        let started = guard.gateway.monotonic();
+        let epoch = guard.gateway.epoch();
+        let traffic = Traffic::default();
         let relayed = request.extensions().get::<Relayed>().map(|relayed| relayed.0);
         let id = relayed.unwrap_or_else(|| guard.gateway.request_id());
         let info = RequestInfo {
@@ -179,7 +181,8 @@ async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> R
         guard.gateway.observe(method, route, response.status().as_u16(), elapsed);
     }
     if let Some((tenant, _)) = total.filter(|_| elapsed >= SLOW) {
-        let (path, status) = (uri.as_ref().map(Uri::path), response.status().as_u16());
+        let path = uri.as_ref().map(Uri::path);
+        let status = response.status().as_u16();
         guard.gateway.note_slow(&Slow { id, tenant, method, route, path, status, elapsed });
     }
     response
@@ -188,7 +191,8 @@ async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> R
 /// Begins the span of a request, and names it in the request's `traceparent`. The spans of the handler and of a node to
 /// which the request is relayed take their parent from there, so no future has to enter the span.
 fn begin_span(gateway: &dyn Gateway, request: &mut Request, id: u128) -> Span {
-    let (method, route) = (|| method_name(request.method()), || route_name(request.extensions().get()));
+    let method = || method_name(request.method());
+    let route = || route_name(request.extensions().get());
     // The fields are evaluated only if the span is enabled. Paths and queries have keys and values, and are left out.
     let span = tracing::debug_span!(
         parent: None,
@@ -287,7 +291,8 @@ fn route_name(route: Option<&MatchedPath>) -> &str {
 }
 
 fn caller(address: IpAddr, headers: &HeaderMap, info: &RequestInfo) -> Result<Caller, Problem> {
-    let (bearer, recipient) = (bearer(headers)?, recipient(headers, info.route.as_ref())?);
+    let bearer = bearer(headers)?;
+    let recipient = recipient(headers, info.route.as_ref())?;
     let trace = parent_of(headers);
     Ok(Caller {
         address,
@@ -333,7 +338,10 @@ fn parent_of(headers: &HeaderMap) -> Option<TraceParent> {
 pub(crate) fn trace_parent(value: &[u8]) -> Option<TraceParent> {
     let text = std::str::from_utf8(value).ok()?;
     let mut parts = text.split('-');
-    let (version, trace, span, flags) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
+    let version = parts.next()?;
+    let trace = parts.next()?;
+    let span = parts.next()?;
+    let flags = parts.next()?;
     let lower_hex = |part: &str, digits: usize| {
         part.len() == digits && part.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
     };

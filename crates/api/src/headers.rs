@@ -321,7 +321,9 @@ fn tags(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, Problem>
     let at = if *name == IF_MATCH { "If-Match" } else { "If-None-Match" };
     let wrong = || Problem::invalid(at, "'*', or entity tags in quotes, separated by commas");
     // `count` includes `*` and the tags that can never match, which `tags` leaves out. `*` must stand alone.
-    let (mut count, mut is_any, mut tags) = (0, false, Vec::new());
+    let mut count = 0;
+    let mut is_any = false;
+    let mut tags = Vec::new();
     for value in headers.get_all(name) {
         let mut rest = value.as_bytes();
         loop {

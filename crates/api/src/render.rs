@@ -60,7 +60,8 @@ impl Unauthenticated {
             }
             Self::CodeWrong { now_ms } => {
                 let seconds = now_ms / 1000;
-                let (hours, minutes) = (seconds / 3600 % 24, seconds / 60 % 60);
+                let hours = seconds / 3600 % 24;
+                let minutes = seconds / 60 % 60;
                 return format!(
                     "the one-time code is wrong; the server's time is {hours:02}:{minutes:02}:{:02} UTC: check your \
                      authenticator's clock",

@@ -60,7 +60,8 @@ pub(crate) async fn serve(gateway: &dyn Gateway, mut route: Route, request: Requ
     let (parts, body) = request.into_parts();
     let body = if is_read { Ok(Bytes::new()) } else { to_bytes(body, BODY_BYTES_MAX).await };
     let Ok(body) = body else { return Problem::TooLarge { max_bytes: BODY_BYTES_MAX as u64 }.into_response() };
-    let (is_relayed, deadline) = (parts.extensions.get::<Relayed>().is_some(), gateway.monotonic() + MOVE_WAIT);
+    let is_relayed = parts.extensions.get::<Relayed>().is_some();
+    let deadline = gateway.monotonic() + MOVE_WAIT;
     loop {
         let response = match gateway.place(tenant) {
             Place::Here { version, .. } => {

@@ -78,8 +78,11 @@ pub async fn serve_with(
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
             accepted = accept(&listener, &clients) => accepted,
         };
-        let (gateway, router, stopped) = (Arc::clone(&gateway), router.clone(), stopped.clone());
-        let (clients, stall) = (Arc::clone(&clients), profile.stall);
+        let gateway = Arc::clone(&gateway);
+        let router = router.clone();
+        let stopped = stopped.clone();
+        let clients = Arc::clone(&clients);
+        let stall = profile.stall;
         let connection = Connection { peer, clients, gateway, router, stall, stopped, _slot: slot, _permit: permit };
         connections.spawn(connection.run(stream, acceptor.clone()));
     }

@@ -268,7 +268,8 @@ mod tests {
 
     #[test]
     fn the_events_of_many_tenants_wait_longer_for_their_files() {
-        let (archive, mut sequence) = (Archive::default(), 0);
+        let archive = Archive::default();
+        let mut sequence = 0;
         for (tenants, age_ms) in [(2, 60_000), (700, 600_000), (100, 100_000), (200, 200_000)] {
             for tenant in 0..tenants {
                 take(&archive, &format!("tenant{tenant}"), sequence);
@@ -284,7 +285,9 @@ mod tests {
 
     #[test]
     fn a_commit_of_another_node_replaces_the_open_events_that_it_has() {
-        let (writer, ahead, behind) = (Archive::default(), Archive::default(), Archive::default());
+        let writer = Archive::default();
+        let ahead = Archive::default();
+        let behind = Archive::default();
         for (archive, count) in [(&writer, 5), (&ahead, 8), (&behind, 2)] {
             (0..count).for_each(|sequence| take(archive, "acme", sequence));
         }

@@ -62,7 +62,8 @@ impl Reader {
             let rest = rest.ok_or(io::ErrorKind::UnexpectedEof)?;
             let (filled, unfilled) = bytes.split_at_mut(rest.len().min(bytes.len()));
             filled.copy_from_slice(&rest[..filled.len()]);
-            (at, bytes) = (at + filled.len() as u64, unfilled);
+            at = at + filled.len() as u64;
+            bytes = unfilled;
         }
         Ok(())
     }

@@ -34,7 +34,8 @@ impl Archive {
     /// events received over a day late, are merged only with each other. The latest hours come first, so that files
     /// that stay unreadable hold up no new ones.
     pub fn mergeable(&self, size: Size, ended_ms: u64) -> Vec<Vec<Arc<FileEntry>>> {
-        let (broken, mut groups) = (self.broken(), Vec::new());
+        let broken = self.broken();
+        let mut groups = Vec::new();
         let is_small = |file: &FileEntry| file.name.rows < size.rows_max / 2 && !broken.contains_key(&file.path);
         for (partition, files) in &self.state.read().files {
             if files.len() > 1 && partition.span().to_ms <= ended_ms {
@@ -53,9 +54,11 @@ impl Archive {
 pub fn pick(files: &mut Vec<Arc<FileEntry>>, size: Size) -> Option<Vec<Arc<FileEntry>>> {
     let decoded_bytes = |file: &FileEntry| file.decoded_bytes.get().copied().unwrap_or(u64::MAX);
     files.sort_by_key(|file| (decoded_bytes(file), file.name.epoch));
-    let (mut rows, mut bytes) = (0_u64, 0_u64);
+    let mut rows = 0_u64;
+    let mut bytes = 0_u64;
     let fitting = files.iter().take_while(|file| {
-        (rows, bytes) = (rows.saturating_add(file.name.rows), bytes.saturating_add(decoded_bytes(file)));
+        rows = rows.saturating_add(file.name.rows);
+        bytes = bytes.saturating_add(decoded_bytes(file));
         rows <= size.rows_max && bytes <= size.bytes_max
     });
     let count = fitting.count();
@@ -64,7 +67,8 @@ pub fn pick(files: &mut Vec<Arc<FileEntry>>, size: Size) -> Option<Vec<Arc<FileE
 
 /// Returns one file with all events of these, which are of one partition. There must be at least one.
 pub fn merge(files: &[Arc<FileEntry>]) -> Result<NewFile, ArchiveError> {
-    let (columns, mut batches) = (Vec::from_iter(0..schema().fields().len()), Vec::new());
+    let columns = Vec::from_iter(0..schema().fields().len());
+    let mut batches = Vec::new();
     for file in files {
         batches.extend(Opened::open(file)?.all(&columns)?);
     }
@@ -79,7 +83,8 @@ fn sort(batches: &[RecordBatch]) -> Result<RecordBatch, arrow_schema::ArrowError
     let all = concat_batches(&schema(), batches)?;
     let column = |name: &str| all.column_by_name(name).expect("every file has the columns of the schema");
     let times = column("time").as_primitive::<TimestampMillisecondType>();
-    let (streams, sequences) = (column("stream").as_string::<i32>(), column("sequence").as_primitive::<Int64Type>());
+    let streams = column("stream").as_string::<i32>();
+    let sequences = column("sequence").as_primitive::<Int64Type>();
     let key = |row: usize| {
         let stream = streams.is_valid(row).then(|| streams.value(row));
         (times.value(row), stream, sequences.is_valid(row).then(|| sequences.value(row)))

@@ -25,7 +25,8 @@ impl Damages {
         if self.0.lock().is_empty() {
             return BTreeMap::new();
         }
-        let (files, mut all) = (files(), self.0.lock());
+        let files = files();
+        let mut all = self.0.lock();
         *all = files.iter().filter_map(|file| all.remove_entry(&file.path)).collect();
         all.clone()
     }

@@ -80,7 +80,8 @@ pub fn objects(rows: &[Row], with_lines: bool) -> Result<Vec<Object>, ArchiveErr
 fn object(partition: &Partition, stray: bool, rows: &[&Row], with_lines: bool) -> Result<Object, ArchiveError> {
     let bytes: Bytes = write::file(&partition.tenant, Effort::Thorough, [batch(rows, with_lines)])?.into();
     let first_ms = rows.first().map_or(0, |row| row.entry.time_ms());
-    let (stray, hash) = (if stray { "stray-" } else { "" }, FileName::hash_of(&blake3::hash(&bytes)));
+    let stray = if stray { "stray-" } else { "" };
+    let hash = FileName::hash_of(&blake3::hash(&bytes));
     let name = format!("{stray}{first_ms:013}-{}-{hash}.parquet", rows.len());
     let path = partition.folder(Path::new(""), &Files::plain()).join(name).to_string_lossy().into_owned();
     Ok(Object { path, bytes })
@@ -88,7 +89,8 @@ fn object(partition: &Partition, stray: bool, rows: &[&Row], with_lines: bool) -
 
 fn batch(rows: &[&Row], with_lines: bool) -> RecordBatch {
     let inner = row::batch(rows.iter().map(|row| &row.entry));
-    let (mut uid, mut raw) = (StringBuilder::new(), StringBuilder::new());
+    let mut uid = StringBuilder::new();
+    let mut raw = StringBuilder::new();
     for row in rows {
         uid.append_value(row.entry.event.id.to_string());
         raw.append_option(row.line.as_ref().filter(|_| with_lines).map(|line| text::line(line)));

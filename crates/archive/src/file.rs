@@ -91,7 +91,8 @@ impl FileEntry {
         size_bytes: u64,
         access: Access,
     ) -> Arc<Self> {
-        let (decoded_bytes, is_obsolete) = (OnceLock::new(), AtomicBool::new(false));
+        let decoded_bytes = OnceLock::new();
+        let is_obsolete = AtomicBool::new(false);
         Arc::new(Self { path, partition, name, size_bytes, decoded_bytes, access, is_obsolete })
     }
 

@@ -78,7 +78,8 @@ pub fn run(archive: &Archive, hunt: Hunt, limits: Limits, progress: &Progress) -
         Alerts { span: hunt.span, only: hunt.only, by_id: BTreeMap::new(), size_bytes: 0, truncated: false };
     let options = Options { ahead_max_ms: u64::MAX, ..hunt.options };
     let mut detector = Detector::new(hunt.rules, options);
-    let (mut now_ms, mut effects) = (0, Vec::new());
+    let mut now_ms = 0;
+    let mut effects = Vec::new();
     // `Merge` yields the events by time. `progress.end` fails once the hunt is cancelled or out of time.
     for stored in Merge::new(snapshot, read, &hunt.audit, progress) {
         let time_ms = stored.time_ms;
@@ -105,7 +106,8 @@ pub fn run(archive: &Archive, hunt: Hunt, limits: Limits, progress: &Progress) -
     detector.step(end_ms, Input::Tick, &mut effects);
     alerts.take(&mut effects);
     progress.report(archive);
-    (found.truncated, found.size_bytes) = (alerts.truncated, alerts.size_bytes);
+    found.truncated = alerts.truncated;
+    found.size_bytes = alerts.size_bytes;
     found.alerts = alerts.by_id.into_values().collect();
     found.alerts.sort_by_key(|alert| (alert.last_ms, alert.id));
     progress.rows_matched.store(found.alerts.len() as u64, Ordering::Relaxed);

@@ -199,7 +199,8 @@ mod tests {
 
     fn about(owner: &str, by: u64) -> About {
         let by = TenantId::new(by);
-        let (tenant, question) = ("acme".into(), "x".into());
+        let tenant = "acme".into();
+        let question = "x".into();
         About { owner: owner.into(), by, kind: "search", tenant, question, dialect: None, began_ms: 0 }
     }
 

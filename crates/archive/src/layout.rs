@@ -123,7 +123,9 @@ impl FileName {
     pub fn parse(text: &str) -> Option<Self> {
         let (stray, rest) = text.strip_prefix("stray-").map_or((false, text), |rest| (true, rest));
         let mut parts = rest.strip_suffix(".parquet")?.split('-');
-        let (epoch, rows, hash) = (parts.next()?, parts.next()?, parts.next()?);
+        let epoch = parts.next()?;
+        let rows = parts.next()?;
+        let hash = parts.next()?;
         let name = Self { epoch: epoch.parse().ok()?, rows: rows.parse().ok()?, stray, hash: hash.to_owned() };
         let is_hash = hash.len() == HASH_DIGITS && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
         (parts.next().is_none() && is_hash && name.text() == text).then_some(name)

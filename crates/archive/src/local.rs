@@ -137,7 +137,8 @@ impl LocalArchive {
         if commit.is_given_up || !self.state.read().files.get(&new.partition).is_some_and(has_all) {
             return Ok(Written::default());
         }
-        let (checkpoint, mut written) = (Checkpoint { epoch: commit.epoch + 1, ..commit.checkpoint() }, Vec::new());
+        let checkpoint = Checkpoint { epoch: commit.epoch + 1, ..commit.checkpoint() };
+        let mut written = Vec::new();
         let done = self.write(new, checkpoint.epoch, &mut written);
         self.commit(&mut commit, done, checkpoint, written, old)
     }
@@ -174,7 +175,8 @@ impl LocalArchive {
                 }
             }
             while let Some(picked) = compact::pick(&mut files, size).filter(|_| goes_on()) {
-                let (mut old, mut loaded) = (Vec::new(), Vec::new());
+                let mut old = Vec::new();
+                let mut loaded = Vec::new();
                 for file in picked {
                     // Without encryption, a flipped bit would otherwise pass into a new file with a valid hash.
                     if let Some(bytes) = self.skip_broken(file.verified())? {

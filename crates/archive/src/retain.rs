@@ -100,7 +100,8 @@ fn plan(archive: &Archive, policy: &Policy, now_ms: u64) -> Plan {
     let mut usages: BTreeMap<Arc<str>, TenantUsage> = BTreeMap::new();
     for (partition, files) in &archive.state.read().files {
         let partition_bytes: u64 = files.iter().map(|file| file.size_bytes).sum();
-        let (day, tenant) = (partition.hour / 24, Arc::clone(&partition.tenant));
+        let day = partition.hour / 24;
+        let tenant = Arc::clone(&partition.tenant);
         let is_held = policy.is_held(partition, files);
         if policy.is_expired(partition, now_ms) && !is_held {
             leaving.entry((day, tenant)).or_insert((Why::Expired, Vec::new())).1.push(partition.clone());
@@ -141,7 +142,8 @@ impl Archive {
         let state = self.state.read();
         let removed = |((day, tenant), (why, partitions)): ((u64, Arc<str>), (Why, Vec<Partition>))| {
             let files = Vec::from_iter(partitions.iter().filter_map(|one| state.files.get(one)).flatten().cloned());
-            let (rows, size_bytes) = (files.iter().map(|file| file.name.rows).sum(), sum_of(&files));
+            let rows = files.iter().map(|file| file.name.rows).sum();
+            let size_bytes = sum_of(&files);
             Removed { tenant, day: day_text(day), why, rows, size_bytes, files }
         };
         plan.into_iter().map(removed).collect()
@@ -199,7 +201,8 @@ mod tests {
             archive.take("events/eu", sequence, Some(entry(tenant, sequence, 1_000, "{}")), 0);
         }
         archive.roll().unwrap();
-        let (all_bytes, unheld_bytes) = (archive.size_bytes(), archive.files()[1].size_bytes);
+        let all_bytes = archive.size_bytes();
+        let unheld_bytes = archive.files()[1].size_bytes;
         let holds = vec![Hold { tenant: "acme".into(), span: Span::ALL }];
         let policy = Policy { days: 1, holds, size_bytes_max: unheld_bytes, ..Policy::default() };
         let limits = [500_000, 200_000, 199_999, 0].map(|free| archive.limit_on_disk(&policy, free, 1_000_000));

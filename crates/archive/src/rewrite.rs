@@ -9,7 +9,8 @@ use std::sync::Arc;
 impl LocalArchive {
     /// Returns the unencrypted files of an encrypted archive, except broken ones.
     pub fn plain_files(&self) -> Vec<Arc<FileEntry>> {
-        let (mut files, broken) = (self.files(), self.broken());
+        let mut files = self.files();
+        let broken = self.broken();
         let is_plain = |file: &FileEntry| matches!(file.key(), Ok(None)) && !broken.contains_key(&file.path);
         files.retain(|file| self.files.key().is_some() && is_plain(file));
         files

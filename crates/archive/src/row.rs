@@ -35,7 +35,8 @@ pub const AHEAD_MAX_MS: u64 = 60_000;
 impl Entry {
     /// Returns the time of the event, or that of its receipt if the event's clock is too far ahead.
     pub fn time_ms(&self) -> u64 {
-        let (time_ms, received_ms) = (self.event.time_ms, self.event.received_ms);
+        let time_ms = self.event.time_ms;
+        let received_ms = self.event.received_ms;
         if time_ms > received_ms.saturating_add(AHEAD_MAX_MS) { received_ms } else { time_ms }
     }
     /// Returns the key that files are sorted by. It is a total order for events with positions.
@@ -137,7 +138,8 @@ impl Row {
     /// belongs to the tenant that it names, if that one `exists`. A row that `is_short` leaves `fields` to [`completed`].
     pub(crate) fn of_audit(raw: &RawEvent, exists: impl Fn(&str) -> bool, is_short: bool) -> Option<Self> {
         let event = audit::parse(&raw.bytes).ok()?;
-        let (fields, mut json) = (AuditFields::of(&event), Vec::new());
+        let fields = AuditFields::of(&event);
+        let mut json = Vec::new();
         // The column `raw` may spell other characters differently.
         if !is_short || !raw.bytes.is_ascii() {
             fields.write_json(&mut json);
@@ -199,11 +201,13 @@ pub(crate) fn completed(batch: RecordBatch) -> Result<RecordBatch, ArrowError> {
     let (Ok(at), Some(raw)) = (batch.schema().index_of("fields"), batch.column_by_name("raw")) else {
         return Ok(batch);
     };
-    let (stored, raw) = (batch.column(at).as_string::<i32>(), raw.as_string::<i32>());
+    let stored = batch.column(at).as_string::<i32>();
+    let raw = raw.as_string::<i32>();
     if stored.iter().all(|fields| fields != Some("")) {
         return Ok(batch);
     }
-    let (mut whole, mut json) = (StringBuilder::new(), Vec::new());
+    let mut whole = StringBuilder::new();
+    let mut json = Vec::new();
     for (stored, raw) in stored.iter().flatten().zip(raw.iter().flatten()) {
         stored.as_bytes().clone_into(&mut json);
         if stored.is_empty() {
@@ -301,7 +305,8 @@ pub(crate) fn columns(rows: impl Iterator<Item = impl Borrow<Row>>) -> RecordBat
     let count = rows.size_hint().0;
     let [mut time, mut received] =
         [(); 2].map(|()| TimestampMillisecondBuilder::with_capacity(count).with_timezone("UTC"));
-    let (mut sequence, mut rest) = (Int64Builder::with_capacity(count), Builders::new(count));
+    let mut sequence = Int64Builder::with_capacity(count);
+    let mut rest = Builders::new(count);
     for row in rows {
         let row = row.borrow();
         time.append_value(to_i64(row.time_ms));
@@ -354,9 +359,12 @@ pub fn raw_events(batch: &RecordBatch) -> Option<Vec<ArchivedEvent>> {
     let time = column("time")?.as_primitive_opt::<TimestampMillisecondType>()?;
     let received = column("received")?.as_primitive_opt::<TimestampMillisecondType>()?;
     let sequence = column("sequence")?.as_primitive_opt::<Int64Type>()?;
-    let (stream, source) = (column("stream")?.as_string_opt::<i32>()?, column("source")?.as_string_opt::<i32>()?);
-    let (raw, tenant) = (column("raw")?.as_string_opt::<i32>()?, column("tenant")?.as_string_opt::<i32>()?);
-    let (host, fields) = (column("host")?.as_string_opt::<i32>()?, column("fields")?.as_string_opt::<i32>()?);
+    let stream = column("stream")?.as_string_opt::<i32>()?;
+    let source = column("source")?.as_string_opt::<i32>()?;
+    let raw = column("raw")?.as_string_opt::<i32>()?;
+    let tenant = column("tenant")?.as_string_opt::<i32>()?;
+    let host = column("host")?.as_string_opt::<i32>()?;
+    let fields = column("fields")?.as_string_opt::<i32>()?;
     let mut names: Vec<Arc<str>> = Vec::new();
     let mut intern = |name: &str| match names.iter().find(|known| known.as_ref() == name) {
         Some(known) => Arc::clone(known),

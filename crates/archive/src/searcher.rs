@@ -348,7 +348,8 @@ mod tests {
         archive.take("events/eu", 0, Some(entry("acme", 0, 1_795_467_600_000, r#"{"a":1}"#)), 0);
         archive.roll().unwrap();
         let open = [entry("acme", 1, 1_795_467_600_000, r#"{"a":2}"#)];
-        let (files, batches) = (archive.files(), vec![batch(open.iter())]);
+        let files = archive.files();
+        let batches = vec![batch(open.iter())];
         let mut bytes = Vec::new();
         write_batches(&mut bytes, &batches).unwrap();
         let question = Question {

@@ -91,7 +91,9 @@ impl Takeover {
     /// Compares some local files with the noted ones, and returns the events that those lack. The files that had them
     /// are compared again by the next step.
     pub fn step(&mut self) -> Result<Vec<NewFile>, ArchiveError> {
-        let (mut lacking, mut size_bytes, end) = (Vec::new(), 0, self.local.files.len());
+        let mut lacking = Vec::new();
+        let mut size_bytes = 0;
+        let end = self.local.files.len();
         for index in (end.saturating_sub(STEP_FILES)..end).rev() {
             let file = Arc::clone(&self.local.files[index]);
             match self.lacking(&file) {
@@ -113,7 +115,9 @@ impl Takeover {
     }
 
     fn lacking(&self, file: &FileEntry) -> Result<Option<NewFile>, ArchiveError> {
-        let (bytes, partition, stray) = (file.verified()?, file.partition.clone(), file.name.stray);
+        let bytes = file.verified()?;
+        let partition = file.partition.clone();
+        let stray = file.name.stray;
         let opened = Opened::open(&file.loaded(bytes.clone()))?;
         let mask = |batch: &RecordBatch| BooleanArray::from_iter(positions(batch).map(|at| !self.shared.contains(at)));
         let rows = opened.all(&position_columns())?.iter().map(|batch| mask(batch).true_count() as u64).sum();
@@ -167,7 +171,8 @@ mod tests {
             let done = take_over(local, &mut region);
             assert_eq!((done.verified, done.broken, done.local.checkpoint.complete_since_ms), expected);
         }
-        let (audit, progress) = (Tenants::All.into(), Progress::default());
+        let audit = Tenants::All.into();
+        let progress = Progress::default();
         let found = Merge::new(Snapshot { files: region, open: Vec::new() }, Span::ALL, &audit, &progress);
         assert_eq!(Vec::from_iter(found.map(|event| event.order().2)), [0, 1, 2, 3, 4, 5_000, 5_001]);
     }

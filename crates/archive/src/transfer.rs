@@ -49,7 +49,8 @@ impl Export {
                 }
                 read => read.map_err(io::Error::other)?,
             };
-            let (tenant, hour) = (file.partition.tenant.to_string(), file.partition.hour);
+            let tenant = file.partition.tenant.to_string();
+            let hour = file.partition.hour;
             send(&serde_json::to_vec(&Frame::File { tenant, hour, stray: file.name.stray, rows: file.name.rows })?)?;
             bytes.chunks(CHUNK_BYTES).try_for_each(|part| send(&[&[DATA_TAG], part].concat()))?;
         }
@@ -79,7 +80,8 @@ impl Import {
             self.bytes.extend_from_slice(bytes);
             return Ok(false);
         }
-        let (archive, bytes) = (&self.archive, std::mem::take(&mut self.bytes).into());
+        let archive = &self.archive;
+        let bytes = std::mem::take(&mut self.bytes).into();
         let mut commit = archive.commit.lock();
         if commit.epoch > 0 {
             return Err(io::Error::other("the archive has events of its own"));
@@ -97,8 +99,8 @@ impl Import {
                 Err(io::Error::new(io::ErrorKind::InvalidData, "a file of the archive has no tenant"))
             }
             Frame::End { next, complete_since_ms } => {
-                let (checkpoint, written) =
-                    (Checkpoint { epoch: 1, next, complete_since_ms }, self.written.split_off(0));
+                let checkpoint = Checkpoint { epoch: 1, next, complete_since_ms };
+                let written = self.written.split_off(0);
                 archive.commit(&mut commit, Ok(()), checkpoint, written, &[]).map(|_| true).map_err(io::Error::other)
             }
         }

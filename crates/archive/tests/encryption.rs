@@ -114,7 +114,8 @@ fn an_entry_that_is_stored_once_is_read_with_its_fields() {
         let folder = tempfile::tempdir().unwrap();
         let archive = LocalArchive::open(folder.path()).unwrap();
         let entry = common::leaf("acme", 0);
-        let (position, bytes) = (entry.event.position.clone(), entry.event.raw.clone());
+        let position = entry.event.position.clone();
+        let bytes = entry.event.raw.clone();
         let raw = events::RawEvent { source: entry.source, received_ms: NOW_MS, position, bytes };
         match is_short {
             true => archive.take_audit("audit/eu-0", 0, &raw, |_| true, NOW_MS),

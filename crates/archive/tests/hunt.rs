@@ -105,7 +105,8 @@ fn options() -> Options {
 /// Returns the alerts of live detection that were not superseded, with the times of their last events.
 fn live(arrived: &[(u64, RawEvent)]) -> BTreeMap<AlertId, u64> {
     let mut detector = Detector::new(rules(), options());
-    let (mut effects, mut current) = (Vec::new(), BTreeMap::new());
+    let mut effects = Vec::new();
+    let mut current = BTreeMap::new();
     let mut step = |now_ms, input, current: &mut BTreeMap<AlertId, u64>| {
         detector.step(now_ms, input, &mut effects);
         for effect in effects.drain(..) {

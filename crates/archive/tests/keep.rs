@@ -137,7 +137,8 @@ fn an_event_that_is_read_twice_is_kept_once() {
 
 #[test]
 fn the_same_events_give_the_same_bytes() {
-    let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let one = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
     let names =
         |folder: &Path| -> Vec<_> { filled(folder, 500).files().iter().map(|file| file.name.clone()).collect() };
     assert_eq!(names(one.path()), names(other.path()));
@@ -213,7 +214,8 @@ fn a_flood_costs_nobody_elses_days() {
         // The content cannot be compressed.
         let words = (number * 16..number * 16 + 16).map(|word| word.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         entry.event.raw = words.map(|word| format!("{word:016x}")).collect::<String>().into();
-        (entry.event.time_ms, entry.event.received_ms) = (NOW_MS + 9 * DAY_MS, NOW_MS + 9 * DAY_MS);
+        entry.event.time_ms = NOW_MS + 9 * DAY_MS;
+        entry.event.received_ms = NOW_MS + 9 * DAY_MS;
         archive.take("events/eu", number, Some(entry), NOW_MS);
     }
     archive.roll().unwrap();
@@ -232,7 +234,8 @@ fn a_hold_covers_events_that_came_long_after_they_happened() {
     let received_ms = NOW_MS + 60 * DAY_MS;
     for (number, time_ms) in [NOW_MS, received_ms].into_iter().enumerate() {
         let mut entry = event(["acme", "globex"][number], number as u64);
-        (entry.event.time_ms, entry.event.received_ms) = (time_ms, received_ms);
+        entry.event.time_ms = time_ms;
+        entry.event.received_ms = received_ms;
         archive.take("events/eu", number as u64, Some(entry), NOW_MS);
     }
     archive.roll().unwrap();
@@ -252,7 +255,8 @@ fn a_hold_covers_events_that_came_long_after_they_happened() {
 fn a_commit_that_failed_and_then_did_not_keeps_its_files() {
     let folder = tempfile::tempdir().unwrap();
     let archive = filled(folder.path(), 10);
-    let (commit, aside) = (folder.path().join("commit.json"), folder.path().join("aside"));
+    let commit = folder.path().join("commit.json");
+    let aside = folder.path().join("aside");
     for (number, end) in (0..).zip([20, 30, 40]) {
         feed(&archive, end);
         // A folder in place of `commit.json` makes the commit fail after its files are written.

@@ -40,7 +40,8 @@ fn main() -> anyhow::Result<()> {
         }
     }
     for tile in Tile::all(size) {
-        let (first, end) = (tile.first(), tile.first() + u64::from(tile.width()));
+        let first = tile.first();
+        let end = tile.first() + u64::from(tile.width());
         let bytes = match tile.kind() {
             Kind::Entries => encode_entries(&entries[first as usize..end as usize])?,
             Kind::Hashes { level } => {

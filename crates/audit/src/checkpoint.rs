@@ -90,7 +90,9 @@ impl Checkpoint {
 
     fn parse(text: &str) -> Option<Self> {
         let mut lines = text.strip_suffix('\n')?.split('\n');
-        let (origin, size, root) = (lines.next()?, lines.next()?, lines.next()?);
+        let origin = lines.next()?;
+        let size = lines.next()?;
+        let root = lines.next()?;
         let extensions: Vec<_> = lines.map(str::to_owned).collect();
         let checkpoint =
             Self { origin: origin.to_owned(), size: size.parse().ok()?, root: Hash::from_base64(root)?, extensions };

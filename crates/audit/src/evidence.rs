@@ -213,7 +213,8 @@ mod tests {
         let content = content.unwrap();
         let mut entry = AuditEvent::new(5, "eu", "eu-1", 0, Action::AuditEvidence, Outcome::Success);
         entry.fields = vec![commitment(&content)];
-        let (leaf, sibling) = (String::from_utf8(entry.encode()).unwrap(), leaf_hash(b"first"));
+        let leaf = String::from_utf8(entry.encode()).unwrap();
+        let sibling = leaf_hash(b"first");
         let checkpoint = Checkpoint::new(ORIGIN, 2, node_hash(&sibling, &leaf_hash(leaf.as_bytes())));
         let note = checkpoint.sign(&NoteSigner::new(ORIGIN, secret(1)).unwrap()).unwrap();
         let note = if is_countersigned { cosign(note, &key("us", 2), &secret(2), 9) } else { note };
@@ -223,7 +224,8 @@ mod tests {
 
     #[test]
     fn each_fault_is_named() {
-        let (keys, us) = ([key("eu", 1), key("us", 2)], || "holdfast/c/us".to_owned());
+        let keys = [key("eu", 1), key("us", 2)];
+        let us = || "holdfast/c/us".to_owned();
         let verdict = verify(&file(true), &keys);
         assert_eq!((verdict.faults, verdict.countersigned), (vec![], BTreeMap::from([(us(), 9)])));
         let changed = |old: &str, new: &str| {
@@ -242,7 +244,8 @@ mod tests {
 
     #[test]
     fn no_byte_can_be_changed() {
-        let (keys, sound) = ([key("eu", 1), key("us", 2)], file(true));
+        let keys = [key("eu", 1), key("us", 2)];
+        let sound = file(true);
         for at in 0..sound.len() {
             let mut changed = sound.clone();
             changed[at] ^= 1;

@@ -29,7 +29,8 @@ pub use tile::Tile;
 /// Returns the SHA-256 of a stream, such as a program or a document that is evidence.
 pub fn sha256_of(mut stream: impl std::io::Read) -> std::io::Result<[u8; 32]> {
     use sha2::Digest as _;
-    let (mut hash, mut buffer) = (sha2::Sha256::new(), vec![0; 64 * 1024]);
+    let mut hash = sha2::Sha256::new();
+    let mut buffer = vec![0; 64 * 1024];
     loop {
         match stream.read(&mut buffer)? {
             0 => return Ok(hash.finalize().into()),

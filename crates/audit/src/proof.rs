@@ -47,7 +47,8 @@ pub fn inclusion<E>(
     if index >= size {
         return Err(ProofError::OutOfRange);
     }
-    let (mut low, mut high) = (0, size);
+    let mut low = 0;
+    let mut high = size;
     let mut path = Vec::new();
     while high - low > 1 {
         let middle = low + split(high - low);
@@ -77,7 +78,8 @@ pub fn consistency<E>(
     if earlier == 0 || earlier == size {
         return Ok(path);
     }
-    let (mut low, mut high) = (0, size);
+    let mut low = 0;
+    let mut high = size;
     // The verifier has the earlier root, so a subtree that equals the whole earlier tree is left out.
     let mut is_whole_earlier_tree = true;
     while earlier != high {
@@ -109,7 +111,8 @@ pub fn verify_inclusion(leaf: &Hash, index: u64, size: u64, proof: &[Hash], root
     if index >= size || proof.len() > PROOF_HASHES_MAX {
         return Err(Unproven);
     }
-    let (mut node, mut last) = (index, size - 1);
+    let mut node = index;
+    let mut last = size - 1;
     let mut hash = *leaf;
     for sibling in proof {
         if last == 0 {
@@ -152,12 +155,14 @@ pub fn verify_consistency(
     let mut rest = proof.iter();
     // Starts at the largest complete subtree that ends the earlier tree. The proof omits it if it is the whole tree.
     let first = if earlier.is_power_of_two() { earlier_root } else { rest.next().ok_or(Unproven)? };
-    let (mut node, mut last) = (earlier - 1, size - 1);
+    let mut node = earlier - 1;
+    let mut last = size - 1;
     while node & 1 == 1 {
         node >>= 1;
         last >>= 1;
     }
-    let (mut before, mut after) = (*first, *first);
+    let mut before = *first;
+    let mut after = *first;
     for sibling in rest {
         if last == 0 {
             return Err(Unproven);
@@ -193,7 +198,8 @@ fn subtree<E>(low: u64, high: u64, read: &mut impl FnMut(Span) -> Result<Vec<Has
     }
     // Only every eighth (`HEIGHT`) level is stored, so the root is folded from the nearest stored level at or below it.
     let height = count.trailing_zeros();
-    let (level, inside) = ((height / u32::from(HEIGHT)) as u8, height % u32::from(HEIGHT));
+    let level = (height / u32::from(HEIGHT)) as u8;
+    let inside = height % u32::from(HEIGHT);
     let span = Span { level, first: (low >> height) << inside, count: 1 << inside };
     let hashes = read(span).map_err(ProofError::Read)?;
     if hashes.len() == usize::from(span.count) { Ok(fold(&hashes)) } else { Err(ProofError::Missing(span)) }
@@ -286,7 +292,8 @@ mod tests {
         #[test]
         fn every_mutation_of_a_proof_fails(size in 2_u64..700, at in any::<u64>(), bit in any::<usize>()) {
             let (frontier, stored) = grown(size);
-            let (all, index) = (leaves(size), at % size);
+            let all = leaves(size);
+            let index = at % size;
             let root = frontier.root();
             let proof = inclusion(index, size, reader(&stored)).unwrap();
             let leaf = &all[index as usize];

@@ -230,7 +230,8 @@ impl<S: Source> Verifier<'_, S> {
     fn finish(mut self) -> Result<Report, S::Error> {
         self.compare_upper(|hashes| !hashes.is_empty())?;
         let root = self.report.checkpoint.root;
-        let (tiles_prove, entries_prove) = (self.of_tiles.proves(&root), self.of_entries.proves(&root));
+        let tiles_prove = self.of_tiles.proves(&root);
+        let entries_prove = self.of_entries.proves(&root);
         let trusted = if entries_prove { &mut self.of_entries } else { &mut self.of_tiles };
         std::mem::take(&mut trusted.findings).into_iter().for_each(|finding| self.report.add(finding));
         if !tiles_prove && !entries_prove {

@@ -43,7 +43,8 @@ impl Log {
     }
 
     fn bytes(&self, tile: Tile) -> Vec<u8> {
-        let (first, width) = (tile.first(), u64::from(tile.width()));
+        let first = tile.first();
+        let width = u64::from(tile.width());
         match tile.kind() {
             Kind::Entries => encode_entries(&self.entries[first as usize..(first + width) as usize]).unwrap(),
             Kind::Hashes { level } => {
@@ -136,7 +137,8 @@ fn tlog_tiles_accepts_our_consistency_proofs_and_rejects_a_rewritten_history() {
     for size in sizes {
         for earlier in sizes.into_iter().filter(|earlier| *earlier < size) {
             let proof = all_theirs(&proof::consistency(earlier, size, |span| log.read(span)).unwrap());
-            let (root, before) = (theirs(&log.roots[size as usize]), theirs(&log.roots[earlier as usize]));
+            let root = theirs(&log.roots[size as usize]);
+            let before = theirs(&log.roots[earlier as usize]);
             tlog_tiles::check_tree(&proof, size, root, earlier, before).unwrap();
             let rewritten = tlog_tiles::record_hash(b"rewritten");
             assert!(tlog_tiles::check_tree(&proof, size, root, earlier, rewritten).is_err());

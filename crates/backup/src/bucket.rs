@@ -46,8 +46,8 @@ impl BucketStore {
         let refused = |error: object_store::Error| invalid(error.to_string());
         let prefix = Path::parse(prefix).map_err(|error| invalid(error.to_string()))?.to_string();
         let builder = access.builder(bucket).map_err(invalid)?;
-        let (checked, options) =
-            (builder.clone().with_checksum_algorithm(Checksum::SHA256), access.options().map_err(invalid)?);
+        let checked = builder.clone().with_checksum_algorithm(Checksum::SHA256);
+        let options = access.options().map_err(invalid)?;
         let headers = HeaderMap::from_iter([(HeaderName::from_static(ALGORITHM), HeaderValue::from_static("SHA256"))]);
         let single_part = checked.clone().with_client_options(options.clone().with_default_headers(headers));
         Ok(Self(Arc::new(Shared {

@@ -44,7 +44,8 @@ impl Catalog {
 
     /// Reads a manifest and verifies its signature, by the region's key or one that it has replaced since.
     pub fn manifest(&self, number: u64) -> Result<Manifest, ManifestError> {
-        let (name, mut signer) = (self.name(number), self.signer);
+        let name = self.name(number);
+        let mut signer = self.signer;
         for _ in 0..SIGNERS_MAX {
             match Manifest::read(&*self.store, &name, &signer) {
                 Err(ManifestError::NotSigned(_)) => {}
@@ -70,7 +71,8 @@ impl Catalog {
 
     /// Lists from the backup `from` on. Returns the first page's lowest and highest number, and whether more follow.
     fn page(&self, list: List, from: u64) -> io::Result<Option<(u64, u64, bool)>> {
-        let (folder, mut after) = (self.folder(), self.prefix(from));
+        let folder = self.folder();
+        let mut after = self.prefix(from);
         let number = |name: &String| {
             let number = name.strip_suffix(ENDING)?.rsplit('/').next()?.parse().ok()?;
             (self.name(number) == *name).then_some(number)
@@ -100,7 +102,8 @@ impl Catalog {
     fn search(&self, list: List, from: u64) -> io::Result<Option<RangeInclusive<u64>>> {
         let Some((first, mut last, mut has_more)) = self.page(list, from)? else { return Ok(None) };
         // Exponential search, then bisection: `last` exists, and no backup from `beyond` on does.
-        let (mut step, mut beyond) = (STEP, u64::MAX);
+        let mut step = STEP;
+        let mut beyond = u64::MAX;
         while has_more && last + 1 < beyond {
             let probe = (last + step).min(last.midpoint(beyond));
             match self.page(list, probe)? {
@@ -121,7 +124,8 @@ impl Catalog {
     /// Returns the last readable backup of each chain, the newest first.
     pub(crate) fn chain_ends(&self) -> Result<Vec<Manifest>, ManifestError> {
         let Some(numbers) = self.numbers(0)? else { return Ok(Vec::new()) };
-        let (mut ends, mut end) = (Vec::new(), *numbers.end());
+        let mut ends = Vec::new();
+        let mut end = *numbers.end();
         while let Some(last) = self.last_readable(*numbers.start()..=end)? {
             end = last.full.saturating_sub(1);
             ends.push(last);
@@ -136,7 +140,9 @@ impl Catalog {
         numbers: &RangeInclusive<u64>,
         at_ms: u64,
     ) -> Result<Option<Manifest>, ManifestError> {
-        let (mut from, mut to, mut before) = (*numbers.start(), *numbers.end() + 1, None);
+        let mut from = *numbers.start();
+        let mut to = *numbers.end() + 1;
+        let mut before = None;
         while from < to {
             let middle = from.midpoint(to);
             match self.last_readable(from..=middle)? {
@@ -172,7 +178,8 @@ pub(crate) mod tests {
 
     /// Stores chains of backups with these times.
     pub(crate) fn dated(folder: &std::path::Path, chains: &[&[u64]]) -> Catalog {
-        let (catalog, mut previous) = (catalog(Arc::new(Folder::open(folder).unwrap())), None);
+        let catalog = catalog(Arc::new(Folder::open(folder).unwrap()));
+        let mut previous = None;
         let backups = chains.iter().flat_map(|chain| (0..).zip(*chain).map(|(index, ms)| (index, chain[0], *ms)));
         for (number, (index, full_ms, moment_ms)) in (1..).zip(backups) {
             let manifest = Manifest {

@@ -90,7 +90,8 @@ impl Chain {
         if at_ms == moment_ms || changed_ms <= at_ms.saturating_add(PRECISION_MS) {
             return Ok(());
         }
-        let (from, to) = (time(moment_ms), time(restorable_ms));
+        let from = time(moment_ms);
+        let to = time(restorable_ms);
         Err(ManifestError::Nothing(format!(
             "the full backup {number} was being taken then: choose a moment before {from}, or from {to} on"
         )))
@@ -206,14 +207,21 @@ impl Catalog {
     }
 
     fn chain_from(&self, base: u64, last: Manifest) -> Result<Chain, Broken> {
-        let (mut moved, mut bridged, mut copied, mut taken_ms) = (BTreeMap::new(), Vec::new(), BTreeSet::new(), 0);
-        let (mut links, mut archive, mut before) = (Vec::new(), None, None::<Manifest>);
+        let mut moved = BTreeMap::new();
+        let mut bridged = Vec::new();
+        let mut copied = BTreeSet::new();
+        let mut taken_ms = 0;
+        let mut links = Vec::new();
+        let mut archive = None;
+        let mut before = None::<Manifest>;
         for (number, manifest) in self.manifests(base..=last.number) {
             let manifest = manifest.map_err(|cause| self.broken(number, cause))?;
             // Each manifest names the digest of the one before, so that no backup of another history gets in between.
             match &before {
                 None => {
-                    (archive, moved, taken_ms) = (manifest.archive.clone(), manifest.moved.clone(), manifest.taken_ms);
+                    archive = manifest.archive.clone();
+                    moved = manifest.moved.clone();
+                    taken_ms = manifest.taken_ms;
                 }
                 Some(before) if manifest.previous == Some(before.digest()) => {}
                 Some(_) => return Err(self.broken(number, ManifestError::Gap(self.name(number)))),
@@ -348,7 +356,8 @@ mod tests {
             for (number, moment_ms, taken_ms) in [(2, 2_000, 5_000), (3, 9_000, 0)] {
                 let last = catalog.manifest(number - 1).unwrap();
                 let mut next = Manifest { number, full: 2, moment_ms, taken_ms, previous: Some(last.digest()), ..last };
-                (next.continues, next.bridges) = (continues || number == 3, continues && number == 2);
+                next.continues = continues || number == 3;
+                next.bridges = continues && number == 2;
                 // Tenant 7 arrives, and tenant 8 leaves.
                 let states: [&[&str]; 2] =
                     if number == 2 { [&["whole", ""], &["", "gone"]] } else { [&["whole"], &["gone"]] };
@@ -412,7 +421,8 @@ mod tests {
             cause(&Catalog { signer: key(2).verifying_key(), ..catalog.clone() }),
             ManifestError::NotSigned(_)
         ));
-        let (second, path) = (catalog.manifest(2).unwrap(), |number| folder.path().join(catalog.name(number)));
+        let second = catalog.manifest(2).unwrap();
+        let path = |number| folder.path().join(catalog.name(number));
         assert_eq!(second.store(&*catalog.store, &key(1)).unwrap_err().kind(), std::io::ErrorKind::AlreadyExists);
         std::fs::copy(path(2), path(5)).unwrap();
         assert!(matches!(cause(&catalog), ManifestError::Malformed(_)), "a copy under another name");

@@ -187,7 +187,8 @@ pub(crate) mod tests {
     #[test]
     #[allow(deprecated, reason = "this is the kind that backups have")]
     fn a_handover_opens_the_files_that_the_zone_has_opened_and_no_others() {
-        let (zone, node) = (Identities::parse(IDENTITY).unwrap(), age::x25519::Identity::generate());
+        let zone = Identities::parse(IDENTITY).unwrap();
+        let node = age::x25519::Identity::generate();
         let for_node = Recipients::parse(&[node.to_public().to_string()]).unwrap();
         let node = Identities::parse(node.to_string().expose_secret()).unwrap();
         let [handed, kept] = ["handed", "kept"].map(|text| {

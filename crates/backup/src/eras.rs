@@ -17,7 +17,9 @@ impl Catalog {
     /// Returns the eras, the oldest first. It reads the ends of each chain.
     pub(crate) fn eras(&self) -> Result<Vec<Era>, ManifestError> {
         let Some(numbers) = self.numbers(0)? else { return Ok(Vec::new()) };
-        let (mut eras, start, mut end) = (Vec::<Era>::new(), *numbers.start(), *numbers.end());
+        let mut eras = Vec::<Era>::new();
+        let start = *numbers.start();
+        let mut end = *numbers.end();
         while let Some(last) = self.last_readable(start..=end)? {
             let from_ms = self.last_readable(last.full..=last.full)?.map_or(last.full_ms, |full| full.moment_ms);
             match eras.last_mut().filter(|later| last.moment_ms <= later.from_ms) {
@@ -38,7 +40,8 @@ impl Catalog {
     /// # Errors
     /// Is [`ManifestError::Misdated`] if the times of the backups do not tell. The time of a backup always does.
     pub(crate) fn numbers_at(&self, at_ms: u64) -> Result<Option<RangeInclusive<u64>>, ManifestError> {
-        let (eras, mut doubt) = (self.eras()?, None);
+        let eras = self.eras()?;
+        let mut doubt = None;
         let [_, .., newest] = &eras[..] else { return Ok(eras.first().map(|era| era.numbers.clone())) };
         let mut found = None;
         for (index, era) in eras.iter().enumerate().rev() {

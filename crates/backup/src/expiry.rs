@@ -24,7 +24,8 @@ struct Walk {
 impl Catalog {
     /// Returns the first backup that is needed to restore any time of the last days.
     pub fn first_kept(&self, now_ms: u64, keep_days: u32) -> Result<u64, ManifestError> {
-        let (eras, period_ms) = (self.eras()?, u64::from(keep_days) * DAY_MS);
+        let eras = self.eras()?;
+        let period_ms = u64::from(keep_days) * DAY_MS;
         let last_ms = eras.last().map_or(0, |era| era.until_ms);
         // Pauses count a little, or the backups of a region that seldom runs would stay for years.
         let believed_ms = now_ms.min(last_ms + PAUSE_MS).min(self.walk(&eras, PROBATION_MS, DAY_MS)?.paused_ms);
@@ -63,7 +64,9 @@ impl Catalog {
 
     /// Removes the backups before the one with the number `first`. Returns the number of their files.
     pub fn expire(&self, first: u64) -> Result<usize, ManifestError> {
-        let (end, mut count, mut after) = (self.prefix(first), 0, String::new());
+        let end = self.prefix(first);
+        let mut count = 0;
+        let mut after = String::new();
         loop {
             let page = self.store.list(&self.folder(), &after)?;
             let old = &page.names[..page.names.partition_point(|name| *name < end)];
@@ -71,7 +74,8 @@ impl Catalog {
             // Manifests go first, so that no backup is listed whose segments are gone.
             let (manifests, segments): (Vec<_>, Vec<_>) = old.iter().cloned().partition(|name| name.ends_with(ENDING));
             self.store.remove(&manifests).and_then(|()| self.store.remove(&segments))?;
-            (count, after) = (count + old.len(), last.clone());
+            count = count + old.len();
+            after = last.clone();
         }
     }
 }
@@ -84,7 +88,8 @@ mod tests {
     /// Returns the day on which the first kept backup was made. Each of these days has a chain of twelve backups.
     fn first_day(days: impl IntoIterator<Item = u64>, today: u64) -> u64 {
         let chain = |day| (0..12).map(|hours| day * DAY_MS + 2 * hours * HOUR_MS).collect();
-        let (folder, chains) = (tempfile::tempdir().unwrap(), Vec::<Vec<u64>>::from_iter(days.into_iter().map(chain)));
+        let folder = tempfile::tempdir().unwrap();
+        let chains = Vec::<Vec<u64>>::from_iter(days.into_iter().map(chain));
         let catalog = dated(folder.path(), &Vec::from_iter(chains.iter().map(Vec::as_slice)));
         let first = catalog.first_kept(today * DAY_MS + 23 * HOUR_MS, 3).unwrap();
         catalog.manifest(first).unwrap().moment_ms / DAY_MS

@@ -266,8 +266,8 @@ mod tests {
     fn rows_come_back_in_order_and_a_swapped_or_damaged_file_is_noticed() {
         let folder = tempfile::tempdir().unwrap();
         let store = Folder::open(folder.path()).unwrap();
-        let (other, check) =
-            (write(&store, "other.age", 1), |segment: &Segment| check(&store, &[segment]).next().unwrap());
+        let other = write(&store, "other.age", 1);
+        let check = |segment: &Segment| check(&store, &[segment]).next().unwrap();
         for (file, count) in [("small.age", 20), ("large.age", 40_000)] {
             let segment = write(&store, file, count);
             assert_eq!(segment.size_bytes > SMALL_BYTES, file == "large.age");

@@ -206,7 +206,9 @@ mod tests {
             upload.write_all(text.as_bytes()).unwrap();
             upload
         };
-        let (one, two, cut) = (begin("one"), begin("two"), begin("cut off"));
+        let one = begin("one");
+        let two = begin("two");
+        let cut = begin("cut off");
         assert!(store.open("c/eu/1", None).is_err());
         one.commit().unwrap();
         drop(cut);

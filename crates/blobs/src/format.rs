@@ -90,7 +90,8 @@ impl Sealer {
         let start = self.frame.len() - self.open_bytes;
         let tag = self.key.seal(self.number, is_last, &mut self.frame[start..]);
         self.frame.extend_from_slice(&tag);
-        (self.open_bytes, self.number) = (0, self.number + 1);
+        self.open_bytes = 0;
+        self.number = self.number + 1;
     }
 }
 
@@ -99,7 +100,8 @@ mod tests {
     use super::*;
 
     fn sealed(secret: &Secret, plaintext: &[u8], step: usize) -> Vec<u8> {
-        let (mut sealer, mut file) = (Sealer::new(secret), Vec::new());
+        let mut sealer = Sealer::new(secret);
+        let mut file = Vec::new();
         for mut piece in plaintext.chunks(step) {
             while let Some(frame) = sealer.push(&mut piece) {
                 file.extend(frame);

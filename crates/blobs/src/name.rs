@@ -65,7 +65,8 @@ impl BlobName {
     pub fn parse(text: &str) -> Option<Self> {
         let (id, rest) = text.split_once('-')?;
         let (tenant, bucket) = rest.split_once('-')?;
-        let (tenant, bucket) = (TenantId::new(tenant.parse().ok()?), TableId::new(bucket.parse().ok()?));
+        let tenant = TenantId::new(tenant.parse().ok()?);
+        let bucket = TableId::new(bucket.parse().ok()?);
         Some(Self { id: Id::parse(id)?, tenant, bucket }).filter(|name| name.to_string() == text)
     }
 }

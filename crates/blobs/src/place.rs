@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn nodes_share_the_slots_and_a_draining_one_gives_up_only_its_own() {
-        let (before, drained) = (region_of(5), NodeId::new(2));
+        let before = region_of(5);
+        let drained = NodeId::new(2);
         let mut after = before.clone();
         after.members.get_mut(&drained).unwrap().state = NodeState::Draining;
         for node in before.nodes_in(EU) {

@@ -174,12 +174,14 @@ impl Request {
         let AccessView { login, until_ms, .. } = client.read(&path).await?;
         let is_same = self.service_account.as_ref().is_none_or(|name| *name == login);
         anyhow::ensure!(is_same, "request {id} is for {login}: make a new one for another account");
-        let (keeps_end, wish) = (self.span_ms.is_none(), self.body(false, false));
+        let keeps_end = self.span_ms.is_none();
+        let wish = self.body(false, false);
         client.put(&path, &if keeps_end { AccessWish { until_ms, ..wish } } else { wish }).await
     }
 
     fn body(self, emergency: bool, draft: bool) -> AccessWish {
-        let (Self { group, purpose, reason, span_ms, service_account }, now_ms) = (self, now_ms());
+        let Self { group, purpose, reason, span_ms, service_account } = self;
+        let now_ms = now_ms();
         AccessWish {
             group,
             purpose,
@@ -232,7 +234,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         Command::Users(Users::Change { user, superior, attest, document, dated, until }) => {
             let mut changes = AccessPersonChanges { superior, ..Default::default() };
             for (name, file) in &document {
-                let (sha256, dated_ms) = (sha256(file.as_ref())?, dated.unwrap_or_default());
+                let sha256 = sha256(file.as_ref())?;
+                let dated_ms = dated.unwrap_or_default();
                 changes.documents.insert(name.clone(), AttestedDocument { sha256, dated_ms });
             }
             let texts = document.into_iter().chain(attest);

@@ -66,7 +66,8 @@ impl Describe {
 
 impl Apply {
     pub async fn run(self) -> Result<()> {
-        let (file, client) = (File::read(&self.file)?, &self.remote.connect().await?);
+        let file = File::read(&self.file)?;
+        let client = &self.remote.connect().await?;
         let Plan { steps, notes, is_new } = self.compare(client, &file).await?;
         let lines: Vec<&String> = steps.iter().flat_map(|step| &step.lines).collect();
         if self.plan || steps.is_empty() {

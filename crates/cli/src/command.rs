@@ -186,7 +186,8 @@ pub fn parse(line: Vec<OsString>) -> Result<clap::ArgMatches, clap::Error> {
     let parser = Command::command();
     let line = words::translate(&parser, released::translate(&parser, line))?;
     // clap has no headings for subcommands.
-    let (mut listing, bold) = (String::new(), *parser.get_styles().get_header());
+    let mut listing = String::new();
+    let bold = *parser.get_styles().get_header();
     listing += &format!("\n{bold}Start with:{bold:#}\n{}", words::FIRST);
     for command in parser.get_subcommands() {
         if let Some((_, heading)) = HEADINGS.iter().find(|(first, _)| *first == command.get_name()) {

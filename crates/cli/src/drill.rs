@@ -67,7 +67,8 @@ pub async fn run(options: &Options) -> Result<()> {
         return show(&admin, &status, &drills).await;
     }
     std::fs::create_dir_all(&options.out).with_context(|| options.out.display().to_string())?;
-    let (mut interrupt, mut unmet) = (Interrupt::listen()?, Vec::new());
+    let mut interrupt = Interrupt::listen()?;
+    let mut unmet = Vec::new();
     for (drill, asset) in drills.into_iter().zip(assets) {
         say(&format!("Drill {}", drill.name));
         let target = bia.asset_target(asset, drill.disruption);

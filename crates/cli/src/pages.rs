@@ -20,7 +20,9 @@ fn pages(folder: &Path, found: &mut Vec<PathBuf>) {
 
 /// Splits the beginning of a text into the words of one command. `$(…)` is part of a word.
 fn words(text: &str) -> Vec<String> {
-    let (mut words, mut quote, mut depth) = (vec![String::new()], None, 0);
+    let mut words = vec![String::new()];
+    let mut quote = None;
+    let mut depth = 0;
     for character in text.chars() {
         match (character, quote) {
             ('\'' | '"', None) => quote = Some(character),
@@ -41,7 +43,8 @@ fn words(text: &str) -> Vec<String> {
 
 /// Returns the commands of a page that the parser rejects. Inline code may omit arguments; fenced blocks may not.
 fn rejected(page: &str) -> Vec<String> {
-    let (mut found, mut is_block) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut is_block = false;
     for line in page.replace("\\\n", " ").lines() {
         is_block ^= line.trim_start().starts_with("```");
         let code: Vec<&str> = if is_block { vec![line] } else { line.split('`').skip(1).step_by(2).collect() };

@@ -127,7 +127,8 @@ fn take(words: &mut Vec<OsString>, flag: &str) -> Option<OsString> {
 
 /// Returns the indexes of the words that are neither flags nor their values.
 fn positionals(flags: &[&clap::Arg], words: &[OsString]) -> Vec<usize> {
-    let (mut found, mut index) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut index = 0;
     while let Some(word) = words.get(index).map(|word| word.to_string_lossy()) {
         if word == "--" {
             found.extend(index + 1..words.len());

@@ -76,7 +76,8 @@ impl Request {
         if let Some(fault) = &self.fault {
             return Err(Failure::NotSent { why: fault.clone(), is_untrusted: false });
         }
-        let (url, began) = (format!("{node}{}", self.path), tokio::time::Instant::now());
+        let url = format!("{node}{}", self.path);
+        let began = tokio::time::Instant::now();
         let left = || limit.saturating_sub(began.elapsed());
         let send = || {
             let request = http.request(self.method.clone(), &url).headers(self.headers.clone()).timeout(left());
@@ -89,7 +90,8 @@ impl Request {
             sent = send().await;
         }
         let answer = sent.map_err(|error| failure(&error))?;
-        let (status, headers) = (answer.status(), answer.headers().clone());
+        let status = answer.status();
+        let headers = answer.headers().clone();
         let body = answer.bytes().await.map_err(|error| Failure::Lost(innermost(&error).to_string()))?;
         Ok(Answer { status, headers, body })
     }

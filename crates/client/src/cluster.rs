@@ -79,7 +79,8 @@ impl Cluster {
     }
 
     fn with(connections: Connections, nodes: &str) -> Result<Self, Error> {
-        let (connections, nodes) = (Arc::new(connections), Arc::new(Nodes::new(addresses(nodes)?)));
+        let connections = Arc::new(connections);
+        let nodes = Arc::new(Nodes::new(addresses(nodes)?));
         Ok(Self {
             connections,
             nodes,
@@ -213,10 +214,12 @@ impl Cluster {
     /// Tries one node after the other, until one answers or the time is over.
     async fn deliver(&self, first: &mut Option<String>, request: &Request) -> Result<Answer, Error> {
         let until = Instant::now() + request.within.unwrap_or(self.within);
-        let (mut course, mut pause) = (Course::default(), PAUSE);
+        let mut course = Course::default();
+        let mut pause = PAUSE;
         let mut behind_since: Option<Instant> = None;
         loop {
-            let (mut is_distrusted, mut asked) = (true, Vec::new());
+            let mut is_distrusted = true;
+            let mut asked = Vec::new();
             let mut chosen = first.clone().and_then(|node| Some((self.nodes.region_of(&node)?, node)));
             // The order is read anew each time, because an answer may lead to other nodes.
             while let Some((region, node)) = chosen.take().or_else(|| self.nodes.next(&asked)) {

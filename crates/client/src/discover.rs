@@ -62,7 +62,8 @@ impl Connections {
         if !is_forbidden && (epoch == nodes.epoch() || answer.status == StatusCode::UNAUTHORIZED) {
             return false;
         }
-        let (request, http) = (Request::get("/v1/nodes").bearer(token), self.http());
+        let request = Request::get("/v1/nodes").bearer(token);
+        let http = self.http();
         let listed = request.attempt_within(&http, node, LIST_WITHIN).await.ok();
         let Some(list) = listed.and_then(|listed| listed.accepted().ok()?.json::<NodeList>().ok()) else {
             return false;

@@ -40,7 +40,8 @@ impl Names {
 
 impl Resolve for Names {
     fn resolve(&self, name: Name) -> Resolving {
-        let (look_up, name) = (self.0, name.as_str().to_owned());
+        let look_up = self.0;
+        let name = name.as_str().to_owned();
         let entry = KNOWN.lock().unwrap_or_else(PoisonError::into_inner).entry(name.clone()).or_default().clone();
         let mut changes = entry.subscribe();
         if entry.send_if_modified(|one| !std::mem::replace(&mut one.is_pending, true)) {
@@ -77,7 +78,8 @@ mod tests {
             TURN.wait();
             Ok(vec!["192.0.2.1:0".parse().unwrap()])
         });
-        let (name, url) = (|| "slow.test".parse().unwrap(), "https://slow.test".parse().unwrap());
+        let name = || "slow.test".parse().unwrap();
+        let url = "https://slow.test".parse().unwrap();
         drop(names.resolve(name()));
         let release = async { TURN.wait() };
         assert!(tokio::join!(biased; arrives_late(&url, FIRST_PATIENCE), release).0);

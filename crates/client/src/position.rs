@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn the_position_never_goes_back() {
-        let (steps, mut seen) = (std::fs::read("../api/tests/positions.json").unwrap(), String::new());
+        let steps = std::fs::read("../api/tests/positions.json").unwrap();
+        let mut seen = String::new();
         for step in serde_json::from_slice::<Vec<BTreeMap<String, String>>>(&steps).unwrap() {
             seen = advance(&seen, &step["token"]);
             assert_eq!(seen, step["seen"], "{}", step["case"]);

@@ -34,7 +34,8 @@ pub struct Request {
 impl Request {
     /// Creates a request for a path, such as `/v1/me`.
     pub fn new(method: Method, path: impl Into<String>) -> Self {
-        let (headers, body) = (HeaderMap::new(), Bytes::new());
+        let headers = HeaderMap::new();
+        let body = Bytes::new();
         Self { method, path: path.into(), headers, body, within: None, attempt: None, fault: None }
     }
 

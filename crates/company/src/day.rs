@@ -28,7 +28,8 @@ pub(crate) struct Day<'a> {
 impl Day<'_> {
     /// Returns the happenings of all tenants on a date, in any order.
     pub fn draw(seed: u64, seats: u64, calls: u64, date: u64) -> Vec<Happening> {
-        let (draw, callers) = (&mut Draw::new(seed, date), &callers());
+        let draw = &mut Draw::new(seed, date);
+        let callers = &callers();
         let mut all = deployments(draw, date);
         for customer in CUSTOMERS {
             let mut day = Day { draw, diary: Diary::of(customer), callers, seats, date };
@@ -71,7 +72,8 @@ impl Day<'_> {
         let surprised = if self.draw.one_in(3) { 8 } else { 0 };
         let is_weekend = weekday(self.date) >= 5;
         for seat in (0..self.seats).filter(|seat| !is_weekend || seat % 4 == 0) {
-            let (agent, start_s) = (Agent::on(seat, self.date), self.at(if seat % 3 == 2 { 13 } else { 7 }));
+            let agent = Agent::on(seat, self.date);
+            let start_s = self.at(if seat % 3 == 2 { 13 } else { 7 });
             let typos = if self.draw.one_in(20) { 1 + self.draw.below(3) } else { u64::from(seat < surprised) };
             self.diary.add(start_s - self.draw.below(4 * MINUTE_S), Act::Login { agent: agent.name.clone(), typos });
             for turn in 0..calls {
@@ -82,8 +84,10 @@ impl Day<'_> {
     }
 
     fn call(&mut self, start_s: u64, agent: &Agent) {
-        let (caller, queue) = (self.draw.pick(self.callers).clone(), *self.draw.pick(&QUEUES));
-        let (is_missed, talk_s) = (self.draw.one_in(9), 20 + self.draw.below(30) * self.draw.below(30));
+        let caller = self.draw.pick(self.callers).clone();
+        let queue = *self.draw.pick(&QUEUES);
+        let is_missed = self.draw.one_in(9);
+        let talk_s = 20 + self.draw.below(30) * self.draw.below(30);
         if is_missed {
             self.diary.dial(start_s + 5 * MINUTE_S, &agent.extension.to_string(), &caller.phones[0], talk_s);
         }
@@ -105,7 +109,8 @@ impl Day<'_> {
 
     /// Each weekday has its own trouble with half of the phones.
     fn mishaps(&mut self) {
-        let (midnight_s, weekday) = (self.at(0), weekday(self.date));
+        let midnight_s = self.at(0);
+        let weekday = weekday(self.date);
         for phone in 0..self.seats / 2 {
             let mut retry = |failed_s, succeeded_s, extension, address| {
                 self.diary.security(midnight_s + failed_s, "ChallengeResponseFailed", extension + phone, address);
@@ -149,7 +154,8 @@ impl Day<'_> {
 
     fn calls_abroad(&mut self) {
         for _ in 0..self.seats / 6 {
-            let (at_s, agent) = (self.at(8) + self.draw.below(10 * HOUR_S), 2_000 + self.draw.below(self.seats));
+            let at_s = self.at(8) + self.draw.below(10 * HOUR_S);
+            let agent = 2_000 + self.draw.below(self.seats);
             let number =
                 format!("{}555{:04}", self.draw.pick(&["00331", "0090212", "009714"]), self.draw.below(10_000));
             self.diary.dial(at_s, &agent.to_string(), &number, 20 + self.draw.below(600));
@@ -170,7 +176,8 @@ impl Day<'_> {
 fn deployments(draw: &mut Draw, date: u64) -> Vec<Happening> {
     let mut diary = Diary::of(PROVIDER);
     for hour in [10, 16].into_iter().filter(|_| weekday(date) < 5) {
-        let (start_s, first_port) = (date * DAY_S + hour * HOUR_S + draw.below(HOUR_S), 40_000 + draw.below(20_000));
+        let start_s = date * DAY_S + hour * HOUR_S + draw.below(HOUR_S);
+        let first_port = 40_000 + draw.below(20_000);
         for (at_s, port) in (0..8).map(|step| (start_s + step * 5, first_port + step * 4)) {
             diary.ssh(at_s, "Failed publickey", "deploy", BUILD_SERVER, port);
             diary.ssh(at_s, "Accepted publickey", "deploy", BUILD_SERVER, port);

@@ -64,7 +64,8 @@ mod tests {
 
     #[test]
     fn a_span_is_the_same_however_it_is_cut_and_another_seed_differs() {
-        let (cut_s, end_s) = (START_S + DAY_S + 40_000, START_S + 3 * DAY_S);
+        let cut_s = START_S + DAY_S + 40_000;
+        let end_s = START_S + 3 * DAY_S;
         let whole = COMPANY.life(START_S..end_s);
         assert_eq!(whole, [COMPANY.life(START_S..cut_s), COMPANY.life(cut_s..end_s)].concat());
         assert_ne!(whole, Company { seed: 2, ..COMPANY }.life(START_S..end_s));
@@ -73,7 +74,9 @@ mod tests {
     #[test]
     fn only_those_work_who_have_joined_and_not_left() {
         let names = |at_s| BTreeSet::from_iter(COMPANY.staff(at_s).into_iter().map(|agent| agent.name));
-        let (mut staff, mut left, end_s) = (names(START_S - 1), BTreeSet::new(), START_S + 500 * DAY_S);
+        let mut staff = names(START_S - 1);
+        let mut left = BTreeSet::new();
+        let end_s = START_S + 500 * DAY_S;
         for one in COMPANY.life(START_S..end_s).into_iter().filter(|one| one.tenant == CUSTOMERS[0]) {
             match one.act {
                 Act::Join { agent } => assert!(!left.contains(&agent.name) && staff.insert(agent.name)),

@@ -66,7 +66,8 @@ impl Diary {
 
     /// Adds a line of `Master.csv`. A call without time to talk was not answered.
     pub fn dial(&mut self, start_s: u64, from: &str, to: &str, talk_s: u64) {
-        let (id, duration_s) = (self.all.len(), RING_S + talk_s);
+        let id = self.all.len();
+        let duration_s = RING_S + talk_s;
         let [caller, callee] = [from, to].map(|number| if number.len() == EXTENSION_DIGITS { number } else { "trunk" });
         let context = if caller == "trunk" { "from-trunk" } else { "from-internal" };
         let [start, answer, end] = [0, RING_S, duration_s].map(|after_s| stamp(start_s + after_s, "%Y-%m-%d %H:%M:%S"));

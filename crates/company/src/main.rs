@@ -37,7 +37,8 @@ enum Plot {
 
 fn main() -> std::io::Result<()> {
     let Options { from_s, until_s, seed, seats, calls, founding, plant } = Options::parse();
-    let (company, mut all) = (Company { seed, seats, calls }, Vec::new());
+    let company = Company { seed, seats, calls };
+    let mut all = Vec::new();
     for tenant in CUSTOMERS.into_iter().filter(|_| founding) {
         let staff = company.staff(from_s.saturating_sub(1)).into_iter();
         all.extend(staff.map(|agent| Happening { at_s: from_s, tenant, act: Act::Join { agent } }));

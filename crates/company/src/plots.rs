@@ -16,7 +16,8 @@ pub const INTRUDER: &str = "203.0.113.66";
 /// Somebody registers as a phone of the first customer, after so many wrong passwords, and calls costly numbers.
 pub fn toll_fraud(end_s: u64, guesses: u64) -> Vec<Happening> {
     const CALL_S: u64 = 300;
-    let (mut diary, registered_s) = (Diary::of(CUSTOMERS[0]), end_s - 5 * CALL_S);
+    let mut diary = Diary::of(CUSTOMERS[0]);
+    let registered_s = end_s - 5 * CALL_S;
     for at_s in registered_s - guesses..registered_s {
         diary.security(at_s, "ChallengeResponseFailed", STOLEN_EXTENSION, FRAUDSTER);
     }
@@ -40,9 +41,11 @@ pub fn break_in(end_s: u64) -> Vec<Happening> {
 
 /// Eight strangers attack the provider's systems, each in another way and under another name.
 pub fn intrusions(end_s: u64) -> Vec<Happening> {
-    let (mut systems, start_s) = (Systems::new(), end_s - 120);
+    let mut systems = Systems::new();
+    let start_s = end_s - 120;
     let stranger = |name, address| Actor { name, address };
-    let (pushed, guessed) = (stranger("ora", "203.0.113.71"), stranger("pia", "203.0.113.72"));
+    let pushed = stranger("ora", "203.0.113.71");
+    let guessed = stranger("pia", "203.0.113.72");
     for at_s in (0..12).map(|attempt| start_s + attempt * 2) {
         systems.okta(at_s, pushed, "user.mfa.okta_verify.deny_push", "User rejected Okta push verify");
         systems.keycloak(at_s, guessed, false);
@@ -72,7 +75,8 @@ pub fn intrusions(end_s: u64) -> Vec<Happening> {
 
 /// A new caller of the first customer calls twice, and then asks to be forgotten.
 pub fn erasure(end_s: u64) -> Vec<Happening> {
-    let (mut diary, caller) = (Diary::of(CUSTOMERS[0]), Caller::new(998, "Ruth Okafor".into()));
+    let mut diary = Diary::of(CUSTOMERS[0]);
+    let caller = Caller::new(998, "Ruth Okafor".into());
     let Agent { name, extension } = Agent::on(0, end_s / crate::day::DAY_S);
     diary.add(end_s - 1_500, Act::Import { callers: vec![caller.clone()] });
     for (start_s, queue) in [(end_s - 1_200, Queue::Sales), (end_s - 600, Queue::Billing)] {

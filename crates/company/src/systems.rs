@@ -33,7 +33,8 @@ impl Systems {
 
     /// Returns an ordinary day, with typing errors, refusals by policies, and the chores of administrators.
     pub fn draw(seed: u64, date: u64) -> Vec<Happening> {
-        let (mut draw, mut day) = (Draw::new(!seed, date), Self::new());
+        let mut draw = Draw::new(!seed, date);
+        let mut day = Self::new();
         for name in STAFF {
             let start_s = date * DAY_S + 7 * HOUR_S + draw.below(600);
             let typos = if draw.one_in(5) { 1 + draw.below(4) } else { 0 };
@@ -175,7 +176,8 @@ impl Systems {
 
     /// Adds the records that auditd writes when root starts a program.
     pub fn process(&mut self, at_s: u64, host: &str, program: &str, arguments: &[&str]) {
-        let (serial, name) = (self.0.all.len(), program.rsplit('/').next().unwrap_or(program));
+        let serial = self.0.all.len();
+        let name = program.rsplit('/').next().unwrap_or(program);
         let words = [name].into_iter().chain(arguments.iter().copied()).enumerate();
         let words: Vec<String> = words.map(|(index, word)| format!("a{index}=\"{word}\"")).collect();
         let id = format!("msg=audit({at_s}.000:{serial}):");

@@ -72,9 +72,11 @@ impl Group {
         link: Arc<dyn Link>,
         machine: Arc<dyn Machine>,
     ) -> Result<Self, StartError> {
-        let (id, (sender, pulse)) = (options.group, watch::channel(Pulse::default()));
+        let id = options.group;
+        let (sender, pulse) = watch::channel(Pulse::default());
         let instance = Instance::start(options, Arc::clone(&log), Arc::clone(&link), machine, sender.clone()).await?;
-        let (current, sender) = (RwLock::new(Arc::new(instance)), Mutex::new(Some(sender)));
+        let current = RwLock::new(Arc::new(instance));
+        let sender = Mutex::new(Some(sender));
         let shared = Shared {
             id,
             log,
@@ -95,14 +97,15 @@ impl Group {
     /// Deletes the log and the state, and starts again as a node that waits to be added. The caller has made sure that
     /// the group's committed members do not include this node.
     pub async fn delete_replica(&self) -> Result<(), StartError> {
-        let (Shared { log, link, is_restarting, .. }, old) = (&*self.shared, self.instance());
+        let Shared { log, link, is_restarting, .. } = &*self.shared;
+        let old = self.instance();
         let Some(sender) = self.shared.sender.lock().clone() else { return Ok(()) };
         old.joining.begin_deletion().await.map_err(|source| StartError::Disk { group: self.id(), source })?;
         is_restarting.store(true, Ordering::SeqCst);
         self.shared.deletions.fetch_add(1, Ordering::SeqCst);
         old.stop().await;
-        let (options, machine) =
-            (GroupOptions { has_lost_log: false, ..old.options.clone() }, Arc::clone(&old.machine));
+        let options = GroupOptions { has_lost_log: false, ..old.options.clone() };
+        let machine = Arc::clone(&old.machine);
         let started = Instance::start(options, Arc::clone(log), Arc::clone(link), machine, sender.clone()).await;
         let replaced = started.map(|new| *self.shared.current.write() = Arc::new(new));
         if replaced.is_err() {
@@ -180,7 +183,8 @@ impl Group {
         let inner = self.instance();
         let last = inner.raft.metrics().borrow_watched().last_log_index;
         let settling = async {
-            let (mut applied, mut changes) = (inner.applied.clone(), self.changes());
+            let mut applied = inner.applied.clone();
+            let mut changes = self.changes();
             tokio::select! {
                 biased;
                 Ok(applied) = applied.wait_for(|applied| *applied >= last) => return Ok(applied.unwrap_or(0)),
@@ -238,7 +242,8 @@ impl Group {
             (inner.lease.applied(&metrics)?, inner.lease.is_granted(&metrics))
         };
         let applied = in_metrics.max(applied?);
-        let (changed, announced) = (inner.machine.last_change(), inner.commits.announced.load(Ordering::SeqCst));
+        let changed = inner.machine.last_change();
+        let announced = inner.commits.announced.load(Ordering::SeqCst);
         // Reads need only the last entry that changed data. But a follower may already serve an announced commit that
         // this node has not applied, and that `last_change` therefore misses.
         Some((changed.unwrap_or(applied).max(if announced > applied { announced } else { 0 }), is_leased))

@@ -72,7 +72,8 @@ impl Instance {
         let shipping = Arc::new(Shipping::default());
         let factory =
             Factory::new(&options, Arc::clone(&machine), Arc::clone(&link), Arc::clone(&gate), Arc::clone(&shipping));
-        let (commits, lease) = (Arc::clone(&factory.commits), Arc::clone(&factory.lease));
+        let commits = Arc::clone(&factory.commits);
+        let lease = Arc::clone(&factory.lease);
         let is_whole = joining.has_joined() && !options.has_lost_log;
         let witness = Witness::new(store.clone(), state.applied(), is_whole, Arc::clone(&factory.forgotten));
         let voting = Arc::new(Voting::new(&options, last_at_start.is_some(), store.lease_ms()?));
@@ -80,12 +81,17 @@ impl Instance {
         let raft = raft.map_err(|error| StartError::Refused { group, reason: error.to_string() })?;
         sender.send_replace(pulse(&raft));
         let pulse = sender.subscribe();
-        let (mut tasks, inbound) = (JoinSet::new(), Arc::new(Inbound::default()));
+        let mut tasks = JoinSet::new();
+        let inbound = Arc::new(Inbound::default());
         // A replica that joins counts as held only once it has caught up.
         inbound.has_caught_up.store(!joining.has_joined(), std::sync::atomic::Ordering::Relaxed);
         tasks.spawn({
-            let (voting, raft, store) = (Arc::clone(&voting), raft.clone(), store.clone());
-            let (campaigns, joining, inbound) = (!options.has_lost_log, Arc::clone(&joining), Arc::clone(&inbound));
+            let voting = Arc::clone(&voting);
+            let raft = raft.clone();
+            let store = store.clone();
+            let campaigns = !options.has_lost_log;
+            let joining = Arc::clone(&joining);
+            let inbound = Arc::clone(&inbound);
             async move {
                 let campaigning = async {
                     joining.end_when_caught_up(&raft, &inbound).await;

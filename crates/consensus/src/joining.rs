@@ -81,7 +81,8 @@ impl Joining {
 
     /// Returns once the replica has joined. If the disk fails, it never does.
     pub async fn end_when_caught_up(&self, raft: &Raft, inbound: &Inbound) {
-        let (mut wanted, mut changes) = (None, raft.metrics());
+        let mut wanted = None;
+        let mut changes = raft.metrics();
         while self.is_joining.load(Ordering::SeqCst) {
             wanted = wanted.or_else(|| inbound.committed());
             let applied = changes.borrow_watched().last_applied.map(|last| last.index());

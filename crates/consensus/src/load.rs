@@ -59,7 +59,8 @@ where
             Some(peeked) => peeked,
             None => input.next().await?,
         };
-        let (mut merged, mut peeked) = (0, None);
+        let mut merged = 0;
+        let mut peeked = None;
         let deadline = Instant::now() + COMMIT_LINGER;
         while request.entries.is_empty() {
             let next = tokio::select! {
@@ -152,7 +153,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_commit_leaves_at_once_if_reads_of_this_follower_wait_for_it() {
-        let (commits, (sender, receiver)) = (Commits::default(), mpsc::unbounded());
+        let commits = Commits::default();
+        let (sender, receiver) = mpsc::unbounded();
         let mut loads = Box::pin(merge(receiver, commits.awaited_by(NodeId::new(2))));
         for (commit, (follower, index), delay) in
             [(7, (2, 7), Duration::ZERO), (8, (2, 7), COMMIT_LINGER), (9, (3, 9), COMMIT_LINGER)]

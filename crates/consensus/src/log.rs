@@ -56,7 +56,8 @@ impl LogStore {
     pub fn open(group: GroupId, log: Arc<dyn Log>) -> Result<Self, StartError> {
         let disk = |source| StartError::Disk { group, source };
         let damaged = |index, reason| StartError::Damaged { group, index, reason };
-        let (vote, committed) = (meta(group, &*log, VOTE)?, meta(group, &*log, COMMITTED)?);
+        let vote = meta(group, &*log, VOTE)?;
+        let committed = meta(group, &*log, COMMITTED)?;
         let mut tail = Tail::new(vote, committed, meta(group, &*log, PURGED)?);
         if let Some((first, last)) = log.bounds(group).map_err(disk)? {
             if first > tail.written {
@@ -86,7 +87,8 @@ impl LogStore {
     /// Returns an error if committed or purged entries are missing from both the log and the state.
     pub fn check_reaches(&self, applied: Option<LogId>) -> Result<(), StartError> {
         let tail = self.shared.tail.lock();
-        let (group, index) = (self.shared.group, tail.next());
+        let group = self.shared.group;
+        let index = tail.next();
         if tail.committed > tail.last.max(applied) {
             return Err(StartError::Damaged { group, index, reason: "committed entries are missing" });
         }
@@ -191,7 +193,8 @@ impl LogStore {
             let tail = self.shared.tail.lock();
             (from.max(tail.first), to.min(tail.next()))
         };
-        let (mut entries, mut size_bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut size_bytes = 0;
         while next < to && (entries.is_empty() || size_bytes < bytes_max) {
             let left = bytes_max - size_bytes;
             let cached = self.shared.tail.lock().entries(next, to, left);

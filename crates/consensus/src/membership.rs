@@ -43,7 +43,8 @@ impl Group {
     pub fn members(&self) -> Members {
         let receiver = self.instance().raft.metrics();
         let metrics = receiver.borrow_watched();
-        let (id, members) = (*metrics.membership_config.log_id(), metrics.membership_config.membership());
+        let id = *metrics.membership_config.log_id();
+        let members = metrics.membership_config.membership();
         Members {
             voters: members.voter_ids().map(NodeId::new).collect(),
             learners: members.learner_ids().map(NodeId::new).collect(),
@@ -73,13 +74,15 @@ impl Group {
     /// Has the next learner start from a new snapshot, which is throttled and spares it the replay of the log.
     pub async fn prepare_copy(&self) -> Result<(), ChangeError> {
         let instance = self.instance();
-        let (space, raft) = (instance.machine.space(), &instance.raft);
+        let space = instance.machine.space();
+        let raft = &instance.raft;
         if space.size_bytes() < REPLAYED_BYTES_MAX {
             return Ok(());
         }
         // A checkpoint holds up the group while it flushes, and reports the same error.
         let _ = blocking(|| space.flush());
-        let (mut metrics, applied) = (raft.metrics(), self.applied());
+        let mut metrics = raft.metrics();
+        let applied = self.applied();
         raft.trigger().snapshot().await.map_err(|_| ChangeError::Stopped)?;
         while metrics.borrow_watched().snapshot.as_ref().map(LogId::index) < applied {
             metrics.changed().await.map_err(|_| ChangeError::Stopped)?;

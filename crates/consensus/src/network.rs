@@ -201,7 +201,8 @@ impl Network {
         }
         // The follower may apply this commit before the leader does, so read indices must cover it from now on.
         self.commits.announced.fetch_max(request.leader_commit.map_or(0, |commit| commit.index()), Ordering::SeqCst);
-        let (term, sent) = (request.vote.leader_id().term, Instant::now());
+        let term = request.vote.leader_id().term;
+        let sent = Instant::now();
         match self.request(Body::AppendForLease { order, request }, RPCTypes::AppendEntries, deadline).await? {
             Response::AppendWithLease { response, lease_ms } => {
                 if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
@@ -477,7 +478,8 @@ mod tests {
     async fn ship(receiver: Slow) -> Result<Vote, StreamingError<Types>> {
         let network = MemoryNetwork::new(1);
         let peer = |node| Peer { node: NodeId::new(node), region: model::RegionId::new(1), zone: "z".into() };
-        let (link, other) = (network.join(peer(1)), network.join(peer(2)));
+        let link = network.join(peer(1));
+        let other = network.join(peer(2));
         other.serve(Arc::new(receiver));
         let options = GroupOptions::new(GroupId::new(1), NodeId::new(1));
         let machine = crate::test_machine::Journal::open(&MemoryEngine::auto_sync());
@@ -490,7 +492,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_receiver_that_is_at_work_is_waited_for_however_long_it_takes() {
-        let (hashing, installing) = (10 * SNAPSHOT_IDLE, 30 * SNAPSHOT_IDLE);
+        let hashing = 10 * SNAPSHOT_IDLE;
+        let installing = 30 * SNAPSHOT_IDLE;
         assert_eq!(ship(Slow { hashing, installing, is_mute: false }).await.unwrap(), Vote::new(1, 1));
         assert!(ship(Slow { hashing, installing, is_mute: true }).await.is_err(), "one that is silent is given up");
     }

@@ -45,9 +45,12 @@ mod tests {
 
     #[test]
     fn a_promise_is_broken_until_its_write_is_synced() {
-        let (engine, group, vote) = (MemoryEngine::new(), GroupId::new(1), Vote::new_committed(2, 7));
+        let engine = MemoryEngine::new();
+        let group = GroupId::new(1);
+        let vote = Vote::new_committed(2, 7);
         let check = |body, reply: Response, write| {
-            let (request, reply) = (codec::encode(&Request { group, body }), codec::encode(&reply));
+            let request = codec::encode(&Request { group, body });
+            let reply = codec::encode(&reply);
             engine.log().submit(vec![write], true, Box::new(drop));
             assert!(broken_promise(&request, &reply, &*engine.log()).is_some());
             engine.sync();

@@ -55,7 +55,8 @@ impl Lease {
 
     /// Returns whether a majority of the voters (in joint consensus, of both sets) has granted a current lease.
     pub fn is_granted(&self, metrics: &RaftMetrics<Types>) -> bool {
-        let (granted, now) = (self.granted.lock(), Instant::now());
+        let granted = self.granted.lock();
+        let now = Instant::now();
         let is_current = |(term, until): &(u64, Instant)| *term == metrics.current_term && now < *until;
         let has_granted = |id: &&u64| **id == metrics.id || granted.get(*id).is_some_and(is_current);
         // A leader that is being removed has no lease, because it hands over without calling `end`.

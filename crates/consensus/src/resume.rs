@@ -43,7 +43,9 @@ impl Partial {
             if self.arrived - self.began >= COPIED_MIN && now - *self.contested.get_or_insert(now) < SENDER_WAIT {
                 return Err(self.sender);
             }
-            (self.sender, self.began, self.contested) = (from, now, None);
+            self.sender = from;
+            self.began = now;
+            self.contested = None;
         }
         self.arrived = now;
         Ok(())

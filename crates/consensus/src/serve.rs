@@ -168,7 +168,8 @@ async fn handle_append(
         let _ = raft.shutdown().await;
         return None;
     }
-    let (committed, previous) = (request.leader_commit.map_or(0, |commit| commit.index()), request.prev_log_id);
+    let committed = request.leader_commit.map_or(0, |commit| commit.index());
+    let previous = request.prev_log_id;
     let response = append(raft, inbound, peer, order, request).await?;
     // A heartbeat, which has no order, follows the last entry that this node has acknowledged.
     if order.is_none() && matches!(response, AppendEntriesResponse::Conflict) {
@@ -251,7 +252,8 @@ async fn receive_files(
     };
     blocking(|| kept.install.retain(&offer.files)).map_err(disk)?;
     let Partial { install, arrived, contested, .. } = partial.insert(kept);
-    let (mut wanted, mut last_sent) = (Vec::new(), Instant::now());
+    let mut wanted = Vec::new();
+    let mut last_sent = Instant::now();
     for (index, file) in offer.files.iter().enumerate() {
         // Hashing files that already exist here may take long.
         if last_sent.elapsed() >= SNAPSHOT_KEEP_ALIVE {
@@ -279,7 +281,8 @@ async fn receive_files(
             }
             blocking(|| install.append(&file.name, &chunk.bytes)).map_err(disk)?;
             missing -= length;
-            (*arrived, *contested) = (Instant::now(), None);
+            *arrived = Instant::now();
+            *contested = None;
         }
     }
     let Partial { install, .. } = partial.take().expect("it was inserted above");

@@ -33,7 +33,8 @@ impl Position {
 
     /// Returns the position after the first `commands` commands of `items` and any other entries before the next.
     fn after(&self, items: &[Item], commands: usize) -> Self {
-        let (mut position, mut left) = (self.clone(), commands);
+        let mut position = self.clone();
+        let mut left = commands;
         for (entry, _) in items {
             match &entry.payload {
                 EntryPayload::Blank => {}

@@ -14,7 +14,8 @@ const PAUSE_PER_REQUEST: Duration = Duration::from_millis(5);
 /// Runs a step, and then pauses for each request since its start, at most three times as long as this process
 /// has worked during it. `served` counts requests. Callers pass the size of the group's audit log, to which copies add nothing.
 pub async fn throttled<T>(served: impl Fn() -> u64, step: impl Future<Output = T>) -> T {
-    let (began, before) = (Instant::now(), served());
+    let began = Instant::now();
+    let before = served();
     let used = processor_time();
     let done = step.await;
     let ended = Instant::now();

@@ -37,7 +37,8 @@ pub(crate) struct Upkeep {
 impl Upkeep {
     /// Requests a checkpoint. Nothing is applied while a checkpoint is made, so most of the data is flushed beforehand.
     fn checkpoint(&self) -> impl Future<Output = ()> + use<> {
-        let (space, raft) = (self.machine.space(), self.raft.clone());
+        let space = self.machine.space();
+        let raft = self.raft.clone();
         async move {
             if let Err(error) = blocking(|| space.flush()) {
                 // The checkpoint reports the same error and stops the group.
@@ -109,11 +110,16 @@ pub(crate) async fn maintain(upkeep: Upkeep, mut applied: watch::Receiver<Option
     beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let lease = Duration::from_millis(options.timing.election_max_ms);
     // The last index of the latest requested checkpoint, and of the latest one (`snapshot`) that was purged behind.
-    let (mut requested_index, mut purged_index, mut checkpoints) = (None, None, JoinSet::new());
+    let mut requested_index = None;
+    let mut purged_index = None;
+    let mut checkpoints = JoinSet::new();
     // The task that ends a membership change which an earlier leader left in joint consensus; one at a time.
     let mut steps = JoinSet::new();
     let mut led_since: Option<(u64, Instant)> = None;
-    let (mut has_timer, mut leads, mut committed, mut goal) = (true, false, None, None);
+    let mut has_timer = true;
+    let mut leads = false;
+    let mut committed = None;
+    let mut goal = None;
     loop {
         let alive = tokio::select! {
             biased;
@@ -130,7 +136,8 @@ pub(crate) async fn maintain(upkeep: Upkeep, mut applied: watch::Receiver<Option
             changed = applied.changed() => changed.is_ok(),
             changed = metrics.changed() => changed.is_ok(),
         };
-        let (current, last_applied) = (pulse(raft), *applied.borrow());
+        let current = pulse(raft);
+        let last_applied = *applied.borrow();
         sender.send_if_modified(|pulse| std::mem::replace(pulse, current) != current);
         if current.role == Role::Stopped || !alive {
             break;

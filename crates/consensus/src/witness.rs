@@ -46,8 +46,11 @@ impl Forgotten {
     /// Asks the other voters for their last entries. Without a leader, nothing else tells a replica that it is behind
     /// its own past, and it would elect a node that lacks the same entries.
     pub async fn ask_voters(self: Arc<Self>, raft: Raft, link: Arc<dyn Link>, group: GroupId) {
-        let (until, request) = (Instant::now() + START_WAIT, codec::encode(&Request { group, body: Body::LastEntry }));
-        let (this, link, request) = (&*self, &*link, &request);
+        let until = Instant::now() + START_WAIT;
+        let request = codec::encode(&Request { group, body: Body::LastEntry });
+        let this = &*self;
+        let link = &*link;
+        let request = &request;
         let ask = |voter: u64| async move {
             loop {
                 let response = link.call(NodeId::new(voter), Service::Raft, request.clone().into(), START_WAIT).await;
@@ -106,7 +109,8 @@ impl Witness {
     }
 
     fn contradiction_in(&self, request: &AppendEntriesRequest<Types>) -> Option<String> {
-        let ((vote, committed), leader) = (self.store.vote_and_committed(), request.vote.leader_id());
+        let (vote, committed) = self.store.vote_and_committed();
+        let leader = request.vote.leader_id();
         let vote = vote?;
         // A deposed leader may lack what was committed after it.
         if leader.term < vote.leader_id().term {

@@ -13,7 +13,8 @@ pub(crate) const READERS: [Action; 3] = [Action::AuditRead, Action::UserManage, 
 
 /// Checks that a session has one of the actions in its own tenant, and audits a refusal.
 pub(crate) async fn permit_any(node: &Node, who: &Who, actions: &[Action], resource: &str) -> ApiResult<()> {
-    let (capability, own) = (node.capability(&who.session), who.session.tenant());
+    let capability = node.capability(&who.session);
+    let own = who.session.tenant();
     let held = actions.iter().find(|action| capability.permits(**action, own).is_ok());
     let action = held.or(actions.first()).ok_or(Problem::Internal)?;
     node.permit(who, *action, own, resource).await.map(drop)
@@ -33,7 +34,8 @@ pub(crate) async fn scope(
     resource: &str,
 ) -> ApiResult<Option<Arc<Tenant>>> {
     permit_reading(node, who, resource).await?;
-    let (control, own) = (node.control(), who.session.tenant());
+    let control = node.control();
+    let own = who.session.tenant();
     let tenant = match named {
         None => control.tenants.get(&own).cloned().ok_or(Problem::not_found("tenant"))?,
         Some(name) if own == TenantId::PLATFORM => control.tenant(name).cloned().ok_or(Problem::not_found("tenant"))?,

@@ -25,7 +25,9 @@ pub(crate) struct Origin {
 
 /// Appends the signature to a report. `stage` is `qa`, `staging` or `drill`.
 pub fn sign(report: &str, stage: &str, program: &str, key: &SigningKey) -> String {
-    let (report, stage, program) = (text(report), stage.to_owned(), program.to_owned());
+    let report = text(report);
+    let stage = stage.to_owned();
+    let program = program.to_owned();
     let signature = key.sign(&message(report, &stage, &program));
     format!("{report}{MARK}{}\n", serde_json::json!(Line { stage, program, key: key.verifying_key(), signature }))
 }

@@ -47,7 +47,8 @@ fn event(sequence: u64, time_ms: u64, value: u64) -> Event {
 /// Nanoseconds per event of the second half of a run, once its window holds what it can.
 fn measure(correlation: &str, distinct: u64, jitter_ms: u64) -> u128 {
     let mut detector = Detector::new(rules(correlation), Options::default());
-    let (mut effects, count) = (Vec::new(), 2 * distinct.max(5_000));
+    let mut effects = Vec::new();
+    let count = 2 * distinct.max(5_000);
     let mut spent = 0;
     for sequence in 0..count {
         // Spread without a generator: a multiplier that visits all residues.
@@ -76,7 +77,8 @@ fn main() {
             format!("type: value_sum, condition: {{field: value, gte: {}}}", distinct * 50),
             "type: value_count, condition: {field: value, lt: 50}".to_owned(),
         ] {
-            let (in_order, jittered) = (measure(&correlation, distinct, 0), measure(&correlation, distinct, 1_000));
+            let in_order = measure(&correlation, distinct, 0);
+            let jittered = measure(&correlation, distinct, 1_000);
             println!(
                 "{distinct:>7} values, {in_order:>7} ns in order, {jittered:>7} ns within a second: {correlation}"
             );

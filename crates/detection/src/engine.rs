@@ -480,7 +480,9 @@ impl Detector {
             effects.push(Effect::Superseded { old: *old, by: by.unwrap_or(*old) });
         }
         for Growth { alert, count, last_ms, whom } in &outcome.extended {
-            let (alert, count, last_ms) = (*alert, *count, *last_ms);
+            let alert = *alert;
+            let count = *count;
+            let last_ms = *last_ms;
             effects.push(Effect::Extended { alert, count, last_ms, whom: whom.clone() });
         }
     }

@@ -202,7 +202,8 @@ mod tests {
 
     #[test]
     fn a_later_count_of_the_same_events_replaces_the_earlier() {
-        let (mut known, later) = (whom(&[("ann", 3), ("bob", 1)]), whom(&[("ann", 5), ("bob", 1), ("eve", 1)]));
+        let mut known = whom(&[("ann", 3), ("bob", 1)]);
+        let later = whom(&[("ann", 5), ("bob", 1), ("eve", 1)]);
         assert_eq!(later.newer_than(&known), whom(&[("ann", 5), ("eve", 1)]));
         assert!(known.learn(&later) && !known.learn(&later) && !known.learn(&whom(&[("ann", 4)])));
         assert_eq!(known, later);

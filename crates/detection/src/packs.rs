@@ -215,7 +215,8 @@ impl Loader<'_> {
 
     /// Returns a tenant's view before its own settings: the default quotas and the rules of its packs.
     fn view(&self, packs: &[Loaded<'_>], tenant: Option<&str>, defaults: &Tenants) -> View {
-        let (alerts_max, shows_text) = (defaults.alerts_per_rule_hour, defaults.alerts_show_text);
+        let alerts_max = defaults.alerts_per_rule_hour;
+        let shows_text = defaults.alerts_show_text;
         let mut view = View { alerts_max, shows_text, rules_max: defaults.rules_max, ..View::default() };
         for read in packs.iter().filter(|read| read.is_assigned_to(tenant)) {
             read.group.rules.clone().for_each(|rule| view.rules.set(rule, true));

@@ -251,7 +251,8 @@ impl Rollout {
             Phase::Steady => {}
         }
         effects.push(Effect::Shadow(set));
-        let (alerts, forecast) = (BTreeMap::new(), None);
+        let alerts = BTreeMap::new();
+        let forecast = None;
         self.phase = Phase::Shadow(Trial { set, since_ms: now_ms, events: 0, alerts, forecast });
     }
 

@@ -405,7 +405,8 @@ fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Resu
         }
     }
     header.reference.semantic_hash = SemanticHash::of(hash);
-    let (alerts, feeds_others) = (true, false);
+    let alerts = true;
+    let feeds_others = false;
     Ok(CorrelationPlan {
         header,
         shape,

@@ -93,7 +93,8 @@ fn action(event: &impl Matched) -> Option<String> {
     let mut append = |prefix: &str, text: Option<&str>| {
         line.extend(text.into_iter().flat_map(|text| [prefix, text]));
     };
-    let (user, actor) = (event.text("user.name"), event.text("actor.user.name"));
+    let user = event.text("user.name");
+    let actor = event.text("actor.user.name");
     // The user of a call of an API is its caller, not its object.
     let user = user.filter(|_| event.head().class_uid != events::normalise::class::API_ACTIVITY);
     let privileges = event.value("privileges");

@@ -106,7 +106,8 @@ impl KeyFile {
     /// # Errors
     /// The file cannot be written.
     pub fn create(data: &Path, root: &RootKey, entropy: &Arc<dyn Entropy>) -> Result<(Self, StoreKey), KeyError> {
-        let (secret, versions) = (Secret::generate(&**entropy), [Secret::generate(&**entropy)]);
+        let secret = Secret::generate(&**entropy);
+        let versions = [Secret::generate(&**entropy)];
         let wrapped = vec![wrap(&secret, &versions, root, &**entropy)];
         let stored = Stored { version: VERSION, wrapped, root_key: None };
         let file = Self { path: data.join(FILE), stored };
@@ -268,7 +269,8 @@ pub fn replace_secret(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> 
     let mut file = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(temporary)?;
     if let Ok(old) = fs::metadata(path) {
         file.set_permissions(old.permissions())?;
-        let (owner, group) = (old.uid(), old.gid());
+        let owner = old.uid();
+        let group = old.gid();
         if file.metadata().is_ok_and(|new| (new.uid(), new.gid()) != (owner, group)) {
             chown(temporary, Some(owner), Some(group))?;
         }

@@ -29,7 +29,8 @@ impl StoreKey {
     /// A file cannot be read or written. All files remain readable after an error or a crash.
     pub fn rotate(&self, file: &mut KeyFile, root: &RootKey, folders: &[PathBuf]) -> io::Result<Rotated> {
         let entropy = &*self.shared.entropy;
-        let (destroyed, new) = (self.versions(), Secret::generate(entropy));
+        let destroyed = self.versions();
+        let new = Secret::generate(entropy);
         file.add_version(root, &new, entropy).map_err(io::Error::other)?;
         self.shared.versions.write().push(WrappingKey::new(&new));
         // The first pass locks per file, so that writers continue. The second finds files that were moved meanwhile.
@@ -85,7 +86,8 @@ fn sync(folders: &[PathBuf]) -> io::Result<()> {
 
 /// Returns these folders and everything below them.
 fn walk(folders: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
-    let (mut found, mut next) = (folders.to_vec(), 0);
+    let mut found = folders.to_vec();
+    let mut next = 0;
     while let Some(path) = found.get(next) {
         next += 1;
         if path.is_dir() {
@@ -121,7 +123,8 @@ mod tests {
 
     impl Node {
         fn new() -> Self {
-            let (root, entropy) = (RootKey::new(Secret::from_bytes([1; 32])), Arc::new(Counting::default()));
+            let root = RootKey::new(Secret::from_bytes([1; 32]));
+            let entropy = Arc::new(Counting::default());
             let node = Self { data: tempfile::tempdir().unwrap(), root, entropy };
             KeyFile::create(node.data.path(), &node.root, &node.entropy).unwrap();
             node
@@ -144,7 +147,8 @@ mod tests {
     fn files_that_exist_keep_their_keys_and_deleted_ones_open_no_more() {
         let node = Node::new();
         let key = node.start();
-        let ((secret, kept), (_, deleted)) = (key.begin(Layout::Stream), key.begin(Layout::Stream));
+        let (secret, kept) = key.begin(Layout::Stream);
+        let (_, deleted) = key.begin(Layout::Stream);
         fs::write(node.path("table"), [&kept[..], b"content"].concat()).unwrap();
         let before = key.versions();
         let rotated = node.rotate(&key).unwrap();
@@ -193,7 +197,8 @@ mod tests {
     #[test]
     fn a_rotation_waits_for_that_of_the_root_key_which_keeps_the_version() {
         let mut node = Node::new();
-        let (key, new) = (node.start(), RootKey::new(Secret::from_bytes([2; 32])));
+        let key = node.start();
+        let new = RootKey::new(Secret::from_bytes([2; 32]));
         node.file().add(&node.root, &new, &*node.entropy).unwrap();
         assert!(node.rotate(&key).unwrap_err().to_string().contains("complete"));
         node.file().keep_only(&new).unwrap();

@@ -174,7 +174,9 @@ mod tests {
 
     #[test]
     fn the_longest_claims_fit() {
-        let (session, user, far_ms) = (SessionId::new([255; 16]), UserId::new(u64::MAX), 1 << 48);
+        let session = SessionId::new([255; 16]);
+        let user = UserId::new(u64::MAX);
+        let far_ms = 1 << 48;
         let claims = Claims {
             session,
             user,
@@ -198,7 +200,9 @@ mod tests {
         let keys = SessionKeys::new([&key]).unwrap();
         for address in ["10.1.0.1", "2001:db8::1"].map(|text| text.parse::<IpAddr>().unwrap()) {
             let [one, other] = [1, 2].map(|byte| {
-                let (session, user, tenant) = (SessionId::new([byte; 16]), UserId::new(1), TenantId::new(1));
+                let session = SessionId::new([byte; 16]);
+                let user = UserId::new(1);
+                let tenant = TenantId::new(1);
                 let claims = Claims {
                     session,
                     user,

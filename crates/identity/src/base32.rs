@@ -12,7 +12,9 @@ pub(crate) fn encode(bytes: &[u8]) -> String {
 
 /// Bits that fill no byte are ignored.
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
-    let (mut bytes, mut pending, mut bits) = (Vec::new(), 0_usize, 0);
+    let mut bytes = Vec::new();
+    let mut pending = 0_usize;
+    let mut bits = 0;
     for character in text.bytes() {
         pending = (pending << 5) | ALPHABET.iter().position(|digit| *digit == character)?;
         bits += 5;

@@ -54,7 +54,8 @@ impl Capability {
 
     /// Returns a capability of another subject that shares this one's cache, if no policy can tell the two apart.
     pub fn for_alike(&self, subject: Subject<'_>) -> Option<Self> {
-        let (own, account) = (&self.principal, subject.account);
+        let own = &self.principal;
+        let account = subject.account;
         let roles = self.grants.iter().map(|grant| (grant.role, &grant.actions));
         let is_alike = (own.second_factor, own.must_change) == (subject.second_factor, account.must_change)
             && own.is_factor_required == account.is_factor_required
@@ -137,7 +138,8 @@ mod tests {
 
     #[test]
     fn cedar_is_asked_only_what_arises() {
-        let (tenant, roles) = (TenantId::new(5), [Role::Agent, Role::Auditor]);
+        let tenant = TenantId::new(5);
+        let roles = [Role::Agent, Role::Auditor];
         let principal = Principal {
             id: UserId::new(1),
             tenant,

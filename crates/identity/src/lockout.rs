@@ -173,7 +173,8 @@ mod tests {
     #[test]
     fn failures_are_forgotten_after_their_window_however_many_there_ever_were() {
         // An office has a hundred typing errors, then none for a night, then one more.
-        let (mut office, minute) = (Failures::default(), 60_000);
+        let mut office = Failures::default();
+        let minute = 60_000;
         let begin = 1_800_000_000_000;
         for n in 0..LockoutPolicy::ADDRESS.failures {
             assert_eq!(office.check(begin + n, &LockoutPolicy::ADDRESS), Ok(()));
@@ -212,7 +213,9 @@ mod tests {
         fn a_lock_needs_enough_failures_within_a_window_and_ends(
             events in proptest::collection::vec((0u16..3, 0u64..400), 0..40),
         ) {
-            let (mut failures, mut now_ms, mut times) = (Failures::default(), 1_000_000, Vec::new());
+            let mut failures = Failures::default();
+            let mut now_ms = 1_000_000;
+            let mut times = Vec::new();
             for (region, after_ms) in events {
                 now_ms += after_ms;
                 failures.fail(RegionId::new(region), now_ms, &POLICY);

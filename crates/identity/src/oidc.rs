@@ -147,7 +147,8 @@ fn signed_claims(token: &str, keys: &Value) -> Result<Value, &'static str> {
     let json = |part| decode(part).and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok()).ok_or(MALFORMED);
     let (signed, signature) = token.rsplit_once('.').ok_or(MALFORMED)?;
     let (header, claims) = signed.split_once('.').ok_or(MALFORMED)?;
-    let (header, signature) = (json(header)?, decode(signature).ok_or(MALFORMED)?);
+    let header = json(header)?;
+    let signature = decode(signature).ok_or(MALFORMED)?;
     if header.get("crit").is_some() {
         return Err("the ID token needs an extension");
     }

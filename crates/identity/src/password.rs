@@ -127,7 +127,8 @@ pub fn check_policy(password: &str, login: &str) -> Result<(), Vec<Violation>> {
 /// This is no [`Violation`]: the first release accepted such passwords, and scripts set them.
 pub fn is_similar(new: &str, current: &str) -> bool {
     let plain = |text: &str| text.chars().take(BYTES_MAX).flat_map(char::to_lowercase).collect::<Vec<_>>();
-    let (new, current) = (plain(new), plain(current));
+    let new = plain(new);
+    let current = plain(current);
     distance(&new, &current) * CHANGED_DIVISOR < new.len().max(current.len())
 }
 
@@ -166,7 +167,8 @@ fn fold(text: &str) -> String {
 /// Returns whether the password contains a leaked one and too few other letters.
 fn is_leaked(password: &str) -> bool {
     let letters = |text: &str| text.chars().filter(|c| c.is_alphabetic()).count();
-    let (folded, all) = (fold(password), letters(password));
+    let folded = fold(password);
+    let all = letters(password);
     let leaked = LEAKED.lines().filter(|line| !line.starts_with('#'));
     // A substitution counts as a letter in the leaked password only, so that digits beside it do not help.
     leaked.filter(|leaked| folded.contains(leaked)).any(|leaked| all < letters(leaked) + UNLEAKED_LETTERS_MIN)

@@ -156,7 +156,9 @@ impl Default for Policy {
 
 /// Returns the depth of nested brackets, ignoring strings and comments.
 fn nesting(text: &str) -> usize {
-    let (mut depth, mut deepest, mut bytes) = (0_usize, 0, text.bytes().peekable());
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    let mut bytes = text.bytes().peekable();
     while let Some(byte) = bytes.next() {
         match byte {
             b'"' => {

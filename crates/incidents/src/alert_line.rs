@@ -44,7 +44,8 @@ pub struct AlertLine {
 
 impl AlertLine {
     pub fn of(alert: &Alert) -> Self {
-        let (count, half) = (alert.events.len(), EVENTS_OF_ALERT_MAX / 2);
+        let count = alert.events.len();
+        let half = EVENTS_OF_ALERT_MAX / 2;
         let ends = alert.events.iter().enumerate().filter(|(index, _)| *index < half || *index + half >= count);
         let counts = alert.whom();
         Self {

@@ -91,7 +91,8 @@ impl IncidentEngine {
 
     /// Sets the stop list and the join window for future alerts; earlier decisions stay.
     pub fn join_by(&mut self, stop_list: BTreeSet<Entity>, join_window_ms: u64) {
-        (self.options.stop_list, self.options.join_window_ms) = (stop_list, join_window_ms);
+        self.options.stop_list = stop_list;
+        self.options.join_window_ms = join_window_ms;
     }
 
     /// Adds stored changes, after a restart or failover or from another region. Returns the incidents that changed.
@@ -191,7 +192,8 @@ impl IncidentEngine {
         let best = links.next();
         let (id, kind) = match &best {
             Some(Link { score, incident, shared }) => {
-                let (shared, score_millibits) = (shared.clone(), *score);
+                let shared = shared.clone();
+                let score_millibits = *score;
                 let is_unseen =
                     self.get(*incident).is_some_and(|one| is_unseen(one, line.severity, &line.entities, now_ms));
                 (*incident, ChangeKind::AlertJoined { alert: alert.id, shared, score_millibits, line, is_unseen })
@@ -228,7 +230,8 @@ impl IncidentEngine {
             // The time between the events of the alert and those of the incident; 0 if they overlap.
             let gap_ms = alert.first_ms.saturating_sub(incident.last_ms);
             let gap_ms = gap_ms.max(incident.first_ms.saturating_sub(alert.last_ms));
-            let (from_ms, to_ms) = (incident.first_ms.min(alert.first_ms), incident.last_ms.max(alert.last_ms));
+            let from_ms = incident.first_ms.min(alert.first_ms);
+            let to_ms = incident.last_ms.max(alert.last_ms);
             let fits = incident.tenant == alert.tenant
                 && gap_ms <= window_ms
                 && to_ms - from_ms <= SPAN_MAX_MS

@@ -40,7 +40,8 @@ impl IncidentIndex {
     pub fn extend(&mut self, changes: impl IntoIterator<Item = Change>) -> BTreeSet<IncidentId> {
         let mut touched = BTreeSet::new();
         for change in changes {
-            let (order, id) = (change.order(), change.incident);
+            let order = change.order();
+            let id = change.incident;
             let log = self.logs.entry(id).or_default();
             if log.contains_key(&order) {
                 continue;
@@ -58,7 +59,8 @@ impl IncidentIndex {
 
     /// Adds a change only if it is not void, so that an invalid command is refused before anything is stored.
     pub fn attempt(&mut self, change: Change) -> Result<(Entry, BTreeSet<IncidentId>), Refusal> {
-        let (order, id) = (change.order(), change.incident);
+        let order = change.order();
+        let id = change.incident;
         let changed = self.extend([change]);
         let entry = self.folded.incidents.get(&id).and_then(|incident| {
             let entry = incident.history.iter().rev().find(|entry| entry.id == order.id)?;
@@ -209,7 +211,8 @@ impl Groups {
     }
 
     fn unite(&mut self, one: IncidentId, other: IncidentId) {
-        let (one, other) = (self.root_of(one), self.root_of(other));
+        let one = self.root_of(one);
+        let other = self.root_of(other);
         if one == other {
             return;
         }

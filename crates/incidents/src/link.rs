@@ -103,7 +103,8 @@ pub fn score<'a>(
     gap_ms: u64,
     half_life_ms: u64,
 ) -> (u32, Option<&'a Entity>) {
-    let (mut sum, mut heaviest) = (0u64, None);
+    let mut sum = 0u64;
+    let mut heaviest = None;
     for entity in shared {
         let weight = u64::from(presence.rarity_millibits(entity)) * u64::from(weight_percent(entity.kind)) / 100;
         sum += weight;

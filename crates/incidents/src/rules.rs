@@ -85,7 +85,8 @@ impl Folded {
         if from == id {
             return Err(Refusal::NoEffect);
         }
-        let (one, other) = (self.incidents.get(&id).ok_or(Refusal::Unknown)?, &self.incidents[&from]);
+        let one = self.incidents.get(&id).ok_or(Refusal::Unknown)?;
+        let other = &self.incidents[&from];
         if one.status == Status::Closed {
             return Err(Refusal::Closed);
         }
@@ -98,7 +99,8 @@ impl Folded {
         }
         let source = self.get_mut(from)?;
         source.merged_into = Some(id);
-        let (alerts, superseded) = (std::mem::take(&mut source.alerts), std::mem::take(&mut source.superseded));
+        let alerts = std::mem::take(&mut source.alerts);
+        let superseded = std::mem::take(&mut source.superseded);
         let clocks = std::mem::take(&mut source.clocks);
         for alert in alerts.keys() {
             self.home.insert(*alert, id);
@@ -148,7 +150,8 @@ impl Folded {
         let mut created = Incident::new(into, &incident.tenant, order, most_severe);
         // The person who split the incident has seen it, so the new part keeps the alarm and notifies nobody again.
         created.alarm = incident.alarm.clone();
-        (created.status, created.ended_ms) = (incident.status, incident.ended_ms);
+        created.status = incident.status;
+        created.ended_ms = incident.ended_ms;
         created.assignee.clone_from(&incident.assignee);
         created.alerts = moved;
         created.superseded = superseded;
@@ -213,7 +216,8 @@ impl Incident {
 
     fn reopen(&mut self, order: &Order) {
         self.status = Status::New;
-        (self.closed_ms, self.ended_ms) = (None, None);
+        self.closed_ms = None;
+        self.ended_ms = None;
         self.raise_alarm(order, Cause::Reopened { change: order.id });
     }
 
@@ -279,7 +283,8 @@ impl Incident {
                 if *until_ms <= at_ms || *until_ms - at_ms > SUPPRESSION_MAX_MS {
                     return Err(Refusal::TimeOutOfRange);
                 }
-                let (severity, by) = (self.peak_severity(), change.by.clone());
+                let severity = self.peak_severity();
+                let by = change.by.clone();
                 self.suppression = Some(Suppression { until_ms: *until_ms, severity, by });
             }
             ChangeKind::Unsuppressed => {
@@ -312,7 +317,8 @@ impl Incident {
         }
         self.acknowledge(by, at_ms);
         self.status = to;
-        (self.closed_ms, self.ended_ms) = (None, (to == Status::Resolved).then_some(at_ms));
+        self.closed_ms = None;
+        self.ended_ms = (to == Status::Resolved).then_some(at_ms);
         Ok(())
     }
 
@@ -337,7 +343,8 @@ impl Incident {
         }
         self.acknowledge(by, at_ms);
         self.status = Status::Closed;
-        (self.closed_ms, self.ended_ms) = (Some(at_ms), Some(at_ms));
+        self.closed_ms = Some(at_ms);
+        self.ended_ms = Some(at_ms);
         Ok(())
     }
 

@@ -129,7 +129,8 @@ impl Incident {
     }
     /// Returns the last time at which it was opened or reopened, absorbed another, or got an entity that it lacked.
     pub fn widened_ms(&self) -> u64 {
-        let (mut known, mut widened_ms) = (BTreeSet::new(), self.opened_ms);
+        let mut known = BTreeSet::new();
+        let mut widened_ms = self.opened_ms;
         for entry in self.history.iter().filter(|entry| entry.void.is_none()) {
             let before = known.len();
             match &entry.change.kind {

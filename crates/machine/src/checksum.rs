@@ -51,7 +51,8 @@ pub struct Checksum {
 impl DataMachine {
     /// Keeps the present state as that of the mark with this index.
     pub(crate) fn keep_mark(&self, index: u64) -> io::Result<()> {
-        let (snapshot, mut marks) = (self.space.snapshot()?, self.marks.lock());
+        let snapshot = self.space.snapshot()?;
+        let mut marks = self.marks.lock();
         marks.insert(index, snapshot);
         if marks.len() > MARKS_MAX {
             marks.pop_first();
@@ -74,7 +75,8 @@ impl DataMachine {
 impl ControlMachine {
     /// Returns the applied position, and the hash of all objects at that position. Blocks.
     pub fn checksum(&self) -> io::Result<(Option<Vec<u8>>, [u8; 32])> {
-        let (space, mut hasher) = (self.read_space().snapshot()?, blake3::Hasher::new());
+        let space = self.read_space().snapshot()?;
+        let mut hasher = blake3::Hasher::new();
         // They are all in memory anyway.
         for (key, value) in space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
             hash_row(&mut hasher, &key, &value);
@@ -90,7 +92,8 @@ fn hash_row(hasher: &mut blake3::Hasher, key: &[u8], value: &[u8]) {
 }
 
 fn hash_slice(space: &dyn StateStore, mut at: Cursor, skips_values: bool) -> io::Result<Checksum> {
-    let (mut hasher, mut size_bytes) = (blake3::Hasher::new(), 0);
+    let mut hasher = blake3::Hasher::new();
+    let mut size_bytes = 0;
     while let Some(keyspace) = COMPARED.get(at.keyspaces) {
         let from = at.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let rows = space.scan_within(*keyspace, from, Bound::Unbounded, false, SCAN_ROWS, SCAN_BYTES)?;
@@ -116,7 +119,8 @@ mod tests {
 
     /// Returns the digests of all slices of a state in which one row may have another value.
     fn slices(changed: Option<(Keyspace, u8)>) -> Vec<[u8; 32]> {
-        let (space, mut batch) = (MemoryEngine::auto_sync().space("s", &keys::KEYSPACES).unwrap(), Batch::default());
+        let space = MemoryEngine::auto_sync().space("s", &keys::KEYSPACES).unwrap();
+        let mut batch = Batch::default();
         for (keyspace, key) in COMPARED.into_iter().flat_map(|keyspace| (0..7).map(move |key| (keyspace, key))) {
             batch.put(keyspace, [key], [u8::from(changed == Some((keyspace, key))); 100]);
         }

@@ -148,7 +148,8 @@ impl DataMachine {
         log_writer: AuditLogWriter,
         observer: Arc<dyn Observer>,
     ) -> io::Result<Self> {
-        let (space, groups) = (Chunked::over(space, keys::CHUNKED), log_writer.groups());
+        let space = Chunked::over(space, keys::CHUNKED);
+        let groups = log_writer.groups();
         let state = State {
             basis: Basis::Unknown,
             values: Values::default(),
@@ -159,7 +160,8 @@ impl DataMachine {
             recent: None,
             log_writer,
         };
-        let (changed, assigned) = (watch::Sender::new(0), watch::Sender::new(0));
+        let changed = watch::Sender::new(0);
+        let assigned = watch::Sender::new(0);
         let applied = Applied::load(&*space)?;
         let vectors = Mutex::new(applied.values.vectors());
         let ownerships = ArcSwap::new(Arc::clone(&applied.values.ownerships));

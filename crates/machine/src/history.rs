@@ -42,7 +42,8 @@ impl Step<'_> {
         new: &Record,
     ) -> io::Result<Option<Began>> {
         let days = self.derived(tenant, table)?.history_days;
-        let (has_positions, now) = (self.edition >= replay::THIRD, self.state.values.scalars.hlc);
+        let has_positions = self.edition >= replay::THIRD;
+        let now = self.state.values.scalars.hlc;
         if days == 0 || self.machine.has(defects::VERSION_LOST) && now.logic().is_multiple_of(2) {
             return Ok(None);
         }
@@ -77,7 +78,8 @@ impl Step<'_> {
         }
         let oldest = Hlc::new(self.wall_ms.saturating_sub(u64::from(days) * DAY_MS), 0);
         let from = keys::version(&prefix, oldest);
-        let (from, end) = (Bound::Included(from.as_slice()), Bound::Included(end.as_slice()));
+        let from = Bound::Included(from.as_slice());
+        let end = Bound::Included(end.as_slice());
         let outdated = self.view.scan(keys::HISTORY, from, end, REMOVED_AT_ONCE + 1)?;
         // Keep the newest of them: it was current at the start of the retention period.
         outdated.into_iter().skip(1).for_each(|(row, _)| self.view.delete(keys::HISTORY, row));
@@ -97,8 +99,10 @@ impl Reader {
         limit: usize,
     ) -> io::Result<(Vec<Version>, bool)> {
         let prefix = keys::versions(tenant, table, key);
-        let (from, to) = (keys::version(&prefix, until), keys::version(&prefix, Hlc::ZERO));
-        let (from, to) = (Bound::Included(from.as_slice()), Bound::Included(to.as_slice()));
+        let from = keys::version(&prefix, until);
+        let to = keys::version(&prefix, Hlc::ZERO);
+        let from = Bound::Included(from.as_slice());
+        let to = Bound::Included(to.as_slice());
         let rows = self.space.scan_within(keys::HISTORY, from, to, false, limit, PAGE_BYTES)?;
         let versions = rows.iter().map(|(row, value)| Ok((keys::began(row), stored(value)?)));
         Ok((versions.collect::<io::Result<_>>()?, has_more(&rows, limit, PAGE_BYTES)))
@@ -108,7 +112,8 @@ impl Reader {
     pub fn oldest_version(&self, tenant: TenantId, table: TableId, key: &str) -> io::Result<Option<Version>> {
         let prefix = keys::versions(tenant, table, key);
         let end = keys::version(&prefix, Hlc::ZERO);
-        let (from, to) = (Bound::Included(prefix.as_slice()), Bound::Included(end.as_slice()));
+        let from = Bound::Included(prefix.as_slice());
+        let to = Bound::Included(end.as_slice());
         let Some((row, value)) = self.space.scan(keys::HISTORY, from, to, true, 1)?.pop() else { return Ok(None) };
         Ok(Some((keys::began(&row), stored(&value)?)))
     }

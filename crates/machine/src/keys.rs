@@ -208,7 +208,8 @@ pub fn number(index: u64) -> [u8; 8] {
 
 /// partition bucket: a convergence hash.
 pub fn bucket(partition: PartitionId, bucket: u16) -> [u8; 4] {
-    let (p, b) = (partition.get().to_be_bytes(), bucket.to_be_bytes());
+    let p = partition.get().to_be_bytes();
+    let b = bucket.to_be_bytes();
     [p[0], p[1], b[0], b[1]]
 }
 
@@ -317,6 +318,7 @@ pub fn began(key: &[u8]) -> Hlc {
 }
 
 fn origin_bytes(origin: Origin) -> [u8; 4] {
-    let (region, incarnation) = (origin.region.get().to_be_bytes(), origin.incarnation.to_be_bytes());
+    let region = origin.region.get().to_be_bytes();
+    let incarnation = origin.incarnation.to_be_bytes();
     [region[0], region[1], incarnation[0], incarnation[1]]
 }

@@ -160,7 +160,8 @@ impl Step<'_> {
     }
 
     fn parts(&self, task: &str) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let (from, to) = (keys::report_part(task, 0), keys::report_part(task, u64::MAX));
+        let from = keys::report_part(task, 0);
+        let to = keys::report_part(task, u64::MAX);
         self.view.scan(keys::DUTY, Bound::Included(&from), Bound::Included(&to), usize::MAX)
     }
 }

@@ -53,7 +53,8 @@ impl Step<'_> {
     pub(crate) fn index_earlier_listens(&mut self) -> io::Result<Outcome> {
         let end = self.view.get(keys::DUTY, FROM)?.as_deref().map_or(Ok(self.state.log_writer.size()), stored)?;
         let start = end.saturating_sub(STEP_ENTRIES);
-        let (from, to) = (keys::number(start), keys::number(end));
+        let from = keys::number(start);
+        let to = keys::number(end);
         let leaves =
             self.view.scan(keys::AUDIT_LEAF, Bound::Included(&from), Bound::Excluded(&to), STEP_ENTRIES as usize)?;
         // The entries before an empty range are purged too.

@@ -35,7 +35,8 @@ impl DataMachine {
     /// Returns the tenants of a partition that have records here.
     pub fn tenants_with_records(&self, partition: PartitionId) -> io::Result<BTreeSet<TenantId>> {
         self.require_open(&*self.space, partition)?;
-        let (mut found, mut next) = (BTreeSet::new(), 0_u64);
+        let mut found = BTreeSet::new();
+        let mut next = 0_u64;
         loop {
             let from = next.to_be_bytes();
             let row = self.space.scan(keys::DATA, Bound::Included(&from), Bound::Unbounded, false, 1)?;
@@ -51,7 +52,8 @@ impl DataMachine {
     /// Shortens a piece if this region has too many records in its key range to join in one command. Returns the rest.
     pub fn split(&self, piece: &mut Piece) -> io::Result<Option<Piece>> {
         let Content::Records(records) = &mut piece.content else { return Ok(None) };
-        let (from, to) = (Bound::Included(piece.keys.0.as_slice()), Bound::Excluded(piece.keys.1.as_slice()));
+        let from = Bound::Included(piece.keys.0.as_slice());
+        let to = Bound::Excluded(piece.keys.1.as_slice());
         let local = self.space.scan_within(keys::DATA, from, to, false, PIECE_ROWS + 1, self.sizes.piece_bytes)?;
         // If the scan reached a limit, its last row (`cut`) begins the rest. The piece must keep a range before it.
         let Some((cut, _)) = local.last().filter(|(key, _)| local.len() > 1 && *key > piece.keys.0) else {
@@ -69,7 +71,8 @@ impl DataMachine {
     /// Returns the snapshots of a partition that were or are being joined, by source.
     pub fn transfers(&self, partition: PartitionId) -> io::Result<BTreeMap<RegionId, Transfer>> {
         let key = |region| keys::transfer(partition, RegionId::new(region));
-        let (from, to) = (key(0), key(u16::MAX));
+        let from = key(0);
+        let to = key(u16::MAX);
         let rows = self.space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
         let transfer = |(key, row): &(Vec<u8>, Vec<u8>)| Ok((keys::transfer_region(key), stored(row)?));
         rows.iter().map(transfer).collect()

@@ -145,7 +145,8 @@ impl Fixture {
 
     /// Prepares the next log entry.
     pub(super) fn prepare(&self, commands: Vec<Bytes>) -> std::io::Result<Prepared> {
-        let (wall_ms, nonce) = (self.wall_ms, [self.index as u8 + 1; 16]);
+        let wall_ms = self.wall_ms;
+        let nonce = [self.index as u8 + 1; 16];
         let entry = Entry { wall_ms, nonce, commands, edition: self.edition };
         // An edition that this version no longer proposes is replayed from a log.
         if self.evaluates && self.edition >= Edition::OLDEST_PEER {
@@ -397,11 +398,13 @@ fn a_tenants_keys_are_not_another_tenants() {
 
 #[test]
 fn regions_that_exchange_changes_are_equal_and_list_the_loser() {
-    let (mut eu, mut us) = (Fixture::new(1), Fixture::new(2));
+    let mut eu = Fixture::new(1);
+    let mut us = Fixture::new(2);
     eu.one(put("a", "from eu"));
     us.wall_ms += 5_000;
     us.one(put("a", "from us"));
-    let (to_us, to_eu) = (foreign(&eu), foreign(&us));
+    let to_us = foreign(&eu);
+    let to_eu = foreign(&us);
     assert_eq!(us.one(to_us.clone()), Outcome::Taken { applied: 1, refused: None });
     assert_eq!(us.one(to_us), Outcome::Taken { applied: 0, refused: None }, "a second delivery does nothing");
     eu.one(to_eu);
@@ -417,7 +420,8 @@ fn regions_that_exchange_changes_are_equal_and_list_the_loser() {
 
 #[test]
 fn what_comes_later_in_cause_is_later_in_time_whatever_the_clock_says() {
-    let (mut eu, mut us) = (Fixture::new(1), Fixture::new(2));
+    let mut eu = Fixture::new(1);
+    let mut us = Fixture::new(2);
     us.wall_ms += 3_600_000;
     us.one(put("a", "from the future"));
     let to_eu = foreign(&us);
@@ -428,7 +432,8 @@ fn what_comes_later_in_cause_is_later_in_time_whatever_the_clock_says() {
 
 #[test]
 fn changes_of_this_region_or_with_holes_are_refused() {
-    let (mut eu, mut us) = (Fixture::new(1), Fixture::new(2));
+    let mut eu = Fixture::new(1);
+    let mut us = Fixture::new(2);
     eu.one(put("a", "one"));
     eu.one(put("a", "two"));
     let own = foreign(&eu);
@@ -442,7 +447,8 @@ fn changes_of_this_region_or_with_holes_are_refused() {
 fn everything_is_read_back_from_the_space() {
     let mut fixture = Fixture::new(1);
     fixture.one(put("a", "one"));
-    let (vectors, head) = (fixture.machine.vectors(), fixture.machine.audit_head());
+    let vectors = fixture.machine.vectors();
+    let head = fixture.machine.audit_head();
     fixture.machine.reloaded().expect("memory does not fail");
     assert_eq!((fixture.machine.vectors(), fixture.machine.audit_head()), (vectors, head));
     fixture.one(put("a", "two"));

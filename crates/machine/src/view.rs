@@ -292,7 +292,8 @@ mod tests {
                     }
                 }
             }
-            let (first, end) = ([from], [to]);
+            let first = [from];
+            let end = [to];
             let rows = view.rows_in(ROWS, Bound::Excluded(&first), Bound::Excluded(&end), backwards, at_once);
             let mut found: Vec<Row> = rows.collect::<io::Result<_>>().unwrap();
             if backwards {

@@ -152,7 +152,8 @@ mod tests {
 
     #[test]
     fn a_stored_record_gives_the_cells_of_the_decoded_one() {
-        let (stamp, price) = (Stamp { sequence: 300, ..Stamp::default() }, Decimal::from(-12));
+        let stamp = Stamp { sequence: 300, ..Stamp::default() };
+        let price = Decimal::from(-12);
         let pairs = [
             (Value::Null, Cell::Null),
             (Value::Bool(true), Cell::Bool(true)),
@@ -170,7 +171,8 @@ mod tests {
         let states = states.chain([FieldState::Extreme { candidates: [(stamp, Value::Int(5))].into() }]);
         let record = Record { fields: (0..).map(id).zip(states).collect(), tombstone: None };
         let columns: Vec<_> = (0..13).map(|number| Some(id(number))).chain([None]).collect();
-        let (mut stored, mut decoded) = (Rows::new(columns.clone(), None), Rows::new(columns, None));
+        let mut stored = Rows::new(columns.clone(), None);
+        let mut decoded = Rows::new(columns, None);
         stored.push_stored("k", &encode(&record)).unwrap();
         decoded.push("k", &record);
         assert_eq!((stored.count, &stored.cells), (1, &decoded.cells));

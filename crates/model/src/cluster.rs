@@ -143,8 +143,10 @@ impl Cluster {
         if !(1..=64).contains(&self.detection_shards) {
             return invalid(format!("detection_shards = {}: between 1 and 64", self.detection_shards));
         }
-        let (mut regions, mut names, mut ids, mut addresses) =
-            (BTreeSet::new(), BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let mut regions = BTreeSet::new();
+        let mut names = BTreeSet::new();
+        let mut ids = BTreeSet::new();
+        let mut addresses = BTreeSet::new();
         for region in &self.regions {
             if crate::schema::check_name(&region.name).is_err() {
                 return invalid(format!(

@@ -84,7 +84,8 @@ mod tests {
         let kinds = (Kind::Bool, Kind::Int, Kind::Float, Kind::Text, Kind::Bytes, Kind::Time);
         assert_eq!(encode(&kinds), [1, 0, 1, 2, 3, 4, 5]);
         assert_eq!(encode(&(Merge::Lww, Merge::Counter, Merge::Max, Merge::Min)), [1, 0, 1, 2, 3]);
-        let (none, stamp) = (std::collections::BTreeMap::new, Stamp::default());
+        let none = std::collections::BTreeMap::new;
+        let stamp = Stamp::default();
         let states = [
             FieldState::Register { value: Value::Null, stamp },
             FieldState::Extreme { candidates: [(stamp, Value::Null)].into() },

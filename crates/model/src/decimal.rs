@@ -131,7 +131,8 @@ mod tests {
         #[test]
         fn numbers_sort_by_size(one in -100_000_i64..100_000, other in -100_000_i64..100_000, zeros in 0..4_usize) {
             let text = |number: i64, zeros| format!("{number}.{}", "0".repeat(zeros + 1));
-            let (left, right): (Decimal, Decimal) = (text(one, zeros).parse().unwrap(), text(other, 0).parse().unwrap());
+            let left: Decimal = text(one, zeros).parse().unwrap();
+            let right: Decimal = text(other, 0).parse().unwrap();
             prop_assert_eq!(left.cmp_value(right), one.cmp(&other));
         }
 

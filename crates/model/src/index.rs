@@ -246,7 +246,9 @@ mod tests {
         };
         let holds =
             |compare, value, record: &Record| Condition { field: FieldId::new(1), compare, value }.holds(record);
-        let (null, absent, five) = (record(Value::Null), record(Value::ABSENT), record(Value::Int(5)));
+        let null = record(Value::Null);
+        let absent = record(Value::ABSENT);
+        let five = record(Value::Int(5));
         for empty in [&null, &absent] {
             assert!(holds(Compare::Equal, Value::Null, empty) && holds(Compare::NotEqual, Value::Int(5), empty));
             assert!(
@@ -288,7 +290,8 @@ mod tests {
                     append_in(&mut bytes, Column { descending: true, ..FieldId::new(1).into() }, value);
                     bytes
                 };
-                let (first, second) = (descending(&one), descending(&other));
+                let first = descending(&one);
+                let second = descending(&other);
                 prop_assert_eq!(second.cmp(&first), order(&one, &other).unwrap());
                 prop_assert_eq!(values_size(&[first.clone(), second].concat(), 1), Some(first.len()));
             }

@@ -41,7 +41,8 @@ impl FieldRule {
 
     /// Checks that the rules suit the field and each other.
     pub fn suits(&self, field: &Field) -> Result<(), String> {
-        let (kind, is_counter) = (field.kind, field.merge == Merge::Counter);
+        let kind = field.kind;
+        let is_counter = field.merge == Merge::Counter;
         let has_length = matches!(kind, FieldKind::Text | FieldKind::Bytes) || kind.is_nested();
         let faults = [
             (

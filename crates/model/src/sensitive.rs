@@ -70,7 +70,10 @@ impl Inspection {
 
     /// Masks the numbers in a text. Returns whether there were any.
     pub fn text(&mut self, text: &mut String) -> bool {
-        let (bytes, mut masked, mut copied, mut at) = (text.as_bytes(), String::new(), 0, 0);
+        let bytes = text.as_bytes();
+        let mut masked = String::new();
+        let mut copied = 0;
+        let mut at = 0;
         while at < bytes.len() {
             let Some((name, length)) = self.number_at(bytes, at) else {
                 at += 1;
@@ -210,7 +213,8 @@ fn national_insurance_length(bytes: &[u8]) -> Option<usize> {
         return None;
     }
     let (number, length) = compact(bytes, 9)?;
-    let (prefix, digits) = (&number[..2], &number[2..8]);
+    let prefix = &number[..2];
+    let digits = &number[2..8];
     let is_allocated = prefix.iter().all(|letter| letter.is_ascii_alphabetic() && !b"DFIQUV".contains(letter))
         && prefix[1] != b'O'
         && ["BG", "GB", "KN", "NK", "NT", "TN", "ZZ"].iter().all(|unused| unused.as_bytes() != prefix);
@@ -228,7 +232,8 @@ fn social_security_length(bytes: &[u8]) -> Option<usize> {
 
 /// Returns the first `count` letters and digits in upper case, and their length with the spaces or hyphens among them.
 fn compact(bytes: &[u8], count: usize) -> Option<(Vec<u8>, usize)> {
-    let (mut characters, mut at) = (Vec::with_capacity(count), 0);
+    let mut characters = Vec::with_capacity(count);
+    let mut at = 0;
     while characters.len() < count {
         at += usize::from(matches!(bytes.get(at), Some(b' ' | b'-')));
         characters.push(bytes.get(at).filter(|byte| byte.is_ascii_alphanumeric())?.to_ascii_uppercase());

@@ -181,7 +181,8 @@ pub fn check_float(number: &str) -> Result<(), ValueError> {
 
 /// Refuses JSON with an integer beyond 64 bits that the parser rounds. Once parsed, `30000000000000000001` is `3e19`.
 pub fn check_integers(json: &[u8]) -> Result<(), ValueError> {
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     let numbers = json.split(|byte| {
         is_quoted ^= *byte == b'"' && !is_escaped;
         is_escaped = *byte == b'\\' && !is_escaped;
@@ -461,7 +462,8 @@ mod tests {
 
     #[test]
     fn lists_and_maps_are_json() {
-        let (list, map) = (json!(["a", 1, null, {"b": [1.5]}]), json!({"b": 1, "a": ["x"]}));
+        let list = json!(["a", 1, null, {"b": [1.5]}]);
+        let map = json!({"b": 1, "a": ["x"]});
         assert_eq!(Value::from_json(Kind::List, &list).unwrap().to_json(), list);
         assert_eq!(Value::from_json(Kind::Map, &map).unwrap().to_json(), map);
         assert!(read(Kind::List, "{}").unwrap_err().contains("expected a list, found an object"));

@@ -56,7 +56,8 @@ async fn main() -> Result<()> {
         running.topics.accounts.login(&anybody, Login { login: "carol".into(), password: PASSWORD.into(), totp: None })
     };
     let caller = Caller { bearer: Some(log_in().await?.token), ..anybody.clone() };
-    let (session, policy) = (node.verified(&caller).await?, Arc::new(Policy::builtin()));
+    let session = node.verified(&caller).await?;
+    let policy = Arc::new(Policy::builtin());
 
     let check = cost_us(1_000, async || Ok(node.authenticate(caller.clone()).await?)).await?;
     println!("session check: {check:.1} µs");
@@ -78,7 +79,8 @@ async fn main() -> Result<()> {
     for count in [1, 4, 16] {
         let all = cost_us(500, async || Ok(try_join_all((0..count).map(|_| log_in())).await?)).await?;
         let entries = cost_us(500, async || Ok(try_join_all((0..count).map(|_| commit())).await?)).await?;
-        let (login, entry) = (all / f64::from(count) - hashing, entries / f64::from(count));
+        let login = all / f64::from(count) - hashing;
+        let entry = entries / f64::from(count);
         println!("{count} at once: login without hashing {login:.0} µs, an empty audit log entry {entry:.0} µs");
     }
     Ok(())
@@ -88,7 +90,8 @@ async fn main() -> Result<()> {
 /// groups. All its people are copies of `template`.
 async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
     let draft = || AuditDraft::new(audit::Action::AccessConcept);
-    let (name, allowed_regions) = ("acme".to_owned(), vec![node.region.id]);
+    let name = "acme".to_owned();
+    let allowed_regions = vec![node.region.id];
     let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: draft() };
     node.propose_control(&create).await?;
     let tenant = node.control().tenant("acme").context("the tenant is created")?.id;
@@ -111,20 +114,22 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
         let until_ms = node.now_ms() + DAY_MS;
         let mut request =
             Some(AccessRequest { group: group.into(), purpose: "work".into(), why: "work".into(), until_ms });
-        let (mut id, mut seen) = (None, None);
+        let mut id = None;
+        let mut seen = None;
         for (by, act) in [(member, Act::Request), (superior, Act::Approve), (cto, Act::Approve), (owner, Act::Grant)] {
             let order =
                 AccessOrder { tenant, id, request: request.take(), act, by, is_manager: false, seen, why: None };
             let outcome = node.propose_control(&ControlCommand::Access { order, draft: draft() }).await?;
             let ControlOutcome::Access(access) = outcome else { anyhow::bail!("access is refused: {outcome:?}") };
-            (id, seen) = (Some(access.id), access.steps.last().map(|step| step.hash));
+            id = Some(access.id);
+            seen = access.steps.last().map(|step| step.hash);
         }
     }
     let now_ms = node.world.clock.wall_ms();
     let account = node.control().effective_account(member, now_ms).context("the member exists")?;
     ensure!(account.grants.len() == 2, "the member has {:?}", account.grants);
-    let (caller, keys) =
-        (Caller::new(Ipv4Addr::LOCALHOST.into(), None), node.session_keys().context("there are keys")?);
+    let caller = Caller::new(Ipv4Addr::LOCALHOST.into(), None);
+    let keys = node.session_keys().context("there are keys")?;
     let id = identity::session::generate_id(node.region.id, &SystemEntropy);
     Ok(Caller { bearer: Some(keys.issue(&account, caller.address, true, now_ms, HOUR_MS, id).token), ..caller })
 }

@@ -37,7 +37,8 @@ async fn main() -> Result<()> {
     }
     time_status(&client, "/v1/controls", "the cluster").await?;
     time_status(&client, "/v1/controls?tenant=customer-0", "one tenant").await?;
-    let (tenant, change) = (TenantId::PLATFORM, StrictChange::Enable);
+    let tenant = TenantId::PLATFORM;
+    let change = StrictChange::Enable;
     client.node.propose_control(&ControlCommand::Strict { tenant, change, draft: draft() }).await?;
     time_status(&client.of("paula"), "/v1/controls", "the cluster in strict mode").await
 }
@@ -46,7 +47,8 @@ async fn main() -> Result<()> {
 /// `category` is that of the field `b`; the agreement hides all but `traffic`.
 async fn compare_reads(carol: &Client, tenant: &str, category: &str) -> Result<()> {
     ensure!(carol.post("/v1/tenants", json!({"name": tenant, "continuity_class": 3})).await.status == 201);
-    let (tables, agent) = (format!("/v1/tenants/{tenant}/tables"), format!("bea-{tenant}"));
+    let tables = format!("/v1/tenants/{tenant}/tables");
+    let agent = format!("bea-{tenant}");
     let admin = carol.add_user(&format!("bert-{tenant}"), tenant, Grant::whole(Role::TenantAdmin)).await;
     let fields = json!([{"name": "a", "kind": "int", "merge": "counter"}, {"name": "b", "kind": "text"}]);
     ensure!(admin.post(&tables, json!({"name": "calls", "fields": fields})).await.status == 201);
@@ -60,7 +62,8 @@ async fn compare_reads(carol: &Client, tenant: &str, category: &str) -> Result<(
     let mut costs_us = [Vec::new(), Vec::new()];
     for batch in 0..BATCHES {
         for side in [batch % 2, 1 - batch % 2] {
-            let ((reader, path), before_us) = (&readers[side], now_us(ClockId::ProcessCPUTime));
+            let (reader, path) = &readers[side];
+            let before_us = now_us(ClockId::ProcessCPUTime);
             for _ in 0..READS {
                 ensure!(reader.get(path).await.status == 200, "{path} cannot be read");
             }
@@ -78,7 +81,8 @@ async fn compare_reads(carol: &Client, tenant: &str, category: &str) -> Result<(
 
 /// Creates a tenant with an administrator, who is a copy of `template`, and an agreement.
 async fn customer(node: &Node, number: usize, template: &Account) -> Result<()> {
-    let (name, allowed_regions) = (format!("customer-{number}"), vec![node.region.id]);
+    let name = format!("customer-{number}");
+    let allowed_regions = vec![node.region.id];
     let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 3, draft: draft() };
     let ControlOutcome::Tenant(tenant) = node.propose_control(&create).await? else { bail!("a tenant was refused") };
     let login = format!("ann-{number}");

@@ -412,7 +412,8 @@ impl Config {
     /// Returns the addresses to listen on. `member` is the node's entry in the cluster's description.
     pub fn sockets(&self, member: &Node) -> Sockets {
         use std::net::{IpAddr, Ipv6Addr, UdpSocket};
-        let (any_v4, any_v6) = (IpAddr::from(Ipv4Addr::UNSPECIFIED), IpAddr::from(Ipv6Addr::UNSPECIFIED));
+        let any_v4 = IpAddr::from(Ipv4Addr::UNSPECIFIED);
+        let any_v6 = IpAddr::from(Ipv6Addr::UNSPECIFIED);
         let can_bind = |ip: Ipv6Addr| UdpSocket::bind((ip, 0)).is_ok();
         // `holdfast init` writes `[::]` without knowing whether the machine has IPv6.
         let usable = |socket: SocketAddr| {
@@ -441,7 +442,8 @@ impl Config {
     /// Takes out everything by which a trial would act as its original, whose keys it has.
     pub(crate) fn make_inert(&mut self) {
         let DetectionConfig { rules, addresses, .. } = std::mem::take(&mut self.detection);
-        (self.detection, self.backup) = (DetectionConfig { rules, addresses, ..DetectionConfig::default() }, None);
+        self.detection = DetectionConfig { rules, addresses, ..DetectionConfig::default() };
+        self.backup = None;
     }
 
     /// Loads the detection rules that this file names. Also returns the errors of those left out.
@@ -525,7 +527,9 @@ impl Config {
             return Err(format!("stop.notice_ms = {}: at most {NOTICE_MS_MAX}", self.stop.notice_ms));
         }
         if !CACHE_BYTES.contains(&self.storage.cache_bytes) {
-            let (found, least, most) = (self.storage.cache_bytes, CACHE_BYTES.start(), CACHE_BYTES.end());
+            let found = self.storage.cache_bytes;
+            let least = CACHE_BYTES.start();
+            let most = CACHE_BYTES.end();
             return Err(format!("storage.cache_bytes = {found}: between {least} and {most}"));
         }
         let detection = &self.detection;

@@ -137,7 +137,8 @@ impl api::Gateway for Gateway {
     }
 
     fn leader(&self, tenant: TenantId, is_relayed: bool) -> Option<String> {
-        let (node, group) = (&self.node, &self.node.data_of(tenant).group);
+        let node = &self.node;
+        let group = &self.node.data_of(tenant).group;
         let leader = group.leader().filter(|id| (is_relayed || *id != node.local.id) && node.holds(group.id()))?;
         node.known.with(|topology| Some(format!("https://{}", topology.cluster.node(leader)?.1.api)))
     }

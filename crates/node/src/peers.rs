@@ -34,7 +34,8 @@ pub(crate) struct Router {
 impl Router {
     pub(crate) fn new(region: RegionId, gates: Arc<Gates>, zones: Zones) -> Arc<Self> {
         Arc::new_cyclic(|router: &Weak<Self>| {
-            let (router, mut calls) = (Arc::new(router.clone()), Calls::new(region));
+            let router = Arc::new(router.clone());
+            let mut calls = Calls::new(region);
             calls.on(&gates, |gates, peer, request| async move { rejoin::answer(&gates, &peer, request).await });
             calls.on(&router, |router, _, ReadHealth| async move { Some(router.upgrade()?.report()) });
             calls.on(&router, |router, peer, request| async move {
@@ -96,7 +97,8 @@ impl Handler for Router {
             Service::Propose => {
                 let forwarded =
                     Forwarded::decode(&request).filter(|forwarded| self.gates.may_access(peer, forwarded.group))?;
-                let (topics, id) = (self.running()?, forwarded.group);
+                let topics = self.running()?;
+                let id = forwarded.group;
                 Some(topics.node.proposer(id)?.serve_forwarded(&self.gates.group(id)?, forwarded).await)
             }
             // Commands that another region sends here to be executed.

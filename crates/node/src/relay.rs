@@ -46,8 +46,10 @@ impl Relays {
 pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>, relays: &Arc<Relays>) {
     let both = Arc::new((Arc::clone(node), Arc::clone(relays)));
     calls.on(&both, |both, _: Peer, relay: Relay| async move {
-        let (node, relays) = (&both.0, &both.1);
-        let (router, (control, home)) = (relays.router.get()?.clone(), relay.applied);
+        let node = &both.0;
+        let relays = &both.1;
+        let router = relays.router.get()?.clone();
+        let (control, home) = relay.applied;
         futures::join!(catch_up(&node.control.group, control), catch_up(&node.home().group, home));
         let id = relay.request.id();
         let response = relay.request.serve(router).await?;

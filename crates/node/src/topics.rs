@@ -131,8 +131,10 @@ impl Topics {
         crate::relay::register(&mut calls, &self.node, &self.relays);
         controls::status::register(&mut calls, &self.node);
         controls::subjects::register(&mut calls, &self.node);
-        let (backups, ingestion) = (Arc::clone(&self.backups), Arc::clone(&self.ingestion));
-        let (incidents, folder) = (Arc::clone(&self.incidents), settings.folder.clone());
+        let backups = Arc::clone(&self.backups);
+        let ingestion = Arc::clone(&self.ingestion);
+        let incidents = Arc::clone(&self.incidents);
+        let folder = settings.folder.clone();
         Holders { backups, ingestion, search: Arc::clone(&self.search), incidents, folder }.register(&mut calls);
         crate::settings::nodes::register(&mut calls, &self.settings);
         self.status.register(&mut calls);
@@ -173,13 +175,15 @@ impl Topics {
             differences: Default::default(),
             confirmed: Default::default(),
         };
-        let (records, processing) = (Arc::new(Records::new(node())), Arc::new(Processing::new(node())));
+        let records = Arc::new(Records::new(node()));
+        let processing = Arc::new(Processing::new(node()));
         records.locate_engine_with(archive::searcher::program);
         let bucket_feed = Arc::new(Feed { recordings: Arc::clone(&recordings), records: Arc::clone(&records) });
         let detection = Arc::new(Detection::new(node(), rules));
         let assessor =
             Arc::new(Assessor::new(node(), Arc::clone(&backups), Arc::clone(&detection), Arc::clone(&incidents)));
-        let (overview, (own, applied, offers, reconfigured)) = (Arc::new(overview), Default::default());
+        let overview = Arc::new(overview);
+        let (own, applied, offers, reconfigured) = Default::default();
         let stored = Arc::new(StoredSettings {
             is_simulated: settings.folder.is_none(),
             node: node(),

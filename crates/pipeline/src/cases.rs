@@ -53,7 +53,8 @@ impl Case {
         let kind = if &*self.input == AUDIT { SourceKind::Audit } else { kind };
         // Conditions can read the fields of alerts and incidents, which are JSON objects, as they do in notifications.
         let is_notification = [ALERTS, INCIDENTS].contains(&&*self.input);
-        let (mut records, mut last) = (Vec::new(), Last::default());
+        let mut records = Vec::new();
+        let mut last = Last::default();
         let lines = match source.map(|source| &source.config) {
             Some(SourceConfig::File(file)) => file.records(&self.lines),
             _ => self.lines.clone(),

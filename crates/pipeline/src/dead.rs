@@ -189,7 +189,8 @@ impl DeadLetters {
         std::fs::create_dir_all(folder.join(ACTS))?;
         let mut files = BTreeMap::new();
         for number in list_files(folder)? {
-            let (path, codec) = (file_path(folder, number), LineCodec::of(keys, number));
+            let path = file_path(folder, number);
+            let codec = LineCodec::of(keys, number);
             let mut bytes = std::fs::read(&path)?;
             if let Some(encrypted) = codec.encrypt(&bytes) {
                 replace(&path, &encrypted)?;
@@ -213,7 +214,8 @@ impl DeadLetters {
 
     /// Appends letters. They are synced to disk when this returns.
     pub fn append(&mut self, letters: &[DeadLetter]) -> io::Result<()> {
-        let (mut by_tenant, mut touched) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let mut by_tenant = BTreeMap::<_, Vec<_>>::new();
+        let mut touched = Vec::new();
         letters.iter().for_each(|letter| by_tenant.entry(&letter.event.tenant).or_default().push(letter));
         let written = by_tenant.into_iter().try_for_each(|(tenant, letters)| {
             let (number, lines) = self.place(tenant, &letters)?;
@@ -257,7 +259,8 @@ impl DeadLetters {
 
     /// Encodes letters as lines of the file `number`, which determines the key.
     fn lines(&self, number: u64, letters: &[&DeadLetter]) -> io::Result<Vec<u8>> {
-        let (format, mut lines) = (LineCodec::of(&self.keys, number), Vec::new());
+        let format = LineCodec::of(&self.keys, number);
+        let mut lines = Vec::new();
         letters.iter().try_for_each(|letter| format.write(&mut lines, letter))?;
         Ok(lines)
     }
@@ -268,8 +271,11 @@ impl DeadLetters {
             if file.oldest_ms.as_ref().is_some_and(|all| all.iter().all(|(tenant, ms)| *ms >= cutoff_ms(tenant))) {
                 continue;
             }
-            let (path, codec) = (file_path(&self.folder, *number), LineCodec::of(&self.keys, *number));
-            let (mut kept, mut expired, mut oldest_ms) = (Vec::new(), Vec::new(), BTreeMap::new());
+            let path = file_path(&self.folder, *number);
+            let codec = LineCodec::of(&self.keys, *number);
+            let mut kept = Vec::new();
+            let mut expired = Vec::new();
+            let mut oldest_ms = BTreeMap::new();
             for (line, text) in (1..).zip(std::fs::read(&path)?.split_inclusive(|byte| *byte == b'\n')) {
                 let letter = codec.read(text.trim_ascii_end())?;
                 match letter.and_then(|letter| Some((letter.event.tenant?, letter.at_ms))) {
@@ -345,7 +351,8 @@ impl DeadLetters {
 /// An I/O error, or they are encrypted and there is no key.
 pub fn list(folder: &Path, keys: &Files) -> io::Result<(Vec<(LetterId, DeadLetter)>, u64)> {
     let gone = read_gone(folder)?;
-    let (mut letters, mut unreadable) = (Vec::new(), 0);
+    let mut letters = Vec::new();
+    let mut unreadable = 0;
     for number in list_files(folder)? {
         let mut reader = BufReader::new(File::open(file_path(folder, number))?);
         let format = LineCodec::of(keys, number);
@@ -365,9 +372,11 @@ pub fn list(folder: &Path, keys: &Files) -> io::Result<(Vec<(LetterId, DeadLette
 
 /// Returns the number of letters that were not dropped, also unreadable ones. Much faster than [`list`].
 pub fn count(folder: &Path) -> io::Result<u64> {
-    let (gone, mut count) = (read_gone(folder)?, 0);
+    let gone = read_gone(folder)?;
+    let mut count = 0;
     for file in list_files(folder)? {
-        let (mut reader, mut line) = (BufReader::new(File::open(file_path(folder, file))?), 0);
+        let mut reader = BufReader::new(File::open(file_path(folder, file))?);
+        let mut line = 0;
         while reader.skip_until(b'\n')? > 0 {
             line += 1;
             count += u64::from(!gone.contains(&LetterId { file, line }));

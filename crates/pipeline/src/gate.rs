@@ -195,7 +195,8 @@ mod tests {
             closing: Default::default(),
         };
         let source = at("127.0.0.1:0").open("lines", &ctx).await.unwrap();
-        let (address, gate) = (source.addresses()[0], Gate::new(Passage::Open));
+        let address = source.addresses()[0];
+        let gate = Gate::new(Passage::Open);
         let config = at(&address.to_string());
         let gated = Box::new(GatedSource { source, gate: gate.clone(), name: "lines".into(), config, ctx });
         let (out, mut batches) = crate::source::channel();

@@ -36,7 +36,8 @@ pub fn open_sinks(topology: &Topology, clock: &Arc<dyn Clock>) -> Result<Sinks, 
 pub fn outbound(topology: &Topology, sinks: &Sinks) -> Result<Vec<Arc<dyn Sink>>, PlanError> {
     let plan = Arc::new(Plan::new(topology)?);
     let reached = |source| plan.reached_from(source);
-    let (alerts, incidents) = (reached(ALERTS), reached(INCIDENTS));
+    let alerts = reached(ALERTS);
+    let incidents = reached(INCIDENTS);
     let reachable = sinks.iter().filter(|(name, _)| alerts.contains(name) || incidents.contains(name));
     Ok(reachable
         .map(|(name, sink)| {
@@ -92,7 +93,8 @@ fn record(item: &Notification) -> Record {
         ("severity_id".to_owned(), (item.severity as u64 + 1).into()),
         ("subject".to_owned(), item.subject.as_str().into()),
     ]);
-    let (source, received_ms) = (SourceKind::Ndjson, item.at_ms);
+    let source = SourceKind::Ndjson;
+    let received_ms = item.at_ms;
     Record { source, received_ms, position: None, tenant: None, raw: item.body.clone().into(), fields: Some(fields) }
 }
 

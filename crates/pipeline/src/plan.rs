@@ -138,7 +138,8 @@ impl Plan {
 
     /// Returns for each sink whether more than one path leads from `from` to it.
     fn find_forks(&self, from: &[Target]) -> Vec<bool> {
-        let (mut steps, mut sinks) = (vec![0_u64; self.steps.len()], vec![0_u64; self.sinks.len()]);
+        let mut steps = vec![0_u64; self.steps.len()];
+        let mut sinks = vec![0_u64; self.sinks.len()];
         let mut add = |target: &Target, paths: u64, steps: &mut [u64]| {
             let count = match target {
                 Target::Step(index) => &mut steps[*index],
@@ -240,8 +241,10 @@ impl Plan {
                     fan_out(path.through(step.hops[output]), record, &step.outputs[output], &mut inboxes, &mut sinks);
                 }
             }
-            (counts.left_out, counts.refused) = (out.left_out, out.refused.len() as u64);
-            (counts.untimed, counts.unread) = (out.untimed, out.unread);
+            counts.left_out = out.left_out;
+            counts.refused = out.refused.len() as u64;
+            counts.untimed = out.untimed;
+            counts.unread = out.unread;
             result.refused.extend(out.refused.into_iter().map(|(record, why)| (Arc::clone(&step.name), record, why)));
             result.counts.insert(Arc::clone(&step.name), counts);
         }

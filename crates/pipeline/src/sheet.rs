@@ -111,7 +111,8 @@ impl File {
     pub fn open_list(from: impl Read + Send + 'static, column: &str) -> Result<Self, OpenError> {
         let text = Text::open(from)?;
         let delimiter = text.buffered().iter().copied().find(|byte| DELIMITERS.contains(byte)).unwrap_or(b',');
-        let (names, quoted) = (vec![column.to_owned()], Vec::new());
+        let names = vec![column.to_owned()];
+        let quoted = Vec::new();
         Ok(Self::Sheet(Sheet { names, quoted, key: None, delimiter, is_spaced: false, is_verbatim: false, text }))
     }
 
@@ -123,7 +124,8 @@ impl File {
             (first.is_open, first.cells.len() < names.len().min(2), first.cells.len().abs_diff(names.len()))
         };
         let delimiter = [b','].into_iter().chain(DELIMITERS).min_by_key(misfit).unwrap_or(b',');
-        let (names, quoted) = (names.to_vec(), Vec::new());
+        let names = names.to_vec();
+        let quoted = Vec::new();
         Ok(Self::Sheet(Sheet { names, quoted, key: None, delimiter, is_spaced: false, is_verbatim: false, text }))
     }
 

@@ -23,7 +23,9 @@ pub(crate) fn find<T, E>(
 ) -> Result<(T, usize), Option<E>> {
     let mut first_error = None;
     for delimiter in [delimiter].into_iter().chain(DELIMITERS) {
-        let (mut at, mut line, mut skipped) = (0, 1, 0);
+        let mut at = 0;
+        let mut line = 1;
+        let mut skipped = 0;
         while skipped < PREAMBLE_ROWS_MAX && at < text.len() {
             let rest = &text[at..];
             let row = &rest[..Framing::Csv { delimiter }.end(rest).unwrap_or(rest.len())];
@@ -51,7 +53,8 @@ pub(crate) fn cells(row: &[u8], delimiter: u8) -> csv::StringRecord {
     let text = text::line(row);
     PARSER.with_borrow_mut(|(cached, parser)| {
         if *cached != delimiter {
-            (*cached, *parser) = (delimiter, csv_core::ReaderBuilder::new().delimiter(delimiter).build());
+            *cached = delimiter;
+            *parser = csv_core::ReaderBuilder::new().delimiter(delimiter).build();
         }
         parser.reset();
         parse(parser, &text, delimiter)
@@ -67,7 +70,8 @@ fn parse(parser: &mut csv_core::Reader, text: &str, delimiter: u8) -> csv::Strin
     if result == ReadRecordResult::InputEmpty {
         // The row has no line end, or could go on after it.
         let (ended, _, _, last) = parser.read_record(&[], &mut output[length..], &mut ends[count..]);
-        (result, count) = (ended, count + last);
+        result = ended;
+        count = count + last;
     }
     let mut begin = 0;
     for end in ends[..count].iter().filter(|_| result == ReadRecordResult::Record) {

@@ -69,7 +69,8 @@ impl Backend {
         let body = Body::from(serde_json::to_vec(statement).expect("it has only texts and numbers"));
         let invalid = |_| Error::new(INVALID_VALUE, format!("{RECIPIENT} and {SESSION} have no control characters"));
         let Ok(response) = self.router.clone().call(request.body(body).map_err(invalid)?).await;
-        let (is_success, tag) = (response.status().is_success(), response.headers().get(ETAG).cloned());
+        let is_success = response.status().is_success();
+        let tag = response.headers().get(ETAG).cloned();
         let damaged = || Error::new(INTERNAL, "the response of the node is damaged");
         let body = to_bytes(response.into_body(), usize::MAX).await.map_err(|_| damaged())?;
         if !is_success {

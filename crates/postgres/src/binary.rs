@@ -65,7 +65,8 @@ pub(crate) fn decode(oid: u32, bytes: &[u8]) -> Option<String> {
         types::TIMESTAMP => since_epoch(long()?)?.to_string(),
         types::TIMESTAMPTZ => format!("{}Z", since_epoch(long()?)?),
         types::INTERVAL if bytes.len() == 16 => {
-            let (micros, days) = (decode(types::INT8, &bytes[..8])?, decode(types::INT4, &bytes[8..12])?);
+            let micros = decode(types::INT8, &bytes[..8])?;
+            let days = decode(types::INT4, &bytes[8..12])?;
             format!("{} months {days} days {micros} microseconds", decode(types::INT4, &bytes[12..])?)
         }
         _ => decode_array(types::element_of(oid)?, bytes)?,
@@ -88,7 +89,9 @@ fn clock(text: &str) -> Option<i64> {
 }
 
 fn encode_interval(text: &str) -> Option<Vec<u8>> {
-    let (mut months, mut days, mut micros) = (0_i32, 0_i32, 0);
+    let mut months = 0_i32;
+    let mut days = 0_i32;
+    let mut micros = 0;
     let mut words = text.split(' ');
     while let Some(number) = words.next() {
         match words.next().map(|unit| unit.trim_end_matches('s')) {
@@ -134,7 +137,8 @@ fn decode_numeric(bytes: &[u8]) -> Option<String> {
         |power: i64| format!("{:04}", usize::try_from(weight - power).ok().and_then(|at| digits.get(at)).unwrap_or(&0));
     let whole: String = (0..=weight).rev().map(group).collect();
     let fraction: String = (1..=i64::from(scale.div_ceil(4))).map(|place| group(-place)).collect();
-    let (sign, point) = (if sign == NEGATIVE { "-" } else { "" }, if scale > 0 { "." } else { "" });
+    let sign = if sign == NEGATIVE { "-" } else { "" };
+    let point = if scale > 0 { "." } else { "" };
     Some(format!("{sign}{:0>1}{point}{}", whole.trim_start_matches('0'), &fraction[..scale.into()]))
 }
 

@@ -245,7 +245,8 @@ impl Connection {
             self.wire.put(&ParameterDescription::new(statement.parameter_types))?;
             return self.wire.put(&NoData::new());
         };
-        (result.cells, result.row_count) = (Vec::new(), 0);
+        result.cells = Vec::new();
+        result.row_count = 0;
         self.wire.put(&ParameterDescription::new(result.parameter_types.clone()))?;
         self.wire.put(&portal::describe(&result, &[]))?;
         if statement.description.is_none() {
@@ -290,7 +291,8 @@ impl Connection {
             timeout_ms,
             session,
         };
-        let (share, backend) = (&self.share, &self.backend);
+        let share = &self.share;
+        let backend = &self.backend;
         let run = async {
             let _turn = share.turn().await;
             let (result, tag) = backend.run(&statement, settings).await?;

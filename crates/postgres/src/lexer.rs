@@ -14,7 +14,8 @@ pub(crate) enum Token {
 pub(crate) fn statements(text: &str) -> Vec<(&str, Vec<Token>)> {
     let mut all = Vec::new();
     let mut tokens = Vec::new();
-    let (mut start, mut rest) = (text, text);
+    let mut start = text;
+    let mut rest = text;
     loop {
         let (token, after) = next(rest);
         match token {

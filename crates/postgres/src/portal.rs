@@ -75,7 +75,8 @@ impl Portal {
 
     pub(crate) fn bind(statement: Prepared, message: Bind) -> Result<Self> {
         let types = statement.description.as_ref().map_or(&statement.parameter_types, |told| &told.parameter_types);
-        let (given, needed) = (message.parameters.len(), types.len());
+        let given = message.parameters.len();
+        let needed = types.len();
         if given != needed {
             let message = format!("bind message supplies {given} parameters, but the statement requires {needed}");
             return Err(Error::new(PROTOCOL_VIOLATION, message));

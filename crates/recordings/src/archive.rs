@@ -125,7 +125,8 @@ fn scan<T: DeserializeOwned>(
     from: Bound<&[u8]>,
     limit: usize,
 ) -> io::Result<Vec<(Vec<u8>, T)>> {
-    let (first, end) = (keys::duty_row(TASK, &[kind]), keys::duty_row(TASK, &[kind + 1]));
+    let first = keys::duty_row(TASK, &[kind]);
+    let end = keys::duty_row(TASK, &[kind + 1]);
     let from = from.map(|rest| [&first, rest].concat());
     let rows = space.scan(keys::DUTY, from.as_ref().map(Vec::as_slice), Bound::Excluded(&end), false, limit)?;
     let row =
@@ -257,7 +258,8 @@ pub fn check(folder: &Path, mut each: impl FnMut(&Path, u64, io::Result<u64>)) -
 
 /// Stores a file of the archive on a majority of its nodes. It is removed again unless its row is committed soon.
 pub async fn store(node: &Node, copies: &Copies, content: Content, plaintext: Bytes) -> Result<FileRow> {
-    let (key, size) = (Secret::generate(&*node.world.entropy), plaintext.len() as u64);
+    let key = Secret::generate(&*node.world.entropy);
+    let size = plaintext.len() as u64;
     let mut sealer = Sealer::new(&key);
     let seal = move || {
         let mut rest = &plaintext[..];

@@ -124,7 +124,8 @@ impl Copies {
     pub(crate) async fn verify(&self, name: BlobName, blob: &Blob) -> io::Result<Verdict> {
         let Some(files) = self.shared.files.clone() else { return Ok(Verdict::Absent) };
         let Some(file) = blocking(move || files.open(name)).await? else { return Ok(Verdict::Absent) };
-        let (file, mut hasher) = (Arc::<dyn File>::from(file), Box::new(blake3::Hasher::new()));
+        let file = Arc::<dyn File>::from(file);
+        let mut hasher = Box::new(blake3::Hasher::new());
         if file.size() != sealed_size(blob.size) {
             return Ok(Verdict::Damaged);
         }

@@ -49,7 +49,8 @@ pub(crate) async fn require_root_keys(node: &Node, tenant: &Tenant) -> Result<()
     for (_, member) in cluster.nodes().filter(|(region, _)| tenant.allows(region.id)) {
         asking.push(async { (&member.name, node.call(member.id, &HasRootKey).await.ok()) });
     }
-    let (all, control) = (join_all(asking).await, node.control());
+    let all = join_all(asking).await;
+    let control = node.control();
     let is_first = !control.has_recordings();
     let Some((name, has_key)) = all.into_iter().find(|(_, has_key)| has_key.map_or(is_first, |has| !has)) else {
         return Ok(());

@@ -48,7 +48,8 @@ impl Feed {
         token: Option<&str>,
         (wait, limit): (Duration, usize),
     ) -> Result<Read<RecordingChangeList>> {
-        let (topic, node) = (&*self.recordings, &*self.recordings.node);
+        let topic = &*self.recordings;
+        let node = &*self.recordings.node;
         if node.control().edition < since::BUCKET_FEEDS {
             return Err(Problem::conflict(OLD_NODES).into());
         }

@@ -81,13 +81,15 @@ impl Quotas {
 
     /// Returns the size of one copy of a tenant's files in this region.
     pub(crate) async fn stored_bytes(&self, tenant: TenantId) -> Result<u64> {
-        let (nodes, request, mut calls) =
-            (self.node.topology().nodes_in(self.node.region.id), Count(tenant), FuturesUnordered::new());
+        let nodes = self.node.topology().nodes_in(self.node.region.id);
+        let request = Count(tenant);
+        let mut calls = FuturesUnordered::new();
         for node in &nodes {
             calls.push(self.node.call(*node, &request));
         }
         // Each file has a second copy, so the slowest node is not waited for.
-        let (mut slots, mut responses) = ([0; 256], 0);
+        let mut slots = [0; 256];
+        let mut responses = 0;
         while responses < nodes.len().max(2) - 1
             && let Some(response) = calls.next().await
         {

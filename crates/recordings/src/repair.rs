@@ -75,7 +75,8 @@ pub struct Repair {
 impl Repair {
     pub fn new(node: Arc<Node>, copies: Arc<Copies>, files: Option<Counted>) -> Self {
         let holder = Arc::new(Holder::new(Arc::clone(&node), copies));
-        let (mender, chores) = (Arc::new(Mender::new(Arc::clone(&node))), Arc::new(Chores::new(Arc::clone(&node))));
+        let mender = Arc::new(Mender::new(Arc::clone(&node)));
+        let chores = Arc::new(Chores::new(Arc::clone(&node)));
         let leader = Leader::new(Arc::clone(&mender), Arc::clone(&chores));
         let sweeper = Arc::new(Sweeper::new(Arc::clone(&holder), Arc::clone(&mender)));
         let offload = Offload::new(Arc::clone(&holder), Arc::clone(&mender), Arc::clone(&chores), Arc::clone(&sweeper));
@@ -176,7 +177,8 @@ impl Repair {
 
     /// Has the region compare all rows with files again.
     pub async fn check_again(&self) {
-        let (request, mut calls) = (Tidy { has_restarted: true, ..Tidy::default() }, Vec::new());
+        let request = Tidy { has_restarted: true, ..Tidy::default() };
+        let mut calls = Vec::new();
         for to in self.node.topology().nodes_in(self.node.region.id) {
             calls.push(self.node.call(to, &request));
         }
@@ -185,7 +187,8 @@ impl Repair {
 
     /// Has all files of a tenant in this region read. Those without an intact majority are in the arrears afterwards.
     pub async fn read_all(&self, tenant: TenantId, count: &AtomicU64) -> crate::Result<()> {
-        let (buckets, mut is_whole) = (backlog::buckets(&self.node.control(), self.node.region.id), true);
+        let buckets = backlog::buckets(&self.node.control(), self.node.region.id);
+        let mut is_whole = true;
         for (_, bucket) in buckets.into_iter().filter(|(owner, _)| *owner == tenant) {
             let (Some(rows), mut after) = (Rows::of(&self.node, tenant, bucket), None) else { continue };
             loop {
@@ -208,7 +211,9 @@ impl Repair {
 
     /// Estimates the bytes of this node's files by tenant, from as many slots as it takes for a good sample.
     async fn volume(&self) -> Option<Stored> {
-        let (mut bytes, mut files, mut slots) = (BTreeMap::<TenantId, u64>::new(), 0, 0);
+        let mut bytes = BTreeMap::<TenantId, u64>::new();
+        let mut files = 0;
+        let mut slots = 0;
         while slots < 256 && files < SAMPLE_FILES {
             for entry in self.holder.list(slots as u8).await.ok()?.into_iter().filter(|entry| !entry.is_stub) {
                 *bytes.entry(entry.name.tenant).or_default() += entry.size;
@@ -226,7 +231,8 @@ impl Repair {
     }
 
     async fn arrears_at(&self, nodes: Vec<NodeId>, scope: Scope) -> Arrears {
-        let (control, mut sum) = (self.node.control(), Arrears::default());
+        let control = self.node.control();
+        let mut sum = Arrears::default();
         let tenants = backlog::tenants(&control, self.node.region.id);
         if !tenants.is_empty() {
             let found = Backlog { epoch: control.topology.epoch, scope }.ask(&self.node, nodes).await;
@@ -250,14 +256,16 @@ impl Repair {
 
     /// Waits, on a node that has lost its disk, until the region has a majority of each blob that repair can help.
     pub async fn await_majorities(&self) {
-        let (node, restarted) = (&self.node, Tidy { has_restarted: true, ..Tidy::default() });
+        let node = &self.node;
+        let restarted = Tidy { has_restarted: true, ..Tidy::default() };
         if backlog::buckets(&node.control(), node.region.id).is_empty() {
             return;
         }
         tracing::info!("waiting until the recordings of this region are back on a majority of their nodes");
         // The other nodes' passes may be from before the loss.
         let mut told = BTreeSet::new();
-        let (mut progress, mut deadline) = ((0_u64, 0_u64), Instant::now() + REJOIN_STALL);
+        let mut progress = (0_u64, 0_u64);
+        let mut deadline = Instant::now() + REJOIN_STALL;
         loop {
             for to in node.topology().nodes_in(node.region.id) {
                 if !told.contains(&to) && node.call(to, &restarted).await.is_ok() {
@@ -274,7 +282,8 @@ impl Repair {
             }
             let counts = (arrears.checked_rows, arrears.repairable.files);
             if counts != progress {
-                (progress, deadline) = (counts, Instant::now() + REJOIN_STALL);
+                progress = counts;
+                deadline = Instant::now() + REJOIN_STALL;
             } else if Instant::now() >= deadline {
                 tracing::error!(files = counts.1, "the repair of recordings makes no progress; starting without it");
                 return;
@@ -284,7 +293,8 @@ impl Repair {
     }
 
     async fn measure(&self) {
-        let (metrics, mut slot) = (&self.node.metrics, 0_u8);
+        let metrics = &self.node.metrics;
+        let mut slot = 0_u8;
         loop {
             let has_drifted = self.stock.check().await;
             if has_drifted {
@@ -296,8 +306,10 @@ impl Repair {
             }
             tokio::time::sleep(self.node.world.until_beat(MEASURE_INTERVAL)).await;
             slot = slot.wrapping_add(1);
-            let (stock, room) = (self.sweeper.count(slot).await, self.holder.room().await);
-            let (arrears, now_ms) = (self.leader.own_arrears(), self.node.world.clock.wall_ms());
+            let stock = self.sweeper.count(slot).await;
+            let room = self.holder.room().await;
+            let arrears = self.leader.own_arrears();
+            let now_ms = self.node.world.clock.wall_ms();
             let lacking_ms =
                 arrears.lacking_since_ms.values().min().map_or(0, |since_ms| now_ms.saturating_sub(*since_ms));
             let counts = [

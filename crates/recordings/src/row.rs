@@ -245,7 +245,8 @@ impl Part {
 
 /// Returns the position of a sort key in the bucket's index. Positions are ordered as the sort keys are.
 pub fn index_key(sort_key: &[u8]) -> Vec<u8> {
-    let (mut key, mut pieces) = (Vec::new(), sort_key.chunks(TEXT_BYTES_MAX));
+    let mut key = Vec::new();
+    let mut pieces = sort_key.chunks(TEXT_BYTES_MAX);
     for _ in 0..SORT_FIELDS {
         append(&mut key, &pieces.next().map_or(Value::Null, |piece| Value::Bytes(piece.to_vec())));
     }
@@ -290,7 +291,8 @@ impl Row {
 
     /// Returns the fields of its record: the pieces of the sort key, then those of the encoded row.
     fn fields(&self) -> BTreeMap<FieldId, Value> {
-        let (sort_key, encoded) = (self.sort_key(), encode(self));
+        let sort_key = self.sort_key();
+        let encoded = encode(self);
         let pieces =
             (1..).zip(sort_key.chunks(TEXT_BYTES_MAX)).chain((SORT_FIELDS + 1..).zip(encoded.chunks(VALUE_BYTES_MAX)));
         pieces.map(|(id, piece)| (FieldId::new(id), Value::Bytes(piece.to_vec()))).collect()
@@ -346,8 +348,11 @@ mod tests {
     use proptest::prelude::*;
 
     fn marker(name: &str, order: u64) -> Row {
-        let (id, name, region) = (Id::default(), name.to_owned(), RegionId::new(1));
-        let (body, lock) = (Body::Marker, Lock::default());
+        let id = Id::default();
+        let name = name.to_owned();
+        let region = RegionId::new(1);
+        let body = Body::Marker;
+        let lock = Lock::default();
         Row::Version(Version { id, name, order, created_ms: 0, region, is_null: false, body, lock })
     }
 
@@ -356,7 +361,8 @@ mod tests {
         fn the_index_sorts_long_names_as_s3_does(
             shared in 0..1_020_usize, one in "[\u{1}a/é]{0,2}", other in "[\u{1}a/é]{0,2}", orders: (u64, u64),
         ) {
-            let (one, other) = ("x".repeat(shared) + &one, "x".repeat(shared) + &other);
+            let one = "x".repeat(shared) + &one;
+            let other = "x".repeat(shared) + &other;
             let position = |name: &str, order| index_key(&marker(name, order).sort_key());
             let expected = (&one, !orders.0).cmp(&(&other, !orders.1));
             prop_assert_eq!(position(&one, orders.0).cmp(&position(&other, orders.1)), expected);
@@ -370,9 +376,11 @@ mod tests {
     fn a_version_of_ten_thousand_parts_fits_one_change_and_leaves_nothing_when_it_is_replaced() {
         let parts = (1..=10_000).map(|number| PartRef { id: Id([9; 16]), number, size: 5 << 30 }).collect();
         let Row::Version(version) = marker(&"x".repeat(1_024), 1) else { unreachable!() };
-        let (metadata, layout) = (Metadata::default(), Layout::Parts(parts));
+        let metadata = Metadata::default();
+        let layout = Layout::Parts(parts);
         let body = Body::Content(Content { size: 1, etag: String::new(), checksum: None, metadata, layout });
-        let (row, table) = (Row::Version(Version { body, ..version }), TableId::new(1));
+        let row = Row::Version(Version { body, ..version });
+        let table = TableId::new(1);
         let written = row.write(table, None);
         assert_eq!(replication::op::check(std::slice::from_ref(&written)), Ok(()));
         assert!(written.weight() < model::limit::TRANSACTION_BYTES_MAX / 2);

@@ -52,7 +52,9 @@ impl Stored {
 
 /// Returns the guard that `first` is still the first row of a span.
 pub fn is_first(span: &Span, first: Option<&Stored>) -> Guard {
-    let (from, to, key) = (index_key(&span.from), index_key(&span.to), first.map(|stored| stored.row.key()));
+    let from = index_key(&span.from);
+    let to = index_key(&span.to);
+    let key = first.map(|stored| stored.row.key());
     Guard::First { index: bucket::INDEX, from, to, key }
 }
 
@@ -106,7 +108,8 @@ async fn read_index(data: &DataGroup) -> Option<u64> {
 impl Query {
     /// With `is_current`, this node is known to have all that the region had acknowledged when the request began.
     async fn run(&self, node: &Node, is_current: bool) -> Result<Vec<Found>, String> {
-        let (data, place) = (node.data_of(self.tenant), node.place(self.tenant));
+        let data = node.data_of(self.tenant);
+        let place = node.place(self.tenant);
         if !node.serves(self.tenant) {
             return Err(MOVING.into());
         }
@@ -178,7 +181,8 @@ impl<'a> Rows<'a> {
 
     /// Reads records of any table of the tenant, once this region has the changes `seen`.
     pub async fn query(&self, table: TableId, selects: Vec<Select>, seen: VersionVector) -> Result<Vec<Found>> {
-        let (node, query) = (self.node, Query { tenant: self.tenant.id, table, selects, seen });
+        let node = self.node;
+        let query = Query { tenant: self.tenant.id, table, selects, seen };
         let deadline = Instant::now() + MOVE_WAIT;
         loop {
             let found = if node.serves(query.tenant) {
@@ -253,7 +257,9 @@ impl<'a> Rows<'a> {
         let moving = || Error::unavailable("the tenant is moving to other regions, or was deleted; nothing was done");
         let is_allowed = !is_strong || home::of(self.node, &self.tenant) == self.node.region.id;
         let residence = home::known_residence(self.node, &self.tenant, is_strong).filter(|_| is_allowed);
-        let (tenant, table, residence) = (self.tenant.id, self.table, residence.ok_or_else(moving)?);
+        let tenant = self.tenant.id;
+        let table = self.table;
+        let residence = residence.ok_or_else(moving)?;
         let command = Command::Guarded(Guarded { tenant, table, residence, guards, ops, drafts });
         let deadline = Instant::now() + MOVE_WAIT;
         let outcome = loop {
@@ -299,14 +305,17 @@ impl Scan<'_> {
                 // Local pages never wait, and a long scan must leave the thread to other requests.
                 tokio::task::yield_now().await;
             }
-            let (from, to) = (index_key(&self.span.from), Some(index_key(&self.span.to)));
-            let (after, limit) = (self.after.clone(), self.limit as u32);
+            let from = index_key(&self.span.from);
+            let to = Some(index_key(&self.span.to));
+            let after = self.after.clone();
+            let limit = self.limit as u32;
             let range = IndexRange { index: bucket::INDEX, from, to, after, limit, ..IndexRange::default() };
             let found = self.rows.query(self.rows.table, vec![Select::Index(range)], VersionVector::new()).await?;
             let page = found.into_iter().next().unwrap_or_default();
             self.read = page.records.iter().map(|(_, record)| stored(record)).collect::<Result<_>>()?;
             self.after = page.more.and_then(|position| hex::decode(position).ok());
-            (self.is_done, self.limit) = (self.after.is_none(), PAGE_RECORDS_MAX.min(4 * self.limit));
+            self.is_done = self.after.is_none();
+            self.limit = PAGE_RECORDS_MAX.min(4 * self.limit);
         }
         Ok(self.read.pop_front())
     }

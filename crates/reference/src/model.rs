@@ -49,7 +49,8 @@ impl Model {
     pub fn lose(&mut self, region: usize) {
         // Bytes follow their rows, so after an earlier loss or move no other region is known to have them.
         self.recordings.lose(region, self.has_lost_past || self.moves > 1);
-        (self.losses, self.has_lost_past) = (self.losses + 1, true);
+        self.losses = self.losses + 1;
+        self.has_lost_past = true;
         self.applied.remove(&region);
         self.shown.remove(&region);
         for (id, write) in self.writes.iter_mut().enumerate() {
@@ -71,7 +72,8 @@ impl Model {
         self.moves += 1;
         self.recordings.forget_places();
         for write in self.writes.iter_mut().filter(|write| write.acknowledged.is_none() && write.region == Some(home)) {
-            (write.region, write.saw) = (None, Seen::default());
+            write.region = None;
+            write.saw = Seen::default();
         }
     }
 

@@ -141,7 +141,8 @@ impl Route {
 
     /// Returns a request with these values for the parameters of the path, in order.
     pub(crate) fn call(self, values: &[&str]) -> Call {
-        let ((method, template), mut values) = (self.operation(), values.iter());
+        let (method, template) = self.operation();
+        let mut values = values.iter();
         let fill = |part: &str| match part.starts_with('{') {
             true => encoded(values.next().expect("each parameter of the path has a value")),
             false => part.to_owned(),

@@ -172,7 +172,8 @@ impl Swarm {
         let mut random = Random::new(seed, 0x5a42);
         let mut features: Vec<Feature> =
             FEATURES.into_iter().filter(|(_, percent)| random.percent(*percent)).map(|(one, _)| one).collect();
-        let (discarded, lifetime) = (random.between(3, 7), random.between(5, 9));
+        let discarded = random.between(3, 7);
+        let lifetime = random.between(5, 9);
         features.extend(random.percent(BACKUPS_PERCENT).then_some(Feature::Backups));
         if seed >= MIXED_FROM {
             features.retain(|feature| *feature != Feature::Backups);

@@ -97,8 +97,8 @@ impl Course {
     fn mixed(operations: Vec<Operation>, may_lose: bool, random: &mut Random) -> Self {
         // The model knows only that one other region has a confirmed write, so a run loses one at most.
         let loses = may_lose && !operations.contains(&Operation::Forget) && random.percent(60);
-        let (fatal, loss) =
-            (random.index(operations.len()), if random.percent(60) { Loss::Restored } else { Loss::Empty });
+        let fatal = random.index(operations.len());
+        let loss = if random.percent(60) { Loss::Restored } else { Loss::Empty };
         let round = |(number, operation)| {
             let sequel = match random.below(10) {
                 0..4 => Some(Sequel::Move),

@@ -160,7 +160,8 @@ impl Workload {
     /// Changes the topology while the clients work, until the course is over or the run has failed. No tenant may go
     /// unserved for `outage_max`.
     pub async fn operate(&self, machines: Arc<dyn Machines>, course: Course, outage_max: Duration) {
-        let (run, mut operator) = (&self.run, Operator::new(&self.run, machines));
+        let run = &self.run;
+        let mut operator = Operator::new(&self.run, machines);
         run.is_elastic.store(true, Ordering::Relaxed);
         operator.note(&format!("{course:?}"));
         tokio::select! {

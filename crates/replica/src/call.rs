@@ -42,7 +42,8 @@ impl Calls {
         C: Call,
         F: Future<Output = Option<C::Response>> + Send + 'static,
     {
-        let (topic, region) = (Arc::clone(topic), self.region);
+        let topic = Arc::clone(topic);
+        let region = self.region;
         let handler: Handler = Box::new(move |peer, request| {
             let request = decode(request).ok().filter(|_| C::CROSSES_REGIONS || peer.region == region)?;
             let work = handle(Arc::clone(&topic), peer, request);

@@ -68,7 +68,8 @@ impl<T> Groups<T> {
 
     /// Runs a task for each present and future group. Never returns.
     pub async fn run_each<F: Future<Output = ()>>(&self, task: impl Fn(GroupId) -> F) {
-        let (mut tasks, mut next) = (FuturesUnordered::new(), 0);
+        let mut tasks = FuturesUnordered::new();
+        let mut next = 0;
         loop {
             tokio::select! {
                 biased;

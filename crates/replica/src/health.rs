@@ -11,7 +11,8 @@ use std::time::Duration;
 
 impl Node {
     pub fn health_view(&self) -> Health {
-        let (node, region) = (self.local.name.clone(), self.region.name.clone());
+        let node = self.local.name.clone();
+        let region = self.region.name.clone();
         Health { status: "ok", clock: self.clocks.fault(), node, region }
     }
 
@@ -50,7 +51,8 @@ impl Node {
             return not_ready(Unavailable::NoQuorum, format!("group {group} has no leader with a majority"));
         }
         if let Some(data) = self.held().filter(is_used).find(|data| !data.group.has_caught_up()) {
-            let (group, applied) = (data.group.id().get(), data.group.applied().unwrap_or(0));
+            let group = data.group.id().get();
+            let applied = data.group.applied().unwrap_or(0);
             return not_ready(
                 Unavailable::Starting,
                 format!("group {group} is catching up, and is at entry {applied}"),
@@ -85,9 +87,11 @@ impl Node {
         if !self.holds(data.group.id()) {
             return Vec::new();
         }
-        let (origin, now_ms) = (self.region.origin(), self.world.clock.wall_ms());
+        let origin = self.region.origin();
+        let now_ms = self.world.clock.wall_ms();
         // By partition: the changes that this region has (`vectors`), and those that each other one has acknowledged.
-        let (vectors, progress) = (data.machine.vectors(), data.machine.progress());
+        let vectors = data.machine.vectors();
+        let progress = data.machine.progress();
         let age_of = |region: RegionId| {
             let acked = progress.get(&region);
             let owned = vectors.iter().filter(|(partition, _)| data.machine.owns(**partition));

@@ -58,7 +58,8 @@ impl Locator {
 
     /// Returns another node that holds a group, its leader if possible.
     pub async fn find(&self, group: GroupId) -> Option<Holder> {
-        let (asked, mut found) = (Instant::now(), self.found.get(&group)?.lock().await);
+        let asked = Instant::now();
+        let mut found = self.found.get(&group)?.lock().await;
         let is_fresh = |(holder, at): &(Option<Holder>, Instant)| {
             *at > asked || holder.is_some_and(|holder| holder.is_leader) && at.elapsed() < FOUND_TTL
         };
@@ -98,7 +99,8 @@ impl Locator {
             |node| async move { Some(Holder { node, is_leader: send(&*self.link, node, &Leads(group)).await.ok()? }) };
         let mut responses: FuturesUnordered<_> =
             nodes.into_iter().filter(|node| *node != self.local).map(ask).collect();
-        let (mut follower, mut deadline) = (None, Instant::now() + Leads::TIMEOUT);
+        let mut follower = None;
+        let mut deadline = Instant::now() + Leads::TIMEOUT;
         while let Ok(Some(response)) = timeout_at(deadline, responses.next()).await {
             match response {
                 Some(holder) if holder.is_leader => return Some(holder),

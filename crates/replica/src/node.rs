@@ -142,7 +142,8 @@ impl Node {
     pub async fn confirmed_now(&self) -> Option<u64> {
         // Before the first round of clock requests, this node has only its own clock, which may be wrong.
         self.clocks.asked().await;
-        let (now_ms, group) = (self.world.clock.wall_ms(), &self.control.group);
+        let now_ms = self.world.clock.wall_ms();
+        let group = &self.control.group;
         let confirmed = async { group.wait_applied(group.read_index().await?).await.ok() };
         tokio::time::timeout(APPLY_WAIT, confirmed).await.ok().flatten().map(|_| now_ms)
     }

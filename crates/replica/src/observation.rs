@@ -42,8 +42,10 @@ impl Node {
     /// Stores a finding: `Ok` with what holds, or `Err` with what does not. Call it as often as you like: one that
     /// repeats the stored finding is written only after [`REFRESH_MS`].
     pub async fn observe(&self, name: &str, subject: &str, finding: Result<String, String>) -> ApiResult<()> {
-        let (key, at_ms) = (format!("{name}/{subject}"), self.world.clock.wall_ms());
-        let (is_passed, Ok(detail) | Err(detail)) = (finding.is_ok(), finding);
+        let key = format!("{name}/{subject}");
+        let at_ms = self.world.clock.wall_ms();
+        let is_passed = finding.is_ok();
+        let (Ok(detail) | Err(detail)) = finding;
         let detail: String = detail.chars().take(DETAIL_CHARACTERS_MAX).collect();
         let is_known = self.json_record::<Observation>(OBSERVATIONS, &key)?.is_some_and(|(_, known)| {
             (known.is_passed, &known.detail) == (is_passed, &detail)

@@ -21,7 +21,8 @@ impl Node {
 
     /// Returns the present regions and nodes, with the present incarnation of this node's region.
     pub fn cluster(&self) -> Arc<Cluster> {
-        let (topology, mut cached) = (self.topology(), self.described.lock());
+        let topology = self.topology();
+        let mut cached = self.described.lock();
         if let Some((_, cluster)) = cached.as_ref().filter(|(epoch, _)| *epoch >= topology.epoch) {
             return Arc::clone(cluster);
         }
@@ -103,7 +104,8 @@ impl Node {
 
     /// Returns where a tenant's requests are served. Compare it before and after a read outside of a routed request.
     pub fn place(&self, tenant: TenantId) -> Place {
-        let (partition, data) = (self.partition_of(tenant), self.data_of(tenant));
+        let partition = self.partition_of(tenant);
+        let data = self.data_of(tenant);
         let version = (data.group.id().get(), data.machine.generation(partition), data.group.deletions());
         if !self.holds(data.group.id()) || !data.machine.owns(partition) {
             return Place::Elsewhere;

@@ -21,7 +21,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 impl Node {
     /// Waits at most `wait` until this node has the changes in `wanted`, and returns whether it has them.
     pub async fn has_seen(&self, tenant: TenantId, wanted: &VersionVector, wait: Duration) -> bool {
-        let (data, partition) = (self.data_of(tenant), self.partition_of(tenant));
+        let data = self.data_of(tenant);
+        let partition = self.partition_of(tenant);
         let has_all = || data.machine.vector(partition).covers(wanted);
         // Nothing arrives in a group that the partition has left.
         let has_left = || !self.holds(data.group.id()) || !data.machine.owns(partition);

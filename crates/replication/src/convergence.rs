@@ -33,7 +33,8 @@ impl Sum {
         for (index, word) in words.iter_mut().enumerate() {
             let (partial, first) = self.0[index].overflowing_add(other.0[index]);
             let (total, second) = partial.overflowing_add(u64::from(carry));
-            (*word, carry) = (total, first || second);
+            *word = total;
+            carry = first || second;
         }
         Self(words)
     }
@@ -44,7 +45,8 @@ impl Sum {
         for (index, word) in words.iter_mut().enumerate() {
             let (partial, first) = self.0[index].overflowing_sub(other.0[index]);
             let (total, second) = partial.overflowing_sub(u64::from(borrow));
-            (*word, borrow) = (total, first || second);
+            *word = total;
+            borrow = first || second;
         }
         Self(words)
     }

@@ -47,7 +47,8 @@ pub fn join(
 ) -> (Option<Record>, Vec<Conflict>) {
     let mut joined = Record { fields: BTreeMap::new(), tombstone: one.tombstone().max(other.tombstone()) };
     let ids = |copy: &Copy<'_>| copy.record.into_iter().flat_map(|record| record.fields.keys().copied()).collect();
-    let (mut ids, more): (BTreeSet<FieldId>, BTreeSet<FieldId>) = (ids(&one), ids(&other));
+    let more: BTreeSet<FieldId> = ids(&other);
+    let mut ids: BTreeSet<FieldId> = ids(&one);
     ids.extend(more);
     for id in &ids {
         let rule = if minima.contains(&(place.table, *id)) { Merge::Min } else { Merge::Max };
@@ -66,7 +67,8 @@ pub fn join(
 
 /// Counters keep each account's newer total, extremes (`max`, `min`) pool their candidates, and the later `lww` wins.
 fn join_field(joined: &mut Record, id: FieldId, (one, other): (Copy<'_>, Copy<'_>), rule: Merge) {
-    let (left, right) = (one.field(id), other.field(id));
+    let left = one.field(id);
+    let right = other.field(id);
     // A value that the other side lacks counts only if it is new there.
     let is_kept = |stamp: &Stamp, by: &Copy<'_>| !by.has_seen(*stamp);
     let state = match (left, right) {
@@ -74,7 +76,8 @@ fn join_field(joined: &mut Record, id: FieldId, (one, other): (Copy<'_>, Copy<'_
             Some(join_counters(left, right))
         }
         (Some(FieldState::Extreme { .. }), _) | (_, Some(FieldState::Extreme { .. })) => {
-            let (left, right) = (candidates(left), candidates(right));
+            let left = candidates(left);
+            let right = candidates(right);
             let of_left = left.iter().filter(|(stamp, _)| right.contains_key(*stamp) || is_kept(stamp, &other));
             let of_right = right.iter().filter(|(stamp, _)| left.contains_key(*stamp) || is_kept(stamp, &one));
             for (stamp, value) in of_left.chain(of_right) {
@@ -98,7 +101,9 @@ fn candidates(state: Option<&FieldState>) -> BTreeMap<Stamp, Value> {
 }
 
 fn join_counters(left: Option<&FieldState>, right: Option<&FieldState>) -> FieldState {
-    let (mut added, mut removed, mut latest) = (Totals::new(), Totals::new(), Stamp::default());
+    let mut added = Totals::new();
+    let mut removed = Totals::new();
+    let mut latest = Stamp::default();
     for state in [left, right].into_iter().flatten() {
         if let FieldState::Counter { added: more, removed: less, stamp } = state {
             raise(&mut added, more);
@@ -119,7 +124,8 @@ fn conflicts(place: Place<'_>, id: FieldId, one: Copy<'_>, other: Copy<'_>) -> V
         let deletion = copy.tombstone().map(|stamp| Side { stamp, value: None });
         value.into_iter().chain(deletion).filter(|side| !by.has_seen(side.stamp)).collect()
     };
-    let (left, right) = (sides(one, other), sides(other, one));
+    let left = sides(one, other);
+    let right = sides(other, one);
     let pairs = left.iter().flat_map(|left| right.iter().map(move |right| (left, right)));
     pairs
         .filter(|(left, right)| left.stamp != right.stamp && (left.value.is_some() || right.value.is_some()))

@@ -82,7 +82,8 @@ impl Serve {
     /// Creates a stream from region `home` to a receiver in region `peer`, which is taken from its certificate.
     pub fn new(home: RegionId, peer: RegionId) -> Self {
         let receiver = Origin::new(peer, 0);
-        let (relay, sent) = (BTreeSet::new(), Vectors::new());
+        let relay = BTreeSet::new();
+        let sent = Vectors::new();
         Self { home, peer, group: None, partitions: None, receiver, relay, sent, credit: 0, last: None }
     }
     /// Returns the group, once the receiver has named it.
@@ -183,7 +184,8 @@ impl Serve {
                 self.credit -= i64::try_from(size).unwrap_or(CREDIT_MAX);
                 self.sent.entry(partition).or_default().raise(origin, change.header.sequence);
                 self.last = Some(partition);
-                (served, weight) = (served + size, weight + size);
+                served = served + size;
+                weight = weight + size;
                 frame.push(change);
                 if served >= QUANTUM_WEIGHT || weight >= FRAME_WEIGHT || frame.len() >= FRAME_CHANGES_MAX {
                     break;

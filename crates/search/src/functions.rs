@@ -94,7 +94,8 @@ impl ScalarUDFImpl for Function {
                 Arc::new(texts.iter().map(|text| finder.text(text?)).collect::<StringArray>())
             }
             (Kind::Matches, [name, pattern]) => {
-                let (finder, pattern) = (Finder::new(name), Pattern::new(pattern));
+                let finder = Finder::new(name);
+                let pattern = Pattern::new(pattern);
                 let evaluate = |text: Option<&str>| finder.value(text?).map(|value| pattern.matches_any(&value));
                 Arc::new(texts.iter().map(evaluate).collect::<BooleanArray>())
             }
@@ -193,7 +194,9 @@ impl Pattern {
     /// Matches greedily; on a mismatch the last `*` takes one more character. The time is O(pattern * text).
     fn matches(&self, text: &str) -> bool {
         let text: Vec<char> = text.to_lowercase().chars().collect();
-        let (mut index, mut at, mut backtrack) = (0, 0, None);
+        let mut index = 0;
+        let mut at = 0;
+        let mut backtrack = None;
         while at < text.len() {
             match self.0.get(index) {
                 Some('*') => {
@@ -203,7 +206,8 @@ impl Pattern {
                 Some(wanted) if *wanted == '?' || *wanted == text[at] => (index, at) = (index + 1, at + 1),
                 _ => match backtrack {
                     Some((after, from)) => {
-                        (index, at) = (after, from + 1);
+                        index = after;
+                        at = from + 1;
                         backtrack = Some((after, from + 1));
                     }
                     None => return false,

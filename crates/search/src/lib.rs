@@ -95,7 +95,8 @@ async fn run_sql(
     progress: &Arc<Progress>,
 ) -> Result<Answer, ArchiveError> {
     let table = EventsTable::new(snapshot, question.span, &question.audit, Arc::clone(progress));
-    let (rows_max, mut answer) = (question.rows_max.min(ROWS_MAX), Answer::default());
+    let rows_max = question.rows_max.min(ROWS_MAX);
+    let mut answer = Answer::default();
     let frame = plan_sql(text, &environment(table, dialect, rows_max + 1), session::builder(limits)?).await;
     collect(frame.map_err(|error| map_error(error, limits))?, rows_max, limits, &mut answer, progress).await?;
     Ok(answer)
@@ -191,7 +192,9 @@ fn steps(snapshot: &Snapshot, span: Span) -> Vec<Span> {
     let mut hours: Vec<u64> = regular.map(|file| file.partition.hour).collect();
     hours.sort_unstable();
     hours.dedup();
-    let (mut steps, mut to_ms, mut width) = (Vec::new(), span.to_ms, STEP_HOURS.0);
+    let mut steps = Vec::new();
+    let mut to_ms = span.to_ms;
+    let mut width = STEP_HOURS.0;
     while !hours.is_empty() {
         let newest = hours.split_off(hours.len().saturating_sub(width));
         let from_ms = if hours.is_empty() { span.from_ms } else { newest[0].saturating_mul(HOUR_MS) };

@@ -35,11 +35,14 @@ pub(crate) async fn in_events(
     person: &Fingerprints,
     from: u64,
 ) -> Option<(Found, Option<u64>)> {
-    let (worker, mut found) = (search.archive(), Found::default());
+    let worker = search.archive();
+    let mut found = Found::default();
     let (times, next) = match worker.filter(|_| from < IN_LOG) {
         Some(worker) if worker.catalog.refresh().await.is_err() || worker.is_awaited(node) => return None,
         Some(worker) => {
-            let (archive, tenant, person) = (worker.archive(), owner.name.clone(), person.clone());
+            let archive = worker.archive();
+            let tenant = owner.name.clone();
+            let person = person.clone();
             let taken = archive.next(&format!("events/{}", node.region.name));
             let read = node.world.background.spawn_blocking(move || in_archive(&archive, &tenant, &person, from));
             let (times, next) = read.await.ok()??;
@@ -70,8 +73,8 @@ pub(crate) async fn in_events(
     // A gap never closes, so failing would block every request. No erasure removes these events anyway.
     let gap_ms = worker.filter(|_| from == 0).map_or(0, |worker| worker.complete_since_ms());
     if gap_ms > 0 && (is_held || gap_ms + kept_ms > node.now_ms()) {
-        let (what, why) =
-            (format!("perhaps earlier events in region {}", node.region.name), "its archive has a gap".to_owned());
+        let what = format!("perhaps earlier events in region {}", node.region.name);
+        let why = "its archive has a gap".to_owned();
         found.remains.push(Remains { what, count: 0, why, until_ms: (!is_held).then_some(gap_ms + kept_ms) });
     }
     Some((found, next))
@@ -79,8 +82,13 @@ pub(crate) async fn in_events(
 
 /// Returns the times of receipt of the matching events, and the time to go on with; `None` if a file is unreadable.
 fn in_archive(archive: &Archive, tenant: &str, person: &Fingerprints, from_ms: u64) -> Option<(Vec<u64>, Option<u64>)> {
-    let (span, audit, progress) = (Span { from_ms, ..Span::ALL }, Tenants::none().into(), Progress::default());
-    let (mut times, until, mut last_ms, mut next) = (Vec::new(), Instant::now() + PAGE_TIME, from_ms, None);
+    let span = Span { from_ms, ..Span::ALL };
+    let audit = Tenants::none().into();
+    let progress = Progress::default();
+    let mut times = Vec::new();
+    let until = Instant::now() + PAGE_TIME;
+    let mut last_ms = from_ms;
+    let mut next = None;
     for event in Merge::new(archive.snapshot(&Tenants::one(tenant), span), span, &audit, &progress) {
         if Instant::now() >= until && event.time_ms > last_ms {
             next = Some(event.time_ms);
@@ -109,7 +117,8 @@ pub(crate) fn in_alerts(node: &Node, owner: &Tenant, person: &Fingerprints) -> A
 /// Returns the keys of the tenant's rows in a table of the platform that name a person, each with its last change.
 fn naming(node: &Node, table: TableId, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<(String, u64)>> {
     let has = |text: String| terms::in_document(person, text.as_bytes());
-    let (prefix, mut found) = (format!("{}/", owner.id.get()), Vec::new());
+    let prefix = format!("{}/", owner.id.get());
+    let mut found = Vec::new();
     node.each_record(table, &prefix, |key, record| {
         let mut values = record.visible().map(|(_, state)| without_author(state.value().to_json()));
         if record.exists() && (has(key[prefix.len()..].replace('/', "\"")) || values.any(has)) {

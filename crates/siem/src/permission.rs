@@ -30,7 +30,8 @@ pub(crate) async fn may_manage(node: &Node, who: &Who, resource: &str) -> ApiRes
 /// Refuses to put what a tenant's people write into the platform's records, unless the tenant allows all regions.
 /// Only under the safeguard `baseline`, because releases have allowed it.
 pub(crate) fn may_store_everywhere(node: &Node, tenant: TenantId, what: &str) -> ApiResult<()> {
-    let (control, cluster) = (node.control(), node.cluster());
+    let control = node.control();
+    let cluster = node.cluster();
     let is_bound = tenant != TenantId::PLATFORM && control.has_baseline();
     let Some(tenant) = control.tenants.get(&tenant).filter(|_| is_bound) else { return Ok(()) };
     let Some(region) = cluster.regions.iter().find(|region| !tenant.allows(region.id)) else { return Ok(()) };

@@ -15,7 +15,8 @@ pub struct Vault(pub(crate) Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
 
 impl Store for Vault {
     fn list(&self, folder: &str, after: &str) -> io::Result<Page> {
-        let (files, folder) = (self.0.lock(), format!("{folder}/"));
+        let files = self.0.lock();
+        let folder = format!("{folder}/");
         let mut names = files.keys().filter(|name| name.starts_with(&folder) && name.as_str() > after).cloned();
         Ok(Page { names: names.by_ref().take(PAGE_NAMES).collect(), has_more: names.next().is_some() })
     }

@@ -96,15 +96,18 @@ impl Output {
 /// once `visit` returns false.
 #[expect(clippy::disallowed_methods, reason = "threads that read the output of processes")]
 pub fn run_all(jobs: impl Iterator<Item = Job>, mut visit: impl FnMut(Job, Output) -> bool) -> anyhow::Result<()> {
-    let (mut jobs, mut idle) = (jobs.enumerate(), std::thread::available_parallelism().map_or(1, usize::from));
+    let mut jobs = jobs.enumerate();
+    let mut idle = std::thread::available_parallelism().map_or(1, usize::from);
     // Runs that have ended wait here for earlier ones, some of which take a hundred times as long.
-    let (mut started, mut texts) = (VecDeque::new(), BTreeMap::<usize, Vec<u8>>::new());
+    let mut started = VecDeque::new();
+    let mut texts = BTreeMap::<usize, Vec<u8>>::new();
     let (sender, ended) = mpsc::channel();
     loop {
         for (number, job) in jobs.by_ref().take(idle) {
             let mut child =
                 Command::new(std::env::current_exe()?).args(job.arguments()).stdout(Stdio::piped()).spawn()?;
-            let (mut stdout, sender) = (child.stdout.take().expect("it is piped"), sender.clone());
+            let mut stdout = child.stdout.take().expect("it is piped");
+            let sender = sender.clone();
             std::thread::spawn(move || {
                 let mut text = Vec::new();
                 sender.send(stdout.read_to_end(&mut text).map(|_| (number, text)))

@@ -121,7 +121,8 @@ impl ClientPool {
             fingerprint: Some(*blake3::hash(op.idempotency().as_bytes()).as_bytes()),
             ..WriteOptions::default()
         };
-        let (owner, note) = (("owner".to_owned(), Json::from(op.owner())), ("note".to_owned(), Json::from(op.note())));
+        let owner = ("owner".to_owned(), Json::from(op.owner()));
+        let note = ("note".to_owned(), Json::from(op.note()));
         let patch = |field| Change::Patch(Patch { set: [field].into(), ..Patch::default() });
         // No entity tag is excluded, so this precondition always holds.
         let anything = || Precondition::Differs(Vec::new());

@@ -40,7 +40,8 @@ impl SimulatedClock {
     }
     /// Lets the wall clock gain this many milliseconds a second from now on.
     pub fn drift(&self, gain: i64) {
-        let (mut error, since_ms) = (self.error.lock(), self.elapsed_ms());
+        let mut error = self.error.lock();
+        let since_ms = self.elapsed_ms();
         *error = Error { since_ms, off_ms: error.at(since_ms), gain };
     }
     fn elapsed_ms(&self) -> u64 {

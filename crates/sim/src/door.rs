@@ -406,7 +406,8 @@ impl FrameStream for WatchedStream {
     }
     fn split(self: Box<Self>) -> (Box<dyn FrameSink>, Box<dyn FrameSource>) {
         let (sink, source) = self.inner.split();
-        let (peer, watch) = (self.peer, self.watch);
+        let peer = self.peer;
+        let watch = self.watch;
         (
             Box::new(WatchedSink { inner: sink, peer, watch: watch.clone() }),
             Box::new(WatchedSource { inner: source, peer, watch }),

@@ -28,7 +28,10 @@ fn jobs(load: Load, from: u64, count: u64) -> impl Iterator<Item = Job> {
 
 /// Runs seeds and returns their traces if all are good.
 pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Result<Option<Vec<String>>> {
-    let (mut traces, mut failed, mut virtual_ms, mut operations) = (Vec::new(), Vec::new(), 0, 0);
+    let mut traces = Vec::new();
+    let mut failed = Vec::new();
+    let mut virtual_ms = 0;
+    let mut operations = 0;
     let is_of_topology = load == Load::Topology(Scenario::of(Script::Drawn));
     let is_of_recordings = load == Load::Model && (RECORDINGS_FROM..QUERIES_FROM).contains(&from);
     let is_of_queries = load == Load::Model && from >= QUERIES_FROM;
@@ -71,7 +74,10 @@ pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Resu
 
 /// Kills leaseholders until `kills` nodes have crashed.
 pub fn takeovers(from: u64, kills: u64, budget: &Budget) -> anyhow::Result<bool> {
-    let (mut killed, mut alerts, mut failed, mut rules) = (0, 0, Vec::new(), BTreeSet::new());
+    let mut killed = 0;
+    let mut alerts = 0;
+    let mut failed = Vec::new();
+    let mut rules = BTreeSet::new();
     run_all(jobs(Load::Hunt(KILLS_PER_RUN), from, kills.div_ceil(KILLS_PER_RUN) * 2), |job, output| {
         killed += output.number("kills");
         alerts += output.number("alerts");
@@ -111,7 +117,8 @@ fn catch(trials: Vec<Trial>, seeds: usize) -> anyhow::Result<bool> {
         println!("planted {name}: it needs real processes: ./dev chaos model --plant {name}:{check} --from {from}");
     }
     // Most are caught by their first seed, so those runs go side by side.
-    let (mut missed, mut is_good) = (Vec::new(), true);
+    let mut missed = Vec::new();
+    let mut is_good = true;
     run_all(trials.into_iter().flat_map(|trial| runs(trial).take(1)), |job, output| {
         match judge(job, &output) {
             Verdict::Caught => {}
@@ -121,7 +128,8 @@ fn catch(trials: Vec<Trial>, seeds: usize) -> anyhow::Result<bool> {
         true
     })?;
     for trial in missed {
-        let (mut verdict, mut others) = (Verdict::Missed, Vec::new());
+        let mut verdict = Verdict::Missed;
+        let mut others = Vec::new();
         run_all(runs(trial).take(seeds).skip(1), |job, output| {
             if verdict == Verdict::Missed {
                 verdict = judge(job, &output);
@@ -176,7 +184,8 @@ fn judge(job: Job, output: &Output) -> Verdict {
 /// Runs seeds, some of them twice, the walk and the planted bugs. With `seconds` it is short: fewer seeds, no walk, and
 /// for each check one bug, which shows that the check can fail.
 pub fn all(count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
-    let (is_short, mut is_good) = (seconds.is_some(), slice(0, count, seconds)?);
+    let is_short = seconds.is_some();
+    let mut is_good = slice(0, count, seconds)?;
     if !is_short {
         let walk = Scenario { has_faults: false, ..Scenario::of(Script::Walk) };
         is_good &= seeds(Load::Topology(walk), 1, 1, &Budget::new(0, None))?.is_some();
@@ -188,11 +197,13 @@ pub fn all(count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
 
 /// Runs the seeds of every load that belong to one set of `count` seeds of the reference model. Sets count from 0.
 pub fn slice(number: u64, count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
-    let (is_short, budget) = (seconds.is_some(), Budget::new(count.div_ceil(3), seconds));
+    let is_short = seconds.is_some();
+    let budget = Budget::new(count.div_ceil(3), seconds);
     let logs = count.div_ceil(if is_short { 30 } else { 10 });
     let mut is_good = true;
     // The seeds of the special ranges come first, so that the others have only the rest of the budget.
-    let (own, unlimited) = (count.div_ceil(if is_short { 30 } else { 4 }), Budget::new(0, None));
+    let own = count.div_ceil(if is_short { 30 } else { 4 });
+    let unlimited = Budget::new(0, None);
     let repeated = if is_short { 1 } else { REPEATED_SEEDS };
     for (load, first, count, budget, repeated) in [
         (Load::Model, RECORDINGS_FROM, own, &unlimited, 1),

@@ -83,7 +83,8 @@ impl reference::Cluster for Endpoints {
         let status = head.status.as_u16();
         self.trace.event("told", &[id.get(), status.into()], &body);
         self.trace.detail(|| {
-            let (sent, got) = (request.body.as_ref().map(ToString::to_string), String::from_utf8_lossy(&body));
+            let sent = request.body.as_ref().map(ToString::to_string);
+            let got = String::from_utf8_lossy(&body);
             format!("{id} {} {} {:.600} -> {status} {got:.900}", request.method, request.path, sent.unwrap_or_default())
         });
         let session = head.headers.get("holdfast-session").and_then(|token| Some(token.to_str().ok()?.to_owned()));

@@ -150,7 +150,8 @@ impl Changes {
             Some(Load::Topology(scenario)) if self.only.is_none() => scenario.script,
             _ => Script::Drawn,
         };
-        let (script, only) = (self.script.unwrap_or(default), self.only.unwrap_or(u32::MAX));
+        let script = self.script.unwrap_or(default);
+        let only = self.only.unwrap_or(u32::MAX);
         let scenario = Scenario { script, has_faults: !self.no_faults, only };
         Job { seed: self.seed, load: Load::Topology(scenario), trial: self.plant }
     }
@@ -185,7 +186,8 @@ fn main() -> anyhow::Result<ExitCode> {
     let is_good = match (arguments.command, arguments.seed) {
         (Some(Task::Topology(changes)), _) if changes.seeds.or(changes.seconds).is_none() => one(changes.job()),
         (Some(Task::Topology(changes)), _) => {
-            let (count, budget) = (changes.seeds.unwrap_or(TIMED_SEEDS_MAX), Budget::new(1, changes.seconds));
+            let count = changes.seeds.unwrap_or(TIMED_SEEDS_MAX);
+            let budget = Budget::new(1, changes.seconds);
             gate::seeds(changes.job().load, changes.seed, count, &budget)?.is_some()
         }
         (Some(Task::Scale { regions, nodes }), _) => {

@@ -70,7 +70,9 @@ impl Monitor {
     // Invariant (topology): No sequence number is issued twice, wherever its partition moves.
     pub fn numbers_are_issued_once(&self, node: NodeId, row: &[u8]) {
         let Ok(Change { header, chain, .. }) = decode::<Change>(row) else { return };
-        let (partition, origin, sequence) = (header.partition, header.origin, header.sequence);
+        let partition = header.partition;
+        let origin = header.origin;
+        let sequence = header.sequence;
         let (known, first) = *self.chains.lock().entry((partition, origin, sequence)).or_insert((chain, node));
         if known != chain {
             let change = format!("{partition} {origin} {sequence}");

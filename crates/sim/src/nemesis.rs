@@ -235,7 +235,8 @@ impl Nemesis {
         // Repair the network when the long cut or the short faults are due to end. A long cut that is not due stays.
         let is_joined = self.severed.take_if(|(_, until)| *until <= Instant::now()).is_some();
         if is_joined || self.heal_at.is_some_and(|at| at <= Instant::now()) {
-            (self.heal_at, self.weakened) = (None, None);
+            self.heal_at = None;
+            self.weakened = None;
             self.heal_network(world);
         }
         if !self.pasts.is_empty() && self.random.percent(30) {
@@ -258,7 +259,8 @@ impl Nemesis {
         self.faults.retain(|other| *other != fault);
         self.heal(world).await;
         let node = self.pick_node(world);
-        let (region, all) = (world.region_of(node), world.of_region(world.region_of(node)));
+        let region = world.region_of(node);
+        let all = world.of_region(world.region_of(node));
         let lost = if fault == Fault::LostRegion { all.clone() } else { vec![node] };
         // Cut the region off first, so that it has writes that no other region gets.
         if lost == all {
@@ -339,7 +341,8 @@ impl Nemesis {
             }
             Fault::OneWay => {
                 let nodes = world.of_region(self.pick_region(world));
-                let (from, to) = (self.random.pick(&nodes).copied(), self.random.pick(&nodes).copied());
+                let from = self.random.pick(&nodes).copied();
+                let to = self.random.pick(&nodes).copied();
                 if let (Some(from), Some(to)) = (from, to)
                     && from != to
                 {
@@ -400,7 +403,8 @@ impl Nemesis {
                 self.schedule_heal();
             }
             Fault::Late => {
-                let (delay, jitter) = (self.random.below(60_000), self.random.below(150_000));
+                let delay = self.random.below(60_000);
+                let jitter = self.random.below(150_000);
                 world.trace.log(format!("messages take {delay} to {} us more", delay + jitter));
                 world.conditions.delay_us.store(delay, Ordering::Relaxed);
                 world.conditions.jitter_us.store(jitter, Ordering::Relaxed);
@@ -431,12 +435,14 @@ impl Nemesis {
                 world.slow_disk(node, time);
             }
             Fault::Drift => {
-                let (node, gain) = (self.pick_node(world), self.random.between(0, 40).cast_signed() - 20);
+                let node = self.pick_node(world);
+                let gain = self.random.between(0, 40).cast_signed() - 20;
                 world.trace.log(format!("the clock of {node} gains {gain} ms a second"));
                 world.clock(node).drift(gain);
             }
             Fault::Stall => {
-                let (node, time) = (self.pick_node(world), self.random.millis(200, 3_000));
+                let node = self.pick_node(world);
+                let time = self.random.millis(200, 3_000);
                 world.trace.log(format!("{node} stalls for {} ms", time.as_millis()));
                 world.conditions.stall(node, time);
             }
@@ -520,7 +526,9 @@ impl Nemesis {
 
     /// Repairs everything and starts every node.
     pub async fn heal(&mut self, world: &mut World) {
-        (self.heal_at, self.weakened, self.severed) = (None, None, None);
+        self.heal_at = None;
+        self.weakened = None;
+        self.severed = None;
         self.heal_network(world);
         self.restarts.clear();
         for node in world.all() {

@@ -138,7 +138,9 @@ pub fn generate(random: &mut Random, door: &str, now_ms: u64) -> Plot {
         _ => Delivery::Straight,
     };
     let late = random.below(steps.len() as u64);
-    let (first_host, has_one_host, has_uids) = (random.below(HOSTS), random.percent(70), random.percent(25));
+    let first_host = random.below(HOSTS);
+    let has_one_host = random.percent(70);
+    let has_uids = random.percent(25);
     let has_uids = has_uids && !matches!(delivery, Delivery::Late);
     let gap_ms_max = SPAN_MS / (steps.len() as u64 + 2);
     let mut at_ms = now_ms;
@@ -178,7 +180,8 @@ mod tests {
     #[test]
     fn plots_lie_within_what_their_rules_look_at_and_some_come_late() {
         let mut random = Random::new(1, 2);
-        let (mut late, mut copies) = (0, 0);
+        let mut late = 0;
+        let mut copies = 0;
         for _ in 0..1_000 {
             let plot = generate(&mut random, "d", 1_000_000);
             let times = plot.iter().map(|(_, signal)| signal.at_ms);

@@ -55,7 +55,8 @@ pub(crate) fn runtime(seed: u64) -> tokio::runtime::Runtime {
 
 /// Runs inside the runtime, where the virtual clocks start.
 async fn perform(options: Options) -> Report {
-    let (trace, mut report) = (Arc::new(Trace::new(options.verbosity)), Report::default());
+    let trace = Arc::new(Trace::new(options.verbosity));
+    let mut report = Report::default();
     logging::begin();
     let (shape, empty_kib) = match options.load {
         Load::Model => (model::shape(&options.swarm()), None),

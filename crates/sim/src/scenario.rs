@@ -53,7 +53,8 @@ impl Scenario {
     pub(crate) fn size(&self, seed: u64) -> (usize, u64, u16) {
         let sizes = [(1, 1), (1, 3), (1, 4), (2, 1), (2, 3), (3, 1), (3, 1), (3, 3)];
         let mut random = Random::new(seed, 0x512e);
-        let ((regions, nodes), groups) = (sizes[random.index(sizes.len())], 2 + u16::from(random.percent(50)));
+        let (regions, nodes) = sizes[random.index(sizes.len())];
+        let groups = 2 + u16::from(random.percent(50));
         match self.script {
             // Its operations make it grow.
             Script::Drawn if seed >= reference::MIXED_FROM && regions > 1 => (regions, 1, 2),

@@ -109,7 +109,8 @@ pub fn addresses(number: u64) -> [Address; 3] {
 pub fn cluster(regions: usize, nodes: u64, groups: u16) -> Cluster {
     let node = |region: usize, index: u64| {
         let id = region as u64 * nodes.max(NODES) + index + 1;
-        let ([link, api, metrics], name) = (addresses(id), format!("{}-{}", region_name(region), index + 1));
+        let [link, api, metrics] = addresses(id);
+        let name = format!("{}-{}", region_name(region), index + 1);
         Node { id: NodeId::new(id), name, zone: "protected".into(), link, api, metrics }
     };
     let region = |position: usize| Region {

@@ -97,7 +97,8 @@ impl Tier for Objects {
 
     async fn list(&self, after: &str) -> io::Result<Vec<Entry>> {
         self.arrive().await?;
-        let (all, written_ms) = (self.vault.0.lock(), self.written_ms.lock());
+        let all = self.vault.0.lock();
+        let written_ms = self.written_ms.lock();
         let entries = all.iter().filter(|(name, _)| name.as_str() > after).filter_map(|(name, bytes)| {
             let name = BlobName::parse(name)?;
             let written_ms = written_ms.get(&name).copied().unwrap_or(EPOCH_MS);

@@ -227,7 +227,8 @@ impl Trial {
 
     /// Returns whether the bug can show in a run.
     pub fn suits(&self, options: &Options) -> bool {
-        let (swarm, nemesis) = (Swarm::new(options.seed), options.nemesis());
+        let swarm = Swarm::new(options.seed);
+        let nemesis = options.nemesis();
         (options.load != Load::Model || nodes_of(options.seed) == self.nodes)
             && match Scenario::of(Script::Drawn).course(options.seed) {
                 Course::Mixed(rounds) => (self.round)(rounds[0]),

@@ -49,7 +49,8 @@ impl Workload {
             }
             while in_flight.try_join_next().is_some() {}
             if in_flight.len() < IN_FLIGHT_MAX {
-                let (one, own) = (Arc::clone(&self), Random::new(random.next_u64(), region as u64));
+                let one = Arc::clone(&self);
+                let own = Random::new(random.next_u64(), region as u64);
                 in_flight.spawn(async move { one.random_op(region, own).await });
             }
         }
@@ -100,7 +101,8 @@ impl Workload {
     }
 
     fn forced(&self, random: &mut Random) -> Signal {
-        let (at_ms, is_keyed) = (self.now_ms(), random.percent(50));
+        let at_ms = self.now_ms();
+        let is_keyed = random.percent(50);
         Signal { kind: plot::FORCED, host: 0, at_ms, value: 0, uid: None, copy: 0, is_keyed }
     }
 

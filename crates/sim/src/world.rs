@@ -202,7 +202,8 @@ impl World {
         let conditions = Arc::new(Conditions::default());
         let seen = Arc::clone(&conditions);
         network.set_conditions(move |from, to| seen.leg(from, to));
-        let (began, mut machines) = (Instant::now(), BTreeMap::new());
+        let began = Instant::now();
+        let mut machines = BTreeMap::new();
         for (region, described) in cluster.regions.iter().enumerate() {
             for (index, node) in described.nodes.iter().enumerate() {
                 conditions.place(node.id, reference::Node { region, index });
@@ -265,7 +266,8 @@ impl World {
 
     /// Starts nodes that have lost their disks or were restored, and waits until they have come back.
     async fn rejoin(&mut self, disks: Vec<(NodeId, start::Disk)>) {
-        let (nodes, mut returning): (Vec<NodeId>, _) = (disks.iter().map(|(id, _)| *id).collect(), JoinSet::new());
+        let nodes: Vec<NodeId> = disks.iter().map(|(id, _)| *id).collect();
+        let mut returning = JoinSet::new();
         for (id, disk) in disks {
             self.machine(id).journals.clear();
             let (start, engine, tasks) = self.prepare(id, disk);
@@ -295,15 +297,18 @@ impl World {
         machine.boots += 1;
         let (cluster, known) = machine.recall(id, &self.cluster);
         let (region, member) = cluster.node(id).expect("a node that was removed does not start");
-        let (engine, position) = (machine.disk.take().unwrap_or_default(), setup::position(region.id));
+        let engine = machine.disk.take().unwrap_or_default();
+        let position = setup::position(region.id);
         logging::name(id, &member.name);
         // One tenant is pinned to two regions; `Watch` reports its data if it arrives in the third.
         let is_forbidden =
             !self.shape.is_elastic && setup::TENANTS.iter().any(|plan| !plan.regions.contains(&position));
-        let (removed, monitor) = (self.removed.get(position).cloned().unwrap_or_default(), self.monitor.clone());
+        let removed = self.removed.get(position).cloned().unwrap_or_default();
+        let monitor = self.monitor.clone();
         let watch =
             Watch { node: id, trace: Arc::clone(&self.trace), plant: self.plant, is_forbidden, removed, monitor };
-        let (queued, mut tasks) = (Arc::new(Notify::new()), JoinSet::new());
+        let queued = Arc::new(Notify::new());
+        let mut tasks = JoinSet::new();
         // Each boot of each node has its own random streams.
         let purpose = id.get() * 1_000 + machine.boots;
         let syncs = Disk {
@@ -356,9 +361,12 @@ impl World {
 
     /// Registers a started node. Clients reach it once it is admitted and has recovered, as in the real program.
     fn serve(&mut self, mut running: Running, engine: MemoryEngine, mut tasks: JoinSet<()>) {
-        let (topics, handles, own) =
-            (Arc::clone(&running.topics), Arc::clone(&self.handles), Arc::clone(&running.node));
-        let (id, (ended_sender, ended), is_elastic) = (own.local.id, watch::channel(false), self.shape.is_elastic);
+        let topics = Arc::clone(&running.topics);
+        let handles = Arc::clone(&self.handles);
+        let own = Arc::clone(&running.node);
+        let id = own.local.id;
+        let (ended_sender, ended) = watch::channel(false);
+        let is_elastic = self.shape.is_elastic;
         self.machine(id).incarnation = own.region.incarnation;
         let has_archive = reference::moves_out(self.seed);
         if !has_archive {
@@ -386,7 +394,8 @@ impl World {
             };
             handles.lock().insert(id, NodeHandle { topics, router: Arc::new(router), ended });
         };
-        let (is_new, is_due) = (Arc::clone(&self.machine(id).is_new), Arc::new(AtomicBool::new(false)));
+        let is_new = Arc::clone(&self.machine(id).is_new);
+        let is_due = Arc::new(AtomicBool::new(false));
         let running = if is_new.load(Ordering::Relaxed) {
             tasks.spawn(logging::on(id, async move {
                 running.finish_rejoin().await;
@@ -400,7 +409,8 @@ impl World {
             Some(running)
         };
         if is_elastic {
-            let (leaver, is_due) = (Arc::clone(&own), Arc::clone(&is_due));
+            let leaver = Arc::clone(&own);
+            let is_due = Arc::clone(&is_due);
             tasks.spawn(logging::on(id, topology::follow::run(Arc::clone(&own))));
             tasks.spawn(logging::on(id, async move {
                 topology::leave::due(&leaver).await;

@@ -49,7 +49,8 @@ fn log(engine: &RocksEngine, submitters: u16) {
     });
     let seconds = started.elapsed().as_secs_f64();
     let after = log.counters();
-    let (syncs, entries) = (after.syncs - before.syncs, after.entries - before.entries);
+    let syncs = after.syncs - before.syncs;
+    let entries = after.entries - before.entries;
     latencies.sort_unstable();
     let at = |share: f64| latencies[((latencies.len() - 1) as f64 * share) as usize].as_secs_f64() * 1e3;
     println!(

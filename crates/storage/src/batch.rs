@@ -126,7 +126,8 @@ fn take_varint(bytes: &mut &[u8]) -> Option<usize> {
 
 fn take_write<'a>(bytes: &mut &'a [u8]) -> Option<Write<'a>> {
     let first = *bytes.split_off_first()?;
-    let (key_bytes, value_bytes) = (take_varint(bytes)?, take_varint(bytes)?);
+    let key_bytes = take_varint(bytes)?;
+    let value_bytes = take_varint(bytes)?;
     let key = bytes.split_off(..key_bytes)?;
     let value = match value_bytes.checked_sub(1) {
         Some(value_bytes) => Some(bytes.split_off(..value_bytes)?),

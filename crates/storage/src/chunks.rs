@@ -66,11 +66,13 @@ pub fn pack(batch: Batch, logs: Logs, rows_min: usize) -> io::Result<Batch> {
             continue;
         }
         let (keyspace, mut last, _) = first;
-        let (mut run, mut rows) = (Batch::default(), 1);
+        let mut run = Batch::default();
+        let mut rows = 1;
         run.push(first);
         while let Some(next) = writes.next_if(|next| is_log_put(next) && next.0 == keyspace && fits(&run, last, next)) {
             run.push(next);
-            (last, rows) = (next.1, rows + 1);
+            last = next.1;
+            rows = rows + 1;
         }
         if rows < rows_min {
             run.writes().for_each(|write| chunked.push(write));
@@ -139,7 +141,8 @@ impl Chunked {
     /// contain a deleted key or an end of a deleted range are first rewritten as single rows, as are the batch's own.
     fn split_chunks(&self, batch: &Batch) -> io::Result<Batch> {
         // `to_split` collects the stored chunks to rewrite; `expanded` is the batch with its own chunks unpacked.
-        let (mut to_split, mut expanded) = (BTreeMap::new(), Batch::default());
+        let mut to_split = BTreeMap::new();
+        let mut expanded = Batch::default();
         for write @ (keyspace, key, update) in batch.writes() {
             let Some(key_bytes) = key_bytes(self.logs, keyspace) else {
                 expanded.push(write);
@@ -211,9 +214,11 @@ impl StateStore for Chunked {
         // Reads pages of stored rows and chunks until `found` is full or the range ends. A chunk is stored under its
         // last row, so `upper` is widened to include one that straddles `to`.
         let mut found = ScanResult { rows: Vec::new(), range: (from, to), limit, left_bytes: bytes_max };
-        let (mut lower, mut upper) = (from.map(<[u8]>::to_vec), to.map(|to| after_chunks(to, key_bytes)));
+        let mut lower = from.map(<[u8]>::to_vec);
+        let mut upper = to.map(|to| after_chunks(to, key_bytes));
         while !found.is_full() {
-            let (start, end) = (lower.as_ref().map(Vec::as_slice), upper.as_ref().map(Vec::as_slice));
+            let start = lower.as_ref().map(Vec::as_slice);
+            let end = upper.as_ref().map(Vec::as_slice);
             let page = self.inner.scan_within(keyspace, start, end, reverse, limit, PAGE_BYTES)?;
             match page.last() {
                 None => break,

@@ -50,7 +50,9 @@ proptest! {
         rows_min in 2..20_usize,
         scans in prop::collection::vec((bound(), bound(), any::<bool>(), 0..300_usize, prop::option::of(1..9_000_usize)), 20),
     ) {
-        let (plain, chunked, mut next) = (space(), Chunked::over(space(), LOGS), 0_u16);
+        let plain = space();
+        let chunked = Chunked::over(space(), LOGS);
+        let mut next = 0_u16;
         for steps in batches {
             let mut batch = Batch::default();
             batch.put(OTHER, [1, 2, 3], [next as u8]);
@@ -73,7 +75,8 @@ proptest! {
         let keys: Vec<Vec<u8>> = (0..=next).map(|number| number.to_be_bytes().to_vec()).collect();
         prop_assert!(chunked.get_many(LOG, &keys, usize::MAX).unwrap() == plain.get_many(LOG, &keys, usize::MAX).unwrap());
         for (from, to, reverse, limit, bytes_max) in scans {
-            let (from, to) = (from.as_ref().map(|key| &key[..]), to.as_ref().map(|key| &key[..]));
+            let from = from.as_ref().map(|key| &key[..]);
+            let to = to.as_ref().map(|key| &key[..]);
             let scan = |space: &dyn StateStore| space.scan_within(LOG, from, to, reverse, limit, bytes_max.unwrap_or(usize::MAX)).unwrap();
             prop_assert!(scan(&*chunked) == scan(&*plain), "{from:?} {to:?} {reverse} {limit} {bytes_max:?}");
         }
@@ -98,7 +101,8 @@ fn a_chunk_ends_with_its_size_and_before_another_byte_of_the_key_changes() {
 fn a_stored_chunk_is_golden() {
     // The head of a frame with 12 bytes and of its only block, which is not compressed; then two rows.
     let frame = [0x28, 0xb5, 0x2f, 0xfd, 0x20, 12, 0x61, 0, 0, 1, 2, 2, 0, 7, b'a', 1, 2, 2, 0, 9, b'b'];
-    let (inner, mut batch) = (space(), Batch::default());
+    let inner = space();
+    let mut batch = Batch::default();
     batch.put(LOG, [0, 9, 7], [&[1], &frame[..]].concat());
     inner.write(batch).unwrap();
     assert_eq!(all(&*Chunked::over(inner, LOGS)), [(vec![0, 7], b"a".to_vec()), (vec![0, 9], b"b".to_vec())]);
@@ -108,7 +112,8 @@ fn a_stored_chunk_is_golden() {
 fn a_damaged_chunk_is_an_error_and_no_gap() {
     let huge = zstd::bulk::compress(rows(0..2, CHUNK_BYTES_MAX).as_bytes(), 1).unwrap();
     for damaged in [vec![], vec![FORMAT + 1], vec![FORMAT, 1, 2], [&[FORMAT], &huge[..]].concat()] {
-        let (inner, mut batch) = (space(), Batch::default());
+        let inner = space();
+        let mut batch = Batch::default();
         batch.put(LOG, [0, 1, 0], damaged);
         inner.write(batch).unwrap();
         let chunked = Chunked::over(inner, LOGS);

@@ -210,7 +210,8 @@ pub(crate) fn scanned_bytes<S: StateStore + ?Sized>(
     (from, to): (&[u8], &[u8]),
     bytes_max: u64,
 ) -> io::Result<u64> {
-    let (mut size_bytes, mut last) = (0, None::<Vec<u8>>);
+    let mut size_bytes = 0;
+    let mut last = None::<Vec<u8>>;
     while size_bytes < bytes_max {
         let start = last.as_deref().map_or(Bound::Included(from), Bound::Excluded);
         let mut rows = space.scan_within(keyspace, start, Bound::Excluded(to), false, MEASURED_ROWS, MEASURED_BYTES)?;

@@ -26,7 +26,8 @@ pub fn sequentially(keys: &[Vec<u8>], bytes_max: usize, get: Get<'_>) -> Values 
 /// for one file after the other, and holds 32 values whatever their size.
 #[expect(clippy::disallowed_methods, reason = "only the real disk is timed, and the values do not depend on it")]
 pub(crate) fn adaptive(keys: &[Vec<u8>], bytes_max: usize, get: Get<'_>) -> Values {
-    let ((first, rest), start) = (keys.split_at(keys.len().min(SAMPLE_KEYS)), Instant::now());
+    let (first, rest) = keys.split_at(keys.len().min(SAMPLE_KEYS));
+    let start = Instant::now();
     let mut values = sequentially(first, bytes_max, get)?;
     let left_bytes = bytes_max.saturating_sub(values.iter().flatten().map(Vec::len).sum());
     let threads = THREADS_MAX.min(rest.len() / KEYS_EACH_MIN);
@@ -45,7 +46,8 @@ fn has_read_disk() -> bool {
 
 /// Reads on the caller's thread and `threads` more. Each takes the next unread key, so they read a prefix of `keys`.
 fn in_parallel(keys: &[Vec<u8>], bytes_max: usize, get: Get<'_>, threads: usize) -> Values {
-    let (next, size_bytes) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let next = AtomicUsize::new(0);
+    let size_bytes = AtomicUsize::new(0);
     let read = || {
         let mut found = Vec::new();
         while size_bytes.load(Relaxed) < bytes_max {

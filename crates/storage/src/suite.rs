@@ -223,7 +223,9 @@ fn keys_are_scanned_in_order_between_bounds<B: Fixture>(fixture: &mut B) {
         let rows = space.scan(DATA, from, to, reverse, limit).expect("the keyspace is readable");
         rows.into_iter().map(|(key, _)| u32::from_be_bytes(key.try_into().expect("four bytes"))).collect()
     };
-    let (four, five, eight) = (key(4), key(5), key(8));
+    let four = key(4);
+    let five = key(5);
+    let eight = key(8);
     assert_eq!(scan(Unbounded, Unbounded, false, 3), [0, 2, 4]);
     assert_eq!(scan(Unbounded, Unbounded, true, 3), [18, 16, 14]);
     assert_eq!(scan(Included(&four), Included(&eight), false, 99), [4, 6, 8]);
@@ -277,7 +279,8 @@ fn flushed_state_survives_a_restart<B: Fixture>(fixture: &mut B) {
     put(&*space, DATA, (0..1000).map(|key| (key, "value")));
     put(&*space, META, [(0, "applied 1000")]);
     space.flush().expect("a flush");
-    let (data, meta) = (all(&*space, DATA), all(&*space, META));
+    let data = all(&*space, DATA);
+    let meta = all(&*space, META);
     drop(space);
     fixture.restart();
     let space = open(fixture, "g0");
@@ -286,7 +289,8 @@ fn flushed_state_survives_a_restart<B: Fixture>(fixture: &mut B) {
 }
 
 fn a_checkpoint_is_frozen_and_can_be_installed<B: Fixture>(fixture: &mut B) {
-    let (source, target) = (open(fixture, "g0"), open(fixture, "g1"));
+    let source = open(fixture, "g0");
+    let target = open(fixture, "g1");
     put(&*source, DATA, (0..500).map(|key| (key, "from the source")));
     put(&*source, META, [(1, "m")]);
     put(&*target, DATA, (400..600).map(|key| (key, "old")));
@@ -308,10 +312,12 @@ fn a_checkpoint_is_frozen_and_can_be_installed<B: Fixture>(fixture: &mut B) {
 }
 
 fn an_interrupted_install_keeps_its_complete_files<B: Fixture>(fixture: &mut B) {
-    let (source, target) = (open(fixture, "g0"), open(fixture, "g1"));
+    let source = open(fixture, "g0");
+    let target = open(fixture, "g1");
     put(&*source, DATA, (0..500).map(|key| (key, "from the source")));
     put(&*source, META, [(1, "m")]);
-    let (checkpoint, mut install) = (source.checkpoint().expect("a checkpoint"), target.install().expect("an install"));
+    let checkpoint = source.checkpoint().expect("a checkpoint");
+    let mut install = target.install().expect("an install");
     let mut files = checkpoint.files().expect("its files");
     files.sort_by_key(|file| std::cmp::Reverse(file.size_bytes));
     send(&*checkpoint, &mut *install, &files[0]).expect("a whole file");
@@ -359,7 +365,8 @@ fn a_range_is_measured_before_and_after_a_flush<B: Fixture>(fixture: &mut B) {
 fn a_frozen_state_stays_as_it_was_and_takes_no_writes<B: Fixture>(fixture: &mut B) {
     let space = open(fixture, "frozen");
     put(&*space, DATA, [(1, "one"), (2, "two")]);
-    let (before, frozen) = (all(&*space, DATA), space.frozen().expect("a frozen state"));
+    let before = all(&*space, DATA);
+    let frozen = space.frozen().expect("a frozen state");
     put(&*space, DATA, [(2, "changed"), (3, "three")]);
     assert_eq!(all(&*frozen, DATA), before);
     let mut batch = Batch::default();
@@ -370,7 +377,8 @@ fn a_frozen_state_stays_as_it_was_and_takes_no_writes<B: Fixture>(fixture: &mut 
 }
 
 fn a_snapshot_outlasts_writes_and_a_checkpoint<B: Fixture>(fixture: &mut B) {
-    let (space, other) = (open(fixture, "g0"), open(fixture, "g1"));
+    let space = open(fixture, "g0");
+    let other = open(fixture, "g1");
     put(&*space, DATA, (0..100).map(|key| (key, "old")));
     let keys: Vec<Vec<u8>> = (0..=100_u32).map(|key| key.to_be_bytes().to_vec()).collect();
     let read = |store: &dyn StateStore| {
@@ -379,7 +387,8 @@ fn a_snapshot_outlasts_writes_and_a_checkpoint<B: Fixture>(fixture: &mut B) {
         let meta = (all(store, META), range, store.get(META, b"key").expect("a row"));
         (each, store.get_many(DATA, &keys, usize::MAX).expect("rows"), all(store, DATA), meta)
     };
-    let (before, snapshot) = (read(&*space), space.snapshot().expect("a snapshot"));
+    let before = read(&*space);
+    let snapshot = space.snapshot().expect("a snapshot");
     assert!(read(&*snapshot) == before);
     let mut batch = Batch::default();
     batch.delete_range(DATA, keys[10].clone(), keys[20].clone());
@@ -396,7 +405,8 @@ fn a_snapshot_outlasts_writes_and_a_checkpoint<B: Fixture>(fixture: &mut B) {
 }
 
 fn a_broken_checkpoint_changes_nothing<B: Fixture>(fixture: &mut B) {
-    let (source, target) = (open(fixture, "g0"), open(fixture, "g1"));
+    let source = open(fixture, "g0");
+    let target = open(fixture, "g1");
     put(&*source, DATA, (0..500).map(|key| (key, "new")));
     put(&*target, DATA, [(1, "old")]);
     let old = all(&*target, DATA);

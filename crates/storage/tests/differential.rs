@@ -193,7 +193,8 @@ proptest! {
             }
             let latest = space(&rocks, number).snapshot().expect("a snapshot");
             snapshots.push(Arc::clone(&latest));
-            let (from, to) = ([part * 5], [part * 5 + 5]);
+            let from = [part * 5];
+            let to = [part * 5 + 5];
             check_cached_range(&**older.get(&snapshots), &from, &to);
             check_cached_range(&*latest, &from, &to);
             prop_assert!(check_cached_range(&*latest, &from, &to), "the latest rows are not cached");

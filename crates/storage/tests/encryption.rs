@@ -110,7 +110,8 @@ fn a_checkpoint_goes_to_a_node_with_another_key_or_none() {
     let keys = [Files::plain(), encrypted(1), encrypted(2)];
     for from in &keys {
         for to in &keys {
-            let (one, other) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
+            let one = tempfile::tempdir().expect("a directory");
+            let other = tempfile::tempdir().expect("a directory");
             let source = open(one.path(), from.clone()).expect("it opens");
             let checkpoint = write(&source, 1).checkpoint().expect("a checkpoint");
             let target = open(other.path(), to.clone()).expect("it opens");
@@ -154,7 +155,8 @@ fn a_compaction_waits_for_snapshots_that_see_deleted_rows() {
     batch.delete(ROWS, format!("{MARK} 1"));
     space.write(batch).expect("writable");
     // The snapshot outlives the first question, which would be followed by the first piece of the compaction.
-    let (asked, newer) = (std::cell::Cell::new(0), std::cell::OnceCell::new());
+    let asked = std::cell::Cell::new(0);
+    let newer = std::cell::OnceCell::new();
     let goes_on = || {
         newer.get_or_init(|| space.snapshot().expect("a snapshot"));
         if asked.replace(asked.get() + 1) == 1 {

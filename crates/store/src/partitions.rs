@@ -30,7 +30,8 @@ pub async fn run(node: Arc<Node>) {
 /// Waits until the routes of this region are those of the topology.
 pub async fn aligned(node: &Node) {
     loop {
-        let (change, topology) = (propose::next_change(node, node.home()), node.topology());
+        let change = propose::next_change(node, node.home());
+        let topology = node.topology();
         let is_placed = |partition: PartitionId| node.group_of_partition(partition) == topology.group_of(partition);
         if (0..node.shape.partitions).map(PartitionId::new).all(is_placed) {
             return;

@@ -28,7 +28,8 @@ impl Manager {
         let survey = Survey::take(&self.node, &seed, false).await;
         for (id, report) in seed.members.keys().map(|id| (*id, survey.0.get(id))) {
             if report.is_some_and(|report| report.epoch == 0 && report.description != description(&seed)) {
-                let (other, own) = (seed.node_name(id), &self.node.local.name);
+                let other = seed.node_name(id);
+                let own = &self.node.local.name;
                 return Err(Problem::conflict(format!(
                     "{other} and {own} have different cluster.toml files: make them equal"
                 )));

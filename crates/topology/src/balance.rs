@@ -23,7 +23,8 @@ type Sizes = BTreeMap<RegionId, BTreeMap<PartitionId, u64>>;
 type Loads = BTreeMap<NodeId, i128>;
 
 pub(crate) fn plan(facts: Facts<'_>) -> Plan {
-    let (mut next, mut sizes) = (facts.topology.next(), Sizes::new());
+    let mut next = facts.topology.next();
+    let mut sizes = Sizes::new();
     let regions: Vec<RegionId> =
         next.cluster.regions.iter().map(|one| one.id).filter(|id| next.is_serving(*id)).collect();
     for region in &regions {
@@ -48,7 +49,8 @@ pub(crate) fn plan(facts: Facts<'_>) -> Plan {
     let is_large = |region: &&RegionId| active_nodes(&next, **region).len() > COPIES * (groups - 1).max(1);
     let large: Vec<String> = regions.iter().filter(is_large).map(|region| next.region_name(*region)).collect();
     let mut plan = Plan::new("rebalance".into(), next);
-    (plan.steps, plan.bytes) = (relief.steps, relief.file_bytes);
+    plan.steps = relief.steps;
+    plan.bytes = relief.file_bytes;
     plan.steps.extend((leaders > 0).then(|| format!("move {leaders} leaders")));
     let unused = |name: &String| {
         format!("region {name} has more nodes than its {groups} groups can use for records: see `cluster add-groups`")
@@ -59,7 +61,8 @@ pub(crate) fn plan(facts: Facts<'_>) -> Plan {
 
 /// Plans to move only leaders, if that leaves the busiest node of a region fewer groups to lead.
 pub(crate) fn plan_leaders(facts: Facts<'_>) -> Option<Plan> {
-    let (mut next, mut helps) = (facts.topology.next(), false);
+    let mut next = facts.topology.next();
+    let mut helps = false;
     let most = |all: Vec<NodeId>| all.iter().map(|one| all.iter().filter(|other| *other == one).count()).max();
     for region in facts.topology.cluster.regions.iter().map(|region| region.id) {
         spread_leaders(&mut next, region);
@@ -159,11 +162,13 @@ fn move_replica(
     region: RegionId,
     sizes: &BTreeMap<PartitionId, u64>,
 ) -> bool {
-    let (loads, active) = (loads(next, region, sizes), active_nodes(next, region));
+    let loads = loads(next, region, sizes);
+    let active = active_nodes(next, region);
     let size_of = |group| facts.survey.group_bytes(facts.topology, region, group);
     let mut best: Option<(i128, GroupId, usize, NodeId)> = None;
     for (group, weight) in weights(next, sizes) {
-        let (voters, size_bytes) = (next.voters(region, group), size_of(group));
+        let voters = next.voters(region, group);
+        let size_bytes = size_of(group);
         for (at, from) in voters.iter().enumerate() {
             let others: Vec<NodeId> = voters.iter().copied().filter(|node| node != from).collect();
             for to in active.iter().filter(|to| !voters.contains(to) && room.fits(**to, size_bytes)) {
@@ -183,7 +188,8 @@ fn move_replica(
 
 /// Returns by how much the sum of the squared loads rises if a partition moves.
 fn cost(topology: &Topology, all: &[(RegionId, Loads)], sizes: &Sizes, partition: PartitionId, to: GroupId) -> i128 {
-    let (from, mut cost) = (topology.group_of(partition), 0);
+    let from = topology.group_of(partition);
+    let mut cost = 0;
     for (region, loads) in all {
         let weight = i128::from(sizes[region].get(&partition).copied().unwrap_or(0));
         let old = if from == topology.cluster.home() { &[][..] } else { topology.voters(*region, from) };
@@ -241,7 +247,8 @@ fn empty_home(next: &mut Topology, room: &Room, sizes: &Sizes) {
 fn move_partition(next: &mut Topology, room: &mut Room, sizes: &Sizes) -> bool {
     let all = all_loads(next, sizes);
     let is_even = |loads: &Loads| {
-        let (total, count) = (loads.values().sum::<i128>(), loads.len() as i128);
+        let total = loads.values().sum::<i128>();
+        let count = loads.len() as i128;
         loads.values().all(|load| load * count * 100 <= total * TOLERANCE_PERCENT)
     };
     if all.iter().all(|(_, loads)| is_even(loads)) {
@@ -263,7 +270,9 @@ fn move_partition(next: &mut Topology, room: &mut Room, sizes: &Sizes) -> bool {
 
 /// Puts the voter that leads the fewest groups first in each. Returns the number of groups with a new first voter.
 fn spread_leaders(next: &mut Topology, region: RegionId) -> usize {
-    let (active, mut led, mut moved) = (active_nodes(next, region), BTreeMap::<NodeId, usize>::new(), 0);
+    let active = active_nodes(next, region);
+    let mut led = BTreeMap::<NodeId, usize>::new();
+    let mut moved = 0;
     for (_, voters) in next.layout.replicas.iter_mut().filter(|((of, _), _)| *of == region) {
         let best = (0..voters.len()).min_by_key(|at| (!active.contains(&voters[*at]), led.get(&voters[*at]).copied()));
         let Some(at) = best else { continue };

@@ -90,7 +90,8 @@ pub(crate) fn plan(facts: Facts<'_>, change: &Change) -> Result<Plan, Refusal> {
 }
 
 fn plan_healing(facts: Facts<'_>, healing: model::topology::Healing) -> Plan {
-    let (mut next, time) = (facts.topology.next(), model::duration::format(healing.dead_after_ms));
+    let mut next = facts.topology.next();
+    let time = model::duration::format(healing.dead_after_ms);
     next.extension.healing = healing;
     let (title, step) = match healing.is_on {
         Some(true) => {
@@ -111,7 +112,8 @@ fn plan_healing(facts: Facts<'_>, healing: model::topology::Healing) -> Plan {
 /// Returns the update with which a planned change begins, or the running one goes on under a new title.
 pub(crate) fn begin(facts: Facts<'_>, change: Change, plan: Plan, by: String) -> Update {
     let Plan { title, mut update, .. } = plan;
-    let (id, before) = (update.topology.epoch, facts.topology.layout.clone());
+    let id = update.topology.epoch;
+    let before = facts.topology.layout.clone();
     update.topology.running = Some(match update.topology.running.take() {
         Some(running) => Running { title, ..running },
         None => Running { id, change, title, by, began_ms: facts.now_ms, stage: 0, before },
@@ -230,8 +232,10 @@ fn joining(topology: &Topology) -> Vec<NodeId> {
 /// Runs until the node stops.
 pub(crate) async fn run(manager: &Manager) {
     let node = &manager.node;
-    let (mut changes, mut since) = (node.control.machine.changes(), Instant::now());
-    let (mut copied, mut copied_bytes) = (Copied::default(), 0);
+    let mut changes = node.control.machine.changes();
+    let mut since = Instant::now();
+    let mut copied = Copied::default();
+    let mut copied_bytes = 0;
     loop {
         let topology = Arc::clone(&node.control().topology);
         let is_busy = topology.running.is_some() || !topology.unsettled.is_empty();
@@ -252,11 +256,13 @@ pub(crate) async fn run(manager: &Manager) {
         let before_bytes =
             std::mem::replace(&mut copied_bytes, copied.poll(node, if is_busy { &waiting } else { &[] }).await);
         waiting.extend((copied_bytes > 0).then(|| format!("{} done so far", size(copied_bytes))));
-        let (title, (known_title, known)) = (running_title(&topology), manager.progress.lock().clone());
+        let title = running_title(&topology);
+        let (known_title, known) = manager.progress.lock().clone();
         let has_progressed =
             waiting.is_empty() || known.waiting != waiting || known_title != title || copied_bytes > before_bytes;
         if has_progressed {
-            (since, *manager.progress.lock()) = (Instant::now(), (title, Progress { waiting, is_stalled: false }));
+            since = Instant::now();
+            *manager.progress.lock() = (title, Progress { waiting, is_stalled: false });
         } else if let Some(running) = topology.running.as_ref().filter(|_| since.elapsed() >= STALLED_AFTER) {
             manager.progress.lock().1.is_stalled = true;
             let draft = manager.system_draft(audit::Action::TopologyStalled, resource(running.id), &running.title);
@@ -329,7 +335,8 @@ fn note_silence(manager: &Manager, topology: &Topology, survey: &Survey) {
 async fn admit(manager: &Manager, facts: Facts<'_>) -> ApiResult<Vec<String>> {
     let mut waiting = Vec::new();
     for node in joining(facts.topology) {
-        let (name, change) = (facts.topology.node_name(node), Change::Admit(node));
+        let name = facts.topology.node_name(node);
+        let change = Change::Admit(node);
         if !facts.survey.is_reachable(node) {
             waiting.push(format!("{name} has joined, and does not respond yet: start it"));
             continue;

@@ -80,8 +80,10 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
     // All is checked before the token is used up.
     let secret = parse::<Token>("token", &request.token)?.secret;
     let key = |at: &str, pem: &str| PublicKey::of_request(pem).map_err(|error| Problem::invalid(at, error.to_string()));
-    let (link_key, api_key) = (key("link_request", &request.link_request)?, key("api_request", &request.api_request)?);
-    let (link, api) = (parse("link", &request.link)?, parse("api", &request.api)?);
+    let link_key = key("link_request", &request.link_request)?;
+    let api_key = key("api_request", &request.api_request)?;
+    let link = parse("link", &request.link)?;
+    let api = parse("api", &request.api)?;
     let addresses = Addresses { link, api, metrics: parse("metrics", &request.metrics)? };
     if request.names.len() > NAMES_MAX {
         return Err(Problem::invalid("names", format!("at most {NAMES_MAX}")));

@@ -37,7 +37,8 @@ pub async fn fetch(link: &dyn Link, known: &KnownTopology, own: NodeId) {
 }
 
 async fn fetch_from(link: &dyn Link, known: &KnownTopology, peers: &[NodeId]) {
-    let (request, mut asked) = (Later(known.get().epoch), Vec::new());
+    let request = Later(known.get().epoch);
+    let mut asked = Vec::new();
     for peer in peers {
         asked.push(send(link, *peer, &request));
     }

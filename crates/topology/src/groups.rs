@@ -16,7 +16,8 @@ pub(crate) fn wanted(topology: &Topology) -> u16 {
 }
 
 pub(crate) fn plan(facts: Facts<'_>, total: u16) -> Result<Plan, Refusal> {
-    let (topology, mut next) = (facts.topology, facts.topology.next());
+    let topology = facts.topology;
+    let mut next = facts.topology.next();
     if total <= topology.groups() || total > most(topology) {
         return Err(format!("the cluster has {} groups, and can grow to {}", topology.groups(), most(topology)));
     }

@@ -77,10 +77,12 @@ pub(crate) async fn view(node: &Node) -> HealingView {
 
 /// Runs until the node stops.
 pub(crate) async fn run(manager: &Manager) {
-    let (node, mut healer) = (&manager.node, None);
+    let node = &manager.node;
+    let mut healer = None;
     loop {
         tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
-        let (control, group) = (node.control(), &node.control.group);
+        let control = node.control();
+        let group = &node.control.group;
         // Before the adoption all nodes have all groups. Only recordings can then be rebuilt, on a fourth node.
         let has_work = node.is_adopted() || control.topology.cluster.regions.iter().any(|one| one.nodes.len() > COPIES);
         let waiting = if has_work && control.heals() && group.is_leader() && group.is_led() {
@@ -109,8 +111,10 @@ struct Healer<'a> {
 impl Healer<'_> {
     /// Begins at most one change. Returns the faults that stay.
     async fn round(&mut self) -> Vec<String> {
-        let (node, control) = (&self.manager.node, self.manager.node.control());
-        let (topology, survey) = (&*control.topology, Survey::take(node, &control.topology, false).await);
+        let node = &self.manager.node;
+        let control = self.manager.node.control();
+        let topology = &*control.topology;
+        let survey = Survey::take(node, &control.topology, false).await;
         let facts = Facts { control: &control, topology, survey: &survey, now_ms: node.world.clock.wall_ms() };
         self.observe(facts);
         let dead_after_ms = topology.extension.healing.dead_after_ms;
@@ -147,10 +151,11 @@ impl Healer<'_> {
 
     /// Drains a dead node, or undrains one that is back. Returns whether it did.
     async fn look_after(&self, facts: Facts<'_>, id: NodeId) -> Result<bool, Refusal> {
-        let (topology, (is_up, since)) = (facts.topology, self.seen[&id]);
+        let topology = facts.topology;
+        let (is_up, since) = self.seen[&id];
         let dead_after_ms = topology.extension.healing.dead_after_ms;
-        let (is_due, time) =
-            (since.elapsed() >= Duration::from_millis(dead_after_ms), model::duration::format(dead_after_ms));
+        let is_due = since.elapsed() >= Duration::from_millis(dead_after_ms);
+        let time = model::duration::format(dead_after_ms);
         let state =
             topology.state_of(id).filter(|_| topology.region_of(id).is_some_and(|one| topology.is_serving(one)));
         match (state, is_up, topology.extension.outages.get(&id)) {
@@ -178,7 +183,9 @@ impl Healer<'_> {
     }
 
     async fn evacuate(&self, facts: Facts<'_>, id: NodeId) -> Result<(), Refusal> {
-        let (node, request, mut asked) = (&self.manager.node, Reaches(id), Vec::new());
+        let node = &self.manager.node;
+        let request = Reaches(id);
+        let mut asked = Vec::new();
         let facts = Facts { topology: &without_healing(facts.topology, facts.now_ms), ..facts };
         for witness in outages::neighbours(facts.topology, id) {
             asked.push(node.call(witness, &request));
@@ -214,7 +221,8 @@ impl Healer<'_> {
     }
 
     async fn balance(&mut self, facts: Facts<'_>) -> Result<(), Refusal> {
-        let (topology, wanted) = (facts.topology, groups::wanted(facts.topology));
+        let topology = facts.topology;
+        let wanted = groups::wanted(facts.topology);
         if wanted > topology.groups() {
             return self
                 .begin(facts, Change::AddGroups(wanted), coordinator::plan(facts, &Change::AddGroups(wanted))?)
@@ -264,7 +272,8 @@ impl Healer<'_> {
 
     /// Commits a plan as a change of its own, or beside the running one.
     async fn begin(&self, facts: Facts<'_>, change: Change, plan: Plan) -> Result<(), Refusal> {
-        let (title, resource) = (plan.title.clone(), coordinator::resource(plan.update.topology.epoch));
+        let title = plan.title.clone();
+        let resource = coordinator::resource(plan.update.topology.epoch);
         let values = serde_json::json!({"change": title, "steps": plan.steps, "by": HEALER}).to_string();
         let draft = self.manager.system_draft(audit::Action::TopologyChange, resource, &title);
         let draft = AuditDraft { values: Some((None, Some(values))), ..draft };

@@ -109,7 +109,8 @@ pub(crate) fn register(next: &mut Topology, token: &JoinToken, addresses: Addres
         next.regions.insert(region, RegionState::Joining { founder: id });
         next.layout.replicas.extend((0..next.groups()).map(|group| ((region, GroupId::new(group)), vec![id])));
     }
-    let (rack, replaces) = (token.rack.clone(), token.replaces);
+    let rack = token.rack.clone();
+    let replaces = token.replaces;
     next.members.insert(id, Member { state: NodeState::Joining, rack, replaces, destruction: None });
     if next.members.len() > NODES_MAX || next.cluster.regions.len() > REGIONS_MAX {
         return Err(format!("a cluster has at most {NODES_MAX} nodes and {REGIONS_MAX} regions"));
@@ -144,14 +145,17 @@ fn placeholders() -> ApiResult<Addresses> {
 impl Manager {
     /// Issues a token, and returns it with the plan of the node's admission.
     pub async fn invite(&self, who: &Who, request: NewInvitation) -> ApiResult<InvitationView> {
-        let (node, resource) = (&self.node, format!("nodes/{}", request.name.chars().take(64).collect::<String>()));
+        let node = &self.node;
+        let resource = format!("nodes/{}", request.name.chars().take(64).collect::<String>());
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
         for (at, name) in
             [("name", Some(&request.name)), ("region", Some(&request.region)), ("rack", request.rack.as_ref())]
         {
             name.map(|name| check_name(name)).transpose().map_err(|error| Problem::invalid(at, error.to_string()))?;
         }
-        let (control, topology, now_ms) = (node.control(), node.topology(), node.world.clock.wall_ms());
+        let control = node.control();
+        let topology = node.topology();
+        let now_ms = node.world.clock.wall_ms();
         let replaced = |old: &String| {
             let found = topology.cluster.node_named(old).filter(|(region, _)| region.name == request.region);
             found
@@ -168,7 +172,8 @@ impl Manager {
             expires_ms: now_ms + TOKEN_LIFETIME_MS,
             used_by: None,
         };
-        let (mut joined, mut survey) = (topology.next(), Survey::take(node, &topology, false).await);
+        let mut joined = topology.next();
+        let mut survey = Survey::take(node, &topology, false).await;
         let id = register(&mut joined, &token, placeholders()?).map_err(Problem::conflict)?;
         survey.0.insert(id, Report::default());
         let facts = Facts { control: &control, topology: &joined, survey: &survey, now_ms };
@@ -188,18 +193,21 @@ impl Manager {
                 .ok_or_else(|| Problem::conflict(format!("at most {TOKENS_MAX} tokens in an hour")))
         };
         self.update(vec![plan.title.clone()], draft, store).await?;
-        let (NewInvitation { name, region, .. }, plan) = (request, crate::view::plan(&topology, plan));
+        let NewInvitation { name, region, .. } = request;
+        let plan = crate::view::plan(&topology, plan);
         Ok(InvitationView { name, region, expires_ms: token.expires_ms, token: Some(text), plan: Some(plan) })
     }
 
     /// Adds the node that presents a token, and returns its id with the topology that has it. The same key may repeat it.
     pub async fn redeem(&self, applicant: &Applicant) -> ApiResult<(NodeId, Arc<Topology>)> {
-        let (node, hash) = (&self.node, hash(&applicant.secret));
+        let node = &self.node;
+        let hash = hash(&applicant.secret);
         // The token may have been issued by another node a moment ago.
         if !node.topology().tokens.contains_key(&hash) {
             node.confirmed_now().await;
         }
-        let (topology, now_ms) = (node.topology(), node.world.clock.wall_ms());
+        let topology = node.topology();
+        let now_ms = node.world.clock.wall_ms();
         let token = topology.tokens.get(&hash);
         let resource = token.map_or_else(|| "nodes".into(), |token| format!("nodes/{}", token.name));
         let address = Some(applicant.from.to_canonical().to_string());
@@ -252,7 +260,8 @@ impl Manager {
 
     /// Commits this node's addresses, if the topology has others. Nodes that have exchanged theirs change together.
     pub async fn announce(&self, addresses: &Addresses) -> ApiResult<()> {
-        let (own, topology) = (&self.node.local, self.node.topology());
+        let own = &self.node.local;
+        let topology = self.node.topology();
         let Some((_, known)) = topology.cluster.node(own.id).filter(|_| topology.is_adopted()) else { return Ok(()) };
         if Addresses::of(known) == *addresses {
             return Ok(());

@@ -30,7 +30,8 @@ impl Call for Destroyed {
 pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     calls.on(manager, |manager, peer: Peer, Destroyed(keys)| async move {
         let mut next = manager.node.topology().next();
-        let (name, at_ms) = (next.node_name(peer.node), manager.node.world.clock.wall_ms());
+        let name = next.node_name(peer.node);
+        let at_ms = manager.node.world.clock.wall_ms();
         let member = next.members.get_mut(&peer.node).filter(|member| member.state == NodeState::Leaving)?;
         if member.destruction.is_some() {
             return Some(true);

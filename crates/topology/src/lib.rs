@@ -92,7 +92,8 @@ async fn run_once_adopted(manager: &Manager) {
 /// Waits until a node that is new or has lost its disk has the replicas that it needs to serve clients.
 pub async fn admitted(node: &Node) {
     let is_admitted = || {
-        let (topology, own) = (node.topology(), node.local.id);
+        let topology = node.topology();
+        let own = node.local.id;
         let is_wanted = |group: &&consensus::Group| topology.wanted_members(node.region.id, group.id()).contains(&own);
         let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
         topology.state_of(own) != Some(NodeState::Joining)

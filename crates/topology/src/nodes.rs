@@ -29,7 +29,8 @@ fn replaced_by(topology: &Topology, node: NodeId) -> Option<NodeId> {
 }
 
 pub(crate) fn plan_admit(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
-    let ((region, name), mut next) = (locate(facts.topology, node)?, facts.topology.next());
+    let (region, name) = locate(facts.topology, node)?;
+    let mut next = facts.topology.next();
     let old = replaced_by(&next, node);
     set_state(&mut next, node, NodeState::Active);
     old.into_iter().for_each(|old| set_state(&mut next, old, NodeState::Draining));
@@ -88,7 +89,8 @@ pub(crate) fn step_admit(
 }
 
 pub(crate) fn plan_drain(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
-    let ((region, name), mut next) = (locate(facts.topology, node)?, facts.topology.next());
+    let (region, name) = locate(facts.topology, node)?;
+    let mut next = facts.topology.next();
     if next.state_of(node) != Some(NodeState::Active) {
         return Err(format!("{name} is not active"));
     }
@@ -134,7 +136,8 @@ pub(crate) fn step_drain(facts: Facts<'_>, node: NodeId) -> Step {
 }
 
 pub(crate) fn plan_undrain(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
-    let ((region, name), mut next) = (locate(facts.topology, node)?, facts.topology.next());
+    let (region, name) = locate(facts.topology, node)?;
+    let mut next = facts.topology.next();
     if next.state_of(node) != Some(NodeState::Draining) {
         return Err(format!("{name} is not drained"));
     }
@@ -147,7 +150,8 @@ pub(crate) fn plan_undrain(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refus
 }
 
 pub(crate) fn plan_rack(facts: Facts<'_>, node: NodeId, rack: Option<&String>) -> Result<Plan, Refusal> {
-    let ((_, name), mut next) = (locate(facts.topology, node)?, facts.topology.next());
+    let (_, name) = locate(facts.topology, node)?;
+    let mut next = facts.topology.next();
     next.members.entry(node).and_modify(|member| member.rack = rack.cloned());
     let title = rack.map_or_else(|| format!("remove the rack of {name}"), |rack| format!("put {name} in rack {rack}"));
     let mut plan = Plan::new(title.clone(), next);
@@ -156,7 +160,8 @@ pub(crate) fn plan_rack(facts: Facts<'_>, node: NodeId, rack: Option<&String>) -
 }
 
 pub(crate) fn plan_remove(facts: Facts<'_>, node: NodeId, is_dead: bool, allows_fewer: bool) -> Result<Plan, Refusal> {
-    let ((region, name), mut next) = (locate(facts.topology, node)?, facts.topology.next());
+    let (region, name) = locate(facts.topology, node)?;
+    let mut next = facts.topology.next();
     match (facts.survey.is_reachable(node), is_dead) {
         (true, true) => {
             return Err(format!("{name} responds: remove it as a running node, so that it destroys its key"));
@@ -171,7 +176,8 @@ pub(crate) fn plan_remove(facts: Facts<'_>, node: NodeId, is_dead: bool, allows_
     }
     refill(&mut next, facts.survey, region, Some(node));
     let copies = |topology: &Topology| topology.voters(region, topology.cluster.home()).len().min(COPIES);
-    let (had, left) = (copies(facts.topology), copies(&next));
+    let had = copies(facts.topology);
+    let left = copies(&next);
     let fewer =
         (left < had).then(|| format!("region {} would have {left} copies instead of {had}", next.region_name(region)));
     if let Some(fewer) = fewer.as_ref().filter(|_| !allows_fewer) {
@@ -199,7 +205,8 @@ pub(crate) fn dead_warnings(name: &str) -> [String; 2] {
 
 /// Stage 0 moves everything off the node, and stage 1 waits for its key.
 pub(crate) fn step_remove(facts: Facts<'_>, running: &Running, node: NodeId, is_dead: bool) -> Step {
-    let (mut next, name) = (facts.topology.next(), facts.topology.node_name(node));
+    let mut next = facts.topology.next();
+    let name = facts.topology.node_name(node);
     // A node that responds after all gets the time to hand its archive over, and to destroy its key.
     let is_dead = is_dead && !facts.survey.is_reachable(node);
     if running.stage == 0 {
@@ -229,7 +236,8 @@ pub(crate) fn step_remove(facts: Facts<'_>, running: &Running, node: NodeId, is_
 /// Takes a node out of the cluster, and keeps its record.
 pub(crate) fn strike_off(next: &mut Topology, node: NodeId, removed_ms: u64) {
     let (Some(region), Some(member)) = (next.region_of(node), next.members.remove(&node)) else { return };
-    let (name, region) = (next.node_name(node), next.region_name(region));
+    let name = next.node_name(node);
+    let region = next.region_name(region);
     next.former_nodes.insert(node, FormerNode { name, region, removed_ms, destruction: member.destruction });
     next.cluster.regions.iter_mut().for_each(|region| region.nodes.retain(|other| other.id != node));
     next.layout.control.retain(|voter| *voter != node);

@@ -57,7 +57,8 @@ fn fill(
     (old, evicted): (&[NodeId], Option<NodeId>),
     (loads, size_bytes): (&BTreeMap<NodeId, u64>, u64),
 ) -> Vec<NodeId> {
-    let (active, disks) = (active_nodes(topology, region), Room::of(topology, survey));
+    let active = active_nodes(topology, region);
+    let disks = Room::of(topology, survey);
     let mut voters: Vec<NodeId> = old.iter().copied().filter(|node| active.contains(node)).collect();
     while voters.len() < COPIES {
         let free = active.iter().copied().filter(|node| !voters.contains(node));

@@ -56,7 +56,8 @@ fn group_of(node: &Node, id: GroupId) -> Option<&Group> {
 
 pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(node, |node, _: Peer, Inspect(id)| async move {
-        let (group, topology) = (group_of(&node, id)?, node.topology());
+        let group = group_of(&node, id)?;
+        let topology = node.topology();
         let is_wanted = |other: GroupId| topology.voters(node.region.id, other).contains(&node.local.id);
         let is_copying =
             node.data.iter().take(id.get().into()).any(|(other, data)| is_wanted(*other) && !data.group.has_joined());
@@ -83,7 +84,8 @@ struct Situation<'a> {
 /// Runs until the node stops.
 pub(crate) async fn run(node: &Node, id: GroupId) {
     let Some(group) = group_of(node, id) else { return };
-    let (mut changes, mut pulse) = (node.known.changes(), group.changes());
+    let mut changes = node.known.changes();
+    let mut pulse = group.changes();
     // The commit index that learners have to reach, with its time.
     let mut mark: Option<(u64, Instant)> = None;
     loop {
@@ -103,7 +105,10 @@ pub(crate) async fn run(node: &Node, id: GroupId) {
 
 /// Takes at most one step. Returns whether the group is as it shall be.
 async fn reconcile(node: &Node, group: &Group, mark: &mut Option<(u64, Instant)>) -> bool {
-    let (topology, members, status, id) = (node.topology(), group.members(), group.status(), group.id());
+    let topology = node.topology();
+    let members = group.members();
+    let status = group.status();
+    let id = group.id();
     let voters: BTreeSet<NodeId> = topology.voters(node.region.id, id).iter().copied().collect();
     let wanted = topology.wanted_members(node.region.id, id);
     let situation = Situation { node, topology: &topology, members: &members, status: &status, voters, wanted };
@@ -131,7 +136,8 @@ async fn reconcile(node: &Node, group: &Group, mark: &mut Option<(u64, Instant)>
             timeout(STEP_TIMEOUT, group.change_members(&members, step)).await
         }
         Action::Transfer(to) => {
-            let (mut pulse, done) = (group.changes(), timeout(STEP_TIMEOUT, group.transfer_leader(to)).await);
+            let mut pulse = group.changes();
+            let done = timeout(STEP_TIMEOUT, group.transfer_leader(to)).await;
             let _ = timeout(IDLE_INTERVAL, pulse.changed()).await;
             done
         }
@@ -155,7 +161,8 @@ impl Situation<'_> {
 
     /// Returns a voter that shall lead instead of this node, and can.
     fn better_leader(&self) -> Option<NodeId> {
-        let (own, topology) = (self.node.local.id, self.topology);
+        let own = self.node.local.id;
+        let topology = self.topology;
         let is_active = |id: NodeId| topology.state_of(id) == Some(NodeState::Active);
         let can_lead = |id: &NodeId| *id != own && self.members.voters.contains(id) && self.is_live(*id);
         let wanted = topology.voters(self.node.region.id, self.status.group);
@@ -178,7 +185,8 @@ impl Situation<'_> {
 
     /// Returns the next step, or `None` while it has to wait. Learners must have applied the entry `committed`.
     async fn next(&self, committed: u64) -> Option<Action> {
-        let (members, group) = (self.members, self.status.group);
+        let members = self.members;
+        let group = self.status.group;
         for missing in self.wanted.iter().copied().filter(|id| !members.contains(*id)) {
             let is_followed = group == GroupId::CONTROL || group == self.node.home_id();
             if is_followed || self.inspect(missing).await.is_some_and(|status| status.is_turn) {

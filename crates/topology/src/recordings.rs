@@ -68,7 +68,8 @@ pub(crate) async fn drain_waits(node: &Node, facts: Facts<'_>, of: NodeId) -> Op
 
 /// Returns the files that are on their way in regions with a relieved disk. The next plan must see their effect.
 pub(crate) async fn relief_waits(node: &Node, facts: Facts<'_>) -> Vec<String> {
-    let (topology, mut waiting) = (facts.topology, Vec::new());
+    let topology = facts.topology;
+    let mut waiting = Vec::new();
     let regions: BTreeSet<RegionId> = topology.extension.shed.keys().filter_map(|of| topology.region_of(*of)).collect();
     for of in regions.into_iter().flat_map(|region| facts.reachable(region)) {
         waiting.extend(leftovers(node, facts, of, true).await);
@@ -89,7 +90,8 @@ pub(crate) async fn erasure_waits(node: &Node, facts: Facts<'_>, tenant: TenantI
 }
 
 async fn volumes(node: &Node, facts: Facts<'_>, region: RegionId) -> BTreeMap<NodeId, Stored> {
-    let (nodes, mut calls) = (facts.reachable(region), Vec::new());
+    let nodes = facts.reachable(region);
+    let mut calls = Vec::new();
     for to in &nodes {
         calls.push(node.call(*to, &Volume));
     }
@@ -119,7 +121,8 @@ pub(crate) async fn add_to_plan(node: &Node, facts: Facts<'_>, change: &Change, 
     let sources = volumes(node, facts, from).await;
     let total = sources.values().map(bytes).sum::<u64>() / sources.len().clamp(1, COPIES) as u64;
     for region in to {
-        let (mut nodes, known) = (topology.nodes_in(region), volumes(node, facts, region).await);
+        let mut nodes = topology.nodes_in(region);
+        let known = volumes(node, facts, region).await;
         nodes.retain(|id| Some(*id) != gone && topology.state_of(*id) != Some(model::topology::NodeState::Draining));
         for id in &nodes {
             let share = total * nodes.len().min(COPIES) as u64 / nodes.len() as u64;

@@ -29,14 +29,16 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
         let group = &node.data.get(&id).filter(|data| data.group.is_leader())?.group;
         // This proves that no other leader had replaced this one when the request arrived.
         group.read_index().await?;
-        let (members, topology) = (group.members(), node.topology());
+        let members = group.members();
+        let topology = node.topology();
         let has_all = topology.voters(node.region.id, id).iter().all(|voter| members.voters.contains(voter));
         Some(group.is_leader() && members.is_settled && has_all && !members.contains(peer.node))
     });
 }
 
 fn is_unwanted(node: &Node, data: &DataGroup) -> bool {
-    let (topology, id) = (node.topology(), data.group.id());
+    let topology = node.topology();
+    let id = data.group.id();
     let is_member = topology.members.contains_key(&node.local.id);
     is_member
         && data.group.status().last_log.is_some()
@@ -60,7 +62,8 @@ pub(crate) async fn run(node: &Node) {
 
 /// Returns whether the replica was deleted.
 async fn release(node: &Node, data: &DataGroup) -> bool {
-    let (group, id) = (&data.group, data.group.id());
+    let group = &data.group;
+    let id = data.group.id();
     let is_excluded = || async move {
         data.machine.has(defects::DELETED_EARLY) || node.call_other_holder(id, &Excludes(id)).await == Ok(true)
     };

@@ -95,7 +95,8 @@ fn shed_replicas(
     let home = next.cluster.home();
     let size_of =
         |group: &GroupId| if *group == home { 0 } else { facts.survey.group_bytes(facts.topology, region, *group) };
-    let (mut groups, mut moved) = (Vec::from_iter(next.group_ids()), Vec::new());
+    let mut groups = Vec::from_iter(next.group_ids());
+    let mut moved = Vec::new();
     groups.retain(|group| next.voters(region, *group).contains(&node));
     groups.sort_by_key(size_of);
     while let Some(group) = groups.pop().filter(|_| excess > 0) {

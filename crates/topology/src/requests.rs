@@ -84,7 +84,8 @@ fn repeats(running: &Change, change: &Change) -> bool {
 
 /// Adds the accepted losses to the title of a plan. Fails if another one is certain.
 fn accept_losses(plan: &mut Plan, change: &Change, accepted: &[String]) -> ApiResult<()> {
-    let (accepts_all, mut refused) = (matches!(change, Change::ForgetRegion { accepts_loss: true, .. }), Vec::new());
+    let accepts_all = matches!(change, Change::ForgetRegion { accepts_loss: true, .. });
+    let mut refused = Vec::new();
     for copy in &plan.only_copies {
         if accepts_all || accepted.contains(&copy.name) {
             accept(&mut plan.title, &copy.name);
@@ -117,7 +118,8 @@ impl Manager {
         let Some(running) = &facts.topology.running else { return self.plan_with_copies(facts, change).await };
         let leader = self.node.control.group.leader().filter(|_| repeats(&running.change, change));
         let obstacles = self.node.call(leader.ok_or_else(|| busy(running))?, &Obstacles(running.id)).await;
-        let (mut plan, mut amended) = (Plan::new(running.title.clone(), facts.topology.next()), running.clone());
+        let mut plan = Plan::new(running.title.clone(), facts.topology.next());
+        let mut amended = running.clone();
         plan.only_copies = obstacles.unwrap_or_default();
         plan.only_copies.retain(|copy| !is_accepted(&running.title, &copy.name));
         plan.only_copies.iter_mut().for_each(|copy| copy.awaited = true);
@@ -160,7 +162,8 @@ impl Manager {
 
     async fn begin_permitted(&self, who: &Who, request: &NewTopologyChange) -> ApiResult<()> {
         let mut control = self.confirmed_control().await?;
-        let (change, now_ms) = (resolve(&control, &request.change)?, self.node.world.clock.wall_ms());
+        let change = resolve(&control, &request.change)?;
+        let now_ms = self.node.world.clock.wall_ms();
         if control.topology.epoch != request.epoch {
             return Err(without_healing(&control.topology, now_ms).running.as_ref().map_or_else(outdated, busy));
         }
@@ -179,11 +182,10 @@ impl Manager {
         if let Some(running) = facts.topology.running.as_ref().filter(|running| running.title == plan.title) {
             return Err(busy(running));
         }
-        let (draft, values) = (
-            self.node.draft(who, audit::Action::TopologyChange),
-            json!({"change": plan.title, "steps": plan.steps, "only_copies": plan.only_copies}),
-        );
-        let (effects, by) = (vec![plan.title.clone()], who.session.account().login.as_str().to_owned());
+        let draft = self.node.draft(who, audit::Action::TopologyChange);
+        let values = json!({"change": plan.title, "steps": plan.steps, "only_copies": plan.only_copies});
+        let effects = vec![plan.title.clone()];
+        let by = who.session.account().login.as_str().to_owned();
         let update = Update { effects, ..coordinator::begin(facts, change, plan, by) };
         let draft =
             described(draft, resource(update.topology.running.as_ref().map_or(0, |running| running.id)), &values);
@@ -194,7 +196,8 @@ impl Manager {
     pub async fn cancel(&self, who: &Who, id: u64) -> ApiResult<TopologyView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let survey = Survey::take(&self.node, &self.node.topology(), false).await;
-        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let control = self.node.control();
+        let now_ms = self.node.world.clock.wall_ms();
         let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
         let running = facts.topology.running.as_ref().filter(|running| running.id == id);
         let running = running.ok_or_else(|| Problem::conflict(format!("change {id} is not running")))?;
@@ -211,7 +214,8 @@ impl Manager {
         if evidence.is_empty() || evidence.len() > EVIDENCE_BYTES_MAX || evidence.chars().any(char::is_control) {
             return Err(Problem::invalid("evidence", format!("one line of 1 to {EVIDENCE_BYTES_MAX} bytes")));
         }
-        let (by, at_ms) = (who.session.account().login.as_str(), self.node.world.clock.wall_ms());
+        let by = who.session.account().login.as_str();
+        let at_ms = self.node.world.clock.wall_ms();
         let draft = self.node.draft(who, audit::Action::NodeDestroy);
         let draft = described(draft, format!("nodes/{}", request.node), &json!(evidence));
         let record = |next: &mut model::Topology| {

@@ -94,12 +94,14 @@ impl Survey {
 
     /// Takes the survey that the plan of a change needs. Only a rebalance is worth the listing of files.
     pub async fn for_plan(node: &Node, topology: &Topology, change: &Change) -> Self {
-        let (mut survey, mut asked) = (Self::take(node, topology, true).await, Vec::new());
+        let mut survey = Self::take(node, topology, true).await;
+        let mut asked = Vec::new();
         let measured = survey.0.iter_mut().filter(|(_, report)| report.disk_bytes.is_some());
         for (id, report) in measured.filter(|_| matches!(change, Change::Rebalance)) {
             asked.push(async move {
                 if let Ok(stored) = node.call(*id, &Volume).await {
-                    (report.file_bytes, report.file_room) = (stored.bytes.values().sum(), stored.room);
+                    report.file_bytes = stored.bytes.values().sum();
+                    report.file_room = stored.room;
                 }
             });
         }
@@ -156,7 +158,8 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 
 fn report(manager: &Manager, with_sizes: bool) -> Report {
     let node = &manager.node;
-    let (topology, control) = (node.topology(), node.control());
+    let topology = node.topology();
+    let control = node.control();
     let mut replicas = BTreeMap::new();
     for data in node.data.values().filter(|data| data.group.applied().is_some()) {
         let mut partition_bytes = BTreeMap::<PartitionId, u64>::new();
@@ -168,10 +171,12 @@ fn report(manager: &Manager, with_sizes: bool) -> Report {
         }
         let owned = topology.unsettled.keys().copied().filter(|partition| data.machine.owns(*partition)).collect();
         let led = led(&data.group).map(|led| Led { owned, moving: data.machine.moving(), ..led });
-        let (is_held, size_bytes) = (node.holds(data.group.id()), data.machine.read_space().size_bytes());
+        let is_held = node.holds(data.group.id());
+        let size_bytes = data.machine.read_space().size_bytes();
         replicas.insert(data.group.id(), Replica { is_held, size_bytes, partition_bytes, led });
     }
-    let (is_held, led) = (node.control.group.is_member(), led(&node.control.group));
+    let is_held = node.control.group.is_member();
+    let led = led(&node.control.group);
     replicas.insert(GroupId::CONTROL, Replica { is_held, led, ..Replica::default() });
     // The gauge is 0 where nothing measures the disk.
     let free_bytes = node.metrics.disk_bytes.with_label_values(&["free"]).get() as u64;

@@ -55,7 +55,9 @@ impl Case {
 
     fn join(&mut self, name: &str) -> Result<NodeId, Refusal> {
         let address = |port: u16| format!("{name}:{port}").try_into().unwrap();
-        let (region, zone, by) = ("eu".into(), "protected".into(), String::new());
+        let region = "eu".into();
+        let zone = "protected".into();
+        let by = String::new();
         let token =
             JoinToken { name: name.into(), region, zone, rack: None, replaces: None, by, expires_ms: 0, used_by: None };
         register(&mut self.topology, &token, Addresses { link: address(1), api: address(2), metrics: address(3) })
@@ -71,10 +73,12 @@ impl Case {
                 *replica.partition_bytes.entry(partition).or_default() += TENANT_BYTES;
             }
         }
-        (report.file_bytes, report.file_room) = (self.slot_bytes * self.slots(node.get()), self.file_room);
+        report.file_bytes = self.slot_bytes * self.slots(node.get());
+        report.file_room = self.file_room;
         if let Some(size) = self.small_disk.map(|size| if node.get() == 1 { size } else { 10 * size }) {
             let used: u64 = report.replicas.values().map(|replica| replica.size_bytes).sum();
-            (report.disk_bytes, report.free_bytes) = (Some(size), Some(size - used - report.file_bytes));
+            report.disk_bytes = Some(size);
+            report.free_bytes = Some(size - used - report.file_bytes);
         }
         report
     }
@@ -180,11 +184,14 @@ fn the_home_group_is_emptied_only_into_several_groups() {
 
 #[test]
 fn a_replaced_node_is_not_taken_for_dead_at_once_and_may_still_destroy_its_key() {
-    let (mut case, old) = (Case::with_nodes(3), NodeId::new(1));
+    let mut case = Case::with_nodes(3);
+    let old = NodeId::new(1);
     let new = case.join("eu-4").unwrap();
     case.topology.members.get_mut(&new).unwrap().replaces = Some(old);
     case.apply(&Change::Admit(new));
-    let (topology, control, mut report) = (&case.topology, Control::default(), Report::default());
+    let topology = &case.topology;
+    let control = Control::default();
+    let mut report = Report::default();
     for group in (0..4).map(GroupId::new).chain([GroupId::CONTROL]) {
         let voters = topology.voters(EU, group).iter().copied().collect();
         let led = Some(Led { voters, is_settled: true, ..Led::default() });
@@ -192,7 +199,9 @@ fn a_replaced_node_is_not_taken_for_dead_at_once_and_may_still_destroy_its_key()
     }
     let silent = Survey([(new, report)].into());
     let facts = Facts { control: &control, topology, survey: &silent, now_ms: 59_000 };
-    let (title, by, before) = (String::new(), String::new(), topology.layout.clone());
+    let title = String::new();
+    let by = String::new();
+    let before = topology.layout.clone();
     let running = Running { id: 1, change: Change::Admit(new), title, by, began_ms: 0, stage: 0, before };
     assert!(matches!(
         step_admit(Facts { now_ms: 600_000, ..facts }, &running, new, Vec::new(), |_| Duration::from_secs(1)),
@@ -200,7 +209,8 @@ fn a_replaced_node_is_not_taken_for_dead_at_once_and_may_still_destroy_its_key()
     ));
     assert!(matches!(step_admit(facts, &running, new, Vec::new(), |_| Duration::from_secs(60)), Step::Advance(..)));
 
-    let (running, back) = (Running { stage: 1, ..running }, Survey([(old, Report::default())].into()));
+    let running = Running { stage: 1, ..running };
+    let back = Survey([(old, Report::default())].into());
     assert!(matches!(step_remove(Facts { survey: &back, ..facts }, &running, old, true), Step::Wait(_)));
     assert!(matches!(step_remove(facts, &running, old, true), Step::Finish(_)));
 }
@@ -235,7 +245,8 @@ fn a_full_disk_is_relieved_and_not_filled_again() {
 fn a_disk_that_recordings_fill_gives_up_as_many_slots_as_it_must_and_gets_them_back() {
     let mut case = Case { slot_bytes: 100_000_000, ..Case::with_nodes(4) };
     case.apply(&Change::Rebalance);
-    let (slots, held) = (case.slots(1), case.held(1));
+    let slots = case.slots(1);
+    let held = case.held(1);
     let size = (slots * case.slot_bytes + held) / 9 * 10;
     case.small_disk = Some(size);
     for _ in 0..3 {
@@ -246,7 +257,9 @@ fn a_disk_that_recordings_fill_gives_up_as_many_slots_as_it_must_and_gets_them_b
     let mut drained = case.plan(&Change::Drain(NodeId::new(2))).unwrap().update.topology;
     std::mem::swap(&mut case.topology, &mut drained);
     assert_eq!(case.slots(1), 256, "a full node is a better holder than a drained one");
-    (case.topology, case.small_disk, case.down) = (drained, Some(2 * size), [NodeId::new(1)].into());
+    case.topology = drained;
+    case.small_disk = Some(2 * size);
+    case.down = [NodeId::new(1)].into();
     assert_eq!(case.with_facts(crate::balance::plan).update.topology.extension, case.topology.extension);
     case.down.clear();
     case.apply(&Change::Rebalance);
@@ -276,7 +289,8 @@ fn a_node_is_dead_only_if_it_fails_alone_and_nobody_reaches_it() {
 
 #[test]
 fn a_drain_beside_another_change_is_among_the_last_changes() {
-    let (mut case, change) = (Case::with_nodes(6), Change::Drain(NodeId::new(5)));
+    let mut case = Case::with_nodes(6);
+    let change = Change::Drain(NodeId::new(5));
     let plan = case.plan(&change).unwrap();
     case.topology = case.with_facts(|facts| coordinator::begin(facts, change, plan, "ada".into())).topology;
     case.down = [NodeId::new(1)].into();

@@ -75,7 +75,8 @@ pub(crate) async fn adopt(manager: &Manager, next: &mut Topology) -> ApiResult<(
 /// Returns the text of a token, which names a node's API and its key. That node hands out the region's audit key, so it
 /// is one of the region, unless that is new.
 pub(crate) async fn token_text(manager: &Manager, secret: &[u8; 32], region: &str) -> api::ApiResult<String> {
-    let (topology, mut server) = (manager.node.topology(), (manager.node.local.id, [0; 32]));
+    let topology = manager.node.topology();
+    let mut server = (manager.node.local.id, [0; 32]);
     if let Some(held) = report::held(manager) {
         server.1 = held.api.key;
         if let Some(region) = topology.cluster.region_named(region).filter(|one| one.id != manager.node.region.id) {

@@ -21,7 +21,8 @@ pub(crate) fn plan(topology: &Topology, plan: Plan) -> TopologyPlan {
 
 impl Manager {
     pub(crate) async fn view(&self) -> TopologyView {
-        let (node, topology) = (&self.node, self.node.topology());
+        let node = &self.node;
+        let topology = self.node.topology();
         let progress = async {
             let leader = node.control.group.leader().filter(|_| node.control.group.is_led())?;
             node.call(leader, &Waiting).await.ok()
@@ -50,7 +51,8 @@ impl Manager {
 
     /// Lists the nodes that serve a session's tenant. It has nothing that a connection to them would not show.
     pub fn nodes_for(&self, who: &Who) -> NodeList {
-        let (control, tenant) = (self.node.control(), who.session.tenant());
+        let control = self.node.control();
+        let tenant = who.session.tenant();
         // The epoch has to be that of the tenant's regions.
         let topology = &control.topology;
         let has_tenant = |region: &Region| {
@@ -91,7 +93,8 @@ fn region(topology: &Topology, survey: &Survey, region: &Region) -> TopologyRegi
 }
 
 fn node(topology: &Topology, survey: &Survey, region: &Region, node: &NodeConfig) -> TopologyNode {
-    let (member, report) = (topology.members.get(&node.id).cloned().unwrap_or_default(), survey.0.get(&node.id));
+    let member = topology.members.get(&node.id).cloned().unwrap_or_default();
+    let report = survey.0.get(&node.id);
     let replicas = || report.into_iter().flat_map(|report| &report.replicas).filter(|(id, _)| **id != GroupId::CONTROL);
     let having = |has: fn(&Replica) -> bool| replicas().filter(|(_, one)| has(one)).map(|(id, _)| id.get()).collect();
     let state = match member.state {

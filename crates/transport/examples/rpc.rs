@@ -77,7 +77,8 @@ async fn calls(link: &Arc<QuicLink>, size_bytes: usize, in_flight: usize, each: 
     let start = Instant::now();
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..in_flight {
-        let (link, body) = (link.clone(), body.clone());
+        let link = link.clone();
+        let body = body.clone();
         tasks.spawn(async move {
             for _ in 0..each {
                 link.call(TWO, Service::Raft, body.clone(), Duration::from_secs(10)).await.expect("answers");
@@ -101,7 +102,8 @@ async fn main() {
     calls(&a, 64, 1, 10_000).await;
     calls(&a, 64, 64, 4_000).await;
     calls(&a, 16 * 1024, 64, 300).await;
-    let (start, frame) = (Instant::now(), Bytes::from(vec![7; 1 << 20]));
+    let start = Instant::now();
+    let frame = Bytes::from(vec![7; 1 << 20]);
     let mut stream = a.open(TWO, Service::Snapshot).await.expect("opens");
     for _ in 0..512 {
         stream.send(frame.clone()).await.expect("sends");

@@ -414,7 +414,8 @@ mod tests {
         let online = Authority::create_online("mesh", NOW_MS, &Counting).expect("creates");
         let cross = offline.cross_sign(online.certificate_pem(), NOW_MS, &Counting).expect("signs");
         let own = online.issue_api_server(&[], &[], NOW_MS, &Counting).expect("issues").certificate_pem;
-        let (root, chain) = (offline.certificate_pem(), format!("{own}{cross}"));
+        let root = offline.certificate_pem();
+        let chain = format!("{own}{cross}");
         assert!(is_trusted_by(&chain, root) && is_trusted_by(&chain, online.certificate_pem()));
         assert!(!is_trusted_by(&own, root) && !is_issued_by(&chain, root));
         assert!(matches!(online.cross_sign(root, NOW_MS, &Counting), Err(AuthorityError::PathLength)));
@@ -423,7 +424,8 @@ mod tests {
 
     #[test]
     fn a_long_certificate_is_never_one_for_links() {
-        let (authority, api) = (Authority::create("mesh", NOW_MS, &Counting).expect("creates"), Host::Name("a".into()));
+        let authority = Authority::create("mesh", NOW_MS, &Counting).expect("creates");
+        let api = Host::Name("a".into());
         let link = authority.issue_node(&eu_1(), NOW_MS, &Counting).expect("issues").certificate_pem;
         assert!(matches!(authority.prolong(&link, &api, NOW_MS, &Counting), Err(AuthorityError::Name { .. })));
     }

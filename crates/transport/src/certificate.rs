@@ -30,7 +30,8 @@ impl Summary {
 
     pub(crate) fn of_der(der: &[u8]) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
-        let (validity, key) = (certificate.validity(), fingerprint(&certificate.public_key().subject_public_key.data));
+        let validity = certificate.validity();
+        let key = fingerprint(&certificate.public_key().subject_public_key.data);
         let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000);
         Some(Self { key, from_ms: ms(validity.not_before.timestamp()), until_ms: ms(validity.not_after.timestamp()) })
     }

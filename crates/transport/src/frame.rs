@@ -178,7 +178,8 @@ impl Hello {
     pub(crate) fn decode(frame: &[u8]) -> Option<Self> {
         let (boot, rest) = boot_decode(frame)?;
         let (expected, rest) = rest.split_first_chunk()?;
-        let (expected, is_bulk) = (NodeId::new(u64::from_be_bytes(*expected)), matches!(rest, [1]));
+        let expected = NodeId::new(u64::from_be_bytes(*expected));
+        let is_bulk = matches!(rest, [1]);
         (is_bulk || rest.is_empty()).then_some(Self { boot, expected, is_bulk })
     }
 }
@@ -201,8 +202,10 @@ fn boot_decode(frame: &[u8]) -> Option<(u64, &[u8])> {
 /// Decodes received bytes in chunks of `piece` bytes.
 #[cfg(fuzzing)]
 pub fn fuzz(bytes: &[u8], piece: usize) {
-    let (mut stream, mut call) = (Decoder::default(), Decoder::default());
-    let (mut opening, mut ended) = (None, false);
+    let mut stream = Decoder::default();
+    let mut call = Decoder::default();
+    let mut opening = None;
+    let mut ended = false;
     for bytes in bytes.chunks(piece.max(1)) {
         stream.push(bytes);
         call.push(bytes);
@@ -270,7 +273,9 @@ mod tests {
                 wire.extend(length(&Bytes::copy_from_slice(frame)));
                 wire.extend(frame);
             }
-            let (mut decoder, mut opening, mut read) = (Decoder::default(), None, Vec::new());
+            let mut decoder = Decoder::default();
+            let mut opening = None;
+            let mut read = Vec::new();
             for bytes in wire.chunks(chunk) {
                 decoder.push(bytes);
                 if opening.is_none() {
@@ -301,7 +306,9 @@ mod tests {
 
         #[test]
         fn arbitrary_bytes_never_panic(chunks in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 0..8)) {
-            let (mut framed, mut answered, mut opened) = (Decoder::default(), Decoder::default(), Decoder::default());
+            let mut framed = Decoder::default();
+            let mut answered = Decoder::default();
+            let mut opened = Decoder::default();
             for chunk in chunks {
                 for decoder in [&mut framed, &mut answered, &mut opened] {
                     decoder.push(&chunk);

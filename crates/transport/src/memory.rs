@@ -225,7 +225,8 @@ async fn deliver(
     delay: Duration,
     handle: impl AsyncFnOnce(&Peer) -> Option<Bytes>,
 ) -> Option<Result<Bytes, Refusal>> {
-    let (from, to) = (caller.peer.node, callee.peer.node);
+    let from = caller.peer.node;
+    let to = callee.peer.node;
     sleep(delay).await;
     if !world.can_deliver(&caller, &callee) {
         return None;

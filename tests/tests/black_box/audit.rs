@@ -113,7 +113,8 @@ async fn combined_reads_are_each_listed_once_although_their_node_is_killed() {
     assert_eq!(listed(&all), [["a"; 20], ["a@b"; 20], ["gone"; 20]].concat());
     assert!(all.len() < keys.len(), "{all:#?}");
     for entry in &all {
-        let (event, keys) = (&entry["event"], listed(std::slice::from_ref(entry)));
+        let event = &entry["event"];
+        let keys = listed(std::slice::from_ref(entry));
         let outcome = if keys.contains(&"gone".into()) { "failure" } else { "success" };
         assert_eq!((&event["count"], &event["outcome"]), (&json!(keys.len()), &json!(outcome)), "{entry:#}");
         assert_eq!((&event["user"], &event["node"]), (&json!("acme-ann"), &json!("eu-3")), "{entry:#}");
@@ -167,7 +168,8 @@ async fn the_files_of_a_log_are_what_tile_clients_expect() {
     let logs = admin.get("/v1/audit/logs").await.is(200).json();
     // The largest log is chosen, because that of a group without tenants may be empty.
     let log = logs["logs"].as_array().unwrap().iter().max_by_key(|log| log["size"].as_u64()).unwrap();
-    let (name, origin) = (log["name"].as_str().unwrap(), log["origin"].as_str().unwrap());
+    let name = log["name"].as_str().unwrap();
+    let origin = log["origin"].as_str().unwrap();
     let checkpoint = admin.get(&format!("/v1/audit/logs/{name}/checkpoint")).await.is(200).text;
     let mut lines = checkpoint.lines();
     assert_eq!(lines.next(), Some(origin));

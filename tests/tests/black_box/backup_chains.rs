@@ -85,7 +85,9 @@ async fn a_trial_writes_no_backup_and_those_of_another_copy_are_reported() {
     back_up(&site.bed, &site.admin);
     site.write("eu-1", "second").await;
     site.bed.stop("eu-1").await;
-    let (data, original, before) = (site.bed.path("nodes/eu-1/data"), site.bed.path("original"), stored(&site));
+    let data = site.bed.path("nodes/eu-1/data");
+    let original = site.bed.path("original");
+    let before = stored(&site);
     fs::rename(&data, &original).unwrap();
 
     done(&restore(&site.bed, "eu-1", &["--trial"]));

@@ -100,7 +100,8 @@ async fn after_a_start_with_the_clock_ahead_a_moment_is_restored_or_refused() {
     for at in [during, doubtful] {
         fails(&from_eu(&site, &format!("tables acme --dry-run --at {at}")), "a clock was wrong");
     }
-    let (config, key) = (site.bed.config("eu-1"), site.bed.path("backup.key"));
+    let config = site.bed.config("eu-1");
+    let key = site.bed.path("backup.key");
     done(&holdfast(&["backups", "verify", "--config", &config, "--identity", &key, "--at", &at]));
     let said = done(&from_eu(&site, &format!("tables acme --at {at}")));
     assert!(said.contains("3 records of contacts") && said.contains("0 records of notes"), "{said}");
@@ -163,7 +164,8 @@ async fn after_the_signing_key_is_replaced_earlier_backups_verify_and_the_former
     let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
     site.write("eu-1", "first").await;
     back_up(&site.bed, &site.admin);
-    let (at, config) = (last_moment(&site), site.bed.config("eu-1"));
+    let at = last_moment(&site);
+    let config = site.bed.config("eu-1");
     let former = site.admin.get("/v1/backups").await.json()["signer"].as_str().unwrap().to_owned();
     site.bed.stop("eu-1").await;
     fs::write(site.bed.path("nodes/eu-1/signing.key"), "A".repeat(43) + "=\n").unwrap();
@@ -214,7 +216,8 @@ async fn misdated_and_forked_chains_of_earlier_releases_are_found() {
             &format!(r#""moment_ms":{}"#, last_ms + 5_000),
         )
     });
-    let (config, key) = (site.bed.config("eu-1"), site.bed.path("backup.key"));
+    let config = site.bed.config("eu-1");
+    let key = site.bed.path("backup.key");
     let verify = |at: &str| holdfast(&["backups", "verify", "--config", &config, "--identity", &key, "--at", at]);
     fails(&verify(&at), "a clock was wrong");
     done(&verify(&last_moment(&site)));

@@ -31,7 +31,8 @@ pub async fn backed_up(regions: &str, nodes: &str) -> Bed {
 
 /// Runs a command with a user's session.
 pub fn run(bed: &Bed, client: &Client, arguments: &[&str]) -> Output {
-    let (api, ca) = (client.base().to_owned(), bed.path("ca.pem"));
+    let api = client.base().to_owned();
+    let ca = bed.path("ca.pem");
     let token = client.token.clone().unwrap_or_default();
     holdfast(&[arguments, &["--api", &api, "--ca", &ca, "--token", &token]].concat())
 }
@@ -100,7 +101,8 @@ async fn a_table_comes_back_beside_the_living_one_as_it_was_before_a_mistake() {
     let second = back_up(&bed, &admin);
     assert!(second["number"].as_u64() > first["number"].as_u64(), "{first} {second}");
 
-    let (config, key) = (bed.config("eu-1"), bed.path("backup.key"));
+    let config = bed.config("eu-1");
+    let key = bed.path("backup.key");
     let restore =
         |more: &[&str]| run(&bed, &owner, &[&["restore", "tables", "acme", "--config", &config], more].concat());
     let refused = restore(&["contacts"]);
@@ -167,7 +169,8 @@ async fn a_table_comes_back_beside_the_living_one_as_it_was_before_a_mistake() {
 
 /// Runs a node of the backup zone, and returns its first two lines.
 fn first_round_of_a_zone_node(bed: &Bed, signer: &Value) -> String {
-    let (config, cluster) = (bed.path("zone.toml"), &bed.cluster.name);
+    let config = bed.path("zone.toml");
+    let cluster = &bed.cluster.name;
     let text = "zone = 'backup'\nidentity = 'backup.key'\ndata = 'zone'\nfrom = 'backups'\n";
     fs::write(&config, format!("{text}regions.eu = {signer}")).unwrap();
     assert!(said(&holdfast(&["check-config", &config])).contains("regions.eu: like \"main/eu\""));
@@ -190,7 +193,8 @@ async fn test_restores_of_the_backup_zone_are_on_record_and_a_damaged_file_is_an
     back_up(&bed, &admin);
     let signer = admin.get("/v1/backups").await.is(200).json()["signer"].clone();
     bed.kill("eu-1");
-    let (config, key) = (bed.config("eu-1"), bed.path("backup.key"));
+    let config = bed.config("eu-1");
+    let key = bed.path("backup.key");
     let zone = || holdfast(&["backup", "zone", "--config", &config, "--identity", &key]);
     let printed = first_round_of_a_zone_node(&bed, &signer);
     assert!(printed.contains("was restored"), "{printed}");
@@ -199,7 +203,8 @@ async fn test_restores_of_the_backup_zone_are_on_record_and_a_damaged_file_is_an
     let mut content = fs::read(segment).unwrap();
     *content.last_mut().unwrap() ^= 1;
     fs::write(segment, content).unwrap();
-    let (failed, name) = (zone(), segment.file_name().unwrap().to_str().unwrap());
+    let failed = zone();
+    let name = segment.file_name().unwrap().to_str().unwrap();
     assert!(!failed.status.success() && said(&failed).contains(name), "{}", said(&failed));
     fs::write(bed.path(&format!("backups/{}/eu.rehearsals/forged.report", bed.cluster.name)), "{}").unwrap();
 
@@ -241,7 +246,8 @@ async fn a_restored_table_takes_the_living_one_s_place_with_its_rules_and_withou
     for part in 0..20 {
         owner.patch(&record("acme", "alan"), json!({"set": {format!("part{part}"): "x".repeat(60_000)}})).await.is(200);
     }
-    let (alan, before) = (owner.get(&record("acme", "alan")).await.is(200).json(), now().await);
+    let alan = owner.get(&record("acme", "alan")).await.is(200).json();
+    let before = now().await;
     // The mistakes come before the next backup.
     change(json!({"retire_fields": ["city"]})).await.is(200);
     let erase = async |table: &str, key: &str| {
@@ -251,7 +257,8 @@ async fn a_restored_table_takes_the_living_one_s_place_with_its_rules_and_withou
     owner.ask(reqwest::Method::DELETE, CONTACTS).send().await.is(204);
     back_up(&bed, &admin);
 
-    let (config, key) = (bed.config("eu-1"), bed.path("backup.key"));
+    let config = bed.config("eu-1");
+    let key = bed.path("backup.key");
     let restore = |more: &[&str]| {
         run(
             &bed,
@@ -290,7 +297,9 @@ async fn damage_blocks_only_the_moments_that_need_it_and_a_full_backup_heals_the
         acme.agent.put(&record("acme", key), json!({"fields": {"name": key}})).await.is(201);
         numbers.push(back_up(&bed, &admin)["number"].as_u64().unwrap());
     }
-    let (config, key, folder) = (bed.config("eu-1"), bed.path("backup.key"), bed.path("backups"));
+    let config = bed.config("eu-1");
+    let key = bed.path("backup.key");
+    let folder = bed.path("backups");
     let of = |number: u64, kind: &str| {
         let is_it = |path: &PathBuf| path.display().to_string().contains(&format!("{number:010}{kind}"));
         files(Path::new(&folder)).into_iter().find(is_it).unwrap()

@@ -23,7 +23,10 @@ fn append(path: &str, text: &str) {
 
 /// Makes a bundle, and returns its files by name.
 fn bundle(bed: &Bed, name: &str, api: &str, token: &str) -> BTreeMap<String, String> {
-    let (folder, config, log, ca) = (bed.path(name), bed.config("eu-1"), bed.log("eu-1"), bed.path("ca.pem"));
+    let folder = bed.path(name);
+    let config = bed.config("eu-1");
+    let log = bed.log("eu-1");
+    let ca = bed.path("ca.pem");
     let command = ["support-bundle", &folder, "--config", &config, "--log", log.to_str().unwrap()];
     let output = holdfast(&[&command[..], &["--api", api, "--ca", &ca, "--token", token]].concat());
     assert!(output.status.success(), "{}", said(&output));
@@ -67,7 +70,8 @@ async fn a_bundle_has_the_state_and_no_secret_also_of_a_node_that_is_down() {
     assert!(document(&down, "sizes.json")["log"]["bytes"].as_u64().unwrap() > 0);
 
     let key = |name: &str| std::fs::read_to_string(bed.path(&format!("nodes/eu-1/{name}"))).unwrap();
-    let (root, audit) = (key("root.key"), key("audit.key"));
+    let root = key("root.key");
+    let audit = key("audit.key");
     let secrets = ["marked", "PRIVATE KEY", token, &bed.first.password, &bed.first.totp, root.trim(), audit.trim()];
     for (name, text) in running.iter().chain(&down) {
         for secret in secrets {

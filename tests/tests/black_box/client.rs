@@ -102,7 +102,8 @@ impl Ask {
     /// Sends the request. Returns an error if there is no answer.
     pub async fn try_send(self) -> Result<Answer, reqwest::Error> {
         let answer = self.request.send().await?;
-        let (status, headers) = (answer.status(), answer.headers().clone());
+        let status = answer.status();
+        let headers = answer.headers().clone();
         Ok(Answer { status, headers, text: answer.text().await? })
     }
 

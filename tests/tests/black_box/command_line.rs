@@ -60,8 +60,9 @@ impl Shell {
         script.args(["-qec", &format!("{} {words}", program().display()), "/dev/null"]);
         script.env_clear().env("HOME", self.home.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = script.kill_on_drop(true).spawn().unwrap();
-        let (mut keys, mut output, mut screen) =
-            (child.stdin.take().unwrap(), child.stdout.take().unwrap(), Vec::new());
+        let mut keys = child.stdin.take().unwrap();
+        let mut output = child.stdout.take().unwrap();
+        let mut screen = Vec::new();
         let talk = async {
             for (prompt, answer) in dialogue {
                 while !screen.ends_with(prompt.as_bytes()) {
@@ -82,7 +83,9 @@ impl Shell {
 #[tokio::test]
 async fn a_stored_login_is_private_and_serves_only_its_address() {
     let shell = Shell::new();
-    let (api, ca, password) = (shell.dev("/api"), shell.dev("/ca"), shell.dev("/soc/password"));
+    let api = shell.dev("/api");
+    let ca = shell.dev("/ca");
+    let password = shell.dev("/soc/password");
     shell.fails("account show", "run `holdfast login USER --api");
     shell.fails(&format!("account show --api {}", api.replace("https", "http")), "HTTPS is required");
     let login = format!("login ines --api {api} --ca {ca}");

@@ -25,7 +25,8 @@ fn refused(bed: &Bed, file: &str, change: impl Fn(String) -> String, words: &[&s
 #[test]
 fn timings_that_fitted_the_defaults_of_the_first_release_are_accepted() {
     let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
-    let (path, text) = (bed.config("eu-1"), std::fs::read_to_string(bed.config("eu-1")).unwrap());
+    let path = bed.config("eu-1");
+    let text = std::fs::read_to_string(bed.config("eu-1")).unwrap();
     for key in ["election_min_ms = 251", "election_min_ms = 549", "election_max_ms = 351", "heartbeat_ms = 209"] {
         std::fs::write(&path, format!("{text}\n[raft]\n{key}\n")).unwrap();
         let checked = holdfast(&["check-config", &path]);
@@ -77,7 +78,8 @@ fn a_folder_without_rules_is_told() {
 #[test]
 fn defaults_and_values_that_few_intend_are_accepted_with_a_warning() {
     let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
-    let (path, warnings) = (bed.config("eu-1"), ["nothing is detected", "ends after 720", "partitions is not given"]);
+    let path = bed.config("eu-1");
+    let warnings = ["nothing is detected", "ends after 720", "partitions is not given"];
     let found = || {
         let output = holdfast(&["check-config", &path]);
         assert!(output.status.success(), "{}", said(&output));

@@ -62,7 +62,8 @@ async fn prometheus_answers_every_query_of_the_dashboard() {
     .await;
 
     let code = std::fs::read_to_string("../crates/replica/src/telemetry/metrics.rs").unwrap();
-    let (http, metric) = (reqwest::Client::builder().no_proxy().build().unwrap(), Regex::new(r"holdfast_\w+").unwrap());
+    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let metric = Regex::new(r"holdfast_\w+").unwrap();
     let queries = queries();
     assert!(queries.len() > 20, "{queries:?}");
     for query in &queries {
@@ -70,7 +71,8 @@ async fn prometheus_answers_every_query_of_the_dashboard() {
             assert!(code.contains(&format!("\"{name}\"")), "there is no {name}");
         }
         let url = reqwest::Url::parse_with_params(&format!("http://{address}/api/v1/query"), [("query", query)]);
-        let (url, may_be_empty) = (url.unwrap(), IDLE.iter().any(|name| query.contains(name)));
+        let url = url.unwrap();
+        let may_be_empty = IDLE.iter().any(|name| query.contains(name));
         until(&format!("{query} has data"), async || {
             let response: Value = http.get(url.clone()).send().await.unwrap().json().await.unwrap();
             assert_eq!(response["status"], "success", "{query}: {response}");

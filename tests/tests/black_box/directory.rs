@@ -27,7 +27,8 @@ async fn a_directory_reports_joiners_and_leavers_of_its_own_tenant_only() {
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let tenant = Tenant::create(&admin, "acme").await;
     admin.post("/v1/tenants", json!({"name": "bolt"})).await.is(201);
-    let (acme, bolt) = (directory(&tenant.admin, "acme").await, directory(&admin, "bolt").await);
+    let acme = directory(&tenant.admin, "acme").await;
+    let bolt = directory(&admin, "bolt").await;
     let sue =
         acme.ask(Method::POST, USERS).body("application/scim+json", r#"{"userName": "sue"}"#).send().await.is(201);
     assert_eq!(sue.header("location"), format!("{}{USERS}/acme-sue", acme.base()));
@@ -75,7 +76,8 @@ async fn a_directory_enables_only_the_accounts_that_it_alone_has_disabled() {
     let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     admin.post("/v1/tenants", json!({"name": "acme"})).await.is(201);
-    let (acme, path) = (directory(&admin, "acme").await, format!("{USERS}/acme-sue"));
+    let acme = directory(&admin, "acme").await;
+    let path = format!("{USERS}/acme-sue");
     acme.post(USERS, json!({"userName": "sue"})).await.is(201);
     let activate = async |is_on: bool| acme.put(&path, json!({"userName": "sue", "active": is_on})).await;
     for is_active in [true, false] {
@@ -113,7 +115,8 @@ fn browser() -> reqwest::Client {
 
 /// Logs in at the provider, and returns the address to which it sends the browser back.
 async fn browse(page: &str, who: &str) -> Url {
-    let (mut url, mut cookies) = (Url::parse(page).unwrap(), Vec::<String>::new());
+    let mut url = Url::parse(page).unwrap();
+    let mut cookies = Vec::<String>::new();
     for _ in ["authorization", "login", "return"] {
         if url.path().starts_with("/interaction/") {
             url.set_query(Some(who));
@@ -174,8 +177,8 @@ async fn people_log_in_at_the_provider_of_their_tenant() {
     assert_eq!(carol.get("/v1/me").await.is(200).json()["user"]["login"], "acme-carol");
 
     let finish = async |request: &Value| anyone.post("/v1/sessions/oidc", request.clone()).await;
-    let (one, other) =
-        (finish_rejoin(&anyone, "acme", "name=carol").await, finish_rejoin(&anyone, "acme", "name=carol").await);
+    let one = finish_rejoin(&anyone, "acme", "name=carol").await;
+    let other = finish_rejoin(&anyone, "acme", "name=carol").await;
     refused(finish(&json!({"ticket": one["ticket"], "code": other["code"]})).await, "refuses the code");
     finish(&one).await.is(201);
     refused(finish(&one).await, "refuses the code");

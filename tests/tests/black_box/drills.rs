@@ -12,7 +12,9 @@ const NODES: [&str; 3] = ["eu-1", "eu-2", "eu-3"];
 
 /// Runs a plan whose healing leaves the file `NODE.heal`. The asset allows a minute, so a busy machine passes too.
 fn drill(bed: &Bed, admin: &Client, inject: &[&str]) -> impl Future<Output = Output> + use<> {
-    let (name, inject, heal) = (&bed.cluster.name, json!([inject]), json!([["touch", bed.path("{node}.heal")]]));
+    let name = &bed.cluster.name;
+    let inject = json!([inject]);
+    let heal = json!([["touch", bed.path("{node}.heal")]]);
     let plan = format!(
         "cluster = '{name}'\nload = {{ rate = 20, baseline = '2s', clean = '1s' }}\n[[drill]]\nname = 'kill'\n\
          disruption = 'process_kill'\nasset = 'reports'\nregion = 'eu'\nlimit = '30s'\ninject = {inject}\nheal = {heal}"
@@ -53,7 +55,8 @@ async fn a_killed_leader_is_measured_and_every_fault_is_healed() {
     assert!(output.status.success(), "{}", said(&output));
 
     let stored = admin.get("/v1/bia/drills").await.is(200).json();
-    let (view, report) = (&stored["drills"][0], &stored["drills"][0]["report"]);
+    let view = &stored["drills"][0];
+    let report = &stored["drills"][0]["report"];
     assert_eq!((&view["is_met"], &report["runs"], &report["lost_writes"]), (&json!(true), &json!(1), &json!(0)));
     assert!(report["rto_ms"].as_u64().unwrap() > 0, "{stored}");
     assert_eq!(std::fs::read_dir(bed.path("reports")).unwrap().count(), 3);

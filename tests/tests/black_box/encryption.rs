@@ -129,7 +129,8 @@ pub fn write_key(path: &str, letter: char) {
 async fn wrong_and_lost_keys_are_explained_and_destroy_nothing() {
     let mut bed = Bed::start("eu", "1").await;
     assert!(bed.stop("eu-1").await.success());
-    let (root, store) = (bed.path("nodes/eu-1/root.key"), bed.path("nodes/eu-1/data/store-key.json"));
+    let root = bed.path("nodes/eu-1/root.key");
+    let store = bed.path("nodes/eu-1/data/store-key.json");
     let config = bed.config("eu-1");
     let expose = |path: &str| std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o644)).unwrap();
     let cut = |path: &str| std::fs::write(path, &std::fs::read(path).unwrap()[..150]).unwrap();
@@ -148,7 +149,8 @@ async fn wrong_and_lost_keys_are_explained_and_destroy_nothing() {
         (&config, &unsay, "put `root` back into the section [keys]"),
     ];
     for (path, harm, advice) in harms {
-        let (before, mode) = (std::fs::read(path).unwrap(), std::fs::metadata(path).unwrap().permissions());
+        let before = std::fs::read(path).unwrap();
+        let mode = std::fs::metadata(path).unwrap().permissions();
         harm(path);
         let checked = holdfast(&["check-config", &config]);
         assert!(!checked.status.success() && said(&checked).contains(advice), "{advice}: {}", said(&checked));
@@ -165,7 +167,8 @@ async fn wrong_and_lost_keys_are_explained_and_destroy_nothing() {
 async fn a_root_key_is_replaced_while_the_node_runs() {
     let mut bed = Bed::start("eu", "1").await;
     let root = bed.path("nodes/eu-1/root.key");
-    let (old, before) = (std::fs::read(&root).unwrap(), status(&bed));
+    let old = std::fs::read(&root).unwrap();
+    let before = status(&bed);
     let rotate = |more: &[&str]| holdfast(&[&["keys", "rotate", "--config", &bed.config("eu-1")], more].concat());
     let rotated = rotate(&[]);
     assert!(rotated.status.success() && said(&rotated).contains("safe place"), "{}", said(&rotated));
@@ -176,7 +179,9 @@ async fn a_root_key_is_replaced_while_the_node_runs() {
     assert!(rotate(&[]).status.success());
     assert_eq!(std::fs::read_to_string(&root).unwrap().trim(), format!("{}=", "E".repeat(43)).trim());
     // A program prints the key: the new one is added, and the old one removed once the program prints the new one.
-    let (config, vault, fresh) = (bed.config("eu-1"), bed.path("vault"), bed.path("fresh"));
+    let config = bed.config("eu-1");
+    let vault = bed.path("vault");
+    let fresh = bed.path("fresh");
     std::fs::copy(&root, &vault).unwrap();
     write_key(&fresh, 'I');
     let text = std::fs::read_to_string(&config).unwrap();

@@ -85,7 +85,8 @@ async fn persons_and_tenants_leave_every_region_and_the_audit_log_holds() {
     let entries = admin.get("/v1/audit/entries?limit=500&tenant=acme").await;
     assert!(!entries.text.contains("stays"), "{}", entries.text);
 
-    let (authority, token) = (bed.path("ca.pem"), admin.token.clone().unwrap());
+    let authority = bed.path("ca.pem");
+    let token = admin.token.clone().unwrap();
     let remote = ["--api", admin.base(), "--ca", &authority, "--token", &token];
     let verified = holdfast(&[&["audit", "verify"][..], &remote].concat());
     assert!(verified.status.success(), "{}", said(&verified));
@@ -143,7 +144,8 @@ async fn is_verified_only_with(site: &mut Site, node: &str) {
 
 /// Waits for a report with one of these texts. That takes longer than usual, because an erasure pauses between searches.
 async fn report_with(site: &Site, texts: &[&str]) -> String {
-    let (began, mut ticks) = (Instant::now(), tokio::time::interval(Duration::from_secs(1)));
+    let began = Instant::now();
+    let mut ticks = tokio::time::interval(Duration::from_secs(1));
     loop {
         let report = done(&run(&site.bed, &site.owner, &["erasures", "list"]));
         if texts.iter().any(|text| report.contains(text)) {

@@ -61,7 +61,9 @@ async fn a_node_of_a_strict_cluster_takes_a_handover_and_not_the_private_key() {
         configure(bed, &format!("\n[backup]\nto = {:?}\nrecipients = [{recipient:?}]\n", bed.path("backups")));
     };
     let mut bed = Bed::start_changed(&STRICT, back).await;
-    let (anyone, first, mut codes) = (bed.client("eu-1"), &bed.first, Codes::new(&bed.first.totp));
+    let anyone = bed.client("eu-1");
+    let first = &bed.first;
+    let mut codes = Codes::new(&bed.first.totp);
     let given = people::login(&anyone, &first.login, &first.password, Some(codes.next().await)).await;
     given.get("/v1/backups").await.is(403);
     let change = json!({"current": first.password, "new": CHOSEN, "totp": codes.next().await});
@@ -74,7 +76,8 @@ async fn a_node_of_a_strict_cluster_takes_a_handover_and_not_the_private_key() {
 
     let [private, once, handover, backups] =
         ["backup.key", "once.key", "eu.handover", "backups"].map(|name| bed.path(name));
-    let (config, recipient) = (bed.config("eu-1"), generate(&once));
+    let config = bed.config("eu-1");
+    let recipient = generate(&once);
     let on_node = |more: &[&str]| holdfast(&[&["restore", "region", "--config", &config], more].concat());
     fails(&on_node(&["--identity", &private]), "holdfast restore handover");
     let in_zone = ["--identity", &private, "--location", &backups, "--region", "demo/eu", "--signer", &signer];

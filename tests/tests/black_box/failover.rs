@@ -113,7 +113,8 @@ impl Stage {
 
     async fn a_node_is_killed_during_writes(&mut self, clients: &mut Drivers) {
         self.gather(clients, "eu-2").await;
-        let (visits, is_killed) = (Cell::new(self.visits), Cell::new(false));
+        let visits = Cell::new(self.visits);
+        let is_killed = Cell::new(false);
         let writing = async {
             while !is_killed.get() {
                 clients.expect(json!(["visit", "c", "Anna"]), Value::Null).await;
@@ -190,7 +191,8 @@ impl Stage {
         let tables = BTreeMap::from(CLIENTS.map(|name| (name, ["name", "visits"])));
         let account = json!({"name": "acme-app", "tenant": "acme", "grants": [{"role": "agent", "tables": tables}]});
         let account = acme.admin.post("/v1/programs", account).await.is(201).json();
-        let (token, mut relays) = (account["secret"].as_str().unwrap().to_owned(), BTreeMap::new());
+        let token = account["secret"].as_str().unwrap().to_owned();
+        let mut relays = BTreeMap::new();
         for &node in EU.iter().chain(US) {
             let agent = bed.client(node).with(&token);
             for name in CLIENTS {

@@ -26,7 +26,8 @@ async fn an_import_that_was_killed_goes_on_and_names_every_bad_row_once() {
     let bed = Bed::start("eu", "1").await;
     let agent = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await.agent;
     let remote = remote(&bed, &agent);
-    let (file, refused) = (bed.path("people.csv"), bed.path("refused.csv"));
+    let file = bed.path("people.csv");
+    let refused = bed.path("refused.csv");
     let mut text = "key,name,visits\n".to_owned();
     for row in 0..ROWS {
         let visits = if row % 10_000 == 9 { "many" } else { "1" };
@@ -122,7 +123,9 @@ async fn a_merge_keeps_other_fields_and_a_replacement_says_which_values_go() {
     ]);
     let table = json!({"name": "lines", "fields": fields, "unique_indexes": [["number"]]});
     admin.post("/v1/tenants/acme/tables", table).await.is(201);
-    let (file, remote, path) = (bed.path("lines.csv"), remote(&bed, &agent), "/v1/tenants/acme/tables/lines/records/a");
+    let file = bed.path("lines.csv");
+    let remote = remote(&bed, &agent);
+    let path = "/v1/tenants/acme/tables/lines/records/a";
     let import = |text: &str, options: &[&str], parts: &[&str]| {
         std::fs::write(&file, text).unwrap();
         let output = run(&[&["records", "import", "acme/lines", &file], options].concat(), &remote);
@@ -170,7 +173,8 @@ async fn a_dry_run_writes_nothing_and_large_rows_that_refer_to_earlier_ones_are_
     admin.post("/v1/tenants/acme/tables", json!({"name": "staff", "fields": fields})).await.is(201);
     let change = json!({"change_fields": [{"name": "boss", "kind": "text", "references": "staff"}]});
     admin.patch("/v1/tenants/acme/tables/staff", change).await.is(200);
-    let (file, remote) = (bed.path("staff.ndjson"), remote(&bed, &agent));
+    let file = bed.path("staff.ndjson");
+    let remote = remote(&bed, &agent);
     let row = |row: usize| {
         let boss = row.checked_sub(1).map(|boss| format!("s-{boss}"));
         format!("{}\n", json!({"key": format!("s-{row}"), "boss": boss, "tags": ["x".repeat(13_000)]}))

@@ -132,15 +132,19 @@ async fn rebalance(operator: &mut Operator) {
 async fn new_addresses(operator: &mut Operator) {
     let status = operator.bed.stop("eu-2").await;
     assert!(status.success(), "{status}");
-    let (path, free) = (operator.bed.path("nodes/eu-2/cluster.toml"), operator::free_addresses());
+    let path = operator.bed.path("nodes/eu-2/cluster.toml");
+    let free = operator::free_addresses();
     let mut own = Cluster::parse(&fs::read_to_string(&path).unwrap()).unwrap();
     for cluster in [&mut own, &mut operator.bed.cluster] {
         let node = cluster.regions[0].nodes.iter_mut().find(|node| node.name == "eu-2").unwrap();
-        (node.link, node.api, node.metrics) = (free.link.clone(), free.api.clone(), free.metrics.clone());
+        node.link = free.link.clone();
+        node.api = free.api.clone();
+        node.metrics = free.metrics.clone();
     }
     fs::write(&path, own.to_toml()).unwrap();
     operator.bed.restart("eu-2").await;
-    let (link, api) = (free.link.to_string(), free.api.to_string());
+    let link = free.link.to_string();
+    let api = free.api.to_string();
     until("the cluster reaches eu-2 at its new addresses", async || {
         let node = operator.nodes("eu").await.into_iter().find(|node| node["name"] == "eu-2")?;
         (node["link"] == *link && node["api"] == *api && node["reachable"] == true).then_some(())

@@ -40,9 +40,11 @@ async fn uploads_wait_for_a_partition_that_moves() {
     let site = Site::on(Bed::start("eu", "1").await, &["eu"]).await;
     site.write("eu-1", "first").await;
     done(&site.run("cluster add-groups --total 4 --yes"));
-    let (is_moving, mut uploaders) = (Arc::new(AtomicBool::new(true)), JoinSet::new());
+    let is_moving = Arc::new(AtomicBool::new(true));
+    let mut uploaders = JoinSet::new();
     for uploader in 0..3 {
-        let (app, is_moving) = (site.app("eu-1"), Arc::clone(&is_moving));
+        let app = site.app("eu-1");
+        let is_moving = Arc::clone(&is_moving);
         uploaders.spawn(async move {
             for number in (0..).take_while(|_| is_moving.load(Ordering::Relaxed)) {
                 let recording = json!({"name": format!("{uploader}-{number}"), "content": "UklG"});
@@ -118,7 +120,8 @@ async fn a_moment_of_a_move_is_restored_with_the_writes_of_a_region_that_stays()
 async fn write_until_handed_over(site: &Site) -> Vec<(String, String)> {
     let mut written = Vec::new();
     until("us has the tenant", async || {
-        let (path, at) = (record("acme", &written.len().to_string()), now().await);
+        let path = record("acme", &written.len().to_string());
+        let at = now().await;
         let status = site.app("eu-1").put(&path, json!({"fields": {"name": "late"}})).await.status;
         written.extend((status == 201).then_some((path, at)));
         (status == 403).then_some(())
@@ -136,7 +139,8 @@ async fn a_region_that_takes_a_tenant_over_does_not_send_its_clients_back() {
     let begun: serde_json::Value = serde_json::from_slice(&begun.stdout).unwrap();
     // A change's id is its first epoch. The next one begins the copy.
     let barrier = begun["running"]["id"].as_u64().unwrap() + 2;
-    let (app, mut epoch) = (site.app("us-1"), 0);
+    let app = site.app("us-1");
+    let mut epoch = 0;
     let served = async {
         loop {
             let response = app.get(&record("acme", "old")).await;
@@ -214,7 +218,8 @@ async fn a_tenant_survives_the_loss_of_its_new_region_just_after_the_move() {
     site.write("eu-1", "old").await;
     back_up(&site.bed, &site.admin);
     done(&site.run("tenants move acme --regions us --yes --no-wait"));
-    let (app, mut written) = (site.app("eu-1"), Vec::new());
+    let app = site.app("eu-1");
+    let mut written = Vec::new();
     until("eu refuses the tenant", async || {
         let path = record("acme", &written.len().to_string());
         let status = app.put(&path, json!({"fields": {"name": "late"}})).await.status;

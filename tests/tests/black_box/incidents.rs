@@ -104,8 +104,10 @@ async fn incidents_are_merged_split_and_parted_again() {
     let laboratory = Laboratory::start("1").await;
     laboratory.happens("forced", "ann").await;
     laboratory.happens("wiped", "bob").await;
-    let (ann, bob) = (laboratory.incident("ann", 1).await, laboratory.incident("bob", 1).await);
-    let (ann, bob) = (id_of(&ann), id_of(&bob));
+    let ann = laboratory.incident("ann", 1).await;
+    let bob = laboratory.incident("bob", 1).await;
+    let ann = id_of(&ann);
+    let bob = id_of(&bob);
     let merged = laboratory.act(&ann, "merge", json!({"incidents": [bob], "why": "one night"})).await;
     assert_eq!((merged["alert_count"].clone(), merged["severity"].clone()), (json!(2), json!("high")));
     assert_eq!(merged["attack"]["renamed"][0], json!({"written": "T1086", "now": "T1059.001", "since": 7}));
@@ -215,8 +217,10 @@ async fn an_incident_is_worked_on_from_the_command_line() {
     let laboratory = Laboratory::start("1").await;
     laboratory.happens("forced", "ann").await;
     laboratory.happens("wiped", "bob").await;
-    let (ann, bob) = (laboratory.incident("ann", 1).await, laboratory.incident("bob", 1).await);
-    let (ann, bob) = (id_of(&ann), id_of(&bob));
+    let ann = laboratory.incident("ann", 1).await;
+    let bob = laboratory.incident("bob", 1).await;
+    let ann = id_of(&ann);
+    let bob = id_of(&bob);
     let run = |arguments: &[&str]| {
         let (done, text) = laboratory.command(&[&["incidents"], arguments].concat());
         assert!(done, "{arguments:?}: {text}");
@@ -263,7 +267,8 @@ async fn a_verdict_covers_only_what_the_command_line_has_shown() {
     let run = |words: &str| laboratory.command(&Vec::from_iter(["incidents"].into_iter().chain(words.split(' '))));
     laboratory.happens("forced", "ann").await;
     laboratory.happens("forced", "bob").await;
-    let (ann, bob) = (id_of(&laboratory.incident("ann", 1).await), id_of(&laboratory.incident("bob", 1).await));
+    let ann = id_of(&laboratory.incident("ann", 1).await);
+    let bob = id_of(&laboratory.incident("bob", 1).await);
     assert!(run("list").1.contains("2 × "));
     laboratory.happens("forced", "eve").await;
     let eve = id_of(&laboratory.incident("eve", 1).await);
@@ -310,7 +315,8 @@ async fn the_events_of_a_user_lack_the_observations_that_contain_the_name() {
 
 #[tokio::test]
 async fn the_events_have_the_processes_of_the_host_during_the_incident() {
-    let (laboratory, at_ms) = (Laboratory::start("1").await, now_ms());
+    let laboratory = Laboratory::start("1").await;
+    let at_ms = now_ms();
     let process = |time, name| json!({"type": "EXECVE", "time": time, "device": {"hostname": "web"}, "message": name});
     let mut forced = json!({"product": "laboratory", "kind": "forced", "time": at_ms, "user": {"name": "ann"}});
     forced["device"] = json!({"hostname": "web"});

@@ -167,7 +167,8 @@ async fn page_tokens_and_idempotency_keys_do_not_cross_tenants() {
 async fn another_tenants_people_programs_and_accesses_are_not_there() {
     let bed = Bed::start("eu", "1").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
-    let (acme, bolt) = (Tenant::create(&admin, "acme").await, Tenant::create(&admin, "bolt").await);
+    let acme = Tenant::create(&admin, "acme").await;
+    let bolt = Tenant::create(&admin, "bolt").await;
     let concept = json!({"groups": {"readers": {"owner": "acme-tina", "roles": [{"role": "reader"}]}}});
     acme.admin.put("/v1/access/concept", concept).await.is(200);
     let until_ms = acme.agent.get("/v1/me").await.json()["expires_ms"].take();

@@ -20,7 +20,8 @@ async fn a_leaver_is_out_in_every_region_and_the_log_proves_each_step() {
     let admin = people::first(&bed, &anyone).await;
     let Tenant { admin: tina, agent: ann } = Tenant::create(&admin, "acme").await;
     ann.put(&record("acme", "k"), json!({"fields": {"name": "Grace"}})).await.is(201);
-    let (authority, file) = (bed.path("ca.pem"), bed.path("concept.toml"));
+    let authority = bed.path("ca.pem");
+    let file = bed.path("concept.toml");
     let run = |who: &Client, line: &str| {
         let mut arguments: Vec<&str> = line.split(' ').collect();
         arguments.extend(["--api", who.base(), "--ca", &authority, "--json"]);
@@ -90,7 +91,8 @@ fn no_password_is_sent_in_the_clear() {
     let bed = Bed::init(&["--regions", "eu", "--nodes", "1"]);
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
-    let (api, authority) = (format!("http://{}", listener.local_addr().unwrap()), bed.path("ca.pem"));
+    let api = format!("http://{}", listener.local_addr().unwrap());
+    let authority = bed.path("ca.pem");
     let output =
         holdfast(&["account", "login", "--api", &api, "--ca", &authority, "--login", "a", "--password", CHOSEN]);
     assert!(!output.status.success() && said(&output).contains("https://"), "{}", said(&output));

@@ -227,7 +227,8 @@ struct Request {
 
 impl Request {
     async fn send(&self, client: &Client) -> Answer {
-        let (mut path, mut query) = (self.path.clone(), Vec::new());
+        let mut path = self.path.clone();
+        let mut query = Vec::new();
         for ((place, name), value) in &self.parameters {
             // The longest page token fits the limit of a request's head only if its letters stay as they are.
             let encode = |byte: u8| {
@@ -274,7 +275,8 @@ async fn every_limit_of_the_document_is_the_server_s() {
             .is(status);
     }
     let clients = [&tenant.agent, &tenant.admin, &soc, &admin];
-    let (mut tried, mut wrong) = (Vec::new(), Vec::new());
+    let mut tried = Vec::new();
+    let mut wrong = Vec::new();
     for (path, item) in document.0["paths"].as_object().unwrap() {
         for (method, operation) in item.as_object().unwrap() {
             if LEFT_OUT.contains(&operation["operationId"].as_str().unwrap()) {

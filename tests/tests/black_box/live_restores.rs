@@ -25,7 +25,8 @@ async fn deleted_recordings_and_lost_files_come_back_from_a_region_that_the_tena
     }
     back_up(&site.bed, &site.admin);
     done(&site.run("tenants move acme --regions us --yes"));
-    let (app, owner) = (site.app("us-1"), site.bed.client("us-1").with(site.owner.token.as_ref().unwrap()));
+    let app = site.app("us-1");
+    let owner = site.bed.client("us-1").with(site.owner.token.as_ref().unwrap());
     let view = async |name: &str| app.get(&format!("{BUCKET}/recording?name={name}")).await.json();
     let file = async |name: &str| {
         let id = view(name).await["id"].as_str().unwrap().to_owned();
@@ -62,7 +63,8 @@ async fn deleted_recordings_and_lost_files_come_back_from_a_region_that_the_tena
 #[tokio::test]
 async fn a_tenant_goes_back_with_its_references_and_its_dropped_tables() {
     let site = Site::on(backed_up("eu", "1").await, &["eu"]).await;
-    let (owner, tables) = (&site.owner, format!("{TENANT}/tables"));
+    let owner = &site.owner;
+    let tables = format!("{TENANT}/tables");
     site.write("eu-1", "anna").await;
     let fields = json!([{"name": "by", "kind": "text", "references": "contacts"}, {"name": "until", "kind": "time"}]);
     let orders = json!({"name": "orders", "fields": fields, "expires_at": "until"});
@@ -207,7 +209,8 @@ async fn a_certificate_lists_the_events_that_stay_and_no_restore_brings_the_pers
     let subjects = |site: &Site, line: &str| {
         run(&site.bed, &site.owner, &format!("subjects {line}").split(' ').collect::<Vec<_>>())
     };
-    let (owner, recordings) = (site.owner.clone(), format!("{BUCKET}/recordings"));
+    let owner = site.owner.clone();
+    let recordings = format!("{BUCKET}/recordings");
     site.admin.patch("/v1/retention", json!({"logs": {"changes": 1}})).await.is(200);
     // Once this is overwritten, nothing but the backup says whose it was.
     owner.post(&recordings, json!({"name": "a", "content": "AAAA", "metadata": {"caller": PHONE}})).await.is(201);

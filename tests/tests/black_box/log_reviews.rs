@@ -27,7 +27,8 @@ async fn reads_that_a_crashed_node_records_after_their_review_are_in_the_next_on
     const READS: u64 = 20;
     let mut bed = Bed::start("eu", "3").await;
     let admin = people::first(&bed, &bed.client("eu-1")).await;
-    let (agent, path) = (Tenant::create(&admin, "acme").await.agent, record("acme", "c-1"));
+    let agent = Tenant::create(&admin, "acme").await.agent;
+    let path = record("acme", "c-1");
     let auditor = bed.client("eu-2").with(admin.token.as_deref().unwrap());
     agent.put(&path, json!({"fields": {"name": "a"}})).await.is(201);
     for _ in 0..READS {

@@ -175,7 +175,8 @@ mod slow {
         soc.get("/v1/restores/events").await.is(403);
         soc.put(&path, json!({})).await.is(403);
         site.admin.put(&path, json!({})).await.is(422);
-        let (config, key) = (site.bed.config("eu-1"), site.bed.path("backup.key"));
+        let config = site.bed.config("eu-1");
+        let key = site.bed.path("backup.key");
         let restore_events = format!("restore events --config {config} --identity {key}");
         // The new leader has yet to check its files, which the command waits for.
         EU.iter().for_each(|node| site.bed.kill(node));

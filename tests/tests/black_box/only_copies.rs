@@ -20,7 +20,8 @@ async fn a_move_keeps_files_that_it_cannot_copy_until_their_loss_is_accepted() {
     site.write("eu-1", "whole").await;
 
     site.bed.kill("eu-1");
-    let (folder, away) = (site.bed.path("nodes/eu-1/data/recordings"), site.bed.path("unmounted"));
+    let folder = site.bed.path("nodes/eu-1/data/recordings");
+    let away = site.bed.path("unmounted");
     fs::rename(&folder, &away).and_then(|()| fs::create_dir(&folder)).unwrap();
     fails(&holdfast(&["check-config", "--config", &site.bed.config("eu-1")]), "Is its disk mounted?");
     site.bed.spawn("eu-1", &[]);
@@ -179,11 +180,14 @@ async fn an_erasure_deletes_the_writes_of_a_region_that_is_forgotten_meanwhile()
 /// Answers all requests with 200, and keeps their bodies.
 async fn collect(listener: TcpListener, bodies: Arc<Mutex<String>>) {
     while let Ok((stream, _)) = listener.accept().await {
-        let (mut stream, mut line, mut length) = (BufReader::new(stream), String::new(), 0);
+        let mut stream = BufReader::new(stream);
+        let mut line = String::new();
+        let mut length = 0;
         while stream.read_line(&mut line).await.unwrap() > 2 {
             let given =
                 line.to_lowercase().strip_prefix("content-length:").map(|number| number.trim().parse().unwrap());
-            (length, line) = (given.unwrap_or(length), String::new());
+            length = given.unwrap_or(length);
+            line = String::new();
         }
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await.unwrap();
@@ -196,7 +200,8 @@ async fn collect(listener: TcpListener, bodies: Arc<Mutex<String>>) {
 /// its source and of the collector.
 async fn with_buffered_events(nodes: &str) -> (Site, String, String) {
     let free = free_addresses();
-    let (source, collector) = (free.api.to_string(), free.metrics.to_string());
+    let source = free.api.to_string();
+    let collector = free.metrics.to_string();
     let configure = |bed: &Bed| {
         let topology = format!(
             "[sources.posted]\ntype = 'http'\naddress = '{source}'\n\n[sinks.soc]\ntype = 'otlp'\ninputs = ['posted']\n\

@@ -12,7 +12,8 @@ use std::process::Output;
 
 /// Runs a command of `holdfast cluster`.
 fn cluster(bed: &Bed, who: &Client, command: &[&str]) -> Output {
-    let (ca, token) = (bed.path("ca.pem"), who.token.as_deref().unwrap());
+    let ca = bed.path("ca.pem");
+    let token = who.token.as_deref().unwrap();
     holdfast(&[&["cluster"], command, &["--api", who.base(), "--ca", &ca, "--token", token]].concat())
 }
 

@@ -85,6 +85,7 @@ async fn commands_keep_what_they_do_not_name() {
     assert!(done(&imported).contains("left out: ctiy"));
     assert_eq!(serde_json::from_slice::<serde_json::Value>(&imported.stdout).unwrap()["counts"]["new"], 1);
     assert!(done(&site.run("retention change changes=80d changes=90d")).contains("'changes' is given twice"));
-    let (console, ca) = (format!("{}/console/", site.admin.base()), site.bed.path("ca.pem"));
+    let console = format!("{}/console/", site.admin.base());
+    let ca = site.bed.path("ca.pem");
     fails(&holdfast(&["tenants", "list", "--api", &console, "--ca", &ca, "--token", "t"]), "has a path");
 }

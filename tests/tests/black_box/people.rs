@@ -36,7 +36,8 @@ impl Codes {
     pub async fn next(&mut self) -> String {
         let step = until("a new code", async || {
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs();
-            let (now, left) = (now / STEP_SECONDS, STEP_SECONDS - now % STEP_SECONDS);
+            let left = STEP_SECONDS - now % STEP_SECONDS;
+            let now = now / STEP_SECONDS;
             // If the current step is about to end, the previous step's code is skipped, because it might arrive too
             // late.
             let oldest = if left > 5 { now.saturating_sub(1) } else { now };

@@ -62,7 +62,9 @@ async fn a_region_goes_on_without_one_node_and_takes_it_back() {
     let admin = people::first(&bed, &bed.client("eu-1")).await;
     let agent = Tenant::create(&admin, "acme").await.agent;
     let on = |node: &str| bed.client(node).with(agent.token.as_deref().unwrap());
-    let (one, two, three) = (on("eu-1"), on("eu-2"), on("eu-3"));
+    let one = on("eu-1");
+    let two = on("eu-2");
+    let three = on("eu-3");
     // Each node learns of a new session and a new table a moment later.
     for client in [&two, &three] {
         until("the table is known", async || {

@@ -14,7 +14,8 @@ async fn a_service_works_with_a_secret_of_its_own() {
     agent.put(&record("acme", "k"), json!({"fields": {"name": "Grace", "city": "Bern"}})).await.is(201);
 
     // As an administrator of the tenant, from the command line.
-    let (authority, token) = (bed.path("ca.pem"), runs.token.clone().unwrap());
+    let authority = bed.path("ca.pem");
+    let token = runs.token.clone().unwrap();
     let programs = |arguments: &[&str]| {
         let remote = ["--api", anyone.base(), "--ca", &authority, "--token", &token];
         let output = holdfast(&[&["programs"], arguments, &remote].concat());

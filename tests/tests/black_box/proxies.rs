@@ -95,7 +95,8 @@ impl Proxy {
         let folder = bed.path(source);
         std::fs::create_dir_all(&folder).unwrap();
         let read = |name: &str| std::fs::read_to_string(bed.path(name)).unwrap();
-        let (certificate, key) = (read("nodes/eu-1/api.pem"), read("nodes/eu-1/api.key"));
+        let certificate = read("nodes/eu-1/api.pem");
+        let key = read("nodes/eu-1/api.key");
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let configuration = configuration
             .replace("listen 443", &format!("listen {address}"))

@@ -54,7 +54,8 @@ fn the_typescript_client_loses_no_value() {
 
 #[tokio::test]
 async fn the_installed_packages_work_as_applications_run_them() {
-    let (bed, folder) = (Bed::start("eu", "1").await, tempfile::tempdir().expect("there is room for a folder"));
+    let bed = Bed::start("eu", "1").await;
+    let folder = tempfile::tempdir().expect("there is room for a folder");
     let installed = Command::new("tests/black_box/failover/install").arg("../crates/api").arg(folder.path()).output();
     let installed = installed.await.expect("there is a shell");
     assert!(installed.status.success(), "{}", said(&installed));
@@ -62,7 +63,8 @@ async fn the_installed_packages_work_as_applications_run_them() {
     first.post("/v1/tenants", json!({"name": "acme"})).await.is(201);
     let admin = people::person(&first, "tina", "acme", json!([{"role": "tenant-admin"}])).await;
     let user = people::person(&admin, "dev", "acme", json!([{"role": "agent"}, {"role": "tenant-admin"}])).await;
-    let (ca, token) = (bed.path("ca.pem"), user.token.as_deref().expect("the user has a session"));
+    let ca = bed.path("ca.pem");
+    let token = user.token.as_deref().expect("the user has a session");
     let python = std::env::var_os("HOLDFAST_NUMPY").unwrap_or_else(|| "python3".into());
     for (program, tests) in [(python, "applications.py"), ("node".into(), "applications.js")] {
         let mut command = Command::new(program);
@@ -106,7 +108,8 @@ async fn an_address_book_goes_on_while_a_field_is_added() {
 async fn a_wallboard_goes_on_when_a_region_is_killed() {
     let mut bed = Bed::start("eu,us", "1").await;
     let token = create_call_log(&bed).await;
-    let (eu, us) = (bed.client("eu-1").with(&token), bed.client("us-1").with(&token));
+    let eu = bed.client("eu-1").with(&token);
+    let us = bed.client("us-1").with(&token);
     write_call(&eu, "Änne Müller", "+442079460001", "ended").await;
     write_call(&eu, MARKUP, "+442079460002", "ringing").await;
     let ringing = format!("{CALLS}/records/442079460002");
@@ -130,7 +133,8 @@ async fn a_wallboard_goes_on_when_a_region_is_killed() {
     shows(board, "/live", "caller", json!([MARKUP])).await;
     shows(board, "/report", "minutes", json!([3.0])).await;
     // Names reach the page only as JSON, and its script inserts them only as text.
-    let (live, page) = (fetch(board, "/live").await, fetch(board, "/").await);
+    let live = fetch(board, "/live").await;
+    let page = fetch(board, "/").await;
     assert!(live.contains("Content-Type: application/json"), "{live}");
     assert!(page.contains("textContent = cell"), "{page}");
     for unwanted in ["Mallory", "innerHTML", "outerHTML", "insertAdjacentHTML", "document.write"] {
@@ -176,7 +180,8 @@ async fn create_call_log(bed: &Bed) -> String {
 async fn write_call(agent: &Client, caller: &str, phone: &str, state: &str) {
     // All calls are of one day, also if the test runs over midnight.
     static AT_MS: LazyLock<u64> = LazyLock::new(|| UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs() * 1_000);
-    let (key, at_ms) = (phone.trim_start_matches('+'), *AT_MS);
+    let key = phone.trim_start_matches('+');
+    let at_ms = *AT_MS;
     let fields =
         json!({"at": at_ms, "caller": caller, "phones": [phone], "queue": "sales", "state": state, "seconds": 90});
     let put = json!({"op": "put", "table": "call_log", "key": key, "fields": fields});

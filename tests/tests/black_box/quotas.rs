@@ -28,11 +28,13 @@ async fn requests_beyond_a_quota_are_refused_until_it_is_raised() {
     own.problem(403, "forbidden");
 
     let token = admin.token.as_deref().unwrap();
-    let (api, ca) = (admin.base().to_owned(), bed.path("ca.pem"));
+    let api = admin.base().to_owned();
+    let ca = bed.path("ca.pem");
     let remote = ["--api", &api, "--ca", &ca, "--token", token];
     let set = holdfast(&[&["tenants", "quota", "acme", "--requests", "2"][..], &remote].concat());
     assert!(set.status.success() && said(&set).contains(" 2 "), "{}", said(&set));
-    let (at, theirs) = (record("acme", "k"), record("globex", "k"));
+    let at = record("acme", "k");
+    let theirs = record("globex", "k");
     let refused = until("a request is refused", async || {
         let answers = tokio::join!(busy.agent.get(&at), busy.agent.get(&at), busy.agent.get(&at));
         quiet.agent.get(&theirs).await.problem(404, "not-found");

@@ -153,7 +153,8 @@ async fn a_node_gets_what_it_missed(bed: &mut Bed, s3: &S3) {
     let id = upload(s3, "/recordings/missed").await;
     bed.restart("eu-3").await;
     // Nobody reads it, so only repair can bring it.
-    let (first, repaired) = (copy(bed, "eu-1", &id).await, copy(bed, "eu-3", &id).await);
+    let first = copy(bed, "eu-1", &id).await;
+    let repaired = copy(bed, "eu-3", &id).await;
     assert!(fs::read(first).unwrap() == fs::read(repaired).unwrap());
 }
 
@@ -240,7 +241,8 @@ async fn a_bucket_that_a_restore_creates_has_its_lifecycle_rules() {
     back_up(&bed, &admin);
     owner.ask(Method::DELETE, &path("recordings")).send().await.is(204);
 
-    let (config, key) = (bed.config("eu-1"), bed.path("backup.key"));
+    let config = bed.config("eu-1");
+    let key = bed.path("backup.key");
     let command = ["restore", "recordings", "acme/recordings", "--config", &config, "--identity", &key];
     for (name, more) in [("recordings", &[][..]), ("rescued", &["--into", "rescued"])] {
         done(&run(&bed, &owner, &[&command, more].concat()));

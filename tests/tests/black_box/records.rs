@@ -149,7 +149,8 @@ async fn pages_are_the_whole_list_in_order() {
         let operations: Vec<_> = chunk.iter().map(put).collect();
         agent.post(TRANSACTIONS, json!({"operations": operations})).await.is(200);
     }
-    let (mut seen, mut token) = (Vec::new(), String::new());
+    let mut seen = Vec::new();
+    let mut token = String::new();
     loop {
         let page = agent.get(&format!("{RECORDS}?limit=40{token}")).await.is(200).json();
         let records = page["records"].as_array().unwrap().clone();

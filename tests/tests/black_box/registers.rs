@@ -26,7 +26,8 @@ async fn register(admin: &Client, entry: &str, fields: Value) {
 
 /// Polls a path until a round of reconciliation has put a value into its response.
 async fn reconciled(admin: &Client, path: &str, pointer: &str, value: Value) -> Value {
-    let (deadline, mut pause) = (Instant::now() + 2 * ROUND + WITHIN, tokio::time::interval(ROUND / 60));
+    let deadline = Instant::now() + 2 * ROUND + WITHIN;
+    let mut pause = tokio::time::interval(ROUND / 60);
     loop {
         pause.tick().await;
         let seen = admin.get(path).await.json();

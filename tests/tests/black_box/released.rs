@@ -188,7 +188,9 @@ fn free_addresses() -> Vec<String> {
 /// Replaces each address in the configuration by a free one.
 fn move_ports(bed: &mut Bed) {
     let described = |bed: &Bed| Cluster::parse(&fs::read_to_string(bed.path("cluster.toml")).unwrap()).unwrap();
-    let (address, mut free, mut moved) = (Regex::new(r"127\.0\.0\.1:\d+").unwrap(), free_addresses(), BTreeMap::new());
+    let address = Regex::new(r"127\.0\.0\.1:\d+").unwrap();
+    let mut free = free_addresses();
+    let mut moved = BTreeMap::new();
     let mut files = vec!["cluster.toml".to_owned()];
     for (_, node) in described(bed).nodes() {
         files.extend(["cluster", "node", "pipeline"].map(|file| format!("nodes/{}/{file}.toml", node.name)));
@@ -238,7 +240,8 @@ fn clients(bed: &Bed, token: &str) -> [Client; 2] {
 /// Verifies the audit logs of both regions with the command line.
 fn verify_audit_logs(bed: &Bed, token: &str) {
     for region in clients(bed, token) {
-        let (api, authority) = (region.base(), authorities(bed));
+        let api = region.base();
+        let authority = authorities(bed);
         let verified = holdfast(&["audit", "verify", "--api", api, "--ca", &authority, "--token", token, "--json"]);
         assert!(verified.status.success(), "{}", said(&verified));
         assert_eq!(serde_json::from_slice::<Value>(&verified.stdout).unwrap()["verified"], true);
@@ -268,7 +271,8 @@ async fn converge(bed: &Bed, token: &str) {
     };
     // Only us has a tenant of its own.
     until("the regions are equal", async || {
-        let (eu, us) = (partitions(&eu).await, partitions(&us).await);
+        let eu = partitions(&eu).await;
+        let us = partitions(&us).await;
         (!eu.is_empty() && eu.iter().all(|partition| us.contains(partition))).then_some(())
     })
     .await;

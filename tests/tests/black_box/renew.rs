@@ -6,7 +6,8 @@ use crate::bed::{Bed, holdfast, said};
 fn a_certificate_of_another_authority_is_left_alone_or_kept() {
     // Both authorities have the same name.
     let one_node = ["--regions", "eu", "--nodes", "1"];
-    let (bed, other) = (Bed::init(&one_node), Bed::init(&one_node));
+    let bed = Bed::init(&one_node);
+    let other = Bed::init(&one_node);
     let path = |bed: &Bed, file: &str| bed.path(&format!("nodes/eu-1/{file}"));
     let pair = |bed: &Bed, name: &str, ending: &str| {
         ["pem", "key"].map(|kind| std::fs::read_to_string(path(bed, &format!("{name}.{kind}{ending}"))).unwrap())
@@ -22,7 +23,8 @@ fn a_certificate_of_another_authority_is_left_alone_or_kept() {
         assert!(output.status.success() == is_success && said(&output).contains(words), "{words}: {}", said(&output));
     };
 
-    let (foreign, link) = (borrow(), pair(&bed, "node", ""));
+    let foreign = borrow();
+    let link = pair(&bed, "node", "");
     renew(&bed, &[], true, "api.pem: left alone");
     assert_eq!(pair(&bed, "api", ""), foreign);
     assert_ne!(pair(&bed, "node", ""), link);

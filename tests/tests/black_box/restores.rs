@@ -58,8 +58,9 @@ async fn everywhere(bed: &Bed, token: &str) -> Vec<Client> {
 
 /// Restores a region without the private key on its node.
 fn restore_by_handover(bed: &Bed, node: &str, at: &str) -> Output {
-    let (key, handover, config) =
-        (bed.path(&format!("{at}.key")), bed.path(&format!("{at}.handover")), bed.config(node));
+    let key = bed.path(&format!("{at}.key"));
+    let handover = bed.path(&format!("{at}.handover"));
+    let config = bed.config(node);
     done(&Command::new("age-keygen").args(["-o", &key]).output().expect("age is installed, as by ./dev test"));
     let public = done(&Command::new("age-keygen").args(["-y", &key]).output().unwrap());
     let on_node =
@@ -138,7 +139,8 @@ async fn three_regions_come_back_with_nothing_missing_twice_in_a_row() {
     let mut bed = backed_up("eu,us,ap", "1").await;
     let mut codes = Codes::new(&bed.first.totp);
     let mut people = People::create(&bed, &mut codes).await;
-    let (mut admin, acme) = (people.admin.clone(), &people.acme.clone());
+    let mut admin = people.admin.clone();
+    let acme = &people.acme.clone();
     people.local.put(LOCAL, json!({"fields": {"v": 1}})).await.is(201);
     for key in ["grace", "anew", "erased-later"] {
         acme[1].put(&record("acme", key), json!({"fields": {"name": key, "stock": 5}})).await.is(201);
@@ -149,7 +151,8 @@ async fn three_regions_come_back_with_nothing_missing_twice_in_a_row() {
     admin[0].ask(Method::DELETE, "/v1/tenants/local").send().await.is(202);
     back_up(&bed, &admin[0]);
     admin[1].post("/v1/tenants/local/restore", json!({})).await.is(200);
-    let (expected, at) = (people.state(&bed).await, now().await);
+    let expected = people.state(&bed).await;
+    let at = now().await;
     acme[2].patch(&record("acme", "grace"), json!({"set": {"name": "a mistake"}})).await.is(200);
     people.erase("erased-later").await;
     let trial = admin[0].post("/v1/tenants", json!({"name": "trial"})).await.is(201).json()["id"].clone();
@@ -204,7 +207,8 @@ async fn a_restore_that_is_cut_off_goes_on_and_regions_of_different_moments_do_n
     let acme = Tenant::create(&admin, "acme").await;
     admins.iter().for_each(|admin| done(&run(&bed, admin, &["backup", "now", "--full"])).clear());
     acme.agent.put(&record("acme", "grace"), json!({"fields": {"name": "Grace"}})).await.is(201);
-    let (last, at) = (back_up(&bed, &admin)["number"].as_u64().unwrap(), now().await);
+    let last = back_up(&bed, &admin)["number"].as_u64().unwrap();
+    let at = now().await;
     admins.iter().for_each(|admin| drop(back_up(&bed, admin)));
     NODES[..2].iter().for_each(|node| destroy(&mut bed, node));
     let is_needed = |path: &std::path::PathBuf| path.display().to_string().contains(&format!("/eu/{last:010}-data"));

@@ -71,7 +71,8 @@ async fn what_is_over_leaves_and_a_legal_hold_keeps_it() {
         logs.any(|log| log["first"].as_u64() >= Some(256)).then_some(())
     })
     .await;
-    let (authority, token) = (bed.path("ca.pem"), admin.token.clone().unwrap());
+    let authority = bed.path("ca.pem");
+    let token = admin.token.clone().unwrap();
     let verified = holdfast(&["audit", "verify", "--api", admin.base(), "--ca", &authority, "--token", &token]);
     assert!(verified.status.success() && said(&verified).contains("have expired"), "{}", said(&verified));
     bed.assert_no_panic();

@@ -205,7 +205,8 @@ async fn a_node_with_writes_that_its_majority_has_forgotten_stops() {
     stops(&mut site.bed, "eu-1", "goes on without writes that this node has").await;
 
     // The operator reads the kept data beside an empty node, while the real ones are out of reach.
-    let (real, aside) = (data(&site.bed, "eu-2"), site.bed.path("aside"));
+    let real = data(&site.bed, "eu-2");
+    let aside = site.bed.path("aside");
     ["eu-2", "eu-3"].into_iter().for_each(|node| site.bed.kill(node));
     fs::rename(&real, &aside).unwrap();
     fs::remove_file(data(&site.bed, "eu-1") + "/diverged").unwrap();

@@ -147,7 +147,8 @@ async fn a_tenant_whose_region_came_back_empty_is_refused_until_it_is_restored()
     grown.site.owner.post("/v1/tenants/acme/buckets", json!({"name": "unsaved"})).await.is(201);
     grown.lose_disks(&EU).await;
     grown.back_up();
-    let (site, app) = (&grown.site, grown.site.app("eu-3"));
+    let site = &grown.site;
+    let app = grown.site.app("eu-3");
     for path in [record("acme", "moved"), format!("{BUCKET}/recordings")] {
         assert!(app.get(&path).await.is(503).json()["type"].as_str().unwrap().ends_with("data-missing"));
     }
@@ -172,7 +173,8 @@ async fn the_whole_cluster_is_restored() {
     let mut grown = Grown::start().await;
     grown.site.write("eu-3", "undone").await;
     grown.back_up();
-    let (all, mut runbook) = (["eu-1", "eu-2", "eu-3", "us-1"], Runbook::of("backups.md", "Restore a cluster"));
+    let all = ["eu-1", "eu-2", "eu-3", "us-1"];
+    let mut runbook = Runbook::of("backups.md", "Restore a cluster");
     all.iter().for_each(|node| destroy(&mut grown.site.bed, node));
     let bed = &grown.site.bed;
     fs::copy(bed.path("offline.pem"), bed.path("ca.pem")).unwrap();
@@ -191,7 +193,8 @@ async fn the_whole_cluster_is_restored() {
     // Its backup was the last one.
     grown.start_nodes(&["us-1"], &runbook.next()).await;
     grown.start_nodes(&EU, &runbook.next()).await;
-    let (first, mut codes) = (&grown.site.bed.first, people::Codes::new(&grown.site.bed.first.totp));
+    let first = &grown.site.bed.first;
+    let mut codes = people::Codes::new(&grown.site.bed.first.totp);
     codes.next().await;
     grown.site.admin =
         people::login(&grown.site.bed.client("eu-1"), &first.login, &first.password, Some(codes.next().await)).await;

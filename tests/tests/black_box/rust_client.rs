@@ -77,7 +77,8 @@ async fn the_example_of_the_readme_works() {
 async fn tasks_share_a_client_and_lose_no_value() {
     let bed = Bed::start("eu", "1").await;
     let cluster = enter(&bed, &address(&bed, "eu-1")).await;
-    let (book, mut tasks) = (cluster.table("acme", "contacts"), tokio::task::JoinSet::new());
+    let book = cluster.table("acme", "contacts");
+    let mut tasks = tokio::task::JoinSet::new();
     let mut changes = book.follow(book.position().await.unwrap());
     for (book, key) in (0..32).map(|number| (book.clone(), format!("k'{number}"))) {
         tasks.spawn(async move {
@@ -124,7 +125,8 @@ async fn a_typed_client_reads_what_it_wrote_and_releases_its_exports() {
     acme.admin.post("/v1/tenants/acme/tables", json!({"name": "calls", "fields": fields})).await.is(201);
     let cluster = Cluster::new(&address(&bed, "eu-1"), Some(Path::new(&bed.path("ca.pem")))).unwrap();
     let plain = cluster.with_token(acme.agent.token.as_deref().unwrap());
-    let (cluster, plain) = (plain.typed(), plain.table("acme", "calls"));
+    let cluster = plain.typed();
+    let plain = plain.table("acme", "calls");
     let calls = cluster.table("acme", "calls");
     let mut changes = calls.follow(calls.position().await.unwrap());
 
@@ -168,7 +170,8 @@ async fn a_typed_client_reads_what_it_wrote_and_releases_its_exports() {
 
 #[tokio::test]
 async fn a_filtered_feed_goes_on_and_says_that_it_is_stale_unless_it_is_live() {
-    let (bed, table) = (Bed::start("eu", "1").await, "/v1/tenants/acme/tables/contacts");
+    let bed = Bed::start("eu", "1").await;
+    let table = "/v1/tenants/acme/tables/contacts";
     let acme = Tenant::create(&people::first(&bed, &bed.client("eu-1")).await, "acme").await;
     acme.admin.patch(table, json!({"history_days": 1})).await.is(200);
     let cluster = Cluster::new(&address(&bed, "eu-1"), Some(Path::new(&bed.path("ca.pem")))).unwrap();

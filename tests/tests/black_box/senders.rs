@@ -125,7 +125,8 @@ async fn rsyslog(bed: &Bed, admin: &Client, tcp: SocketAddr, http: SocketAddr) {
         ("203.0.113.4", format!(r#"{forward} template="RSYSLOG_TraditionalForwardFormat""#)),
         ("203.0.113.5", format!(r#"{bulk} bulkmode="on" uid="rsyslog" pwd="{TOKEN}""#)),
     ];
-    let (config, socket) = (bed.path("rsyslog.conf"), bed.path("log"));
+    let config = bed.path("rsyslog.conf");
+    let socket = bed.path("log");
     let mut lines = vec![
         r#"module(load="imuxsock" SysSock.Use="off")"#.to_owned(),
         r#"module(load="omelasticsearch")"#.to_owned(),

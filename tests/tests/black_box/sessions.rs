@@ -66,7 +66,8 @@ async fn a_password_like_the_one_before_is_accepted_with_a_warning() {
     let warned = change(&second, &third, "return=representation").await.is(200).json();
     assert!(warned["warnings"][0].as_str().unwrap().contains(WARNING), "{warned}");
 
-    let (api, authority) = (anyone.base(), bed.path("ca.pem"));
+    let api = anyone.base();
+    let authority = bed.path("ca.pem");
     let line = format!("account password --api {api} --ca {authority} --login petra --password {third} --new {fourth}");
     let output = crate::bed::holdfast(&line.split(' ').collect::<Vec<_>>());
     assert!(output.status.success() && String::from_utf8_lossy(&output.stderr).contains(WARNING), "{output:?}");
@@ -89,7 +90,9 @@ async fn a_recovered_administrator_is_back_with_one_code() {
         assert!(output.status.success(), "{}", said(&output));
         serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default()
     };
-    let (user, config, anyone) = (&bed.first.login, bed.config("eu-1"), bed.client("eu-1"));
+    let user = &bed.first.login;
+    let config = bed.config("eu-1");
+    let anyone = bed.client("eu-1");
     let cluster = format!("--api {} --ca {}", anyone.base(), bed.path("ca.pem"));
     let recovered = done(format!("users recover {user} --config {config} --json"), &[]);
     let passwords = [("HOLDFAST_PASSWORD", recovered["password"].as_str().unwrap()), ("HOLDFAST_NEW_PASSWORD", CHOSEN)];

@@ -120,7 +120,8 @@ async fn a_node_with_other_files_is_reported_and_leaves_their_work_to_others_unt
 async fn a_pipeline_is_checked_by_all_nodes_and_one_that_lacks_its_secret_says_so() {
     let mut site = Site::on(Bed::start("eu,us", "1").await, &["eu"]).await;
     import(&site.bed, &site.admin).await;
-    let (address, stored) = (free_addresses().api, site.bed.path("git/eu.toml"));
+    let address = free_addresses().api;
+    let stored = site.bed.path("git/eu.toml");
     let source = format!("[sources.web]\ntype = 'http'\naddress = '{address}'\ntoken = 'root.key'\n");
     let more = [("settings.toml", "[regions.eu.detection]\npipeline = 'eu.toml'\n"), ("eu.toml", &source)];
     fails(&site.push(&more), "may not read");
@@ -296,7 +297,8 @@ async fn backups_move_without_a_restart_and_a_restore_brings_the_latest_settings
     fs::create_dir(&vault).unwrap();
     done(&site.push(&[]));
     back_up(&site.bed, &site.admin);
-    let (before, old) = (crate::backups::now().await, files(Path::new(&site.bed.path("backups"))));
+    let before = crate::backups::now().await;
+    let old = files(Path::new(&site.bed.path("backups")));
     done(&site.push(&[("rules/marked.yml", &rule("late"))]));
     back_up(&site.bed, &site.admin);
 
@@ -304,7 +306,8 @@ async fn backups_move_without_a_restart_and_a_restore_brings_the_latest_settings
     fails(&restore(&site.bed, "eu-1", &[]), &format!("went on at {vault}"));
     done(&restore(&site.bed, "eu-1", &["--location", &vault, "--at", &before]));
     site.bed.restart("eu-1").await;
-    let (first, mut codes) = (&site.bed.first, people::Codes::new(&site.bed.first.totp));
+    let first = &site.bed.first;
+    let mut codes = people::Codes::new(&site.bed.first.totp);
     codes.next().await;
     site.admin = people::login(&site.bed.client("eu-1"), &first.login, &first.password, Some(codes.next().await)).await;
     site.admin.get("/v1/detection/rules/marked").await.is(200);
@@ -334,7 +337,8 @@ async fn a_restore_repeats_no_alert_of_a_rule_that_has_changed_since() {
     destroy(&mut site.bed, "eu-1");
     done(&restore(&site.bed, "eu-1", &[]));
     site.bed.restart("eu-1").await;
-    let (first, mut codes) = (&site.bed.first, people::Codes::new(&site.bed.first.totp));
+    let first = &site.bed.first;
+    let mut codes = people::Codes::new(&site.bed.first.totp);
     codes.next().await;
     site.admin = people::login(&site.bed.client("eu-1"), &first.login, &first.password, Some(codes.next().await)).await;
     let alerts = site.alerts_after(&[("old", "user-a"), ("new", "user-c")]).await;

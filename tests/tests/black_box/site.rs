@@ -100,7 +100,8 @@ impl Site {
         let invited = self.run(&format!("cluster add-node {name} --region eu --json{options}"));
         done(&invited);
         let invitation: serde_json::Value = serde_json::from_slice(&invited.stdout).unwrap();
-        let (token, folder) = (invitation["token"].as_str().unwrap(), self.bed.path(&format!("nodes/{name}")));
+        let token = invitation["token"].as_str().unwrap();
+        let folder = self.bed.path(&format!("nodes/{name}"));
         done(&holdfast(&["join", token, "--folder", &folder, "--like", &self.bed.config("eu-1")]));
         self.bed.cluster = Cluster::parse(&fs::read_to_string(format!("{folder}/cluster.toml")).unwrap()).unwrap();
         fs::write(self.bed.path("ca.pem"), done(&self.run("cluster authorities"))).unwrap();
@@ -110,7 +111,8 @@ impl Site {
     /// itself, and the region with the latest one would have to start first after the next restore.
     pub fn lose(&mut self, nodes: &[&str]) {
         nodes.iter().for_each(|node| destroy(&mut self.bed, node));
-        let (backups, first) = (self.bed.path("backups"), self.bed.path("first-backups"));
+        let backups = self.bed.path("backups");
+        let first = self.bed.path("first-backups");
         if Path::new(&first).exists() { fs::remove_dir_all(&backups) } else { fs::rename(&backups, &first) }.unwrap();
         done(&Command::new("cp").args(["-a", &first, &backups]).output().unwrap());
     }

@@ -28,8 +28,8 @@ async fn slow_path(target: SocketAddr) -> SocketAddr {
     let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
     let address = socket.local_addr().unwrap();
     let mut lanes = [(); 2].map(|()| {
-        let (socket, (lane, mut packets)) =
-            (Arc::clone(&socket), mpsc::unbounded_channel::<(Instant, Vec<u8>, SocketAddr)>());
+        let socket = Arc::clone(&socket);
+        let (lane, mut packets) = mpsc::unbounded_channel::<(Instant, Vec<u8>, SocketAddr)>();
         tokio::spawn(async move {
             while let Some((at, packet, to)) = packets.recv().await {
                 sleep_until(at).await;
@@ -39,10 +39,12 @@ async fn slow_path(target: SocketAddr) -> SocketAddr {
         (lane, Instant::now())
     });
     tokio::spawn(async move {
-        let (mut packet, mut peer) = (vec![0; 65_536], address);
+        let mut packet = vec![0; 65_536];
+        let mut peer = address;
         while let Ok((size, from)) = socket.recv_from(&mut packet).await {
             peer = if from == target { peer } else { from };
-            let ((lane, free_at), now) = (&mut lanes[usize::from(from == target)], Instant::now());
+            let (lane, free_at) = &mut lanes[usize::from(from == target)];
+            let now = Instant::now();
             if *free_at < now + QUEUE && size <= 1_472 {
                 *free_at = now.max(*free_at) + PER_BYTE * size as u32;
                 let _ =

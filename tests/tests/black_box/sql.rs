@@ -77,7 +77,8 @@ async fn queries_answer_as_sqlite_does_with_what_the_caller_may_see_and_within_l
     limits_refuse_clearly(&acme.agent).await;
     an_export_is_of_one_moment(&acme.agent).await;
 
-    let (ca, token) = (bed.path("ca.pem"), acme.agent.token.as_deref().unwrap());
+    let ca = bed.path("ca.pem");
+    let token = acme.agent.token.as_deref().unwrap();
     let remote = ["--api", acme.agent.base(), "--ca", &ca, "--token", token];
     let counted =
         holdfast(&[&["sql", "acme", "SELECT count(*) * $1 FROM agents", "--parameter", "7"][..], &remote].concat());
@@ -135,7 +136,8 @@ async fn hidden_data_stays_hidden(admin: &Client, acme: &Tenant, globex: &Tenant
         let entries = auditor.get("/v1/audit/entries?tenant=acme&actor=rita&action=record.query").await.is(200).json();
         entries["entries"].get(1).map(|_| entries["entries"].clone())
     });
-    let (entries, count) = (entries.await, all["rows"].as_array().unwrap().len());
+    let entries = entries.await;
+    let count = all["rows"].as_array().unwrap().len();
     let audited = |entry: &Value| json!([entry["event"]["fields"], entry["detail"]["old"], entry["event"]["count"]]);
     assert_eq!(entries[0]["event"]["resource"], "tenants/acme/tables/calls/sql");
     assert_eq!(audited(&entries[0]), json!([["queue"], count, count]));
@@ -171,7 +173,8 @@ async fn limits_refuse_clearly(agent: &Client) {
 }
 
 async fn an_export_is_of_one_moment(agent: &Client) {
-    let (export, last) = (format!("{CALLS}/export?limit=200&fields=secs"), format!("{CALLS}/records/c99"));
+    let export = format!("{CALLS}/export?limit=200&fields=secs");
+    let last = format!("{CALLS}/records/c99");
     let before = agent.get(&format!("{last}?fields=secs")).await.is(200).json();
     let first = agent.get(&export).await.is(200).json();
     agent.ask(Method::PUT, &last).header("if-match", "*").json(&json!({"fields": {"secs": 777}})).send().await.is(200);
@@ -268,7 +271,8 @@ async fn cached_columns_follow_restrictions_and_types(acme: &Tenant, sum: u64) {
 async fn a_result_of_the_port_that_is_larger_than_a_frame_passes_a_node_without_the_tenant() {
     let open_ports = |bed: &Bed| {
         for (_, node) in bed.cluster.nodes() {
-            let (path, port) = (bed.config(&node.name), node.api.port);
+            let path = bed.config(&node.name);
+            let port = node.api.port;
             let section = format!("\n[postgres]\nlisten = \"127.0.0.5:{port}\"\n");
             std::fs::write(&path, std::fs::read_to_string(&path).unwrap() + &section).unwrap();
         }

@@ -58,8 +58,10 @@ fn overloaded_collector() -> SocketAddr {
 
 #[tokio::test]
 async fn a_pipeline_that_holds_drops_and_puts_aside_events_is_not_well_even_after_a_restart() {
-    let (free, collector) = (free_addresses(), overloaded_collector());
-    let (posted, lost) = (free.api, free.metrics);
+    let free = free_addresses();
+    let collector = overloaded_collector();
+    let posted = free.api;
+    let lost = free.metrics;
     let topology = format!(
         "[sources.posted]\ntype = 'http'\naddress = '{posted}'\n\
          [sources.lost]\ntype = 'http'\naddress = '{lost}'\ntenant = 'acme-typo'\n\
@@ -156,7 +158,8 @@ async fn two_nodes_cannot_lose_one_and_can_exchange_their_addresses() {
 #[tokio::test]
 async fn an_address_that_the_certificate_lacks_is_reported_until_its_advice_is_followed() {
     let mut site = Site::on(Bed::start("eu", "1").await, &["eu"]).await;
-    let (config, lacking) = (site.bed.config("eu-1"), "the api certificate does not name 127.0.0.2");
+    let config = site.bed.config("eu-1");
+    let lacking = "the api certificate does not name 127.0.0.2";
     let check = || done(&holdfast(&["check-config", "--config", &config]));
     assert!(!check().contains("does not name"));
     site.bed.kill("eu-1");

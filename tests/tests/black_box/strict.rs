@@ -81,7 +81,8 @@ async fn enable(shell: &Shell, Tenant { admin: tina, agent: ann }: &Tenant) {
 async fn strict_mode_needs_a_second_person_across_a_restart_and_its_end_is_an_incident() {
     let mut bed = Bed::start("eu", "1").await;
     let ada = people::first(&bed, &bed.client("eu-1")).await;
-    let (acme, shell) = (Tenant::create(&ada, "acme").await, Shell { authority: bed.path("ca.pem") });
+    let acme = Tenant::create(&ada, "acme").await;
+    let shell = Shell { authority: bed.path("ca.pem") };
     enable(&shell, &acme).await;
     let tina = &acme.admin;
     let bob = &people::person(tina, "acme-bob", "acme", json!([{"role": "tenant-admin"}])).await;

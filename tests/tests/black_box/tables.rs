@@ -316,7 +316,8 @@ async fn duplicates_are_listed_until_they_are_settled() {
     change(json!({"add_indexes": [["name", "city"]]})).await.is(200);
     ready(&agent, "contacts").await;
 
-    let (mut found, mut next) = (Vec::new(), String::new());
+    let mut found = Vec::new();
+    let mut next = String::new();
     loop {
         let page = list(&format!("&limit=1{next}")).await.is(200).json();
         found.extend(

@@ -62,7 +62,8 @@ impl Token {
     /// Returns the value of `root` in `node.toml`.
     fn root(&self, id: Option<&str>) -> Vec<String> {
         let script = std::fs::canonicalize("../deploy/token-root-key").unwrap().display().to_string();
-        let (conf, pin) = (format!("SOFTHSM2_CONF={}", self.path("conf")), self.path("pin"));
+        let conf = format!("SOFTHSM2_CONF={}", self.path("conf"));
+        let pin = self.path("pin");
         ["env", &conf, &script, MODULE, "eu", &pin].into_iter().chain(id).map(str::to_owned).collect()
     }
 

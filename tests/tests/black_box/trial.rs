@@ -62,7 +62,9 @@ async fn a_trial_is_filled_and_leaves_nothing() {
         let session = client.ask(Method::POST, "/v1/sessions").json(&told[role]).send().await.is(201).json();
         sessions.push(client.with(session["token"].as_str().unwrap()));
     }
-    let (agent, auditor, analyst) = (&sessions[0], &sessions[1], client.with(told["soc"]["token"].as_str().unwrap()));
+    let agent = &sessions[0];
+    let auditor = &sessions[1];
+    let analyst = client.with(told["soc"]["token"].as_str().unwrap());
     let paths = [&record(&told), "/v1/tenants/birch/tables/call_log/count", "/v1/audit/entries", "/v1/incidents"];
     for (who, may) in [(agent, [0].as_slice()), (&client, &[0, 2]), (auditor, &[2]), (&analyst, &[3])] {
         for (at, path) in paths.iter().enumerate() {
@@ -109,7 +111,8 @@ async fn a_trial_that_is_kept_goes_on() {
     let change = json!({"set": {"city": "Basel"}});
     client(&told).ask(Method::PATCH, &record(&told)).header("if-match", "*").json(&change).send().await.is(200);
     stop(child).await;
-    let (s3, (child, told)) = (told["s3"].clone(), start(&arguments));
+    let s3 = told["s3"].clone();
+    let (child, told) = start(&arguments);
     assert!(s3["endpoint"].is_string() && told["s3"] == s3, "the credentials for S3 stay");
     assert_eq!(client(&told).get(&record(&told)).await.is(200).json()["fields"]["city"], "Basel");
     stop(child).await;
@@ -154,7 +157,8 @@ const ON_A_FULL_DISK: &str = r#"
 async fn a_trial_starts_with_its_recordings_on_a_disk_of_which_less_than_a_tenth_is_free() {
     let folder = tempfile::tempdir().unwrap();
     let on_a_full_disk = |name: &str| {
-        let (mut command, place) = (Command::new("unshare"), folder.path().join(name));
+        let mut command = Command::new("unshare");
+        let place = folder.path().join(name);
         std::fs::create_dir(&place).unwrap();
         // The mount ends with the last process of its namespace.
         command.args(["--mount", "sh", "-ec", ON_A_FULL_DISK]).arg(place);
@@ -164,7 +168,8 @@ async fn a_trial_starts_with_its_recordings_on_a_disk_of_which_less_than_a_tenth
     let is_possible = check.as_ref().is_ok_and(|output| output.status.success());
     assert!(is_possible, "root, a loop device, mount and e2fsprogs are needed: {check:?}");
 
-    let (mut command, keep) = (on_a_full_disk("trial"), folder.path().join("trial/disk/kept"));
+    let mut command = on_a_full_disk("trial");
+    let keep = folder.path().join("trial/disk/kept");
     command.arg(program());
     // It announces itself only after it has uploaded the recordings of the samples.
     let (child, told) = start_by(command, &["--samples", "--keep", keep.to_str().unwrap()]);

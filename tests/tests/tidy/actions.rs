@@ -61,7 +61,8 @@ fn every_action_is_written_and_rules_name_no_others() {
 
 #[test]
 fn planted_actions_are_found() {
-    let (catalogue, used) = ("    Login = \"login\",\n    Logout = \"logout\",\n", "draft(audit::Action::Login)");
+    let catalogue = "    Login = \"login\",\n    Logout = \"logout\",\n";
+    let used = "draft(audit::Action::Login)";
     finds(unwritten, &[(CATALOGUE, catalogue), ("crates/a/src/b.rs", used)], &["logout"]);
     let rules = "s:\n  api.operation: [login, a.b]\n---\nname: x\nstatus: experimental\ns:\n  api.operation: c.d";
     let cases = "- {audit: {action: logout, user: ann}}\n- {audit: {action: c.d}}\n- {audit: {action: e.f}}";

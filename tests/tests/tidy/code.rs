@@ -274,7 +274,8 @@ fn planted_code_is_found() {
     let long = format!("//! A.\n{}", "\n".repeat(LINES_MAX));
     finds(sizes, &[("crates/model/src/a.rs", &long)], &["801 lines"]);
     finds(sizes, &[("crates/model/src/a.rs", &format!("#[cfg(test)]\nmod tests {{\n{long}}}"))], &[]);
-    let (word, sleep) = (["to", "do!()"].concat(), ["std::thread::", "sleep(x)"].concat());
+    let word = ["to", "do!()"].concat();
+    let sleep = ["std::thread::", "sleep(x)"].concat();
     finds(unfinished, &[("crates/model/src/a.rs", &word), ("tests/tests/b.rs", &sleep)], &["a.rs:1", "b.rs:1"]);
     let built = ["Path::new(env!(\"CARGO_", "MANIFEST_DIR\"))"].concat();
     finds(unfinished, &[("crates/model/tests/a.rs", &built)], &["a.rs:1: the place where it was built"]);

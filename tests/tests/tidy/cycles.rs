@@ -53,7 +53,10 @@ fn parse<'a>(file: &'a str, text: &str) -> Module<'a> {
 
 /// Expands `a::{b, c as d}` into the names that it binds, each with its path.
 fn expand<'a>(tokens: impl Iterator<Item = &'a str>) -> Vec<(String, Path)> {
-    let (mut bound, mut path, mut opened, mut alias) = (Vec::new(), Path::new(), vec![0], None);
+    let mut bound = Vec::new();
+    let mut path = Path::new();
+    let mut opened = vec![0];
+    let mut alias = None;
     for token in tokens.chain([","]) {
         match token {
             "{" => opened.push(path.len()),
@@ -133,7 +136,8 @@ fn folder_cycles(tree: &Tree) -> Vec<String> {
 
 fn cycles_in(imports: &BTreeMap<&str, BTreeSet<&str>>) -> Vec<String> {
     let reached = imports.iter().map(|(file, direct)| {
-        let (mut reached, mut next) = (BTreeSet::new(), Vec::from_iter(direct.iter().copied()));
+        let mut reached = BTreeSet::new();
+        let mut next = Vec::from_iter(direct.iter().copied());
         while let Some(file) = next.pop() {
             if reached.insert(file) {
                 next.extend(&imports[file]);

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 fn names(tree: &Tree) -> Vec<String> {
     let named = Regex::new(r#"Defect::named\(\s*"([^"]*)""#).expect("the pattern is well formed");
-    let (mut found, mut declared) = (Vec::new(), BTreeMap::new());
+    let mut found = Vec::new();
+    let mut declared = BTreeMap::new();
     for (path, text) in shipped(tree) {
         for name in named.captures_iter(text).map(|captures| captures[1].to_owned()) {
             if !path.ends_with("/src/defects.rs") {
@@ -24,7 +25,8 @@ fn names(tree: &Tree) -> Vec<String> {
 #[test]
 fn planted_bugs_have_names_of_their_own() {
     clean(&names(&Tree::repository()));
-    let (one, two) = (r#"Defect::named("one")"#, r#"Defect::named("two")"#);
+    let one = r#"Defect::named("one")"#;
+    let two = r#"Defect::named("two")"#;
     finds(names, &[("a/src/defects.rs", one), ("b/src/defects.rs", two)], &[]);
     finds(names, &[("a/src/defects.rs", one), ("b/src/defects.rs", one)], &["already has a bug named one"]);
     finds(names, &[("a/src/page.rs", one)], &["declare one"]);

@@ -39,7 +39,8 @@ fn folders(tree: &Tree) -> Vec<String> {
         let name = folder.strip_prefix("/var/lib/holdfast/");
         name.is_some() && values("StateDirectory=").any(|state| state == "holdfast/%i")
     };
-    let (mut found, mut used) = (Vec::new(), BTreeSet::new());
+    let mut found = Vec::new();
+    let mut used = BTreeSet::new();
     for (path, text) in tree.files("docs/", ".md").chain(tree.files("deploy/pipeline/", ".toml")) {
         for (_, [named]) in setting.captures_iter(text).map(|found| found.extract()) {
             let folder = Path::new("/etc/holdfast/nodes/%i").join(named);

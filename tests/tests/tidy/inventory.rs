@@ -60,7 +60,8 @@ crates/sim/src/run/subjects SavedSearches.search SavedSearches.erasure
 
 fn untested(tree: &Tree, tests: &str) -> Vec<String> {
     let rule = Regex::new(r#"(?m)^    (\w+) ".+" \{$|^        (\w+): Enforced"#).expect("the pattern is well formed");
-    let (mut place, mut enforced) = ("", BTreeSet::new());
+    let mut place = "";
+    let mut enforced = BTreeSet::new();
     for found in rule.captures_iter(tree.get(INVENTORY).expect("there is an inventory")) {
         match found.get(1) {
             Some(name) => place = name.as_str(),

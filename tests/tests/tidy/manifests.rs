@@ -125,7 +125,8 @@ fn code_of<'a>(tree: &'a Tree, folder: &'a str) -> Vec<&'a str> {
 /// Whether code has a path that begins with a library's name, or imports the library itself.
 fn uses(text: &str, library: &str) -> bool {
     text.match_indices(library).any(|(at, _)| {
-        let (before, after) = (&text[..at], &text[at + library.len()..]);
+        let before = &text[..at];
+        let after = &text[at + library.len()..];
         let is_first = !before.trim_end_matches("::").ends_with(|last: char| last.is_alphanumeric() || last == '_');
         is_first && (after.starts_with("::") || after.starts_with(" as _;"))
     })

@@ -21,7 +21,8 @@ fn store(folder: &Path) -> PathBuf {
 /// Finds the build of a crate that a library was compiled with. The types of any other one are distinct from its types.
 fn dependency(library: &Path, name: &str) -> PathBuf {
     let listing = Command::new("rustc").env("RUSTC_BOOTSTRAP", "1").arg("-Zls=root").arg(library).output().unwrap();
-    let (listing, start) = (String::from_utf8(listing.stdout).unwrap(), format!("{name}-"));
+    let listing = String::from_utf8(listing.stdout).unwrap();
+    let start = format!("{name}-");
     let build = listing.split_whitespace().find(|word| word.starts_with(&start)).unwrap();
     library.with_file_name(format!("lib{build}.rlib"))
 }
@@ -59,7 +60,8 @@ fn neither_sessions_nor_scopes_are_made_up_and_no_record_is_reached_without() {
         let text = std::fs::read_to_string(&program).unwrap();
         let errors = refused(&program);
         for (line, number) in text.lines().zip(1..) {
-            let (expected, found) = (line.split_once("//~ ").map(|(_, text)| text), errors.get(&number));
+            let expected = line.split_once("//~ ").map(|(_, text)| text);
+            let found = errors.get(&number);
             let fits = match (expected, found) {
                 (Some(expected), Some(found)) => found.contains(expected),
                 (expected, found) => expected.is_none() && found.is_none(),

@@ -14,10 +14,12 @@ fn ignored(tree: &Tree) -> Vec<String> {
     let ignores = Regex::new(r"^#\[(cfg_attr\(.*)?\bignore\b").unwrap();
     let mut found = Vec::new();
     for (path, text) in rust(tree).filter(|(path, _)| *path != HERE) {
-        let (is_slow_file, mut is_slow_block) = (path.ends_with("/slow.rs") || path.contains("/slow/"), false);
+        let is_slow_file = path.ends_with("/slow.rs") || path.contains("/slow/");
+        let mut is_slow_block = false;
         for (number, line) in (1..).zip(text.lines()) {
             is_slow_block = line == "mod slow {" || (is_slow_block && line != "}");
-            let (line, allowed) = (line.trim(), if is_slow_file || is_slow_block { SLOW } else { NEEDS_DATA });
+            let line = line.trim();
+            let allowed = if is_slow_file || is_slow_block { SLOW } else { NEEDS_DATA };
             if ignores.is_match(line) && line != allowed {
                 found.push(format!("{path}:{number}: use {SLOW} in a module `slow`, and {NEEDS_DATA} elsewhere"));
             }
@@ -52,7 +54,8 @@ fn skips(tree: &Tree) -> Vec<String> {
 #[test]
 fn only_slow_tests_and_those_on_outside_data_are_ignored() {
     clean(&ignored(&Tree::repository()));
-    let (block, after) = (format!("mod slow {{\n    {SLOW}\n}}"), format!("mod slow {{\n}}\n{SLOW}"));
+    let block = format!("mod slow {{\n    {SLOW}\n}}");
+    let after = format!("mod slow {{\n}}\n{SLOW}");
     finds(ignored, &[("a.rs", NEEDS_DATA), ("b/slow.rs", SLOW), ("c.rs", &block)], &[]);
     finds(ignored, &[("a.rs", "#[ignore]"), ("b.rs", "#[cfg_attr(unix, ignore)]")], &["a.rs:1", "b.rs:1"]);
     finds(ignored, &[("a.rs", &after), ("b/slow.rs", NEEDS_DATA)], &["a.rs:3", "slow.rs:1"]);

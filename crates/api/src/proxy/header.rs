@@ -86,7 +86,8 @@ fn forwarded_element(element: &[u8]) -> Option<Hop> {
     let mut client = None;
     for pair in split_from_right(element, b';').filter(|pair| !pair.is_empty()) {
         let equals = pair.iter().position(|byte| *byte == b'=')?;
-        let (name, value) = (&pair[..equals], unquoted(&pair[equals + 1..])?);
+        let name = &pair[..equals];
+        let value = unquoted(&pair[equals + 1..])?;
         if name.is_empty() || !name.iter().all(is_token) {
             return None;
         }
@@ -208,7 +209,8 @@ mod tests {
     proptest! {
         #[test]
         fn any_address_with_a_port_comes_back(address in any::<IpAddr>(), port in any::<u16>()) {
-            let (socket, wanted) = (SocketAddr::new(address, port), vec![hop_at(address)]);
+            let socket = SocketAddr::new(address, port);
+            let wanted = vec![hop_at(address)];
             prop_assert_eq!(hops(Header::XForwardedFor, socket.to_string().as_bytes()), wanted.clone());
             let element = format!("for=\"{socket}\"");
             prop_assert_eq!(hops(Header::Forwarded, element.as_bytes()), wanted);

@@ -152,7 +152,8 @@ fn no_peer(error: &ClientError) -> NoPeer {
 /// Reads a PROXY protocol header and no byte of the TLS handshake after it. A malformed header is `InvalidData`.
 async fn read_source(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
     // The parser accepts or refuses a header before it exceeds this buffer.
-    let (mut bytes, mut taken) = (vec![0_u8; PROXY_HEADER_BYTES_MAX], 0_usize);
+    let mut bytes = vec![0_u8; PROXY_HEADER_BYTES_MAX];
+    let mut taken = 0_usize;
     loop {
         let seen = taken + stream.peek(&mut bytes[taken..]).await?;
         if seen == taken {
@@ -262,7 +263,8 @@ mod tests {
 
     #[test]
     fn an_unlisted_proxy_is_warned_of_once() {
-        let (clients, unlisted) = (clients(), Sender::Client([10, 0, 0, 3].into()));
+        let clients = clients();
+        let unlisted = Sender::Client([10, 0, 0, 3].into());
         let request = Request::builder().header("X-Forwarded-For", "192.0.2.1").body(()).unwrap();
         assert!(!clients.warn_if_unlisted(&unlisted, &HeaderMap::new()));
         assert!(!clients.warn_if_unlisted(&Sender::Proxy(Header::XForwardedFor, clients.clone()), request.headers()));

@@ -90,7 +90,9 @@ impl Connection {
             },
         };
         let is_h2 = tls.get_ref().1.alpn_protocol() == Some(PROTOCOLS[0]);
-        let (sending, activity, close) = (Sending::default(), Activity::new(), Arc::new(Notify::new()));
+        let sending = Sending::default();
+        let activity = Activity::new();
+        let close = Arc::new(Notify::new());
         let handler = Handler {
             sender,
             clients: Arc::clone(&self.clients),
@@ -215,7 +217,8 @@ impl Activity {
 
     fn begin_request(&self) -> InFlight {
         let mut requests = self.requests();
-        (requests.running, requests.is_used) = (requests.running + 1, true);
+        requests.running = requests.running + 1;
+        requests.is_used = true;
         InFlight(self.clone())
     }
 
@@ -247,6 +250,7 @@ impl Activity {
 impl Drop for InFlight {
     fn drop(&mut self) {
         let mut requests = self.0.requests();
-        (requests.running, requests.last) = (requests.running - 1, Instant::now());
+        requests.running = requests.running - 1;
+        requests.last = Instant::now();
     }
 }

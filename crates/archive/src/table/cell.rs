@@ -171,7 +171,8 @@ fn json(array: &dyn Array, row: usize, bytes: Bytes) -> Value {
         }
         DataType::Map(..) => {
             let entries = array.as_map().value(row);
-            let (keys, values) = (entries.column(0), entries.column(1));
+            let keys = entries.column(0);
+            let values = entries.column(1);
             let entry = |row| (text(keys, row, bytes).unwrap_or_default(), json(values, row, bytes));
             (0..entries.len()).map(entry).collect::<Map<_, _>>().into()
         }

@@ -81,8 +81,10 @@ impl Table {
     /// # Errors
     /// [`ArchiveError::Broken`] if a chosen column has a type that cannot be formatted as text.
     pub fn rows(self, chosen: &[usize], is_text: impl Fn(usize) -> bool) -> Result<Rows, ArchiveError> {
-        let (schema, columns) = (self.reader.schema().clone(), self.reader.parquet_schema());
-        let (mut bytes, mut scales) = (Vec::new(), Vec::new());
+        let schema = self.reader.schema().clone();
+        let columns = self.reader.parquet_schema();
+        let mut bytes = Vec::new();
+        let mut scales = Vec::new();
         let entries = self.reader.metadata().file_metadata().key_value_metadata();
         for (index, field) in schema.fields().iter().enumerate().filter(|(index, _)| chosen.contains(index)) {
             if !cell::is_known(field.data_type()) {
@@ -110,7 +112,8 @@ impl Table {
 /// library reads nothing if that is 0.
 fn footer(file: &File, options: ArrowReaderOptions) -> Result<ArrowReaderMetadata, ParquetError> {
     let footer = ArrowReaderMetadata::load(file, options.clone())?;
-    let (about, groups) = (footer.metadata().file_metadata(), footer.metadata().row_groups());
+    let about = footer.metadata().file_metadata();
+    let groups = footer.metadata().row_groups();
     let rows = groups.iter().fold(0_i64, |rows, group| rows.saturating_add(group.num_rows()));
     if rows == about.num_rows() {
         return Ok(footer);
@@ -141,7 +144,8 @@ impl Iterator for Rows {
             }
         }
         let batch = self.batch.as_ref()?;
-        let (mut cells, mut garbled) = (Vec::new(), Vec::new());
+        let mut cells = Vec::new();
+        let mut garbled = Vec::new();
         for ((column, bytes), scales) in batch.columns().iter().zip(&self.bytes).zip(&mut self.scales) {
             garbled.extend(cell::is_garbled(column, self.index, *bytes).then_some(cells.len()));
             cells.push(scales.restore(cell::text(column, self.index, *bytes)));

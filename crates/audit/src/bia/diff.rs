@@ -51,7 +51,8 @@ pub fn diff(bia: &Bia, real: &Inventory) -> Vec<Difference> {
 
 /// A pattern with `*` may match nothing: it speaks of whichever there is.
 fn assets(bia: &Bia, subject: Subject, of: fn(&Covers) -> &Vec<Name>, real: &BTreeSet<String>) -> Vec<Difference> {
-    let (mut found, mut patterns) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut patterns = Vec::new();
     for asset in &bia.assets {
         for pattern in of(&asset.covers).iter().map(|pattern| pattern.get_ref()) {
             patterns.push((pattern, asset));

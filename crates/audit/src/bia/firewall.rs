@@ -24,7 +24,8 @@ pub fn open_ports(bia: &Bia, node: &Node) -> Vec<Port> {
 
 /// Returns the rule set of a node, for `nft -f`. Loading it again replaces it, and leaves other tables alone.
 pub fn firewall(bia: &Bia, cluster: &Cluster, node: &Node) -> String {
-    let (mut input, mut output) = (String::new(), String::new());
+    let mut input = String::new();
+    let mut output = String::new();
     let peers = || cluster.nodes().map(|(_, peer)| peer).filter(|peer| peer.id != node.id);
     for flow in bia.flows.iter().filter(|flow| flow.status == Status::Existing) {
         let port = flow.port_at(node);

@@ -112,9 +112,11 @@ pub(super) fn read(text: &str) -> (Option<Bia>, Violations) {
 
 fn classes(raw: Spanned<Vec<RawClass>>, found: &mut Violations) -> ([String; Class::COUNT], Targets) {
     let mut names: [String; Class::COUNT] = Default::default();
-    let (mut targets, mut offsets) = (Targets::new(), BTreeMap::new());
+    let mut targets = Targets::new();
+    let mut offsets = BTreeMap::new();
     for class in raw.get_ref() {
-        let (at, number) = (class.number.span().start, *class.number.get_ref());
+        let at = class.number.span().start;
+        let number = *class.number.get_ref();
         if offsets.insert(number, at).is_some() {
             found.push((at, Rule::Classes));
             continue;
@@ -141,7 +143,8 @@ fn classes(raw: Spanned<Vec<RawClass>>, found: &mut Violations) -> ([String; Cla
 }
 
 fn target(disruption: Disruption, raw: &Spanned<RawTarget>) -> Result<Target, (usize, Rule)> {
-    let (at, raw) = (raw.span().start, raw.get_ref());
+    let at = raw.span().start;
+    let raw = raw.get_ref();
     let duration = |text: &str| duration::parse(text).map_err(|error| (at, Rule::Duration(error)));
     let rpo_ms = duration(&raw.rpo)?;
     let rpo_remote_ms = raw.rpo_remote.as_deref().map_or(Ok(rpo_ms), duration)?;
@@ -152,7 +155,8 @@ fn target(disruption: Disruption, raw: &Spanned<RawTarget>) -> Result<Target, (u
 }
 
 fn assets(all: &[RawAsset], of_classes: &Targets, found: &mut Violations) -> Vec<Asset> {
-    let (mut assets, mut names) = (Vec::new(), BTreeSet::new());
+    let mut assets = Vec::new();
+    let mut names = BTreeSet::new();
     for raw in all {
         if !names.insert(raw.name.get_ref()) {
             found.push((raw.name.span().start, Rule::AssetTwice(raw.name.get_ref().as_str().into())));
@@ -162,8 +166,8 @@ fn assets(all: &[RawAsset], of_classes: &Targets, found: &mut Violations) -> Vec
     let classes: BTreeMap<&String, Class> = all.iter().map(|raw| (raw.name.get_ref(), *raw.class.get_ref())).collect();
     for raw in all {
         for needed in &raw.depends_on {
-            let (own, other): (Box<str>, Box<str>) =
-                (raw.name.get_ref().as_str().into(), needed.get_ref().as_str().into());
+            let own: Box<str> = raw.name.get_ref().as_str().into();
+            let other: Box<str> = needed.get_ref().as_str().into();
             let at = needed.span().start;
             match classes.get(needed.get_ref()) {
                 None => found.push((at, Rule::DependencyUnknown(own, other))),
@@ -176,7 +180,9 @@ fn assets(all: &[RawAsset], of_classes: &Targets, found: &mut Violations) -> Vec
 }
 
 fn asset(raw: &RawAsset, of_classes: &Targets, found: &mut Violations) -> Asset {
-    let (name, offset, class) = (raw.name.get_ref(), raw.name.span().start, *raw.class.get_ref());
+    let name = raw.name.get_ref();
+    let offset = raw.name.span().start;
+    let class = *raw.class.get_ref();
     let boxed = || Box::<str>::from(name.as_str());
     if !references::is_name(name) {
         found.push((offset, Rule::AssetName));

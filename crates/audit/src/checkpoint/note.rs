@@ -95,7 +95,8 @@ impl Note {
         }
         // The text may contain blank lines itself, so the last one separates it from the signatures.
         let end = note.rfind("\n\n").ok_or(NoteError::Malformed)?;
-        let (text, lines) = (&note[..=end], &note[end + 2..]);
+        let text = &note[..=end];
+        let lines = &note[end + 2..];
         let lines: Vec<_> = lines.strip_suffix('\n').ok_or(NoteError::Malformed)?.split('\n').collect();
         if lines.len() > SIGNATURES_MAX {
             return Err(NoteError::Malformed);

@@ -104,7 +104,9 @@ pub fn baseline(history: &[&Operation], from_us: u64, fault_us: u64) -> Baseline
 
 /// Measures the operations of a window. The history is in the order in which they began.
 pub fn recovery(history: &[&Operation], window: &Window, baseline: &Baseline) -> Recovery {
-    let (event_us, until_us, slow_us) = (window.event_us, window.asked_us.end, baseline.slow_us());
+    let event_us = window.event_us;
+    let until_us = window.asked_us.end;
+    let slow_us = baseline.slow_us();
     let asked: Vec<&Operation> =
         history.iter().copied().filter(|one| window.asked_us.contains(&one.invoked_us)).collect();
     let writes = asked.iter().filter(|one| one.is_acknowledged_write() && one.invoked_us >= event_us);
@@ -235,7 +237,8 @@ mod tests {
 
     #[test]
     fn a_loss_is_counted_in_writes_and_time() {
-        let (one, other) = (create("a", 2_000_000, Outcome::Ok), create("b", 3_000_000, Outcome::Ok));
+        let one = create("a", 2_000_000, Outcome::Ok);
+        let other = create("b", 3_000_000, Outcome::Ok);
         assert_eq!(loss(&[&one, &other], 3_500_000), Loss { writes: 2, window_ms: 1_500 });
         assert_eq!(loss(&[&one], 1_000), Loss { writes: 1, window_ms: 1 });
         assert_eq!(loss(&[], 3_500_000), Loss::default());

@@ -93,13 +93,15 @@ struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     fn new(faults: &Faults, positions: &'a BTreeMap<Hash, u64>, report: &'a mut Report) -> Self {
-        let (mismatched, is_truncated) = (faults.indices().collect(), faults.left_out > 0);
+        let mismatched = faults.indices().collect();
+        let is_truncated = faults.left_out > 0;
         Self { positions, mismatched, is_truncated, report, shift: 0, expected_empty: 0, missing: None }
     }
 
     fn end_run(&mut self) {
         self.report_missing();
-        (self.shift, self.expected_empty) = (0, 0);
+        self.shift = 0;
+        self.expected_empty = 0;
     }
 
     fn report_missing(&mut self) {

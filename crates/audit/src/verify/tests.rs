@@ -25,7 +25,8 @@ impl Source for Stored {
     type Error = Infallible;
 
     fn tile(&mut self, tile: Tile) -> Result<Option<Vec<u8>>, Infallible> {
-        let (first, width) = (tile.first() as usize, usize::from(tile.width()));
+        let first = tile.first() as usize;
+        let width = usize::from(tile.width());
         Ok(match tile.kind() {
             Kind::Entries => {
                 // The last bundle may hold more or fewer entries than the signed size says.
@@ -304,7 +305,8 @@ proptest! {
             if length == 0 {
                 break;
             }
-            let (a, b) = (a % length, b % length);
+            let a = a % length;
+            let b = b % length;
             match kind {
                 0 => stored.entries.swap(a, b),
                 1 => drop(stored.entries.remove(a)),

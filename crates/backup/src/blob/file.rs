@@ -94,7 +94,8 @@ impl Folder<'_> {
 
     fn parse(self, file: &str) -> Option<(BlobName, Tag)> {
         let (name, tag) = file.rsplit('/').next()?.strip_suffix(".age")?.split_once('.')?;
-        let (name, tag) = (BlobName::parse(name)?, Tag(u32::from_str_radix(tag, 16).ok()?));
+        let name = BlobName::parse(name)?;
+        let tag = Tag(u32::from_str_radix(tag, 16).ok()?);
         (self.file(name, tag) == file).then_some((name, tag))
     }
 
@@ -117,7 +118,8 @@ impl Folder<'_> {
         if let Some(files) = files.filter(|_| !first.has_more) {
             return Ok(Listing(files.into_iter().filter(|(name, _)| slots.contains(&name.slot())).collect()));
         }
-        let (slots, mut all) = (Vec::from_iter(slots), Listing::default());
+        let slots = Vec::from_iter(slots);
+        let mut all = Listing::default();
         for found in parallel_map(&*self.0.store, &slots, |slot| self.list_slot(*slot)) {
             all.0.extend(found?);
         }
@@ -125,7 +127,9 @@ impl Folder<'_> {
     }
 
     fn list_slot(self, slot: u8) -> io::Result<Vec<(BlobName, Tag)>> {
-        let (folder, mut after, mut found) = (format!("{}/{slot:02x}", self.path()), String::new(), Vec::new());
+        let folder = format!("{}/{slot:02x}", self.path());
+        let mut after = String::new();
+        let mut found = Vec::new();
         loop {
             let mut page = self.0.store.list(&folder, &after)?;
             found.extend(page.names.iter().filter_map(|file| self.parse(file)));
@@ -171,7 +175,8 @@ impl Folder<'_> {
             content => content?,
         };
         let mut content = content.take(sealed_size(entry.size) + 1);
-        let (mut hasher, mut frame) = (blake3::Hasher::new(), Vec::new());
+        let mut hasher = blake3::Hasher::new();
+        let mut frame = Vec::new();
         while content.by_ref().take(FRAME_BYTES as u64).read_to_end(&mut frame)? > 0 {
             hasher.update(&frame);
             take(&frame)?;

@@ -55,7 +55,8 @@ pub fn walk(
     is_increments_only: bool,
     mut each: impl FnMut(Entry),
 ) -> Result<Walk, ManifestError> {
-    let (mut walk, mut lists) = (Walk::default(), Vec::new());
+    let mut walk = Walk::default();
+    let mut lists = Vec::new();
     for (_, manifest) in catalog.manifests(numbers) {
         match manifest {
             Ok(manifest) => {
@@ -91,7 +92,8 @@ pub fn absent(
     slots: RangeInclusive<u8>,
     tag: Option<Tag>,
 ) -> Result<(BTreeMap<BlobName, Entry>, Walk), ManifestError> {
-    let (stored, mut absent) = (Folder(catalog).list(slots.clone())?, BTreeMap::new());
+    let stored = Folder(catalog).list(slots.clone())?;
+    let mut absent = BTreeMap::new();
     let walk = walk(catalog, numbers, false, |entry| {
         let fits = |found: Tag| tag.is_none_or(|tag| tag == found);
         if slots.contains(&entry.name.slot()) && !stored.tags(entry.name).any(fits) {
@@ -110,7 +112,8 @@ pub fn absent_events(
     tag: Tag,
 ) -> Result<Vec<Entry>, ManifestError> {
     let lists = Vec::from_iter(full.parts.values().filter_map(|part| part.blobs.full_state.clone()));
-    let (mut walk, mut named) = (Walk::default(), Vec::new());
+    let mut walk = Walk::default();
+    let mut named = Vec::new();
     let is_wanted = |name: BlobName| name.is_archive() && slots.contains(&name.slot());
     walk.read(catalog, &lists, &mut |entry| named.extend(is_wanted(entry.name).then_some(entry)))?;
     walk.damage.map_or(Ok(()), Err)?;
@@ -138,7 +141,8 @@ pub fn count_absent(catalog: &Catalog, numbers: RangeInclusive<u64>) -> Result<u
 pub fn remove_unneeded(catalog: &Catalog, first: u64, own: Tag) -> Result<usize, ManifestError> {
     let folder = Folder(catalog);
     let Some(numbers) = catalog.numbers(first)? else { return Ok(0) };
-    let (full, mut count) = (catalog.manifest(catalog.manifest(*numbers.end())?.full)?, 0);
+    let full = catalog.manifest(catalog.manifest(*numbers.end())?.full)?;
+    let mut count = 0;
     // Files of the archive are written before their manifest. The next one names none that is older than the last full
     // backup, and is not in that.
     let may_be_named = |name: &BlobName| name.is_archive() && Label(name.id).written_ms() + HOUR_MS > full.moment_ms;

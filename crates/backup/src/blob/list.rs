@@ -48,7 +48,8 @@ impl<'a> ListWriter<'a> {
         if self.out.is_none() {
             self.out = Some(SegmentWriter::create(self.store, (self.name)(), &Plain)?);
         }
-        let (key, value) = (entry.name.to_string(), encode(&(entry.size, entry.hash)));
+        let key = entry.name.to_string();
+        let value = encode(&(entry.size, entry.hash));
         self.out.as_mut().expect("it was begun").push((keys::DATA, key.as_bytes(), Update::Put(&value)))
     }
 

@@ -67,7 +67,8 @@ fn a_manifest_without_blobs_has_no_new_member() {
 #[test]
 fn only_the_whole_blob_is_stored_and_a_second_node_may_store_it_too() {
     let folder = tempfile::tempdir().unwrap();
-    let (catalog, (entry, bytes)) = (written(folder.path(), 0, &[]), blob(1));
+    let catalog = written(folder.path(), 0, &[]);
+    let (entry, bytes) = blob(1);
     back_up(&catalog, 1, &[1], tag(1));
     assert!(copy(&catalog, (entry, bytes.slice(1..)), tag(1)).is_err());
     assert!(copy(&catalog, (entry, blob(2).1), tag(1)).is_err());
@@ -81,7 +82,9 @@ fn only_the_whole_blob_is_stored_and_a_second_node_may_store_it_too() {
 #[test]
 fn a_file_goes_with_its_last_backup_and_none_goes_while_a_list_is_damaged() {
     let folder = tempfile::tempdir().unwrap();
-    let (catalog, old, new) = (written(folder.path(), 0, &[]), tag(1), tag(2));
+    let catalog = written(folder.path(), 0, &[]);
+    let old = tag(1);
+    let new = tag(2);
     back_up(&catalog, 1, &[1, 2, 3], old);
     back_up(&catalog, 2, &[2, 3], new);
     for (number, tag) in [(1, old), (2, old), (3, old), (2, new)] {
@@ -110,7 +113,8 @@ fn passes_cover_each_slot_once() {
 #[test]
 fn an_increment_names_the_blobs_that_its_changes_write_also_in_a_bucket_that_is_not_known_yet() {
     let folder = tempfile::tempdir().unwrap();
-    let (catalog, entry) = (written(folder.path(), 0, &[]), blob(1).0);
+    let catalog = written(folder.path(), 0, &[]);
+    let entry = blob(1).0;
     let BlobName { id, tenant, bucket } = entry.name;
     let described = row::Blob { size: entry.size, hash: entry.hash, tenant_key: id, wrapped_key: vec![9; 48] };
     let part =
@@ -120,13 +124,16 @@ fn an_increment_names_the_blobs_that_its_changes_write_also_in_a_bucket_that_is_
         Row::Discarded(Id([2; 16])).write(bucket, None),
         Op::delete(bucket, Id([3; 16]).to_string()),
     ];
-    let (origin, partition, deps) = (Origin::new(RegionId::new(1), 1), PartitionId::new(0), VersionVector::new());
+    let origin = Origin::new(RegionId::new(1), 1);
+    let partition = PartitionId::new(0);
+    let deps = VersionVector::new();
     let header = Header { origin, sequence: 1, hlc: Hlc::ZERO, deps, tenant, partition, schema_version: 1 };
     let change = Change::new(header, Body { request_id: None, trace: None, ops }, Digest::ZERO).encode();
     let name = || "c/eu/news.list".to_owned();
     let mut list = ListWriter::new(&*catalog.store, &name);
     list.push_row(&Control::default(), (keys::CHANGE, b"", Update::Put(&change))).unwrap();
-    let (list, mut found) = (list.finish().unwrap().unwrap(), Vec::new());
+    let list = list.finish().unwrap().unwrap();
+    let mut found = Vec::new();
     super::list::read(catalog.store.open(&list.file, None).unwrap(), &list, &mut |one| found.push(one)).unwrap();
     assert_eq!(found, [entry]);
 }

@@ -86,7 +86,8 @@ impl Access {
 
 /// Parses the keys of one profile from a text in the format of `~/.aws/credentials`.
 fn keys<'a>(text: &'a str, profile: Option<&str>) -> Result<Vec<(AmazonS3ConfigKey, &'a str)>, String> {
-    let (mut section, mut lines) = ("default", Vec::new());
+    let mut section = "default";
+    let mut lines = Vec::new();
     for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
         match line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             Some((name, _)) => section = name.trim_start_matches("profile ").trim(),

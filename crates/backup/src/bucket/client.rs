@@ -63,7 +63,8 @@ impl Shared {
     pub(super) fn convert_error(&self, name: &str, error: &object_store::Error) -> io::Error {
         use object_store::Error::{AlreadyExists, NotFound, Precondition};
         let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
-        let (message, cause) = (error.to_string(), causes.last().map(ToString::to_string).unwrap_or_default());
+        let message = error.to_string();
+        let cause = causes.last().map(ToString::to_string).unwrap_or_default();
         match error {
             NotFound { .. } if !message.contains("NoSuchBucket") => {
                 self.error(name, ErrorKind::NotFound, "there is no such file")

@@ -68,7 +68,8 @@ impl Shared {
     /// Returns the earlier versions of a file, the oldest first.
     pub(super) fn versions(&self, name: &str) -> io::Result<Vec<String>> {
         let key = format!("{}{name}", self.prefix);
-        let (mut earlier, mut from) = (Vec::new(), String::new());
+        let mut earlier = Vec::new();
+        let mut from = String::new();
         while let Some(page) = self.document::<Versions>(&format!("{from}prefix={}&versions=", encoded(&key)))? {
             let next = page.next();
             let own = page.versions.into_iter().filter(|version| version.key == key && !version.is_latest);
@@ -149,7 +150,8 @@ impl Shared {
     /// Requests an XML document about the bucket. Returns `None` if there is no such document.
     fn document<T: serde::de::DeserializeOwned>(&self, query: &str) -> io::Result<Option<T>> {
         let response = self.send("", (Method::GET, &format!("?{query}")), "")?;
-        let (status, text) = (response.status(), String::from_utf8_lossy(response.body()));
+        let status = response.status();
+        let text = String::from_utf8_lossy(response.body());
         match status.as_u16() {
             200 => quick_xml::de::from_str(&text).map(Some).map_err(|error| self.error("", ErrorKind::Other, error)),
             404 | 501 if !text.contains("NoSuchBucket") => Ok(None),

@@ -51,7 +51,8 @@ impl BucketDownload {
     fn resume(&mut self) -> io::Result<()> {
         let rest = GetOptions { range: Some(GetRange::Offset(self.received_bytes)), ..self.resume_options.clone() };
         let file = self.shared.run(&self.name, self.shared.s3.get_opts(&self.shared.path(&self.name)?, rest))?;
-        (self.chunks, self.has_advanced) = (file.into_stream(), false);
+        self.chunks = file.into_stream();
+        self.has_advanced = false;
         Ok(())
     }
 }

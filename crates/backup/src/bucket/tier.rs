@@ -81,7 +81,8 @@ impl TierConfig {
 
     /// Returns the storage of a region. It reads the credentials at its first request.
     pub fn storage(&self, cluster: &str, region: &str, is_read_only: bool) -> ObjectStorage {
-        let (location, bucket) = (self.location(cluster, region), self.bucket.clone());
+        let location = self.location(cluster, region);
+        let bucket = self.bucket.clone();
         let tier = BucketTier { location, bucket, clients: Mutex::default() };
         ObjectStorage::new(Arc::new(tier), Policy { is_read_only, ..self.policy() })
     }
@@ -114,7 +115,9 @@ impl BucketTier {
 
     /// Reads the credentials again, so that they can be replaced.
     async fn refresh(&self) -> io::Result<Arc<Clients>> {
-        let (location, bucket, known) = (self.location.clone(), self.bucket.clone(), self.clients.lock().clone());
+        let location = self.location.clone();
+        let bucket = self.bucket.clone();
+        let known = self.clients.lock().clone();
         let open = move || -> io::Result<Arc<Clients>> {
             let access = bucket.access()?;
             if let Some(known) = known.filter(|known| known.access == access) {
@@ -135,7 +138,8 @@ impl Tier for BucketTier {
         let shared = Arc::clone(&self.clients().await?.uploads.0);
         let (sender, mut receiver) = tokio::sync::mpsc::channel::<io::Result<bytes::Bytes>>(FRAMES_AHEAD);
         let upload = spawn_blocking(move || {
-            let (mut upload, mut written) = (Box::new(BucketUpload::new(shared, &name.to_string())?.replacing()), 0);
+            let mut upload = Box::new(BucketUpload::new(shared, &name.to_string())?.replacing());
+            let mut written = 0;
             while let Some(frame) = receiver.blocking_recv().transpose()? {
                 upload.write_all(&frame)?;
                 written += frame.len() as u64;
@@ -153,7 +157,8 @@ impl Tier for BucketTier {
     }
 
     async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<Object>> {
-        let (shared, name) = (Arc::clone(&self.clients().await?.others.0), name.to_string());
+        let shared = Arc::clone(&self.clients().await?.others.0);
+        let name = name.to_string();
         let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
         let found = match shared.s3.get_opts(&shared.path(&name)?, options).await {
             Ok(found) => found,

@@ -106,7 +106,8 @@ impl<'a> Buckets<'a> {
         let space = engine.space(CONTROL, &KEYSPACES)?;
         let described = space.get(keys::META, keys::META_DESCRIPTION)?.context("the control plane is not restored")?;
         let cluster = Cluster::parse(&String::from_utf8(described)?)?;
-        let (control, mut all) = (Control::load(&*space, &cluster)?, Vec::new());
+        let control = Control::load(&*space, &cluster)?;
+        let mut all = Vec::new();
         for (&(tenant, table), _) in control.table_details.iter().filter(|(_, details)| details.bucket.is_some()) {
             let group = chain.group_of(cluster.partition(tenant), cluster.groups);
             let has_keys = !control.is_deleted(tenant) && !control.topology.residences.contains_key(&tenant);
@@ -132,9 +133,11 @@ impl<'a> Buckets<'a> {
     /// Writes the verified blobs into `files`, except those that an interrupted attempt has written. Without `files`,
     /// verifies them, and decrypts the first chunk of each with the restored keys.
     pub fn restore(&self, files: Option<&dyn Files>, progress: Progress<'_>) -> anyhow::Result<BlobCounts> {
-        let (catalog, mut counts) = (&self.source.catalog, BlobCounts::default());
+        let catalog = &self.source.catalog;
+        let mut counts = BlobCounts::default();
         for slots in inventory::passes(&catalog.manifest(self.chain.last.full)?) {
-            let (stored, last) = (Folder(catalog).list(slots.clone())?, self.chain.last.recipients.map(Tag::from));
+            let stored = Folder(catalog).list(slots.clone())?;
+            let last = self.chain.last.recipients.map(Tag::from);
             let reader = Reader { source: self.source, stored, last, files };
             for bucket in &self.all {
                 bucket.pages(&self.control, &slots, |page| {
@@ -191,9 +194,11 @@ impl Bucket {
             }
         }
         let key = |text: String| keys::record(self.tenant, self.table, &text);
-        let (mut after, end) = (key(format!("{:02x}", slots.start())), key(format!("{:02x}~", slots.end())));
+        let mut after = key(format!("{:02x}", slots.start()));
+        let end = key(format!("{:02x}~", slots.end()));
         loop {
-            let (from, to) = (Bound::Excluded(&after[..]), Bound::Excluded(&end[..]));
+            let from = Bound::Excluded(&after[..]);
+            let to = Bound::Excluded(&end[..]);
             let mut rows = self.space.scan_within(keys::DATA, from, to, false, PAGE_ROWS, PAGE_BYTES)?;
             let page = rows.iter().filter_map(|(_, value)| self.needed(value).transpose());
             each(&page.collect::<io::Result<Vec<Needed>>>()?)?;
@@ -258,7 +263,9 @@ impl Reader<'_> {
         secret: &keyring::Secret,
         out: &mut Vec<u8>,
     ) -> io::Result<()> {
-        let (folder, key, start) = (Folder(&source.catalog), ChunkKey::new(secret), out.len());
+        let folder = Folder(&source.catalog);
+        let key = ChunkKey::new(secret);
+        let start = out.len();
         let read = |from: (&str, Option<&str>)| {
             out.truncate(start);
             folder.read(&Entry::new(needed.name, &needed.blob), from, &*source.cipher, |frame| {
@@ -279,7 +286,8 @@ impl Reader<'_> {
         mut read: impl FnMut((&str, Option<&str>)) -> io::Result<()>,
     ) -> io::Result<()> {
         // Only a change of recipients makes the listing worth its time.
-        let (reader, slot) = (|stored| Reader { source, stored, last, files: None }, name.slot());
+        let reader = |stored| Reader { source, stored, last, files: None };
+        let slot = name.slot();
         let first = reader(Listing::default()).try_each(name, &mut read);
         first.or_else(|_| reader(Folder(&source.catalog).list(slot..=slot)?).try_each(name, &mut read))
     }
@@ -296,7 +304,8 @@ impl Reader<'_> {
 
     /// Tries each file of a blob, and its earlier versions. The error has the kind `NotFound` if there is none.
     fn try_each(&self, name: BlobName, mut read: impl FnMut((&str, Option<&str>)) -> io::Result<()>) -> io::Result<()> {
-        let (catalog, mut fault) = (&self.source.catalog, io::Error::from(ErrorKind::NotFound));
+        let catalog = &self.source.catalog;
+        let mut fault = io::Error::from(ErrorKind::NotFound);
         for tag in self.last.into_iter().chain(self.stored.tags(name).filter(|tag| Some(*tag) != self.last)) {
             let file = Folder(catalog).file(name, tag);
             let earlier = std::iter::once_with(|| catalog.store.versions(&file)).flatten().map(Some);
@@ -312,7 +321,8 @@ impl Reader<'_> {
     }
 
     fn read(&self, bucket: &Bucket, needed: &Needed, from: (&str, Option<&str>)) -> io::Result<()> {
-        let (folder, cipher) = (Folder(&self.source.catalog), &*self.source.cipher);
+        let folder = Folder(&self.source.catalog);
+        let cipher = &*self.source.cipher;
         let entry = Entry::new(needed.name, &needed.blob);
         let Some(files) = self.files else {
             let mut first = None;
@@ -368,18 +378,22 @@ mod tests {
 
     #[test]
     fn only_verified_blobs_are_written_from_whichever_file_is_intact_and_none_is_read_twice() {
-        let (folder, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (catalog, disk) = (written(folder.path(), 0, &[]), Disk::open(data.path(), Some(0)).unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let data = tempfile::tempdir().unwrap();
+        let catalog = written(folder.path(), 0, &[]);
+        let disk = Disk::open(data.path(), Some(0)).unwrap();
         for (number, tag) in [(1, tag(1)), (2, tag(1)), (2, tag(2)), (3, tag(1))] {
             copy(&catalog, blob(number), tag).unwrap();
         }
         let path = |number| folder.path().join(Folder(&catalog).file(blob(number).0.name, tag(1)));
         [2, 3].into_iter().for_each(|number| _ = std::fs::copy(path(1), path(number)).unwrap());
-        let (cipher, defect) = (Arc::new(Identities::parse(IDENTITY).unwrap()), model::Planted::NONE);
+        let cipher = Arc::new(Identities::parse(IDENTITY).unwrap());
+        let defect = model::Planted::NONE;
         let source = Source { catalog: catalog.clone(), cipher, at_ms: None, defect };
         let stored = Folder(&catalog).list(0..=u8::MAX).unwrap();
         let reader = Reader { source: &source, stored, last: Some(tag(1)), files: Some(&disk) };
-        let (space, name) = (MemoryEngine::new().space("data", &KEYSPACES).unwrap(), blob(1).0.name);
+        let space = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
+        let name = blob(1).0.name;
         let bucket = Bucket { space, tenant: name.tenant, table: name.bucket, has_keys: true };
         let restore = |reader: &Reader<'_>, number| {
             let Entry { name, size, hash } = blob(number).0;

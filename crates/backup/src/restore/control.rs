@@ -73,10 +73,13 @@ impl Source {
         space: &Arc<dyn StateStore>,
         progress: Progress<'_>,
     ) -> anyhow::Result<Plane> {
-        let (mut rows, mut histories) = (Rows::new(Arc::clone(space), None)?, Histories::default());
-        let (last, cut_ms) = (chain.links.len() - 1, self.cut_ms(chain));
+        let mut rows = Rows::new(Arc::clone(space), None)?;
+        let mut histories = Histories::default();
+        let last = chain.links.len() - 1;
+        let cut_ms = self.cut_ms(chain);
         // For backups without an undo log: the last link's first audit log entry, and the objects before that link.
-        let (mut first_entry, mut before) = (u64::MAX, Vec::new());
+        let mut first_entry = u64::MAX;
+        let mut before = Vec::new();
         self.steps(chain, (CONTROL, 0), |index, step, file| {
             if index == last && cut_ms.is_some() {
                 rows.settle(None)?;
@@ -97,7 +100,8 @@ impl Source {
             if step.has_objects && index < last { histories.observe(index, &**space) } else { Ok(()) }
         })?;
         let earlier_entries = self.earlier_entries(chain)?;
-        let (at_end, mut stopped_at) = (Control::load(&**space, &description(&**space)?)?, None);
+        let at_end = Control::load(&**space, &description(&**space)?)?;
+        let mut stopped_at = None;
         match cut_ms {
             Some(at_ms) if chain.last.keep_days > 0 => {
                 stopped_at = self.advance(&chain.last, at_ms, space, &mut rows)?
@@ -181,7 +185,8 @@ impl Source {
                 break;
             }
             // Read whole before any row is stored, so that damage leaves the state of the backup before.
-            let (part, mut increment) = (&next.parts[CONTROL], Batch::default());
+            let part = &next.parts[CONTROL];
+            let mut increment = Batch::default();
             let read = part
                 .increment
                 .iter()

@@ -157,7 +157,8 @@ impl Source {
         self.last_rows(chain, is_needed, |[before, link], row| {
             let Some(change) = change_in(row)? else { return Ok(()) };
             let header = &change.header;
-            let (stamp_ms, is_covered) = (header.hlc.wall_ms(), link.moment_ms <= at_ms);
+            let stamp_ms = header.hlc.wall_ms();
+            let is_covered = link.moment_ms <= at_ms;
             // Changes of other regions may arrive late.
             let is_behind = !is_covered && header.origin == here && stamp_ms + SLACK_MS < before.moment_ms;
             let times = Times { stamp_ms, is_wrong: is_behind || stamp_ms > link.latest_ms(), is_covered };
@@ -203,7 +204,8 @@ impl Source {
         mut each: impl FnMut([&Link; 2], Write<'_>) -> io::Result<()>,
     ) -> Result<(), Broken> {
         for pair in chain.links[chain.links.len().saturating_sub(3)..].windows(2) {
-            let (before, link) = (&pair[0], &pair[1]);
+            let before = &pair[0];
+            let link = &pair[1];
             for segment in link.steps.iter().filter(|(name, _)| is_needed(name)).flat_map(|(_, step)| &step.segment) {
                 self.rows(segment, |row| each([before, link], row))
                     .map_err(|error| self.catalog.broken(link.number, error.into()))?;
@@ -220,7 +222,8 @@ impl Source {
     /// corrected, earlier releases gave each backup the future time of the one before, so only those are opened.
     fn is_overtaken(&self, last: &Manifest) -> Result<bool, ManifestError> {
         let Some(numbers) = self.catalog.numbers(last.number + 1)? else { return Ok(false) };
-        let (mut before_ms, mut is_overtaken) = (last.moment_ms, false);
+        let mut before_ms = last.moment_ms;
+        let mut is_overtaken = false;
         let later = self.catalog.manifests(last.number + 1..=(last.number + LOOK_AHEAD).min(*numbers.end()));
         let repeated = later.filter_map(|(_, next)| next.ok());
         let repeated = repeated.filter(|next| std::mem::replace(&mut before_ms, next.moment_ms) == next.moment_ms);

@@ -57,7 +57,8 @@ impl<'a> Loader<'a> {
     }
 
     fn apply_chunk(&mut self) -> io::Result<()> {
-        let (chunk, pieces) = (std::mem::take(&mut self.chunk), self.count);
+        let chunk = std::mem::take(&mut self.chunk);
+        let pieces = self.count;
         let hash = Some(self.hasher.update(chunk.as_bytes()).finalize().into());
         self.count += 1;
         // Applied by an earlier attempt, so only hashed. The first chunk after those must match that attempt's hash.
@@ -94,7 +95,8 @@ impl Source {
         space: Arc<dyn StateStore>,
         progress: Progress<'_>,
     ) -> anyhow::Result<Rebuild> {
-        let (cluster, name) = (&plane.cluster, part_name(group));
+        let cluster = &plane.cluster;
+        let name = part_name(group);
         let region = cluster.regions.iter().find(|region| region.name == self.catalog.region);
         let here = Origin::new(region.context("the backup describes another cluster")?.id, chain.last.incarnation);
         let cut = self.cut(chain, &name, here, only)?;
@@ -186,7 +188,8 @@ mod tests {
 
     /// Takes a segment with a row for each key, to its end or not, from the last mark on.
     fn attempt(space: &Arc<dyn StateStore>, keys: &[u8], ends: bool) -> io::Result<()> {
-        let (group, origin) = (GroupId::new(0), Origin::new(RegionId::new(1), 1));
+        let group = GroupId::new(0);
+        let origin = Origin::new(RegionId::new(1), 1);
         let log_writer = AuditLogWriter::new(Arc::new(Cluster::parse(CLUSTER).unwrap()), "eu", group);
         let mut rebuild = Rebuild::new(group, origin, 4, Arc::clone(space), log_writer)?;
         let mark = rebuild.marked()?.map(|mark| decode(&mark).unwrap()).unwrap_or_default();

@@ -96,7 +96,8 @@ impl Source {
 
     /// Loads the control plane from a segment. Returns `None` if its digest is not the one in the manifest.
     fn objects_in(&self, segment: &Segment, manifest: &Manifest, cluster: &Cluster) -> io::Result<Option<Control>> {
-        let (space, mut rows) = (MemoryEngine::new().space(CONTROL, &KEYSPACES)?, Batch::default());
+        let space = MemoryEngine::new().space(CONTROL, &KEYSPACES)?;
+        let mut rows = Batch::default();
         self.read(self.open(segment), &|_| {}, |batch| {
             batch.writes().filter(|(keyspace, ..)| *keyspace == keys::DATA).for_each(|row| rows.push(row));
             Ok(())

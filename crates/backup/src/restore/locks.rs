@@ -111,7 +111,8 @@ impl Source {
         engine: &dyn Engine,
         locks: &mut BTreeMap<BlobName, Lock>,
     ) -> anyhow::Result<()> {
-        let (last, cluster) = (self.catalog.chain_to(last, u64::MAX)?, &plane.cluster);
+        let last = self.catalog.chain_to(last, u64::MAX)?;
+        let cluster = &plane.cluster;
         let part = |of: &Chain, tenant| part_name(of.group_of(cluster.partition(tenant), cluster.groups));
         let mut note = |name: BlobName, row: Option<Row>| -> io::Result<()> {
             locks.remove(&name);

@@ -92,7 +92,8 @@ impl Source {
         progress: Progress<'_>,
         mut take: impl FnMut(&Batch) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (mut reader, mut reported_bytes) = (SegmentReader::open(file?, segment, &*self.cipher)?, 0);
+        let mut reader = SegmentReader::open(file?, segment, &*self.cipher)?;
+        let mut reported_bytes = 0;
         while let Some(batch) = reader.next_batch()? {
             take(&batch).map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", segment.file)))?;
             let before = std::mem::replace(&mut reported_bytes, reader.read_bytes());

@@ -47,7 +47,8 @@ impl<'a> Offload<'a> {
         needed: &Needed,
         write: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
-        let (name, size) = (needed.name, sealed_size(needed.blob.size));
+        let name = needed.name;
+        let size = sealed_size(needed.blob.size);
         let age_ms = self.policy.age_ms(control, name.tenant, name.bucket);
         let is_due = age_ms.is_some_and(|age_ms| needed.created_ms + age_ms <= self.now_ms);
         if !is_due || files.open(name)?.is_some_and(|file| file.is_stub()) {

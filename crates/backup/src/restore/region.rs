@@ -115,8 +115,9 @@ pub fn rebuild(
     let later = latest.control.incarnations.values().copied().chain([latest.manifest.incarnation]);
     let incarnation = vectors.map(|(_, number, _)| *number).chain(known).chain(later).max().unwrap_or(0);
     ensure!(incarnation < u16::MAX - 1, "the regions have used up their incarnation numbers");
-    let (key, now_ms, full_ms) =
-        (SessionKey::generate(KeyId::FIRST, target.entropy), target.now_ms, chain.links[0].moment_ms);
+    let key = SessionKey::generate(KeyId::FIRST, target.entropy);
+    let now_ms = target.now_ms;
+    let full_ms = chain.links[0].moment_ms;
     let backups = (region, full_ms);
     let beginning = Beginning {
         restore,
@@ -146,9 +147,11 @@ pub fn rebuild(
     let locks = source.later_locks(chain, &plane, plane.tables.clone(), target.engine)?;
     locks.store(&*home)?;
     notes.extend(locks.note());
-    let (number, moment_ms) = (chain.last.number, source.at_ms.unwrap_or(u64::MAX).min(chain.last.moment_ms));
+    let number = chain.last.number;
+    let moment_ms = source.at_ms.unwrap_or(u64::MAX).min(chain.last.moment_ms);
     if let Some(at_ms) = source.at_ms.filter(|at_ms| *at_ms > moment_ms) {
-        let (end, at) = (time(moment_ms), time(at_ms));
+        let end = time(moment_ms);
+        let at = time(at_ms);
         notes.push(format!(
             "The backups end at {end}, or have a gap there: the changes up to {at} are lost, unless their tenant was in \
              another region too."
@@ -189,7 +192,8 @@ fn fill_archive(
     progress: Progress<'_>,
 ) -> anyhow::Result<()> {
     let Some(segment) = &chain.archive else { return Ok(()) };
-    let (mut import, mut last) = (Import::new(Arc::clone(archive)), None::<Vec<u8>>);
+    let mut import = Import::new(Arc::clone(archive));
+    let mut last = None::<Vec<u8>>;
     // The last chunk commits the import, so it is held back until the segment has proved to be the signed one.
     let read = source.read(source.open(segment), progress, |batch| {
         let mut chunks = batch.writes().filter_map(|(.., chunk)| chunk.value());
@@ -204,7 +208,8 @@ fn fill_archive(
 }
 
 fn notes((plane, begun): (&Plane, &Control), latest: &Latest, cluster: &Cluster, here: RegionId) -> Vec<String> {
-    let (control, mut notes) = (&plane.control, Vec::new());
+    let control = &plane.control;
+    let mut notes = Vec::new();
     let name = |region: &RegionId| {
         cluster.region(*region).map_or_else(|| control.topology.region_name(*region), |region| region.name.clone())
     };
@@ -283,7 +288,8 @@ fn topology_notes(before: &Topology, cluster: &Cluster) -> Vec<String> {
 pub fn lead(engine: &dyn Engine, groups: u16, node: NodeId, starts: bool) -> io::Result<()> {
     let data = (0..groups).map(GroupId::new).map(|group| (group, part_name(group)));
     for (group, name) in data.chain(starts.then(|| (GroupId::CONTROL, CONTROL.to_owned()))) {
-        let (space, mut batch) = (engine.space(&name, &KEYSPACES)?, Batch::default());
+        let space = engine.space(&name, &KEYSPACES)?;
+        let mut batch = Batch::default();
         rebuild::finish(&*space)?;
         batch.put(keys::META, keys::META_POSITION, consensus::begin_restored(group, node, &*engine.log())?);
         space.write(batch)?;

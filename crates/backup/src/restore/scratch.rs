@@ -89,7 +89,8 @@ pub fn rehearse(
 
 /// Returns the description of the cluster at the point in time. The control plane is restored below a folder for that.
 pub fn description(source: &Source, below: &Path) -> anyhow::Result<Cluster> {
-    let (chain, temporary) = (source.region_chain()?, Temporary::new(below)?);
+    let chain = source.region_chain()?;
+    let temporary = Temporary::new(below)?;
     let plane = source.control(&chain, &temporary.engine.space(CONTROL, &KEYSPACES)?, &|_| {})?;
     Ok(Cluster::clone(&plane.cluster))
 }
@@ -101,7 +102,8 @@ fn find(source: &Source, plane: &Plane, name: &str) -> anyhow::Result<Arc<Tenant
         return Ok(Arc::clone(tenant));
     };
     let regions = plane.cluster.regions.iter().filter(|region| tenant.allows(region.id));
-    let (region, regions) = (&source.catalog.region, regions.map(|one| one.name.clone()).collect::<Vec<_>>());
+    let region = &source.catalog.region;
+    let regions = regions.map(|one| one.name.clone()).collect::<Vec<_>>();
     if regions.contains(region) {
         bail!(
             "the backups of region {region} lack {name}/{} at that moment: give an earlier --at, to a handover too",
@@ -129,7 +131,8 @@ impl Scratch {
     /// Restores a tenant below a folder, which needs room for the data of all tenants in the same group. Without a
     /// point in time, it is as in the last backup that has it.
     pub fn restore(source: &Source, tenant: &str, below: &Path, progress: Progress<'_>) -> anyhow::Result<Self> {
-        let (mut chain, temporary) = (source.region_chain()?, Temporary::new(below)?);
+        let mut chain = source.region_chain()?;
+        let temporary = Temporary::new(below)?;
         if source.catalog.numbers(chain.last.number + 1)?.is_none() {
             // The next backup of a running region will have a later point in time, so the last one is no stand-in.
             chain = source.chain()?;

@@ -27,7 +27,8 @@ pub fn rehearse(
     clock: &dyn Clock,
 ) -> anyhow::Result<Rehearsal> {
     let outcome = restore(source, below, key, clock).unwrap_or_else(|error| Outcome::Failed(format!("{error:#}")));
-    let (cluster, region) = (source.catalog.cluster.clone(), source.catalog.region.clone());
+    let cluster = source.catalog.cluster.clone();
+    let region = source.catalog.region.clone();
     let report = Rehearsal { cluster, region, at_ms: clock.wall_ms(), outcome, zone };
     report.store(&*source.catalog.store, key).context("the report for the region cannot be stored")?;
     Ok(report)
@@ -41,7 +42,8 @@ fn restore(source: &Source, below: &Path, key: &SigningKey, clock: &dyn Clock) -
         damage.retain(|one| !reported.contains(one));
     }
     ensure!(damage.is_empty(), damage.join("; "));
-    let (began, chain) = (clock.monotonic(), source.chain()?);
+    let began = clock.monotonic();
+    let chain = source.chain()?;
     let began_ms = clock.wall_ms();
     let blobs = scratch::rehearse(source, &chain, None, below, &|_| {})?.blobs;
     let is_overdue = blobs.missing_since_ms.is_some_and(|since_ms| since_ms + COPY_MS_MAX < began_ms);
@@ -78,7 +80,8 @@ struct Scrub {
 
 impl Scrub {
     fn all(catalog: &Catalog, now_ms: u64) -> Result<Self, ManifestError> {
-        let (mut scrub, mut previous) = (Self::default(), None);
+        let mut scrub = Self::default();
+        let mut previous = None;
         let Some(numbers) = catalog.numbers(0)? else { return Ok(scrub) };
         // Skip expired backups, which may be being removed. Older feature versions state no `keep_days`: check all.
         let last = catalog.last_readable(numbers.clone())?.filter(|last| last.keep_days > 0);

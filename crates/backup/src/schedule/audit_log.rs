@@ -11,7 +11,8 @@ pub(super) const RECORD_ATTEMPTS: u32 = 4;
 /// Returns the draft of an audit log entry about the region's backups.
 pub(super) fn draft(node: &Node, action: audit::Action, new: Option<String>) -> AuditDraft {
     let values = new.map(|new| (None, Some(new)));
-    let (tenant, resource) = (Some("platform".to_owned()), Some(format!("backups/{}", node.region.name)));
+    let tenant = Some("platform".to_owned());
+    let resource = Some(format!("backups/{}", node.region.name));
     AuditDraft { tenant, resource, values, node: node.local.id, ..AuditDraft::new(action) }
 }
 

@@ -9,8 +9,10 @@ const CHAINS_MAX: usize = 100;
 /// Returns the chains, newest first.
 pub(super) fn list(all: &Catalog) -> Result<Vec<BackupChain>, ManifestError> {
     let Some(numbers) = all.numbers(0)? else { return Ok(Vec::new()) };
-    let (mut chains, mut end) = (Vec::<BackupChain>::new(), *numbers.end());
-    let (mut is_reported, mut leads_across) = (false, false);
+    let mut chains = Vec::<BackupChain>::new();
+    let mut end = *numbers.end();
+    let mut is_reported = false;
+    let mut leads_across = false;
     while chains.len() < CHAINS_MAX
         && let Some(last) = all.last_readable(*numbers.start()..=end)?
     {
@@ -55,7 +57,8 @@ mod tests {
         let restorable = || list(&all).unwrap().iter().map(|one| one.restorable_ms).collect::<Vec<_>>();
         assert_eq!(restorable(), [40, 20]);
         for (number, continues) in [(5, false), (6, true)] {
-            let (last, moment_ms) = (all.manifest(number - 1).unwrap(), number * 10);
+            let last = all.manifest(number - 1).unwrap();
+            let moment_ms = number * 10;
             let full = Manifest { number, full: number, moment_ms, full_ms: moment_ms, continues, ..last };
             Manifest { taken_ms: moment_ms + 7, ..full }.store(&*all.store, &key(1)).unwrap();
         }

@@ -93,7 +93,8 @@ pub(super) struct Copier<'a> {
 impl<'a> Copier<'a> {
     pub(super) fn new(node: &'a Node, to: &'a Arc<Destination>, copies: &'a Arc<Copies>) -> Self {
         let state = State { through: BlobStatus::of(node).map_or(0, |stored| stored.through), ..State::default() };
-        let (tag, state) = (Tag::of(&to.config.recipients), Mutex::new(state));
+        let tag = Tag::of(&to.config.recipients);
+        let state = Mutex::new(state);
         Self {
             node,
             to,
@@ -108,7 +109,8 @@ impl<'a> Copier<'a> {
 
     /// Takes note of the last stored backup. Nothing wakes up in a region that never had recordings.
     pub(super) fn observe(&self, last: &Manifest) {
-        let (mut state, chain) = (self.state.lock(), Span::up_to(last));
+        let mut state = self.state.lock();
+        let chain = Span::up_to(last);
         let is_first = state.chain.last == 0;
         if state.chain == chain || is_first && state.through == 0 && last.recipients.is_none() {
             return;
@@ -134,7 +136,9 @@ impl<'a> Copier<'a> {
         if state.is_settled() && state.through >= state.chain.last {
             state.failure = None;
         }
-        let (through, missing, purged) = (state.through, state.missing.len() as u64, state.purged.len() as u64);
+        let through = state.through;
+        let missing = state.missing.len() as u64;
+        let purged = state.purged.len() as u64;
         let behind = state.chain.last.saturating_sub(through);
         for (what, count) in [("missing", missing), ("purged", purged), ("backups_behind", behind)] {
             self.node.metrics.backup_recordings.with_label_values(&[what]).set(count as f64);
@@ -200,7 +204,8 @@ impl<'a> Copier<'a> {
     }
 
     async fn settle(&self) -> Infallible {
-        let (mut pause, mut due) = (PAUSE_MIN, Instant::now() + *COMPARE_INTERVAL.start());
+        let mut pause = PAUSE_MIN;
+        let mut due = Instant::now() + *COMPARE_INTERVAL.start();
         loop {
             while self.state.lock().is_settled() {
                 pause = PAUSE_MIN;
@@ -235,7 +240,8 @@ impl<'a> Copier<'a> {
     /// Copies the blobs of a chain that the store lacks. Gives up the `missing` ones of earlier chains.
     async fn compare(&self, chain: Span, missing: BTreeMap<BlobName, Entry>) -> io::Result<()> {
         let read = move |all: Catalog| all.manifest(chain.full).map_err(io::Error::other);
-        let (passes, tag) = (inventory::passes(&self.to.with(self.node, read).await?), Some(self.tag));
+        let passes = inventory::passes(&self.to.with(self.node, read).await?);
+        let tag = Some(self.tag);
         // The backups up to `copied` had all their files, but for the `known` ones.
         let (copied, known, mut lost) = {
             let mut state = self.state.lock();
@@ -243,13 +249,15 @@ impl<'a> Copier<'a> {
             if state.has_forgotten {
                 state.compared = Span::default();
             }
-            (state.has_forgotten, state.damage) = (false, None);
+            state.has_forgotten = false;
+            state.damage = None;
             let mut known = std::mem::take(&mut state.purged);
             known.extend(state.missing.keys());
             (copied, known, 0)
         };
         for slots in passes {
-            let (numbers, asked) = (chain.full..=chain.last, slots.clone());
+            let numbers = chain.full..=chain.last;
+            let asked = slots.clone();
             let find = move |all: Catalog| inventory::absent(&all, numbers, asked, tag).map_err(io::Error::other);
             let (absent, walk) = self.to.with(self.node, find).await?;
             self.note_damage(walk.damage);
@@ -264,7 +272,8 @@ impl<'a> Copier<'a> {
             super::audit_log::record(self.node, audit::Action::BackupOverdue, None, Some(reason)).await?;
         }
         let mut state = self.state.lock();
-        (state.compared, state.whole) = (chain, chain.full);
+        state.compared = chain;
+        state.whole = chain.full;
         Ok(())
     }
 
@@ -287,7 +296,8 @@ impl<'a> Copier<'a> {
     /// increment names their successors. Those of which no copy can be read are left to the comparison.
     pub(super) async fn copy_events(&self, full: &Manifest) -> io::Result<()> {
         for slots in inventory::passes(full) {
-            let (full, tag) = (full.clone(), self.tag);
+            let full = full.clone();
+            let tag = self.tag;
             let find = move |all: Catalog| inventory::absent_events(&all, &full, slots, tag).map_err(io::Error::other);
             let copy = async |entry: Entry| match self.copy(entry).await {
                 Err(_) if self.is_replaced(entry.name) => Err(delayed("files of the archive were merged meanwhile")),
@@ -337,7 +347,8 @@ impl<'a> Copier<'a> {
     }
 
     async fn copy(&self, entry: Entry) -> io::Result<()> {
-        let (tag, cipher) = (self.tag, Arc::clone(&self.to.cipher));
+        let tag = self.tag;
+        let cipher = Arc::clone(&self.to.cipher);
         // A row is written again when its lock changes.
         if self.to.with(self.node, move |all| Folder(&all).has(entry.name, tag)).await? {
             return Ok(());

@@ -41,7 +41,8 @@ pub(super) struct Demand {
 
 /// Returns the state of a demand, and wakes the `task` for a new one.
 pub(super) fn answer(slot: &Slot, task: &Notify, BackUp { epoch, tenant }: BackUp) -> Option<BackupState> {
-    let (mut slot, asked) = (slot.lock(), Instant::now());
+    let mut slot = slot.lock();
+    let asked = Instant::now();
     let demands = slot.as_mut()?;
     if demands.get(&tenant).is_none_or(|demand| demand.epoch < epoch) {
         demands.insert(tenant, Demand { epoch, asked, backup: None, state: BackupState::Running });
@@ -104,7 +105,8 @@ mod tests {
 
     #[test]
     fn each_tenant_waits_for_a_backup_that_began_after_its_own_demand() {
-        let (slot, task) = (Slot::default(), Notify::new());
+        let slot = Slot::default();
+        let task = Notify::new();
         let demands = Demands::accept(&slot);
         let is_done = |tenant, epoch| {
             demands.update(None, |_, _| BackupState::Done { missing_files: 0 });

@@ -281,7 +281,8 @@ impl Destination {
         };
         let zone = config.zone.as_deref().map(VerifyingKey::from_base64).transpose();
         let zone = zone.context("backup.zone: the key that `holdfast backups test` prints")?;
-        let (bia, concerns) = (Bia::parse(&text).context("backup.continuity")?, config.concerns(region, data));
+        let bia = Bia::parse(&text).context("backup.continuity")?;
+        let concerns = config.concerns(region, data);
         Ok(Self {
             revision: 0,
             config: config.clone(),
@@ -338,8 +339,10 @@ impl Destination {
         if self.config.is_exposed() && node.control().is_strict(TenantId::PLATFORM) {
             return Err(io::Error::other("strict mode refuses backup.bucket.endpoint without TLS: write https://…"));
         }
-        let (cluster, region) = (node.cluster().name.clone(), node.region.name.clone());
-        let (to, signer) = (Arc::clone(self), self.signing_key(node).verifying_key());
+        let cluster = node.cluster().name.clone();
+        let region = node.region.name.clone();
+        let to = Arc::clone(self);
+        let signer = self.signing_key(node).verifying_key();
         let work = move || work(Catalog { store: to.store()?, cluster, region, signer });
         match self.simulated {
             Some(_) => work(),

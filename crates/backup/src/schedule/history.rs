@@ -48,7 +48,8 @@ pub(super) fn can_continue(node: &Node, last: &Manifest) -> bool {
 pub(super) async fn has_made(node: &Node, backup: &Manifest) -> io::Result<bool> {
     let first = backup.parts.get(&part_name(node.home_id())).map_or(0, |part| part.state.audit_size);
     let search = async || {
-        let (space, digest) = (node.home().machine.read_space(), backup.digest());
+        let space = node.home().machine.read_space();
+        let digest = backup.digest();
         aside(move || has_value(&*space, first, digest.as_bytes())).await.map_err(io::Error::other)?
     };
     if search().await? {
@@ -64,7 +65,8 @@ impl Scheduler {
     /// Returns the number of the last backup if it has a past that the region lacks. Waits for a quorum where this node
     /// may only lag. A destination that does not respond in time tells nothing.
     pub async fn foreign_backup(&self) -> Option<u64> {
-        let (node, to) = (&*self.node, self.holder.to.lock().clone()?);
+        let node = &*self.node;
+        let to = self.holder.to.lock().clone()?;
         // A leader of the previous release does not tell whether this node only lags.
         (node.control().edition >= since::COMPARED_HISTORIES).then_some(())?;
         let known = Status::of(node).map_or(0, |status| status.number);

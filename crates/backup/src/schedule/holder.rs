@@ -196,7 +196,8 @@ impl Holder {
 
     async fn begin(&self, sender: NodeId, request: Take) -> io::Result<(String, BTreeSet<PartitionId>)> {
         let missing = || io::Error::other("its settings have no section [backup]");
-        let (to, node) = (self.to.lock().clone().ok_or_else(missing)?, Arc::clone(&self.node));
+        let to = self.to.lock().clone().ok_or_else(missing)?;
+        let node = Arc::clone(&self.node);
         let Take { group, ticket, before, is_full } = request;
         let take = move |_| Source::of_group(&node, group, serde_json::from_str(&before)?, is_full);
         let source = to.with(&self.node, take).await?;
@@ -205,7 +206,8 @@ impl Holder {
             state[FORKED] = true.into();
         }
         let taken = (state.to_string(), source.owned.clone());
-        let ((options, sent_options), (done, written)) = (oneshot::channel(), watch::channel(None));
+        let (options, sent_options) = oneshot::channel();
+        let (done, written) = watch::channel(None);
         let mut task = JoinSet::new();
         task.spawn_on(
             write_on_order(Arc::clone(&self.node), to, source, sent_options, done),
@@ -241,7 +243,8 @@ async fn write_on_order(
     done: watch::Sender<Option<Written>>,
 ) {
     let Ok(Ok(options)) = timeout(ORDER_WAIT, sent_options).await else { return };
-    let (own, destination) = (Arc::clone(&node), Arc::clone(&to));
+    let own = Arc::clone(&node);
+    let destination = Arc::clone(&to);
     let write = move |all: crate::Catalog| {
         PartWriter { node: &own, to: &destination, store: &*all.store, options: &options }.write(&source)
     };

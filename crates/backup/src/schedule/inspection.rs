@@ -87,7 +87,8 @@ impl<'a> Inspector<'a> {
             } else {
                 failures = 0;
                 // A new chain follows within seconds, but brings no lost restore point back.
-                let (node, region) = (self.node, &self.node.region.name);
+                let node = self.node;
+                let region = &self.node.region.name;
                 if node
                     .observation(OBSERVATION, region)
                     .is_none_or(|one| one.is_passed || one.at_ms + REFRESH_MS < node.now_ms())
@@ -107,7 +108,8 @@ impl<'a> Inspector<'a> {
         if self.is_broken(last) || !super::history::can_continue(self.node, last) {
             return Ok(());
         }
-        let (mut expected, manifest) = (std::mem::take(&mut *self.expected.lock()), last.clone());
+        let mut expected = std::mem::take(&mut *self.expected.lock());
+        let manifest = last.clone();
         let is_observed = self.node.is_observed();
         expected.logs = history::logs(self.node);
         let compare = move |all: Catalog| {
@@ -183,7 +185,8 @@ fn earlier_damage(all: &Catalog, since_ms: u64, scrubs: bool) -> Result<Option<(
 impl Expected {
     fn compare(&mut self, all: &Catalog, last: &Manifest) -> Result<(), ManifestError> {
         self.read_up_to(all, last)?;
-        let (mut missing, mut after) = (self.files.clone(), all.prefix(last.full));
+        let mut missing = self.files.clone();
+        let mut after = all.prefix(last.full);
         loop {
             let mut page = all.store.list(&all.folder(), &after)?;
             page.names.iter().for_each(|name| _ = missing.remove(&hash(name)));
@@ -225,7 +228,8 @@ impl Expected {
         }
         let next = self.read.as_ref().map_or(last.full, |(number, _)| number + 1);
         for (number, manifest) in all.manifests(next..=last.number) {
-            let (manifest, name) = (manifest?, all.name(number));
+            let manifest = manifest?;
+            let name = all.name(number);
             if self.read.as_ref().is_some_and(|(_, digest)| manifest.previous.as_ref() != Some(digest)) {
                 return Err(ManifestError::Gap(name));
             }

@@ -45,7 +45,8 @@ impl Extended {
         is_held: impl Fn(&Manifest) -> bool,
         now_ms: u64,
     ) -> Result<Self, ManifestError> {
-        let (ends, keep_days) = (all.chain_ends()?, config.keep_days);
+        let ends = all.chain_ends()?;
+        let keep_days = config.keep_days;
         let Some(newest) = ends.first() else { return Ok(self.clone()) };
         // A lock cannot be shortened, so a backup that is dated in the future must not lengthen it.
         let until = |end_ms: u64| end_ms + u64::from(keep_days) * DAY_MS - TOLERANCE_MS;
@@ -74,7 +75,8 @@ fn lock_chain(
         let mut done = files.chunks(AT_ONCE).flat_map(|files| parallel_map(&*all.store, files, |file| retain(file)));
         done.try_for_each(|done| done)
     };
-    let (mut files, mut passes) = (Vec::new(), vec![0..=u8::MAX]);
+    let mut files = Vec::new();
+    let mut passes = vec![0..=u8::MAX];
     for (number, manifest) in all.manifests(last.full..=last.number) {
         let manifest = match manifest {
             Err(error) if error.is_damage() => continue,
@@ -91,7 +93,8 @@ fn lock_chain(
     retain_all(&files)?;
     for slots in passes {
         // A file that is copied after this listing gets the default lock, which is long enough.
-        let (stored, mut named) = (Folder(all).list(slots)?, BTreeSet::new());
+        let stored = Folder(all).list(slots)?;
+        let mut named = BTreeSet::new();
         inventory::walk(all, last.full..=last.number, false, |entry| {
             named.extend(stored.tags(entry.name).map(|tag| Folder(all).file(entry.name, tag)));
         })?;

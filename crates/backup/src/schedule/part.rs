@@ -60,7 +60,8 @@ pub(super) struct Source {
 impl Source {
     pub(super) fn of_group(node: &Node, group: GroupId, mut before: State, is_full: bool) -> io::Result<Self> {
         let data = node.data.get(&group).ok_or_else(|| io::Error::other("there is no such group"))?;
-        let (deletions, mut space) = (data.group.deletions(), data.machine.read_space());
+        let deletions = data.group.deletions();
+        let mut space = data.machine.read_space();
         check_held(node, group, deletions)?;
         // A full backup scans rows that change, so it needs a frozen state. An increment reads numbered rows up to its
         // summary, which later entries leave alone; if they are purged meanwhile, it fails.
@@ -74,7 +75,8 @@ impl Source {
             true => partitions::owned_in(&*space, group, node.shape.partitions, node.shape.groups)?,
             false => BTreeSet::new(),
         };
-        let (mut now, control) = (state_of(&now), node.control());
+        let mut now = state_of(&now);
+        let control = node.control();
         for (tenant, residence) in &control.topology.residences {
             if owned.contains(&node.partition_of(*tenant))
                 && let Some(owner) = control.tenants.get(tenant)
@@ -153,7 +155,9 @@ impl PartWriter<'_> {
     /// # Errors
     /// Has the kind `NotFound` if rows since the last backup are not kept any more: then only a full one is possible.
     pub(super) fn write(&self, source: &Source) -> io::Result<Segments> {
-        let (mut increment, mut is_gapless, mut blobs) = (None, true, Lists::default());
+        let mut increment = None;
+        let mut is_gapless = true;
+        let mut blobs = Lists::default();
         // A group in which nothing has happened needs no segment.
         if self.options.wants_increment && summary_of(&source.before) != summary_of(&source.now) {
             match self.write_increment(source) {
@@ -201,7 +205,8 @@ impl PartWriter<'_> {
         out: &mut SegmentWriter,
         read: impl FnOnce(&mut dyn FnMut(Write<'_>) -> io::Result<()>) -> io::Result<()>,
     ) -> io::Result<Option<Segment>> {
-        let (control, file) = (self.node.control(), || self.file(name, "list"));
+        let control = self.node.control();
+        let file = || self.file(name, "list");
         let mut list = ListWriter::new(self.store, &file);
         read(&mut |row| {
             if listed.contains(&row.0) && !source.is_control() {
@@ -223,7 +228,8 @@ impl PartWriter<'_> {
     /// Writes the changes since the last backup. If an object of the control plane has changed, all are written.
     /// Also returns the list of their blobs.
     fn write_increment(&self, source: &Source) -> io::Result<(Segment, Option<Segment>)> {
-        let (mut before, now) = (summary_of(&source.before), summary_of(&source.now));
+        let mut before = summary_of(&source.before);
+        let now = summary_of(&source.now);
         let mut out = self.create_segment(&part_name(source.group))?;
         // An increment is wanted across a move only for a bridge.
         if before.joins != now.joins && self.options.is_full && self.node.is_adopted() {
@@ -251,13 +257,15 @@ impl PartWriter<'_> {
     /// A fence is this region's version vector at the erasure. A restored region that repeats the erasure needs it to
     /// tell erased records from new ones with the same keys. It is no change, so the increment would lack it otherwise.
     fn write_fences(&self, source: &Source, out: &mut SegmentWriter) -> io::Result<()> {
-        let (control, here) = (self.node.control(), self.node.region.id);
+        let control = self.node.control();
+        let here = self.node.region.id;
         let mut open =
             control.erasures.iter().filter(|(_, one)| one.ended_ms.is_none() && one.subject != Subject::Tenant);
         // Start at the first open erasure of records that lacks this region's report, or else after all known ones.
         let unknown = control.erasures.last_key_value().map_or(0, |(id, _)| id + 1);
         let first = open.find(|(id, _)| !control.is_fenced(**id, here)).map_or(unknown, |(id, _)| *id);
-        let (from, to) = (keys::erasure(first), keys::erasure(u64::MAX));
+        let from = keys::erasure(first);
+        let to = keys::erasure(u64::MAX);
         let rows = source.space.scan(keys::DUTY, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
         rows.iter().try_for_each(|(key, value)| out.push((keys::DUTY, key, Update::Put(value))))
     }

@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn a_clock_that_jumps_ahead_and_back_neither_removes_nor_stops_backups() {
-        let (today, wrong) = (100 * DAY_MS, 900 * DAY_MS);
+        let today = 100 * DAY_MS;
+        let wrong = 900 * DAY_MS;
         assert_eq!([today, wrong].map(|now_ms| keep_ms(today - 5, now_ms, 35_u8)), [65 * DAY_MS, 66 * DAY_MS - 5]);
         assert_eq!(interval_start_ms(today - 5, 0, today), today - 5);
         assert_eq!(interval_start_ms(wrong, wrong, today), 0, "one is due at once");
@@ -101,7 +102,8 @@ mod tests {
         assert_eq!(every(&Objectives::new(applied("90 min", true), None), &[3]), 2_700);
         assert_eq!(every(&Objectives::new(applied("90 min", false), None), &[3]), 1_800, "from before the upgrade");
 
-        let (file, key) = ("../../cluster/bia.toml", Identities::generate().1);
+        let file = "../../cluster/bia.toml";
+        let key = Identities::generate().1;
         let config = toml::from_str(&format!("to = 'none'\nrecipients = ['{key}']\ncontinuity = '{file}'")).unwrap();
         let to = Arc::new(Destination::new(&config, "eu", Environment::Development, "data".as_ref()).unwrap());
         assert_eq!(every(&Objectives::new(applied("10 min", true), Some(Arc::clone(&to))), &[3]), 300);

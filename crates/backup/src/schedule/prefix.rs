@@ -33,7 +33,8 @@ mod tests {
     /// Returns a log whose entries differ from the index `fork` on, and its state.
     fn log(size: u64, fork: u64) -> (Arc<dyn StateStore>, State) {
         let space = MemoryEngine::new().space("data", &keys::KEYSPACES).unwrap();
-        let (mut tree, mut batch) = (Frontier::new(), Batch::default());
+        let mut tree = Frontier::new();
+        let mut batch = Batch::default();
         for index in 0..size {
             let leaf = leaf_hash(&[u8::from(index >= fork)]);
             tree.append(leaf, |node, hash| batch.put(keys::AUDIT_NODE, node.to_key(), hash.as_bytes()));

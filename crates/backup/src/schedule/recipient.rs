@@ -27,7 +27,8 @@ pub(super) fn require(node: &Node, config: &BackupConfig) -> io::Result<()> {
 
 /// Logs a backup as a delivery.
 pub(super) fn count(node: &Node, config: &BackupConfig, bytes: u64) {
-    let (way, amount) = (format!("{BACKUP}{}", node.region.name), Amount { records: 1, bytes, ..Amount::default() });
+    let way = format!("{BACKUP}{}", node.region.name);
+    let amount = Amount { records: 1, bytes, ..Amount::default() };
     node.count_delivery(TenantId::PLATFORM, &way, config.recipient.as_deref(), amount);
 }
 

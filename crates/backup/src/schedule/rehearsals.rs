@@ -90,7 +90,8 @@ impl Rehearsals {
         let names: BTreeSet<String> = names.into_iter().rev().take(REPORTS_MAX).collect();
         seen.names.retain(|name| names.contains(name));
         for name in &names - &seen.names {
-            let (zone, file) = (self.zone, name.clone());
+            let zone = self.zone;
+            let file = name.clone();
             let report = self.to.with(node, move |all| Rehearsal::read(&*all.store, &file, &zone)).await?;
             let failure = match report.as_ref().map(|report| &report.outcome) {
                 Some(Outcome::Restored { .. }) => None,
@@ -103,7 +104,8 @@ impl Rehearsals {
             record(node, Action::BackupRestore, report.as_ref().map(serde_json::to_string).transpose()?, failure)
                 .await?;
             if let Some(Rehearsal { at_ms, outcome: Outcome::Restored { restore_ms, .. }, .. }) = report {
-                (seen.proven_ms, seen.restore_ms) = (seen.proven_ms.max(at_ms.min(now_ms)), restore_ms);
+                seen.proven_ms = seen.proven_ms.max(at_ms.min(now_ms));
+                seen.restore_ms = restore_ms;
                 seen.due_ms = seen.proven_ms + OVERDUE_MS;
             }
             seen.names.insert(name);

@@ -59,7 +59,8 @@ impl Remote {
             let voters = node.topology().voters(node.region.id, self.group).to_vec();
             for voter in voters {
                 if let Ok(is_current) = node.call(voter, &request).await {
-                    (self.holder, response) = (voter, Ok(is_current));
+                    self.holder = voter;
+                    response = Ok(is_current);
                     break;
                 }
             }
@@ -91,7 +92,8 @@ impl Remote {
 
     /// Has the holder write the state that it has taken. Waits for as long as it responds.
     pub(super) async fn write(self, node: &Node, options: PartOptions) -> io::Result<Segments> {
-        let (request, mut misses) = (Write { group: self.group, ticket: self.ticket, options }, 0);
+        let request = Write { group: self.group, ticket: self.ticket, options };
+        let mut misses = 0;
         loop {
             match node.call(self.holder, &request).await {
                 Ok(Some(written)) => return written.into_result(),

@@ -26,7 +26,8 @@ impl Scheduler {
             ));
         };
         let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::ConfigUpdate) };
-        let (at_ms, before) = (self.node.now_ms(), Requested::of(&self.node));
+        let at_ms = self.node.now_ms();
+        let before = Requested::of(&self.node);
         Requested { at_ms, full_ms: if is_full { at_ms } else { before.full_ms }, ..before }
             .store(&self.node, draft)
             .await?;
@@ -35,10 +36,13 @@ impl Scheduler {
     }
 
     pub fn backups_view(&self) -> ApiResult<Backups> {
-        let (region, signer) = (self.node.region.name.clone(), self.node.audit_key.verifying_key().to_base64());
+        let region = self.node.region.name.clone();
+        let signer = self.node.audit_key.verifying_key().to_base64();
         let Some(to) = self.destination() else { return Ok(Backups { region, signer, ..Backups::default() }) };
         let objectives = self.objectives();
-        let (plan, config, lock) = (Plan::of(&self.node, &objectives), &to.config, upkeep::lock(&self.node));
+        let plan = Plan::of(&self.node, &objectives);
+        let config = &to.config;
+        let lock = upkeep::lock(&self.node);
         let class = |(class, point, tenants): &(audit::bia::Class, Duration, usize)| BackupClass {
             class: class.number(),
             name: objectives.class_name(*class).to_owned(),
@@ -85,7 +89,8 @@ impl Scheduler {
     /// Returns the schedule of the region's backups, and the last one; on request also those of the other regions.
     pub async fn backups(&self, who: &Who, with_others: bool) -> ApiResult<Backups> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "backups").await?;
-        let (cluster, mut asked) = (self.node.cluster(), Vec::new());
+        let cluster = self.node.cluster();
+        let mut asked = Vec::new();
         for region in &cluster.regions {
             if with_others && region.id != self.node.region.id {
                 asked.push(self.ask_region(region));

@@ -133,14 +133,17 @@ impl BackupTask {
     async fn run(&self, mut lease: LeaseHandle, beside: &Companions<'_>) -> LeaseLost {
         let Companions { copier, inspector, demands } = beside;
         let node = Arc::clone(&lease.node);
-        let (status, mut blobs) = (Status::of(&node).unwrap_or_default(), BlobStatus::of(&node));
+        let status = Status::of(&node).unwrap_or_default();
+        let mut blobs = BlobStatus::of(&node);
         // A restart covers nothing. Only a region that has never tried gets time for its first backup.
-        let (now_ms, is_new) = (node.world.clock.wall_ms(), status == Status::default());
+        let now_ms = node.world.clock.wall_ms();
+        let is_new = status == Status::default();
         let covered_ms = if is_new { now_ms } else { status.moment_ms.min(now_ms) };
         let mut progress =
             Progress { covered_ms, status, succession: status::succession(&node), ..Progress::default() };
         loop {
-            let (before, mut rows) = (progress.status.clone(), Vec::new());
+            let before = progress.status.clone();
+            let mut rows = Vec::new();
             let succession = progress.succession;
             if self.topic.events.get().is_some() {
                 self.tick(&node, &mut progress, beside).await;
@@ -173,7 +176,8 @@ impl BackupTask {
 
     /// Makes a backup if one is due, and records its outcome.
     async fn tick(&self, node: &Arc<Node>, progress: &mut Progress, beside: &Companions<'_>) {
-        let (plan, now_ms) = (Plan::of(node, &self.topic.objectives()), node.world.clock.wall_ms());
+        let plan = Plan::of(node, &self.topic.objectives());
+        let now_ms = node.world.clock.wall_ms();
         let every_ms = plan.every.as_millis() as u64;
         node.metrics.backup_seconds.with_label_values(&["interval"]).set(plan.every.as_secs_f64());
         if now_ms.abs_diff(progress.recipient_checked_ms) >= RECIPIENT_EVERY_MS {
@@ -194,8 +198,10 @@ impl BackupTask {
                     progress.last = None;
                 }
                 Ok(()) => {
-                    (progress.failed_ms, progress.overdue_recorded_ms) = (0, 0);
-                    (progress.waiting_ms, progress.status.failed) = (None, None);
+                    progress.failed_ms = 0;
+                    progress.overdue_recorded_ms = 0;
+                    progress.waiting_ms = None;
+                    progress.status.failed = None;
                 }
                 Err(error) => {
                     tracing::error!(%error, "the region was not backed up");
@@ -205,7 +211,8 @@ impl BackupTask {
                     if progress.failed_ms == 0 {
                         let _ = record(node, audit::Action::BackupCreate, None, Some(error.to_string())).await;
                     }
-                    (progress.failed_ms, progress.status.failed) = (now_ms, Some((now_ms, error.to_string())));
+                    progress.failed_ms = now_ms;
+                    progress.status.failed = Some((now_ms, error.to_string()));
                 }
             }
         }
@@ -233,7 +240,8 @@ impl BackupTask {
         every_ms: u64,
         now_ms: u64,
     ) -> io::Result<()> {
-        let (requested, open) = (Requested::of(node), demands.open());
+        let requested = Requested::of(node);
+        let open = demands.open();
         let made_ms = plan::interval_start_ms(progress.status.moment_ms, progress.made_ms, now_ms);
         let is_requested = (made_ms + 1..=now_ms).contains(&requested.at_ms);
         // A move's last increment holds up writes, and follows a backup that was inspected.
@@ -287,7 +295,8 @@ impl BackupTask {
         if let Some((last, damage)) = last.as_ref().zip(damage.as_ref()) {
             inspector.report(last.full, damage).await?;
         }
-        let (last, is_full) = (last.filter(|_| damage.is_none()), is_full || damage.is_some());
+        let last = last.filter(|_| damage.is_none());
+        let is_full = is_full || damage.is_some();
         if last.is_none() {
             copier.compare_again();
         }
@@ -315,7 +324,9 @@ impl BackupTask {
             }
             written => written?,
         };
-        (progress.covered_ms, progress.made_ms, progress.status) = (now_ms, now_ms, Status::after(&manifest));
+        progress.covered_ms = now_ms;
+        progress.made_ms = now_ms;
+        progress.status = Status::after(&manifest);
         observe(node, &manifest, last_ms);
         demands.note_backup(&open, Span::up_to(&manifest));
         progress.last = Some((manifest.number, Some(manifest)));
@@ -331,7 +342,8 @@ impl BackupTask {
     ) -> io::Result<()> {
         let known = progress.status.number;
         if let Some(key) = self.to.own_key.clone() {
-            let (noted, first) = (progress.succession, node.audit_key.verifying_key());
+            let noted = progress.succession;
+            let first = node.audit_key.verifying_key();
             progress.succession =
                 Some(self.to.with(node, move |all| succeed(&all, &key, noted, (first, known))).await?);
         }
@@ -377,7 +389,9 @@ impl BackupTask {
         if manifest.is_full() && node.control().has_shared_archive {
             copier.copy_events(&manifest).await?;
         }
-        let (number, full, bytes) = (manifest.number, manifest.is_full(), manifest.size_bytes());
+        let number = manifest.number;
+        let full = manifest.is_full();
+        let bytes = manifest.size_bytes();
         recipient::count(node, &self.to.config, bytes);
         // The digest is in the audit log before the backup can be used, so that none exists unrecorded.
         let new =

@@ -74,11 +74,16 @@ impl LeasedTask for Upkeep {
     }
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
-        let (node, mut last_round, mut cleared) = (Arc::clone(&lease.node), (0, 0), 0);
-        let (mut inspected, mut reported, mut checked_ms) = ((0, 0), 0, 0);
+        let node = Arc::clone(&lease.node);
+        let mut last_round = (0, 0);
+        let mut cleared = 0;
+        let mut inspected = (0, 0);
+        let mut reported = 0;
+        let mut checked_ms = 0;
         loop {
             tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
-            let (status, now_ms) = (Status::of(&node).unwrap_or_default(), node.world.clock.wall_ms());
+            let status = Status::of(&node).unwrap_or_default();
+            let now_ms = node.world.clock.wall_ms();
             // A round runs after each new full backup, and otherwise once in each interval.
             let round = (status.full_ms, now_ms / ROUND_EVERY_MS);
             if status.number == 0 || status.failed.is_some() {
@@ -105,7 +110,8 @@ impl LeasedTask for Upkeep {
                 let since_ms = if day == inspected.0 { full_ms.max(keep_ms) } else { keep_ms };
                 inspect_earlier(&node, &self.0, since_ms, &mut reported).await;
             }
-            let (past, released) = (Past::of(&node), self.0.config.release_through);
+            let past = Past::of(&node);
+            let released = self.0.config.release_through;
             let lost = match self.0.with(&node, move |all| past.lost(&all, released).map_err(io::Error::other)).await {
                 Ok(lost) => lost,
                 Err(error) => {
@@ -135,7 +141,8 @@ impl Upkeep {
     async fn extend(&self, node: &Node, lost: Vec<Manifest>, now_ms: u64) -> Option<Extended> {
         let config = self.0.config.clone();
         let lock = lock(node)?.ok()?.filter(|lock| lock.days >= config.needed_days())?;
-        let (mut known, is_last_copy) = (stored::<Extended>(node, EXTENDED_ROW), has_last_copy(node));
+        let mut known = stored::<Extended>(node, EXTENDED_ROW);
+        let is_last_copy = has_last_copy(node);
         let is_held = move |last: &Manifest| is_last_copy || lost.contains(last);
         let before = known.clone();
         let extend =
@@ -154,7 +161,8 @@ impl Upkeep {
         let end = held.map_or(first, |held| held.full.min(first));
         let removed = self.0.with(node, move |all| all.expire(end).map_err(io::Error::other)).await;
         // Also if they were not: the credentials may permit the removal of recordings alone.
-        let (tag, before) = (Tag::of(&self.0.config.recipients), *cleared);
+        let tag = Tag::of(&self.0.config.recipients);
+        let before = *cleared;
         match self.0.with(node, move |all| remove_blobs(&all, first, before, tag).map_err(io::Error::other)).await {
             Ok(first) => *cleared = first,
             Err(error) => tracing::warn!(%error, "the recordings of expired backups were not removed"),
@@ -184,8 +192,10 @@ where
 
 /// Names all lost chains, of which the newest is the first, and the time that brings back the most.
 fn describe_lost(ends: &[Manifest]) -> Option<String> {
-    let (newest, full) = (ends.first()?, ends.last()?.full);
-    let (number, at) = (newest.number, time(newest.moment_ms));
+    let newest = ends.first()?;
+    let full = ends.last()?.full;
+    let number = newest.number;
+    let at = time(newest.moment_ms);
     Some(format!(
         "backups {full} to {number} have an audit log and events that the region has lost, so they and later ones do \
          not expire: `holdfast restore region --at {at}` goes back to them, unless they were made after a rollback; or \

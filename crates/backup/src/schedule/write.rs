@@ -122,14 +122,17 @@ impl BackupWriter {
 
     async fn attempt(self: Arc<Self>) -> io::Result<Manifest> {
         // Two rounds: all nodes take their states, and write only after `check` has found that these fit together.
-        let (mut manifest, mut states, mut taking) = (self.manifest(), States::new(), Vec::new());
+        let mut manifest = self.manifest();
+        let mut states = States::new();
+        let mut taking = Vec::new();
         for remote in &self.remote {
             taking.push(remote.take(&self.node, self.before(remote.group), self.is_full));
         }
         let taken = try_join_all(taking).await?;
         let is_forked = taken.iter().any(|(.., is_forked)| *is_forked);
         states.extend(self.remote.iter().zip(taken).map(|(remote, (state, owned, _))| (remote.group, (state, owned))));
-        let (writer, has_archive) = (Arc::clone(&self), self.is_full);
+        let writer = Arc::clone(&self);
+        let has_archive = self.is_full;
         let local = self.to.with(&self.node, move |_| writer.take(has_archive)).await?;
         states.extend(local.sources.iter().map(|one| (one.group, (one.now.clone(), one.owned.clone()))));
         if manifest.continues && (is_forked || local.sources.iter().any(|one| one.is_forked)) {
@@ -180,8 +183,11 @@ impl BackupWriter {
 
     /// Returns the manifest without its parts.
     fn manifest(&self) -> Manifest {
-        let (node, last) = (&self.node, self.last.as_ref());
-        let (number, moment_ms, control) = (self.number + 1, self.moment_ms, node.control());
+        let node = &self.node;
+        let last = self.last.as_ref();
+        let number = self.number + 1;
+        let moment_ms = self.moment_ms;
+        let control = node.control();
         // The previous release refuses a manifest with this member.
         let is_unconfirmed = node.past.is_unconfirmed() && control.edition >= since::COMPARED_HISTORIES;
         let earlier =
@@ -212,10 +218,12 @@ impl BackupWriter {
 
     /// Takes the states that this node holds, after the other nodes have taken theirs.
     fn take(&self, has_archive: bool) -> io::Result<Local> {
-        let (node, last) = (&*self.node, self.last.as_ref());
+        let node = &*self.node;
+        let last = self.last.as_ref();
         // The archive comes first, and then the group with its rows: the logs then have every event that those lack.
         let archive = self.events.as_ref().filter(|_| has_archive).map_or(Ok(None), |export| export())?;
-        let (mut groups, mut sources) = (Vec::from_iter(node.data.keys()), Vec::new());
+        let mut groups = Vec::from_iter(node.data.keys());
+        let mut sources = Vec::new();
         groups.sort_by_key(|group| **group != node.home_id() && node.control().has_shared_archive);
         for group in groups.into_iter().filter(|group| self.remote.iter().all(|remote| remote.group != **group)) {
             sources.push(Source::of_group(node, *group, self.before(*group), self.is_full)?);
@@ -233,7 +241,8 @@ impl BackupWriter {
     fn check(&self, manifest: &mut Manifest, states: &States) -> io::Result<()> {
         let last = self.last.as_ref();
         if self.node.is_adopted() {
-            let (control, groups) = (self.node.control(), states.keys().filter(|id| **id != GroupId::CONTROL).count());
+            let control = self.node.control();
+            let groups = states.keys().filter(|id| **id != GroupId::CONTROL).count();
             if groups != usize::from(control.topology.groups())
                 || manifest.continues && self.last_states().count() > groups + 1
             {
@@ -252,7 +261,8 @@ impl BackupWriter {
         }
         // Another replica may have been further when it was backed up.
         let has_all = |(group, (now, _)): (&GroupId, &(State, BTreeSet<PartitionId>))| {
-            let (own, mut before) = (state_in(last, *group).partitions, self.before(*group));
+            let own = state_in(last, *group).partitions;
+            let mut before = self.before(*group);
             before.partitions.retain(|id, _| own.contains_key(id) || now.partitions.contains_key(id));
             summary_of(now).has_all_of(&summary_of(&before))
         };
@@ -269,7 +279,8 @@ impl BackupWriter {
         options: &PartOptions,
         local: Local,
     ) -> io::Result<(Vec<(GroupId, Segments)>, Option<Segment>)> {
-        let (writer, mut parts) = (PartWriter { node: &self.node, to: &self.to, store, options }, Vec::new());
+        let writer = PartWriter { node: &self.node, to: &self.to, store, options };
+        let mut parts = Vec::new();
         for source in local.sources {
             let wants_increment = options.wants_increment || self.is_later_control(&source);
             let options = &PartOptions { wants_increment, ..options.clone() };

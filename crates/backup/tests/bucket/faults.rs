@@ -30,7 +30,8 @@ fn errors(store: &BucketStore) -> [io::Error; 6] {
 
 #[test]
 fn a_wrong_key_and_a_missing_bucket_are_named() {
-    let ((_, proxy), key) = (bucket("wrong", None), lines(&SERVER.key));
+    let (_, proxy) = bucket("wrong", None);
+    let key = lines(&SERVER.key);
     let keys = [&SERVER.key.secret_key, &SERVER.key.key_id].map(|part| key.replace(part, "wrong"));
     for wrong in keys.into_iter().chain([format!("{key}aws_session_token = wrong")]) {
         for error in errors(&open(&proxy, "wrong", &wrong, None).unwrap()) {
@@ -100,8 +101,11 @@ fn a_file_that_appears_during_an_upload_is_not_overwritten() {
 
 #[test]
 fn a_large_file_survives_passing_faults_at_each_step() {
-    let ((store, proxy), large) = (bucket("passing-large", COMPLIANCE), noise(LARGE_BYTES));
-    let (begin, part, end) = (("POST", "?uploads"), ("PUT", "partNumber=2"), ("POST", "uploadId"));
+    let (store, proxy) = bucket("passing-large", COMPLIANCE);
+    let large = noise(LARGE_BYTES);
+    let begin = ("POST", "?uploads");
+    let part = ("PUT", "partNumber=2");
+    let end = ("POST", "uploadId");
     let mut faults = vec![(begin, PASSING[0]), (end, Refuse(200, "InternalError")), (end, PASSING[2])];
     faults.extend(PASSING.map(|fault| (part, fault)));
     proxy.with(&faults, || write(&store, "1", &large)).unwrap();
@@ -128,7 +132,8 @@ fn listings_locks_and_removals_survive_passing_faults() {
 
 #[test]
 fn a_cut_download_goes_on_where_it_was_as_long_as_it_advances() {
-    let ((store, proxy), content) = (bucket("cut", None), noise(1 << 20));
+    let (store, proxy) = bucket("cut", None);
+    let content = noise(1 << 20);
     write(&store, "file", &content).unwrap();
     // More than the library repeats one request.
     let cuts = [(("GET", ""), Cut); 6];

@@ -8,7 +8,8 @@ use std::io::{ErrorKind, Write as _};
 
 #[test]
 fn small_and_large_files_are_locked_and_never_overwritten() {
-    let ((store, proxy), large) = (bucket("locked", COMPLIANCE), noise(LARGE_BYTES));
+    let (store, proxy) = bucket("locked", COMPLIANCE);
+    let large = noise(LARGE_BYTES);
     for (name, content) in [("c/eu/small", &large[..5]), ("c/eu/large", &large[..])] {
         write(&store, name, content).unwrap();
         for other in [&large[1..9], &large[1..]] {
@@ -79,7 +80,8 @@ fn the_lock_of_a_bucket_is_reported() {
 fn credentials_are_read_as_editors_save_them_and_profiles_are_not_mixed() {
     let (store, proxy) = bucket("profiles", None);
     write(&store, "file", b"x").unwrap();
-    let (user, temporary) = (lines(&SERVER.key), lines(&SERVER.temporary_key("profiles")));
+    let user = lines(&SERVER.key);
+    let temporary = lines(&SERVER.temporary_key("profiles"));
     let wrong = user.replace(&SERVER.key.secret_key, "wrong");
     let all = format!("\u{feff}[temporary]\n{temporary}\n# a comment\n[default]\n{user}\n[profile old]\n{wrong}");
     let all = all.replace('\n', "\r\n");

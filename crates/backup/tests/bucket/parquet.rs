@@ -14,7 +14,9 @@ use std::sync::Arc;
 #[tokio::test]
 async fn the_sink_uploads_into_a_locked_bucket_with_a_session_token() {
     SERVER.create("lake", COMPLIANCE);
-    let (proxy, key, folder) = (Proxy::start(), SERVER.temporary_key("lake"), tempfile::tempdir().unwrap());
+    let proxy = Proxy::start();
+    let key = SERVER.temporary_key("lake");
+    let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| {
         std::fs::write(folder.path().join(name), format!("{text}\n")).unwrap();
         folder.path().join(name)

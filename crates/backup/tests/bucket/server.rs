@@ -33,7 +33,8 @@ impl Server {
         // The three requests that make the first key are the only ones that it does not check.
         command.env("INITIAL_NO_AUTH_ACTION_COUNT", "3").env("MOTO_S3_DEFAULT_MAX_KEYS", PAGE.to_string());
         let mut process = command.spawn().unwrap();
-        let (mut log, mut said) = (BufReader::new(process.stderr.take().unwrap()), String::new());
+        let mut log = BufReader::new(process.stderr.take().unwrap());
+        let mut said = String::new();
         let address = loop {
             let is_running = log.read_line(&mut said).unwrap() > 0;
             assert!(is_running, "no S3 server: ./dev test installs moto, and names it by HOLDFAST_MOTO\n{said}");

@@ -16,7 +16,8 @@ const RECIPIENT: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73e
 
 /// Stores a full backup and three that continue it.
 fn backups(name: &str) -> Catalog {
-    let (key, store) = (SigningKey::from_seed(Secret::from_bytes([1; 32])), Arc::new(bucket(name, COMPLIANCE).0));
+    let key = SigningKey::from_seed(Secret::from_bytes([1; 32]));
+    let store = Arc::new(bucket(name, COMPLIANCE).0);
     let mut manifest =
         Manifest { version: VERSION, cluster: "c".into(), region: "eu".into(), full: 1, ..Manifest::default() };
     for number in 1..=4 {
@@ -65,7 +66,8 @@ fn hidden_manifests_are_found_at_either_end_and_when_all_are_hidden() {
 fn a_lock_is_extended_but_never_shortened() {
     let (store, proxy) = bucket("extended", COMPLIANCE);
     crate::write(&store, "c/file", b"x").unwrap();
-    let (lock, now_ms) = (store.lock().unwrap().unwrap(), jiff::Timestamp::now().as_millisecond().unsigned_abs());
+    let lock = store.lock().unwrap().unwrap();
+    let now_ms = jiff::Timestamp::now().as_millisecond().unsigned_abs();
     for (name, days, changes) in [("c/file", 29, 0), ("c/file", 40, 1), ("c/file", 40, 1), ("c/absent", 40, 1)] {
         store.retain(name, now_ms + days * model::duration::DAY_MS, lock).unwrap();
         assert_eq!(proxy.seen(("PUT", "?retention")).len(), changes, "{name} {days}");

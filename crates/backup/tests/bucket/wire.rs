@@ -68,7 +68,8 @@ impl Message {
 
     /// Returns the texts of the XML elements of this name.
     pub fn all(&self, name: &str) -> Vec<String> {
-        let (text, tag) = (String::from_utf8_lossy(&self.body), format!("<{name}>"));
+        let text = String::from_utf8_lossy(&self.body);
+        let tag = format!("<{name}>");
         text.split(&tag).skip(1).map(|rest| rest.split('<').next().unwrap().to_owned()).collect()
     }
 }

@@ -69,7 +69,8 @@ impl Counted {
     }
 
     fn replace(&self, name: BlobName, size: u64, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        let (mut slot, stamp) = (self.slots[usize::from(name.slot())].lock(), || self.files.stamp(name.slot()).ok());
+        let mut slot = self.slots[usize::from(name.slot())].lock();
+        let stamp = || self.files.stamp(name.slot()).ok();
         let was_known = slot.stamp.take().is_some_and(|known| Some(known) == stamp());
         let before = self.files.open(name).ok().flatten().map_or(0, |file| file.size());
         change().inspect_err(|_| slot.counts = None)?;
@@ -100,13 +101,16 @@ impl Files for Counted {
 
     fn list(&self, number: u8) -> io::Result<Vec<Entry>> {
         let mut slot = self.slots[usize::from(number)].lock();
-        let (stamp, entries, mut counts) = (self.files.stamp(number)?, self.files.list(number)?, BTreeMap::new());
+        let stamp = self.files.stamp(number)?;
+        let entries = self.files.list(number)?;
+        let mut counts = BTreeMap::new();
         entries.iter().for_each(|entry| *counts.entry(entry.name.tenant).or_default() += entry.size);
         if let Some(expected) = slot.counts.take() {
             slot.drift.lost_bytes += surplus(&expected, &counts);
             slot.drift.gained_bytes += surplus(&counts, &expected);
         }
-        (slot.counts, slot.stamp) = (Some(counts), Some(stamp));
+        slot.counts = Some(counts);
+        slot.stamp = Some(stamp);
         Ok(entries)
     }
 

@@ -102,7 +102,8 @@ impl Files for Disk {
             let (Some(name), Some(metadata)) = (name, found(file.metadata())?) else { continue };
             let written = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
             let stub = metadata.is_symlink().then(|| stub_size(&file.path()).ok().flatten()).flatten();
-            let (size, is_stub) = (stub.unwrap_or(metadata.len()), stub.is_some());
+            let size = stub.unwrap_or(metadata.len());
+            let is_stub = stub.is_some();
             entries.push(Entry { name, size, written_ms: written.as_millis() as u64, is_stub });
         }
         entries.sort_unstable_by_key(|entry| entry.name);
@@ -182,7 +183,8 @@ impl Promise {
     /// Makes sure of room for `bytes`. Raft may have taken room that was promised.
     fn extend_to(&mut self, bytes: u64) -> io::Result<()> {
         let mut promised = self.folder.promised.lock();
-        let (more, free) = (bytes.saturating_sub(self.bytes), self.folder.free()?);
+        let more = bytes.saturating_sub(self.bytes);
+        let free = self.folder.free()?;
         if bytes > free || more > free.saturating_sub(*promised) {
             return Err(ErrorKind::StorageFull.into());
         }
@@ -225,7 +227,8 @@ impl NewFile for Temporary {
         self.size += length;
         if self.size - self.synced >= UNSYNCED_BYTES_MAX {
             self.file.sync_data()?;
-            (self.flushed, self.synced) = (self.size, self.size);
+            self.flushed = self.size;
+            self.synced = self.size;
         } else if self.size - self.flushed >= WRITEBACK_BYTES && self.size > 2 * WRITEBACK_BYTES {
             // On this advice Linux begins to write dirty pages, and does not wait. Small files get by with one sync.
             let _ = fadvise(&self.file, self.flushed, NonZeroU64::new(self.size - self.flushed), Advice::DontNeed);
@@ -235,7 +238,8 @@ impl NewFile for Temporary {
     }
 
     fn commit(mut self: Box<Self>, syncs: bool) -> io::Result<()> {
-        let (folder, slot) = (Arc::clone(&self.promise.folder), self.name.slot());
+        let folder = Arc::clone(&self.promise.folder);
+        let slot = self.name.slot();
         if syncs {
             self.file.sync_data()?;
         }

@@ -104,7 +104,8 @@ impl Files for Memory {
     }
 
     fn put_stub(&self, name: BlobName, size: u64) -> io::Result<()> {
-        let (written_ms, mut state) = (self.clock.wall_ms(), self.state.lock());
+        let written_ms = self.clock.wall_ms();
+        let mut state = self.state.lock();
         // A crash would bring a replaced file back, which is no worse than the stub.
         let is_synced = state.files.get(&name).is_some_and(|file| file.is_synced);
         state.files.insert(name, Stored { bytes: Bytes::new(), written_ms, is_synced, stub: Some(size) });
@@ -183,7 +184,8 @@ impl NewFile for Temporary {
     }
 
     fn commit(mut self: Box<Self>, syncs: bool) -> io::Result<()> {
-        let (bytes, written_ms) = (Bytes::from(std::mem::take(&mut self.bytes)), self.memory.clock.wall_ms());
+        let bytes = Bytes::from(std::mem::take(&mut self.bytes));
+        let written_ms = self.memory.clock.wall_ms();
         let mut state = self.memory.state.lock();
         self.check(&state)?;
         state.files.insert(self.name, Stored { bytes, written_ms, is_synced: syncs, stub: None });

@@ -41,7 +41,9 @@ fn is_full<T>(result: io::Result<T>) -> bool {
 }
 
 fn suite(files: &dyn Files) {
-    let (one, two, large) = (name(9, 1), name(9, 2), vec![5; 5 << 20]);
+    let one = name(9, 1);
+    let two = name(9, 2);
+    let large = vec![5; 5 << 20];
     put(files, two, &large, true);
     put(files, name(10, 1), b"another slot", true);
     let mut file = files.create(one, Some(5)).unwrap();

@@ -66,7 +66,8 @@ impl Review {
 
 /// Shows the review of a log, and signs that all of it is in order.
 pub async fn sign(client: &Client, log: &str, region: Option<&str>, confirmation: &Confirmation) -> Result<Response> {
-    let (client, path) = (&in_region(client, region).await?, format!("/v1/access/logs/{}", encode(log)));
+    let client = &in_region(client, region).await?;
+    let path = format!("/v1/access/logs/{}", encode(log));
     let review: LogReview = signable(client, &path, None).await?.read()?;
     eprintln!("{}", describe(&review));
     confirmation.require("Sign that all of this is in order?")?;
@@ -118,7 +119,8 @@ fn describe(review: &LogReview) -> String {
     };
     let table = show::table(["", "user", "address or table", "times", "changes", "last"], (1..).zip(items).map(row));
     let more = when(others > 0 || cut, "\nThe period has more items than one review lists.");
-    let ([from, until, due], kind) = ([from_ms, until_ms, due_ms].map(time), text(&kind));
+    let [from, until, due] = [from_ms, until_ms, due_ms].map(time);
+    let kind = text(&kind);
     let title = format!("{kind} of {region} from {from} to {until}, due {due}");
     format!("{title}\n{table}{more}{late}")
 }

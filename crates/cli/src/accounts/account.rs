@@ -94,7 +94,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 
 async fn change_password(remote: &Remote, given: Option<&str>, proof: &Proof) -> Result<()> {
     let client = remote.session().await?;
-    let (me, current) = (client.me().await?, proof.password(remote)?);
+    let me = client.me().await?;
+    let current = proof.password(remote)?;
     let new = new_password(&proof.secrets, given)?;
     let totp = if me.must_change_password { proof.given_code(remote) } else { proof.code(remote, &me)? };
     let stored = if remote.token.is_none() && remote.login.is_none() { remote.resolve()?.2 } else { None };
@@ -188,7 +189,8 @@ pub(super) async fn enrol(
             Err(error) if retries > 0 && kind(&error) == Some(Kind::Invalid) => eprintln!("holdfast: {error:#}"),
             done => return Ok((done?, change.code)),
         }
-        (change.code, retries) = (new_code()?, retries - 1);
+        change.code = new_code()?;
+        retries = retries - 1;
     }
 }
 

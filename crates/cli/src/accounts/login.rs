@@ -57,11 +57,13 @@ impl Login {
         }
         client = client.discover().await;
         let discovery = client.discovery();
-        let (first, ca) = (client.me().await?, ca.map(std::path::absolute).transpose()?);
+        let first = client.me().await?;
+        let ca = ca.map(std::path::absolute).transpose()?;
         let login = &first.user.login;
         // Each session is stored at once, so that a failure of the next step does not cost another code.
         let store = |client: &Client| {
-            let (api, token) = (client.api().to_owned(), client.token().to_owned());
+            let api = client.api().to_owned();
+            let token = client.token().to_owned();
             Stored { api, ca: ca.clone(), login: login.clone(), token, discovery: discovery.clone() }.save()
         };
         let path = store(&client)?;
@@ -89,7 +91,8 @@ impl Login {
             eprintln!("holdfast: HOLDFAST_TOKEN takes precedence over the stored login: unset it");
         }
         remote.print(&client.get("/v1/me").await?, |me: Me| {
-            let (api, until) = (client.api(), time(me.expires_ms));
+            let api = client.api();
+            let until = time(me.expires_ms);
             format!("Logged in to {api} as {login} until {until}; stored in {}.", path.display())
         })
     }

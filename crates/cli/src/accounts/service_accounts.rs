@@ -90,14 +90,16 @@ pub struct Name {
 }
 
 pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
-    let (client, none) = (remote.connect().await?, ProgramChanges::default());
+    let client = remote.connect().await?;
+    let none = ProgramChanges::default();
     let (name, changes) = match command {
         Command::List => {
             return remote.print(&client.get(PATH).await?, |found: ProgramList| list(&found.programs));
         }
         Command::Create { name, tenant, role, mut table, owner, expires, network } => {
             let tenant = grants::take_tenant(tenant, &mut table)?;
-            let (tenant, grants) = (grants::tenant(&client, tenant).await?, grants::parse(role, &table)?);
+            let tenant = grants::tenant(&client, tenant).await?;
+            let grants = grants::parse(role, &table)?;
             let new = NewProgram { name, tenant, owner, grants, expires_ms: expires, networks: network };
             return remote.print(&client.post(PATH, &new).await?, secret);
         }
@@ -152,7 +154,9 @@ pub fn list(accounts: &[ProgramView]) -> String {
             (false, false, false) => "active",
         };
         let tenant = one.tenant.as_deref().unwrap_or("platform");
-        let (expires, secret, review) = (time(one.expires_ms), time(one.secret_expires_ms), time(one.review_due_ms));
+        let expires = time(one.expires_ms);
+        let secret = time(one.secret_expires_ms);
+        let review = time(one.review_due_ms);
         cells![one.name, tenant, roles(&one.grants), owner, expires, secret, review, state]
     };
     let header = ["name", "tenant", "roles", "owner", "expires", "secret expires", "review due", "state"];

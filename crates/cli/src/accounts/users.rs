@@ -87,12 +87,14 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     if let Command::Recover(recover) = &command {
         return recover.run(remote.json).await;
     }
-    let (client, none) = (remote.connect().await?, UserChanges::default());
+    let client = remote.connect().await?;
+    let none = UserChanges::default();
     let (user, changes) = match command {
         Command::List => return remote.print(&client.get("/v1/users").await?, |found: UserList| list(&found.users)),
         Command::Create { user, person, tenant, role, mut table } => {
             let tenant = grants::take_tenant(tenant, &mut table)?;
-            let (tenant, password) = (grants::tenant(&client, tenant).await?, initial_password(&user));
+            let tenant = grants::tenant(&client, tenant).await?;
+            let password = initial_password(&user);
             let grants = grants::parse(role, &table)?;
             let new = NewUser { login: user, person, tenant, password, grants, change: None };
             return print(remote, client.post("/v1/users", &new).await?, Some(new.password));

@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 use identity::Role;
 
 pub(super) fn names(file: &File, present: &Present) -> Result<()> {
-    let (wanted, is) = (&file.wanted, &present.is);
+    let wanted = &file.wanted;
+    let is = &present.is;
     let require = |is_there: bool, keys: &[&str], what: &str, name: &str| {
         ensure!(is_there, "{}: there is no {what} '{name}'", file.place(keys));
         Ok(())
@@ -20,7 +21,8 @@ pub(super) fn names(file: &File, present: &Present) -> Result<()> {
             .iter()
             .try_for_each(|name| require(is_person(name), &["people", login, "superior"], "person", name))?;
         for name in person.roles.iter().flatten() {
-            let (keys, role) = (["people", login, "roles"], Role::parse(name));
+            let keys = ["people", login, "roles"];
+            let role = Role::parse(name);
             require(role.is_some(), &keys, "role", name)?;
             let is_held = present
                 .users

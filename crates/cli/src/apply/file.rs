@@ -75,7 +75,8 @@ pub(super) struct File {
 
 impl File {
     pub fn read(path: &Path) -> Result<Self> {
-        let (name, text) = (path.display().to_string(), crate::host::init::read_text(path)?);
+        let name = path.display().to_string();
+        let text = crate::host::init::read_text(path)?;
         let mut file = Self { wanted: toml::from_str(&text).with_context(|| name.clone())?, name, text };
         let mut tables = file.wanted.tables.take();
         for (name, table) in tables.iter_mut().flatten() {
@@ -98,14 +99,17 @@ impl File {
 
     /// Returns `FILE:LINE: KEYS`, with the line of as many of the keys as the file has.
     pub fn place(&self, keys: &[impl AsRef<str>]) -> String {
-        let (keys, root) = (Vec::from_iter(keys.iter().map(AsRef::as_ref)), DeTable::parse(&self.text).ok());
-        let (mut table, mut start) = (root.as_ref().map(|root| root.get_ref()), 0);
+        let keys = Vec::from_iter(keys.iter().map(AsRef::as_ref));
+        let root = DeTable::parse(&self.text).ok();
+        let mut table = root.as_ref().map(|root| root.get_ref());
+        let mut start = 0;
         for key in &keys {
             let Some((found, value)) = table.and_then(|table| table.iter().find(|(known, _)| known.get_ref() == key))
             else {
                 break;
             };
-            (table, start) = (value.get_ref().as_table(), found.span().start);
+            table = value.get_ref().as_table();
+            start = found.span().start;
         }
         format!("{}:{}: {}", self.name, self.text[..start].matches('\n').count() + 1, keys.join("."))
     }

@@ -55,7 +55,8 @@ struct Planner<'a> {
 
 impl Plan {
     pub fn new(file: &File, present: &Present, deletes: bool) -> Result<Self> {
-        let (wanted, plan) = (&file.wanted, Self { is_new: !present.exists, ..Self::default() });
+        let wanted = &file.wanted;
+        let plan = Self { is_new: !present.exists, ..Self::default() };
         let path = format!("/v1/tenants/{}", encode(&wanted.tenant));
         let mut planner = Planner { file, wanted, present, path, deletes, plan, removals: Vec::new() };
         super::check::names(file, present)?;
@@ -105,8 +106,8 @@ impl Planner<'_> {
         body: &Value,
         [old, new]: [&Value; 2],
     ) -> Option<&mut Step> {
-        let (mut made, differences) =
-            (step(if old.is_null() { '+' } else { '~' }, keys, request, body), policy::differences(old, new));
+        let mut made = step(if old.is_null() { '+' } else { '~' }, keys, request, body);
+        let differences = policy::differences(old, new);
         (old.is_null() || !differences.is_empty()).then_some(())?;
         made.lines.truncate(1);
         made.lines.extend(differences.iter().filter(|_| !old.is_null()).map(|line| format!("    {line}")));
@@ -133,7 +134,8 @@ impl Planner<'_> {
     }
 
     fn tenant(&mut self) -> Result<()> {
-        let (Description { tenant, regions, continuity_class, quota, .. }, is) = (self.wanted, &self.present.is);
+        let Description { tenant, regions, continuity_class, quota, .. } = self.wanted;
+        let is = &self.present.is;
         let foreign =
             if tenant == PLATFORM { &["tables", "buckets", "quota", "continuity_class"][..] } else { &["escalation"] };
         if let Some(key) = foreign.iter().find(|key| !json!(self.wanted)[**key].is_null()) {
@@ -236,15 +238,16 @@ impl Planner<'_> {
 
     fn create_person(&mut self, login: &str, person: &Person) {
         let grants = Vec::from_iter(person.roles.iter().flatten().map(|role| json!({"role": role})));
-        let (tenant, password) =
-            (Some(&self.wanted.tenant).filter(|name| *name != PLATFORM), generate_password(login, &SystemEntropy));
+        let tenant = Some(&self.wanted.tenant).filter(|name| *name != PLATFORM);
+        let password = generate_password(login, &SystemEntropy);
         let body =
             json!({"login": login, "person": person.name, "tenant": tenant, "grants": grants, "password": password});
         self.create(&["people", login], ("POST", "/v1/users"), &body);
     }
 
     fn person(&mut self, login: &str, person: &Person) {
-        let (keys, path) = (["people", login], format!("/v1/users/{}", encode(login)));
+        let keys = ["people", login];
+        let path = format!("/v1/users/{}", encode(login));
         let Some(user) = self.present.users.iter().find(|user| user.login == login) else {
             self.create_person(login, person);
             return self.patch(&keys, &path, differing(&Null, &json!({"email": person.email})));
@@ -305,7 +308,8 @@ impl Planner<'_> {
             };
             let table = &tables::with_kept_rules(old, table, |rule| self.may_remove(&format!("tables.{name}.{rule}")))?;
             let [mut changes, mut removals] = tables::changes(old, table, self.deletes);
-            let (keys, path) = (["tables", name], format!("{path}/{name}"));
+            let keys = ["tables", name];
+            let path = format!("{path}/{name}");
             if let Some(loss) = tables::loss(old, table) {
                 self.require_delete(&keys, &loss, "tables change")?;
             }
@@ -337,7 +341,9 @@ impl Planner<'_> {
     }
 
     fn retention(&mut self) -> Result<()> {
-        let (known, tenant, request) = (&self.present.is.retention, &self.wanted.tenant, ("PATCH", "/v1/retention"));
+        let known = &self.present.is.retention;
+        let tenant = &self.wanted.tenant;
+        let request = ("PATCH", "/v1/retention");
         for (name, period) in items(&self.wanted.retention) {
             let ms = model::duration::parse(period).with_context(|| self.file.place(&["retention", name]))?;
             let Some(old) = known.as_ref().map(|known| known.get(name)) else { continue };
@@ -373,8 +379,8 @@ impl Planner<'_> {
     fn escalation(&mut self) -> Result<()> {
         let is_read = self.present.unread.iter().all(|(section, _)| *section != "escalation");
         let Some(wanted) = self.wanted.escalation.as_ref().filter(|_| is_read) else { return Ok(()) };
-        let (body, forms) =
-            (json!({"text": toml::to_string(wanted)?}), [json!(self.present.is.escalation), json!(wanted)]);
+        let body = json!({"text": toml::to_string(wanted)?});
+        let forms = [json!(self.present.is.escalation), json!(wanted)];
         let condition =
             self.present.escalation_tag.clone().map_or(("if-none-match", "*".into()), |tag| ("if-match", tag));
         if let Some(step) = self.replace(&["escalation"], ("PUT", ESCALATION), &body, forms.each_ref()) {
@@ -386,7 +392,8 @@ impl Planner<'_> {
     fn access(&mut self) {
         let (Some(wanted), Some(known)) = (&self.wanted.access, &self.present.is.access) else { return };
         let [mut old, mut new] = [known, wanted].map(|policy| without_null(&json!(policy)));
-        (old["version"], new["version"]) = (self.present.policy_version.into(), self.present.policy_version.into());
+        old["version"] = self.present.policy_version.into();
+        new["version"] = self.present.policy_version.into();
         let is_absent = |value: &Value| value.is_null() || *value == json!([]);
         for (part, value) in old.as_object().into_iter().flatten().filter(|(_, value)| !is_absent(value)) {
             if value.is_array() && is_absent(&new[part]) && !self.may_remove(&format!("access.{part}")) {
@@ -414,8 +421,8 @@ impl Planner<'_> {
             let form = form.with_context(|| {
                 format!("{}: a file describes these registers: {}", self.file.place(&["registers", kind]), names())
             })?;
-            let (known, path) =
-                (all.get(kind).unwrap_or(&none), |id: &str| format!("/v1/registers/{kind}/{}", encode(id)));
+            let known = all.get(kind).unwrap_or(&none);
+            let path = |id: &str| format!("/v1/registers/{kind}/{}", encode(id));
             for (id, entry) in entries {
                 let keys = ["registers", kind, id];
                 let old = known.get(id).map(|old| entry_body(form, old)).transpose()?.unwrap_or_default();

@@ -43,7 +43,8 @@ impl Present {
     pub async fn read(client: &Client, tenant: Option<&str>, wanted: Option<&Description>) -> Result<Self> {
         let me = client.me().await?;
         let own = me.user.tenant.as_deref().unwrap_or(PLATFORM);
-        let (tenant, is_operator) = (tenant.unwrap_or(own), own == PLATFORM);
+        let tenant = tenant.unwrap_or(own);
+        let is_operator = own == PLATFORM;
         ensure!(tenant == own || is_operator, "this is about {tenant}, and you belong to {own}");
         let is = Description { tenant: tenant.into(), ..Description::default() };
         let mut present = Self {
@@ -58,14 +59,16 @@ impl Present {
         if let Some(TenantView { allowed_regions, continuity_class, quota, .. }) = client.find(&path).await? {
             present.is.regions = Some(allowed_regions);
             if tenant != PLATFORM {
-                (present.is.continuity_class, present.is.quota) = (Some(continuity_class), Some(quota));
+                present.is.continuity_class = Some(continuity_class);
+                present.is.quota = Some(quota);
             }
         } else {
             present.exists = present.is_own;
         }
         // A refused request is audited and may raise an alert, so none is sent that the caller's roles rule out.
         let may = |action: &str| me.permissions.iter().any(|one| one == action);
-        let (manages, is_customer) = (present.is_own && may("user.manage"), tenant != PLATFORM);
+        let manages = present.is_own && may("user.manage");
+        let is_customer = tenant != PLATFORM;
         let sections = [
             ("people", true, may("user.manage"), OWN),
             ("tables", is_customer, manages, OWN),
@@ -138,8 +141,8 @@ impl Present {
             "registers" => self.registers(client, wanted).await?,
             _ => {
                 if let Some(PolicyView { text, etag, .. }) = client.find(ESCALATION).await? {
-                    (self.is.escalation, self.escalation_tag) =
-                        (Some(toml::from_str(&text)?), Some(format!("\"{}\"", show::text(&etag))));
+                    self.is.escalation = Some(toml::from_str(&text)?);
+                    self.escalation_tag = Some(format!("\"{}\"", show::text(&etag)));
                 }
             }
         }

@@ -8,7 +8,8 @@ use store::types::FieldSpec;
 
 /// Returns the members that `wanted` has and `present` has otherwise.
 pub(super) fn differing(present: &Value, wanted: &Value) -> Map<String, Value> {
-    let (present, wanted) = (without_null(present), without_null(wanted));
+    let present = without_null(present);
+    let wanted = without_null(wanted);
     wanted.as_object().cloned().into_iter().flatten().filter(|(name, value)| present[name] != *value).collect()
 }
 
@@ -67,7 +68,8 @@ pub(super) fn with_kept_rules(
     for (index, field) in wanted.fields.iter().enumerate() {
         // Rules do not carry over to another type.
         let old = present.fields.iter().find(|old| old.name == field.name && old.kind == field.kind);
-        let (old, new) = (old.map(stated).unwrap_or_default(), stated(field));
+        let old = old.map(stated).unwrap_or_default();
+        let new = stated(field);
         for (rule, value) in old.into_iter().filter(|(rule, _)| !new.contains_key(rule)) {
             if !may_remove(&format!("{}.{rule}", field.name)) {
                 kept["fields"][index][rule] = value;
@@ -93,7 +95,8 @@ fn stated(field: &FieldSpec) -> Map<String, Value> {
 
 /// Orders tables so that each follows those that it refers to.
 pub(super) fn in_order(all: &BTreeMap<String, Table>) -> Vec<(&String, &Table)> {
-    let (mut left, mut ordered) = (Vec::from_iter(all), Vec::new());
+    let mut left = Vec::from_iter(all);
+    let mut ordered = Vec::new();
     while !left.is_empty() {
         let waits = |name: &String, target: &String| target != name && left.iter().any(|(other, _)| *other == target);
         let next = left.iter().position(|(name, table)| {

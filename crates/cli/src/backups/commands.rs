@@ -96,7 +96,8 @@ async fn status(remote: &Remote, explain: bool) -> Result<()> {
         return remote.print(&response, |()| String::new());
     }
     let found: backup::types::Backups = response.read()?;
-    let (region, every) = (found.region, span(found.every_seconds * 1_000));
+    let region = found.region;
+    let every = span(found.every_seconds * 1_000);
     let to = found.to.with_context(|| {
         format!("region {region} is not backed up: add a section [backup] to node.toml of its nodes")
     })?;
@@ -194,7 +195,8 @@ async fn create(remote: &Remote, is_full: bool) -> Result<()> {
 
 /// Lists the backups, and fails afterwards if one is damaged or missing.
 fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
-    let (mut manifests, mut faults) = (Vec::<Manifest>::new(), Vec::new());
+    let mut manifests = Vec::<Manifest>::new();
+    let mut faults = Vec::new();
     for (number, found) in catalog.numbers(0)?.into_iter().flat_map(|numbers| catalog.manifests(numbers)) {
         match found {
             Ok(one) => {
@@ -253,7 +255,8 @@ fn verify(backups: &Backups, opening: &Opening) -> Result<()> {
     let catalog = source.as_ref().map_or_else(|| backups.catalog(), |source| Ok(source.catalog.clone()))?;
     let chain = catalog.chain(source.as_ref().map_or(backups.at, |source| source.at_ms))?;
     let bar = bar("checking", chain.size_bytes())?;
-    let (number, progress) = (chain.last.number, |size_bytes| advance(&bar, size_bytes));
+    let number = chain.last.number;
+    let progress = |size_bytes| advance(&bar, size_bytes);
     let result = match &source {
         Some(source) => {
             scratch::rehearse(source, &chain, None, opening.scratch(), &progress).map(|done| Some(done.blobs))

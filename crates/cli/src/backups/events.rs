@@ -30,7 +30,9 @@ pub(super) async fn restore(client: &Client, source: &Source) -> Result<()> {
         source.catalog.region
     );
     let read = block_in_place(|| source.event_files())?;
-    let (mut tried, mut restored, mut failed) = (BTreeSet::new(), Vec::new(), 0);
+    let mut tried = BTreeSet::new();
+    let mut restored = Vec::new();
+    let mut failed = 0;
     let mut deadline = Instant::now() + CHECK_WAIT;
     loop {
         for file in lost.files.into_iter().filter(|file| tried.insert(file.id.clone())) {
@@ -76,7 +78,8 @@ pub(super) async fn restore(client: &Client, source: &Source) -> Result<()> {
 
 async fn send(client: &Client, file: &LostEventFile, bytes: Vec<u8>) -> Result<()> {
     let limit = super::recordings::time_limit(file.size_bytes);
-    let (client, path) = (client.within(limit), format!("{PATH}/{}/content", file.id));
+    let client = client.within(limit);
+    let path = format!("{PATH}/{}/content", file.id);
     let sent = client.send(Method::PUT, &path, |request| request.body("application/octet-stream", bytes).within(limit));
     let progress: RestoreProgress = sent.await?.read()?;
     (progress.state == RestoreState::Restored).then_some(()).context("too few nodes have stored it")

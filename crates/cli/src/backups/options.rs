@@ -115,7 +115,8 @@ impl Opening {
     pub fn check_place(&self, backups: &Backups) -> Result<bool> {
         let Some((_, cluster)) = backups.config()? else { return Ok(false) };
         // Without the keys of a handover, since that may have been made for the private key itself.
-        let (cipher, catalog) = (self.identities()?, backups.catalog()?);
+        let cipher = self.identities()?;
+        let catalog = backups.catalog()?;
         let alone = Source { catalog, cipher, at_ms: None, defect: model::Planted::NONE };
         match alone.is_strict(&cluster) {
             Ok(true) => bail!("{STRICT_MODE}"),
@@ -127,7 +128,9 @@ impl Opening {
 
     /// Opens the backups with the private key, or with the keys of a handover. `Planted::NONE`: no test bug is planted.
     pub fn source(&self, backups: &Backups) -> Result<Source> {
-        let (identities, catalog, mut at_ms) = (self.identities()?, backups.catalog()?, backups.at);
+        let identities = self.identities()?;
+        let catalog = backups.catalog()?;
+        let mut at_ms = backups.at;
         if let Some(path) = &self.handover {
             let taken = std::fs::read(path).and_then(|handover| identities.take_over(handover));
             let subject: Handover = serde_json::from_str(&taken.with_context(|| path.display().to_string())?)?;

@@ -54,8 +54,8 @@ impl Job<'_> {
 
     /// Returns the next selected versions after a key, and the key to go on with.
     fn page(&self, after: Option<String>) -> Result<(Vec<Version>, Option<String>)> {
-        let ((records, next), mut versions) =
-            (block_in_place(|| self.scratch.records(self.bucket, after))?, Vec::new());
+        let (records, next) = block_in_place(|| self.scratch.records(self.bucket, after))?;
+        let mut versions = Vec::new();
         let Selection { name, prefix, .. } = self.selection;
         for (_, record) in records.iter().filter(|(_, record)| record.exists()) {
             if let Row::Version(mut version) = Row::of_record(record)?
@@ -71,7 +71,9 @@ impl Job<'_> {
 
     /// Returns the order of each name's newest version without versioning. Fails if the selection matches nothing.
     fn newest(&self) -> Result<BTreeMap<String, u64>> {
-        let (mut newest, mut after, mut is_empty) = (BTreeMap::<String, u64>::new(), None, true);
+        let mut newest = BTreeMap::<String, u64>::new();
+        let mut after = None;
+        let mut is_empty = true;
         let mut unmatched = self.selection.name.clone();
         loop {
             let (versions, next) = self.page(after)?;
@@ -131,7 +133,8 @@ impl Job<'_> {
 
     /// Another bucket gets the rules disabled, because they could purge what it is meant to rescue.
     async fn set_rules(&self, path: &str, rules: Vec<LifecycleRule>) -> bool {
-        let (name, is_other) = (self.target(), self.target() != self.bucket.name);
+        let name = self.target();
+        let is_other = self.target() != self.bucket.name;
         let rule = |rule: LifecycleRule| BucketRule { disabled: is_other || !rule.is_enabled, ..rule.into() };
         let changes = BucketChanges { lifecycle: Some(rules.into_iter().map(rule).collect()), ..Default::default() };
         let set = self.client.patch(path, &changes).await;
@@ -153,13 +156,15 @@ impl Job<'_> {
     /// Restores the versions, and prints the result. Returns whether none has failed.
     pub(super) async fn run(&self) -> Result<bool> {
         model::bucket::check_name(self.target()).map_err(|reason| anyhow::anyhow!("--into: {reason}"))?;
-        let (newest, buffers) = (self.newest()?, Semaphore::new(BUFFERS_MIB as usize));
+        let newest = self.newest()?;
+        let buffers = Semaphore::new(BUFFERS_MIB as usize);
         let has_rules = self.create().await?;
         // Another bucket has a period of its own.
         let period_ms = self.scratch.last_retention_ms(self.bucket).filter(|_| self.target() == self.bucket.name);
         let is_expired = |version: &Version| period_ms.is_some_and(|ms| version.uploaded_ms() + ms < now_ms());
         let mut expired = 0;
-        let (mut counts, mut after) = (BTreeMap::<RestoreState, u64>::new(), None);
+        let mut counts = BTreeMap::<RestoreState, u64>::new();
+        let mut after = None;
         loop {
             let (versions, next) = self.page(after)?;
             let steps = versions.into_iter().map(|mut version| {
@@ -203,7 +208,8 @@ impl Job<'_> {
             .iter()
             .filter(|(state, _)| count(*state) > 0)
             .map(|(state, text)| format!(", {} {text}", count(*state)));
-        let (tenant, restored) = (&self.scratch.tenant.name, count(RestoreState::Restored));
+        let tenant = &self.scratch.tenant.name;
+        let restored = count(RestoreState::Restored);
         println!("{tenant}/{}: {restored} versions restored{}", self.target(), others.collect::<String>());
         if expired > 0 {
             eprintln!(
@@ -216,7 +222,8 @@ impl Job<'_> {
     }
 
     async fn restore(&self, step: &RestoreStep, buffers: &Semaphore) -> Result<RestoreState> {
-        let (RestoreProgress { state, wanted }, pieces) = (self.send(step, head(step)).await?, step.version.pieces());
+        let RestoreProgress { state, wanted } = self.send(step, head(step)).await?;
+        let pieces = step.version.pieces();
         if wanted.is_empty() {
             return Ok(state);
         }

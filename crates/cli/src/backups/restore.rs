@@ -230,15 +230,15 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool, is_trial:
     let source = opening.source(backups)?;
     backups.check_time(&source)?;
     let chain = source.region_chain()?;
-    let (job, bar) = (
-        Job { source: &source, chain: &chain, config: &config, cluster: &cluster, has_private_key, is_trial },
-        bar("restoring", chain.size_bytes())?,
-    );
+    let job = Job { source: &source, chain: &chain, config: &config, cluster: &cluster, has_private_key, is_trial };
+    let bar = bar("restoring", chain.size_bytes())?;
     let progress = |size_bytes| advance(&bar, size_bytes);
     let restored = if dry_run { job.rehearse(opening.scratch(), &progress) } else { job.run(&progress) };
     bar.finish_and_clear();
-    let (restored, region) = (restored?, format!("{}/{}", cluster.name, source.catalog.region));
-    let (point, first) = (time(restored.moment_ms), chain.links[0].number);
+    let restored = restored?;
+    let region = format!("{}/{}", cluster.name, source.catalog.region);
+    let point = time(restored.moment_ms);
+    let first = chain.links[0].number;
     match dry_run {
         true => println!("{region} would be as it was at {point}, from backups {first} to {}.", restored.number),
         false => println!("{}: {region} is as it was at {point}.", config.data.display()),
@@ -276,8 +276,8 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool, is_trial:
 }
 
 fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) -> Result<()> {
-    let (recipients, identities) =
-        (Recipients::parse(&[recipient.to_owned()]).context("--recipient")?, opening.identities()?);
+    let recipients = Recipients::parse(&[recipient.to_owned()]).context("--recipient")?;
+    let identities = opening.identities()?;
     anyhow::ensure!(!out.exists(), "{}: the file exists already", out.display());
     opening.check_place(backups)?;
     let source = Source {
@@ -294,7 +294,8 @@ fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) 
     bar.finish_and_clear();
     let restored = restored?;
     restored.notes.iter().for_each(|note| println!("{}", plain(note)));
-    let (point, catalog) = (time(restored.moment_ms), source.catalog);
+    let point = time(restored.moment_ms);
+    let catalog = source.catalog;
     let subject = Handover { cluster: catalog.cluster, region: catalog.region, at_ms: source.at_ms };
     let handover = identities.hand_over(&serde_json::to_string(&subject)?, &recipients)?;
     std::fs::File::create_new(out)

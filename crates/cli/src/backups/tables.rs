@@ -67,7 +67,8 @@ pub(super) async fn restore(
     dry_run: bool,
     (with_expiry, renews): (bool, bool),
 ) -> Result<()> {
-    let (tenant, mut jobs) = (&scratch.tenant.name, Vec::new());
+    let tenant = &scratch.tenant.name;
+    let mut jobs = Vec::new();
     // All tables are checked before any is written.
     for table in select_tables(scratch, names)? {
         let job = Job::new(client, scratch, table, suffix).await?;
@@ -75,7 +76,9 @@ pub(super) async fn restore(
         jobs.push(Job { keeps_expired: !with_expiry && job.name != table.name, renews, ..job });
     }
     for job in jobs {
-        let (count, name, of) = (job.fill(client.filter(|_| !dry_run)).await?, &job.name, &job.table.name);
+        let count = job.fill(client.filter(|_| !dry_run)).await?;
+        let name = &job.name;
+        let of = &job.table.name;
         match client.filter(|_| !dry_run) {
             Some(client) => {
                 job.finish(client, true).await.map(|()| println!("{tenant}/{name}: {count} records of {of}"))?
@@ -172,7 +175,8 @@ impl<'a> Job<'a> {
         let Some(found) = client.find::<TableView>(&self.path(&format!("tables/{}", self.name))).await? else {
             return Ok(false);
         };
-        let (name, source) = (format!("{}/{}", self.scratch.tenant.name, self.name), found.restored_from);
+        let name = format!("{}/{}", self.scratch.tenant.name, self.name);
+        let source = found.restored_from;
         match source.filter(|source| source.table == self.table.id.get()).map(|source| backup::time(source.moment_ms)) {
             _ if source == Some(self.source()) => Ok(true),
             Some(at) => {
@@ -202,7 +206,8 @@ impl<'a> Job<'a> {
                 merge: one.merge,
                 ..Default::default()
             };
-            let (name, fields) = (self.name.clone(), self.table.fields.iter().map(field).collect());
+            let name = self.name.clone();
+            let fields = self.table.fields.iter().map(field).collect();
             let (indexes, unique_indexes, strong, history_days, combine_reads, expires_at) = Default::default();
             let restored_from = Some(self.source());
             let new = NewTable {
@@ -224,8 +229,12 @@ impl<'a> Job<'a> {
             })?;
         }
         // Copies page by page. `parts` has the operations of each record; none if the table has none of its fields.
-        let (mut after, mut count, mut left_out, path) = (None, 0, 0, self.path("transactions"));
-        let (period_ms, mut expired) = (self.scratch.last_retention_ms(self.table).filter(|_| !self.renews), 0);
+        let mut after = None;
+        let mut count = 0;
+        let mut left_out = 0;
+        let path = self.path("transactions");
+        let period_ms = self.scratch.last_retention_ms(self.table).filter(|_| !self.renews);
+        let mut expired = 0;
         let is_expired = |record: &Record| period_ms.is_some_and(|ms| record.written().wall_ms() + ms < now_ms());
         loop {
             let (mut records, next) = block_in_place(|| self.scratch.records(self.table, after))?;
@@ -236,7 +245,8 @@ impl<'a> Job<'a> {
             expired += records.iter().filter(|(_, record)| is_expired(record)).count();
             let parts: Vec<_> = records.iter().map(|(key, record)| self.operations(key, record)).collect();
             let nonempty = parts.iter().filter(|parts| !parts.is_empty()).count();
-            (count, left_out) = (count + nonempty, left_out + parts.len() - nonempty);
+            count = count + nonempty;
+            left_out = left_out + parts.len() - nonempty;
             // Round N writes part N of each record, so that the `put` of a large record precedes its `patch`es.
             for part in 0..parts.iter().map(Vec::len).max().unwrap_or(0) {
                 let Some(client) = client else { break };
@@ -366,7 +376,8 @@ impl<'a> Job<'a> {
     fn waiting(&self, error: anyhow::Error, state: &str) -> anyhow::Error {
         let error = error.downcast::<holdfast_client::Error>().map_or_else(|other| other, anyhow::Error::new);
         // Without --at, the repeated command would restore a later backup than the approved one.
-        let (name, at) = (&self.name, backup::time(self.scratch.moment_ms));
+        let name = &self.name;
+        let at = backup::time(self.scratch.moment_ms);
         error.context(format!(
             "{name} {state}. After the approval, repeat it with --at {at} or a handover for that time"
         ))
@@ -374,7 +385,8 @@ impl<'a> Job<'a> {
 }
 
 fn batches(operations: Vec<(usize, Value)>) -> Vec<Vec<Value>> {
-    let (mut batches, mut size_bytes) = (vec![Vec::new()], 0);
+    let mut batches = vec![Vec::new()];
+    let mut size_bytes = 0;
     for (operation_bytes, operation) in operations {
         let last = batches.last_mut().expect("there is one");
         if last.len() >= BATCH_RECORDS || size_bytes + operation_bytes > BATCH_BYTES {

@@ -17,7 +17,10 @@ pub(super) async fn restore(client: &Client, source: &Source, scratch: &Scratch,
     // The same for a rerun, and another one than the tables of an earlier restore have.
     let suffix =
         &suffix.unwrap_or_else(|| REPLACED.to_owned() + &backup::time(scratch.moment_ms)[11..19].replace(':', ""));
-    let (tenant, mut jobs, mut kept, mut is_whole) = (&scratch.tenant, Vec::new(), Vec::new(), true);
+    let tenant = &scratch.tenant;
+    let mut jobs = Vec::new();
+    let mut kept = Vec::new();
+    let mut is_whole = true;
     let path = |rest: &str| format!("/v1/tenants/{}/{rest}", tenant.name);
     let lost = client.read::<MissingData>(&path("missing")).await?.lost;
     // After a loss, the tables that are served may have later writes.
@@ -89,7 +92,8 @@ pub(super) async fn restore(client: &Client, source: &Source, scratch: &Scratch,
     let left =
         report(replaced.iter().map(|(name, _)| name.clone()).filter(|name| lost.contains(name)).collect()).await?;
     for (name, existed) in replaced {
-        let (table, is_empty) = (path(&format!("tables/{name}")), lost.contains(&name) || !existed);
+        let table = path(&format!("tables/{name}"));
+        let is_empty = lost.contains(&name) || !existed;
         if !(is_empty && client.delete(&table).await.is_ok()) && client.find::<TableView>(&table).await?.is_some() {
             println!("{}/{name} is the replaced table: {advice}", tenant.name);
         }

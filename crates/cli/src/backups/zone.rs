@@ -79,7 +79,9 @@ impl Zone {
             let (cluster, region) =
                 name.split_once('/').with_context(|| format!("regions.{name}: like \"main/eu\""))?;
             let signer = VerifyingKey::from_base64(signer).with_context(|| format!("regions.{name}"))?;
-            let (store, cluster, region) = (backup::open(&self.from, access.as_ref())?, cluster.into(), region.into());
+            let store = backup::open(&self.from, access.as_ref())?;
+            let cluster = cluster.into();
+            let region = region.into();
             let catalog = Catalog { store, cluster, region, signer };
             Ok(Source { catalog, cipher: self.identities()?, at_ms: None, defect: model::Planted::NONE })
         };

@@ -59,7 +59,8 @@ impl Client {
         // The path of each request would end up in the fragment.
         ensure!(!api.contains('#'), "--api {api}: this is a page of the console: give only https://HOST:PORT");
         let cluster = discovery.connect(&discovery.addresses(api), ca)?.within(TIMEOUT).patient(false);
-        let (api, ca) = (api.trim_end_matches('/').to_owned(), ca.map(Path::to_owned));
+        let api = api.trim_end_matches('/').to_owned();
+        let ca = ca.map(Path::to_owned);
         let renewed_epoch = Arc::new(AtomicU64::new(discovery.epoch()));
         Ok(Self { cluster, api, ca, discovery, renewed_epoch, stored_login: None })
     }
@@ -107,7 +108,8 @@ impl Client {
     /// Logs in, and returns the client with the new session.
     pub async fn login(&self, login: &str, password: &str, totp: Option<&str>) -> Result<Self> {
         let cluster = self.cluster.login(login, password, totp).await.map_err(|error| {
-            let (slip, error) = (self.wrong_address(&error), anyhow::Error::new(error));
+            let slip = self.wrong_address(&error);
+            let error = anyhow::Error::new(error);
             let is_untrusted = format!("{error:#}").contains("UnknownIssuer");
             let advice = if is_untrusted { "name the cluster's ca.pem with --ca" } else { "the login failed" };
             error.context(slip.unwrap_or_else(|| advice.to_owned()))
@@ -117,7 +119,8 @@ impl Client {
 
     /// Returns advice if an error shows that the address is not that of the API.
     fn wrong_address(&self, error: &holdfast_client::Error) -> Option<String> {
-        let (api, text) = (&self.api, error.to_string());
+        let api = &self.api;
+        let text = error.to_string();
         let has_path = api.split([' ', ',']).any(|url| url.trim_end_matches('/').matches('/').count() > 2);
         match error.kind()? {
             Kind::NotFound | Kind::MethodNotAllowed
@@ -303,7 +306,8 @@ impl Client {
         limit: usize,
         next: fn(T) -> Option<String>,
     ) -> Result<Response> {
-        let (mut items, mut token) = (Vec::new(), None);
+        let mut items = Vec::new();
+        let mut token = None;
         for _ in 0..PAGES_MAX {
             let size = (limit - items.len()).min(500).to_string();
             let mut page = self.get(&query(path, [("limit", Some(size)), ("page_token", token)])).await?;

@@ -42,7 +42,9 @@ struct Statement {
 pub async fn run(remote: &Remote, Attest { file }: &Attest) -> Result<()> {
     let statements = read(file).with_context(|| file.display().to_string())?;
     let client = &remote.connect().await?;
-    let (login, mut recorded, mut faults) = (client.me().await?.user.login, 0, Vec::new());
+    let login = client.me().await?.user.login;
+    let mut recorded = 0;
+    let mut faults = Vec::new();
     for one in &statements {
         if one.kind == PERSON && one.id == login {
             eprintln!(
@@ -67,7 +69,8 @@ async fn send(client: &Client, Statement { kind, id, evidence, until_ms, .. }: &
     if kind != PERSON {
         return client.post(&format!("/v1/registers/{}/{}/evidence", encode(kind), encode(id)), evidence).await;
     }
-    let (name, mut changes) = (evidence.topic.clone(), AccessPersonChanges::default());
+    let name = evidence.topic.clone();
+    let mut changes = AccessPersonChanges::default();
     match evidence.sha256.clone().zip(evidence.dated_ms) {
         _ if evidence.passed == Some(false) => changes.withdrawn.push(name),
         Some((sha256, dated_ms)) => {
@@ -90,7 +93,8 @@ fn read(path: &Path) -> Result<Vec<Statement>> {
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
         bail!("the column {} is not one of {}", values::quoted(name), COLUMNS.join(", "));
     }
-    let (mut statements, mut faults) = (Vec::new(), Vec::new());
+    let mut statements = Vec::new();
+    let mut faults = Vec::new();
     for (number, row) in sheet.enumerate() {
         let row = row?;
         ensure!(number < ROWS_MAX, "it has more than {ROWS_MAX} rows: split it");
@@ -124,7 +128,8 @@ fn statements_of(path: &Path, names: &[String], row: &sheet::Row) -> Result<Vec<
         dated_ms: Some(parse_date(required("dated")?)?),
         sha256,
     };
-    let (kind, until_ms) = (required("kind")?.to_lowercase(), cell("until").map(parse_date).transpose()?);
+    let kind = required("kind")?.to_lowercase();
+    let until_ms = cell("until").map(parse_date).transpose()?;
     ensure!(until_ms.is_none() || kind == PERSON, "only the attestation of a person has `until`");
     let mut statements = Vec::new();
     for id in required("id")?.split_whitespace() {

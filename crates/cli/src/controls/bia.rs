@@ -165,7 +165,9 @@ fn lint(remote: &Remote, file: Option<&Path>) -> Result<()> {
     }
     let bia = complete(path, &text)?;
     if !remote.json {
-        let (assets, flows, threats) = (bia.assets().len(), bia.flows().len(), bia.threats().len());
+        let assets = bia.assets().len();
+        let flows = bia.flows().len();
+        let threats = bia.threats().len();
         println!("{}: no faults in {assets} assets, {flows} flows and {threats} threats", path.display());
         println!("SHA-256 {}", bia.sha256());
     }
@@ -219,7 +221,8 @@ fn contents(bia: &Bia) -> String {
     let flow = |one: &Flow| cells![one.name, one.kind, one.status, one.from, one.to, one.service, one.port];
     let threat = |one: &Threat| cells![one.name, one.kind, one.source, list(&one.assets)];
     let measure = |one: &DerivedMeasure| cells![one.impact, list(&one.assets), list(&one.controls)];
-    let (scope, impacts) = (bia.scope(), "confidentiality, integrity, authenticity, availability");
+    let scope = bia.scope();
+    let impacts = "confidentiality, integrity, authenticity, availability";
     let assets = ["asset", "status", "owner", "class", impacts, "covers"];
     let flows = ["flow", "kind", "status", "from", "to", "service", "port"];
     [
@@ -248,7 +251,8 @@ pub fn drills(all: DrillList) -> String {
         let runs = format!("{}{}", report.runs, when(report.is_short, " short"));
         let rto = format!("{} ms", report.rto_ms);
         let rpo = format!("{} ms, {} writes", report.rpo_ms, report.lost_writes);
-        let (rto_target, rpo_target) = (rto_target_ms.map(span), rpo_target_ms.map(span));
+        let rto_target = rto_target_ms.map(span);
+        let rpo_target = rpo_target_ms.map(span);
         cells![report.scenario, time(report.at_ms), report.asset, runs, rto, rto_target, rpo, rpo_target, result]
     };
     let header = ["drill", "time", "asset", "runs", "RTO", "target", "RPO", "target", "result"];

@@ -39,7 +39,8 @@ pub struct Deliveries {
 pub async fn run(command: Deliveries) -> Result<()> {
     let remote = &command.remote;
     let Deliveries { tenant, recipient, from, to, limit, .. } = command;
-    let (from, to) = (from.map(|ms| ms.to_string()), to.map(|ms| (ms + DAY_MS).to_string()));
+    let from = from.map(|ms| ms.to_string());
+    let to = to.map(|ms| (ms + DAY_MS).to_string());
     let path =
         query("/v1/deliveries", [("tenant", tenant), ("recipient", recipient), ("from_ms", from), ("to_ms", to)]);
     let found = remote.connect().await?.pages(&path, limit as usize, |page: DeliveryList| page.next_page_token).await?;

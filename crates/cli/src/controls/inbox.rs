@@ -32,7 +32,9 @@ impl Options {
             return self.remote.print(&client.get(PATH).await?, |inbox: Inbox| list(&inbox.items));
         }
         self.confirmation.require_answers()?;
-        let (mut seen, mut signed, mut refused) = (BTreeSet::new(), 0, 0);
+        let mut seen = BTreeSet::new();
+        let mut signed = 0;
+        let mut refused = 0;
         // A signature can bring more: an auditor's role counts only once the policies are acknowledged.
         let left = loop {
             let inbox: Inbox = client.read(PATH).await?;

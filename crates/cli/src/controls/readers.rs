@@ -8,7 +8,8 @@ use holdfast_client::encode;
 
 /// Prints the readers of all pages, and then fails if a part of the logs was not searched.
 pub(super) async fn run(remote: &Remote, client: &Client, id: &str) -> Result<()> {
-    let (mut all, mut query) = (SubjectReaders::default(), String::new());
+    let mut all = SubjectReaders::default();
+    let mut query = String::new();
     loop {
         let page: SubjectReaders =
             client.get(&format!("/v1/subject-requests/{}/readers{query}", encode(id))).await?.read()?;

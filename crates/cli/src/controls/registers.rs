@@ -220,7 +220,8 @@ fn input(put: Put, stored: Option<RegisterEntryView>) -> Result<RegisterEntryInp
         Some("never") => None,
         Some(date) => Some(parse_date(date).context("--expires")?),
     };
-    let (title, sample) = (put.title.unwrap_or(stored.title), put.sample.unwrap_or(stored.sample));
+    let title = put.title.unwrap_or(stored.title);
+    let sample = put.sample.unwrap_or(stored.sample);
     Ok(RegisterEntryInput { title, owner: put.owner, fields: stored.fields, expires_ms, sample })
 }
 
@@ -236,9 +237,11 @@ fn evidence(attest: Attest) -> Result<RegisterEvidenceInput> {
 }
 
 async fn import(remote: &Remote, client: &Client, import: Import) -> Result<()> {
-    let (bytes, name) = (read(&import.file)?, import.file.display().to_string());
+    let bytes = read(&import.file)?;
+    let name = import.file.display().to_string();
     ensure!(bytes.len() <= BODY_BYTES_MAX, "{name} is larger than {} MiB: split it", BODY_BYTES_MAX >> 20);
-    let (dates, sample) = (import.dates.map(|order| show::text(&order)), import.sample.then(|| "true".to_owned()));
+    let dates = import.dates.map(|order| show::text(&order));
+    let sample = import.sample.then(|| "true".to_owned());
     let dry_run = import.dry_run.then(|| "true".to_owned());
     let parameters = [
         ("server", import.server),
@@ -302,7 +305,8 @@ fn entries(list: RegisterEntryList) -> String {
     let rows = list.entries.iter().map(|entry| {
         let fields: Vec<String> = entry.fields.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let fields: String = fields.join(" ").chars().take(80).collect();
-        let (tenant, state) = (when(has_tenants, &entry.tenant), state(entry));
+        let tenant = when(has_tenants, &entry.tenant);
+        let state = state(entry);
         cells![tenant, entry.id, entry.title, entry.owner, state, time(entry.expires_ms), fields]
     });
     show::sparse_table(["tenant", "id", "title", "owner", "state", "expires", "fields"], rows)

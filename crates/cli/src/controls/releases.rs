@@ -72,7 +72,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     };
 
     let drills = drill.iter().map(|path| report(path)).collect::<Result<_>>()?;
-    let (qa, staging) = (report(&qa)?, report(&staging)?);
+    let qa = report(&qa)?;
+    let staging = report(&staging)?;
     let search = Some(program.with_file_name("holdfast-search")).filter(|path| path.exists());
     let search_sha256 = search.as_deref().map(sha256).transpose()?;
     let release = NewRelease { version: name, sha256: sha256(&program)?, search_sha256, qa, staging, drills, sample };

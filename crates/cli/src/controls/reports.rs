@@ -128,7 +128,8 @@ fn describe(verdict: &Verdict) -> String {
     let mut lines = vec!["Verified: the evidence is as it was exported.".to_owned()];
     if let Some(subject) = &verdict.subject {
         let tenant = subject.tenant.as_ref().map(|tenant| format!("tenant {tenant} of ")).unwrap_or_default();
-        let (from, until) = (time(subject.from_ms), time(subject.until_ms));
+        let from = time(subject.from_ms);
+        let until = time(subject.until_ms);
         lines.push(format!("It is about {tenant}cluster {}, from {from} until {until}.", subject.cluster));
         lines.extend(
             subject.sample.then(|| "It rests on a SAMPLE company, and proves nothing of a real one.".to_owned()),

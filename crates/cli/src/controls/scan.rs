@@ -14,7 +14,8 @@ pub(super) async fn run(remote: &Remote, client: &Client, values: &BTreeSet<Stri
     ensure!(wanted.iter().all(|value| value.chars().count() >= 2), "a value needs at least 2 letters or digits");
     let tenant = client.me().await?.user.tenant.context("only accounts of a tenant have data subjects")?;
     let TableList { tables, .. } = client.read(&format!("/v1/tenants/{tenant}/tables")).await?;
-    let (mut found, mut skipped) = (BTreeMap::<&String, BTreeSet<String>>::new(), Vec::new());
+    let mut found = BTreeMap::<&String, BTreeSet<String>>::new();
+    let mut skipped = Vec::new();
     for table in &tables {
         let mut records = client.retrying().cluster().table(&tenant, &table.name).find(Find::all());
         while let Some(next) = records.next().await.transpose() {

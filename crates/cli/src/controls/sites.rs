@@ -121,7 +121,8 @@ fn overview(all: &SiteList) -> String {
     let rows = all.sites.iter().map(|site| {
         let devices = site.readers.iter().chain(&site.sensors);
         let faults = devices.filter(|device| device.state != SiteDeviceState::Ok).map(|device| &device.name);
-        let (title, review) = (title(site), left(site.review_due_ms, now_ms()));
+        let title = title(site);
+        let review = left(site.review_due_ms, now_ms());
         cells![
             site.id,
             title,
@@ -175,7 +176,8 @@ fn describe(site: &SiteView) -> String {
 }
 
 fn visits(seen: &SiteReconciliation) -> String {
-    let (from, until) = (time(seen.from_ms), time(seen.until_ms));
+    let from = time(seen.from_ms);
+    let until = time(seen.until_ms);
     let counts = format!("{} visits, {} mismatches", seen.visit_count, seen.mismatch_count);
     let header = ["time", "person", "badge", "door", "direction", "opened", "verdict", "grant"];
     let row = |one: &SiteVisit| {
@@ -198,7 +200,8 @@ fn visits(seen: &SiteReconciliation) -> String {
 /// Returns the command that signs these visits. Its times have milliseconds, which the hash covers.
 fn signing(seen: &SiteReconciliation) -> String {
     let exact = |ms: u64| jiff::Timestamp::from_millisecond(ms.cast_signed()).unwrap_or_default();
-    let (from, until) = (exact(seen.from_ms), exact(seen.until_ms));
+    let from = exact(seen.from_ms);
+    let until = exact(seen.until_ms);
     show::plain(&format!("holdfast sites review {} --from {from} --until {until} --hash {}", seen.site, seen.hash))
 }
 
@@ -208,7 +211,8 @@ mod tests {
 
     #[test]
     fn the_printed_command_names_the_period_to_the_millisecond() {
-        let (site, hash) = ("fra1".to_owned(), "ab".to_owned());
+        let site = "fra1".to_owned();
+        let hash = "ab".to_owned();
         let seen = SiteReconciliation { site, hash, from_ms: 1_001, until_ms: 86_400_000, ..Default::default() };
         let period = "--from 1970-01-01T00:00:01.001Z --until 1970-01-02T00:00:00Z";
         assert_eq!(signing(&seen), format!("holdfast sites review fra1 {period} --hash ab"));

@@ -114,7 +114,8 @@ fn listing(shown: &Assessment) -> String {
     for section in shown.measures.chunk_by(|one, other| one.section == other.section) {
         lines.extend([String::new(), section[0].section.clone()]);
         for measure in section {
-            let (id, class) = (&measure.id, class(measure));
+            let id = &measure.id;
+            let class = class(measure);
             let state = if measure.in_part { "in part".to_owned() } else { text(&measure.state) };
             let sample = when(measure.checks.iter().any(|check| check.sample), " [SAMPLE]");
             lines.push(format!("  {id:<10} {state:<14} {class:<25} {}{sample}", measure.title));
@@ -139,7 +140,9 @@ fn class(measure: &MeasureView) -> String {
 /// Returns the reason of the exception, or the finding of the first of the worst checks.
 fn reason(measure: &MeasureView) -> Option<String> {
     if let Some(exception) = &measure.exception {
-        let (reason, author, approver) = (&exception.reason, &exception.author, &exception.approver);
+        let reason = &exception.reason;
+        let author = &exception.author;
+        let approver = &exception.approver;
         return Some(format!("{reason} (asked by {author}, approved by {approver})"));
     }
     let worst = measure.checks.iter().rev().max_by_key(|check| check.state)?;

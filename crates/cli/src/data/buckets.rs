@@ -133,7 +133,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             settings:
                 Settings { bucket, versioning, object_lock, default_retention, remote_copies, longest_lock, move_out },
         } => {
-            let (name, remote_copies) = (bucket.bucket.clone(), remote_copies.unwrap_or(0));
+            let name = bucket.bucket.clone();
+            let remote_copies = remote_copies.unwrap_or(0);
             let new = NewBucket {
                 name,
                 longest_lock_days: longest_lock.filter(|days| *days > 0),

@@ -59,7 +59,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         notes(&tables, named).iter().for_each(|note| eprintln!("{note}"));
     }
     if create.dry_run {
-        let (mut output, mut shown) = (json!(erasure), show::lines(&all));
+        let mut output = json!(erasure);
+        let mut shown = show::lines(&all);
         if !erasure.subjects.is_empty() {
             let preview = search::preview(&client, &tenant, &erasure.subjects).await?;
             let versions: Vec<Value> =
@@ -113,7 +114,8 @@ fn describe_preview(preview: &Preview) -> String {
         .iter()
         .map(|(bucket, one)| cells![bucket, one.name, time(one.created_ms), one.id, state(one), lock(one.lock)]);
     let header = ["bucket", "name", "uploaded", "version", "state", "lock"];
-    let (found, searched) = (preview.versions.len(), preview.searched);
+    let found = preview.versions.len();
+    let searched = preview.searched;
     let summary = match preview.gaps.len() {
         0 => format!("Versions found: {found}. Buckets searched: {searched}."),
         gaps => format!("The preview is incomplete: the erasure may take more. Buckets not searched in full: {gaps}."),

@@ -39,7 +39,8 @@ impl Follow {
             ("restrictions", self.restrictions.then(|| "true".into())),
             ("live", self.live.map(|live| live.to_string())),
         ];
-        let (path, mut position) = (query(&format!("{}/changes", self.table.path()), parameters), None::<String>);
+        let path = query(&format!("{}/changes", self.table.path()), parameters);
+        let mut position = None::<String>;
         let mut was_stale = false;
         loop {
             let request =

@@ -147,8 +147,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             remote.print(&Response(json!(found)), recordings)
         }
         Command::RotateKey { tenant } => {
-            let (path, mut position) =
-                (format!("/v1/tenants/{}/recording-key", holdfast_client::encode(&tenant)), json!({}));
+            let path = format!("/v1/tenants/{}/recording-key", holdfast_client::encode(&tenant));
+            let mut position = json!({});
             while position.get("resume") != Some(&json!(null)) {
                 position = client.post(&path, &position).await?.0;
             }

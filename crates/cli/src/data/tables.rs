@@ -207,7 +207,10 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             combine_reads,
             expires_at,
         }) => {
-            let (name, fields, indexes, unique_indexes) = (table.table, field, indexes(&index), indexes(&unique_index));
+            let unique_indexes = indexes(&unique_index);
+            let indexes = indexes(&index);
+            let fields = field;
+            let name = table.table;
             let new = NewTable {
                 name,
                 fields,
@@ -316,7 +319,8 @@ impl Change {
 /// Returns the rules that a field has and its new definition lacks, such as `amount.minimum`.
 fn lost_rules(table: &TableView, renamed: &[(String, String)], new: &FieldSpec) -> Vec<String> {
     let name = renamed.iter().find(|(_, to)| *to == new.name).map_or(&new.name, |(from, _)| from);
-    let (old, rules) = (json!(table.fields.iter().find(|field| field.name == *name)), json!(new));
+    let old = json!(table.fields.iter().find(|field| field.name == *name));
+    let rules = json!(new);
     let is_lost = |(rule, value): &(&String, &serde_json::Value)| match rule.as_str() {
         "merge" => **value != "lww" && rules["merge"] == "lww",
         _ => rules[rule].is_null(),
@@ -351,7 +355,8 @@ fn unchecked(check: &TableCheck) -> String {
 /// Starts a copy, and waits for it: the new table is in the list of tables only once it is complete.
 async fn copy(remote: &Remote, client: &Client, from: &TableName, to: &TableName) -> Result<()> {
     client.post(&format!("{}/copy", from.path()), &NewCopy { name: to.table.clone() }).await?;
-    let (client, path) = (client.retrying(), format!("/v1/tenants/{}/tables", to.tenant));
+    let client = client.retrying();
+    let path = format!("/v1/tenants/{}/tables", to.tenant);
     while !client.read::<TableList>(&path).await?.tables.iter().any(|table| table.name == to.table) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }

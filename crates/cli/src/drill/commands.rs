@@ -108,7 +108,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_failure_ends_an_injection_but_not_a_healing() {
-        let (folder, limit) = (tempfile::tempdir().unwrap(), Duration::from_secs(30));
+        let folder = tempfile::tempdir().unwrap();
+        let limit = Duration::from_secs(30);
         let file = folder.path().join("done");
         let commands = lines(&["false", &format!("touch {}", file.display())]);
         assert!(inject(commands.clone(), limit).await.is_err() && !file.exists());

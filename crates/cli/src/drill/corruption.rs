@@ -76,7 +76,8 @@ async fn write(stage: &Stage<'_>, records: Vec<(String, Value)>) -> Result<()> {
 fn read(stage: &Stage<'_>, source: &Source, folder: &Path, prefix: &str) -> Result<Vec<(String, Value)>> {
     let scratch = Scratch::restore(source, &stage.access.tenant, folder, &|_| {})?;
     let table = scratch.tenant.table(&stage.access.table).context("the backups lack the table of the drills")?;
-    let (mut found, mut after) = (Vec::new(), Some(prefix.to_owned()));
+    let mut found = Vec::new();
+    let mut after = Some(prefix.to_owned());
     while after.is_some() {
         let (records, next) = scratch.records(table, after)?;
         for (key, record) in records.into_iter().filter(|(key, _)| key.starts_with(prefix)) {

@@ -133,7 +133,8 @@ async fn generate(shared: Arc<Shared>, rate: u32) {
 }
 
 async fn write(shared: Arc<Shared>, index: usize, key: String) {
-    let (client, until) = (&shared.clients[index % shared.clients.len()], Instant::now() + GIVE_UP);
+    let client = &shared.clients[index % shared.clients.len()];
+    let until = Instant::now() + GIVE_UP;
     let request = stage::put(&shared.access, &[(key.clone(), key.into())]);
     let mut place = client.place.load(Relaxed);
     let error = loop {
@@ -152,5 +153,6 @@ async fn write(shared: Arc<Shared>, index: usize, key: String) {
         client.place.store(place, Relaxed);
         operation.outcome = Outcome::Ok;
     }
-    (operation.completed_us, operation.error) = (micros(shared.origin.elapsed()), error);
+    operation.completed_us = micros(shared.origin.elapsed());
+    operation.error = error;
 }

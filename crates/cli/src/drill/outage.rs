@@ -33,7 +33,8 @@ struct Struck {
 }
 
 pub async fn run(stage: &Stage<'_>, interrupt: &mut Interrupt) -> Result<Outcome> {
-    let (drill, limit) = (stage.drill, stage.drill.limit.0);
+    let drill = stage.drill;
+    let limit = stage.drill.limit.0;
     let mut load = interrupt.unless(Load::start(stage)).await?;
     let names: Vec<&str> = stage.struck.iter().map(|node| node.name.as_str()).collect();
     let fault_us = load.mark(format!("fault: {}, striking {}", drill.disruption, names.join(", ")));
@@ -81,7 +82,8 @@ async fn endure(stage: &Stage<'_>, load: &mut Load, fault_us: u64) -> Result<Str
 /// Returns the evidence that the fault has an effect. The exit status of a command is none.
 async fn bite(stage: &Stage<'_>, witness: &ListedNode) -> Result<String> {
     if let (Disruption::Gray, [node]) = (stage.drill.disruption, stage.struck.as_slice()) {
-        let (client, began) = (stage.writer(node)?.within(2 * SLOW), Instant::now());
+        let client = stage.writer(node)?.within(2 * SLOW);
+        let began = Instant::now();
         if client.get("/v1/me").await.is_err() || began.elapsed() > SLOW {
             return Ok(format!("{} does not serve a request within {SLOW:?}", node.name));
         }
@@ -116,7 +118,8 @@ async fn outlast(
 async fn settle(stage: &Stage<'_>, mut load: Load, fault_us: u64, struck: Struck) -> Result<Outcome> {
     let Struck { struck_us, bite, window, survived } = struck;
     stage.ready().await.context("THE CLUSTER HAS NOT RECOVERED from the drill")?;
-    let (ready_us, clean_us) = (load.mark("all nodes ready".into()), micros(stage.pace.clean.0));
+    let ready_us = load.mark("all nodes ready".into());
+    let clean_us = micros(stage.pace.clean.0);
     let slow_us = load.look(|history| clients(fault_us).measure(history, &window).0.slow_us());
     let from_us = window.asked_us.end;
     let after = outlast(stage, &load, fault_us, |history, now_us| {
@@ -144,7 +147,8 @@ async fn settle(stage: &Stage<'_>, mut load: Load, fault_us: u64, struck: Struck
 
 /// Returns the keys that each region has, once it has all or the time is over.
 async fn converge(stage: &Stage<'_>, prefix: &str, history: &[Operation]) -> Result<Vec<BTreeSet<String>>> {
-    let (until, mut kept) = (Instant::now() + CONVERGE_WITHIN, Vec::new());
+    let until = Instant::now() + CONVERGE_WITHIN;
+    let mut kept = Vec::new();
     for region in stage.nodes.chunk_by(|one, next| one.region == next.region) {
         loop {
             let keys = stage.intact(&region[0], prefix).await?.keys;

@@ -106,7 +106,8 @@ mod tests {
         let ends = [("a", 1, End::Ok), ("b", 2, End::Ok), ("c", 3, End::Unknown), ("d", 4, End::Ok)];
         let history = ends.map(|(key, second, end)| create(key, second * SECOND_US, end));
         let fine = Recovery { rto_slo_ms: Some(700), outage_ms: 700, ..Recovery::default() };
-        let (bite, healing) = (did_bite.then(String::new), fine.clone());
+        let bite = did_bite.then(String::new);
+        let healing = fine.clone();
         let mut measured = Measured { bite, recovery: fine, healing, ..Measured::default() };
         measured.loss = measured.lose(&history, |one| !lost.contains(one.act.key()), 5 * SECOND_US);
         measured.judge(Target { rto_ms: 1_000, rpo_ms, rpo_remote_ms: 0 }, &history, Vec::new(), 5 * SECOND_US)

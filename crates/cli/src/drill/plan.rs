@@ -86,7 +86,8 @@ impl TryFrom<String> for Span {
 
 impl Default for Pace {
     fn default() -> Self {
-        let (baseline, attempt) = (Span(Duration::from_secs(30)), Span(Duration::from_secs(1)));
+        let baseline = Span(Duration::from_secs(30));
+        let attempt = Span(Duration::from_secs(1));
         Self { rate: 100, baseline, clean: Span(CLEAN), attempt }
     }
 }

@@ -43,7 +43,8 @@ pub fn svg(title: &str, seconds: &[Second], marks: &[Mark]) -> String {
         }
     }
     for (index, mark) in marks.iter().enumerate() {
-        let (number, at_s) = (index + 1, mark.at_ms as f64 / 1e3);
+        let number = index + 1;
+        let at_s = mark.at_ms as f64 / 1e3;
         let x = LEFT + (step * at_s).min(WIDTH);
         parts.extend([WRITES, LATENCY].map(|bottom| bar(x, bottom, 1.0, HEIGHT, "black")));
         // Events that follow each other closely would hide each other's numbers.

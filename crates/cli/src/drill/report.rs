@@ -24,7 +24,8 @@ impl Report<'_> {
     pub fn write(&self, folder: &Path) -> Result<(PathBuf, String)> {
         let at_ms = now_ms();
         let id = format!("{}-{}", self.stage.drill.name, time(at_ms).replace(['-', ':'], ""));
-        let (file, json) = (folder.join(format!("{id}.json")), format!("{:#}\n", self.json(&id, at_ms)));
+        let file = folder.join(format!("{id}.json"));
+        let json = format!("{:#}\n", self.json(&id, at_ms));
         let markdown = self.markdown(&id, at_ms);
         let svg = plot::svg(&self.title(), &self.outcome.seconds, &self.outcome.timeline);
         for (ending, text) in [("json", &json), ("md", &markdown), ("svg", &svg)] {
@@ -39,7 +40,8 @@ impl Report<'_> {
     }
 
     fn title(&self) -> String {
-        let (Stage { drill, target, .. }, verdict) = (self.stage, &self.outcome.verdict);
+        let Stage { drill, target, .. } = self.stage;
+        let verdict = &self.outcome.verdict;
         let short = if self.is_short() { " (short)" } else { "" };
         format!("Drill {}{short}: {verdict}; target: RTO {} ms, RPO {} ms", drill.name, target.rto_ms, target.rpo_ms)
     }
@@ -69,7 +71,8 @@ impl Report<'_> {
     }
 
     fn markdown(&self, id: &str, at_ms: u64) -> String {
-        let (Stage { drill, pace, target, nodes, .. }, status) = (self.stage, self.status);
+        let Stage { drill, pace, target, nodes, .. } = self.stage;
+        let status = self.status;
         let Outcome { measured, rto, rpo, verdict, timeline, seconds } = self.outcome;
         let outage = |one: &Recovery| match one.rto_slo_ms {
             Some(ms) => format!("{ms} ms"),

@@ -93,7 +93,8 @@ impl<'a> Stage<'a> {
 
     /// Reads the records whose keys begin with `prefix`. The right value of a record is its key.
     pub async fn intact(&self, node: &ListedNode, prefix: &str) -> Result<Intact> {
-        let (client, mut token) = (self.writer(node)?.retrying(), None);
+        let client = self.writer(node)?.retrying();
+        let mut token = None;
         let mut intact = Intact { keys: BTreeSet::new(), latest_ms: 0 };
         loop {
             let parameters =
@@ -141,7 +142,8 @@ pub fn choose(
     status: &ClusterStatus,
     group: Option<&String>,
 ) -> Result<Vec<ListedNode>> {
-    let (name, region) = (&drill.name, &drill.region);
+    let name = &drill.name;
+    let region = &drill.region;
     let mut struck: Vec<ListedNode> = nodes.iter().filter(|node| node.region == *region).cloned().collect();
     ensure!(
         !struck.is_empty(),

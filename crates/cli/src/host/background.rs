@@ -52,7 +52,8 @@ mod tests {
     #[test]
     fn tasks_and_their_blocking_work_have_a_lower_priority_than_the_process() {
         let niceness = || rustix::process::getpriority_process(None).unwrap();
-        let (usual, background) = (niceness(), low_priority("test").unwrap());
+        let usual = niceness();
+        let background = low_priority("test").unwrap();
         let both = background.spawn(async move { [niceness(), tokio::task::spawn_blocking(niceness).await.unwrap()] });
         assert_eq!(background.block_on(both).unwrap(), [(usual + NICENESS).min(19); 2]);
         assert_eq!(niceness(), usual);

@@ -83,7 +83,8 @@ impl Bundle {
     }
 
     async fn cluster_parts(&self) -> Vec<(&'static str, Result<String>)> {
-        let (session, mut parts) = (self.remote.session().await, Vec::new());
+        let session = self.remote.session().await;
+        let mut parts = Vec::new();
         for (name, path, allowed) in documents::RESPONSES {
             let part = match &session {
                 Ok(client) => fetch(client, path, allowed).await,

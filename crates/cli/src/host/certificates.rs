@@ -33,7 +33,8 @@ pub enum Command {
 }
 
 pub fn run(Command::Renew { folder, mut nodes, replace_foreign }: Command) -> anyhow::Result<()> {
-    let (certificate, key) = (folder.join("ca.pem"), folder.join("ca.key"));
+    let certificate = folder.join("ca.pem");
+    let key = folder.join("ca.key");
     let authority = Authority::load(&read(&certificate)?, &read(&key)?)
         .with_context(|| format!("{} and {}", certificate.display(), key.display()))?;
     let all = folder.join("nodes");
@@ -122,7 +123,8 @@ fn is_issued_by(authority: &Authority, pem: &str) -> anyhow::Result<bool> {
 fn back_up_foreign(paths: [&Path; 2]) -> anyhow::Result<()> {
     let mut copies = Vec::new();
     for path in paths {
-        let (text, copy) = (read(path)?, with_suffix(path, ".foreign"));
+        let text = read(path)?;
+        let copy = with_suffix(path, ".foreign");
         if copy.exists() && read(&copy)? != text {
             bail!("{}: there is another copy already: move it away, and run this again", copy.display());
         }

@@ -109,7 +109,8 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     config.detection.rules = config.detection.rules.take().or(rules);
     let (_, node) =
         cluster.node_named(NODE).with_context(|| format!("{}: not made by this command", folder.display()))?;
-    let (api, ready) = (format!("https://{}", node.api), format!("http://{}/readyz", node.metrics));
+    let api = format!("https://{}", node.api);
+    let ready = format!("http://{}/readyz", node.metrics);
     recorder::listen(&mut config, node.metrics.port);
     let postgres = postgres::listen(&mut config, node.metrics.port)?;
     let runtimes = super::background::Runtimes::start()?;
@@ -219,7 +220,8 @@ async fn carry_on(dev: &Dev, folder: &Path, session: &Client, samples: Option<Sa
 impl Samples {
     /// Adds the events and recordings, the second customer, and a caller's request.
     async fn fill(&self) -> anyhow::Result<()> {
-        let (Self { week, operator, developer }, [first, second]) = (self, CUSTOMERS);
+        let Self { week, operator, developer } = self;
+        let [first, second] = CUSTOMERS;
         week.send_events(operator, PROVIDER).await?;
         week.send_events(developer, first).await?;
         let (.., neighbour) = people::found(operator, second, NEIGHBOUR, "Bea Lindqvist").await?;
@@ -273,7 +275,8 @@ async fn populate(dev: &Dev, client: &Client, folder: &Path) -> anyhow::Result<(
         .await?;
     let (own, analyst) = own_password(client, ANALYST, None).await?;
     let soc = Analyst { login: ANALYST.into(), password: own, token: analyst.token().to_owned() };
-    let (mut agent, mut auditor) = (None, None);
+    let mut agent = None;
+    let mut auditor = None;
     if has_auditor {
         agent = Some(add_person(&admin, new_user(AGENT, "Agent", Some(TENANT), "agent")).await?);
         auditor = Some(add_person(&admin, new_user(AUDITOR, "Auditor", None, "auditor")).await?);
@@ -311,7 +314,9 @@ fn announce(
     is_new: bool,
 ) -> anyhow::Result<()> {
     // The path is used in other terminals, which may be in other folders.
-    let (api, ca, token) = (session.api(), std::path::absolute(folder.join("ca.pem"))?, session.token());
+    let api = session.api();
+    let ca = std::path::absolute(folder.join("ca.pem"))?;
+    let token = session.token();
     if dev.json {
         let mut output: Value = serde_json::to_value(access)?;
         let more = json!({"api": api, "ca": ca, "token": token, "tenant": TENANT, "table": TABLE,
@@ -324,15 +329,13 @@ fn announce(
     let aws = s3.map(|s3| format!("export {}\n", s3_credentials::variables(s3, Some(&ca)).join(" ")));
     let aws = aws.unwrap_or_default();
     let week = if is_new && dev.has_samples() { "A sample week is filling in, within a minute.\n" } else { "" };
-    let (ca, soc, record, kept) = (
-        ca.display(),
-        &access.soc.token,
-        record("c-1"),
-        match &dev.keep {
-            Some(folder) => format!("Everything is kept in {}.", folder.display()),
-            None => "Everything is gone when it ends (Ctrl-C).".to_owned(),
-        },
-    );
+    let ca = ca.display();
+    let soc = &access.soc.token;
+    let record = record("c-1");
+    let kept = match &dev.keep {
+        Some(folder) => format!("Everything is kept in {}.", folder.display()),
+        None => "Everything is gone when it ends (Ctrl-C).".to_owned(),
+    };
     let path = match std::env::current_exe()?.parent() {
         Some(programs) if !is_on_path(programs) => format!("export PATH=\"$PATH:{}\"\n", programs.display()),
         _ => String::new(),
@@ -356,7 +359,8 @@ fn announce(
 /// Returns the address of the console, and how to log in there.
 fn console_logins(api: &str, access: &Access, is_new: bool) -> String {
     // Passkeys need a name: browsers refuse them for an IP address.
-    let (address, Access { admin, soc, .. }) = (api.replace("127.0.0.1", "localhost"), access);
+    let address = api.replace("127.0.0.1", "localhost");
+    let Access { admin, soc, .. } = access;
     let line = |role: &str, login: &str, password: &str| format!("\n  {role:<22}{login:<7}{password}");
     let optional = |role, person: &Option<Person>| {
         person.as_ref().map(|person| line(role, &person.login, &person.password)).unwrap_or_default()

@@ -119,7 +119,8 @@ fn print_text(init: &Init, cluster: &Cluster, bootstrap: &Bootstrap) {
 
 /// Prints the first steps in a strict cluster.
 fn print_strict(init: &Init, cluster: &Cluster) {
-    let (folder, admin) = (init.folder.display(), &init.admin);
+    let folder = init.folder.display();
+    let admin = &init.admin;
     if init.machines.is_some() {
         println!("Prometheus also needs {folder}/ca.pem and {METRICS_TOKEN}, beside prometheus.yml.");
     }

@@ -35,7 +35,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         });
     }
     let mut rotation = client.post(PATH, &NewRotation { destroy: command == Command::Destroy }).await?;
-    let (id, deadline) = (rotation.read::<RotationView>()?.id, Instant::now() + WAIT_TIMEOUT);
+    let id = rotation.read::<RotationView>()?.id;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let is_done = |rotation: RotationView| rotation.nodes.iter().all(|node| node.done_ms.is_some());
     while !is_done(rotation.read()?) && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -19,7 +19,8 @@ pub struct Recover {
 
 impl Recover {
     pub async fn run(&self, as_json: bool) -> Result<()> {
-        let (user, (config, _)) = (&self.user, Config::load(&self.node.config)?);
+        let user = &self.user;
+        let (config, _) = Config::load(&self.node.config)?;
         let password = generate_password(user, &SystemEntropy);
         let recovered = user_recovery::request(&config.data, user, &password).await;
         let totp_uri = recovered.with_context(|| format!("recovering {user}"))?;

@@ -102,7 +102,8 @@ fn status(config: &Config, as_json: bool) -> Result<()> {
 
 /// Returns the total sizes of the encrypted and of the plain RocksDB and Parquet files below a folder, in bytes.
 fn data_sizes(folder: &Path) -> Result<(u64, u64)> {
-    let (mut encrypted, mut plain) = (0, 0);
+    let mut encrypted = 0;
+    let mut plain = 0;
     let entries = match std::fs::read_dir(folder) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok((0, 0)),
         entries => entries.with_context(|| folder.display().to_string())?,
@@ -111,7 +112,8 @@ fn data_sizes(folder: &Path) -> Result<(u64, u64)> {
         let path = entry?.path();
         if path.is_dir() {
             let (inner_encrypted, inner_plain) = data_sizes(&path)?;
-            (encrypted, plain) = (encrypted + inner_encrypted, plain + inner_plain);
+            encrypted = encrypted + inner_encrypted;
+            plain = plain + inner_plain;
         } else if path.extension().is_some_and(|ending| ["sst", "log", "parquet"].iter().any(|known| ending == *known))
         {
             // A running node may have removed it meanwhile.

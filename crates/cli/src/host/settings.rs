@@ -93,7 +93,8 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let client = &remote.connect().await?.within(WITHIN);
     let response = client.get(PATH).await?;
     let status: SettingsStatus = response.read()?;
-    let (present, mut pushed) = (status.version, None);
+    let present = status.version;
+    let mut pushed = None;
     let (mut files, deletes, reason, storing) = match command {
         Command::Status => return remote.print(&response, describe),
         Command::Pull { folder, merge: true, .. } => return merge(client, &folder, &status).await,
@@ -191,7 +192,8 @@ async fn base(client: &Client, status: &SettingsStatus, version: u64) -> Result<
 /// Stores a change, and waits until the nodes run it. `folder` is the one that it comes from.
 pub async fn store(remote: &Remote, client: &Client, change: SettingsChange, folder: Option<&Path>) -> Result<()> {
     let response: Response = client.patch(PATH, &change).await?;
-    let (SettingsChanged { version, changes, .. }, until) = (response.read()?, Instant::now() + WITHIN);
+    let SettingsChanged { version, changes, .. } = response.read()?;
+    let until = Instant::now() + WITHIN;
     let nodes = loop {
         let status: SettingsStatus = client.read(PATH).await?;
         if Instant::now() > until || status.nodes.iter().all(|one| one.version.is_none_or(|own| own >= version)) {
@@ -244,10 +246,12 @@ async fn pull(
 async fn merge(client: &Client, folder: &Path, status: &SettingsStatus) -> Result<()> {
     let unknown = || format!("{} was not pulled from this cluster: pull into another folder", folder.display());
     let version = origin::read(folder, status)?.with_context(unknown)?;
-    let (base, present) = (base(client, status, version).await?, stored(client, status.version).await?);
+    let base = base(client, status, version).await?;
+    let present = stored(client, status.version).await?;
     let mut conflicts = Vec::new();
     for name in changed(&base, &present) {
-        let (path, theirs) = (path_in(folder, name)?, present.get(name));
+        let path = path_in(folder, name)?;
+        let theirs = present.get(name);
         let mine = path.exists().then(|| fs::read_to_string(&path)).transpose().with_context(|| name.clone())?;
         if mine.is_some() && ![base.get(name), theirs].contains(&mine.as_ref()) {
             let saved = path.with_added_extension("mine");

@@ -62,7 +62,9 @@ impl Configuration {
                 "warning: {key} is ignored here, because the cluster stores its settings: see `holdfast settings`"
             );
         }
-        let (path, node, cluster) = (self.config.display(), &prepared.config.node, &prepared.cluster);
+        let path = self.config.display();
+        let node = &prepared.config.node;
+        let cluster = &prepared.cluster;
         println!("{path}: node {node} of cluster {} ({} regions)", cluster.name, cluster.regions.len());
         Ok(())
     }

@@ -22,8 +22,11 @@ impl Status {
     pub async fn run(self) -> Result<()> {
         let asked = async { self.remote.connect().await?.read("/v1/status").await };
         let report = asked.await.unwrap_or_else(|error| {
-            let (level, text, (area, next)) = (StatusLevel::Unknown, format!("{error:#}"), advice(&error));
-            let (area, next) = (area.into(), next.map(str::to_owned));
+            let level = StatusLevel::Unknown;
+            let text = format!("{error:#}");
+            let (area, next) = advice(&error);
+            let area = area.into();
+            let next = next.map(str::to_owned);
             let findings =
                 vec![StatusFinding { level, area, places: Vec::new(), text, next, due_ms: None, kind: None }];
             StatusReport { cluster: String::new(), level, scope: StatusScope::Own, findings }

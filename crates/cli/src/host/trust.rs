@@ -110,7 +110,9 @@ async fn sign(remote: &Remote, client: &Client, key_path: &Path) -> Result<()> {
     let authority = requests.offline.iter().find_map(|pem| Authority::load(pem, &key).ok());
     let authority = authority
         .with_context(|| format!("{}: not the key of an offline authority of this cluster", key_path.display()))?;
-    let (now_ms, mut certificates, mut lines) = (SystemClock::new().wall_ms(), Vec::new(), Vec::new());
+    let now_ms = SystemClock::new().wall_ms();
+    let mut certificates = Vec::new();
+    let mut lines = Vec::new();
     let signs_nodes = !may_cross_sign(authority.certificate_pem());
     if signs_nodes {
         for one in &requests.nodes {

@@ -297,7 +297,9 @@ async fn events(remote: &Remote, client: &Client, one: &One, around_ms: u64, lim
     let incident = client.read(&one.path(client).await?).await?;
     let search = around(&incident, around_ms, limit).context("the incident has no entities to search for")?;
     if !remote.json {
-        let (query, from, to) = (plain(&text(&search.query)), time(search.from_ms), time(search.to_ms));
+        let query = plain(&text(&search.query));
+        let from = time(search.from_ms);
+        let to = time(search.to_ms);
         let tenant = search.tenant.as_ref().map(|tenant| format!(" --tenant '{tenant}'")).unwrap_or_default();
         println!("holdfast events search '{query}' --from {from} --to {to}{tenant}\n");
     }

@@ -75,7 +75,8 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
         }
         Command::Policy(Policy::Check { file }) => check(&file),
         Command::Policy(Policy::Apply { remote, file, why, replaces }) => {
-            let (body, client) = (ApplyPolicy { text: checked(&file)?, why }, remote.connect().await?);
+            let body = ApplyPolicy { text: checked(&file)?, why };
+            let client = remote.connect().await?;
             let etag = match replaces {
                 Some(revision) => Some(revision.to_string()),
                 None => {
@@ -94,7 +95,9 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
         Command::Policy(Policy::Show(remote)) => {
             remote.print(&remote.connect().await?.get(POLICY).await?, |policy: PolicyView| {
                 let why = policy.why.map(|why| format!(": {}", plain(&why))).unwrap_or_default();
-                let (revision, by, at) = (policy.revision, policy.by, time(policy.applied_ms));
+                let revision = policy.revision;
+                let by = policy.by;
+                let at = time(policy.applied_ms);
                 format!("{REVISION}{revision}, applied by {by} at {at}{why}\n{}", policy.text.trim_end())
             })
         }
@@ -105,7 +108,8 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
 async fn refuse_outdated(client: &Client, file: &str, active: &PolicyView) -> anyhow::Result<()> {
     let shown = file.strip_prefix(REVISION).and_then(|rest| rest.split_once(", applied by ")?.0.parse::<u64>().ok());
     let Some(shown) = shown.filter(|shown| *shown < active.revision) else { return Ok(()) };
-    let (revision, by) = (active.revision, &active.by);
+    let revision = active.revision;
+    let by = &active.by;
     anyhow::ensure!(
         active.text.lines().next() == file.lines().next() && client.me().await?.user.login == *by,
         "nothing was changed: the file is of revision {shown}, and would undo revision {revision} by {by}: edit the \
@@ -159,7 +163,8 @@ fn on_call(found: OnCallList) -> String {
 
 fn table(found: EscalationList) -> String {
     let row = |one: &EscalationView| {
-        let (state, step) = (cells![one.standing, one.stopped_by].join(" "), cells![one.round, one.step].join("/"));
+        let state = cells![one.standing, one.stopped_by].join(" ");
+        let step = cells![one.round, one.step].join("/");
         cells![
             short(&one.incident),
             one.policy,

@@ -28,7 +28,8 @@ pub async fn find(client: &Client, id: &str) -> anyhow::Result<String> {
 /// It also finds events that only mention them, and excludes analysts' views of incidents and alerts. Hosts and nodes
 /// occur in many unrelated events, so they are used only if there is no other entity.
 pub fn around(incident: &IncidentView, around_ms: u64, limit: usize) -> Option<EventSearch> {
-    let (summary, entities) = (&incident.summary, &incident.graph.entities);
+    let summary = &incident.summary;
+    let entities = &incident.graph.entities;
     let terms = |kinds: &[&str]| {
         let mut all: Vec<&EntityView> = entities.iter().filter(|one| kinds.contains(&one.kind.as_str())).collect();
         all.sort_by_key(|one| std::cmp::Reverse(one.events));

@@ -164,7 +164,8 @@ impl View {
         });
         let mut requests = JoinSet::new();
         // One refresh runs at a time. If another is wanted meanwhile, `reads_again` starts it afterwards.
-        let (mut is_reading, mut reads_again) = (false, false);
+        let mut is_reading = false;
+        let mut reads_again = false;
         let mut ticks = tokio::time::interval(REFRESH_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let ended = loop {
@@ -234,7 +235,8 @@ impl View {
     fn handle(&mut self, outcome: Outcome, now_ms: u64) {
         match outcome {
             Outcome::Read { path, found: Ok(found) } => {
-                (self.state.updated_ms, self.state.error) = (now_ms, None);
+                self.state.updated_ms = now_ms;
+                self.state.error = None;
                 // The user may have changed the filter or opened another incident meanwhile; such results are dropped.
                 if let Some((list, etag)) = found.list.filter(|_| path == self.state.list_path()) {
                     self.state.set_list(list);

@@ -78,7 +78,8 @@ impl Many {
         if let [id] = ids.as_slice() {
             return One { id: id.clone() }.act(remote, client, action, body).await;
         }
-        let (mut done, mut failed) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut failed = Vec::new();
         for id in &ids {
             match client.post(&format!("/v1/incidents/{id}/{action}"), &body).await {
                 Ok(after) => done.push(after.0),

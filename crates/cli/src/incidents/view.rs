@@ -14,10 +14,12 @@ pub fn table(incidents: &[IncidentSummary], total: u64) -> String {
     if incidents.is_empty() {
         return "No incidents.".into();
     }
-    let (now_ms, tenants) = (now_ms(), incidents.iter().map(|one| &one.tenant).collect::<BTreeSet<_>>());
+    let now_ms = now_ms();
+    let tenants = incidents.iter().map(|one| &one.tenant).collect::<BTreeSet<_>>();
     let row = |one: &IncidentSummary| {
         let IncidentSummary { severity, priority, risk, status, assignee, .. } = one;
-        let (last, due) = (span(now_ms.saturating_sub(one.last_ms)) + " ago", show::left(one.due_ms, now_ms));
+        let last = span(now_ms.saturating_sub(one.last_ms)) + " ago";
+        let due = show::left(one.due_ms, now_ms);
         let tenant = one.tenant.as_ref().filter(|_| tenants.len() > 1);
         let [user, address, host] =
             [&["user", "badge"][..], &["address", "number"], &["host"]].map(|kinds| about(&one.about, kinds));
@@ -69,7 +71,8 @@ pub fn is_open(deadline: &ClockView) -> bool {
 pub fn describe(one: IncidentView) -> String {
     let IncidentSummary { id, risk, opened_ms, first_ms, last_ms, .. } = &one.summary;
     let [status, severity, priority] = cells![one.summary.status, one.summary.severity, one.summary.priority];
-    let ([opened, first, last], attack) = ([*opened_ms, *first_ms, *last_ms].map(time), &one.attack);
+    let [opened, first, last] = [*opened_ms, *first_ms, *last_ms].map(time);
+    let attack = &one.attack;
     let mut facts = vec![
         format!(
             "id {id}  status {status}  severity {severity}  priority {priority}  risk {risk} ({})",

@@ -109,7 +109,8 @@ fn table(AlertList { alerts, next, .. }: AlertList) -> String {
     let tenants: BTreeSet<_> = alerts.iter().map(|alert| &alert.tenant).collect();
     let row = |one: &AlertView| {
         let id = short(&one.id) + when(one.superseded_by.is_some(), " (superseded)");
-        let (user, address) = (about(&one.about, &["user", "badge"]), about(&one.about, &["address", "number"]));
+        let user = about(&one.about, &["user", "badge"]);
+        let address = about(&one.about, &["address", "number"]);
         let group = (user.is_empty() && address.is_empty()).then(|| group(&one.group));
         let tenant = one.tenant.as_ref().filter(|_| tenants.len() > 1);
         cells![
@@ -137,7 +138,8 @@ fn group(values: &Value) -> String {
 
 fn describe(mut detail: AlertDetail) -> String {
     detail.concerned.sort_by_key(|one| std::cmp::Reverse(one.events));
-    let (alert, not_named) = (&detail.alert, detail.not_named);
+    let alert = &detail.alert;
+    let not_named = detail.not_named;
     let rule = alert.name.as_ref().unwrap_or(&alert.rule);
     let concerned = list(detail.concerned.iter().map(|one| format!("{} ({})", one.entity, one.events)));
     let facts = [

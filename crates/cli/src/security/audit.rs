@@ -174,7 +174,8 @@ async fn verify(remote: &Remote, resource: Option<&str>) -> anyhow::Result<()> {
     let client = remote.connect().await?.retrying();
     let AuditLogs { logs } = client.read("/v1/audit/logs").await?;
     let mut progress = Progress::begin();
-    let (mut results, mut listed) = (Vec::new(), Vec::new());
+    let mut results = Vec::new();
+    let mut listed = Vec::new();
     for AuditLogView { name, verifier, size, .. } in &logs {
         let key: NoteKey = verifier.parse().with_context(|| format!("{name}: the verifier's key"))?;
         let note = client.bytes(&format!("/v1/audit/logs/{name}/checkpoint")).await?;

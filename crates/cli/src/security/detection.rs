@@ -35,7 +35,8 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
 fn sources(report: &SourceReport, names_all: bool) -> String {
     let percent = |share: f64| format!("{:.0}%", share * 100.0);
     let source = |one: &SourceView| {
-        let (day, usual) = (percent(one.understood as f64 / one.events.max(1) as f64), one.usual_share.map(percent));
+        let day = percent(one.understood as f64 / one.events.max(1) as f64);
+        let usual = one.usual_share.map(percent);
         let latest = format!("{}{}", percent(one.latest_share), when(one.has_fallen, " FALLEN"));
         cells![one.tenant, one.source, one.node, one.events, day, latest, usual, time(one.last_ms)]
     };
@@ -57,7 +58,8 @@ fn sources(report: &SourceReport, names_all: bool) -> String {
             more => vec![format!("{} and {more} more", list(&one.rules[..RULES_NAMED_MAX]))],
         }
     };
-    let (mut lacking, mut silent) = (Vec::new(), Vec::new());
+    let mut lacking = Vec::new();
+    let mut silent = Vec::new();
     for one in &report.unfed {
         for rules in named(one) {
             if one.fields.is_empty() {
@@ -76,7 +78,9 @@ fn sources(report: &SourceReport, names_all: bool) -> String {
 }
 
 fn status(DetectionStatus { region, node, rules, shards, tenants }: DetectionStatus) -> String {
-    let (count, correlations, set) = (rules.rules, rules.correlations, short(&rules.set));
+    let count = rules.rules;
+    let correlations = rules.correlations;
+    let set = short(&rules.set);
     let head = format!("{node} of region {region} has loaded {count} rules and {correlations} correlations ({set}).");
     let header =
         ["shard", "node", "rules", "set", "phase", "events", "alerts", "held", "keys", "late spans", "backlog"];
@@ -95,7 +99,8 @@ fn shard(one: &ShardStatus) -> [String; 11] {
         let since = stream.behind_ms.map(|ms| format!(", {}", span(ms))).unwrap_or_default();
         (stream.behind > 0).then(|| format!("{}: {}{since}", stream.stream, stream.behind))
     };
-    let (node, backlog) = (one.node.as_deref().unwrap_or("NOBODY"), list(one.streams.iter().filter_map(backlog)));
+    let node = one.node.as_deref().unwrap_or("NOBODY");
+    let backlog = list(one.streams.iter().filter_map(backlog));
     let Some(ShardReport { rules, correlations, set, phase, counts, keys, late_spans, .. }) = &one.report else {
         return cells![one.shard, node, "", "", "", "", "", "", "", "", backlog];
     };
@@ -117,15 +122,19 @@ fn shard(one: &ShardStatus) -> [String; 11] {
 
 /// Returns messages about everything unusual in a shard. The API calls a rollout a `trial`.
 fn notes(one: &ShardStatus) -> Vec<String> {
-    let (name, mut notes) = (format!("Shard {}", one.shard), Vec::new());
+    let name = format!("Shard {}", one.shard);
+    let mut notes = Vec::new();
     let Some(report) = &one.report else { return vec![format!("{name}: no report yet.")] };
     if !report.has_same_rules {
         notes.push(format!("{name}: its node has loaded other rules than this node."));
     }
     if let Some(trial) = &report.trial {
-        let (set, since, waits) =
-            (short(&trial.set), time(trial.since_ms), when(!trial.is_foretold, ", and waits for its forecast"));
-        let (new, phase, events) = (trial.new, &report.phase, trial.events);
+        let set = short(&trial.set);
+        let since = time(trial.since_ms);
+        let waits = when(!trial.is_foretold, ", and waits for its forecast");
+        let new = trial.new;
+        let phase = &report.phase;
+        let events = trial.events;
         notes.push(format!(
             "{name}: set {set} with {new} new rules is in rollout ({phase}) since {since}, saw {events} events{waits}."
         ));

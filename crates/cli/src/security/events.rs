@@ -115,7 +115,8 @@ impl Scope {
 pub async fn run(command: Command) -> Result<()> {
     match command {
         Command::Search { terms, sql, dialect, limit, full, scope, remote } => {
-            let ((tenant, from_ms, to_ms), query) = (scope.parts(), sql.is_none().then(|| terms.join(" ")));
+            let (tenant, from_ms, to_ms) = scope.parts();
+            let query = sql.is_none().then(|| terms.join(" "));
             let limit = Some(limit);
             let search = EventSearch { tenant, from_ms, to_ms, query, sql, dialect, limit, ..Default::default() };
             let client = remote.connect().await?;
@@ -136,8 +137,8 @@ pub async fn run(command: Command) -> Result<()> {
             searches::print(&remote, &client, response, full).await
         }
         Command::Hunt { rules, nested, pipeline, only, scope, remote } => {
-            let ((tenant, from_ms, to_ms), rules) =
-                (scope.parts(), rules.map(|path| read_rules(&path, nested)).transpose()?);
+            let (tenant, from_ms, to_ms) = scope.parts();
+            let rules = rules.map(|path| read_rules(&path, nested)).transpose()?;
             let pipelines = pipeline.iter().map(|name| read_pipeline(name)).collect::<Result<_>>()?;
             let hunt = EventHunt { tenant, from_ms, to_ms, rules, pipelines, only, wait_ms: None };
             let client = remote.connect().await?;
@@ -179,7 +180,9 @@ fn read_rules(path: &Path, nested: bool) -> Result<String> {
          --pipeline, or leave --rules out where the node has these rules",
         path.display()
     );
-    let (mut texts, mut stack, mut size_bytes) = (Vec::new(), vec![path.to_owned()], 0);
+    let mut texts = Vec::new();
+    let mut stack = vec![path.to_owned()];
+    let mut size_bytes = 0;
     while let Some(next) = stack.pop() {
         let name = next.display().to_string();
         if next.is_dir() {
@@ -234,9 +237,11 @@ fn status(view: ArchiveView) -> String {
 }
 
 fn check(data: &Path, json: bool) -> Result<()> {
-    let (own, blobs) = (data.join("archive"), data.join("recordings"));
+    let own = data.join("archive");
+    let blobs = data.join("recordings");
     ensure!(own.is_dir() || blobs.is_dir(), "{}: there is no archive here", data.display());
-    let (bar, mut report) = (ProgressBar::new_spinner(), Report::default());
+    let bar = ProgressBar::new_spinner();
+    let mut report = Report::default();
     let show = |files: u64| {
         bar.set_message(format!("{files} files"));
         bar.tick();

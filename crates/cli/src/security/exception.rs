@@ -64,7 +64,8 @@ impl Exception {
             &blake3::hash(text.as_bytes()).to_hex()[..12]
         );
         eprintln!("{path}:\n{text}");
-        let (files, reason) = ([(path, text)].into(), self.reason.clone().unwrap_or_default());
+        let files = [(path, text)].into();
+        let reason = self.reason.clone().unwrap_or_default();
         crate::host::settings::store(
             remote,
             client,

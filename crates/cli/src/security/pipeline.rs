@@ -170,7 +170,9 @@ fn check(file: &Path, check_secrets: bool, as_json: bool) -> Result<()> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         findings = topology.look(&file.display().to_string(), &clock);
     }
-    let (sources, transforms, sinks) = (topology.sources.len(), topology.transforms.len(), topology.sinks.len());
+    let sources = topology.sources.len();
+    let transforms = topology.transforms.len();
+    let sinks = topology.sinks.len();
     if as_json {
         let report = json!({"findings": findings, "warnings": topology.warnings(), "sources": sources, "transforms": transforms, "sinks": sinks});
         println!("{}", serde_json::to_string_pretty(&report)?);
@@ -192,7 +194,9 @@ fn test(file: &Path, as_json: bool) -> Result<()> {
         fail_on_findings(&findings)?;
         tests.push((name, cases));
     }
-    let (mut passed, mut failed, mut reports) = (0, 0, Vec::new());
+    let mut passed = 0;
+    let mut failed = 0;
+    let mut reports = Vec::new();
     for (name, cases) in &tests {
         let report = cases::run(&topology, cases)?;
         passed += report.passed;
@@ -326,13 +330,14 @@ impl Chosen {
 
 fn describe(file: &Path, exchange: Option<&Path>, prints_events: bool) -> Result<()> {
     let read = |path: &Path| -> Result<String> {
-        let (named, mut bytes) = (|| path.display().to_string(), Vec::new());
+        let named = || path.display().to_string();
+        let mut bytes = Vec::new();
         std::fs::File::open(path).and_then(|file| file.take(64 << 20).read_to_end(&mut bytes)).with_context(named)?;
         anyhow::ensure!(bytes.len() < 64 << 20, "{}: a sample has less than 64 MiB; cut one with `tail`", named());
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     };
-    let (topology, now_ms) =
-        (exchange.map(read).transpose()?, model::time::Clock::wall_ms(&replica::world::SystemClock::new()));
+    let topology = exchange.map(read).transpose()?;
+    let now_ms = model::time::Clock::wall_ms(&replica::world::SystemClock::new());
     let events =
         survey::read(&read(file)?, topology.as_deref(), now_ms).map_err(anyhow::Error::msg).context("--exchange")?;
     if prints_events {

@@ -105,7 +105,8 @@ pub async fn print(remote: &Remote, client: &Client, started: Response, full: bo
         response.0["rows"] = rows.into();
         return remote.print(&response, |_: Value| String::new());
     }
-    let (count, columns) = (rows.len(), job.columns.iter().map(String::as_str).collect::<Vec<_>>());
+    let count = rows.len();
+    let columns = job.columns.iter().map(String::as_str).collect::<Vec<_>>();
     if job.kind == "hunt" {
         println!("{}", alerts(&Response(rows.into()).read::<Vec<Alert>>().context("the alerts of the hunt")?));
     } else if COLUMNS.iter().all(|column| columns.contains(column)) {

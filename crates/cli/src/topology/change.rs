@@ -75,7 +75,8 @@ async fn begin(
     mut current: TopologyPlan,
     options: &Options,
 ) -> Result<(u64, Response)> {
-    let (mut is_confirmed, mut may_have_begun) = (false, false);
+    let mut is_confirmed = false;
+    let mut may_have_begun = false;
     for _ in 0..ATTEMPTS_MAX {
         if !is_confirmed {
             progress::say(remote, &view::plan(&current));
@@ -87,7 +88,8 @@ async fn begin(
             Err(error) if kind(&error) == Some(Kind::Conflict) => error,
             // A change can take the lead from the node that commits it. The epoch keeps it from beginning twice.
             Err(error) if matches!(error.downcast_ref(), Some(Error::OutcomeUnknown(_))) && !may_have_begun => {
-                (is_confirmed, may_have_begun) = (true, true);
+                is_confirmed = true;
+                may_have_begun = true;
                 continue;
             }
             begun => return Ok((current.epoch, begun?)),

@@ -26,8 +26,11 @@ pub(super) async fn follow(
     client: &Client,
     is_done: impl Fn(&TopologyView) -> bool,
 ) -> Result<Response> {
-    let (mut client, mut epoch, mut shown) = (client.clone(), None, Vec::new());
-    let (mut pause, mut heard) = (PAUSE_MIN, Instant::now());
+    let mut client = client.clone();
+    let mut epoch = None;
+    let mut shown = Vec::new();
+    let mut pause = PAUSE_MIN;
+    let mut heard = Instant::now();
     loop {
         match client.explain_release(client.get("/v1/topology").await).await {
             Ok(response) => {
@@ -36,14 +39,16 @@ pub(super) async fn follow(
                     return Ok(response);
                 }
                 if epoch < Some(topology.epoch) {
-                    (client, epoch) = (client.discover().await, Some(topology.epoch));
+                    client = client.discover().await;
+                    epoch = Some(topology.epoch);
                 }
                 let lines = view::progress(&topology);
                 let new = show::lines(lines.iter().filter(|line| !shown.contains(*line)));
                 if !new.is_empty() {
                     say(remote, &new);
                 }
-                (shown, heard) = (lines, Instant::now());
+                shown = lines;
+                heard = Instant::now();
             }
             Err(error) if is_passing(&error) && heard.elapsed() < SILENCE_MAX => {}
             Err(error) => return Err(error.context("the change goes on: follow it with `holdfast cluster wait`")),

@@ -103,7 +103,8 @@ pub(super) fn losses(losses: LossList) -> String {
         return "No region was fenced.".into();
     }
     let regions = losses.regions.iter().map(|one| {
-        let (fenced, last) = (time(one.fenced_ms), time(one.last_change_ms));
+        let fenced = time(one.fenced_ms);
+        let last = time(one.last_change_ms);
         cells![one.region, one.state, fenced, time(one.forgotten_ms), last, one.late_changes, list(&one.only_there)]
     });
     let header =

@@ -170,7 +170,8 @@ impl Records {
     }
 
     fn new(cluster: Cluster, table: &str, request: Request, snapshot: Option<Snapshot>) -> Self {
-        let (table, request) = (table.to_owned(), request.query("limit", PAGE_RECORDS));
+        let table = table.to_owned();
+        let request = request.query("limit", PAGE_RECORDS);
         Self { cluster, table, request, page: VecDeque::new(), next: Some(None), snapshot }
     }
 
@@ -205,7 +206,8 @@ impl Records {
 
     /// Returns the work that ends an unfinished export.
     fn release(&mut self) -> Option<impl Future<Output = ()> + use<>> {
-        let (Snapshot { mut node, .. }, token) = (self.snapshot.take()?, self.next.take()??);
+        let Snapshot { mut node, .. } = self.snapshot.take()?;
+        let token = self.next.take()??;
         let request = self.request.clone().query("page_token", token).query("end", true).within(RELEASE_WITHIN);
         let cluster = self.cluster.clone();
         Some(async move { drop(cluster.send_to(&mut node, request).await) })

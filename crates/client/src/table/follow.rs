@@ -73,7 +73,9 @@ impl Changes {
     pub(super) fn new(cluster: Cluster, table: &str, position: String) -> Self {
         let mut request = Request::get(format!("{table}/changes")).query("wait", WAIT.as_secs()).within(GIVE_UP_AFTER);
         request.attempt = Some(ANSWER_WITHIN);
-        let (page, known, ids) = (VecDeque::new(), HashSet::new(), VecDeque::new());
+        let page = VecDeque::new();
+        let known = HashSet::new();
+        let ids = VecDeque::new();
         Self {
             cluster,
             table: table.to_owned(),
@@ -149,7 +151,8 @@ impl Changes {
         let records = changes.iter_mut().flat_map(|change| [&mut change.record, &mut change.old, &mut change.new]);
         let records = records.flatten().collect();
         self.cluster.convert_read(&self.table, records).await?;
-        (self.next, self.page) = (position(&answer)?, changes);
+        self.next = position(&answer)?;
+        self.page = changes;
         if stale && !std::mem::replace(&mut self.is_stale, true) {
             tracing::warn!("a copy of the followed records may be wrong from here on: list them again");
         }

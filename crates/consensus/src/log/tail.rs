@@ -51,7 +51,8 @@ impl Tail {
     pub(super) fn entries(&self, next: u64, to: u64, bytes_max: usize) -> Result<Vec<(Entry, usize)>, u64> {
         let memory_from = self.recent_first();
         let skipped = next.checked_sub(memory_from).ok_or(memory_from)?;
-        let (mut batch, mut size_bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut size_bytes = 0;
         for (entry, entry_bytes) in self.recent.iter().skip(skipped as usize) {
             size_bytes += entry_bytes;
             if entry.log_id.index() >= to || (size_bytes > bytes_max && !batch.is_empty()) {

@@ -83,7 +83,8 @@ async fn nothing_is_left_out_when_entries_leave_memory_while_they_are_read() {
     let memory_from = store.shared.tail.lock().recent_first();
     assert!(memory_from > 0, "everything is in memory still");
     // Appends one entry at each read from disk, which evicts the oldest entry from memory.
-    let (mut appending, mut next) = (store.clone(), 5);
+    let mut appending = store.clone();
+    let mut next = 5;
     *store.shared.on_disk_read.lock() = Box::new(move || {
         let appended = appending.append([third(next)], IOFlushed::noop());
         futures::executor::block_on(appended).expect("memory takes everything");

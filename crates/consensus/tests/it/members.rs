@@ -63,7 +63,8 @@ async fn of_two_nodes_that_join_together_the_slower_does_not_remove_the_faster()
 async fn a_learner_of_a_young_group_gets_no_vote_before_it_has_the_log() {
     let mut world = World::founded(2).await;
     let leader = led(&world).await;
-    let (promoting, committed) = (promote(&leader, 4), leader.status().committed);
+    let promoting = promote(&leader, 4);
+    let committed = leader.status().committed;
     sleep(Duration::from_secs(10)).await;
     assert_eq!(leader.status().voters, nodes(&[1, 2, 3]));
     world.start(4).await.unwrap();

@@ -29,8 +29,10 @@ async fn assert_no_leader_is_elected(world: &World) {
 async fn a_deleted_replica_votes_only_after_it_has_caught_up_also_across_a_restart() {
     let mut world = World::founded(1).await;
     world.write("first").await;
-    let (written, first) = (world.assert_equal().await, world.leader().await);
-    let (other, back) = (first % 3 + 1, (first + 1) % 3 + 1);
+    let written = world.assert_equal().await;
+    let first = world.leader().await;
+    let other = first % 3 + 1;
+    let back = (first + 1) % 3 + 1;
     let leader = world.lives[&first].group.clone();
 
     world.network.partition(&[node(back)], &[node(first), node(other)]);

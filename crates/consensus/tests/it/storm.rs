@@ -58,7 +58,8 @@ async fn step(world: &mut World, random: &mut u64) {
             world.start(number).await.unwrap();
         }
         4 | 5 => {
-            let (from, to) = (1 + draw(random, 3), 1 + draw(random, 3));
+            let from = 1 + draw(random, 3);
+            let to = 1 + draw(random, 3);
             world.network.cut(node(from), node(to));
         }
         6 => world.network.heal_all(),

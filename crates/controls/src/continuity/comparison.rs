@@ -13,7 +13,9 @@ const SILENT: &str = "has not reported its listeners; a node that runs does so w
 
 /// Returns all differences. A node that has not reported is one, so that silence hides nothing.
 pub(super) fn differences(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<Difference>> {
-    let (control, mut real, mut silent) = (node.control(), Inventory::default(), Vec::new());
+    let control = node.control();
+    let mut real = Inventory::default();
+    let mut silent = Vec::new();
     for tenant in control.tenants.values() {
         if !control.is_deleted(tenant.id) && ![control.probe_tenant, control.drill_tenant].contains(&Some(tenant.id)) {
             real.tables.extend(tenant.tables.iter().map(|table| format!("{}/{}", tenant.name, table.name)));

@@ -71,7 +71,8 @@ impl Continuity {
 
     /// Keeps the reports that are later than the stored ones of their scenarios.
     pub(super) async fn import(&self, who: &Who, request: NewDrills) -> ApiResult<DrillList> {
-        let (node, action) = (&self.node, audit::Action::DrillImport);
+        let node = &self.node;
+        let action = audit::Action::DrillImport;
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, "bia/drills").await?;
         let newer = newer(&node.control(), &request.reports, stored::drills(node)?, node.world.clock.wall_ms());
         let newer = node.audit_refusal(who, action.clone(), "bia/drills".into(), newer).await?;

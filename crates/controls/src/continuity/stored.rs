@@ -96,7 +96,8 @@ pub fn check_entry(node: &Node, content: &Content) -> ApiResult<()> {
 
 /// Refuses an agreement that does not instruct the backups of its regions, which have all of their tenants.
 fn check_backups(node: &Node, agreement: &Content) -> ApiResult<()> {
-    let (control, list) = (node.control(), |name: &str| items(agreement.fields.get(name).map_or("", String::as_str)));
+    let control = node.control();
+    let list = |name: &str| items(agreement.fields.get(name).map_or("", String::as_str));
     for region in list("regions") {
         let Some(id) = backup::schedule::recipient::of_region(node, region) else { continue };
         let purpose = control.recipient(TenantId::PLATFORM, &id).map_or("", |found| found.purpose());
@@ -129,9 +130,12 @@ pub fn is_wanted(node: &Node) -> bool {
 
 /// Stores this node's listeners and the analysis of its configuration, unless the same were stored a short time ago.
 pub async fn publish(node: &Node, listeners: Vec<Listener>, objectives: &Objectives) -> ApiResult<()> {
-    let (bia, is_named) = (objectives.configured(), Some(objectives.is_named()));
-    let (name, at_ms) = (&node.local.name, node.world.clock.wall_ms());
-    let (sha256, recovery_points) = (bia.sha256().to_owned(), bia.recovery_points());
+    let bia = objectives.configured();
+    let is_named = Some(objectives.is_named());
+    let name = &node.local.name;
+    let at_ms = node.world.clock.wall_ms();
+    let sha256 = bia.sha256().to_owned();
+    let recovery_points = bia.recovery_points();
     let report =
         NodeReport { listeners, sha256, recovery_points, is_named, machine: backup::rehearsal::machine(), at_ms };
     let recent = report_of(node, name)?.filter(|known| at_ms.abs_diff(known.at_ms) < REFRESH_MS);

@@ -44,7 +44,8 @@ impl Continuity {
             let draft = AuditDraft { resource: Some(RESOURCE.into()), ..node.draft(who, audit::Action::DrillSetup) };
             node.command(&ControlCommand::CreateDrillTenant { draft }, "tenant").await?;
         }
-        let (tenant, table) = (self.drill_tenant()?.id, self.drill_table(who).await?);
+        let tenant = self.drill_tenant()?.id;
+        let table = self.drill_table(who).await?;
         let owner = self.drill_owner(who, tenant).await?;
         let (secret, expires_ms) = self.drill_secret(who, tenant, table, owner).await?;
         let group = node.group_of(tenant).get().to_string();

@@ -23,7 +23,8 @@ pub(super) const APPROVALS: [&str; 2] = ["request", "proposal"];
 pub(super) fn survey(survey: &mut Survey<'_>) {
     let control = survey.control;
     for account in control.accounts_in(survey.tenant.id) {
-        let (profile, before) = (control.profile(account.id), survey.found.len());
+        let profile = control.profile(account.id);
+        let before = survey.found.len();
         for access in control.access.of(account.id) {
             review(survey, account, access);
             if !account.disabled {
@@ -45,7 +46,9 @@ pub(super) fn survey(survey: &mut Survey<'_>) {
 }
 
 fn person(survey: &mut Survey<'_>, account: &Account, profile: &Profile) {
-    let (control, id, login) = (survey.control, account.id, &account.login);
+    let control = survey.control;
+    let id = account.id;
+    let login = &account.login;
     // A password of the first release has no profile, and does not expire.
     let effective = control.effective_account(id, survey.now_ms).filter(|_| control.profiles.contains_key(&id));
     if let Some(due_ms) = effective.and_then(|effective| control.password_expires_ms(&effective)) {
@@ -72,8 +75,11 @@ fn person(survey: &mut Survey<'_>, account: &Account, profile: &Profile) {
 }
 
 fn service_account(survey: &mut Survey<'_>, account: &Account, profile: &Profile, program: &ServiceAccount) {
-    let (control, now_ms, name) = (survey.control, survey.now_ms, &account.login);
-    let (resource, concerned) = (format!("programs/{name}"), vec![program.owner, account.id]);
+    let control = survey.control;
+    let now_ms = survey.now_ms;
+    let name = &account.login;
+    let resource = format!("programs/{name}");
+    let concerned = vec![program.owner, account.id];
     let mut actors = survey.administrators.clone();
     // The platform's administrators manage the service accounts that they have made for a tenant.
     let is_manager = |owner: &Account| holds(control, owner, now_ms, |grant| grant.role == Role::PlatformAdmin);
@@ -83,7 +89,8 @@ fn service_account(survey: &mut Survey<'_>, account: &Account, profile: &Profile
     {
         actors.push(program.owner);
     }
-    let (newest, is_running) = (program.secrets.first(), now_ms < program.expires_ms);
+    let newest = program.secrets.first();
+    let is_running = now_ms < program.expires_ms;
     let rotate = format!("holdfast service-accounts rotate {name}");
     if is_running && newest.is_some_and(|secret| control.is_exposed(account.id, secret.session())) {
         let (task, next) = match control.is_orphaned(account.id) {
@@ -91,7 +98,8 @@ fn service_account(survey: &mut Survey<'_>, account: &Account, profile: &Profile
             false => ("secret", rotate),
         };
         let task = format!("give the service account {name}, whose owner has left, a new {task}");
-        let (one, report) = (survey.deadline("owner", task, now_ms), Some(Report::Orphan(resource.clone())));
+        let one = survey.deadline("owner", task, now_ms);
+        let report = Some(Report::Orphan(resource.clone()));
         survey.duty(Deadline { concerned: concerned.clone(), is_vital: true, report, ..one.by(&actors, next) });
     } else {
         let due_ms = newest.map_or(program.expires_ms, |secret| secret.expires_ms.min(program.expires_ms));
@@ -112,8 +120,8 @@ fn service_account(survey: &mut Survey<'_>, account: &Account, profile: &Profile
     if is_running {
         let task = format!("keep or revoke the service account {name}");
         let one = survey.deadline("review", task, profile.review_due_ms());
-        let (next, report) =
-            (format!("holdfast access reviews keep {name}"), Report::Review { resource, grace_ms: GRACE_MS });
+        let next = format!("holdfast access reviews keep {name}");
+        let report = Report::Review { resource, grace_ms: GRACE_MS };
         survey.duty(Deadline { concerned, report: Some(report), ..one.by(&actors, next) });
     }
 }
@@ -126,8 +134,9 @@ fn alike<'a>(survey: &Survey<'a>, access: &'a Access) -> impl Iterator<Item = &'
 
 /// Lists the end of a grant. Its renewal is a second grant beside it, so the roles count without a gap.
 fn grant(survey: &mut Survey<'_>, account: &Account, access: &Access) {
-    let (control, until_ms, policy) =
-        (survey.control, access.request.until_ms, survey.control.access.concept(access.tenant));
+    let control = survey.control;
+    let until_ms = access.request.until_ms;
+    let policy = survey.control.access.concept(access.tenant);
     let (Stage::Granted(_), false, Some(group)) =
         (access.stage, access.is_emergency, policy.groups.get(&access.request.group))
     else {
@@ -138,9 +147,11 @@ fn grant(survey: &mut Survey<'_>, account: &Account, access: &Access) {
     if later.iter().any(|other| other.was_granted()) {
         return;
     }
-    let (id, login, requester) = (access.id, &account.login, control.requester(access.user));
-    let (span_ms, is_vital) =
-        (until_ms.saturating_sub(access.steps.first().map_or(0, |step| step.at_ms)), requester != account.id);
+    let id = access.id;
+    let login = &account.login;
+    let requester = control.requester(access.user);
+    let span_ms = until_ms.saturating_sub(access.steps.first().map_or(0, |step| step.at_ms));
+    let is_vital = requester != account.id;
     let subject = format!("grant {id} of {login} to {}", access.request.group);
     let one = if let Some(renewal) = later.iter().find(|one| one.is_waiting() && survey.now_ms < one.request.until_ms) {
         survey.deadline("grant", format!("have request {} approved, which renews {subject},", renewal.id), until_ms)
@@ -157,7 +168,8 @@ fn grant(survey: &mut Survey<'_>, account: &Account, access: &Access) {
 }
 
 fn request(survey: &mut Survey<'_>, account: &Account, access: &Access) {
-    let (id, now_ms) = (access.id, survey.now_ms);
+    let id = access.id;
+    let now_ms = survey.now_ms;
     if !access.is_waiting() || access.request.until_ms <= now_ms {
         return;
     }
@@ -174,7 +186,9 @@ fn request(survey: &mut Survey<'_>, account: &Account, access: &Access) {
 }
 
 fn review(survey: &mut Survey<'_>, account: &Account, access: &Access) {
-    let (control, id, now_ms) = (survey.control, access.id, survey.now_ms);
+    let control = survey.control;
+    let id = access.id;
+    let now_ms = survey.now_ms;
     let is_ahead = |due_ms: &u64| *due_ms < access.request.until_ms && *due_ms <= now_ms.saturating_add(WARNING_MS);
     let Some(due_ms) = access.review_due_ms(now_ms).filter(is_ahead) else { return };
     let is_enabled = |user: &UserId| control.account(*user).is_some_and(|account| !account.disabled);
@@ -192,7 +206,8 @@ fn review(survey: &mut Survey<'_>, account: &Account, access: &Access) {
 /// Adds a deadline if one of this account's, which begin at `from`, leaves the tenant without an administrator. The
 /// platform would have to appoint one, so it is told, and learns nothing but the tenant and the day.
 fn last_administrator(survey: &mut Survey<'_>, account: &Account, from: usize) {
-    let (control, tenant) = (survey.control, survey.tenant);
+    let control = survey.control;
+    let tenant = survey.tenant;
     let is_last = |one: &&Deadline| {
         ["grant", "attestation"].contains(&one.kind)
             && holds(control, account, one.due_ms.saturating_sub(1), manages)
@@ -200,14 +215,18 @@ fn last_administrator(survey: &mut Survey<'_>, account: &Account, from: usize) {
     };
     let Some(cause) = survey.found[from..].iter().find(is_last) else { return };
     let task = format!("renew the {} of the last administrator of {}", cause.kind, tenant.name);
-    let (one, warning_ms) = (survey.deadline("administrator", task, cause.due_ms), cause.warning_ms);
+    let one = survey.deadline("administrator", task, cause.due_ms);
+    let warning_ms = cause.warning_ms;
     survey.duty(Deadline { warning_ms, concerned: survey.platform_administrators(), is_vital: true, ..one });
 }
 
 fn proposals(survey: &mut Survey<'_>) {
-    let (control, tenant, now_ms) = (survey.control, survey.tenant.id, survey.now_ms);
+    let control = survey.control;
+    let tenant = survey.tenant.id;
+    let now_ms = survey.now_ms;
     for proposal in control.proposals.values().filter(|one| one.tenant == tenant && one.is_open(now_ms)) {
-        let (id, author) = (proposal.id, control.account(proposal.by).map_or("", |account| account.login.as_str()));
+        let id = proposal.id;
+        let author = control.account(proposal.by).map_or("", |account| account.login.as_str());
         let one = if proposal.stage == ProposalStage::Waiting {
             let task = format!("have a second person approve or refuse proposal {id} of {author}");
             let actors = Vec::from_iter(control.deciders(proposal, now_ms));
@@ -226,10 +245,12 @@ fn proposals(survey: &mut Survey<'_>) {
 
 /// Lists the reviews of logs. A tenant with an access policy must review each kind in each of its regions.
 fn logs(survey: &mut Survey<'_>) {
-    let (control, tenant) = (survey.control, survey.tenant);
+    let control = survey.control;
+    let tenant = survey.tenant;
     let regions = tenant.allowed_regions.iter().filter(|_| control.access.concepts.contains_key(&tenant.id));
     for (kind, region) in regions.flat_map(|region| LogKind::ALL.map(|kind| (kind, *region))) {
-        let (log, place) = (kind.name(), control.topology.region_name(region));
+        let log = kind.name();
+        let place = control.topology.region_name(region);
         let due_ms = control.access.reviewed_until(tenant.id, kind, region).saturating_add(kind.every_ms());
         let first = if survey.auditors.is_empty() { "find an auditor whose role is not withheld, to " } else { "" };
         let one = survey.deadline("log-review", format!("{first}review the log {log} of {place}"), due_ms);
@@ -247,7 +268,8 @@ fn logs(survey: &mut Survey<'_>) {
 /// Lists the end of the last term of office, and of standing deputies. A short one stands in for a holiday.
 fn terms(survey: &mut Survey<'_>) {
     const NEXT: &str = "holdfast access policy apply FILE";
-    let (control, policy) = (survey.control, survey.control.access.concept(survey.tenant.id));
+    let control = survey.control;
+    let policy = survey.control.access.concept(survey.tenant.id);
     let login = |user| control.account(user).map_or("", |account| account.login.as_str());
     let offices = || policy.offices.values().flatten();
     for (term, due_ms) in offices().filter_map(|term| Some((term, term.until_ms?))) {

@@ -16,7 +16,9 @@ use replica::Node;
 const VITAL: [&str; 4] = [kind::AGREEMENT, kind::APPLICATION, kind::RECIPIENT, "nda"];
 
 pub(super) fn survey(survey: &mut Survey<'_>) {
-    let (control, tenant, now_ms) = (survey.control, survey.tenant.id, survey.now_ms);
+    let control = survey.control;
+    let tenant = survey.tenant.id;
+    let now_ms = survey.now_ms;
     let register = control.register(tenant);
     for one in due::each(register).filter(|one| one.due_ms <= now_ms.saturating_add(due::WARNING_MS)) {
         let content = &one.entry.content;
@@ -43,7 +45,8 @@ pub(super) fn survey(survey: &mut Survey<'_>) {
 }
 
 fn entry(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
-    let (kind, id) = (one.entry.content.kind.as_str(), quoted(&one.entry.content.id));
+    let kind = one.entry.content.kind.as_str();
+    let id = quoted(&one.entry.content.id);
     let mut actors = survey.administrators.clone();
     let (task, next) = match kind {
         VULNERABILITY => {
@@ -80,7 +83,9 @@ fn subject_step(request: &Entry, id: &str) -> String {
 }
 
 fn evidence(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
-    let (kind, id, topic) = (&one.entry.content.kind, quoted(&one.entry.content.id), one.topic.unwrap_or_default());
+    let kind = &one.entry.content.kind;
+    let id = quoted(&one.entry.content.id);
+    let topic = one.topic.unwrap_or_default();
     if topic == ENTRY_REVIEW {
         return visits(survey, one.entry, one.due_ms);
     }
@@ -89,14 +94,16 @@ fn evidence(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
 }
 
 fn visits(survey: &Survey<'_>, site: &Entry, due_ms: u64) -> Deadline {
-    let (id, actors) = (quoted(&site.content.id), [&survey.auditors[..], &survey.administrators[..]].concat());
+    let id = quoted(&site.content.id);
+    let actors = [&survey.auditors[..], &survey.administrators[..]].concat();
     let found = survey.deadline("evidence", format!("review the visits of the site {id}"), due_ms);
     found.by(&actors, format!("holdfast sites review {id}")).signed(InboxAct::ReviewSite, &site.content.id, None)
 }
 
 /// Lists a required policy for everybody, and any other for those who have acknowledged it before.
 fn acknowledgements(survey: &mut Survey<'_>, policy: &Entry) {
-    let (control, id) = (survey.control, quoted(&policy.content.id));
+    let control = survey.control;
+    let id = quoted(&policy.content.id);
     for person in control.accounts_in(survey.tenant.id).filter(|account| is_person(control, account)) {
         let due_ms = policy.acknowledged_until(person.id).max(policy.changed_ms);
         let one =

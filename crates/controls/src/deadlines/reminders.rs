@@ -38,7 +38,8 @@ pub async fn run(node: Arc<Node>) {
     // A node that restarts often must remind too.
     for pause in std::iter::once(NOTIFY_INTERVAL).chain(std::iter::repeat(AUDIT_INTERVAL)) {
         tokio::time::sleep(pause).await;
-        let (control, now_ms) = (node.control(), node.world.clock.wall_ms());
+        let control = node.control();
+        let now_ms = node.world.clock.wall_ms();
         if !node.control.group.is_leader() {
             continue;
         }
@@ -69,10 +70,12 @@ pub fn drafts(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
         ..AuditDraft::new(action)
     };
     let mut drafts = Vec::new();
-    let (mut entries, mut vital) = (BTreeMap::<_, Vec<&RegisterDueView>>::new(), BTreeMap::<_, Vec<&Deadline>>::new());
+    let mut entries = BTreeMap::<_, Vec<&RegisterDueView>>::new();
+    let mut vital = BTreeMap::<_, Vec<&Deadline>>::new();
     for one in &all {
-        let (is_urgent, is_ahead, days) =
-            (one.is_urgent(now_ms), now_ms < one.due_ms, one.due_ms.abs_diff(now_ms) / DAY_MS);
+        let is_urgent = one.is_urgent(now_ms);
+        let is_ahead = now_ms < one.due_ms;
+        let days = one.due_ms.abs_diff(now_ms) / DAY_MS;
         match &one.report {
             Some(Report::Secret(resource)) if is_ahead && days < SECRET_DAYS => {
                 drafts.push(draft(
@@ -113,7 +116,8 @@ pub fn drafts(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
     // Without an actor, their alerts would join all others by node and region.
     for ((tenant, kind, stage), group) in vital {
         let why = format!("{}{}", group[0].text(now_ms), more(group.len()));
-        let (user, fields) = (Some("holdfast:deadlines".to_owned()), vec![stage.to_owned()]);
+        let user = Some("holdfast:deadlines".to_owned());
+        let fields = vec![stage.to_owned()];
         drafts.push(AuditDraft {
             user,
             fields,
@@ -155,7 +159,8 @@ async fn store(node: &Arc<Node>, sinks: &[Arc<dyn Sink>]) -> ApiResult<()> {
 
 /// Returns a notification for each person, kind, day and stage. Its key says all four, so each is sent once.
 pub fn notices(node: &Node) -> ApiResult<Vec<Notification>> {
-    let (control, now_ms) = (node.control(), node.world.clock.wall_ms());
+    let control = node.control();
+    let now_ms = node.world.clock.wall_ms();
     let all = list::of(node, &control, None, now_ms)?;
     let mut groups = BTreeMap::<_, Vec<&Deadline>>::new();
     // A service account without an owner is due anew at each moment, and has its daily alert.
@@ -168,7 +173,9 @@ pub fn notices(node: &Node) -> ApiResult<Vec<Notification>> {
     let mut notices = Vec::new();
     for ((user, tenant, kind, _), group) in groups {
         let Some(person) = control.account(user).filter(|account| is_person(&control, account)) else { continue };
-        let (to, tenant, first) = (person.login.as_str(), node.tenant_name(tenant).unwrap_or_default(), group[0]);
+        let to = person.login.as_str();
+        let tenant = node.tenant_name(tenant).unwrap_or_default();
+        let first = group[0];
         let stages = AGAIN_DAYS.map(|days| first.due_ms.saturating_sub(days * DAY_MS));
         let at_ms = stages.into_iter().filter(|at_ms| *at_ms <= now_ms).fold(first.asked_ms(), u64::max);
         let listed = group.iter().take(LISTED_MAX);
@@ -207,13 +214,18 @@ mod tests {
 
     #[test]
     fn a_kind_has_one_reminder_for_each_stage_except_in_the_tenant_of_the_probes() {
-        let (mut control, mut register, id) = (Control::default(), Register::default(), TenantId::new(5));
+        let mut control = Control::default();
+        let mut register = Register::default();
+        let id = TenantId::new(5);
         for (name, days) in [("a", 2), ("b", 1), ("c", 20), ("d", 90)] {
-            let (kind, owner, expires_ms) = ("nda".into(), "ann".into(), Some(days * DAY_MS));
+            let kind = "nda".into();
+            let owner = "ann".into();
+            let expires_ms = Some(days * DAY_MS);
             let content = Content { kind, id: name.into(), owner, expires_ms, ..Content::default() };
             register.insert(Entry { content, ..Entry::default() });
         }
-        let (name, allowed_regions) = ("acme".into(), Vec::new());
+        let name = "acme".into();
+        let allowed_regions = Vec::new();
         control.tenants.insert(id, Arc::new(Tenant { id, name, allowed_regions, continuity_class: 0, tables: vec![] }));
         control.registers.insert(id, Arc::new(register));
         let texts = |control: &Control| {

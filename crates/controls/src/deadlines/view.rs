@@ -43,8 +43,10 @@ pub fn sees_tenant(node: &Node, who: &Who) -> bool {
 /// Returns everything that waits for a session's user, and audits the read.
 pub async fn inbox(node: &Arc<Node>, who: &Who) -> ApiResult<Inbox> {
     require_complete_login(who)?;
-    let (account, now_ms) = (who.session.account().clone(), node.world.clock.wall_ms());
-    let (control, reader) = (node.control(), Arc::clone(node));
+    let account = who.session.account().clone();
+    let now_ms = node.world.clock.wall_ms();
+    let control = node.control();
+    let reader = Arc::clone(node);
     let all = node.world.background.spawn_blocking(move || list::of_person(&reader, &control, &account, now_ms)).await;
     let mut all = all.map_err(|error| internal("the deadlines could not be listed", &error))??;
     all.sort_by_key(|one| (one.signature.is_none(), one.signature.as_ref().map(|signature| signature.act), one.due_ms));
@@ -67,9 +69,12 @@ pub async fn inbox(node: &Arc<Node>, who: &Who) -> ApiResult<Inbox> {
 /// that name them.
 pub async fn lines(node: &Arc<Node>, who: &Who) -> ApiResult<Vec<Line>> {
     require_complete_login(who)?;
-    let (user, own, now_ms, sees_all) =
-        (who.session.user(), who.session.tenant(), node.world.clock.wall_ms(), sees_tenant(node, who));
-    let (control, reader) = (node.control(), Arc::clone(node));
+    let user = who.session.user();
+    let own = who.session.tenant();
+    let now_ms = node.world.clock.wall_ms();
+    let sees_all = sees_tenant(node, who);
+    let control = node.control();
+    let reader = Arc::clone(node);
     let only = (own != TenantId::PLATFORM || control.profile(user).program.is_some()).then_some(own);
     let all = node.world.background.spawn_blocking(move || list::of(&reader, &control, only, now_ms)).await;
     let mut all = all.map_err(|error| internal("the deadlines could not be listed", &error))??;
@@ -78,7 +83,8 @@ pub async fn lines(node: &Arc<Node>, who: &Who) -> ApiResult<Vec<Line>> {
     node.viewed(who, "deadlines").await?;
     node.viewed_tenants(who, "deadlines", others.into_iter().filter_map(|id| node.tenant_name(id)).collect()).await?;
 
-    let (mut lines, mut rest) = (Vec::new(), BTreeMap::<_, (Line, usize)>::new());
+    let mut lines = Vec::new();
+    let mut rest = BTreeMap::<_, (Line, usize)>::new();
     for one in all {
         // A customer's lapse is no fault of the cluster, whose monitors read the level.
         let is_urgent = one.tenant == own && one.is_urgent(now_ms);

@@ -81,7 +81,8 @@ impl<'a> Attempt<'a> {
                 body: body.map(str::to_owned),
                 ..Step::default()
             };
-            let (read, write) = (step("GET", None), step("PUT", Some(body)));
+            let read = step("GET", None);
+            let write = step("PUT", Some(body));
             if self.send(&read).await.is_ok_and(|response| response.status == 404) {
                 let _ = self.send(&write).await;
             }
@@ -90,7 +91,8 @@ impl<'a> Attempt<'a> {
 
     async fn step(&mut self, step: &Step) -> Result<(), Finding> {
         let filled = |text: &Option<String>| text.as_deref().map(|text| self.filled(text)).transpose();
-        let (contains, lacks) = (filled(&step.contains)?, filled(&step.lacks)?);
+        let contains = filled(&step.contains)?;
+        let lacks = filled(&step.lacks)?;
         let step = Step { contains, lacks, ..step.clone() };
         if step.sealed {
             canary::require_root_key(self.recordings)?;
@@ -150,7 +152,8 @@ impl<'a> Attempt<'a> {
     }
 
     fn token(&mut self, step: &Step) -> Option<String> {
-        let (actor, has_second_factor) = (Actor::named(&step.actor)?, step.factor.unwrap_or(true));
+        let actor = Actor::named(&step.actor)?;
+        let has_second_factor = step.factor.unwrap_or(true);
         let key = (actor.name, has_second_factor);
         if let Some(token) = self.tokens.get(&key) {
             return Some(token.clone());

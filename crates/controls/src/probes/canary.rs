@@ -32,7 +32,8 @@ pub(super) fn require_root_key(topic: &Recordings) -> Result<(), Finding> {
 
 /// Reads the file of an uploaded canary as it is on a disk: on this node, or else on the nearest that has it.
 pub(super) async fn require_sealed(topic: &Recordings, version: Option<String>) -> Result<(), Finding> {
-    let (node, control) = (&*topic.node, topic.node.control());
+    let node = &*topic.node;
+    let control = topic.node.control();
     let absent = || Finding::missing("the recording in the response is not in the bucket of the probes");
     let unreadable = |error: recordings::Error| Finding::missing(format!("its file cannot be read: {error}"));
     let tenant = control.probe_tenant.and_then(|id| control.tenants.get(&id)).ok_or_else(absent)?;
@@ -40,7 +41,8 @@ pub(super) async fn require_sealed(topic: &Recordings, version: Option<String>) 
     let id = version.as_deref().and_then(Id::parse).ok_or_else(absent)?;
     let stored = rows.get(id).await.map_err(unreadable)?.ok_or_else(absent)?;
     let (_, blob) = stored.row.blob().ok_or_else(absent)?;
-    let (mut segments, mut file) = (topic.copies.sealed(rows.blob_name(id), blob), Vec::<u8>::new());
+    let mut segments = topic.copies.sealed(rows.blob_name(id), blob);
+    let mut file = Vec::<u8>::new();
     while let Some(segment) = segments.try_next().await.map_err(unreadable)? {
         file.extend_from_slice(&segment);
     }

@@ -201,8 +201,10 @@ fn is_granted(control: &Control, account: &Account, now_ms: u64) -> bool {
 
 /// A team has no passport. A second account shows by its name or by its record.
 fn personal_accounts(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
-    let (mut names, mut records) = (BTreeSet::new(), BTreeSet::new());
-    let (mut shared, mut unproved) = (0, 0);
+    let mut names = BTreeSet::new();
+    let mut records = BTreeSet::new();
+    let mut shared = 0;
+    let mut unproved = 0;
     for account in people(facts.control, tenant.id) {
         let profile = facts.control.profile(account.id);
         let record = profile.attested.get("identity").and_then(Attestation::document);
@@ -259,7 +261,8 @@ fn platform_log_reviewed(facts: &Facts<'_>, kind: LogKind) -> Finding {
 }
 
 fn log_reviewed(control: &Control, kind: LogKind, regions: &[(RegionId, &str)], now_ms: u64) -> Finding {
-    let (mut never, mut late) = (Vec::new(), Vec::new());
+    let mut never = Vec::new();
+    let mut late = Vec::new();
     for &(region, name) in regions {
         match control.access.reviewed.get(&(TenantId::PLATFORM, kind, region)) {
             None => never.push(name),
@@ -338,7 +341,8 @@ mod tests {
             is_automatic: false,
             emergency_hours: 0,
         };
-        let (groups, needed) = ([("calls".to_owned(), group)].into(), ["identity".to_owned()].into());
+        let groups = [("calls".to_owned(), group)].into();
+        let needed = ["identity".to_owned()].into();
         control.access.concepts.insert(ACME, Arc::new(AccessPolicy { groups, needs: needed, ..Default::default() }));
         assert_eq!(access_policy(&control, ACME, 0), Finding::failed("nobody holds the office of CIO or CTO"));
         assert_eq!(["identity", "nda"].map(|name| needs(&control, ACME, name, 0).state), [Passed, Failed]);
@@ -346,7 +350,8 @@ mod tests {
 
     #[test]
     fn a_log_is_reviewed_only_while_each_region_has_a_recent_signature() {
-        let (mut control, kind) = (Control::default(), LogKind::FailedLogins);
+        let mut control = Control::default();
+        let kind = LogKind::FailedLogins;
         let regions = [(RegionId::new(1), "eu"), (RegionId::new(2), "us")];
         control.access.reviewed.insert((TenantId::PLATFORM, kind, regions[0].0), DAY_MS);
         assert_eq!(log_reviewed(&control, kind, &regions, DAY_MS), Finding::missing("no review was ever signed in us"));

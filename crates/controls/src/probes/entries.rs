@@ -36,7 +36,8 @@ pub(super) fn changes(cast: &Cast, regions: &str) -> Vec<RegisterChange> {
     let mut changes: Vec<RegisterChange> = missing.map(RegisterChange::Put).collect();
     if changes.is_empty() {
         for actor in people() {
-            let (device, is_passed) = ((kind::DEVICE, actor.name), actor.part != Part::Unprotected);
+            let device = (kind::DEVICE, actor.name);
+            let is_passed = actor.part != Part::Unprotected;
             changes.extend(DEVICE_TOPICS.into_iter().filter_map(|topic| evidence(cast, device, topic, is_passed)));
         }
         let security = |(id, _): (&str, u64)| evidence(cast, (kind::RECIPIENT, id), "security", true);

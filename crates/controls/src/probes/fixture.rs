@@ -62,7 +62,8 @@ pub(super) async fn keep_up(node: &Node) -> ApiResult<()> {
         let detail = "no majority of all nodes confirms the accounts of the probes; nothing was tried";
         return Err(Problem::unavailable(Unavailable::NoQuorum, detail, Duration::from_secs(1)));
     }
-    let (mut last, mut refusals) = (String::new(), 0);
+    let mut last = String::new();
+    let mut refusals = 0;
     for _ in 0..COMMANDS_MAX {
         let fixture = Fixture { node, cast: Cast::of(node).ok_or_else(not_set_up)? };
         let Some(Mend { name, command }) = fixture.next() else { return Ok(()) };
@@ -201,7 +202,8 @@ impl Fixture<'_> {
         for name in NEEDS.into_iter().filter(|name| actor.part != Part::Unverified || *name != "identity") {
             // A grant needs the NDA, which therefore expires only afterwards.
             let has_expired = actor.part == Part::NoNda && name == "nda" && self.is_granted(actor);
-            let (how, until_ms) = ("Made up for the probes.".to_owned(), has_expired.then_some(DAY_MS));
+            let how = "Made up for the probes.".to_owned();
+            let until_ms = has_expired.then_some(DAY_MS);
             profile.attested.insert(name.to_owned(), Attestation { how, until_ms });
         }
         Some((account, profile))
@@ -209,7 +211,9 @@ impl Fixture<'_> {
 
     fn policy(&self) -> Option<Mend> {
         let Cast { control, tenant, now_ms, .. } = &self.cast;
-        let (owner, cto, calls) = (self.cast.id("owner")?, self.cast.id("cto")?, tenant.table("calls")?);
+        let owner = self.cast.id("owner")?;
+        let cto = self.cast.id("cto")?;
+        let calls = tenant.table("calls")?;
         let number = BTreeMap::from([(calls.id, Some(BTreeSet::from([calls.field("number")?.id])))]);
         let groups = [
             ("agents", Some(Grant::whole(Role::Agent)), json!([{"role": "agent"}])),
@@ -237,7 +241,8 @@ impl Fixture<'_> {
             "offices": {"cto": [{"holder": self.cast.login("cto")}]}});
         for (name, grant, written) in groups {
             let role = |grant: Grant| GroupRole { name: grant.role.name().into(), grant, actions: None };
-            let (roles, purposes) = (grant.map(role).into_iter().collect(), BTreeSet::new());
+            let roles = grant.map(role).into_iter().collect();
+            let purposes = BTreeSet::new();
             let group = Group { owner, roles, purposes, days_max: GRANT_DAYS, is_automatic: false, emergency_hours: 0 };
             concept.groups.insert(name.to_owned(), group);
             document["groups"][name] = json!({"owner": self.cast.login("owner"), "roles": written});
@@ -276,8 +281,10 @@ impl Fixture<'_> {
 
     /// Returns the next act of the access workflow on the way to an actor's grant, or to the stage at which it waits.
     fn grant(&self, actor: &Actor) -> Option<Mend> {
-        let ((group, purpose), user) = (actor.access?, self.cast.id(actor.name)?);
-        let (own, stage) = (self.accesses(actor), actor.waits_at());
+        let (group, purpose) = actor.access?;
+        let user = self.cast.id(actor.name)?;
+        let own = self.accesses(actor);
+        let stage = actor.waits_at();
         let must_lack_grant = actor.part == Part::Revoked || stage.is_some();
         if let Some(access) = own.iter().find(|access| must_lack_grant && self.is_in_force(access)) {
             return Some(self.act(access, Act::Revoke, self.cast.id("owner")?));

@@ -51,7 +51,8 @@ impl Prober {
             return Err(self.node.deny(who, RESOURCE.into(), "not of the platform", problem).await);
         }
         permit_reading(&self.node, who, RESOURCE).await?;
-        let (probes, began) = (named(&request.names)?, self.node.world.clock.monotonic());
+        let probes = named(&request.names)?;
+        let began = self.node.world.clock.monotonic();
         if !self.node.is_observed() {
             return Err(not_set_up());
         }
@@ -110,7 +111,8 @@ impl Prober {
 
 /// Returns the reason and the remedy, if a region that serves cannot run probes because it lacks their tenant.
 pub(crate) fn unprobed(control: &Control) -> Option<String> {
-    let (tenant, topology) = (control.tenants.get(&control.probe_tenant?)?, &control.topology);
+    let tenant = control.tenants.get(&control.probe_tenant?)?;
+    let topology = &control.topology;
     let serving = || topology.cluster.regions.iter().filter(|region| topology.is_serving(region.id));
     let lacking = serving().find(|region| !tenant.allows(region.id))?;
     let all: Vec<&str> = serving().map(|region| region.name.as_str()).collect();

@@ -59,7 +59,8 @@ impl Prober {
         if due.is_empty() {
             return Ok(true);
         }
-        let (router, mut is_complete) = (self.prepare().await?, true);
+        let router = self.prepare().await?;
+        let mut is_complete = true;
         for probe in due {
             let finding = self.observe(router.clone(), probe).await?;
             if finding.state != CheckState::Passed {
@@ -71,7 +72,8 @@ impl Prober {
     }
 
     fn due(&self) -> ApiResult<Vec<&'static Probe>> {
-        let (mut recent, now_ms) = (self.node.observations()?, self.node.world.clock.wall_ms());
+        let mut recent = self.node.observations()?;
+        let now_ms = self.node.world.clock.wall_ms();
         recent.retain(|one| one.subject == self.node.region.name && now_ms < one.at_ms.saturating_add(REFRESH_MS));
         let is_due = |probe: &&Probe| {
             let name = observation_of(probe);

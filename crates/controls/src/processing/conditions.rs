@@ -241,7 +241,8 @@ fn documented(
     check: impl Fn(Recipient<'_>) -> Result<(), String>,
     has_document: impl Fn(Recipient<'_>) -> Result<(), String>,
 ) -> Finding {
-    let (found, papers) = (each(facts, tenant, check), each(facts, tenant, has_document));
+    let found = each(facts, tenant, check);
+    let papers = each(facts, tenant, has_document);
     if found.state == CheckState::Passed && papers.state != CheckState::Passed {
         Finding::missing(papers.detail)
     } else {
@@ -290,7 +291,9 @@ mod tests {
         let detail = |classified: &str| {
             let pan = Field { id: FieldId::new(1), name: "pan".into(), kind: FieldKind::Text, merge: Merge::Lww };
             let calls = Table { id: TableId::new(2), name: "calls".into(), fields: vec![pan], version: 2 };
-            let (id, mut control, mut register) = (TenantId::new(1), Control::default(), Register::default());
+            let id = TenantId::new(1);
+            let mut control = Control::default();
+            let mut register = Register::default();
             let fields = [(classified.to_owned(), "payment".to_owned())].into();
             let content = Content { kind: kind::CATEGORIES.into(), id: "calls".into(), fields, ..Content::default() };
             register.insert(Entry { content, ..Entry::default() });

@@ -27,7 +27,8 @@ impl Processing {
     ) -> ApiResult<DeliveryList> {
         let only = scope(&self.node, who, tenant, "deliveries").await?;
         let _paused = self.node.pause_ledger().await?;
-        let (control, days) = (self.node.control(), days(&period_ms));
+        let control = self.node.control();
+        let days = days(&period_ms);
         let (first, mut skipped) = page.after.as_deref().map_or(Ok((TenantId::PLATFORM, 0)), position)?;
         let tenants = control.tenants.range(first..).map(|(_, tenant)| tenant).filter(|tenant| match &only {
             Some(only) => only.id == tenant.id,

@@ -37,7 +37,9 @@ struct Instructions<'a> {
 impl Processing {
     /// Returns the record of a tenant, or of all customers. The caller checks the permission.
     pub fn record(&self, tenant: Option<&Tenant>, period_ms: Range<u64>) -> ApiResult<ProcessingRecord> {
-        let (control, now_ms, days) = (self.node.control(), self.node.world.clock.wall_ms(), days(&period_ms));
+        let control = self.node.control();
+        let now_ms = self.node.world.clock.wall_ms();
+        let days = days(&period_ms);
         let is_customer =
             |id: TenantId| id != TenantId::PLATFORM && Some(id) != control.probe_tenant && !control.is_deleted(id);
         let mut tenants: Vec<&Tenant> = match tenant {
@@ -48,7 +50,8 @@ impl Processing {
         let processor = control.register(TenantId::PLATFORM).get(PROCESSOR.0, PROCESSOR.1);
         let processor =
             processor.map_or_else(|| self.node.cluster().name.clone(), |entry| marked(entry, &entry.content.title));
-        let (backups, mut record) = (self.backups(days.clone())?, ProcessingRecord { processor, tenants: Vec::new() });
+        let backups = self.backups(days.clone())?;
+        let mut record = ProcessingRecord { processor, tenants: Vec::new() };
         for tenant in tenants {
             let instructions =
                 Instructions { control: &control, tenant, agreement: control.agreement(tenant.id), now_ms };
@@ -155,7 +158,8 @@ impl Instructions<'_> {
                     None => Some("it names no recipient".to_owned()),
                 };
                 let difference = difference.or_else(|| self.agreement.is_none().then(|| NO_AGREEMENT.to_owned()));
-                let (purpose, differences) = (purpose.unwrap_or_default(), difference.into_iter().collect());
+                let purpose = purpose.unwrap_or_default();
+                let differences = difference.into_iter().collect();
                 let activity = ProcessingActivity { operation, purpose, differences, ..observed.into_activity() };
                 self.to(recipient.as_deref().unwrap_or_default(), activity)
             };

@@ -62,7 +62,8 @@ async fn list_deliveries(
 ) -> ApiResult<Response> {
     bounded([("tenant", &query.tenant), ("recipient", &query.recipient)])?;
     period(query.from_ms, query.to_ms)?;
-    let (from, to) = (query.from_ms.map(|ms| ms.to_string()), query.to_ms.map(|ms| ms.to_string()));
+    let from = query.from_ms.map(|ms| ms.to_string());
+    let to = query.to_ms.map(|ms| ms.to_string());
     let parameters = [&query.tenant, &query.recipient, &from, &to].map(Option::as_deref);
     let seal = Seal::new(topic.node.page_secrets(), &who.session, "deliveries", &parameters);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;

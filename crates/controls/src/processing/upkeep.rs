@@ -97,7 +97,8 @@ fn is_due(control: &Control, key: &str, changed: Hlc, now_ms: u64) -> bool {
 }
 
 async fn expire(node: &Node, table: TableId, keys: Vec<String>, now_ms: u64) -> ApiResult<()> {
-    let (tenant, resource) = (Some("platform".into()), Some(format!("platform/{}", table.get())));
+    let tenant = Some("platform".into());
+    let resource = Some(format!("platform/{}", table.get()));
     let draft = AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(audit::Action::RecordExpire) };
     let before = Hlc::new(now_ms, 0);
     let expired = Expired { tenant: TenantId::PLATFORM, table, schema_version: 1, keys, before, draft };

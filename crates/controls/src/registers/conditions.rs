@@ -122,7 +122,8 @@ fn vulnerabilities_in_time(facts: &Facts<'_>) -> Finding {
 }
 
 fn devices_registered(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
-    let (control, register) = (facts.control, facts.control.register(tenant.id));
+    let control = facts.control;
+    let register = facts.control.register(tenant.id);
     let users: BTreeSet<&str> = register.open(kind::DEVICE).map(|device| device.field("user")).collect();
     let without = people(control, tenant.id).filter(|one| !users.contains(one.login.as_str()) && facts.is_working(one));
     let without: BTreeSet<&str> = without.map(|account| account.login.as_str()).collect();

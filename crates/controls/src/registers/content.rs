@@ -118,7 +118,8 @@ fn fields(
     if given.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > FIELDS_BYTES_MAX {
         return Err(wrong("fields", format!("at most {FIELDS_BYTES_MAX} bytes in all")));
     }
-    let (free, mut fields) = (Field { form: Form::Word, ..Field::default() }, BTreeMap::new());
+    let free = Field { form: Form::Word, ..Field::default() };
+    let mut fields = BTreeMap::new();
     for (name, text) in given {
         let (name, field) = match kind.field(name) {
             Some(field) => (field.name.clone(), field),

@@ -63,7 +63,8 @@ fn readings(date: &str, order: Option<DateOrder>) -> Vec<(u16, u16, u16)> {
     let is_separator = |letter: char| letter.is_whitespace() || ['.', '/', '-', ','].contains(&letter);
     let parts: Vec<&str> = date.split(is_separator).filter(|part| !part.is_empty()).collect();
     let &[first, second, third] = parts.as_slice() else { return Vec::new() };
-    let (day_first, month_first) = ([third, second, first], [third, first, second]);
+    let day_first = [third, second, first];
+    let month_first = [third, first, second];
     let orders = match order {
         _ if first.len() == 4 && number(first).is_some() => vec![[first, second, third]],
         _ if number(first).is_none() => vec![month_first],

@@ -20,7 +20,9 @@ pub struct Due<'a> {
 impl Due<'_> {
     pub fn view(&self) -> RegisterDueView {
         let content = &self.entry.content;
-        let (kind, id, owner) = (content.kind.clone(), content.id.clone(), content.owner.clone());
+        let kind = content.kind.clone();
+        let id = content.id.clone();
+        let owner = content.owner.clone();
         RegisterDueView { kind, id, owner, topic: self.topic.map(str::to_owned), due_ms: self.due_ms }
     }
 }

@@ -31,7 +31,8 @@ impl Registers {
         page: &Page,
     ) -> ApiResult<RegisterEntryList> {
         let (tenant, sight) = self.sight(who, kind, named, None).await?;
-        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let control = self.node.control();
+        let now_ms = self.node.world.clock.wall_ms();
         let is_inbox = kind.name == ENQUIRY && named.is_none() && tenant == TenantId::PLATFORM;
         let tenants: Vec<TenantId> = match is_inbox && self.may(who, Action::UserManage) {
             true => control.registers.keys().copied().filter(|id| !control.is_deleted(*id)).collect(),
@@ -120,7 +121,8 @@ impl Registers {
         input: &RegisterEvidenceInput,
     ) -> ApiResult<RegisterEntryView> {
         let tenant = self.permit_attesting(who, kind, named, id).await?;
-        let (control, key) = (self.node.control(), self.open_key(tenant, kind, id)?);
+        let control = self.node.control();
+        let key = self.open_key(tenant, kind, id)?;
         let evidence = content::evidence(&self.context(&control, who, tenant), kind, input).map_err(invalid)?;
         if kind.name == ENQUIRY && evidence.text.is_empty() {
             return Err(invalid(wrong("text", "an answer needs a text")));
@@ -135,7 +137,8 @@ impl Registers {
         id: &str,
         version: u32,
     ) -> ApiResult<RegisterEntryView> {
-        let ((tenant, sight), user) = (self.sight(who, kind, None, Some(id)).await?, who.session.user());
+        let (tenant, sight) = self.sight(who, kind, None, Some(id)).await?;
+        let user = who.session.user();
         let is_service = self.node.control().profile(user).program.is_some();
         if is_service || sight == Sight::Published {
             return Err(self.refuse(who, kind, "only the people of its tenant acknowledge an entry").await);
@@ -172,7 +175,8 @@ impl Registers {
     }
 
     fn context<'a>(&self, control: &'a Control, who: &'a Who, tenant: TenantId) -> Context<'a> {
-        let (author, now_ms) = (who.session.account().login.as_str(), self.node.world.clock.wall_ms());
+        let author = who.session.account().login.as_str();
+        let now_ms = self.node.world.clock.wall_ms();
         Context { control, tenant, author, now_ms, order: None }
     }
 
@@ -202,7 +206,8 @@ impl Registers {
     /// Returns an entry as the caller who has changed it may see it.
     fn changed(&self, who: &Who, tenant: TenantId, kind: &Kind, id: &str) -> ApiResult<RegisterEntryView> {
         let entry = self.find(tenant, kind, id).ok_or(Problem::not_found("entry"))?;
-        let (depth, now_ms) = (Depth::Personal(who.session.user()), self.node.world.clock.wall_ms());
+        let depth = Depth::Personal(who.session.user());
+        let now_ms = self.node.world.clock.wall_ms();
         Ok(view::entry(&self.node.control(), (tenant, kind, &*entry), depth, now_ms))
     }
 

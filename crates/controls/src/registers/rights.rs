@@ -53,7 +53,8 @@ impl Registers {
         tenant: Option<&str>,
         id: Option<&str>,
     ) -> ApiResult<(TenantId, Sight)> {
-        let (own, resource) = (who.session.tenant(), format!("registers/{}", kind.name));
+        let own = who.session.tenant();
+        let resource = format!("registers/{}", kind.name);
         self.admit(who, kind).await?;
         let is_of_platform = tenant.map_or(kind.is_platform_only, |name| name == "platform");
         if own != TenantId::PLATFORM && is_of_platform && !kind.published.is_empty() {
@@ -116,7 +117,8 @@ impl Registers {
 
     /// Refuses to let people end a fault of their own device, on one topic or on any, under change control.
     pub(super) async fn refuse_clearing(&self, who: &Who, kind: &Kind, change: &RegisterChange) -> ApiResult<()> {
-        let (control, account) = (self.node.control(), who.session.account());
+        let control = self.node.control();
+        let account = who.session.account();
         let id = change.key().1;
         let topic = match change {
             RegisterChange::Put(content)

@@ -142,7 +142,9 @@ async fn register_entries(
     Path(at): Path<InRegister>,
     Query(query): Query<EntriesQuery>,
 ) -> ApiResult<Response> {
-    let (kind, tenant, has_closed) = (find(&at.kind)?, query.tenant.as_deref(), query.closed.unwrap_or(false));
+    let kind = find(&at.kind)?;
+    let tenant = query.tenant.as_deref();
+    let has_closed = query.closed.unwrap_or(false);
     let parameters = [Some(kind.name.as_str()), tenant, has_closed.then_some("closed")];
     let seal = Seal::new(topic.node.page_secrets(), &who.session, "registers", &parameters);
     let page = page(&seal, query.limit, query.page_token.as_deref())?;
@@ -169,7 +171,8 @@ async fn import_register(
     topic.permit_writing(&who, kind).await?;
     let expected = OTHER_FILE_TYPES.into_iter().find(|one| is_of(request.headers(), one)).unwrap_or("text/csv");
     let file = body(request, expected).await?;
-    let (is_sample, is_dry) = (query.sample == Some(true), query.dry_run == Some(true));
+    let is_sample = query.sample == Some(true);
+    let is_dry = query.dry_run == Some(true);
     let options =
         import::Options { server: query.server, order: query.dates, dated_ms: query.dated_ms, is_sample, is_dry };
     json(StatusCode::OK, &topic.import(&who, kind, &file, &options).await?)

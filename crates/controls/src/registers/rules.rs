@@ -89,11 +89,13 @@ fn agreement(ctx: &Context<'_>, content: &mut Content) -> Result<(), Violation> 
 
 /// Returns the limits in their normal form. The state machine would ignore a misspelt one, and so release too much.
 fn limits(content: &Content) -> Result<String, String> {
-    let (mut purposes, mut limits) = (Vec::new(), Vec::new());
+    let mut purposes = Vec::new();
+    let mut limits = Vec::new();
     for limit in field(content, "limits").split(';').filter(|limit| !limit.trim().is_empty()) {
         let (purpose, named) =
             limit.split_once(':').ok_or("write them as `billing: contact, payment; support: contact`")?;
-        let (purpose, named) = (purpose.trim(), named.to_lowercase());
+        let purpose = purpose.trim();
+        let named = named.to_lowercase();
         if items(field(content, "purposes")).all(|known| known != purpose) {
             return Err(format!("{} is not one of the agreement's purposes", quoted(purpose)));
         }

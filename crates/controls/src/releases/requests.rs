@@ -26,7 +26,8 @@ impl Releases {
     pub async fn list(&self, who: &Who) -> ApiResult<ReleaseList> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
         self.node.viewed(who, RESOURCE).await?;
-        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let control = self.node.control();
+        let now_ms = self.node.world.clock.wall_ms();
         let all = control.register(TenantId::PLATFORM).of_kind(kind::RELEASE);
         let mut releases: Vec<_> = all.map(|release| view(&control, release, now_ms)).collect();
         releases.sort_by_key(|release| std::cmp::Reverse(release.signed_ms));
@@ -35,7 +36,8 @@ impl Releases {
 
     /// Verifies the signatures of a release's reports. Returns their testers, if all are signed.
     fn testers(&self, release: &NewRelease, now_ms: u64) -> ApiResult<Option<String>> {
-        let (control, mut testers) = (self.node.control(), BTreeSet::new());
+        let control = self.node.control();
+        let mut testers = BTreeSet::new();
         let needs_long = control.has_baseline() && self.node.cluster().environment == Environment::Production;
         let drills = release.drills.iter().take(DRILLS_MAX).map(|report| ("drills", "drill", report));
         for (at, stage, report) in
@@ -71,7 +73,8 @@ impl Releases {
         if let Some(obstacle) = obstacle(&self.node.control(), now_ms) {
             return Err(Problem::conflict(format!("no release is signed off while {obstacle}")));
         }
-        let (draft, id) = (self.node.draft(who, audit::Action::RegisterPut), content.id.clone());
+        let draft = self.node.draft(who, audit::Action::RegisterPut);
+        let id = content.id.clone();
         let draft = described(draft, format!("{RESOURCE}/{id}"), &serde_json::json!(content.fields));
         let changes = vec![RegisterChange::Put(content)];
         self.node.command(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "release").await?;

@@ -52,7 +52,9 @@ pub async fn run(node: Arc<Node>) {
 /// Has each log countersigned that has entries of an age without it. Returns the finding; `None` if there is no other
 /// region, or one is unavailable and nothing is overdue yet.
 pub async fn round(node: &Arc<Node>, delay_ms: u64) -> Option<Result<String, String>> {
-    let (mut current, mut faults, mut is_open) = (Vec::new(), Vec::new(), false);
+    let mut current = Vec::new();
+    let mut faults = Vec::new();
+    let mut is_open = false;
     for witness in witnesses(node) {
         match bring_up_to_date(node, &witness, delay_ms).await {
             Ok(true) => current.push(witness.name.clone()),
@@ -75,7 +77,8 @@ pub(super) fn witnesses(node: &Node) -> Vec<Region> {
 
 /// Returns whether a witness has countersigned all that is due, or else the fault if it refuses or is overdue.
 async fn bring_up_to_date(node: &Arc<Node>, witness: &Region, delay_ms: u64) -> Result<bool, String> {
-    let (now_ms, name) = (node.world.clock.wall_ms(), &witness.name);
+    let now_ms = node.world.clock.wall_ms();
+    let name = &witness.name;
     let groups: Vec<GroupId> = node.data.keys().copied().chain([GroupId::CONTROL]).collect();
     let mut is_available = true;
     for group in groups {
@@ -114,7 +117,8 @@ async fn waiting_since(node: &Arc<Node>, group: GroupId, last: &Countersigned) -
     if last.is_disputed || !log.begins_with(last.size, &last.root).await? {
         return Ok(Some(0));
     }
-    let (limit, own) = (last.size.max(log.first) + SEARCHED_MAX, format!("observations/{OBSERVED}/"));
+    let limit = last.size.max(log.first) + SEARCHED_MAX;
+    let own = format!("observations/{OBSERVED}/");
     log.find_map(last.size..limit + 1, |index, leaf| {
         let Ok(entry) = AuditEvent::decode(leaf) else { return Some(0) };
         let is_own = matches!(entry.action, Action::AuditCountersign | Action::AuditAnchor)

@@ -64,7 +64,8 @@ impl Dossier {
         tenant: Option<&Tenant>,
         period_ms: Range<u64>,
     ) -> ApiResult<Self> {
-        let (control, mut assessment) = (node.control(), assessor.assess(tenant)?);
+        let control = node.control();
+        let mut assessment = assessor.assess(tenant)?;
         let of_kind = |kind: &str| {
             let owners = [TenantId::PLATFORM].into_iter().chain(tenant.map(|tenant| tenant.id));
             let mut found = Vec::new();
@@ -75,7 +76,8 @@ impl Dossier {
             }
             found
         };
-        let (mut sub_processors, certificates) = (of_kind(kind::RECIPIENT), of_kind("certificate"));
+        let mut sub_processors = of_kind(kind::RECIPIENT);
+        let certificates = of_kind("certificate");
         sub_processors.retain(|recipient| recipient.field("role") == "sub-processor");
         assessment.sample |= sub_processors.iter().chain(&certificates).any(|entry| entry.content.is_sample);
         let shown = |entries: Vec<Arc<Entry>>, names: &[&str]| {
@@ -140,7 +142,9 @@ pub(super) fn sample(text: &str) -> Dossier {
     let assessment = serde_json::json!({"cluster": "c", "at_ms": 0, "sample": true, "measures": [measure]});
     let gap = serde_json::json!({"id": "tom-1.5", "state": "failed", "from_ms": 60_000, "detail": text});
     let entry = ThirdParty { title: text.into(), ..ThirdParty::default() };
-    let (tenant, subject, detail) = (text.to_owned(), text.to_owned(), text.to_owned());
+    let tenant = text.to_owned();
+    let subject = text.to_owned();
+    let detail = text.to_owned();
     Dossier {
         assessment: serde_json::from_value(assessment).unwrap(),
         period_ms: 0..180_000,

@@ -49,8 +49,9 @@ pub(super) fn content(node: &Node, reader: TenantId, tenant: Option<&Tenant>, do
     observations.retain(|one| one.name != siem::incidents::readiness::SILENCED);
     observations.retain(|one| tenant.is_none() || !crate::catalogue::CONFIDENTIAL.contains(&&*one.name));
     let mut content = json!(dossier);
-    (content["subject"], content["entries"], content["observations"]) =
-        (json!(subject), json!(entries), json!(observations));
+    content["subject"] = json!(subject);
+    content["entries"] = json!(entries);
+    content["observations"] = json!(observations);
     Ok(format!("{content:#}"))
 }
 
@@ -66,7 +67,8 @@ fn entry(control: &Control, entry: &Entry) -> Value {
 /// Writes the hash of the content to the audit log, and returns the bundle.
 pub(super) async fn seal(node: &Arc<Node>, who: &Who, tenant: Option<&Tenant>, content: String) -> ApiResult<Vec<u8>> {
     let content = RawValue::from_string(content).map_err(|error| internal("the content is not JSON", &error))?;
-    let (own, hash) = (who.session.tenant(), commitment(&content));
+    let own = who.session.tenant();
+    let hash = commitment(&content);
     let group = node.group_of(own);
     let size_before = LogReader::open(node, group, Freshness::Applied).await?.size;
     let mut draft = AuditDraft {

@@ -67,7 +67,8 @@ impl Reports {
         let period_ms = period(from_ms, until_ms, self.node.world.clock.wall_ms())?;
         let permit = Arc::clone(&self.exports).acquire_owned().await;
         let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
-        let (reports, about) = (Arc::clone(self), tenant.clone());
+        let reports = Arc::clone(self);
+        let about = tenant.clone();
         let reader = who.session.tenant();
         let write = move || {
             let text = reports.write(format, reader, about.as_deref(), period_ms);

@@ -47,7 +47,8 @@ pub(super) fn component_definition(assessment: &Assessment) -> String {
 pub(super) fn assessment_results(dossier: &Dossier) -> String {
     let Dossier { assessment, period_ms, .. } = dossier;
     let run = format!("{}/{}", words::scope(assessment), assessment.at_ms);
-    let (mut observations, mut findings) = (Vec::new(), Vec::new());
+    let mut observations = Vec::new();
+    let mut findings = Vec::new();
     for measure in &assessment.measures {
         let own = observations_of(measure, &run, assessment.at_ms);
         findings.push(finding(measure, &run, &own));
@@ -121,7 +122,8 @@ fn risks(dossier: &Dossier, run: &str) -> Vec<Value> {
 
 /// Adds the id and the metadata to a model, and returns the file.
 fn document(model: &str, title: &str, assessment: &Assessment, mut body: Value) -> String {
-    let (mark, scope) = (if assessment.sample { "SAMPLE: " } else { "" }, words::scope(assessment));
+    let mark = if assessment.sample { "SAMPLE: " } else { "" };
+    let scope = words::scope(assessment);
     body["uuid"] = uuid(&format!("{scope}/{}/{model}", assessment.at_ms)).into();
     body["metadata"] = json!({"title": format!("{mark}{title}: {scope}"), "last-modified": instant(assessment.at_ms),
         "version": env!("CARGO_PKG_VERSION"), "oscal-version": OSCAL_VERSION,

@@ -49,7 +49,8 @@ impl Overview {
         let cluster = node.cluster();
         let regions = cluster.regions.iter().filter(|region| tenant.is_none_or(|tenant| tenant.allows(region.id)));
         let register = control.register(TenantId::PLATFORM);
-        let (mut locations, mut backups) = (Vec::new(), Vec::new());
+        let mut locations = Vec::new();
+        let mut backups = Vec::new();
         for region in regions.map(|region| region.name.as_str()) {
             let sites = register.open(kind::SITE).filter(|site| site.list("regions").any(|name| name == region));
             let mut sites: Vec<Option<&Entry>> = sites.map(|site| Some(&**site)).collect();
@@ -94,7 +95,10 @@ impl Location {
 }
 
 fn readers(control: &Control, tenant: &Tenant, now_ms: u64) -> Vec<[String; 2]> {
-    let (mut people, mut services, mut auditors, mut recipients) = (0, 0, 0, 0);
+    let mut people = 0;
+    let mut services = 0;
+    let mut auditors = 0;
+    let mut recipients = 0;
     for account in control.accounts_in(tenant.id).filter(|account| !account.disabled) {
         let roles = control.roles(account, now_ms);
         let has = |role| usize::from(roles.iter().any(|one| one.withheld.is_none() && one.grant.role.includes(role)));

@@ -50,7 +50,8 @@ pub(super) const PREVIEW: &str = "None: this is a preview. Ask for the report th
 pub fn of_bundle(file: &[u8], verdict: &Verdict) -> serde_json::Result<(String, Assessment)> {
     let mut dossier: Dossier = serde_json::from_str(serde_json::from_slice::<Bundle>(file)?.content.get())?;
     if let Some(subject) = &verdict.subject {
-        (dossier.period_ms, dossier.assessment.sample) = (subject.from_ms..subject.until_ms, subject.sample);
+        dossier.period_ms = subject.from_ms..subject.until_ms;
+        dossier.assessment.sample = subject.sample;
     }
     // Earlier releases wrote no `in_part`.
     dossier
@@ -68,7 +69,9 @@ pub fn of_bundle(file: &[u8], verdict: &Verdict) -> serde_json::Result<(String, 
 }
 
 pub(super) fn write(dossier: &Dossier, proof: &str) -> String {
-    let (mut page, measures, gaps) = (Html::default(), &dossier.assessment.measures, gap_rows(dossier));
+    let mut page = Html::default();
+    let measures = &dossier.assessment.measures;
+    let gaps = gap_rows(dossier);
     let mark = if dossier.assessment.sample { "SAMPLE: " } else { "" };
     page.markup(HEAD).element("title", &format!("{mark}{TITLE}: {}", words::scope(&dossier.assessment)));
     page.markup("<style>\n").markup(include_str!("report.css")).markup("</style></head><body><main>\n");
@@ -118,7 +121,8 @@ fn summary(page: &mut Html, dossier: &Dossier, proof: &str) {
     {
         page.prose(label, if text.is_empty() { "not on record" } else { text });
     }
-    let (whole_ms, assessed_ms) = (period_ms.end.saturating_sub(period_ms.start).max(1), assessed_ms(dossier));
+    let whole_ms = period_ms.end.saturating_sub(period_ms.start).max(1);
+    let assessed_ms = assessed_ms(dossier);
     page.prose("Period:", &format!("{} to {}. All times are UTC.", minute(period_ms.start), minute(period_ms.end)))
         .prose("Proof:", proof);
     let share = format!(
@@ -254,10 +258,9 @@ fn deviations(page: &mut Html, measures: &[MeasureView]) {
     page.table("All measures are satisfied.", ["Measure", "Title", "State", "Finding"], open);
     let exceptions = measures.iter().filter_map(|measure| {
         let one = measure.exception.as_ref()?;
-        let (state, people) = (
-            words::state(measure.state),
-            if one.author == one.approver { one.author.clone() } else { format!("{}, {}", one.author, one.approver) },
-        );
+        let state = words::state(measure.state);
+        let people =
+            if one.author == one.approver { one.author.clone() } else { format!("{}, {}", one.author, one.approver) };
         Some([titled(measure), state.to_owned(), one.reason.clone(), people, day(one.until_ms)])
     });
     heading(page, "exceptions");
@@ -314,7 +317,8 @@ fn measure(page: &mut Html, measure: &MeasureView) {
     }
     let checks = measure.checks.iter().map(|check| {
         let finding = format!("{}{}", if check.sample { "SAMPLE: " } else { "" }, check.detail);
-        let (method, result) = (words::method(check.kind).to_owned(), words::result(check.state).to_owned());
+        let method = words::method(check.kind).to_owned();
+        let result = words::result(check.state).to_owned();
         [plain(&check.holds), method, result, plain(&finding), check.at_ms.map(day).unwrap_or_default()]
     });
     page.table("It has no check.", ["Check", "Method", "Result", "Finding", "As of"], checks).markup("</article>\n");
@@ -362,7 +366,9 @@ mod tests {
             assert!(page.contains(part), "{part}");
         }
         assert!(page.contains("class=watermark") && !page.contains("class=good"));
-        (dossier.assessment.sample, dossier.is_recorded, dossier.gaps) = (false, false, Vec::new());
+        dossier.assessment.sample = false;
+        dossier.is_recorded = false;
+        dossier.gaps = Vec::new();
         let page = write(&dossier, PREVIEW);
         assert!(!page.contains("class=watermark") && page.contains("nothing is known about the period"));
     }

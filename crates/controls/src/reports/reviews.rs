@@ -41,10 +41,12 @@ struct Reminders(BTreeMap<(String, String), Vec<MissedReview>>);
 
 /// Returns the reviews that were overdue in a period: all, or those of a tenant and of the platform.
 pub(super) fn missed(node: &Node, tenant: Option<&Tenant>, period_ms: &Range<u64>) -> ApiResult<Vec<MissedReview>> {
-    let (control, wall_ms) = (node.control(), node.world.clock.wall_ms());
+    let control = node.control();
+    let wall_ms = node.world.clock.wall_ms();
     // A period that ends with the request includes the reviews that are overdue now.
     let now_ms = if wall_ms < period_ms.end + MINUTE_MS { period_ms.end - 1 } else { wall_ms };
-    let (log, mut reminders) = (LogReader::control(node), Reminders::default());
+    let log = LogReader::control(node);
+    let mut reminders = Reminders::default();
     let action = format!("\"action\":\"{}\"", audit::Action::AccessOverdue);
     // Reminders just outside the period tell whether a review was overdue at its edges.
     let from = at_once(log.index_at(period_ms.start.saturating_sub(REMINDERS_APART_MS)))?;
@@ -116,7 +118,8 @@ fn of_site(site: &Entry, now_ms: u64) -> Vec<MissedReview> {
     reviews.sort_unstable();
     // Before the oldest review that is kept there may have been others.
     let mut due_ms = if reviews.len() < EVIDENCE_KEPT { site.created_ms + REVIEW_MS } else { reviews[0].0 };
-    let (end_ms, mut missed) = (site.closed_ms.unwrap_or(now_ms), Vec::new());
+    let end_ms = site.closed_ms.unwrap_or(now_ms);
+    let mut missed = Vec::new();
     for (done_ms, next_ms) in reviews.into_iter().filter(|(done, next)| done < next).chain([(end_ms, u64::MAX)]) {
         if done_ms > due_ms {
             missed.push(MissedReview {

@@ -69,7 +69,8 @@ impl Call for Request {
 
 /// Returns the present history of a region, or `None` if it is not in the cluster.
 pub(super) fn history(node: &Node, region: RegionId) -> Option<History> {
-    let (control, cluster) = (node.control(), node.cluster());
+    let control = node.control();
+    let cluster = node.cluster();
     Some((control.timeline.id(), control.incarnation(cluster.region(region)?)))
 }
 
@@ -128,7 +129,9 @@ async fn decide(node: &Node, region: &Region, request: &Request, checkpoint: &Ch
     }
     let note = Note::parse(&request.checkpoint).map_err(|error| internal("it was opened before", &error))?;
     let note = cosign(note, &own_key(node)?, &node.audit_signer(), node.world.clock.wall_ms() / SECOND_MS).to_string();
-    let (history, size, root) = (request.history, checkpoint.size, checkpoint.root);
+    let history = request.history;
+    let size = checkpoint.size;
+    let root = checkpoint.root;
     let signed = Countersigned { history, size, root, note, is_disputed: false };
     node.keep_json(COUNTERSIGNATURES, key, unchanged, &signed, entry(audit::Action::AuditCountersign)).await?;
     Ok(Response::Signed(signed.note))

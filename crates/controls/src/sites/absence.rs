@@ -38,7 +38,8 @@ impl Absences {
     pub fn read(node: &Node, control: &Control) -> io::Result<(Self, Option<Row>)> {
         let stored = node.home().machine.task_rows(SITES_TASK, ROW)?;
         let mut absences: Self = stored.first().and_then(|(_, row)| decode(row).ok()).unwrap_or_default();
-        let (first, head) = (absences.next, streams::head(node, STREAM));
+        let first = absences.next;
+        let head = streams::head(node, STREAM);
         while absences.next < head {
             let turn = streams::try_turn(node, None, STREAM, absences.next)?;
             for taken in turn.events.iter().filter_map(|(_, taken)| taken.as_ref()) {

@@ -289,7 +289,8 @@ fn disposal(facts: &Facts<'_>) -> Finding {
 }
 
 fn erased_keys(facts: &Facts<'_>) -> Finding {
-    let (control, is_old) = (facts.control, |at_ms: u64| at_ms.saturating_add(DESTRUCTION_MS) <= facts.now_ms);
+    let control = facts.control;
+    let is_old = |at_ms: u64| at_ms.saturating_add(DESTRUCTION_MS) <= facts.now_ms;
     let pending = control.erasures_with_keys();
     if pending.iter().filter_map(|id| control.erasures.get(id)?.ended_ms).any(is_old) {
         return Finding::failed("keys that opened erased data still exist after 30 days");

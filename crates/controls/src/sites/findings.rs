@@ -118,7 +118,8 @@ impl<'a> Findings<'a> {
 
     /// Reports the deadlines that have passed, and deletes old records. All events up to now must be stored.
     pub fn check_deadlines(&mut self, is_cut_off: bool) -> ApiResult<()> {
-        let (node, register) = (self.batch.node, self.roster.register());
+        let node = self.batch.node;
+        let register = self.roster.register();
         let serving = node.serving_regions();
         let rank = serving.iter().position(|region| *region == node.region.id).unwrap_or(serving.len());
         let turn_ms = self.now_ms.saturating_sub(rank as u64 * STAGGER_MS);
@@ -158,8 +159,8 @@ impl<'a> Findings<'a> {
 
     fn check_badge(&mut self, badge: &Entry, turn_ms: u64) -> ApiResult<()> {
         let Some(revocation) = self.roster.revocation(badge, self.now_ms) else { return Ok(()) };
-        let (delay, cause) =
-            (duration::format(revocation.delay_ms), if revocation.leaver { "left" } else { "no grant" });
+        let delay = duration::format(revocation.delay_ms);
+        let cause = if revocation.leaver { "left" } else { "no grant" };
         let (action, at_ms, fault) = match revocation.closed_ms {
             Some(closed_ms) => (audit::Action::BadgeClosed, closed_ms, None),
             None if revocation.due_ms <= turn_ms => {

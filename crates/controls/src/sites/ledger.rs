@@ -120,7 +120,9 @@ impl<'a> Batch<'a> {
         for (key, _) in self.node.platform_records(VISITS, &select)?.records {
             let resource = format!("sites/{key}");
             let draft = entry(self.node, audit::Action::SiteExpire, resource.clone(), None);
-            let (condition, change, names) = (Condition::Nothing, OperationChange::Delete, BTreeMap::new());
+            let condition = Condition::Nothing;
+            let change = OperationChange::Delete;
+            let names = BTreeMap::new();
             let operation =
                 RecordOperation { table: VISITS, key: key.clone(), condition, seen: None, change, resource, names };
             self.writes.insert(key, transact(vec![operation], draft));

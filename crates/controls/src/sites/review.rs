@@ -76,7 +76,8 @@ impl Sites {
 
     /// Signs the visits of a period, which becomes the site's evidence. Reviews leave no gap between them.
     pub async fn review(&self, who: &Who, id: &str, request: SignSiteReview) -> ApiResult<SiteReconciliation> {
-        let (node, resource) = (&*self.node, format!("sites/{id}/reviews"));
+        let node = &*self.node;
+        let resource = format!("sites/{id}/reviews");
         self.require_platform(who, &resource).await?;
         permit_any(node, who, &[Action::AuditRead, Action::UserManage], &resource).await?;
         if node.control().profile(who.session.user()).program.is_some() {
@@ -84,7 +85,8 @@ impl Sites {
             return Err(node.deny(who, resource, why, Problem::forbidden(why)).await);
         }
         let site = self.find(id)?;
-        let (last_ms, until_ms) = (reviewed_until(&site), request.until_ms);
+        let last_ms = reviewed_until(&site);
+        let until_ms = request.until_ms;
         let from_ms = request.from_ms.unwrap_or(last_ms);
         if from_ms > last_ms {
             return Err(Problem::invalid("from_ms", "leaves a gap after the last review: leave it out"));
@@ -112,7 +114,8 @@ impl Sites {
     }
 
     async fn summarise(&self, site: &Entry, period: Range<u64>) -> ApiResult<SiteReconciliation> {
-        let (node, id) = (Arc::clone(&self.node), site.content.id.clone());
+        let node = Arc::clone(&self.node);
+        let id = site.content.id.clone();
         let joined = self.node.world.background.spawn_blocking(move || summarise(&node, id, &period)).await;
         joined.map_err(|error| internal("the visits could not be read", &error))?
     }

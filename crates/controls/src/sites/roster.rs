@@ -150,9 +150,11 @@ impl<'a> Roster<'a> {
 
     /// Returns the revocation of a badge, if its holder's authorisation has ended while the badge was open.
     pub fn revocation(self, badge: &Entry, now_ms: u64) -> Option<BadgeRevocation> {
-        let (holder, at_ms) = (self.person(badge.field("user"))?, badge.closed_ms.unwrap_or(now_ms));
+        let holder = self.person(badge.field("user"))?;
+        let at_ms = badge.closed_ms.unwrap_or(now_ms);
         let sites: Vec<_> = self.register().of_kind(SITE).filter(|site| Self::opens(badge, site)).collect();
-        let (mut is_held, mut ended_ms) = (false, None);
+        let mut is_held = false;
+        let mut ended_ms = None;
         for access in self.control.access.of(holder.id) {
             if sites.iter().any(|site| site.field("group") == access.request.group && is_for(site, access)) {
                 match self.state(access, at_ms) {

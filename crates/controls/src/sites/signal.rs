@@ -107,7 +107,9 @@ mod tests {
     #[test]
     fn a_swipe_is_the_same_from_the_badge_source_and_from_the_api() {
         let mut event = json!({"time_ms": AT_MS, "site": "fra1", "badge": "17", "door": "D1", "outcome": "denied"});
-        let (site, badge, door) = ("fra1".to_owned(), Some("17".to_owned()), Some("D1".to_owned()));
+        let site = "fra1".to_owned();
+        let badge = Some("17".to_owned());
+        let door = Some("D1".to_owned());
         let swipe = Swipe { at_ms: AT_MS, site, badge, door, is_refused: true, ..Swipe::default() };
         let expected = Some(Signal::Swipe(swipe));
         assert_eq!(read(SourceKind::Badge, "platform", &event), expected);

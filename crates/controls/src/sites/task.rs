@@ -57,7 +57,8 @@ impl LeasedTask for Reconciler {
     }
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
-        let (node, mut unconfirmed) = (&*self.0, 0_u32);
+        let node = &*self.0;
+        let mut unconfirmed = 0_u32;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let first_ms = node.control().register(TenantId::PLATFORM).of_kind(SITE).map(|site| site.created_ms).min();
@@ -89,9 +90,11 @@ async fn round(
     (now_ms, head): (u64, u64),
     is_cut_off: bool,
 ) -> Result<(), Stop> {
-    let (control, stream) = (node.control(), stream(node));
+    let control = node.control();
+    let stream = stream(node);
     let (absences, row) = Absences::read(node, &control)?;
-    let (roster, mut rows) = (Roster { control: &control, absences: &absences }, Vec::from_iter(row));
+    let roster = Roster { control: &control, absences: &absences };
+    let mut rows = Vec::from_iter(row);
     let position = |next: u64| -> Row { (SITES_POSITION.to_vec(), Some(encode(&next))) };
     let mut next = match sites_position(node)? {
         Some(next) => next,
@@ -102,7 +105,8 @@ async fn round(
         }
     };
     while next < head {
-        let (mut findings, from) = (Findings::new(node, roster, now_ms), next);
+        let mut findings = Findings::new(node, roster, now_ms);
+        let from = next;
         while next < head && next - from < EVENTS_MAX && findings.batch.count() < WRITES_MAX {
             next = read(node, &stream, (next, head), &mut findings)?;
             tokio::task::yield_now().await;

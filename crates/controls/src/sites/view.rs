@@ -36,7 +36,8 @@ impl Sites {
     }
 
     fn views(&self, sites: &[Arc<Entry>]) -> ApiResult<Vec<SiteView>> {
-        let (node, control) = (&*self.node, self.node.control());
+        let node = &*self.node;
+        let control = self.node.control();
         let read = Absences::read(node, &control);
         let (absences, _) = read.map_err(|error| internal("the audit log cannot be read", &error))?;
         let roster = Roster { control: &control, absences: &absences };
@@ -49,7 +50,8 @@ fn view(node: &Node, roster: Roster<'_>, site: &Entry, now_ms: u64) -> ApiResult
     let grants = grants.filter(|access| roster.control.unattested_since(access.user, now_ms).is_none());
     let people = grants.filter_map(|access| {
         let user = roster.control.account(access.user).filter(|account| !account.disabled)?.login.as_str().to_owned();
-        let (purpose, why) = (access.request.purpose.clone(), access.request.why.clone());
+        let purpose = access.request.purpose.clone();
+        let why = access.request.why.clone();
         Some(SiteGrant { id: access.id, user, purpose, why, until_ms: access.request.until_ms })
     });
     let latest: BTreeMap<&str, &Evidence> = site.evidence.iter().map(|one| (one.topic.as_str(), one)).collect();

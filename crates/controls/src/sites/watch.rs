@@ -76,7 +76,8 @@ pub(super) fn resource(site: &Entry, kind: &str, name: &str) -> String {
 /// Returns whether this region watches a device. Among the regions that serve, that is the one which heard it last, or
 /// else the first of its site, or else the first of all.
 fn is_watched_here(node: &Node, site: &Entry, latest: Option<Latest>) -> bool {
-    let (serving, cluster) = (node.serving_regions(), node.cluster());
+    let serving = node.serving_regions();
+    let cluster = node.cluster();
     let of_site = cluster.regions.iter().filter(|region| site.list("regions").any(|name| name == region.name));
     let mut preferred = latest.and_then(|latest| latest.region).into_iter().chain(of_site.map(|region| region.id));
     preferred.find(|id| serving.contains(id)).or(serving.first().copied()) == Some(node.region.id)
@@ -99,7 +100,8 @@ fn device(
         None => SiteDeviceState::Waiting,
         Some(_) => SiteDeviceState::Ok,
     };
-    let (value, heard_ms) = (latest.and_then(|latest| latest.value), latest.map(|latest| latest.at_ms));
+    let value = latest.and_then(|latest| latest.value);
+    let heard_ms = latest.map(|latest| latest.at_ms);
     Ok(SiteDevice { name: name.to_owned(), quantity: None, value, heard_ms, due_ms, state })
 }
 

@@ -50,7 +50,8 @@ impl Assessor {
 }
 
 fn measure_view(round: &Round<'_>, planned: &Planned, outcomes: &[Outcome], tenant: Option<&Tenant>) -> MeasureView {
-    let (measure, is_observed) = (planned.measure, round.facts.control.probe_tenant.is_some());
+    let measure = planned.measure;
+    let is_observed = round.facts.control.probe_tenant.is_some();
     let view =
         |(check, place): (&Check, &usize)| check_view(check, &PLAN.items[*place], &outcomes[*place], is_observed);
     let checks: Vec<CheckView> = measure.checks.iter().zip(&planned.items).map(view).collect();
@@ -96,7 +97,8 @@ fn exception(
         let shown = account.filter(|account| tenant.is_none_or(|tenant| tenant.id == account.tenant));
         shown.map_or(PROVIDER, |account| account.login.as_str()).to_owned()
     };
-    let (reason, until_ms) = (entry.field("reason").to_owned(), entry.content.expires_ms?);
+    let reason = entry.field("reason").to_owned();
+    let until_ms = entry.content.expires_ms?;
     Some((state, MeasureException { reason, author: login(entry.by), approver: login(entry.approved_by), until_ms }))
 }
 
@@ -120,8 +122,8 @@ fn check_view(check: &Check, item: &Item, outcome: &Outcome, is_observed: bool) 
         }
         Check::Register { register, only, topic, acknowledged, of_tenants } => {
             let fields: String = only.iter().map(|(field, value)| format!(" {field}={value}")).collect();
-            let (whose, with) =
-                (if *of_tenants { "tenant" } else { "platform" }, if only.is_empty() { "" } else { " with" });
+            let whose = if *of_tenants { "tenant" } else { "platform" };
+            let with = if only.is_empty() { "" } else { " with" };
             let mut holds = format!("The {whose} has an entry `{register}`{with}{fields}, and each is valid");
             let mut next = format!("The {whose} adds or renews it: `holdfast registers put {register} ID{fields} …`");
             if kinds::find(register).is_some_and(|kind| kind.is_document) {

@@ -78,7 +78,8 @@ impl Snapshot {
             }
         }
         marks.extend(customers.iter().map(|tenant| Scope::Tenant(tenant.id)).zip(own));
-        let (at_ms, mut first_ms) = (round.facts.now_ms, before.first_ms.clone());
+        let at_ms = round.facts.now_ms;
+        let mut first_ms = before.first_ms.clone();
         first_ms.retain(|scope, _| before.marks.contains_key(scope));
         for scope in marks.keys() {
             first_ms.entry(*scope).or_insert(at_ms);
@@ -93,7 +94,8 @@ impl Snapshot {
 
     /// Returns the rows that lead from `before` to this snapshot, with their keys.
     pub fn rows(&self, before: &Self, at_ms: u64) -> Vec<(String, Row)> {
-        let (nothing, mut rows) = (Marks::default(), Vec::new());
+        let nothing = Marks::default();
+        let mut rows = Vec::new();
         for (scope, marks) in &self.marks {
             let known = before.marks.get(scope).unwrap_or(&nothing);
             let detail = |slot: usize| self.details.get(&(*scope, slot)).cloned().unwrap_or_default();
@@ -110,11 +112,13 @@ impl Snapshot {
     /// singly, so that one which has never met a measure does not hide another that stops meeting it. One that lacks
     /// what all others have breaks a measure too, once it has had its time for the set-up.
     pub fn broken(&self, before: &Self) -> BTreeMap<usize, MeasureState> {
-        let (mut broken, settled) = (BTreeMap::new(), [before, self].map(|snapshot| snapshot.settled(self)));
+        let mut broken = BTreeMap::new();
+        let settled = [before, self].map(|snapshot| snapshot.settled(self));
         for scope in self.marks.keys().copied().filter(|scope| *scope != Scope::Shared) {
             let Some((mut was, mut is)) = before.scope_marks(scope).zip(self.scope_marks(scope)) else { continue };
             if scope == Scope::Customers {
-                (was.own, is.own) = (&settled[0], &settled[1]);
+                was.own = &settled[0];
+                is.own = &settled[1];
             }
             if was.shared != is.shared || was.own != is.own {
                 let marks = [was.shared, was.own, is.shared, is.own].map(without_newcomers);
@@ -206,7 +210,8 @@ mod tests {
     fn a_measure_breaks_for_one_tenant_unless_it_has_an_exception() {
         let place = PLAN.measures.iter().position(|planned| planned.measure.id == "tom-6.5").unwrap();
         let slot = PLAN.items.iter().position(|item| item.key == "condition.access-log-review").unwrap();
-        let (before, mut after) = (all(CheckState::Passed), all(CheckState::Passed));
+        let before = all(CheckState::Passed);
+        let mut after = all(CheckState::Passed);
         set(&mut after, ACME, slot, Mark::Check(CheckState::Missing));
         assert_eq!(after.broken(&before).get(&place), Some(&MeasureState::NoEvidence));
         let keys: Vec<String> = after.rows(&before, 5).into_iter().map(|(key, _)| key).collect();
@@ -219,7 +224,8 @@ mod tests {
     fn a_new_tenant_breaks_what_it_has_never_met_only_after_its_set_up() {
         let slot = PLAN.items.iter().position(|item| item.key == "condition.access-log-review").unwrap();
         let with_new_tenant = |age_ms: u64| {
-            let (mut snapshot, bolt) = (all(CheckState::Passed), Scope::Tenant(TenantId::new(8)));
+            let mut snapshot = all(CheckState::Passed);
+            let bolt = Scope::Tenant(TenantId::new(8));
             snapshot.marks.insert(bolt, snapshot.marks[&ACME].clone());
             snapshot.first_ms.insert(bolt, snapshot.at_ms);
             snapshot.at_ms += age_ms;

@@ -79,7 +79,8 @@ fn kept(facts: &Facts<'_>, kind: Kept) -> Finding {
 }
 
 fn undo_periods(facts: &Facts<'_>) -> Finding {
-    let (tables, tenants) = (kept(facts, Kept::DroppedTables), kept(facts, Kept::DeletedTenants));
+    let tables = kept(facts, Kept::DroppedTables);
+    let tenants = kept(facts, Kept::DeletedTenants);
     Finding { state: tables.state.max(tenants.state), detail: format!("{}, {}", tables.detail, tenants.detail) }
 }
 

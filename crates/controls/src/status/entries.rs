@@ -87,12 +87,15 @@ mod tests {
     }
 
     fn inspection() -> Evidence {
-        let (dated_ms, arrived_ms, expires_ms) = (1_000, 1_090, 9_000);
+        let dated_ms = 1_000;
+        let arrived_ms = 1_090;
+        let expires_ms = 9_000;
         Evidence { topic: "fire".into(), is_passed: true, dated_ms, arrived_ms, expires_ms, ..Evidence::default() }
     }
 
     fn state(entry: Entry, region: &str, now_ms: u64) -> CheckState {
-        let (mut register, only) = (Register::EMPTY, BTreeMap::from([("regions".to_owned(), region.to_owned())]));
+        let mut register = Register::EMPTY;
+        let only = BTreeMap::from([("regions".to_owned(), region.to_owned())]);
         register.insert(entry);
         let demand = Demand { kind: "site", only: &only, topic: Some("fire"), readers: None, freshness_ms: 100 };
         demand.check(&register, now_ms).state

@@ -30,7 +30,8 @@ pub fn register(calls: &mut Calls, node: &Arc<Node>) {
 
 /// Returns the state of each group, or `None` for one of which no replica responds.
 pub(super) async fn all(node: &Node) -> Vec<(GroupId, Option<GroupHealth>)> {
-    let (groups, mut found): (Vec<GroupId>, _) = (node.data.keys().copied().collect(), Vec::new());
+    let groups: Vec<GroupId> = node.data.keys().copied().collect();
+    let mut found = Vec::new();
     for group in groups {
         let health = match own(node, group) {
             Some(health) => Some(health),

@@ -134,7 +134,8 @@ impl ScopeMarks<'_> {
 
     /// Returns the state of the measure at a place of the plan.
     pub fn state(self, place: usize) -> MeasureState {
-        let (planned, slot) = (&PLAN.measures[place], exception_slot(place));
+        let planned = &PLAN.measures[place];
+        let slot = exception_slot(place);
         if let Some(Mark::Exception(state)) = self.own.0[slot].or(self.shared.0[slot]) {
             return state;
         }

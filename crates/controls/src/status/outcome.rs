@@ -43,7 +43,8 @@ impl Outcome {
 
     /// Combines two parts of a check: the worse one decides.
     pub fn and(self, other: Self) -> Self {
-        let (at_ms, is_sample) = (oldest(self.at_ms, other.at_ms), self.is_sample || other.is_sample);
+        let at_ms = oldest(self.at_ms, other.at_ms);
+        let is_sample = self.is_sample || other.is_sample;
         let state = self.state.max(other.state);
         let details: Vec<String> =
             [self, other].into_iter().filter(|part| part.state == state).map(|part| part.detail).collect();

@@ -45,7 +45,9 @@ pub(super) struct Planned {
 
 impl Plan {
     fn new() -> Self {
-        let (mut items, mut places, mut measures) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut places = BTreeMap::new();
+        let mut measures = Vec::new();
         for (section, measure) in catalogue::measures() {
             let mut planned = Planned { section, measure, items: Vec::new() };
             for check in &measure.checks {
@@ -67,7 +69,8 @@ impl Item {
         // Probes and observations are renewed every hour, also where the measure's other evidence may be a year old.
         let freshness_ms =
             if matches!(check, Check::Register { .. }) { freshness_ms } else { freshness_ms.min(DAY_MS) };
-        let (name, seconds) = (name(check), freshness_ms / 1_000);
+        let name = name(check);
+        let seconds = freshness_ms / 1_000;
         let (key, condition) = match check {
             Check::Probe { .. } => (format!("probe.{name}@{seconds}"), None),
             Check::Observed { .. } => (format!("observed.{name}@{seconds}"), None),

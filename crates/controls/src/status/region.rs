@@ -40,7 +40,8 @@ const NO_BACKUPS: &str = "the region has no destination for backups";
 impl Assessor {
     pub(super) async fn observe_region(&self) -> ApiResult<()> {
         let configured = self.backups.destination();
-        let (node, to) = (&*self.node, configured.as_ref());
+        let node = &*self.node;
+        let to = configured.as_ref();
         let status = Status::of(node).map_err(|error| internal("the state of backups cannot be read", &error))?;
         let now_ms = node.world.clock.wall_ms();
         let configured = to.ok_or_else(|| NO_BACKUPS.to_owned());
@@ -212,7 +213,8 @@ fn encryption(all: &Catalog, number: u64) -> io::Result<Found> {
 }
 
 fn test_restore(report: Rehearsal, now_ms: u64) -> Found {
-    let (day, is_old) = (date(report.at_ms), now_ms > report.at_ms.saturating_add(RESTORE_AGE_MS_MAX));
+    let day = date(report.at_ms);
+    let is_old = now_ms > report.at_ms.saturating_add(RESTORE_AGE_MS_MAX);
     match report.outcome {
         Outcome::Failed(_) => Err(format!("the test restore of {day} has failed")),
         Outcome::Restored { .. } if is_old => Err(format!("the last test restore is of {day}")),

@@ -143,7 +143,8 @@ impl<'a> Round<'a> {
             }
             Subject::Cluster => return self.observation(name, "cluster", freshness_ms),
         };
-        let (mut aggregate, mut first) = (Aggregate::default(), None);
+        let mut aggregate = Aggregate::default();
+        let mut first = None;
         for subject in subjects {
             let outcome = self.observation(name, subject, freshness_ms);
             aggregate.add(subject, &outcome);

@@ -65,7 +65,8 @@ impl LeasedTask for Assessing {
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let node = Arc::clone(&lease.node);
-        let (gauge, mut known) = (Gauge(&node), None);
+        let gauge = Gauge(&node);
+        let mut known = None;
         loop {
             tokio::time::sleep(node.world.until_beat(INTERVAL)).await;
             if !node.is_observed() {
@@ -109,7 +110,8 @@ impl Gauge<'_> {
 
 /// Assesses, and stores the changes since the `known` marks, or else since the stored ones. Returns the new marks.
 async fn assess(lease: &mut LeaseHandle, known: Option<Snapshot>) -> ApiResult<Result<Snapshot, LeaseLost>> {
-    let (node, reader) = (Arc::clone(&lease.node), Arc::clone(&lease.node));
+    let node = Arc::clone(&lease.node);
+    let reader = Arc::clone(&lease.node);
     let read = move || -> ApiResult<(Snapshot, Snapshot)> {
         let before = known.map_or_else(|| Snapshot::stored(&reader), Ok)?;
         Snapshot::take(&reader, &before).map(|snapshot| (before, snapshot))
@@ -118,7 +120,8 @@ async fn assess(lease: &mut LeaseHandle, known: Option<Snapshot>) -> ApiResult<R
     // The entries come before the rows: after a crash between them a break is reported twice, rather than never.
     for (place, state) in snapshot.broken(&before) {
         let resource = format!("controls/{}", PLAN.measures[place].measure.id);
-        let (user, refused) = (Some(ACTOR.to_owned()), Some(word(&state)));
+        let user = Some(ACTOR.to_owned());
+        let refused = Some(word(&state));
         let entry = AuditDraft { user, refused, ..entry(&node, audit::Action::ControlBreak, resource) };
         node.record(TenantId::PLATFORM, entry).await?;
     }

@@ -33,7 +33,8 @@ fn checks() -> impl Iterator<Item = &'static Check> {
 fn assert_same(defined: &[&str], used: &BTreeSet<&str>) {
     let distinct: BTreeSet<&str> = defined.iter().copied().collect();
     assert_eq!(distinct.len(), defined.len(), "a name is defined twice: {defined:?}");
-    let (unknown, unused) = (used - &distinct, &distinct - used);
+    let unknown = used - &distinct;
+    let unused = &distinct - used;
     assert!(unknown.is_empty() && unused.is_empty(), "unknown: {unknown:?}, unused: {unused:?}");
 }
 

@@ -37,7 +37,8 @@ pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
 
 /// Returns the regions in which no majority has this node's control plane. A minority serves nothing by itself.
 pub(super) async fn lagging_regions(node: &Node, tenant: &Tenant) -> Vec<String> {
-    let (cluster, request) = (node.cluster(), Confirm(node.control.machine.audit_head().0));
+    let cluster = node.cluster();
+    let request = Confirm(node.control.machine.audit_head().0);
     let regions = cluster.regions.iter().filter(|region| tenant.allows(region.id));
     let asked: Vec<_> = regions.map(|region| lagging(node, region, &request)).collect();
     join_all(asked).await.into_iter().flatten().collect()

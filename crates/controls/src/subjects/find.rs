@@ -33,7 +33,8 @@ impl Subjects {
         request: &Entry,
         act: &SubjectAct,
     ) -> ApiResult<Option<Matches>> {
-        let (slot, step) = ((tenant.id, request.content.id.clone()), (act.clone(), u64::from(request.version)));
+        let slot = (tenant.id, request.content.id.clone());
+        let step = (act.clone(), u64::from(request.version));
         self.searches.lock().retain(|_, running| running.paused.elapsed() < PAUSE_MAX);
         let paused = self.searches.lock().remove(&slot).filter(|running| running.step == step);
         let (mut matches, mut search) = match paused {
@@ -82,7 +83,8 @@ impl Subjects {
 
     /// Applies the input of a step.
     async fn apply(&self, who: &Who, tenant: &Tenant, act: &SubjectAct, matches: &mut Matches) -> ApiResult<()> {
-        let (control, is_added) = (self.node.control(), act.step != SubjectStep::Remove);
+        let control = self.node.control();
+        let is_added = act.step != SubjectStep::Remove;
         if act.step == SubjectStep::Find {
             self.add_values(who, tenant, act, matches)?;
         }
@@ -131,7 +133,8 @@ impl Subjects {
     /// Returns a test for the matches whose keys the session may not see, as they would tell whose value was found: all
     /// in a table that it may not read whole, and all that may have been found through those.
     pub(super) fn withheld(&self, who: &Who, tenant: &Tenant, all: &Matches) -> impl Fn(&Match) -> bool + use<> {
-        let (control, tenant) = (self.node.control(), tenant.id);
+        let control = self.node.control();
+        let tenant = tenant.id;
         let tables: BTreeSet<TableId> =
             all.found.iter().map(|one| one.table).chain(all.erased.keys().copied()).collect();
         let closed = BTreeSet::from_iter(tables.into_iter().filter(|table| !self.may_read_whole(who, tenant, *table)));
@@ -212,12 +215,14 @@ impl Subjects {
 
     /// Returns the result of a search, with the keys and names that the session may read.
     pub(super) async fn search_view(&self, who: &Who, tenant: &Tenant, all: &Matches) -> ApiResult<SubjectSearch> {
-        let (control, mut matches) = (self.node.control(), Vec::new());
+        let control = self.node.control();
+        let mut matches = Vec::new();
         let is_withheld = self.withheld(who, tenant, all);
         let undone = Table { id: UNDONE, name: "(undone by a restore)".into(), fields: Vec::new(), version: 0 };
         for table in control.all_tables(tenant.id).chain([&undone]) {
             let own: Vec<_> = all.found.iter().filter(|one| one.table == table.id).collect();
-            let (may_read, mut names) = (self.may_read(who, table.id), BTreeMap::new());
+            let may_read = self.may_read(who, table.id);
+            let mut names = BTreeMap::new();
             let dropped = control.dropped_tables(tenant.id).any(|(other, _)| other.id == table.id);
             if table.is_bucket() && may_read && !dropped && !own.is_empty() {
                 let wanted = Wanted { versions: own.iter().map(|one| one.key.clone()).collect(), ..Wanted::default() };

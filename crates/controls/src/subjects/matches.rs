@@ -84,7 +84,8 @@ impl Matches {
 
     /// Returns the included keys in all copies and restores of their tables too, dropped or not.
     pub fn covered(&self, control: &Control, tenant: TenantId) -> Keys {
-        let (included, mut all) = (self.included(), Keys::new());
+        let included = self.included();
+        let mut all = Keys::new();
         let source =
             |table: &TableId| control.sources.get(&(tenant, *table)).map(|of| of.table).filter(|of| of < table);
         for (table, key) in each(&included) {
@@ -130,7 +131,8 @@ impl Matches {
         self.found.retain(|one| contains(&self.removed, one.table, &one.key));
         self.found.iter_mut().for_each(|one| one.state = MatchState::Removed);
         for ((table, key), hit) in hits {
-            let (exists, seen) = (hit.exists, hit.evidence);
+            let exists = hit.exists;
+            let seen = hit.evidence;
             let is_reused = seen.reason == MatchReason::Named && seen.field == "key" && exists;
             let is_open = (seen.is_doubtful || is_reused) && !contains(&self.added, table, &key);
             let state = if is_open { MatchState::Undecided } else { MatchState::Included };
@@ -144,7 +146,8 @@ impl Matches {
                 exists,
             });
         }
-        (self.remains, self.unsearched) = (remains, unsearched);
+        self.remains = remains;
+        self.unsearched = unsearched;
     }
 
     pub fn undecided(&self) -> usize {

@@ -74,7 +74,8 @@ async fn subject_readers(
 impl Subjects {
     /// Returns a page of the readers of a request's records.
     pub async fn readers(&self, who: &Who, id: &str, page_token: Option<&str>) -> ApiResult<SubjectReaders> {
-        let (node, gate) = (&*self.node, Gate::open(&self.node, who));
+        let node = &*self.node;
+        let gate = Gate::open(&self.node, who);
         let (tenant, request) = permitted(node, who, id).await?;
         let keys = entry::keys(&request);
         if keys.values().all(BTreeSet::is_empty) {
@@ -97,7 +98,8 @@ impl Subjects {
 
 /// Returns a request if the session may see its readers, and audits that.
 async fn permitted(node: &Node, who: &Who, id: &str) -> ApiResult<(Arc<Tenant>, Arc<Entry>)> {
-    let (own, resource) = (who.session.tenant(), format!("subject-requests/{id}/readers"));
+    let own = who.session.tenant();
+    let resource = format!("subject-requests/{id}/readers");
     let tenant = node.own_tenant(who, &node.tenant_name(own).unwrap_or_default()).await?;
     let request = node.control().register(own).get(entry::KIND, id).cloned();
     if request.as_ref().is_none_or(|request| request.content.owner != who.session.account().login.as_str()) {
@@ -112,7 +114,8 @@ async fn permitted(node: &Node, who: &Who, id: &str) -> ApiResult<(Arc<Tenant>, 
 
 /// Returns the start of each log that may have entries of a tenant, and notes those that are lost.
 fn beginning(node: &Node, tenant: &Tenant, lost: &mut Vec<UnsearchedLog>) -> Positions {
-    let (control, topology) = (node.control(), node.topology());
+    let control = node.control();
+    let topology = node.topology();
     let former = topology.residences.get(&tenant.id).into_iter().flat_map(|of| of.former.union(&of.leaving));
     let regions: BTreeSet<RegionId> = former.chain(&tenant.allowed_regions).copied().collect();
     let mut positions = Positions::new();

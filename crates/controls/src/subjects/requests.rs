@@ -57,7 +57,9 @@ impl Subjects {
 
     pub async fn open(&self, who: &Who, request: NewSubjectRequest) -> ApiResult<SubjectRequest> {
         self.node.permit(who, Action::TableManage, who.session.tenant(), RESOURCE).await?;
-        let (tenant, control, now_ms) = (self.tenant(who)?, self.node.control(), self.node.world.clock.wall_ms());
+        let tenant = self.tenant(who)?;
+        let control = self.node.control();
+        let now_ms = self.node.world.clock.wall_ms();
         let NewSubjectRequest { id, right, received_ms, owner } = request;
         model::schema::check_name(&id).map_err(|error| Problem::invalid("id", error.to_string()))?;
         if control.register(tenant.id).get(KIND, &id).is_some() {
@@ -69,7 +71,8 @@ impl Subjects {
         }
         let expires_ms = Some(received_ms.unwrap_or(now_ms)).filter(|ms| *ms <= now_ms).and_then(due_ms);
         let expires_ms = Some(expires_ms.ok_or_else(|| Problem::invalid("received_ms", "must not be in the future"))?);
-        let (title, fields) = (format!("Request for {}", word(&right)), [("right".to_owned(), word(&right))].into());
+        let title = format!("Request for {}", word(&right));
+        let fields = [("right".to_owned(), word(&right))].into();
         let content = Content { kind: KIND.into(), id: id.clone(), title, owner, fields, expires_ms, is_sample: false };
         self.store(who, &id, vec![RegisterChange::Put(content)], &format!("opened for {}", word(&right))).await
     }
@@ -80,7 +83,8 @@ impl Subjects {
         if !act.dry_run {
             self.retention.catch_up().await?;
         }
-        let (tenant, control) = (self.tenant(who)?, self.node.control());
+        let tenant = self.tenant(who)?;
+        let control = self.node.control();
         let request = control.register(tenant.id).get(KIND, id);
         let is_owner = request.is_some_and(|request| request.content.owner == who.session.account().login.as_str());
         if is_owner
@@ -120,9 +124,12 @@ impl Subjects {
         request: &Entry,
         act: &SubjectAct,
     ) -> ApiResult<SubjectRequest> {
-        let (control, id) = (self.node.control(), request.content.id.as_str());
+        let control = self.node.control();
+        let id = request.content.id.as_str();
         let count: usize = keys(request).values().map(|keys| keys.len()).sum();
-        let (mut changes, mut exported, mut matches) = (Vec::new(), None, Matches::of(request));
+        let mut changes = Vec::new();
+        let mut exported = None;
+        let mut matches = Matches::of(request);
         // Scripts of the third release decide no matches, and get the certain ones that `find` has shown.
         let is_reviewed = !control.has_legacy_defaults() || !matches.removed.is_empty();
         check_step(request, act, count, is_reviewed)?;
@@ -207,11 +214,12 @@ impl Subjects {
         let Some(matches) = self.revise(who, tenant, request, act).await? else {
             return Ok(SubjectRequest { searching: true, ..self.view(who, tenant, request) });
         };
-        let (id, key, text) =
-            (&request.content.id, request.content.key(), self.summary(who, tenant, act, &matches).await);
+        let id = &request.content.id;
+        let key = request.content.key();
+        let text = self.summary(who, tenant, act, &matches).await;
         let view = if act.dry_run {
-            let (draft, values) =
-                (self.node.draft(who, audit::Action::SubjectRequest), serde_json::json!({"dry_run": text}));
+            let draft = self.node.draft(who, audit::Action::SubjectRequest);
+            let values = serde_json::json!({"dry_run": text});
             self.node.record(tenant.id, described(draft, format!("{RESOURCE}/{id}"), &values)).await?;
             self.view(who, tenant, request)
         } else {
@@ -230,12 +238,14 @@ impl Subjects {
 
     /// Begins the erasure of a request's records, and returns the step in words.
     async fn erase(&self, who: &Who, tenant: &Arc<Tenant>, id: &str, matches: Matches) -> ApiResult<String> {
-        let (control, count) = (self.node.control(), each(&matches.included()).count());
+        let control = self.node.control();
+        let count = each(&matches.included()).count();
         let keys = matches.covered(&control, tenant.id);
         if let Some((copy, _)) = control.copies(tenant.id).find(|(copy, _)| keys.contains_key(&copy.id)) {
             return Err(Problem::conflict(format!("the copy {} is being made: erase once it is complete", copy.name)));
         }
-        let (Matches { person, searched_ms, removed: spared, .. }, request) = (matches, Some(id.to_owned()));
+        let Matches { person, searched_ms, removed: spared, .. } = matches;
+        let request = Some(id.to_owned());
         let order =
             Order::of(&control, tenant, keys, FollowUp { person, searched_ms, spared, request, ..FollowUp::default() });
         let erasure =
@@ -272,8 +282,8 @@ impl Subjects {
                     .await);
             }
             if tenant.bucket(&table).is_some() {
-                let (place, wanted) =
-                    ((tenant.name.as_str(), table.as_str()), Wanted { versions: keys, ..Wanted::default() });
+                let place = (tenant.name.as_str(), table.as_str());
+                let wanted = Wanted { versions: keys, ..Wanted::default() };
                 let found = self.retention.find_recordings(who, place, &wanted, usize::MAX).await?;
                 exported.insert(table, found.into_iter().map(recording_view).collect());
                 continue;
@@ -303,8 +313,10 @@ impl Subjects {
     }
 
     fn step(&self, who: &Who, step: SubjectStep, text: &str) -> Evidence {
-        let (by, dated_ms) = (who.session.account().login.to_string(), self.node.world.clock.wall_ms());
-        let (topic, text) = (word(&step), text.to_owned());
+        let by = who.session.account().login.to_string();
+        let dated_ms = self.node.world.clock.wall_ms();
+        let topic = word(&step);
+        let text = text.to_owned();
         Evidence { topic, text, is_passed: true, dated_ms, expires_ms: u64::MAX, by, ..Evidence::default() }
     }
 
@@ -314,7 +326,8 @@ impl Subjects {
         let draft = described(draft, format!("{RESOURCE}/{id}"), &serde_json::json!({"step": text}));
         let command = ControlCommand::Register { tenant: who.session.tenant(), changes, draft };
         self.node.command(&command, "request").await?;
-        let (tenant, control) = (self.tenant(who)?, self.node.control());
+        let tenant = self.tenant(who)?;
+        let control = self.node.control();
         let stored = control.register(tenant.id).get(KIND, id).ok_or(Problem::not_found("request"))?;
         Ok(self.view(who, &tenant, stored))
     }
@@ -386,8 +399,10 @@ fn refuse_removed(control: &Control, tenant: &Tenant, matches: &Matches) -> ApiR
 
 /// Returns the keys to export by table, unless one is out of reach or another request restricts it.
 fn exportable(control: &Control, tenant: &Tenant, request: &Entry) -> ApiResult<Vec<(String, BTreeSet<String>)>> {
-    let (matches, id) = (Matches::of(request), &request.content.id);
-    let (included, mut covered) = (matches.included(), matches.covered(control, tenant.id));
+    let matches = Matches::of(request);
+    let id = &request.content.id;
+    let included = matches.included();
+    let mut covered = matches.covered(control, tenant.id);
     let own: BTreeSet<&str> = restricted(control, tenant, id).map(|one| one.content.id.as_str()).collect();
     if each(&included).any(|(table, key)| {
         control.restrictions(tenant.id, table).has(key) && !own.contains(&*restriction_id(table, key))
@@ -456,7 +471,8 @@ fn restrictions(control: &Control, tenant: &Tenant, request: &Entry) -> Vec<Cont
     let ids = keys(request)
         .into_iter()
         .flat_map(|(table, keys)| keys.into_iter().map(move |key| restriction_id(TableId::new(table), &key)));
-    let (register, own) = (control.register(tenant.id), request.content.id.as_str());
+    let register = control.register(tenant.id);
+    let own = request.content.id.as_str();
     let template = Content {
         kind: kind::RESTRICTION.into(),
         title: "Restricted record".into(),

@@ -69,7 +69,8 @@ impl SubjectReader {
             let is_same = next.identity() == kept.identity();
             if is_same {
                 kept.reads += next.reads;
-                (kept.first_ms, kept.last_ms) = (kept.first_ms.min(next.first_ms), kept.last_ms.max(next.last_ms));
+                kept.first_ms = kept.first_ms.min(next.first_ms);
+                kept.last_ms = kept.last_ms.max(next.last_ms);
             }
             is_same
         });

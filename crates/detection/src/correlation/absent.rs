@@ -49,7 +49,9 @@ impl Absent {
     /// window that it would negate has one of the other two.
     fn surplus(&self, plan: &CorrelationPlan, terms: &[Term]) -> Option<OrderKey> {
         let mut keys = self.kept.keys().rev();
-        let (last, middle, first) = (keys.next()?, keys.next()?, keys.next()?);
+        let last = keys.next()?;
+        let middle = keys.next()?;
+        let first = keys.next()?;
         let only_negates = terms.iter().all(|term| !term.positive.is_empty() && !term.positive.contains(&last.slot));
         let is_run = [first.slot, middle.slot] == [last.slot; 2] && last.time_ms - first.time_ms <= plan.timespan_ms;
         (only_negates && is_run).then_some(*middle)

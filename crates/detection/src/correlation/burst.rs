@@ -98,7 +98,8 @@ impl Burst {
             if is_satisfied { (&mut self.count, &mut self.whom) } else { (&mut self.since.0, &mut self.since.1) };
         for event in events {
             if event.time_ms > self.newest_ms {
-                (self.newest_ms, self.newest) = (event.time_ms, BTreeSet::new());
+                self.newest_ms = event.time_ms;
+                self.newest = BTreeSet::new();
             }
             if event.time_ms == self.newest_ms && self.newest.insert(event.id) {
                 *count += 1;
@@ -132,8 +133,11 @@ impl Bursts {
     /// Returns a burst of which only the count is known, for a key that was stored without a row of bursts.
     pub(super) fn of_count(alert: AlertId, count: u64, last_ms: u64) -> Self {
         let since = (0, EntityCounts::default());
-        let (whom, newest) = (EntityCounts::default(), BTreeSet::new());
-        let (first_ms, newest_ms, began) = (last_ms, last_ms, (count, 0));
+        let whom = EntityCounts::default();
+        let newest = BTreeSet::new();
+        let first_ms = last_ms;
+        let newest_ms = last_ms;
+        let began = (count, 0);
         let last = Burst { alert, first_ms, last_ms, count, whom, began, since, newest_ms, newest };
         Self { last: Some(Box::new(last)), ..Self::default() }
     }
@@ -209,7 +213,8 @@ impl Bursts {
         let mut all = std::mem::take(&mut self.over);
         let ended = all.len();
         all.extend(self.count_pending(pending));
-        let (mut growths, mut is_up_to_date) = (Vec::new(), true);
+        let mut growths = Vec::new();
+        let mut is_up_to_date = true;
         let mut before = std::mem::take(&mut self.told);
         let reports_before = before.len();
         for (index, burst) in all.into_iter().enumerate() {

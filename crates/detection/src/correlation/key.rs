@@ -364,7 +364,8 @@ impl KeyState {
         let entries = self.pending.entries();
         // The middle entry's own time is included, because all entries may have the same time.
         let until_ms = entries.keys().nth(entries.len() / 2).map_or(0, |key| key.time_ms).saturating_add(1);
-        (self.hurried_until_ms, self.thin_at) = (until_ms, BUSY_ENTRIES);
+        self.hurried_until_ms = until_ms;
+        self.thin_at = BUSY_ENTRIES;
         self.fold(ctx, until_ms).0
     }
 
@@ -398,7 +399,8 @@ impl KeyState {
     pub(super) fn fold(&mut self, ctx: Context<'_>, watermark_ms: u64) -> (Outcome, bool) {
         // Out-of-order entries must be evaluated before they become final.
         let is_due = self.pending.first_unsettled().is_some_and(|first| first.time_ms < watermark_ms);
-        let (mut outcome, mut changed) = (if is_due { self.settle(ctx) } else { Outcome::default() }, false);
+        let mut outcome = if is_due { self.settle(ctx) } else { Outcome::default() };
+        let mut changed = false;
         let before_lost = self.folded.lost;
         let is_closed = ctx.plan.shape.is_closed();
         let mut on_drop = drop_accounting(&mut self.changed.entries, &mut self.bytes);

@@ -72,7 +72,8 @@ pub(crate) struct Correlator {
 impl Correlator {
     pub(crate) fn new(plan: Arc<CorrelationPlan>, tenant: Arc<str>, keys_max: usize) -> Self {
         let [name, bursts_name] = names(&plan.header.reference);
-        let (changed, deleted_rows) = (BTreeSet::new(), BTreeSet::new());
+        let changed = BTreeSet::new();
+        let deleted_rows = BTreeSet::new();
         Self {
             plan,
             tenant,
@@ -97,7 +98,8 @@ impl Correlator {
 
     /// Replaces the plan with one of the same meaning. Title, severity, audience and dependent correlations may differ.
     pub(crate) fn replan(&mut self, plan: Arc<CorrelationPlan>) {
-        let (old, new) = (&self.plan, &plan);
+        let old = &self.plan;
+        let new = &plan;
         let has_same_output = old.feeds_others == new.feeds_others
             && old.header.reference == new.header.reference
             && old.header.severity == new.header.severity
@@ -233,11 +235,13 @@ impl Correlator {
     pub(crate) fn finalize(&mut self, read_ms: u64, grace_ms: u64, watermarks: Watermarks<'_>) -> Swept {
         // Closed windows of other correlations arrive as late as the slowest stream, even one that has fed none yet.
         let slowest_ms = if self.plan.delay_ms > 0 { watermarks.slowest_ms } else { u64::MAX };
-        let (plan, tenant) = (&self.plan, &self.tenant);
+        let plan = &self.plan;
+        let tenant = &self.tenant;
         let closes = plan.closes();
         let kept_ms = plan.timespan_ms + plan.shape.times_usual().map_or(0, |_| baseline::HISTORY_MS);
         let abandoned_after_ms = kept_ms.saturating_add(plan.delay_ms).saturating_add(grace_ms);
-        let (mut expired, mut swept) = (Vec::new(), Swept::default());
+        let mut expired = Vec::new();
+        let mut swept = Swept::default();
         for (group, state) in &mut self.keys {
             let watermark = state.watermark(closes, watermarks);
             // If none of the key's streams is known any more, the clock closes its windows.
@@ -408,7 +412,8 @@ impl Correlator {
             let mut entries = Delta::default();
             state.entries().for_each(|entry| entries.put(entry.key));
             state.changed.entries = entries;
-            (state.changed.is_stored, state.changed.is_listed) = (false, true);
+            state.changed.is_stored = false;
+            state.changed.is_listed = true;
             self.changed.insert(group.clone());
         }
     }
@@ -448,7 +453,8 @@ impl Correlator {
             entries.take(|key, is_added| {
                 let entry = state.entry(&key).filter(|_| is_added);
                 let row = entry.map(|entry| {
-                    let (value, is_clamped) = (entry.value.clone(), entry.is_clamped);
+                    let value = entry.value.clone();
+                    let is_clamped = entry.is_clamped;
                     encode(&EntryRow { value, is_clamped, events: entry.events.to_vec() })
                 });
                 rows.insert([&prefix[..], &key.to_bytes()].concat(), row);

@@ -43,7 +43,8 @@ impl<K: Ord + Copy, V> OrderedMap<K, V> {
     fn find(&self, key: &K) -> Option<(usize, Result<usize, usize>)> {
         self.last_key().filter(|last| key <= last)?;
         let is_before = |chunk: &VecDeque<(K, V)>| chunk.back().is_some_and(|(last, _)| last < key);
-        let (first, last) = (&self.chunks[0], self.chunks.len() - 1);
+        let first = &self.chunks[0];
+        let last = self.chunks.len() - 1;
         if *key <= first[0].0 {
             return Some((0, if *key == first[0].0 { Ok(0) } else { Err(0) }));
         }
@@ -125,7 +126,8 @@ mod tests {
 
         #[test]
         fn behaves_like_a_btree_map(steps in proptest::collection::vec((0..8_u8, 0..600_u32), 0..1_500)) {
-            let (mut map, mut model) = (OrderedMap::default(), BTreeMap::new());
+            let mut map = OrderedMap::default();
+            let mut model = BTreeMap::new();
             for (value, (step, key)) in steps.into_iter().enumerate() {
                 let key = match step {
                     0 => map.first_key().unwrap_or(key),

@@ -252,7 +252,8 @@ impl PendingEntries {
         }
         if is_same {
             // All later states are unchanged.
-            (self.live, self.since_checkpoint) = (before, since_checkpoint);
+            self.live = before;
+            self.since_checkpoint = since_checkpoint;
         }
         change.outcome(&self.results, folded.alert.or(self.live.alert))
     }

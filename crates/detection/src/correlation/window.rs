@@ -81,7 +81,8 @@ impl Window {
         self.baseline = std::mem::take(&mut window.baseline);
         window.kept.values().for_each(on_drop);
         if let Some(factor) = plan.shape.times_usual() {
-            let (now, usual) = (window.measure(measure, plan), window.judged.and(self.baseline.usual(first.time_ms)));
+            let now = window.measure(measure, plan);
+            let usual = window.judged.and(self.baseline.usual(first.time_ms));
             // An unusual window counts little, so that one fraud does not hide the next, and a new habit is learned in days.
             self.baseline
                 .learn(first.time_ms, usual.map_or(now, |usual| (1.5 * usual).max(now / factor / 4.0).min(now)));

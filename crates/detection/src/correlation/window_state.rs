@@ -115,7 +115,8 @@ impl WindowState {
                 newest.len() == at_least
             }
             (Self::Ordered { terms: states, hit }, Shape::Ordered { terms }) => {
-                let (mut satisfied, mut replaced) = (None, BTreeMap::from([(entry.key, entry.clone())]));
+                let mut satisfied = None;
+                let mut replaced = BTreeMap::from([(entry.key, entry.clone())]);
                 for (index, (prefixes, term)) in states.iter_mut().zip(terms).enumerate() {
                     if extend_sequence(prefixes, term, entry, &within, &mut replaced) {
                         satisfied = satisfied.or(Some(index));

@@ -86,7 +86,8 @@ impl Detector {
 impl ReprocessSpans {
     /// Returns the indexes of the rules whose matches [`judge_again`] needs. Other events change nothing in its result.
     pub fn needs(&self, rules: &RuleSet) -> BTreeSet<usize> {
-        let (mut correlations, mut needed) = (affected(rules, self), BTreeSet::new());
+        let mut correlations = affected(rules, self);
+        let mut needed = BTreeSet::new();
         // Feeders precede their correlations, so none is visited twice.
         while let Some(index) = correlations.pop_last() {
             for feed in &rules.correlations[index].feeds {
@@ -172,7 +173,8 @@ fn evaluate<'a>(
 ) -> BTreeMap<AlertId, Arc<Alert>> {
     // No event is late here, because all of them are at hand.
     let options = Options { allowed_lateness_ms: u64::MAX, ..options.clone() };
-    let (mut detector, mut effects) = (Detector::new(rules.clone(), options), Vec::new());
+    let mut detector = Detector::new(rules.clone(), options);
+    let mut effects = Vec::new();
     let mut newest_ms = 0;
     for event in events {
         newest_ms = newest_ms.max(event.time_ms);

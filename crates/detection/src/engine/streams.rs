@@ -53,8 +53,12 @@ pub(super) struct Stream {
 #[cfg(test)]
 impl Stream {
     pub(super) fn example() -> Self {
-        let (name, host) = ("events/eu".into(), "h".into());
-        let (newest_ms, watermark_ms, seen_ms, moved_ms) = (400, 300, 500, 499);
+        let name = "events/eu".into();
+        let host = "h".into();
+        let newest_ms = 400;
+        let watermark_ms = 300;
+        let seen_ms = 500;
+        let moved_ms = 499;
         Self { name, host, newest_ms, watermark_ms, seen_ms, moved_ms, still: 2, is_told: true, gap_ms: 9 }
     }
 }
@@ -191,8 +195,10 @@ impl Streams {
         stream.seen_ms = stream.seen_ms.max(received_ms);
         delay.is_late = time_ms < stream.watermark_ms;
         if time_ms > stream.newest_ms {
-            (stream.newest_ms, stream.moved_ms) = (time_ms, stream.seen_ms);
-            (stream.still, stream.is_told) = (0, false);
+            stream.newest_ms = time_ms;
+            stream.moved_ms = stream.seen_ms;
+            stream.still = 0;
+            stream.is_told = false;
         } else {
             stream.still = stream.still.saturating_add(1);
         }

@@ -183,10 +183,12 @@ pub(crate) fn audit(
     }
     let text = |key: usize| items[key].map(|item| &line[item.start as usize..item.end as usize]);
     let integer = |key: usize| text(key).map_or(Ok(0_u64), |text| text.parse().map_err(|_| SlowPath));
-    let (action, outcome) = (text(key::ACTION).ok_or(SlowPath)?, text(key::OUTCOME).ok_or(SlowPath)?);
+    let action = text(key::ACTION).ok_or(SlowPath)?;
+    let outcome = text(key::OUTCOME).ok_or(SlowPath)?;
     let failed = has_failed(outcome).ok_or(SlowPath)?;
     text(key::TIME_MS).ok_or(SlowPath)?;
-    let (time_ms, group) = (integer(key::TIME_MS)?, integer(key::GROUP)?);
+    let time_ms = integer(key::TIME_MS)?;
+    let group = integer(key::GROUP)?;
     for (item, copies) in items.iter().zip(&fields.copies) {
         for field in copies {
             copy(slots, *item, *field)?;

@@ -226,7 +226,8 @@ pub(crate) fn ndjson(
     slots.begin(line);
     paths.containers.clear();
     paths.scalars.clear();
-    let (containers, scalars) = (&mut paths.containers, &mut paths.scalars);
+    let containers = &mut paths.containers;
+    let scalars = &mut paths.scalars;
     let mut sink = Json { data: None, aliases: 0, slots, index, system, containers, scalars };
     let escapes = scan::read(line, &mut paths.text, &mut sink)?;
     let data = sink.data.filter(|_| sink.aliases > 0);

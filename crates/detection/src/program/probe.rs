@@ -123,9 +123,12 @@ impl Probes {
 
 impl Probe {
     fn new(field: FieldId, tests: BTreeMap<LiteralTest, Vec<u32>>) -> Self {
-        let (mut present, mut exact, mut networks) = (Vec::new(), FxHashMap::default(), Vec::new());
+        let mut present = Vec::new();
+        let mut exact = FxHashMap::default();
+        let mut networks = Vec::new();
         let mut literals: BTreeMap<String, Vec<(Anchor, u32)>> = BTreeMap::new();
-        let (mut starts, mut ends) = (Edges::default(), Edges::default());
+        let mut starts = Edges::default();
+        let mut ends = Edges::default();
         for (test, mut rules) in tests {
             rules.sort_unstable();
             rules.dedup();
@@ -239,7 +242,8 @@ impl Literals {
             return Some(Self::default());
         }
         let size: usize = literals.keys().map(String::len).sum();
-        let (mut dfa, mut nfa) = (None, None);
+        let mut dfa = None;
+        let mut nfa = None;
         if size <= TABLE_BYTES_MAX {
             dfa = DFA::builder().match_kind(MatchKind::Standard).prefilter(false).build(literals.keys()).ok();
         }
@@ -304,7 +308,8 @@ impl Literals {
     ) {
         let Ok(start) = automaton.start_state(Anchored::No) else { return };
         let parts = begins.map(|begin| &text[begin..begin + size]);
-        let (mut states, mut from) = ([start; N], 0);
+        let mut states = [start; N];
+        let mut from = 0;
         while let Some(step) = advance(automaton, &mut states, &parts, size, from) {
             from = step + 1;
             for (begin, state) in begins.iter().zip(states) {

@@ -79,7 +79,8 @@ impl Slots {
         self.arena.clear();
         self.arena.push_str(line);
         self.line_end = line.len();
-        (self.is_line_complete, self.escapes) = (!line.is_empty(), Escapes::default());
+        self.is_line_complete = !line.is_empty();
+        self.escapes = Escapes::default();
         self.lowered = None;
     }
 

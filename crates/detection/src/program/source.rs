@@ -235,7 +235,9 @@ pub(super) fn of_key(key: &str) -> LogSource {
         let texts = parts.next().and_then(|part| part.strip_prefix('=')).map(|part| part.split(AND).map(Arc::from));
         texts.into_iter().flatten().collect::<Vec<Arc<str>>>().into_iter()
     };
-    let (mut products, mut categories, services) = (declared(), declared(), declared());
+    let mut products = declared();
+    let mut categories = declared();
+    let services = declared();
     let source = LogSource {
         product: products.next(),
         category: categories.next(),

@@ -139,7 +139,8 @@ impl<'a> Run<'a> {
         };
         // As in live detection, the time of receipt replaces that of a clock that was too far ahead.
         let time_ms = self.options.trusted_ms(scanned.time_ms, raw.received_ms);
-        (self.first_ms, self.last_ms) = (self.first_ms.min(time_ms), self.last_ms.max(time_ms));
+        self.first_ms = self.first_ms.min(time_ms);
+        self.last_ms = self.last_ms.max(time_ms);
         for rule in self.worker.hits() {
             let (count, first_ms, last_ms) = self.hits.entry(rule).or_insert((0, u64::MAX, 0));
             *count += 1;
@@ -177,7 +178,8 @@ impl<'a> Run<'a> {
         let alerts = counts.iter().map(|(rule, count)| (rule.to_string(), Forecast::of(*count, span_ms))).collect();
         let of_rule = |(index, (hits, first_ms, last_ms)): (usize, (u64, u64, u64))| {
             let reference = &self.rules.rules()[index].header.reference;
-            let (rule, title) = (reference.id.to_string(), reference.title.to_string());
+            let rule = reference.id.to_string();
+            let title = reference.title.to_string();
             RuleHits { rule, title, hits, first_ms, last_ms, alerts: self.rules.raises_alerts(index) }
         };
         let mut rules: Vec<RuleHits> = self.hits.into_iter().map(of_rule).collect();

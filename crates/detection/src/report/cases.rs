@@ -106,7 +106,8 @@ pub fn test(rules: &RuleSet, files: &[(String, String)]) -> TestReport {
     let mut report = TestReport::default();
     let names = Names::of(rules);
     let alerting = alerting(rules, &names);
-    let (mut tested, mut near_tested) = (BTreeSet::new(), BTreeSet::new());
+    let mut tested = BTreeSet::new();
+    let mut near_tested = BTreeSet::new();
     for (file, text) in files {
         let cases: Vec<Case> = match read(text) {
             Ok(cases) => cases,
@@ -143,7 +144,8 @@ pub fn test(rules: &RuleSet, files: &[(String, String)]) -> TestReport {
     report.passed = report.cases.iter().filter(is_good).count();
     report.failed = report.cases.len() - report.passed;
     let without = |named: &BTreeSet<String>| alerting.iter().filter(|rule| !named.contains(*rule)).cloned().collect();
-    (report.untested, report.unspared) = (without(&tested), without(&near_tested));
+    report.untested = without(&tested);
+    report.unspared = without(&near_tested);
     report
 }
 
@@ -199,7 +201,9 @@ fn run(rules: &RuleSet, names: &Names<'_>, file: &str, case: &Case) -> CaseResul
 }
 
 fn events(case: &Case) -> Result<Vec<RawEvent>, String> {
-    let (mut events, mut size_bytes, mut at_ms) = (Vec::new(), 0, BEGIN_MS);
+    let mut events = Vec::new();
+    let mut size_bytes = 0;
+    let mut at_ms = BEGIN_MS;
     for step in &case.events {
         at_ms = at_ms.saturating_add(step.after_s.saturating_mul(1_000));
         for number in 0..step.count.unwrap_or(1) {

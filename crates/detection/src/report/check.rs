@@ -158,7 +158,8 @@ mod tests {
                 let body = json!({"action": action, "outcome": outcome, "time_ms": 5, "region": "eu", "node": "eu-1",
                     "group": 0, "tenant": "acme", "user": "ann", "session": "s", "resource": "users/bob", "count": 3,
                     "request_id": "r", "reason": "why", "fields": ["name"], "detail_digest": "d", "country": "DE"});
-                let (received_ms, bytes) = (5, body.to_string().into());
+                let received_ms = 5;
+                let bytes = body.to_string().into();
                 let raw = RawEvent { source: SourceKind::Audit, received_ms, position: None, bytes };
                 let event = normalise(&raw).unwrap();
                 let unknown: Vec<_> = event.fields.keys().filter(|name| !OWN_FIELDS.contains(&name.as_str())).collect();

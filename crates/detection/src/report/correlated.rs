@@ -100,7 +100,8 @@ fn fired(rules: &RuleSet, events: &[Event]) -> BTreeMap<Arc<str>, Vec<Arc<Alert>
         plan.header.shadow = false;
     }
     let options = Options { allowed_lateness_ms: u64::MAX / 8, ..Options::default() };
-    let (mut detector, mut effects) = (Detector::new(set, options), Vec::new());
+    let mut detector = Detector::new(set, options);
+    let mut effects = Vec::new();
     for event in events {
         detector.step(NOW_MS, Input::Event(event.clone()), &mut effects);
     }

@@ -18,7 +18,8 @@ pub(super) fn findings(rules: &RuleSet, known: &Known, dead: &[bool]) -> Vec<(us
         found.extend(plan.odd_aliases.iter().map(|why| (index, FindingKind::OddAlias { why: why.clone() })));
         let mut unknown = BTreeSet::new();
         // `matching` has the slots of rules that can match; `live` has those whose events also have the fields.
-        let (mut live, mut matching) = (BTreeSet::new(), BTreeSet::new());
+        let mut live = BTreeSet::new();
+        let mut matching = BTreeSet::new();
         for feed in &plan.feeds {
             let matches = match feed.origin {
                 Origin::Rule(rule) => !dead[rule],

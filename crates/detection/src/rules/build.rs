@@ -60,7 +60,8 @@ pub(super) struct Others {
 impl Builder {
     /// Adds a group of files for the platform.
     pub(crate) fn add(&mut self, files: Vec<(String, String)>, pipeline: &Arc<Pipeline>, rules_max: usize) -> Group {
-        let (rules, correlations) = (self.set.rules.len(), self.set.correlations.len());
+        let rules = self.set.rules.len();
+        let correlations = self.set.correlations.len();
         let mut taken = Taken::new();
         let others = self.read(files, pipeline, &mut taken, rules_max);
         for filter in &others.filters {
@@ -109,7 +110,8 @@ impl Builder {
         view: &mut Bitmap,
         rules_max: usize,
     ) {
-        let (rules, correlations) = (self.set.rules.len(), self.set.correlations.len());
+        let rules = self.set.rules.len();
+        let correlations = self.set.correlations.len();
         let mut taken: Taken = visible.iter().flat_map(|group| group.taken.clone()).collect();
         let others = self.read(files, pipeline, &mut taken, rules_max);
         // Rules below the index `rules` are shared, `own` are the tenant's, and copies are appended after them.

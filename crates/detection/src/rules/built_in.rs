@@ -50,7 +50,8 @@ impl Builder {
             built_in.into_iter().partition(|(name, _)| own.iter().any(|(file, _)| file == name));
         let changed = Vec::from_iter(replaced.into_iter().filter(|file| !own.contains(file)));
         let pipeline = Arc::new(Pipeline::default());
-        let (mut of_pack, mut of_user) = (Taken::new(), Taken::new());
+        let mut of_pack = Taken::new();
+        let mut of_user = Taken::new();
         let pack = self.read(kept, &pipeline, &mut of_pack, RULES_MAX);
         let pack_rules = self.set.rules.len();
         let mut user = self.read(own, &pipeline, &mut of_user, RULES_MAX);
@@ -72,7 +73,8 @@ impl Builder {
         resolve(&mut self.set, user.correlations, &mut taken, &mut self.errors);
         changed.into_iter().for_each(|file| self.note_replaced(file, &taken));
         self.built_in = of_pack.into_iter().filter_map(|(name, origin)| Some((name, origin?))).collect();
-        let (rules, correlations) = (pack_rules..all_rules, pack_correlations..self.set.correlations.len());
+        let rules = pack_rules..all_rules;
+        let correlations = pack_correlations..self.set.correlations.len();
         self.yield_names(&Group { taken, rules, correlations }, |_, _| false);
     }
 
@@ -90,7 +92,8 @@ impl Builder {
                 if !is_same(header, &own) {
                     let new = qualified(&name);
                     let effect = format!("{name} is your rule, so the built-in one of that name runs as {new}");
-                    (header.reference.id, header.name) = (Arc::clone(&new), Some(new));
+                    header.reference.id = Arc::clone(&new);
+                    header.name = Some(new);
                     self.set.shadowed.push(Shadowed { file: Arc::clone(&own.file), line: own.line, effect });
                 }
             }

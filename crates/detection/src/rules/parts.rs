@@ -44,7 +44,8 @@ impl RuleSet {
         let mut parents: Vec<usize> = (0..numbers.len()).collect();
         for (one, other) in self.links().chain(next.links()) {
             if let (Some(one), Some(other)) = (numbers.get(one), numbers.get(other)) {
-                let (one, other) = (root(&mut parents, *one), root(&mut parents, *other));
+                let one = root(&mut parents, *one);
+                let other = root(&mut parents, *other);
                 parents[one.max(other)] = one.min(other);
             }
         }
@@ -57,7 +58,8 @@ impl RuleSet {
             let number = root(&mut parents, numbers[&*header.reference.id]);
             parts.entry(number).or_default().now.push(key_of(header));
         }
-        let (alerting_before, alerting_now) = (self.detecting(), next.detecting());
+        let alerting_before = self.detecting();
+        let alerting_now = next.detecting();
         let difference = |Part { before, now }: Part<'_>| {
             let known: BTreeSet<_> = before.iter().filter(|rule| alerting_before.contains(rule.0)).collect();
             let raises = now.iter().filter(|rule| alerting_now.contains(rule.0) && !known.contains(rule));

@@ -72,7 +72,8 @@ fn twin_of(rule: &Rule, names: &mut FieldNames) -> Rule {
     let Some(Document::Rule(mut twin)) = documents.into_iter().next() else {
         unreachable!("a rule of one condition is well formed: {errors:?}")
     };
-    (twin.header.line, twin.header.shadow) = (header.line, header.shadow);
+    twin.header.line = header.line;
+    twin.header.shadow = header.shadow;
     twin.header.runbook.clone_from(&header.runbook);
     twin.header.description.clone_from(&header.description);
     twin

@@ -94,8 +94,8 @@ impl RuleSet {
             before.collect()
         };
         let first = self.rules.len();
-        let (new_rules, new_correlations) =
-            (new_indexes(rules, first), new_indexes(correlations, self.correlations.len()));
+        let new_rules = new_indexes(rules, first);
+        let new_correlations = new_indexes(correlations, self.correlations.len());
         let moved = |feed: &Feed| Feed {
             origin: match feed.origin {
                 Origin::Rule(rule) => Origin::Rule(new_rules[rule]),

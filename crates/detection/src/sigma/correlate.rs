@@ -81,7 +81,8 @@ fn correlation_kind(kind: &str, condition: Option<&Value>, rules: &[String]) -> 
             })
         }
         "value_count" => {
-            let (fields, bounds) = (fields()?, required_bounds()?);
+            let fields = fields()?;
+            let bounds = required_bounds()?;
             Ok(match at_least(&bounds)? {
                 Some(at_least) => CorrelationKind::ValueCount { fields, at_least },
                 None => CorrelationKind::Count { fields, bounds },

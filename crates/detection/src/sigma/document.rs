@@ -37,7 +37,8 @@ pub fn parse_with(
     pipeline: &Arc<Pipeline>,
 ) -> (Vec<Document>, Vec<RuleError>) {
     let mut budget = Budget::new(FILE_COST_BYTES_MAX);
-    let (mut documents, mut errors) = (Vec::new(), Vec::new());
+    let mut documents = Vec::new();
+    let mut errors = Vec::new();
     if text.len() > FILE_SIZE_BYTES_MAX {
         errors.push(RuleError { file: file.clone(), line: 1, reason: Reason::TooLarge });
         return (documents, errors);
@@ -134,7 +135,8 @@ fn rule(file: &Arc<str>, line: u32, root: &Mapping, ctx: &mut ParseContext<'_>) 
     }
     ctx.effect.add_to_hash(&mut hash);
     let header = header(file, line, root, SemanticHash::of(hash))?;
-    let (no_extras, carries) = (Vec::new(), None);
+    let no_extras = Vec::new();
+    let carries = None;
     let mut rule =
         Rule { header, source, conditions, texts, selections, extras: no_extras, taxonomy, cost_bytes: 0, carries };
     extras.into_iter().for_each(|extra| rule.add(extra));

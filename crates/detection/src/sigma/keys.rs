@@ -65,7 +65,8 @@ pub(super) fn header(
         Some(_) => return Err(wrong("tags", "a list")),
     };
     let reference = RuleReference { id, title, semantic_hash, tags };
-    let (always_alerts, shadow) = (flag(root, "alerts")?, flag(root, "shadow")?);
+    let always_alerts = flag(root, "alerts")?;
+    let shadow = flag(root, "shadow")?;
     let across_regions = flag(root, "across_regions")?;
     let references = root.get("references").and_then(strings).unwrap_or_default();
     let description = root.get("description").and_then(Value::as_str).map(str::trim).filter(|text| !text.is_empty());

@@ -3,18 +3,22 @@
 /// Returns the documents of a file, each with the line at which it begins, from 1, and its text.
 pub(super) fn documents(text: &str) -> Vec<(u32, &str)> {
     let mut documents = Vec::new();
-    let (mut start, mut start_line) = (0, 1);
-    let (mut offset, mut line) = (0, 1);
+    let mut start = 0;
+    let mut start_line = 1;
+    let mut offset = 0;
+    let mut line = 1;
     for full_line in text.split_inclusive('\n') {
         let next = offset + full_line.len();
         let bare = full_line.trim_end();
         if bare == "---" {
             documents.push((start_line, &text[start..offset]));
-            (start, start_line) = (next, line + 1);
+            start = next;
+            start_line = line + 1;
         } else if bare.starts_with("--- ") {
             // The document begins on the same line.
             documents.push((start_line, &text[start..offset]));
-            (start, start_line) = (offset + "--- ".len(), line);
+            start = offset + "--- ".len();
+            start_line = line;
         }
         offset = next;
         line += 1;

@@ -307,7 +307,8 @@ fn audit_events_are_read_as_normalising_reads_them() {
         event.as_object_mut().unwrap().remove(key);
         events.push(event);
     }
-    let (mut read, mut rejected) = (0, 0);
+    let mut read = 0;
+    let mut rejected = 0;
     for event in events {
         let raw = RawEvent { source: SourceKind::Audit, ..raw_of(&event.to_string()) };
         match (normalise(&raw), rules.program().run_raw(&mut worker, &raw)) {
@@ -335,7 +336,8 @@ fn public_rules_and_events_give_what_the_naive_evaluator_says() {
     assert!(errors.is_empty(), "{errors:?}");
     let lines = decompressed("load/otrf_win_20k_mixed.ndjson.gz");
     let mut worker = rules.program().worker();
-    let (mut events, mut hits) = (0, 0);
+    let mut events = 0;
+    let mut hits = 0;
     for line in lines.lines().step_by(23) {
         let raw = raw_of(line);
         let event = normalise(&raw).unwrap();

@@ -64,10 +64,13 @@ fn a_crowded_key_loses_nothing_until_an_earlier_entry_follows() {
 #[test]
 fn a_service_that_reads_steadily_raises_nothing_and_needs_little_state() {
     let (pack, _) = load_dir(&support::pack());
-    let (mut detector, mut effects, mut rows) = (Detector::new(pack, Options::default()), Vec::new(), BTreeSet::new());
+    let mut detector = Detector::new(pack, Options::default());
+    let mut effects = Vec::new();
+    let mut rows = BTreeSet::new();
     // 11,000 reads a second, of which each thousandth is five seconds late.
     for n in 0..80_000 {
-        let (after_ms, late_ms) = (5_000 + n / 11, if n % 1_000 == 999 { 5_000 } else { 0 });
+        let after_ms = 5_000 + n / 11;
+        let late_ms = if n % 1_000 == 999 { 5_000 } else { 0 };
         let read = json!({"action": "record.view", "outcome": "success", "tenant": "acme", "user": "router",
             "user_type": "Service", "resource": format!("tenants/acme/tables/routes/records/{}", n % 50)});
         detector.step(NOW_MS, Input::Event(audit(n, after_ms - late_ms, read)), &mut effects);
@@ -104,7 +107,8 @@ fn frequent_matches_of_a_negated_rule_push_nothing_out() {
 
 #[test]
 fn hosts_that_come_and_go_leave_no_rows() {
-    let (mut detector, mut effects) = (Detector::new(rules(&[]), Options::default()), Vec::new());
+    let mut detector = Detector::new(rules(&[]), Options::default());
+    let mut effects = Vec::new();
     step(&mut detector, (0..100).map(|n| plain(n, NOW_MS, json!({"device.hostname": format!("pod-{n}")}))));
     detector.take_rows();
     let mut deleted_after = |days: u64| {
@@ -122,7 +126,8 @@ fn a_backtest_takes_more_events_in_order_than_its_detector_holds() {
         let mut run = Run::within(&rules, Options { keys_max: 100, entries_max: 200, ..Options::default() });
         for (sequence, minute) in (0..).zip(minutes) {
             let line = json!({"kind": "a", "user": format!("u{}", minute / 3), "time": NOW_MS + minute * 60_000});
-            let (position, bytes) = (Some(Position { stream: "file".into(), sequence }), line.to_string().into());
+            let position = Some(Position { stream: "file".into(), sequence });
+            let bytes = line.to_string().into();
             run.take(&RawEvent { source: SourceKind::Ndjson, received_ms: 2 * NOW_MS, position, bytes }, Owner::Itself);
         }
         Vec::from_iter(run.end().alerts.into_iter().map(|(rule, forecast)| (rule, forecast.alerts)))

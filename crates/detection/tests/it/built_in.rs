@@ -101,9 +101,11 @@ fn an_exception_and_a_count_still_cover_what_was_split_off_its_rule() {
 #[test]
 fn a_packs_toml_changes_nothing_about_the_files_beside_it() {
     let packs = ["[[pack]]\nname = 'ours'\nfolders = ['.']\n".to_owned()];
-    let (copy, narrowed) = ([rule("act", "bob")], [filter("quiet", "act")]);
+    let copy = [rule("act", "bob")];
+    let narrowed = [filter("quiet", "act")];
     for own in [("acts.yml", &copy[..]), ("quiet.yml", &narrowed[..])] {
-        let (without, with) = (load(&[own]), load(&[own, ("packs.toml", &packs)]));
+        let without = load(&[own]);
+        let with = load(&[own, ("packs.toml", &packs)]);
         for user in ["ann", "bob"] {
             assert_eq!(alerts(&with, user), alerts(&without, user), "{user} with {}", own.0);
         }

@@ -108,7 +108,8 @@ enum Plant {
 /// Returns the events in the order in which they happened, and in the order of delivery.
 fn deliver(drawn: &[Drawn], plant: Plant) -> (Vec<Event>, Vec<Come>) {
     let mut at_ms = NOW_MS;
-    let (mut happened, mut come) = (Vec::new(), Vec::new());
+    let mut happened = Vec::new();
+    let mut come = Vec::new();
     for (sequence, one) in (0..).zip(drawn) {
         at_ms += one.gap_ms;
         let mut fields = json!({"kind": format!("k{}", one.kind), "user": format!("u{}", one.user),
@@ -154,7 +155,8 @@ fn current(effects: Vec<Effect>) -> BTreeSet<AlertId> {
 }
 
 fn in_order(happened: Vec<Event>) -> BTreeSet<AlertId> {
-    let (mut detector, mut effects) = (Detector::new(rules(), options()), Vec::new());
+    let mut detector = Detector::new(rules(), options());
+    let mut effects = Vec::new();
     for event in happened {
         detector.step(event.received_ms, Input::Event(event), &mut effects);
     }
@@ -167,7 +169,8 @@ fn as_delivered(come: Vec<Come>, plant: Plant) -> BTreeSet<AlertId> {
         Plant::Hasty => Options { allowed_lateness_ms: LATENESS_MS / 10, ..options() },
         _ => options(),
     };
-    let (mut detector, mut effects) = (Detector::new(rules(), options.clone()), Vec::new());
+    let mut detector = Detector::new(rules(), options.clone());
+    let mut effects = Vec::new();
     let mut store: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
     for Come { event, restarts, ticks, gathers } in come {
         let ahead_ms = if plant == Plant::Clock { 600_000 } else { 0 };

@@ -232,7 +232,8 @@ const PLACEHOLDERS: [&str; 25] = [
 #[ignore = "needs HOLDFAST_TEST_DATA"]
 fn every_rule_of_the_public_archive_parses_exactly() {
     let folder = unpacked("sigma/sigmahq-rules.tar.gz");
-    let (mut files, mut folders) = (Vec::new(), vec![folder.path().to_owned()]);
+    let mut files = Vec::new();
+    let mut folders = vec![folder.path().to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
@@ -247,13 +248,15 @@ fn every_rule_of_the_public_archive_parses_exactly() {
     // Rules whose placeholders have no values are refused.
     let values = |pipeline: Pipeline, name: &&str| pipeline.with_values(name, vec!["value".to_owned()]);
     let filled = Arc::new(PLACEHOLDERS.iter().fold(Pipeline::default(), values));
-    let (mut parsed, mut unfilled) = (0, 0);
+    let mut parsed = 0;
+    let mut unfilled = 0;
     for file in &files {
         let within = file.strip_prefix(folder.path()).unwrap().display().to_string();
         if within.contains("unsupported/") || within.contains("deprecated/") {
             continue;
         }
-        let (name, text) = (Arc::from(within.as_str()), std::fs::read_to_string(file).unwrap());
+        let name = Arc::from(within.as_str());
+        let text = std::fs::read_to_string(file).unwrap();
         let (documents, errors) = parse_with(&name, &text, &mut FieldNames::default(), &filled);
         assert!(errors.is_empty() && documents.len() == 1, "{within}: {errors:?}");
         parsed += documents.len();
@@ -367,7 +370,8 @@ proptest! {
 /// between.
 fn tried(logins: u64, people: u64) -> Vec<Effect> {
     let (rules, _) = load_dir(&pack());
-    let (mut detector, mut effects) = (Detector::new(rules, Options::default()), Vec::new());
+    let mut detector = Detector::new(rules, Options::default());
+    let mut effects = Vec::new();
     let mut now_ms = NOW_MS;
     for number in 0..logins {
         let user = format!("user{}", number % people);
@@ -392,12 +396,15 @@ fn a_burst_is_one_alert_that_names_everybody_with_true_counts_and_is_told_seldom
         });
         let alerts: Vec<&Arc<Alert>> = alerts.collect();
         assert_eq!(alerts.len(), 1);
-        let (mut whom, mut last, mut told) = (alerts[0].whom(), 0, 0);
+        let mut whom = alerts[0].whom();
+        let mut last = 0;
+        let mut told = 0;
         for effect in &effects {
             match effect {
                 Effect::Extended { alert, count, whom: more, .. } if *alert == alerts[0].id => {
                     whom.learn(more);
-                    (last, told) = (*count, told + 1);
+                    last = *count;
+                    told = told + 1;
                 }
                 _ => {}
             }

@@ -56,7 +56,8 @@ fn a_baseline_is_learnt_across_restarts_and_its_alert_says_what_was_usual() {
         "title: a\nname: a\nlogsource: {}\ndetection: {s: {kind: call}, condition: s}\n---\ntitle: Cost\n\
          correlation: {type: value_sum, rules: [a], group-by: [user], timespan: 1h, condition: {field: cost, gte: 10, times_usual: 3}}",
     ));
-    let (mut rows, mut effects) = (std::collections::BTreeMap::new(), Vec::new());
+    let mut rows = std::collections::BTreeMap::new();
+    let mut effects = Vec::new();
     for day in 0..10 {
         let mut detector = Detector::restore(rules.clone(), Options::default(), rows.clone()).unwrap().0;
         let now_ms = crate::support::NOW_MS + day * 86_400_000;
@@ -86,7 +87,8 @@ fn a_baseline_counts_a_batch_that_arrives_after_its_window_has_ended() {
         "title: a\nname: a\nlogsource: {}\ndetection: {s: {kind: call}, condition: s}\n---\ntitle: Cost\n\
          correlation: {type: value_sum, rules: [a], timespan: 1h, condition: {field: cost, gte: 50, times_usual: 3}}",
     );
-    let (mut detector, mut effects) = (Detector::new(rules, Options::default()), Vec::new());
+    let mut detector = Detector::new(rules, Options::default());
+    let mut effects = Vec::new();
     let ms = |minutes: u64| crate::support::NOW_MS + minutes * 60_000;
     let ordinary = (0..10).map(|day| (day * 1_440, day * 1_440, 4));
     let batch = [55, 56].map(|minute| (9 * 1_440 + minute, 9 * 1_440 + 70, 30));
@@ -109,7 +111,8 @@ fn warnings(correlation: &str, events: impl IntoIterator<Item = (u64, u64, Value
         "title: a\nname: a\nlogsource: {{}}\ndetection: {{s: {{kind: call}}, condition: s}}\n---\n\
          title: c\ncorrelation: {{rules: [a], timespan: 1h, {correlation}}}\n"
     ));
-    let (mut detector, mut effects) = (Detector::new(rules, Options::default()), Vec::new());
+    let mut detector = Detector::new(rules, Options::default());
+    let mut effects = Vec::new();
     let ms = |seconds: u64| crate::support::NOW_MS + seconds * 1_000;
     for (number, (time_s, received_s, mut fields)) in (0..).zip(events) {
         fields["kind"] = json!("call");

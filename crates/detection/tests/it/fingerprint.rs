@@ -85,7 +85,8 @@ fn words_that_change_nothing_make_no_other_set() {
 
 #[test]
 fn a_shard_is_another_where_its_part_is() {
-    let (was, now) = (load(RULES, PIPELINE, PACKS), load(RULES, PIPELINE, &PACKS.replace("= 7", "= 8")));
+    let was = load(RULES, PIPELINE, PACKS);
+    let now = load(RULES, PIPELINE, &PACKS.replace("= 7", "= 8"));
     assert!((0..4).all(|shard| was.shard(shard, 4).identity() != now.shard(shard, 4).identity()));
 }
 

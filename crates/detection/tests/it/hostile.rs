@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 
 /// Returns YAML with nested aliases: small as text, gigabytes when expanded.
 fn bomb() -> String {
-    let (ones, many) = (vec!["1"; 16_000].join(","), vec!["*a"; 10_000].join(","));
+    let ones = vec!["1"; 16_000].join(",");
+    let many = vec!["*a"; 10_000].join(",");
     format!("x: &a [{ones}]\ny: [{many}]\n")
 }
 

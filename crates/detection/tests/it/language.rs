@@ -278,7 +278,9 @@ fn a_field_under_several_names_is_missing_where_all_are() {
     let rule =
         |selection: &str| format!("title: t\nlogsource: {{}}\ndetection: {{s: {{{selection}}}, condition: s}}\n");
     let holds = |selection: &str, body: &Value| !hits(&load_clean(&rule(selection), RENAMES), body).is_empty();
-    let (none, one, both) = (json!({"z": 1}), json!({"two.path": "a"}), json!({"one.path": "a", "two.path": "b"}));
+    let none = json!({"z": 1});
+    let one = json!({"two.path": "a"});
+    let both = json!({"one.path": "a", "two.path": "b"});
     for (selection, expect) in [
         ("Path: null", [true, false, false]),
         ("Path|exists: false", [true, false, false]),

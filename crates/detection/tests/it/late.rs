@@ -119,7 +119,8 @@ fn a_span_is_judged_again_for_the_correlation_and_group_that_asked_and_for_what_
     let stored = [event(0, "ann"), event(1, "ann"), event(2, "bob"), event(3, "bob")];
     let events = BTreeSet::from([stored[1].id, stored[3].id]);
     let group = BTreeMap::from([("user".to_owned(), "ann".to_owned())]);
-    let (from_ms, to_ms) = (stored[0].time_ms - 60_000, stored[3].time_ms + 60_000);
+    let from_ms = stored[0].time_ms - 60_000;
+    let to_ms = stored[3].time_ms + 60_000;
     let lane = ReprocessSpans { rule: "x".into(), group, from_ms, to_ms, events, apart: false };
     let late = alerts(judge_again(&rules, &options(), &lane, &stored));
     let told: BTreeSet<(&str, &str)> =
@@ -169,7 +170,8 @@ fn whether_a_clock_is_ahead_does_not_depend_on_when_the_event_is_read() {
 fn a_reader_that_is_behind_forgets_and_judges_nothing_before_it_has_read_what_follows() {
     for (correlation, expect) in [(THREE, 1), ("type: temporal, condition: a and not b", 0)] {
         let mut detector = Detector::new(rules(correlation), options());
-        let (mut effects, first) = (Vec::new(), from("h", 0, (0, 0, "a", "ann")));
+        let mut effects = Vec::new();
+        let first = from("h", 0, (0, 0, "a", "ann"));
         detector.step(first.received_ms, Input::Event(first.clone()), &mut effects);
         // After an outage the clock is hours ahead of the events being read.
         for event in [from("h", 5, (1, 5, "b", "ann")), from("h", 20, (2, 20, "a", "ann"))] {

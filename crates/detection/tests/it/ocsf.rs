@@ -40,7 +40,8 @@ fn the_first_of_its_names_is_in_the_schema() {
     let schema = include_str!("../../../../tests/third-party/ocsf/schema.json");
     let schema: Value = serde_json::from_str(schema).unwrap();
     let pipeline: Value = serde_yaml_ng::from_str(include_str!("../../src/sigma/ocsf.yml")).unwrap();
-    let (mut faults, mut names) = (Vec::new(), 0);
+    let mut faults = Vec::new();
+    let mut names = 0;
     for step in pipeline["transformations"].as_array().unwrap() {
         for source in step["rule_conditions"].as_array().into_iter().flatten() {
             let category = source["category"].as_str().unwrap_or_default();

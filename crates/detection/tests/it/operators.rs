@@ -191,7 +191,8 @@ fn windows_of_several_correlations_that_one_event_begins_or_ends_count_each() {
 fn a_window_of_a_stream_that_fell_silent_is_judged() {
     let rules = rules(2, "type: temporal, condition: a and not b");
     let mut detector = Detector::new(rules, Options::default());
-    let (mut effects, at_ms) = (Vec::new(), NOW_MS - 10_000_000);
+    let mut effects = Vec::new();
+    let at_ms = NOW_MS - 10_000_000;
     detector.step(at_ms, Input::Event(Event { received_ms: at_ms, ..event(0, (0, A, 0)) }), &mut effects);
     for second in 0..300 {
         detector.step(at_ms + second * 1_000, Input::Tick, &mut effects);
@@ -298,7 +299,8 @@ fn naive(operator: usize, seen: &[Seen]) -> Vec<Vec<u64>> {
         })
     };
     let burst = |ends: Vec<(u64, Vec<u64>)>| {
-        let (mut last, mut told) = (None, Vec::new());
+        let mut last = None;
+        let mut told = Vec::new();
         for (end, events) in ends {
             if last.is_none_or(|last| end - last > 60) {
                 told.push(events);
@@ -344,7 +346,8 @@ fn naive(operator: usize, seen: &[Seen]) -> Vec<Vec<u64>> {
         }
         return burst(ends);
     }
-    let (mut told, mut place) = (Vec::new(), 0);
+    let mut told = Vec::new();
+    let mut place = 0;
     while place < seen.len() {
         let window: Vec<&Seen> = seen[place..].iter().take_while(|one| near(seen[place].0, one.0)).collect();
         place += window.len();
@@ -393,7 +396,8 @@ proptest! {
         }
         arrivals.sort_by_key(|(at_ms, _, _)| *at_ms);
         let options = Options { allowed_lateness_ms: 30_000, ..Options::default() };
-        let (mut detector, mut effects) = (Detector::new(rules.clone(), options.clone()), Vec::new());
+        let mut detector = Detector::new(rules.clone(), options.clone());
+        let mut effects = Vec::new();
         let mut store: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
         for (at_ms, event, restart) in arrivals {
             let received_ms = NOW_MS + at_ms;

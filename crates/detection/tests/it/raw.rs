@@ -32,7 +32,8 @@ impl Pair {
 
     #[track_caller]
     fn take(&mut self, now_ms: u64, raw: &RawEvent) {
-        let (mut of_raw, mut of_parsed) = (Vec::new(), Vec::new());
+        let mut of_raw = Vec::new();
+        let mut of_parsed = Vec::new();
         let result = self.raw.raw(now_ms, raw, &mut of_raw);
         let expect = normalise(raw).map(|event| self.parsed.step(now_ms, Input::Event(event), &mut of_parsed));
         let text = String::from_utf8_lossy(&raw.bytes[..raw.bytes.len().min(2_000)]);
@@ -44,7 +45,8 @@ impl Pair {
     }
 
     fn tick(&mut self, now_ms: u64) {
-        let (mut of_raw, mut of_parsed) = (Vec::new(), Vec::new());
+        let mut of_raw = Vec::new();
+        let mut of_parsed = Vec::new();
         self.raw.step(now_ms, Input::Tick, &mut of_raw);
         self.parsed.step(now_ms, Input::Tick, &mut of_parsed);
         assert_eq!(of_raw, of_parsed);

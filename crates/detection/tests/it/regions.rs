@@ -66,7 +66,8 @@ fn rules() -> RuleSet {
 
 fn event(number: u64, after_ms: u64, user: u64, is_failed: bool) -> Event {
     let action = if is_failed { "login.failed" } else { "login" };
-    let (user, address) = (format!("u{user}"), format!("10.0.0.{}", number % 5));
+    let user = format!("u{user}");
+    let address = format!("10.0.0.{}", number % 5);
     let body =
         json!({"action": action, "outcome": "success", "user": user, "address": address, "detail": "secret words"});
     audit(number, after_ms, body)
@@ -74,7 +75,8 @@ fn event(number: u64, after_ms: u64, user: u64, is_failed: bool) -> Event {
 
 /// Returns the match records that a region's detector sends, and the alerts that it raises itself.
 fn sent(rules: RuleSet, events: &[Event]) -> (Vec<MatchRecord>, BTreeSet<String>) {
-    let (mut detector, mut effects) = (Detector::new(rules, Options::default()), Vec::new());
+    let mut detector = Detector::new(rules, Options::default());
+    let mut effects = Vec::new();
     for event in events {
         detector.step(NOW_MS, Input::Event(event.clone()), &mut effects);
     }

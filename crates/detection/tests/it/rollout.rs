@@ -46,7 +46,8 @@ fn limits() -> RolloutLimits {
 }
 
 fn begin() -> Run {
-    let (old, new) = (rules("login").fingerprint(), rules("denied").fingerprint());
+    let old = rules("login").fingerprint();
+    let new = rules("denied").fingerprint();
     assert_ne!(old, new);
     Run { rollout: Rollout::new(old, limits()), old, new }
 }
@@ -69,7 +70,8 @@ impl Run {
 #[test]
 fn a_set_that_behaves_is_promoted_after_its_time_in_shadow_and_settles() {
     let mut run = begin();
-    let (old, new) = (run.old, run.new);
+    let old = run.old;
+    let new = run.new;
     assert_eq!(run.propose(0, new, 48), [Effect::Shadow(new)]);
     assert_eq!(run.step(HOUR_MS - 1, seen(2)), []);
     assert_eq!(run.rollout.active(), old);
@@ -123,7 +125,8 @@ fn a_rule_may_raise_factor_times_what_was_forecast_and_no_more() {
 fn before_its_forecast_a_set_is_neither_promoted_nor_discarded_for_volume() {
     for (expected, is_fine) in [(24_000, true), (10, false)] {
         let mut run = begin();
-        let (old, new) = (run.old, run.new);
+        let old = run.old;
+        let new = run.new;
         assert_eq!(run.step(0, propose(new)), [Effect::Shadow(new)]);
         assert_eq!(run.step(HOUR_MS, seen(1_000)), []);
         assert_eq!(run.step(30 * HOUR_MS, Input::Tick), []);
@@ -213,7 +216,8 @@ fn a_bound_of_confidence_holds_what_poisson_tables_say() {
 
 #[test]
 fn a_set_in_shadow_counts_what_its_backtest_forecasts_while_the_old_one_raises() {
-    let (old, new) = (rules("login"), rules("denied"));
+    let old = rules("login");
+    let new = rules("denied");
     let event = |n: u64| {
         let action = if n.is_multiple_of(2) { "denied" } else { "login" };
         audit(n, n * 60_000, json!({"action": action, "outcome": "success", "user": "ann"}))
@@ -245,7 +249,8 @@ proptest! {
     ) {
         let sets: Vec<SetId> = ["login", "denied", "logout"].iter().map(|action| rules(action).fingerprint()).collect();
         let mut rollout = Rollout::new(sets[0], RolloutLimits::default());
-        let (mut now_ms, mut active) = (0, sets[0]);
+        let mut now_ms = 0;
+        let mut active = sets[0];
         let mut shadow: Option<SetId> = None;
         let mut before: Option<SetId> = None;
         let mut is_foretold = false;

@@ -108,7 +108,8 @@ fn options() -> Options {
 
 /// Returns all effects. Restarts at the drawn places if `restarts` is set.
 fn run(drawn: &[Drawn], restarts: bool, spoil: impl Fn(&mut BTreeMap<Vec<u8>, Vec<u8>>)) -> Vec<Effect> {
-    let (mut detector, mut effects) = (Detector::new(rules(), options()), Vec::new());
+    let mut detector = Detector::new(rules(), options());
+    let mut effects = Vec::new();
     let mut store: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
     for (at_ms, one, event) in events(drawn) {
         detector.step(at_ms, Input::Event(event), &mut effects);
@@ -284,7 +285,9 @@ fn a_late_event_that_completes_a_pending_window_is_told() {
         (0, 1, 0, 0, 16_278, 7_941),
     ];
     let drawn = drawn.into_iter().zip(0..).map(|((kind, user, value, host, gap_ms, delay_ms), place)| {
-        let (restart, tick, uid) = (place < 5, !(5..7).contains(&place), (place == 8).then_some(14));
+        let restart = place < 5;
+        let tick = !(5..7).contains(&place);
+        let uid = (place == 8).then_some(14);
         Drawn { kind, user, value, host, gap_ms, delay_ms, uid, restart, tick }
     });
     reload_and_restart(&drawn.collect::<Vec<_>>());
@@ -301,7 +304,8 @@ proptest! {
 
     #[test]
     fn a_reload_of_the_same_rules_changes_no_effect(drawn in drawn()) {
-        let (mut detector, mut effects) = (Detector::new(rules(), options()), Vec::new());
+        let mut detector = Detector::new(rules(), options());
+        let mut effects = Vec::new();
         for (at_ms, one, event) in events(&drawn) {
             detector.step(at_ms, Input::Event(event), &mut effects);
             if one.tick {
@@ -324,7 +328,8 @@ proptest! {
     fn rules_that_go_and_come_back_go_on_as_if_they_had_never_gone(drawn in drawn()) {
         let mut always = Detector::new(rules(), options());
         let mut detector = Detector::new(rules(), options());
-        let (mut is_other, mut store) = (false, BTreeMap::new());
+        let mut is_other = false;
+        let mut store = BTreeMap::new();
         let mut beside = detector.beside(other_rules().beyond(&rules()).in_shadow(), None);
         for (at_ms, one, event) in events(&drawn) {
             let mut effects = [Vec::new(), Vec::new(), Vec::new()];

@@ -155,7 +155,8 @@ fn public_rules_find_an_event_whichever_shipper_wrote_it() {
         ("ParentImage", r"C:\Office\WINWORD.EXE"),
     ];
     let mut login = vec![""; 21];
-    (login[5], login[10]) = ("ann", "3");
+    login[5] = "ann";
+    login[10] = "3";
     let names = "SubjectUserSid SubjectUserName SubjectDomainName SubjectLogonId TargetUserSid TargetUserName \
         TargetDomainName Status FailureReason SubStatus LogonType LogonProcessName AuthenticationPackageName \
         WorkstationName TransmittedServices LmPackageName KeyLength ProcessId ProcessName IpAddress IpPort";

@@ -42,7 +42,8 @@ enum Field<'a> {
 impl<'a> AuditFields<'a> {
     pub fn of(event: &'a AuditEvent<'a>) -> Self {
         let failed = audit::has_failed(&event.outcome).unwrap_or(true);
-        let ((class_uid, activity_id), severity_id) = (class_of(&event.action), severity_of(&event.action, failed));
+        let (class_uid, activity_id) = class_of(&event.action);
+        let severity_id = severity_of(&event.action, failed);
         let text = |text: &'a str| (!text.is_empty()).then_some(Field::Text(text));
         let optional = |value: &'a Option<Text<'a>>| value.as_deref().and_then(text);
         let number = |number: u32| Some(Field::Number(number.into()));
@@ -56,7 +57,8 @@ impl<'a> AuditFields<'a> {
             }
             _ => None,
         };
-        let (address, product_name) = (optional(&event.address), text("Holdfast"));
+        let address = optional(&event.address);
+        let product_name = text("Holdfast");
         let fields = [
             ("activity_id", number(activity_id)),
             ("actor.app_name", product_name),

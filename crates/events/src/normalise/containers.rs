@@ -14,7 +14,8 @@ pub(super) fn of_object(object: &Map<String, Value>) -> BTreeSet<String> {
 
 /// Records `value` and its descendants under `path.name` if it is a container. Restores `path` afterwards.
 fn enter(path: &mut String, name: &str, value: &Value, is_top_level: bool, found: &mut BTreeSet<String>) {
-    let (parent_len, is_container) = (path.len(), matches!(value, Value::Object(_) | Value::Array(_)));
+    let parent_len = path.len();
+    let is_container = matches!(value, Value::Object(_) | Value::Array(_));
     if !is_container || found.len() >= FIELDS_MAX || parent_len + name.len() >= NAME_BYTES_MAX {
         return;
     }

@@ -52,12 +52,16 @@ impl Draft {
 
     /// Sets a time that was written with its zone, or as a count since 1970.
     pub(super) fn time(&mut self, time_ms: u64) {
-        (self.time_ms, self.unread.time, self.is_local_time) = (time_ms, false, false);
+        self.time_ms = time_ms;
+        self.unread.time = false;
+        self.is_local_time = false;
     }
 
     /// Sets a time that was written without a zone and read as UTC.
     pub(super) fn local_time(&mut self, time_ms: u64) {
-        (self.time_ms, self.unread.time, self.is_local_time) = (time_ms, false, true);
+        self.time_ms = time_ms;
+        self.unread.time = false;
+        self.is_local_time = true;
     }
 
     /// Uses the time of the carrier if the message has none. A shipper stamps a line when it reads it, which may be days
@@ -68,7 +72,8 @@ impl Draft {
             return self.time(time_ms);
         }
         let behind_s = (time_ms.cast_signed() - self.time_ms.cast_signed()) / 1_000 + 5;
-        let (offset_s, delay_s) = (behind_s.div_euclid(900) * 900, behind_s.rem_euclid(900));
+        let offset_s = behind_s.div_euclid(900) * 900;
+        let delay_s = behind_s.rem_euclid(900);
         // A line cannot be from the future. West of Greenwich, only one that was read at once shows its zone.
         let is_zone = (-14 * 3_600..0).contains(&offset_s)
             || delay_s <= 35 && offset_s <= 11 * 3_600 && (offset_s % 3_600 == 0 || matches!(offset_s, 9_000 | 12_600));
@@ -87,7 +92,8 @@ impl Draft {
 
     /// Sets the OCSF class and activity.
     pub(super) fn classify(&mut self, class_uid: u32, activity_id: u32) {
-        (self.class_uid, self.activity_id) = (class_uid, activity_id);
+        self.class_uid = class_uid;
+        self.activity_id = activity_id;
         // A sender's own values would contradict them.
         for field in ["class_uid", "category_uid", "activity_id", "type_uid"] {
             self.fields.remove(field);

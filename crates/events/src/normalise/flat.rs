@@ -63,7 +63,8 @@ impl Flattener {
     fn walk(&mut self, value: &Value, in_array: bool, depth: usize) {
         // Leaves out a value that is too deep, or that needs a new field and has no room; the latter sets `is_full`.
         if depth > self.depth_max || self.fields.len() >= self.fields_max && !self.fields.contains_key(&self.path) {
-            (self.is_truncated, self.is_full) = (true, self.is_full || depth <= self.depth_max);
+            self.is_truncated = true;
+            self.is_full = self.is_full || depth <= self.depth_max;
             return;
         }
         match value {

@@ -38,7 +38,8 @@ pub(super) fn of_object(object: &Map<String, Value>, received_ms: u64, has_dots:
         products::restore_call(object, &mut draft);
     }
     let time_ms = when(&draft.fields, received_ms);
-    (draft.time_ms, draft.unread.time) = (time_ms.unwrap_or(received_ms), time_ms.is_none());
+    draft.time_ms = time_ms.unwrap_or(received_ms);
+    draft.unread.time = time_ms.is_none();
     draft.class_uid = number(&mut draft, "class_uid", class::BASE);
     draft.activity_id = number(&mut draft, "activity_id", 0);
     draft.severity_id = number(&mut draft, "severity_id", 0);

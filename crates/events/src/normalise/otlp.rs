@@ -35,7 +35,9 @@ pub(super) fn draft(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReaso
         None => Ok(Map::new()),
         Some(_) => Err(RejectReason::BadField { field: field.to_owned() }),
     };
-    let (attributes, resource, scope) = (object("attributes")?, object("resource")?, object("scope")?);
+    let attributes = object("attributes")?;
+    let resource = object("resource")?;
+    let scope = object("scope")?;
     let mut fields = match record.remove("body") {
         Some(Value::Object(body)) => body,
         None | Some(Value::Null) => Map::new(),
@@ -62,7 +64,8 @@ pub(super) fn draft(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReaso
     // rules derive it from the names. From here on, `text`, `device` and `region` never overwrite a field; `set` does.
     draft.containers = None;
     if let Some(time_ms) = time_ms {
-        (draft.time_ms, draft.unread.time) = (time_ms, false);
+        draft.time_ms = time_ms;
+        draft.unread.time = false;
     }
     for (otel_name, target) in NAMES {
         let value = text(&fields, otel_name);

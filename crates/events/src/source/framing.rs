@@ -151,7 +151,8 @@ mod tests {
     use proptest::prelude::*;
 
     fn all(size_bytes_max: usize, chunks: &[&[u8]]) -> Vec<Bytes> {
-        let (mut framer, mut frames) = (Framer::syslog(size_bytes_max), Vec::new());
+        let mut framer = Framer::syslog(size_bytes_max);
+        let mut frames = Vec::new();
         chunks.iter().for_each(|chunk| framer.push(chunk, &mut frames));
         frames.extend(framer.finish());
         frames

@@ -68,7 +68,8 @@ pub fn parse(line: &[u8], received_ms: u64) -> Result<Syslog, RejectReason> {
     parsed.facility = priority.map(|priority| priority / 8);
     parsed.severity = priority.map(|priority| priority % 8);
     if let Some((times, message)) = repeated(&parsed.message) {
-        (parsed.repeated, parsed.message) = (Some(times), message.to_owned());
+        parsed.repeated = Some(times);
+        parsed.message = message.to_owned();
     }
     Ok(parsed)
 }
@@ -154,7 +155,8 @@ type Parameters = Vec<(String, String, String)>;
 /// Returns the structured data and the text after it. Other text in brackets, such as Check Point's lists, belongs to
 /// the message.
 fn structured_data(text: &str) -> (Parameters, &str) {
-    let (mut parameters, mut rest) = (Vec::new(), text);
+    let mut parameters = Vec::new();
+    let mut rest = text;
     if text == "-" || text.starts_with("- ") {
         rest = &text[1..];
     }
@@ -247,7 +249,8 @@ fn is_host(word: &str) -> bool {
 /// Parses the header that Cisco's devices write before `%`: optional message numbers, host and time.
 fn cisco(text: &str, received_ms: u64) -> Option<Syslog> {
     let end = text.find(": %").or_else(|| text.find(": #"))?;
-    let (mut time_ms, mut host) = (None, None);
+    let mut time_ms = None;
+    let mut host = None;
     for part in text[..end].split(": ") {
         let part = part.trim_matches([':', ' ']);
         // A star marks a clock that was not set since the start, a dot one that is no longer synchronised.

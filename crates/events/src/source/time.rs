@@ -136,7 +136,8 @@ impl<'a> ParsedTime<'a> {
         cursor.one_of(b"T t:_,-")?;
         cursor.skip(b' ');
         let of_day_ms = time_of_day(cursor, context)?;
-        let (mut zone, mut offset) = (None, None);
+        let mut zone = None;
+        let mut offset = None;
         // Year, offset and zone may follow in any order: `… 02:04:59 UTC 2026`, `… 02:04:59 2026 +0200`.
         while let Some(next) = cursor.after_spaces() {
             // In a line, `Z` or `+2` after a space may be the next word instead of an offset.
@@ -144,11 +145,14 @@ impl<'a> ParsedTime<'a> {
             // Digits before a colon belong to an address such as `2001:db8::1`.
             let is_year = |rest: &Cursor<'_>| !rest.0.starts_with(':') || rest.0 == ":" || rest.0.starts_with(": ");
             if let Some((year, rest)) = next.year().filter(|(_, rest)| date.year.is_none() && is_year(rest)) {
-                (date.year, *cursor) = (Some(year), rest);
+                date.year = Some(year);
+                *cursor = rest;
             } else if let Some((minutes, rest)) = next.offset(is_unambiguous).filter(|_| offset.is_none()) {
-                (offset, *cursor) = (Some(minutes), rest);
+                offset = Some(minutes);
+                *cursor = rest;
             } else if let Some((name, rest)) = next.zone(context).filter(|_| zone.is_none()) {
-                (zone, *cursor) = (Some(name), rest);
+                zone = Some(name);
+                *cursor = rest;
             } else {
                 break;
             }

@@ -54,7 +54,8 @@ impl Workflow {
         self.node.viewed(who, &resource).await?;
         let now_ms = self.node.world.clock.wall_ms();
         let settled_ms = now_ms.saturating_sub(SETTLED_MS);
-        let (control, log) = (self.node.control(), (who.session.tenant(), kind_of(kind), self.node.region.id));
+        let control = self.node.control();
+        let log = (who.session.tenant(), kind_of(kind), self.node.region.id);
         let last_ms = control.access.reviewed_until(log.0, log.1, log.2);
         let has_last = control.access.reviewed.contains_key(&log);
         let last = has_last.then(|| control.access.marks.get(&log).cloned().unwrap_or_default());
@@ -70,7 +71,8 @@ impl Workflow {
             self.read_period(Selection { kind: kind_of(kind), tenant, period: last_ms..until_ms }, last).await?;
         // A period of one millisecond cannot be shortened.
         let signable_until_ms = signable_until_ms.filter(|shorter_ms| *shorter_ms < until_ms);
-        let (region, cut) = (self.node.region.name.clone(), read_percent.is_some());
+        let region = self.node.region.name.clone();
+        let cut = read_percent.is_some();
         let signed = serde_json::json!([kind_of(kind).name(), region, until_ms, items, others, cut]);
         let hash = hex::encode(keyring::mac::sha256(signed.to_string().as_bytes()));
         // Without an access policy or a review no period has begun, so the review begins with the log.
@@ -102,16 +104,19 @@ impl Workflow {
         selection: Selection,
         last: Option<Arc<ReviewMarks>>,
     ) -> ApiResult<(Report, ReviewMarks)> {
-        let (scan, world) = (self.scans.of(selection), &self.node.world);
+        let scan = self.scans.of(selection);
+        let world = &self.node.world;
         let deadline = world.clock.monotonic() + READ_TIME_MAX;
         scan.lock().await.follow(last, world.clock.wall_ms());
         let mut readers = Some(self.auditor.audit_readers(None).await?);
         loop {
             let permit = Arc::clone(&self.auditor.pages).acquire_owned().await;
             let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
-            let (scan, readers) = (Arc::clone(&scan), readers.take());
+            let scan = Arc::clone(&scan);
+            let readers = readers.take();
             let step = async move {
-                let (_permit, mut scan) = (permit, scan.lock().await);
+                let _permit = permit;
+                let mut scan = scan.lock().await;
                 if let Some(readers) = readers {
                     scan.seek(readers).await?;
                 }
@@ -164,7 +169,9 @@ impl Workflow {
             values: Some((None, Some(values.to_string()))),
             ..self.node.draft(who, ::audit::Action::LogsReview)
         };
-        let (tenant, until_ms, region) = (who.session.tenant(), review.until_ms, self.node.region.id);
+        let tenant = who.session.tenant();
+        let until_ms = review.until_ms;
+        let region = self.node.region.id;
         let command = ControlCommand::SignMarkedLog { log: (tenant, kind_of(kind), region), until_ms, marks, draft };
         match self.node.propose_control(&command).await.map_err(failed_in_control)? {
             ControlOutcome::Noted => Ok(review),

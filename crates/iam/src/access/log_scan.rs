@@ -149,7 +149,8 @@ impl Scan {
 
     /// Reads the next [`STEP_ENTRIES`] entries at most.
     pub async fn step(&mut self) -> io::Result<Report> {
-        let (until_ms, read_max) = (self.summary.period().end, self.read + STEP_ENTRIES);
+        let until_ms = self.summary.period().end;
+        let read_max = self.read + STEP_ENTRIES;
         for (reader, Cursor { unread, first_new, first_left, .. }) in &mut self.logs {
             while unread.start < unread.end && self.read < read_max {
                 let count = (unread.end - unread.start).min(CHUNK_ENTRIES).min(read_max - self.read);
@@ -193,7 +194,9 @@ async fn root_of(reader: &LogReader, size: u64) -> io::Result<[u8; 32]> {
 
 /// Returns the index at which a scan of the entries from a time on begins, by binary search.
 async fn start_of(reader: &LogReader, from_ms: u64) -> io::Result<u64> {
-    let (from_ms, mut low, mut high) = (from_ms.saturating_sub(OUT_OF_ORDER_MS), reader.first, reader.size);
+    let from_ms = from_ms.saturating_sub(OUT_OF_ORDER_MS);
+    let mut low = reader.first;
+    let mut high = reader.size;
     while low < high {
         let middle = low + (high - low) / 2;
         let earlier = SAMPLES.map(|distance| middle.checked_sub(distance));
@@ -204,7 +207,9 @@ async fn start_of(reader: &LogReader, from_ms: u64) -> io::Result<u64> {
 
 /// Returns the index at which a scan of the entries before a time ends, by binary search: `start`, or a later one.
 async fn end_of(reader: &LogReader, start: u64, until_ms: u64) -> io::Result<u64> {
-    let (until_ms, mut low, mut high) = (until_ms.saturating_add(OUT_OF_ORDER_MS), start, reader.size);
+    let until_ms = until_ms.saturating_add(OUT_OF_ORDER_MS);
+    let mut low = start;
+    let mut high = reader.size;
     while low < high {
         let middle = low + (high - low) / 2;
         let later = SAMPLES.map(|distance| middle.checked_add(distance));
@@ -335,7 +340,8 @@ mod tests {
     fn a_period_of_a_log_of_100_million_entries_costs_only_its_own_entries() {
         let length = std::env::var_os("HOLDFAST_REVIEW_ENTRIES");
         let length: u64 = length.map_or(1_000, |length| length.to_str().unwrap().parse().unwrap());
-        let (log, start) = (Generated::new(|index| (index * EVERY_MS, index % 100)), (SIZE - length) / 3);
+        let log = Generated::new(|index| (index * EVERY_MS, index % 100));
+        let start = (SIZE - length) / 3;
         let report = finish(&mut Scan::new(selection("acme", start..start + length)), &log, SIZE);
         assert_eq!((report.items.len(), total(&report), report.others), (100, length, 0));
         assert!(log.take_reads() < length + 2 * MARGIN + 500);
@@ -343,7 +349,8 @@ mod tests {
 
     #[test]
     fn a_later_request_continues_a_scan_and_signing_reads_no_entry_again() {
-        let (log, scans) = (Generated::new(|index| (index * EVERY_MS, index % 3)), Scans::default());
+        let log = Generated::new(|index| (index * EVERY_MS, index % 3));
+        let scans = Scans::default();
         let scan = || scans.of(selection("acme", 50_000_000..50_070_000));
         at_once(scan().blocking_lock().seek(readers(&log, SIZE))).unwrap();
         let report = at_once(scan().blocking_lock().step()).unwrap();

@@ -45,7 +45,8 @@ fn waiting(control: &Control, now_ms: u64) -> Vec<Notification> {
 
 /// Stores those of these notifications that a sink wants and that no region has stored. They name people by login.
 pub async fn store(node: &Node, sinks: &[Arc<dyn Sink>], all: Vec<Notification>) -> ApiResult<()> {
-    let (control, now_ms) = (node.control(), node.now_ms());
+    let control = node.control();
+    let now_ms = node.now_ms();
     let serving = node.serving_regions();
     let region_index = serving.iter().position(|region| *region == node.region.id).unwrap_or(serving.len()) as u64;
     // The requests and proposals of probes wait for nobody.
@@ -80,7 +81,9 @@ fn due(control: &Control, access: &Access, now_ms: u64) -> Vec<Notification> {
         _ => ("review", "reviews keep", access.review_due_ms(now_ms).filter(|due_ms| *due_ms <= now_ms)),
     };
     let (Some(at_ms), Some(requester)) = (since_ms, control.account(access.user)) else { return Vec::new() };
-    let (id, login, group) = (access.id, &requester.login, &access.request.group);
+    let id = access.id;
+    let login = &requester.login;
+    let group = &access.request.group;
     let notice = |to: &str| Notification {
         key: format!("access/{id}/{act}-{at_ms}/{to}"),
         topic: Topic::Access,
@@ -101,7 +104,8 @@ fn due(control: &Control, access: &Access, now_ms: u64) -> Vec<Notification> {
 fn to_approve(control: &Control, proposal: &Proposal, now_ms: u64) -> Vec<Notification> {
     let is_waiting = proposal.stage == ProposalStage::Waiting && proposal.is_open(now_ms);
     let Some(author) = control.account(proposal.by).filter(|_| is_waiting) else { return Vec::new() };
-    let (id, login) = (proposal.id, &author.login);
+    let id = proposal.id;
+    let login = &author.login;
     let notice = |to: &str| Notification {
         key: format!("proposals/{id}/approve-{}/{to}", proposal.at_ms),
         topic: Topic::Access,

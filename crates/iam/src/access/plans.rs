@@ -37,7 +37,8 @@ pub(super) fn router() -> OpenApiRouter<Arc<Workflow>> {
 #[utoipa::path(post, path = "/v1/access/plans", tag = "access", request_body = NewPlan,
     responses((status = 200, body = ApprovedPlan)))]
 async fn propose_plan(topic: State<Workflow>, who: Who, _: NoQuery, plan: Json<NewPlan>) -> ApiResult<Response> {
-    let (node, NewPlan { tenant: name, steps, always }) = (&*topic.node, plan.value);
+    let node = &*topic.node;
+    let NewPlan { tenant: name, steps, always } = plan.value;
     node.permit(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
     let is_managed = |id: &_| node.capability(&who.session).permits(Action::UserManage, *id).is_ok();
     let tenant =

@@ -17,7 +17,8 @@ use std::sync::Arc;
 impl Workflow {
     pub async fn proposals(&self, who: &Who) -> ApiResult<ProposalList> {
         self.require_person(&who.session)?;
-        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let control = self.node.control();
+        let now_ms = self.node.world.clock.wall_ms();
         let mut closed = 0;
         let is_listed = |proposal: &&Arc<Proposal>| {
             closed += usize::from(!proposal.is_open(now_ms));
@@ -41,7 +42,8 @@ impl Workflow {
         let values = serde_json::json!({"author": found.author, "effects": found.effects, "why": decision.why});
         let draft = AuditDraft { tenant: Some(found.tenant.clone()), ..self.node.draft(who, action) };
         let draft = described(draft, format!("proposals/{id}"), &values);
-        let (by, is_approved) = (who.session.user(), decision.approve);
+        let by = who.session.user();
+        let is_approved = decision.approve;
         match self.node.submit(&ControlCommand::Decide { proposal: id, by, is_approved, draft }).await? {
             ControlOutcome::Noted => {
                 let control = self.node.control();
@@ -55,7 +57,8 @@ impl Workflow {
 
     /// Returns the number of proposals that a person can approve.
     pub(crate) fn proposals_waiting_for(&self, session: &Session) -> u64 {
-        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let control = self.node.control();
+        let now_ms = self.node.world.clock.wall_ms();
         control.proposals.values().filter(|proposal| control.may_approve(proposal, session.user(), now_ms)).count()
             as u64
     }
@@ -71,7 +74,9 @@ impl Workflow {
     /// Returns a filter for the proposals that a person wrote or can approve, and for all those of the own tenant if
     /// the person is one of its approvers or auditors.
     fn visible_to<'a>(&self, control: &'a Control, session: &Session) -> impl Fn(&&Arc<Proposal>) -> bool + use<'a> {
-        let (user, tenant, now_ms) = (session.user(), session.tenant(), self.node.world.clock.wall_ms());
+        let user = session.user();
+        let tenant = session.tenant();
+        let now_ms = self.node.world.clock.wall_ms();
         let sees_all = self.may_see_all(session) || control.approvers(tenant, Some(now_ms)).contains(&user);
         move |proposal| {
             proposal.by == user || sees_all && proposal.tenant == tenant || control.may_approve(proposal, user, now_ms)

@@ -63,7 +63,8 @@ impl Workflow {
             (false, true) => (Act::Draft, audit::Action::AccessDraft),
             (false, false) => (Act::Request, audit::Action::AccessRequest),
         };
-        let (control, mut by) = (self.node.control(), who.session.user());
+        let control = self.node.control();
+        let mut by = who.session.user();
         if let Some(name) = &request.service_account {
             let own = control
                 .user(name)
@@ -76,7 +77,8 @@ impl Workflow {
 
     pub async fn accesses(&self, who: &Who, of: AccessOf) -> ApiResult<AccessList> {
         self.require_person(&who.session)?;
-        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let control = self.node.control();
+        let now_ms = self.node.world.clock.wall_ms();
         let sees_all = self.may_see_all(&who.session);
         if of == AccessOf::All
             && !sees_all
@@ -226,7 +228,9 @@ impl Workflow {
     }
 
     fn new_order(&self, session: &Session, act: Act) -> AccessOrder {
-        let (tenant, by, is_manager) = (session.tenant(), session.user(), self.is_manager(session));
+        let tenant = session.tenant();
+        let by = session.user();
+        let is_manager = self.is_manager(session);
         AccessOrder { tenant, id: None, request: None, act, by, is_manager, seen: None, why: None }
     }
 
@@ -271,7 +275,8 @@ impl Workflow {
 
     /// Returns whether the user may decide on an access at some stage; `waits_for` asks about the current stage only.
     fn is_approver(&self, control: &Control, access: &Access, session: &Session) -> bool {
-        let (by, now_ms) = ((session.user(), self.is_manager(session)), self.node.world.clock.wall_ms());
+        let by = (session.user(), self.is_manager(session));
+        let now_ms = self.node.world.clock.wall_ms();
         control
             .with_decision_context(access, by, now_ms, |context| access.position(&context).is_some())
             .unwrap_or(false)
@@ -281,7 +286,8 @@ impl Workflow {
         if !access.is_waiting() {
             return false;
         }
-        let (by, now_ms) = ((session.user(), false), self.node.world.clock.wall_ms());
+        let by = (session.user(), false);
+        let now_ms = self.node.world.clock.wall_ms();
         control.with_decision_context(access, by, now_ms, |context| access.waits_for(&context)).unwrap_or(false)
     }
 

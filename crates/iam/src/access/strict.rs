@@ -60,7 +60,8 @@ impl Workflow {
     }
 
     fn strict_view(&self, tenant: &Tenant) -> ApiResult<StrictView> {
-        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
+        let control = self.node.control();
+        let now_ms = self.node.world.clock.wall_ms();
         let mut refusals = refusals(&control, tenant.id, now_ms);
         if tenant.id == TenantId::PLATFORM {
             let of_node = |(subject, reason)| StrictRefusal { tenant: tenant.name.clone(), subject, reason };

@@ -42,7 +42,8 @@ pub async fn run(node: Arc<Node>) {
 }
 
 async fn store(node: &Node, used: Use) -> ApiResult<()> {
-    let (control, now_ms) = (node.control(), node.now_ms());
+    let control = node.control();
+    let now_ms = node.now_ms();
     let needs_update = |access: &Access| {
         let is_stale = || used_ms(node, access).is_none_or(|at_ms| at_ms + PRECISION_MS <= now_ms);
         access.is_active(now_ms) && is_stale() && permits(&control, access, used, now_ms)

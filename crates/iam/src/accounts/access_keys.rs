@@ -31,8 +31,10 @@ impl Accounts {
     }
 
     async fn s3_endpoints(&self, who: &Who) -> BTreeMap<String, Vec<String>> {
-        let (cluster, tenant) = (self.node.cluster(), self.node.control().tenants.get(&who.session.tenant()).cloned());
-        let (mut asking, mut all) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+        let cluster = self.node.cluster();
+        let tenant = self.node.control().tenants.get(&who.session.tenant()).cloned();
+        let mut asking = Vec::new();
+        let mut all = BTreeMap::<String, Vec<String>>::new();
         for (region, member) in
             cluster.nodes().filter(|(region, _)| tenant.as_ref().is_some_and(|own| own.allows(region.id)))
         {

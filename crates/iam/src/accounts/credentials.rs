@@ -212,7 +212,8 @@ impl Accounts {
         from: Option<IpAddr>,
         cause: &AuditDraft,
     ) -> ApiResult<()> {
-        let (key, secret) = (account_key(account.id), self.row_secret()?);
+        let key = account_key(account.id);
+        let secret = self.row_secret()?;
         let known = self.failures(&key, from.and_then(|address| address_row(&secret, address).1))?;
         let uncleared: Vec<_> = known.counts().filter(|(_, count)| count.uncleared() > 0).collect();
         for (region, count) in uncleared {
@@ -355,7 +356,8 @@ impl Accounts {
         if !broken.is_empty() && !self.node.home().machine.has(crate::defects::PASSWORD_UNCHECKED) {
             return Err(refuse(&broken));
         }
-        let (leaked, entropy) = (self.leaked.get().cloned(), Arc::clone(&self.node.world.entropy));
+        let leaked = self.leaked.get().cloned();
+        let entropy = Arc::clone(&self.node.world.entropy);
         let work = move |cost| {
             if leaked.is_some_and(|leaked| leaked.has(&given)) {
                 return Err(password::Violation::Leaked);

@@ -76,14 +76,18 @@ mod tests {
 
     #[tokio::test]
     async fn so_many_hash_at_once_so_many_wait_and_more_are_told_to_come_again() {
-        let (slots, hashing) = (2, Arc::new(Hashing::with_slots(Cost::Standard, 2)));
-        let (now, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let slots = 2;
+        let hashing = Arc::new(Hashing::with_slots(Cost::Standard, 2));
+        let now = Arc::new(AtomicUsize::new(0));
+        let most = Arc::new(AtomicUsize::new(0));
         let (release, wait) = mpsc::channel::<()>();
         let wait = Arc::new(std::sync::Mutex::new(wait));
         let mut tasks = tokio::task::JoinSet::new();
         for _ in 0..slots * (1 + WAITING_PER_SLOT) {
-            let (hashing, now, most, wait) =
-                (Arc::clone(&hashing), Arc::clone(&now), Arc::clone(&most), Arc::clone(&wait));
+            let hashing = Arc::clone(&hashing);
+            let now = Arc::clone(&now);
+            let most = Arc::clone(&most);
+            let wait = Arc::clone(&wait);
             tasks.spawn(async move {
                 let work = move |_| {
                     most.fetch_max(now.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);

@@ -40,7 +40,8 @@ impl Leaked {
 
     fn search(&self, hash: &str) -> io::Result<bool> {
         // The line of the hash, if there is one, begins at `low` or later and before `high`.
-        let (mut low, mut high) = (0, self.file.metadata()?.len());
+        let mut low = 0;
+        let mut high = self.file.metadata()?.len();
         while low < high {
             let middle = low + (high - low) / 2;
             match self.line_after(middle)? {

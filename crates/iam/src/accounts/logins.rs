@@ -131,7 +131,8 @@ mod tests {
     #[test]
     fn passkeys_are_for_pages_of_their_domain() {
         let fits = |domain: &str, origin: &str| {
-            let (passkey_domain, passkey_origins) = (domain.into(), vec![origin.into()]);
+            let passkey_domain = domain.into();
+            let passkey_origins = vec![origin.into()];
             party(&Sessions { passkey_domain, passkey_origins, ..Sessions::default() }, 1).is_ok()
         };
         assert!(fits("example.com", "https://eu.example.com:7401"));

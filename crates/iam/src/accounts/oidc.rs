@@ -43,7 +43,8 @@ impl Accounts {
                 return Err(self.refuse_proof(caller, None, "oidc", other.err().unwrap_or("it is no ticket")).await);
             }
         };
-        let (provider, method) = (self.provider(&name)?, format!("oidc:{name}"));
+        let provider = self.provider(&name)?;
+        let method = format!("oidc:{name}");
         let person = self.identify(provider, &redirect_uri, &request).await?;
         let (account, person) = match person.and_then(|person| Ok((self.linked_account(provider, &person)?, person))) {
             Ok(both) => both,
@@ -80,7 +81,8 @@ impl Accounts {
         redirect_uri: &str,
         request: &OidcLogin,
     ) -> ApiResult<Result<Identified, &'static str>> {
-        let (config, flow) = (&provider.config, self.flow(&request.ticket)?);
+        let config = &provider.config;
+        let flow = self.flow(&request.ticket)?;
         // One provider must never get the code of another.
         if request.code.is_empty() || request.iss.as_ref().is_some_and(|issuer| *issuer != config.issuer) {
             return Ok(Err("the code is not one of this provider's"));

@@ -81,11 +81,13 @@ pub(super) async fn begin(node: &Node, account: &Account, issued: &Issued, draft
 /// gone. Acts only while this node leads the home group.
 pub async fn run(node: Arc<Node>) {
     // The regions that the present pass has yet to finish, and the position in the last of them.
-    let (mut regions, mut after): (Vec<RegionId>, Option<String>) = (Vec::new(), None);
+    let mut regions: Vec<RegionId> = Vec::new();
+    let mut after: Option<String> = None;
     loop {
         tokio::time::sleep(if regions.is_empty() { PASS_INTERVAL } else { PAGE_INTERVAL }).await;
         if !node.home().group.is_leader() {
-            (regions, after) = (Vec::new(), None);
+            regions = Vec::new();
+            after = None;
             continue;
         }
         if regions.is_empty() {
@@ -108,10 +110,12 @@ async fn sweep(node: &Node, region: RegionId, after: Option<String>) -> ApiResul
     node.clocks.asked().await;
     let region = region.get();
     // `0` is the character after `/`.
-    let (from, to) = (format!("{region}/"), Some(format!("{region}0")));
+    let from = format!("{region}/");
+    let to = Some(format!("{region}0"));
     let page =
         node.platform_records(platform::SESSIONS, &Select::Range { from, to, after, limit: PAGE_SESSIONS_MAX })?;
-    let (control, now_ms) = (node.control(), node.world.clock.wall_ms());
+    let control = node.control();
+    let now_ms = node.world.clock.wall_ms();
     let mut logged_out = Vec::new();
     for (key, record) in page.records {
         let Some((_, open)) = decode_record::<OpenSession>(&key, &record) else { continue };
@@ -132,7 +136,8 @@ async fn sweep(node: &Node, region: RegionId, after: Option<String>) -> ApiResul
     }
     // These sessions have their `logout`, so one entry for the removal of their records is enough.
     if !logged_out.is_empty() {
-        let (tenant, resource) = (Some("platform".into()), Some(format!("platform/{}", platform::SESSIONS.get())));
+        let tenant = Some("platform".into());
+        let resource = Some(format!("platform/{}", platform::SESSIONS.get()));
         let draft = AuditDraft { tenant, resource, ..AuditDraft::new(audit::Action::RecordExpire) };
         delete(node, logged_out, draft).await?;
     }
@@ -164,7 +169,9 @@ mod tests {
 
     #[test]
     fn a_node_that_lags_ends_no_session_before_it_expires() {
-        let (mut control, user, tenant) = (Control::default(), UserId::new(1), TenantId::PLATFORM);
+        let mut control = Control::default();
+        let user = UserId::new(1);
+        let tenant = TenantId::PLATFORM;
         let open = |epoch| OpenSession {
             id: SessionId::new([0; 16]),
             user,

@@ -35,7 +35,8 @@ impl Accounts {
 
     /// Begins a session with a second factor. Failures are audited.
     pub async fn passkey_login(&self, caller: &Caller, request: PasskeyLogin) -> ApiResult<LoggedIn> {
-        let (control, now) = (self.node.control(), self.occasion(caller));
+        let control = self.node.control();
+        let now = self.occasion(caller);
         let keys = self.node.session_keys().ok_or_else(starting)?;
         let account = request.credential.user().and_then(|user| control.effective_account(user, now.at_ms));
         let profile = account.as_ref().map(|account| control.profile(account.id)).unwrap_or_default();
@@ -64,7 +65,8 @@ impl Accounts {
     pub async fn passkey_options(&self, who: &Who) -> ApiResult<PasskeyOptions> {
         self.may_change_factors(who).await?;
         let challenge = self.challenge(&who.caller, Purpose::Enrolment(who.session.id()))?;
-        let (party, profile) = (&self.logins()?.party, self.node.control().profile(who.session.user()));
+        let party = &self.logins()?.party;
+        let profile = self.node.control().profile(who.session.user());
         let public_key =
             party.creation_options(&challenge, &self.node.cluster().name, who.session.account(), &profile.passkeys);
         Ok(PasskeyOptions { public_key })
@@ -76,7 +78,8 @@ impl Accounts {
         if !(1..=NAME_CHARACTERS_MAX).contains(&name.chars().count()) || name.contains(char::is_control) {
             return Err(Problem::invalid("name", format!("1 to {NAME_CHARACTERS_MAX} printable characters")));
         }
-        let (keys, now) = (self.node.session_keys().ok_or_else(starting)?, self.occasion(&who.caller));
+        let keys = self.node.session_keys().ok_or_else(starting)?;
+        let now = self.occasion(&who.caller);
         let invalid = |why: &str| Problem::invalid("credential", why);
         let Verified { passkey, challenge, .. } =
             self.logins()?.party.register(credential, name, now.at_ms).map_err(invalid)?;
@@ -140,7 +143,8 @@ impl Accounts {
 
     /// Checks that a session is a person's, and began a moment ago with all factors of the account.
     pub(super) async fn may_change_factors(&self, who: &Who) -> ApiResult<()> {
-        let (control, account): (_, &Account) = (self.node.control(), who.session.account());
+        let control = self.node.control();
+        let account: &Account = who.session.account();
         let why = if account.must_change {
             return Err(Problem::MustChangePassword);
         } else if owner_of(&control, account).is_some() {
@@ -168,7 +172,8 @@ impl Accounts {
         let known = self.node.platform_records(platform::PASSKEYS, &Select::Key(key.clone()))?;
         let record = known.records.first().map(|(_, record)| record);
         let last = |field| record.and_then(|record| number(record, field)).unwrap_or(0);
-        let (challenge_ms, counter) = (challenge_ms.cast_signed(), i64::from(verified.counter));
+        let challenge_ms = challenge_ms.cast_signed();
+        let counter = i64::from(verified.counter);
         if challenge_ms <= last(CHALLENGE_MS) {
             return Ok(Err(USED));
         }

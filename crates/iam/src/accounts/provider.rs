@@ -224,8 +224,10 @@ impl Provider {
             ensure!(url.scheme() == "https" || issuer.starts_with("http:"), "{name} is not https");
             Ok(url)
         };
-        let (authorization, token) = (named("authorization_endpoint")?, named("token_endpoint")?);
-        let (keys, user_info) = (named("jwks_uri")?, named("userinfo_endpoint").ok());
+        let authorization = named("authorization_endpoint")?;
+        let token = named("token_endpoint")?;
+        let keys = named("jwks_uri")?;
+        let user_info = named("userinfo_endpoint").ok();
         let endpoints = Endpoints { authorization, token, keys, user_info };
         *self.discovered.lock() = Some((Instant::now(), endpoints.clone()));
         Ok(endpoints)
@@ -282,7 +284,8 @@ mod tests {
 
     #[test]
     fn browsers_come_back_to_configured_pages_and_to_loopback_only() {
-        let (by_address, by_name) = ("http://127.0.0.1:7/callback", "http://localhost:7/callback");
+        let by_address = "http://127.0.0.1:7/callback";
+        let by_name = "http://localhost:7/callback";
         for page in [by_address, by_name, "http://localhost:3000/back"] {
             assert_eq!(config(false).redirect_uri(page).as_deref(), Some(page));
         }
@@ -307,7 +310,8 @@ mod tests {
         use tokio::io::AsyncReadExt as _;
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (issuer, proxy) = (format!("https://{address}"), Some(format!("http://{address}")));
+        let issuer = format!("https://{address}");
+        let proxy = Some(format!("http://{address}"));
         let provider = Provider::open(&ProviderConfig { issuer, proxy, ..config(false) }).unwrap();
         let asked = async { listener.accept().await.unwrap().0.read_u64().await.unwrap() };
         assert_eq!(&tokio::join!(provider.endpoints(), asked).1.to_be_bytes(), b"CONNECT ");

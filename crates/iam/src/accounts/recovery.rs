@@ -40,7 +40,8 @@ impl Accounts {
         // The lockout ends first: a failure after the next step would lose the new secret.
         self.reset_lockout(&known, AuditDraft { action: audit::Action::UserUnlock, ..draft.clone() }).await?;
         // A new secret also removes the passkeys and the recovery codes.
-        let (totp, epoch) = (Some(secret), known.epoch + 1);
+        let totp = Some(secret);
+        let epoch = known.epoch + 1;
         let mut account = Account { password, totp, must_change: true, epoch, ..Account::clone(&known) };
         account.grants.extend(lapsed);
         match self.node.submit(&ControlCommand::UpdateUser { account, draft }).await? {

@@ -164,7 +164,8 @@ impl Accounts {
 
     /// Checks that a session is that of a directory, and returns the state that it works on.
     async fn require_provisioner(&self, who: &Who) -> ApiResult<(Arc<Control>, Reach)> {
-        let (control, session) = (self.node.control(), &who.session);
+        let control = self.node.control();
+        let session = &who.session;
         // The roles may have changed since an exposed secret was let in.
         let is_exposed = control.is_strict(session.tenant()) && control.is_exposed(session.user(), session.id());
         if is_exposed || control.may_only_disable(session.user(), session.id(), self.node.now_ms()) {

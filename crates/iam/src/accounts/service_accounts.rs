@@ -70,7 +70,8 @@ impl Accounts {
 
     /// Lists the service accounts that the session owns, or may manage or audit.
     pub async fn service_accounts(&self, who: &Who) -> ApiResult<ProgramList> {
-        let (control, capability) = (self.node.control(), self.node.capability(&who.session));
+        let control = self.node.control();
+        let capability = self.node.capability(&who.session);
         let is_visible = |account: &&Arc<Account>| {
             [Action::UserManage, Action::AuditRead]
                 .iter()

@@ -136,7 +136,8 @@ impl Accounts {
     }
 
     pub async fn me(&self, who: &Who) -> ApiResult<Me> {
-        let (control, login) = (self.node.control(), who.session.account().login.as_str());
+        let control = self.node.control();
+        let login = who.session.account().login.as_str();
         let requests = control.register(who.session.tenant()).open("request");
         let subject_requests = requests.filter(|request| request.content.owner == login).count() as u64;
         Ok(Me {

@@ -120,7 +120,8 @@ impl Accounts {
     ) -> ApiResult<(Account, Profile)> {
         let changed =
             |new: &Option<String>, old: &Option<String>| new.clone().or(old.clone()).filter(|text| !text.is_empty());
-        let (email, sso_name) = (changed(&changes.email, &before.email), changed(&changes.sso_name, &before.sso_name));
+        let email = changed(&changes.email, &before.email);
+        let sso_name = changed(&changes.sso_name, &before.sso_name);
         let mut account = Account { epoch: known.epoch + 1, ..known.clone() };
         account.person = changes.person.clone().unwrap_or(account.person);
         account.disabled = changes.disabled.unwrap_or(account.disabled);
@@ -133,7 +134,8 @@ impl Accounts {
             account.must_change = true;
         } else if sso_name.is_some() && before.sso_name.is_none() {
             // Linking removes the password, which would otherwise bypass the identity provider.
-            (account.password, account.must_change) = (PasswordHash::none(), false);
+            account.password = PasswordHash::none();
+            account.must_change = false;
         }
         // Enrol a one-time code if a role needs a second factor, the user has none, and no identity provider is linked.
         let lacks_code = account.needs_second_factor() && !before.has_second_factor(known) && sso_name.is_none();

@@ -22,7 +22,8 @@ pub(crate) async fn run_on<T: Send + 'static>(
     runtime: &Handle,
     work: impl Future<Output = T> + Send + 'static,
 ) -> ApiResult<T> {
-    let (mut work, woken) = (work.boxed(), Arc::new(Woken::default()));
+    let mut work = work.boxed();
+    let woken = Arc::new(Woken::default());
     loop {
         let waker = Waker::from(Arc::clone(&woken));
         let poll = move || {
@@ -52,7 +53,8 @@ mod tests {
 
     #[tokio::test]
     async fn work_goes_on_after_it_has_waited() {
-        let ((ask, asked), (respond, response)) = (tokio::sync::oneshot::channel(), tokio::sync::oneshot::channel());
+        let (ask, asked) = tokio::sync::oneshot::channel();
+        let (respond, response) = tokio::sync::oneshot::channel();
         let work = async move {
             ask.send(()).unwrap();
             response.await.unwrap()

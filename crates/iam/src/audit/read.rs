@@ -52,11 +52,13 @@ impl Auditor {
         reads::settle(&self.node, READS_WAIT).await;
         let readers = self.audit_readers(filter.log.as_deref()).await?;
         if readers.is_empty() {
-            let (region, example) = (&self.node.region.name, log_name(&self.node, self.node.home_id()));
+            let region = &self.node.region.name;
+            let example = log_name(&self.node, self.node.home_id());
             let advice = format!("region {region} has no such log: name one like {example}, at a node of its region");
             return Err(Problem::invalid("log", advice));
         }
-        let (rights, named) = (self.entry_rights(who).await?, filter.tenant.clone());
+        let rights = self.entry_rights(who).await?;
+        let named = filter.tenant.clone();
         let caveat = self.caveat(who, &filter);
         // A page without matches reads thousands of entries. Therefore limit the number of such reads, and run them on
         // blocking threads.
@@ -125,7 +127,8 @@ impl Auditor {
         match file {
             LogFile::Checkpoint => Ok(reader.signed(&self.node.audit_signer())?.into()),
             LogFile::Tile(tile) => {
-                let (first, width) = (tile.first(), usize::from(tile.width()));
+                let first = tile.first();
+                let width = usize::from(tile.width());
                 let height = match tile.kind() {
                     tile::Kind::Hashes { level } => u32::from(level) * u32::from(tile::HEIGHT),
                     tile::Kind::Entries => 0,
@@ -153,7 +156,8 @@ impl Auditor {
 
     /// Proves that an entry which the session may see is in its log.
     pub async fn audit_proof(&self, who: &Who, log: &str, index: u64) -> ApiResult<AuditProof> {
-        let (gate, what) = (Gate::open(&self.node, who), format!("audit/logs/{log}/proofs/{index}"));
+        let gate = Gate::open(&self.node, who);
+        let what = format!("audit/logs/{log}/proofs/{index}");
         self.may_audit(who, &what).await?;
         let rights = self.entry_rights(who).await?;
         let reader = self.audit_readers(Some(log)).await?.pop();
@@ -316,7 +320,10 @@ async fn list(
         let end = ends.get(&reader.name).copied().unwrap_or(reader.size);
         logs.push(ReverseCursor::new(reader, end).await?);
     }
-    let (mut entries, mut scanned, mut size_bytes, mut note) = (Vec::new(), 0, 0, None);
+    let mut entries = Vec::new();
+    let mut scanned = 0;
+    let mut size_bytes = 0;
+    let mut note = None;
     let more = loop {
         let Some(log) = newest(&mut logs) else { break false };
         if entries.len() >= filter.page.limit || size_bytes >= PAGE_BYTES || scanned >= SCANNED_MAX {
@@ -458,7 +465,9 @@ mod tests {
             batch.put(keys::AUDIT_DETAIL, keys::number(index), detail.clone());
         }
         space.write(batch).unwrap();
-        let (name, origin, size) = (name.into(), String::new(), times_ms.len() as u64);
+        let name = name.into();
+        let origin = String::new();
+        let size = times_ms.len() as u64;
         LogReader { name, origin, first: 0, source: Source::Own(space), size, root: [0; 32] }
     }
 

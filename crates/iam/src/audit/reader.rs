@@ -75,7 +75,8 @@ impl LogReader {
     }
     /// Opens the log of the control group.
     pub fn control(node: &Node) -> Self {
-        let ((size, root), space) = (node.control.machine.audit_head(), node.control.machine.read_space());
+        let (size, root) = node.control.machine.audit_head();
+        let space = node.control.machine.read_space();
         let head = Head { first: first_entry(&*space).unwrap_or(0), size, root };
         Self::new(node, GroupId::CONTROL, head, Source::Own(space))
     }
@@ -126,7 +127,8 @@ impl LogReader {
     }
     /// Returns the index of the first entry from a time on, in Unix milliseconds.
     pub async fn index_at(&self, time_ms: u64) -> ApiResult<u64> {
-        let (mut low, mut high) = (self.first, self.size);
+        let mut low = self.first;
+        let mut high = self.size;
         while low < high {
             let middle = low + (high - low) / 2;
             if self.time_ms(middle).await.map_err(unreadable)?.is_some_and(|found_ms| found_ms < time_ms) {
@@ -161,7 +163,8 @@ impl LogReader {
     }
     /// Like [`LogReader::leaves`], for indexes that may be from a replica which was further than this one.
     pub(super) async fn leaves_in(&self, indexes: Range<u64>) -> io::Result<Vec<Vec<u8>>> {
-        let (count, size_min) = (indexes.end.saturating_sub(indexes.start) as usize, indexes.end);
+        let count = indexes.end.saturating_sub(indexes.start) as usize;
+        let size_min = indexes.end;
         self.values(Scan::forwards(Part::Leaves, indexes, count), size_min).await
     }
     /// Returns the time of an entry, or `None` if it is missing or damaged.

@@ -78,10 +78,12 @@ pub(crate) struct EntryQuery {
 #[utoipa::path(get, path = "/v1/audit/entries", tag = "audit", params(EntryQuery),
     responses((status = 200, body = AuditList)))]
 async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery>) -> ApiResult<Response> {
-    let (from, to) = (query.from_ms.map(|ms| ms.to_string()), query.to_ms.map(|ms| ms.to_string()));
+    let from = query.from_ms.map(|ms| ms.to_string());
+    let to = query.to_ms.map(|ms| ms.to_string());
     let parameters = [&query.tenant, &query.actor, &query.action, &query.table, &query.key, &query.log, &from, &to];
     let mut parameters = parameters.map(Option::as_deref).to_vec();
-    let (outcome, omits_views) = (query.outcome.map(|outcome| format!("{outcome:?}")), query.views == Some(false));
+    let outcome = query.outcome.map(|outcome| format!("{outcome:?}"));
+    let omits_views = query.views == Some(false);
     // Only if they are given, so that nodes of earlier releases accept the other page tokens.
     parameters.extend(outcome.as_deref().into_iter().chain(omits_views.then_some("no views")).map(Some));
     if parameters.iter().flatten().any(|value| value.len() > NAME_BYTES_MAX.max(KEY_BYTES_MAX)) {

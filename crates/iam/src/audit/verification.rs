@@ -39,7 +39,8 @@ impl Auditor {
         let complete = is_over(&logs);
         if complete {
             for log in &logs {
-                let (resource, refused) = (Some(format!("audit/{}", log.name)), problem(log));
+                let resource = Some(format!("audit/{}", log.name));
+                let refused = problem(log);
                 let draft = AuditDraft { resource, refused, ..self.node.draft(who, audit::Action::AuditVerify) };
                 self.node.record(TenantId::PLATFORM, draft).await?;
             }
@@ -65,7 +66,8 @@ impl Auditor {
         let progress = watch::Sender::new(readers.iter().map(log).collect());
         let run = Arc::new(Run { progress, requested_at: Mutex::new(now), is_reported: AtomicBool::new(false) });
         *last = Some(Arc::clone(&run));
-        let (clock, stopping) = (Arc::clone(&self.node.world.clock), Arc::clone(&self.node.stopping));
+        let clock = Arc::clone(&self.node.world.clock);
+        let stopping = Arc::clone(&self.node.stopping);
         let worker = Arc::clone(&run);
         // The run stops by itself when nobody requests the result any more or the node stops.
         let work = async move { worker.run(&readers, &*clock, &stopping).await };

@@ -78,7 +78,8 @@ impl Access {
             _ if self.is_open() => (Stage::Withdrawn, Act::Refuse),
             _ => return None,
         };
-        let (hash, why) = (self.hash(concept), Some(why.to_owned()));
+        let hash = self.hash(concept);
+        let why = Some(why.to_owned());
         self.steps.push(Step { act: act.name().into(), by: None, position: None, at_ms: now_ms, hash, why });
         Some(act)
     }

@@ -145,7 +145,8 @@ fn features() -> Value {
 
 /// Splits a path into its names, in small letters. An extension is an object under its URN.
 pub(super) fn names(path: &str) -> Vec<String> {
-    let (path, extension) = (path.trim().to_ascii_lowercase(), ENTERPRISE.to_ascii_lowercase());
+    let path = path.trim().to_ascii_lowercase();
+    let extension = ENTERPRISE.to_ascii_lowercase();
     let (first, rest) = match path.strip_prefix(&extension) {
         Some(rest) => (Some(extension), rest),
         // Entra ID leaves the URN out.

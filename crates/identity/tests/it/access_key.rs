@@ -124,7 +124,8 @@ fn claims_and_purpose_decide_the_secret_and_s3_needs_a_second_factor() {
 
 #[test]
 fn a_service_account_s_key_follows_its_secret_and_no_session_key() {
-    let (expires_ms, networks) = (NOW_MS + LIFETIME_MS_MAX, vec!["10.1.0.0/16".parse().unwrap()]);
+    let expires_ms = NOW_MS + LIFETIME_MS_MAX;
+    let networks = vec!["10.1.0.0/16".parse().unwrap()];
     let program = ServiceAccount { owner: UserId::new(3), expires_ms, networks, secrets: Vec::new() };
     let mut world = World { program: Some(program), ..World::new() };
     let (token, id) = world.rotate(1);

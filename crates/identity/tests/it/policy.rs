@@ -141,7 +141,8 @@ fn each_fence_holds_something_back_that_nothing_else_does() {
     let tables = Some(BTreeMap::from([(TableId::new(1), Some([FieldId::new(1)].into()))]));
     let masked = account(5, vec![Grant { tables, ..Grant::whole(Role::Agent) }]);
     let fresh = Account { must_change: true, ..whole(5, Role::Agent) };
-    let (home, other) = (TenantId::new(5), TenantId::new(6));
+    let home = TenantId::new(5);
+    let other = TenantId::new(6);
     let cases = [
         ("fence-tenant", whole(5, Role::Agent), true, Action::RecordRead, Resource::Table(other, TableId::new(1))),
         ("fence-platform", whole(5, Role::PlatformAdmin), true, Action::UserManage, Resource::Tenant(home)),

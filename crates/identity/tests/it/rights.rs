@@ -214,7 +214,8 @@ fn in_strict_mode_a_service_account_needs_networks_and_an_attested_owner() {
         Some(ServiceAccount { owner: UserId::new(1), expires_ms: u64::MAX, networks, secrets: Vec::new() })
     };
     let mut case = Case::new(&[Role::Reader], Vec::new());
-    (case.policy.needs, case.profile.program) = (["nda".to_owned()].into(), bound_to(&[]));
+    case.policy.needs = ["nda".to_owned()].into();
+    case.profile.program = bound_to(&[]);
     assert_eq!(case.withheld(), [None]);
     case.is_strict = true;
     assert_eq!(case.withheld(), [Some(Withheld::Unbound)]);

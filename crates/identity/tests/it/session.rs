@@ -33,7 +33,8 @@ fn verify(keys: &SessionKeys, token: &str, account: &Account) -> Result<Session,
 // Invariant (sessions): A session works from its address only, until it expires.
 #[test]
 fn a_token_becomes_a_session_at_its_address_until_it_expires() {
-    let (keys, carol) = (keys(&[1]), agent());
+    let keys = keys(&[1]);
+    let carol = agent();
     let issued = keys.issue(&carol, home(), true, NOW_MS, HOUR_MS, crate::SESSION);
     let at = |address: &str, now_ms| {
         keys.verify(&issued.token, address.parse().unwrap(), now_ms, |_| false, |_| Some(Arc::new(carol.clone())))
@@ -62,7 +63,8 @@ fn no_session_outlives_the_longest_life() {
 // Invariant (sessions): Logout, disabling and changed credentials end a session.
 #[test]
 fn logout_disabling_and_changed_credentials_end_a_session() {
-    let (keys, carol) = (keys(&[1]), agent());
+    let keys = keys(&[1]);
+    let carol = agent();
     let token = issue(&keys, &carol, false);
     let revoked = keys.verify(&token, home(), NOW_MS, |_| true, |_| Some(Arc::new(carol.clone())));
     assert!(matches!(revoked, Err(SessionError::Revoked(_))));

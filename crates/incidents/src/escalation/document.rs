@@ -107,7 +107,8 @@ impl Reader<'_> {
         }
         self.config.join_by_tenant =
             raw.joining.by_tenant.iter().filter_map(|one| self.name(one, "the tenant")).collect();
-        let (window, half_life) = (raw.joining.window.as_ref(), raw.risk.half_life.as_ref());
+        let window = raw.joining.window.as_ref();
+        let half_life = raw.risk.half_life.as_ref();
         self.config.join_window_ms = window.and_then(|text| self.duration(text, "window", &JOIN_WINDOW_MS));
         self.config.half_life_ms = half_life.and_then(|text| self.duration(text, "half_life", &HALF_LIFE_MS));
         let mut names = BTreeMap::new();
@@ -251,7 +252,8 @@ impl Reader<'_> {
     }
 
     fn policy(&mut self, raw: Spanned<RawPolicy>) {
-        let (at, raw) = (raw.span(), raw.into_inner());
+        let at = raw.span();
+        let raw = raw.into_inner();
         let severity_min = Severity::from_name(raw.severity_min.get_ref());
         if severity_min.is_none() {
             self.unknown("severity", &raw.severity_min);
@@ -301,7 +303,8 @@ impl Reader<'_> {
     }
 
     fn step(&mut self, raw: Spanned<RawStep>) -> Option<Step> {
-        let (at, raw) = (raw.span(), raw.into_inner());
+        let at = raw.span();
+        let raw = raw.into_inner();
         if !self.check_count(at, raw.notify.len(), TARGETS_MAX, "targets") {
             return None;
         }

@@ -141,7 +141,8 @@ pub fn due(config: &EscalationConfig, state: &State, now_ms: u64) -> Due {
 
 /// Returns all slots of a policy in order; the last is the fallback after all rounds.
 fn slots(policy: &Policy, begun_ms: u64) -> Vec<Slot<'_>> {
-    let (mut slots, mut at_ms) = (Vec::new(), begun_ms);
+    let mut slots = Vec::new();
+    let mut at_ms = begun_ms;
     for round in 0..=policy.repeats {
         for (step, index) in policy.steps.iter().zip(0..) {
             let within_ms = step.acknowledge_within_ms;

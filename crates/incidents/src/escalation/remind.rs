@@ -62,7 +62,8 @@ pub struct Reminder {
 
 /// Returns the reminders that are due for an incident, and the time of the next mark.
 pub fn remind(config: &EscalationConfig, incident: &Incident, now_ms: u64) -> (Vec<Reminder>, Option<u64>) {
-    let (mut reminders, mut next_ms) = (Vec::new(), None::<u64>);
+    let mut reminders = Vec::new();
+    let mut next_ms = None::<u64>;
     // Deadlines do not depend on severity: if no policy covers the incident's, use the one for critical incidents.
     let policy = config.policy(&incident.tenant, incident.severity).or_else(|| config.gravest(&incident.tenant));
     for clock in incident.clocks.iter().filter(|clock| clock.is_open()) {
@@ -79,9 +80,11 @@ pub fn remind(config: &EscalationConfig, incident: &Incident, now_ms: u64) -> (V
         let mut reminded = BTreeSet::new();
         let each = recipients.into_iter().flat_map(Recipient::by_channel);
         for (target, person, channel) in each.filter(|(_, _, channel)| reminded.insert(channel.clone())) {
-            let (kind, subject) = (clock.kind, clock.subject.clone());
+            let kind = clock.kind;
+            let subject = clock.subject.clone();
             let id = id_of(incident.id, clock, mark, &target, &channel);
-            let (at_ms, due_ms) = (mark.at_ms(clock), clock.due_ms);
+            let at_ms = mark.at_ms(clock);
+            let due_ms = clock.due_ms;
             let incident = incident.id;
             reminders.push(Reminder {
                 id,

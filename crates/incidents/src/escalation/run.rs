@@ -101,7 +101,8 @@ pub fn advance(stored: Option<&Run>, config: &EscalationConfig, state: &State, n
     if notifications.len() > room {
         notifications.truncate(room);
         if room == 0 {
-            (status, next_ms) = (RunStatus::Exhausted, None);
+            status = RunStatus::Exhausted;
+            next_ms = None;
         } else {
             next_ms = Some(now_ms);
         }

@@ -24,10 +24,13 @@ fn incidents_of(mut life: Vec<Happening>) -> Vec<Incident> {
     let (rules, errors) = load_dir(Path::new("../../cluster/rules"));
     assert!(errors.is_empty(), "{errors:?}");
     let mut detector = Detector::new(rules, engine::Options::default());
-    let (mut grouping, mut effects, mut ticked_s) = (IncidentEngine::new(Options::default()), Vec::new(), 0);
+    let mut grouping = IncidentEngine::new(Options::default());
+    let mut effects = Vec::new();
+    let mut ticked_s = 0;
     life.sort_by_key(|one| one.at_s);
     for (sequence, (at_s, line)) in (0..).zip(life.iter().filter_map(|one| Some((one.at_s, one.line()?)))) {
-        let (now_ms, position) = (at_s * 1_000, Some(Position { stream: "events/eu".into(), sequence }));
+        let now_ms = at_s * 1_000;
+        let position = Some(Position { stream: "events/eu".into(), sequence });
         let raw = RawEvent { source: SourceKind::Syslog, received_ms: now_ms, position, bytes: line.to_owned().into() };
         detector.raw(now_ms, &raw, &mut effects).unwrap();
         if at_s >= ticked_s + TICK_S {

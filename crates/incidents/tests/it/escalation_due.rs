@@ -118,7 +118,8 @@ fn send(engine: &mut IncidentEngine, now_ms: u64, one: &DuePage) {
 
 #[test]
 fn steps_come_in_order_repeat_and_end_with_the_fallback() {
-    let (config, mut engine) = (config(WEEKLY, STEPS), engine(1));
+    let config = config(WEEKLY, STEPS);
+    let mut engine = engine(1);
     let (id, begun_ms) = opened(&mut engine, Severity::High);
     let mut seen = Vec::new();
     let mut now_ms = begun_ms;
@@ -140,7 +141,8 @@ fn steps_come_in_order_repeat_and_end_with_the_fallback() {
 
 #[test]
 fn an_acknowledgement_stops_everything_until_it_becomes_graver() {
-    let (config, mut engine) = (config(WEEKLY, STEPS), engine(1));
+    let config = config(WEEKLY, STEPS);
+    let mut engine = engine(1);
     let (id, begun_ms) = opened(&mut engine, Severity::Medium);
     assert_eq!(told(&asked(&config, &engine, id, begun_ms)), [(0, 0, "schedule:primary")]);
     command(&mut engine, begun_ms + 1, id, IncidentCommand::Acknowledge).unwrap();
@@ -159,7 +161,8 @@ fn an_acknowledgement_stops_everything_until_it_becomes_graver() {
 
 #[test]
 fn suppressed_incidents_call_nobody_and_call_again_afterwards() {
-    let (config, mut engine) = (config(WEEKLY, STEPS), engine(1));
+    let config = config(WEEKLY, STEPS);
+    let mut engine = engine(1);
     let (id, begun_ms) = opened(&mut engine, Severity::Medium);
     let until_ms = begun_ms + HOUR_MS;
     command(&mut engine, begun_ms + 1, id, IncidentCommand::Suppress { until_ms }).unwrap();
@@ -176,7 +179,8 @@ fn suppressed_incidents_call_nobody_and_call_again_afterwards() {
 #[test]
 fn where_nobody_is_on_call_the_fallback_is_told() {
     let gap = "time_zone = \"UTC\"\n[[schedule.layer]]\nmembers = [\"ann\"]\nfrom = \"2099-01-01\"\nhand_over = \"09:00\"\nevery_days = 1";
-    let (config, mut engine) = (config(gap, STEPS), engine(1));
+    let config = config(gap, STEPS);
+    let mut engine = engine(1);
     let (id, begun_ms) = opened(&mut engine, Severity::High);
     assert_eq!(told(&asked(&config, &engine, id, begun_ms)), [(0, 0, "person:eve"), (0, 0, "person:eve")]);
     let (info, _) =
@@ -186,7 +190,8 @@ fn where_nobody_is_on_call_the_fallback_is_told() {
 
 #[test]
 fn after_an_outage_each_is_told_once_by_the_latest_step() {
-    let (config, mut engine) = (config(WEEKLY, STEPS), engine(1));
+    let config = config(WEEKLY, STEPS);
+    let mut engine = engine(1);
     let (id, begun_ms) = opened(&mut engine, Severity::High);
     let late = asked(&config, &engine, id, begun_ms + 45 * MINUTE_MS);
     let mut names: Vec<_> = told(&late);
@@ -196,7 +201,8 @@ fn after_an_outage_each_is_told_once_by_the_latest_step() {
 
 #[test]
 fn whoever_takes_over_after_a_hand_over_does_not_tell_a_step_again() {
-    let (config, mut engine) = (config(WEEKLY, STEPS), engine(1));
+    let config = config(WEEKLY, STEPS);
+    let mut engine = engine(1);
     let begun_ms = at("2026-03-09T07:55:00Z");
     let (incident, _) = step(&mut engine, begun_ms, Input::Alert(alert(1, begun_ms, Severity::High, &[(User, "m")])));
     let first = asked(&config, &engine, incident.id, begun_ms);
@@ -216,7 +222,8 @@ proptest! {
     ) {
         // Both steps notify the person on call, each under its own id.
         let steps = STEPS.replace("[\"team:soc\"]", "[\"schedule:primary\", \"team:soc\"]");
-        let (config, mut engine) = (config(WEEKLY, &steps), engine(1));
+        let config = config(WEEKLY, &steps);
+        let mut engine = engine(1);
         let (id, begun_ms) = opened(&mut engine, Severity::High);
         let mut received: BTreeMap<NotificationId, (u32, u32, String)> = BTreeMap::new();
         let mut recorded: BTreeSet<NotificationId> = BTreeSet::new();

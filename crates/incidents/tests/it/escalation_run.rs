@@ -75,7 +75,8 @@ fn state(engine: &IncidentEngine, id: IncidentId) -> State {
 
 #[test]
 fn whoever_takes_over_goes_on_where_the_other_was() {
-    let (config, mut engine) = (config(), engine(1));
+    let config = config();
+    let mut engine = engine(1);
     let id = opened(&mut engine);
     let mut store = Store::default();
     let mut first = Leader::take_over(&store);
@@ -174,7 +175,8 @@ fn a_run_survives_its_stored_form() {
 
 #[test]
 fn those_on_call_are_reminded_of_a_duty_at_half_three_quarters_and_the_end() {
-    let (config, mut engine) = (config(), engine(1));
+    let config = config();
+    let mut engine = engine(1);
     let id = opened(&mut engine);
     let clock = ClockKind::GdprAuthority;
     let start = IncidentCommand::StartClock { clock, subject: "CNIL".into(), aware_ms: NOW_MS, limit_ms: None };
@@ -221,7 +223,8 @@ proptest! {
         turns in prop::collection::vec((0..2usize, 0..40 * MINUTE_MS, any::<bool>()), 1..60),
         acknowledged_after in prop::option::of(0..40 * MINUTE_MS),
     ) {
-        let (config, mut engine) = (config(), engine(1));
+        let config = config();
+        let mut engine = engine(1);
         let id = opened(&mut engine);
         let mut store = Store::default();
         let mut leaders = [Leader::take_over(&store), Leader::take_over(&store)];
@@ -257,7 +260,8 @@ proptest! {
 
 #[test]
 fn a_notification_that_nobody_took_in_time_is_known_and_told_once() {
-    let (config, mut engine) = (config(), engine(1));
+    let config = config();
+    let mut engine = engine(1);
     let id = step(&mut engine, NOW_MS, Input::Alert(alert(1, NOW_MS, Severity::High, &[(User, "ann")]))).0.id;
     let state = |engine: &IncidentEngine| State::of(engine.get(id).unwrap());
     let begun = advance(None, &config, &state(&engine), NOW_MS);

@@ -105,7 +105,8 @@ fn incidents_rated_by_hand_are_not_merged_automatically() {
 #[test]
 fn a_merge_and_a_split_can_be_undone_and_done_again() {
     let mut engine = engine(1);
-    let (a, b) = (raised(&mut engine, 1, Severity::Low, "ann"), raised(&mut engine, 2, Severity::High, "bob"));
+    let a = raised(&mut engine, 1, Severity::Low, "ann");
+    let b = raised(&mut engine, 2, Severity::High, "bob");
     let before = (engine.get(a).unwrap().alerts.clone(), engine.get(b).unwrap().alerts.clone());
     let merge = command(&mut engine, NOW_MS, a, IncidentCommand::Merge { from: b }).unwrap();
     assert_eq!(engine.get(a).unwrap().severity, Severity::High);
@@ -203,7 +204,8 @@ fn a_burst_that_goes_on_after_the_end_opens_the_incident_again() {
 fn nothing_is_closed_while_a_duty_to_report_is_open() {
     let mut engine = engine(1);
     let id = raised(&mut engine, 1, Severity::Low, "ann");
-    let (clock, subject) = (ClockKind::GdprAuthority, String::from("authority"));
+    let clock = ClockKind::GdprAuthority;
+    let subject = String::from("authority");
     let aware_ms = NOW_MS - HOUR_MS;
     let start = |aware_ms| IncidentCommand::StartClock { clock, subject: "authority".into(), aware_ms, limit_ms: None };
     assert_eq!(command(&mut engine, NOW_MS, id, start(NOW_MS + 1)), Err(Refusal::TimeOutOfRange));
@@ -433,7 +435,8 @@ fn whoever_calls_it_graver_than_people_were_called_for_calls_them_again() {
 #[test]
 fn closing_adds_to_a_post_mortem_and_needs_none_where_one_is_written() {
     let mut engine = engine(1);
-    let (one, other) = (raised(&mut engine, 1, Severity::Low, "ann"), raised(&mut engine, 2, Severity::Low, "bob"));
+    let one = raised(&mut engine, 1, Severity::Low, "ann");
+    let other = raised(&mut engine, 2, Severity::Low, "bob");
     let close = |text: &str| IncidentCommand::Close { post_mortem: text.into() };
     assert_eq!(command(&mut engine, NOW_MS, one, close("")), Err(Refusal::TextRequired));
     for id in [one, other] {

@@ -41,7 +41,8 @@ fn late(count: u64) -> EntityCounts {
 
 /// Returns one of several alerts over three users and a few addresses, each with one user and one address.
 fn pool(number: u8) -> Alert {
-    let (user, address) = (format!("u{}", number % 3), format!("a{}", number / 5));
+    let user = format!("u{}", number % 3);
+    let address = format!("a{}", number / 5);
     let severity = [Severity::Low, Severity::High, Severity::Critical][usize::from(number) % 3];
     alert(number, NOW_MS + u64::from(number) * 1_000, severity, &[(User, &user), (Address, &address)])
 }
@@ -114,7 +115,9 @@ fn play(moves: Vec<(usize, u64, Move)>) -> Vec<Change> {
 }
 
 fn in_batches(changes: &[Change], sizes: &[usize]) -> IncidentIndex {
-    let (mut incidents, mut rest, mut sizes) = (IncidentIndex::new(), changes, sizes.iter().cycle());
+    let mut incidents = IncidentIndex::new();
+    let mut rest = changes;
+    let mut sizes = sizes.iter().cycle();
     while !rest.is_empty() {
         let size = (*sizes.next().unwrap_or(&1)).clamp(1, rest.len());
         incidents.extend(rest[..size].to_vec());
@@ -159,7 +162,9 @@ proptest! {
 /// Applies a few contradicting changes in every order.
 #[test]
 fn every_order_of_contradicting_changes_gives_the_same_incidents() {
-    let (mut one, mut two, mut three) = (engine(1), engine(2), engine(3));
+    let mut one = engine(1);
+    let mut two = engine(2);
+    let mut three = engine(3);
     let (a, first) = step(&mut one, NOW_MS, Input::Alert(alert(1, NOW_MS, Severity::Low, &[(User, "ann")])));
     let (b, second) = step(&mut one, NOW_MS, Input::Alert(alert(2, NOW_MS, Severity::High, &[(User, "bob")])));
     let known: Vec<Change> = [&first, &second].map(|entry| (*entry.change).clone()).to_vec();
@@ -203,7 +208,8 @@ fn permute(changes: &mut Vec<Change>, from: usize, visit: &mut impl FnMut(&[Chan
 
 #[test]
 fn an_alert_that_two_regions_file_differently_is_in_one_incident() {
-    let (mut one, mut two) = (engine(1), engine(2));
+    let mut one = engine(1);
+    let mut two = engine(2);
     let (ann, first) = step(&mut one, NOW_MS, Input::Alert(alert(1, NOW_MS, Severity::Low, &[(User, "ann")])));
     let shared = alert(2, NOW_MS + 1, Severity::High, &[(User, "ann"), (Address, "10.0.0.1")]);
     let (joined, joining) = step(&mut one, NOW_MS + 10, Input::Alert(shared.clone()));
@@ -221,7 +227,8 @@ fn an_alert_that_two_regions_file_differently_is_in_one_incident() {
 
 #[test]
 fn an_alert_that_joins_while_another_region_closes_opens_the_incident_again() {
-    let (mut one, mut two) = (engine(1), engine(2));
+    let mut one = engine(1);
+    let mut two = engine(2);
     let (incident, opening) = step(&mut one, NOW_MS, Input::Alert(alert(1, NOW_MS, Severity::Low, &[(User, "ann")])));
     two.restore([(*opening.change).clone()]);
     command(&mut one, NOW_MS + 10, incident.id, IncidentCommand::Close { post_mortem: "a test".into() }).unwrap();
@@ -230,14 +237,16 @@ fn an_alert_that_joins_while_another_region_closes_opens_the_incident_again() {
         step(&mut two, NOW_MS + 20, Input::Alert(alert(2, NOW_MS + 20, Severity::Low, &[(User, "ann")])));
     one.step(NOW_MS + 30, Input::Changes(vec![(*joining.change).clone()]), &mut Vec::new());
     two.restore([(*closing).clone()]);
-    let (here, there) = (one.get(incident.id).unwrap(), two.get(incident.id).unwrap());
+    let here = one.get(incident.id).unwrap();
+    let there = two.get(incident.id).unwrap();
     assert_eq!(here, there);
     assert_eq!((here.status, here.alarm.acknowledged.is_none()), (Status::New, true));
 }
 
 #[test]
 fn an_alert_that_joins_a_part_which_another_region_prevented_is_in_the_whole() {
-    let (mut one, mut two) = (engine(1), engine(2));
+    let mut one = engine(1);
+    let mut two = engine(2);
     let (ann, first) = step(&mut one, NOW_MS, Input::Alert(alert(1, NOW_MS, Severity::Low, &[(User, "ann")])));
     let second = alert(2, NOW_MS, Severity::Low, &[(User, "ann"), (User, "bob")]);
     let (_, joining) = step(&mut one, NOW_MS + 1, Input::Alert(second.clone()));

@@ -25,7 +25,8 @@ fn mute(subject: Subject, until_ms: u64) -> Mute {
 #[test]
 fn a_muted_entity_calls_nobody_while_its_risk_accrues() {
     let mut engine = engine(1);
-    let (until_ms, ann) = (NOW_MS + HOUR_MS, entity(User, "ann"));
+    let until_ms = NOW_MS + HOUR_MS;
+    let ann = entity(User, "ann");
     let mutes = [mute(Subject::Entity(ann.clone()), until_ms)];
     let mut scores = Vec::new();
     for number in 1..4u8 {

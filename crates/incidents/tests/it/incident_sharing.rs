@@ -19,8 +19,11 @@ fn about(all: &[&[(EntityKind, &str)]]) -> Vec<Alert> {
 
 #[test]
 fn extensions_and_private_addresses_join_only_within_a_tenant() {
-    let (extension, inside, outside) = ((User, "100"), (Address, "10.0.0.5"), (Address, "203.0.113.9"));
-    let (acme, bolt) = ((Tenant, "acme"), (Tenant, "bolt"));
+    let extension = (User, "100");
+    let inside = (Address, "10.0.0.5");
+    let outside = (Address, "203.0.113.9");
+    let acme = (Tenant, "acme");
+    let bolt = (Tenant, "bolt");
     let alerts =
         about(&[&[acme, extension, inside], &[bolt, extension, inside], &[extension, inside], &[acme, extension]]);
     assert_eq!(grouped(alerts), [0, 1, 2, 0]);
@@ -37,7 +40,9 @@ fn a_number_joins_a_caller_to_the_call_back_but_no_agents_to_each_other() {
 
 #[test]
 fn accounts_of_one_administrator_have_incidents_of_their_own() {
-    let (root, ann, bob) = ((User, "root"), (User, "ann"), (User, "bob"));
+    let root = (User, "root");
+    let ann = (User, "ann");
+    let bob = (User, "bob");
     let with_grants = |grants: usize, mut alerts: Vec<Alert>| {
         alerts[..grants].iter_mut().for_each(|alert| Arc::make_mut(&mut alert.events[0]).class_uid = 3005);
         grouped(alerts)
@@ -48,7 +53,8 @@ fn accounts_of_one_administrator_have_incidents_of_their_own() {
 
 #[test]
 fn tenant_and_node_alone_join_no_different_alerts() {
-    let (acme, node) = ((Tenant, "acme"), (Node, "eu-1"));
+    let acme = (Tenant, "acme");
+    let node = (Node, "eu-1");
     assert_eq!(grouped(about(&[&[acme, node, (User, "ann")], &[acme, node], &[acme, node]])), [0, 1, 2]);
 }
 

@@ -70,7 +70,8 @@ fn a_high_burst_pages_again_for_another_host_but_not_for_another_name() {
 
 #[test]
 fn the_mute_of_one_user_does_not_cover_a_serious_alert_about_two() {
-    let (subject, until_ms) = (Subject::Entity(entity(User, "ann")), NOW_MS + HOUR_MS);
+    let subject = Subject::Entity(entity(User, "ann"));
+    let until_ms = NOW_MS + HOUR_MS;
     let mutes = [mute(subject)];
     for (severity, expected) in [(Medium, Some(until_ms)), (High, None)] {
         let both = alert(1, NOW_MS, severity, &[(User, "ann"), (User, "bob")]);
@@ -79,7 +80,8 @@ fn the_mute_of_one_user_does_not_cover_a_serious_alert_about_two() {
 }
 
 fn mute(subject: Subject) -> Mute {
-    let (until_ms, seen) = (NOW_MS + HOUR_MS, Default::default());
+    let until_ms = NOW_MS + HOUR_MS;
+    let seen = Default::default();
     Mute { version: VERSION, subject, tenant: None, until_ms, by: "soc".into(), why: "a test".into(), seen }
 }
 

@@ -91,7 +91,8 @@ fn an_alert_whose_texts_are_long_is_filed_all_the_same() {
     let names: Vec<String> = (0..64).map(|number| format!("{number}{}", "\u{10ffff}".repeat(300))).collect();
     let entities: Vec<(EntityKind, &str)> = names.iter().map(|name| (EntityKind::Session, name.as_str())).collect();
     let mut alert = tagged(1, 1_000, Severity::High, &entities, &[long.as_str(); 64]);
-    (alert.rule.id, alert.rule.title) = (long.as_str().into(), long.as_str().into());
+    alert.rule.id = long.as_str().into();
+    alert.rule.title = long.as_str().into();
     let (incident, entry) = step(&mut engine, NOW_MS, Input::Alert(alert.clone()));
     assert!(entry.change.encode().is_ok() && incident.alerts.contains_key(&alert.id));
 }

@@ -52,7 +52,8 @@ pub fn share(rows: &Batch, group: GroupId, is_own: bool, place: impl Fn(Partitio
             (Some(Owner::Partition(partition)), _) if place(partition) != group => {}
             (None, _) if !is_own => {}
             (_, Some((partition, value))) => {
-                let (later, group) = (stored::<Route>(value)?, place(partition));
+                let later = stored::<Route>(value)?;
+                let group = place(partition);
                 let former = later.former.into_iter().chain([later.group]).filter(|other| *other != group).collect();
                 share.put(keyspace, key, encode(&Route { group, generation: 0, former }));
             }

@@ -94,7 +94,8 @@ fn is_of_join(key: &[u8]) -> bool {
 }
 
 fn joins_of(space: &dyn StateStore, ownerships: &Ownerships) -> io::Result<[u8; 32]> {
-    let (mut hasher, mut count) = (blake3::Hasher::new(), 0);
+    let mut hasher = blake3::Hasher::new();
+    let mut count = 0;
     rows(space, keys::META, Bound::Included(b"j"), Bound::Excluded(b"n"), |key, value| {
         if is_of_join(key) {
             count += 1;
@@ -128,7 +129,8 @@ fn is_imported(ownerships: &Ownerships, keyspace: Keyspace, key: &[u8]) -> bool 
 }
 
 fn sum_of(space: &dyn StateStore, partition: PartitionId) -> io::Result<[u8; 32]> {
-    let (from, to) = (keys::bucket(partition, 0), keys::bucket(partition, u16::MAX));
+    let from = keys::bucket(partition, 0);
+    let to = keys::bucket(partition, u16::MAX);
     let rows = space.scan(keys::BUCKET, Bound::Included(&from), Bound::Included(&to), false, convergence::BUCKETS)?;
     let sums = rows.into_iter().filter_map(|(_, value)| value.try_into().ok()).map(convergence::Sum::from_bytes);
     Ok(sums.fold(convergence::Sum::ZERO, convergence::Sum::plus).to_bytes())
@@ -186,7 +188,8 @@ pub fn increment(
         (keys::EVENT, from.event_next, to.event_next, true),
     ];
     for (keyspace, first, end, is_dense) in numbered {
-        let (first_key, end_key) = (keys::number(first), keys::number(end));
+        let first_key = keys::number(first);
+        let end_key = keys::number(end);
         let mut count = 0;
         rows(space, keyspace, Bound::Included(&first_key), Bound::Excluded(&end_key), |key, value| {
             count += 1;

@@ -203,7 +203,9 @@ impl Rebuild {
     /// Begins an increment that the region `here` has written. Changes that were made after `until` are left out.
     pub fn begin(&mut self, here: Origin, until: Option<Hlc>) {
         assert!(self.changes.is_empty(), "a mark ends each increment, so none is merged by the clock of the next");
-        (self.here, self.until, self.began) = (here, until, self.machine.hlc());
+        self.here = here;
+        self.until = until;
+        self.began = self.machine.hlc();
         self.clocks.clear();
     }
 
@@ -218,12 +220,16 @@ impl Rebuild {
 
     /// Changes the state outside of any log.
     fn step(machine: &DataMachine, work: impl FnOnce(&mut Step<'_>) -> io::Result<()>) -> io::Result<()> {
-        let (mut state, mut view) = (machine.state.lock(), View::new(Arc::clone(&machine.space)));
+        let mut state = machine.state.lock();
+        let mut view = View::new(Arc::clone(&machine.space));
         machine.refresh(&mut state)?;
         // No entry will confirm these writes, so the next step loads the state again.
         state.basis = Basis::Unknown;
-        let (edition, begun, position) = (Edition::NEWEST, Begun::default(), Some(&Vec::new as _));
-        let (state, view) = (&mut *state, &mut view);
+        let edition = Edition::NEWEST;
+        let begun = Begun::default();
+        let position = Some(&Vec::new as _);
+        let state = &mut *state;
+        let view = &mut view;
         work(&mut Step {
             machine,
             state,

@@ -104,7 +104,8 @@ impl Piece {
             Content::Requests(requests) => requests.iter().map(|(key, ..)| key.as_slice()).collect(),
             Content::Conflicts(conflicts) => conflicts.iter().map(|(key, _)| key.as_slice()).collect(),
         };
-        let (first, end) = (&self.keys.0, &self.keys.1);
+        let first = &self.keys.0;
+        let end = &self.keys.1;
         let of = |key: &[u8]| key.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
         // The exclusive end is a key of the tenant, or the bare id (8 bytes) of the next tenant.
         let last = if end.len() > 8 { of(end) } else { of(end).saturating_sub(1) };

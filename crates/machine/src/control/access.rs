@@ -105,10 +105,12 @@ impl Control {
         let account = self.users.get(&access.user)?;
         // An owner stands for a service account, and so approves none of its requests.
         let requester = self.requester(access.user);
-        let (profile, by) = (self.profile(requester), if by == requester { access.user } else { by });
+        let profile = self.profile(requester);
+        let by = if by == requester { access.user } else { by };
         let attested = profile.attested_at(now_ms);
         let held: Vec<_> = self.roles(account, now_ms).iter().filter(|role| role.is_given()).map(Held::named).collect();
-        let (superior, is_strict) = (profile.superior, self.is_strict(access.tenant));
+        let superior = profile.superior;
+        let is_strict = self.is_strict(access.tenant);
         let context = Context {
             concept: &concept,
             superior,
@@ -374,7 +376,8 @@ pub(super) fn order(
         && let Some(old) = control.users.get(&access.user).cloned()
     {
         // The grant replaces the direct roles that it includes, which would outlast it.
-        let (mut account, roles) = (Account::clone(&old), control.access.signed_roles(&access));
+        let mut account = Account::clone(&old);
+        let roles = control.access.signed_roles(&access);
         account.grants.retain(|direct| !roles.iter().any(|role| role.narrowed().includes(direct)));
         more.extend(crate::draft::grant::drafts(Some(&old), &account, draft));
         super::user::put(control, view, account);

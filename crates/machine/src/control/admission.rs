@@ -161,7 +161,8 @@ fn admit_change(
 
 fn proposed(Change { tenant, effects, plan, signers }: Change, by: UserId, at_ms: u64) -> Proposal {
     let digest = blake3::hash(&encode(&(&effects, plan, &signers))).into();
-    let (stage, document) = (ProposalStage::Waiting, String::new());
+    let stage = ProposalStage::Waiting;
+    let document = String::new();
     Proposal { id: 0, tenant, by, effects, document, digest, at_ms, stage, decided_by: None, signers }
 }
 

@@ -108,7 +108,8 @@ pub(super) fn stated<'a>(entry: &'a Content, field: &Field) -> &'a str {
 /// Gives retired fields the categories that an entry, which is about to be stored, newly states for their names.
 pub(super) fn reclassify(control: &mut Control, view: &mut View, tenant: TenantId, new: &Content) {
     let Some(table) = control.tenants.get(&tenant).and_then(|owner| owner.table(&new.id)) else { return };
-    let (known, old) = (control.categories(tenant, table), control.register(tenant).get(kind::CATEGORIES, &new.id));
+    let known = control.categories(tenant, table);
+    let old = control.register(tenant).get(kind::CATEGORIES, &new.id);
     let mut past = known.past.clone();
     for field in known.retired {
         let is_new = |category: &&String| old.is_none_or(|old| old.field(&field.name) != *category);

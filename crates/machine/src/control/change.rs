@@ -89,7 +89,8 @@ impl Change {
                 (*tenant, vec![format!("copy the table {} to {to}", name(tenant, from))])
             }
             C::MakeRestored { tenant, name: to, source, .. } => {
-                let (from, at) = (name(tenant, &source.table), time(source.moment_ms));
+                let from = name(tenant, &source.table);
+                let at = time(source.moment_ms);
                 (*tenant, vec![format!("restore the table {from} as it was at {at} into {to}")])
             }
             C::Rotate { change: RotationChange::Begin { destroys }, .. } => {
@@ -132,7 +133,8 @@ impl Change {
 
 /// Returns a change of the cluster whose command differs in each repetition, so that the approval covers its words alone.
 fn in_words(control: &Control, effects: &[String]) -> Option<Change> {
-    let (tenant, effects) = (TenantId::PLATFORM, effects.to_vec());
+    let tenant = TenantId::PLATFORM;
+    let effects = effects.to_vec();
     (control.controls_changes(tenant) && !effects.is_empty()).then(|| Change {
         tenant,
         effects,
@@ -195,7 +197,8 @@ fn retention(control: &Control, own: TenantId, changes: &[RetentionChange]) -> (
 
 /// Returns the changes of a register that need a second person.
 fn register(control: &Control, tenant: TenantId, changes: &[RegisterChange]) -> Option<Change> {
-    let (register, is_controlled) = (control.register(tenant), control.controls_changes(tenant));
+    let register = control.register(tenant);
+    let is_controlled = control.controls_changes(tenant);
     let needs_approval = |change: &&RegisterChange| {
         let stored = register.get(change.key().0, change.key().1).filter(|entry| entry.is_open());
         let is_new = match change {
@@ -236,7 +239,8 @@ fn register(control: &Control, tenant: TenantId, changes: &[RegisterChange]) -> 
     };
     let mut effects: Vec<String> = guarded.iter().map(described).collect();
     effects.dedup();
-    let (effects, signers) = (bounded(effects), has_release.then(|| group.to_owned()));
+    let effects = bounded(effects);
+    let signers = has_release.then(|| group.to_owned());
     (!guarded.is_empty()).then(|| Change { tenant, effects, plan: encode(&guarded), signers })
 }
 

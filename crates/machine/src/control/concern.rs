@@ -143,7 +143,9 @@ impl<'a> Review<'a> {
 
     /// Reviews an account under the safeguard `grants`.
     fn workflow(&mut self, old: Option<&Account>, (new, profile): (&Account, &Profile), gained: &[&Grant]) {
-        let (control, login, before) = (self.control, &new.login, self.control.profile(new.id));
+        let control = self.control;
+        let login = &new.login;
+        let before = self.control.profile(new.id);
         // Somebody has to set the workflow up, also after the last administrator's grant has ended.
         let is_working = control.access.concepts.contains_key(&self.tenant)
             && control.administrators(self.tenant, self.now_ms).next().is_some();

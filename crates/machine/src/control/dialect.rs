@@ -59,7 +59,8 @@ mod tests {
         let mut plane = Plane::new();
         editions.map(|edition| {
             let key = SessionKey::generate(KeyId::FIRST, &Fixed);
-            let (account, draft) = (crate::tests::account(&[]), AuditDraft::new(audit::Action::ClusterBootstrap));
+            let account = crate::tests::account(&[]);
+            let draft = AuditDraft::new(audit::Action::ClusterBootstrap);
             plane.run(edition, 1_000, &ControlCommand::Bootstrap { key, account, draft });
             let dialect = plane.machine.control().sql_dialect();
             plane.machine.reloaded().unwrap();

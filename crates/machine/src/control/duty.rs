@@ -32,7 +32,8 @@ impl Control {
         for device in self.devices(account) {
             let topics: Vec<&str> = DEVICE_TOPICS.into_iter().filter(|one| !device.is_attested(one, now_ms)).collect();
             if !topics.is_empty() {
-                let (id, topics) = (&device.content.id, topics.join(" and "));
+                let id = &device.content.id;
+                let topics = topics.join(" and ");
                 unmet.push(Withheld::Device(format!(
                     "the device {id} lacks recent evidence of {topics}: ask an administrator"
                 )));

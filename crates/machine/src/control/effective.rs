@@ -66,7 +66,8 @@ impl Control {
             match role.withheld {
                 None => role.withheld = Withheld::all(duties.clone()),
                 Some(Withheld::Unattested(_)) => {
-                    let (profile, policy) = (self.profile_of(account.id), self.access.concept(account.tenant));
+                    let profile = self.profile_of(account.id);
+                    let policy = self.access.concept(account.tenant);
                     let missing = policy.needs.iter().filter(|name| !profile.is_attested(name, now_ms)).cloned();
                     let all = Withheld::all(missing.map(Withheld::Unattested).chain(duties.clone()).collect());
                     role.withheld = all.or(role.withheld.take());

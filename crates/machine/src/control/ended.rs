@@ -22,7 +22,8 @@ const PURGED_MAX: usize = 256;
 impl Control {
     /// Returns the accesses that nothing needs any more, newest first.
     pub fn purgeable_accesses(&self, now_ms: u64) -> impl Iterator<Item = &Arc<Access>> {
-        let (newest, mut latest) = (self.access.accesses.keys().next_back(), BTreeSet::new());
+        let newest = self.access.accesses.keys().next_back();
+        let mut latest = BTreeSet::new();
         self.access.accesses.values().rev().filter(move |&access| {
             // The latest grant of a group tells that its tenant is in use.
             let mut is_first = |personal| latest.insert((access.tenant, &access.request.group, personal));

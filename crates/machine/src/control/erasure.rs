@@ -56,7 +56,10 @@ impl Erasure {
     #[must_use]
     pub fn again(&self) -> Self {
         let has_all_values = self.subject != Subject::Tenant;
-        let (deleted, values, regions, ended_ms) = (None, 0, BTreeMap::new(), None);
+        let deleted = None;
+        let values = 0;
+        let regions = BTreeMap::new();
+        let ended_ms = None;
         let follow_up = self.follow_up.clone().map(|old| FollowUp { verification: None, ..old });
         Self { deleted, values, has_all_values, regions, ended_ms, follow_up, ..self.clone() }
     }
@@ -208,7 +211,9 @@ fn begin(
     let id = control.erasures.last_key_value().map_or(1, |(id, _)| id + 1);
     // The control plane's audit log has no values of records, so only the erasure of a tenant must remove any.
     let has_all_values = subject != Subject::Tenant;
-    let (deleted, regions, ended_ms) = (None, BTreeMap::new(), None);
+    let deleted = None;
+    let regions = BTreeMap::new();
+    let ended_ms = None;
     let erasure = Erasure {
         tenant,
         subject,

@@ -33,7 +33,8 @@ impl TableDetails {
             return Err(format!("'{}' has changed too often: add another field and copy the values", field.name));
         }
         evolved.change(next, kind, merge);
-        (field.kind, field.merge) = (kind, merge);
+        field.kind = kind;
+        field.merge = merge;
         let id = field.id;
         // The rules applied to the previous type. The request sets new ones.
         self.rules.remove(&id);

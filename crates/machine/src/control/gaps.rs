@@ -116,7 +116,8 @@ pub(super) fn change(control: &mut Control, view: &mut View, change: GapChange) 
 
 /// Replaces the gaps of a region that has only the `restored` tables. Probes and drills write their tenants anew.
 pub(super) fn open(control: &mut Control, view: &mut View, region: RegionId, restored: &Tables, can_catch_up: bool) {
-    let (exempt, mut gaps) = ([Some(TenantId::PLATFORM), control.probe_tenant, control.drill_tenant], BTreeMap::new());
+    let exempt = [Some(TenantId::PLATFORM), control.probe_tenant, control.drill_tenant];
+    let mut gaps = BTreeMap::new();
     let receives = |owner: &&Arc<Tenant>| control.topology.receives(owner, region) && !exempt.contains(&Some(owner.id));
     for owner in control.tenants.values().filter(receives) {
         for of in control.all_tables(owner.id).map(|table| (owner.id, table.id)) {

@@ -103,8 +103,9 @@ fn propose(
     } else if deciders.is_empty() {
         return ControlOutcome::Forbidden(proposal::NO_APPROVER.into());
     }
-    let (digest, document, stage) =
-        (blake3::hash(&encode(&effects)).into(), Progress::default().text(), ProposalStage::Waiting);
+    let digest = blake3::hash(&encode(&effects)).into();
+    let document = Progress::default().text();
+    let stage = ProposalStage::Waiting;
     proposal::open(
         control,
         view,

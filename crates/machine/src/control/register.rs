@@ -93,7 +93,8 @@ pub(super) fn change(
     let Some(owner) = control.tenants.get(&tenant).filter(|_| !control.is_deleted(tenant)) else {
         return ControlOutcome::Missing;
     };
-    let (register, mut changed) = (control.register(tenant), BTreeMap::<Key, Entry>::new());
+    let register = control.register(tenant);
+    let mut changed = BTreeMap::<Key, Entry>::new();
     let of_dropped = add_corrections(control, tenant, &mut changes);
     for change in changes {
         if let RegisterChange::Put(content) = &change
@@ -216,7 +217,8 @@ pub(super) fn applied(
             if before.is_open() && before.content == content && !is_renewed {
                 return Ok(before);
             }
-            let (version, acknowledged) = (before.version + 1, BTreeMap::new());
+            let version = before.version + 1;
+            let acknowledged = BTreeMap::new();
             Ok(Entry { content, version, changed_ms: now_ms, by, approved_by, closed_ms: None, acknowledged, ..before })
         }
         RegisterChange::Close(_) => Ok(Entry { closed_ms: Some(now_ms), ..open(before)? }),

@@ -164,7 +164,8 @@ fn one_refused_change_refuses_all() {
 #[test]
 fn a_full_register_takes_changes_of_its_entries_and_no_new_ones() {
     let acme = Acme::new(Edition::NEWEST);
-    let (mut control, mut view) = (Control::clone(&acme.control()), View::new(acme.plane.machine.read_space()));
+    let mut control = Control::clone(&acme.control());
+    let mut view = View::new(acme.plane.machine.read_space());
     for number in 1..ENTRIES_MAX {
         let content = content(kind::DEVICE, &number.to_string(), &[]);
         control.insert_entry(ACME, Entry { content, ..Entry::default() });
@@ -181,7 +182,8 @@ fn a_full_register_takes_changes_of_its_entries_and_no_new_ones() {
 
 #[test]
 fn each_topic_keeps_its_latest_evidence_once_and_in_order() {
-    let (mut acme, last) = (Acme::new(Edition::NEWEST), EVIDENCE_KEPT as u64 + 2);
+    let mut acme = Acme::new(Edition::NEWEST);
+    let last = EVIDENCE_KEPT as u64 + 2;
     acme.store(vec![put(kind::DEVICE, "d", &[]), attest("encryption", 0)]);
     acme.store((1..=last).rev().chain([last]).map(|dated_ms| attest("patches", dated_ms)).collect());
     let dates: Vec<u64> = acme.entries()[0].evidence.iter().map(|evidence| evidence.dated_ms).collect();
@@ -206,13 +208,15 @@ fn the_erasure_of_a_tenant_deletes_its_register() {
 fn a_restore_keeps_later_restrictions_safeguards_instructions_and_strict_mode() {
     let mut acme = Acme::new(Edition::NEWEST);
     let mut restored = Control::clone(&acme.control());
-    let (calls, copy) = (acme.calls(), acme.copy());
+    let calls = acme.calls();
+    let copy = acme.copy();
     let restrict = |table, key| put(kind::RESTRICTION, &restriction_id(table, key), &[("request", "t-1")]);
     acme.store(vec![restrict(calls, "k"), restrict(copy, "a/b"), put(REQUEST, "t-1", &[]), agreement()]);
     acme.store(vec![put(kind::SAFEGUARD, safeguard::CHANGES, &[]), put(kind::DEVICE, "d", &[])]);
     acme.run(ControlCommand::Strict { tenant: ACME, change: StrictChange::Enable, draft: system() });
 
-    let (latest, mut view) = (acme.control(), View::new(acme.plane.machine.read_space()));
+    let latest = acme.control();
+    let mut view = View::new(acme.plane.machine.read_space());
     strict::carry(&mut restored, &mut view, &latest);
     register::carry(&mut restored, &mut view, &latest);
     assert_eq!(["k", "a/b", "l"].map(|key| restored.is_restricted(ACME, calls, key)), [true, true, false]);
@@ -236,7 +240,8 @@ fn retiring_a_field_does_not_release_its_values_in_the_audit_log() {
     acme.store(vec![put(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")])]);
     let grants =
         |control: &Control| control.effective_account(control.user("ivy").unwrap().id, NOW_MS).unwrap().grants.clone();
-    let (before, changes) = (grants(&acme.control()), vec![TableChange::RetireField("card".into())]);
+    let before = grants(&acme.control());
+    let changes = vec![TableChange::RetireField("card".into())];
     let retire =
         ControlCommand::ChangeTable { tenant: ACME, table: acme.calls(), version: 1, changes, draft: system() };
     assert!(matches!(acme.run(retire), ControlOutcome::Table(_)));
@@ -305,7 +310,8 @@ fn a_refusal_names_missing_categories_if_they_are_its_cause() {
     acme.hire("rea", ACME, Role::Reader);
     acme.store(vec![agreement(), put(kind::APPLICATION, "rea", &[("purpose", "security")])]);
     let reason = |control: &Control| {
-        let (account, table) = (control.user("rea").unwrap(), &control.tenants[&ACME].tables[0]);
+        let account = control.user("rea").unwrap();
+        let table = &control.tenants[&ACME].tables[0];
         control.why_not_instructed(account, Action::RecordRead, table, NOW_MS).unwrap()
     };
     assert!(reason(&acme.control()).contains("registers put categories calls"));

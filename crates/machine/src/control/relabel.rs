@@ -20,7 +20,8 @@ pub(super) fn changed(control: &mut Control, view: &mut View, tenant: TenantId, 
     }
     categories::put(control, view, (tenant, before.id), past);
     let Some(known) = control.register(tenant).get(kind::CATEGORIES, &after.name) else { return };
-    let (mut entry, fields) = (Entry::clone(known), &known.content.fields);
+    let mut entry = Entry::clone(known);
+    let fields = &known.content.fields;
     entry.content.fields.retain(|name, _| renames.iter().all(|(old, new)| *name != old.name && name != *new));
     let moved = renames.iter().filter_map(|(old, new)| Some(((*new).clone(), fields.get(&old.name)?.clone())));
     entry.content.fields.extend(moved);
@@ -47,7 +48,8 @@ pub(super) fn dropped(control: &mut Control, view: &mut View, tenant: TenantId, 
 /// Puts the entry of a dropped table, which is about to return, back into the register.
 pub(super) fn returned(control: &mut Control, view: &mut View, tenant: TenantId, table: &Table, now_ms: u64) {
     let known = control.categories(tenant, table);
-    let (entry, past) = (known.entry.cloned(), Past { entry: None, ..known.past.clone() });
+    let entry = known.entry.cloned();
+    let past = Past { entry: None, ..known.past.clone() };
     assign(control, view, (tenant, &table.name), entry.filter(|entry| !entry.fields.is_empty()), now_ms);
     categories::put(control, view, (tenant, table.id), past);
 }
@@ -85,7 +87,8 @@ pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control, no
     let then = control.clone();
     for (tenant, table) in then.tenants.keys().flat_map(|id| then.all_tables(*id).map(|table| (*id, table))) {
         let Some(later) = latest.all_tables(tenant).find(|later| later.id == table.id) else { continue };
-        let (known, later) = (then.categories(tenant, table), latest.categories(tenant, later));
+        let known = then.categories(tenant, table);
+        let later = latest.categories(tenant, later);
         if known.all().all(|(field, category)| later.by_id(field.id) == Some(category)) {
             continue;
         }
@@ -132,7 +135,8 @@ fn assign(control: &mut Control, view: &mut View, (tenant, name): (TenantId, &st
     {
         return;
     }
-    let (kind, id) = (kind::CATEGORIES.to_owned(), name.to_owned());
+    let kind = kind::CATEGORIES.to_owned();
+    let id = name.to_owned();
     let change = match new {
         Some(content) => RegisterChange::Put(Content { kind, id, ..content }),
         None => RegisterChange::Close((kind, id)),

@@ -16,7 +16,8 @@ pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
         if account != *then {
             user::put(control, view, account);
         }
-        let (before, mut profile) = (control.profile(id), Profile::clone(&latest.profile(id)));
+        let before = control.profile(id);
+        let mut profile = Profile::clone(&latest.profile(id));
         profile.superior = before.superior;
         if let Some((program, earlier)) = profile.program.as_mut().zip(before.program.as_ref()) {
             program.owner = earlier.owner;

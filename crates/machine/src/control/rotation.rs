@@ -155,7 +155,8 @@ mod tests {
                 nodes,
             })
         };
-        let (mut control, late_ms) = (Control::default(), 2 * OUTAGE_MS);
+        let mut control = Control::default();
+        let late_ms = 2 * OUTAGE_MS;
         let state = |control: &Control| (control.destruction_of(7).map(|one| one.at_ms), control.is_repetition_due());
         control.rotations.insert(1, rotation(&[7], [1, 2]));
         assert_eq!(state(&control), (Some(1), false));

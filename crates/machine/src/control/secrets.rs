@@ -99,7 +99,8 @@ pub(super) fn change(
         SecretChange::ReplaceSessionKeys(key) => {
             sign_with(control, view, key);
             end_older(control, view, &mut secrets);
-            (secrets.announced, secrets.signs_since_ms) = (None, now_ms);
+            secrets.announced = None;
+            secrets.signs_since_ms = now_ms;
         }
         SecretChange::ReplaceAuditKey { region, salt, verifiers: [configured, new] } => {
             let mut verifiers = secrets.audit.remove(&region).map_or_else(|| vec![configured], |old| old.verifiers);

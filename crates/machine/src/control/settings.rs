@@ -24,7 +24,8 @@ pub(super) fn store(control: &mut Control, view: &mut View, version: SettingsVer
         return ControlOutcome::Exists;
     }
     put(control, view, Arc::new(version));
-    let (size_bytes, mut freed_bytes) = (control.settings.values().map(|one| one.packed.len()).sum::<usize>(), 0);
+    let size_bytes = control.settings.values().map(|one| one.packed.len()).sum::<usize>();
+    let mut freed_bytes = 0;
     while (control.settings.len() > VERSIONS_MAX || size_bytes - freed_bytes > BYTES_MAX)
         && let Some(oldest) = control.settings.first_entry()
         && freed_bytes + oldest.get().packed.len() <= FREED_BYTES_MAX

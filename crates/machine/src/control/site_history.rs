@@ -35,7 +35,8 @@ impl Control {
 
     /// Returns the time at which the first of a person's required attestations expires; 0 if one is missing.
     pub(super) fn attested_until(&self, user: UserId) -> u64 {
-        let (profile, policy) = (self.profile(user), self.access.concept(TenantId::PLATFORM));
+        let profile = self.profile(user);
+        let policy = self.access.concept(TenantId::PLATFORM);
         let until_ms = |name| profile.attested.get(name).map_or(0, |one| one.until_ms.unwrap_or(u64::MAX));
         policy.needs.iter().map(String::as_str).map(until_ms).min().unwrap_or(u64::MAX)
     }

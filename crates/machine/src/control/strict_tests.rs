@@ -67,7 +67,8 @@ fn assert_done(outcome: ControlOutcome) {
 impl Cluster {
     fn new(edition: Edition) -> Self {
         let mut cluster = Self { plane: Plane::new(), edition, now_ms: 1_000 };
-        let (name, allowed_regions) = ("acme".to_owned(), vec![RegionId::new(1)]);
+        let name = "acme".to_owned();
+        let allowed_regions = vec![RegionId::new(1)];
         cluster.run(ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: system() });
         assert_done(cluster.create(system(), person("pia", TenantId::PLATFORM, &[Role::PlatformAdmin])));
         assert_done(cluster.create(system(), person("ada", ACME, &[Role::TenantAdmin])));
@@ -185,7 +186,8 @@ impl Cluster {
         assert_done(cluster.run(ControlCommand::Register { tenant, changes, draft: system() }));
         cluster.run(ControlCommand::CreateProbeTenant { draft: system() });
         assert_done(cluster.create(system(), person("pia", tenant, &[Role::PlatformAdmin])));
-        let (name, allowed_regions) = ("bolt".to_owned(), vec![RegionId::new(1)]);
+        let name = "bolt".to_owned();
+        let allowed_regions = vec![RegionId::new(1)];
         cluster.run(ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: system() });
         let tenant = cluster.control().tenant("bolt").unwrap().id;
         assert_done(cluster.create(by("pia"), person("ann", tenant, &[Role::TenantAdmin])));
@@ -230,7 +232,8 @@ fn a_second_administrator_is_part_of_the_set_up_until_there_may_be_data() {
 
 #[test]
 fn an_approved_role_is_audited_with_its_proposal() {
-    let (mut cluster, cleo) = (Cluster::strict(), person("cleo", ACME, &[Role::TenantAdmin]));
+    let mut cluster = Cluster::strict();
+    let cleo = person("cleo", ACME, &[Role::TenantAdmin]);
     assert_eq!(proposed(cluster.create(by("ada"), cleo.clone())), 1);
     assert_done(cluster.approve("bea", 1));
     assert_eq!(cluster.appoint("ada", cleo).unwrap(), "changes/proposal-1/users/cleo");
@@ -267,7 +270,8 @@ fn a_delegation_ends_by_itself() {
     assert_eq!(proposed(cluster.switch("ada", ACME, delegate)), 1);
     assert_done(cluster.approve("bea", 1));
     assert_done(cluster.switch("ada", ACME, delegate));
-    let (control, end_ms) = (cluster.control(), cluster.now_ms + 2 * HOUR_MS);
+    let control = cluster.control();
+    let end_ms = cluster.now_ms + 2 * HOUR_MS;
     assert!(control.admits_platform(ACME, Scope::Values, end_ms - 1));
     assert!(!control.admits_platform(ACME, Scope::Values, end_ms));
     assert!(!control.admits_platform(ACME, Scope::Accounts, cluster.now_ms));
@@ -314,7 +318,8 @@ fn strict_mode_and_proposals_are_read_back_from_their_rows() {
 fn signed_roles_and_exposed_secrets_are_read_back_from_their_rows() {
     let mut cluster = Cluster::new(Edition::NEWEST);
     cluster.widen_a_group();
-    let (account, owner) = (person("billing", ACME, &[Role::Auditor]), cluster.user("mia").id);
+    let account = person("billing", ACME, &[Role::Auditor]);
+    let owner = cluster.user("mia").id;
     let mut program = ServiceAccount { owner, expires_ms: u64::MAX, networks: Vec::new(), secrets: Vec::new() };
     program.rotate(&account.login, 0, &Fixed);
     let secret = program.secrets[0].session();
@@ -370,7 +375,8 @@ fn direct_roles_from_before_the_upgrade_need_attestations_once_they_or_the_polic
 
 #[test]
 fn closed_proposals_are_removed_and_their_numbers_are_not_used_again() {
-    let (mut cluster, kept) = (Cluster::strict(), super::proposal::CLOSED_KEPT);
+    let mut cluster = Cluster::strict();
+    let kept = super::proposal::CLOSED_KEPT;
     for id in 1..=2 * kept as u64 + 1 {
         assert_eq!(proposed(cluster.reset("ada", "bea")), id);
         cluster.now_ms += PROPOSAL_MS;

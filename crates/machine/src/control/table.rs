@@ -136,7 +136,8 @@ pub(super) fn restore(
     if is_taken(control, found, name) {
         return ControlOutcome::Exists;
     }
-    let (mut owner, table) = (Tenant::clone(found), table.clone());
+    let mut owner = Tenant::clone(found);
+    let table = table.clone();
     relabel::returned(control, view, tenant, &table, now_ms);
     owner.tables.push(table.clone());
     owner.tables.sort_by_key(|table| table.id);
@@ -211,7 +212,8 @@ pub(super) fn change(
     }
     let mut details =
         control.details(tenant, table.id).map(|details| TableDetails::clone(&details)).unwrap_or_default();
-    let (before, stock): (_, Vec<FieldId>) = (table.clone(), details.stock(table).collect());
+    let before = table.clone();
+    let stock: Vec<FieldId> = details.stock(table).collect();
     if let Err(reason) = details.change_all(table, changes) {
         return ControlOutcome::Invalid(reason);
     }
@@ -303,7 +305,9 @@ impl TableDetails {
                 }
             }
             self.limits.check(&settings)?;
-            (table.fields, self.indexes, self.bucket) = (vec![bucket::field()], vec![bucket::index()], Some(settings));
+            table.fields = vec![bucket::field()];
+            self.indexes = vec![bucket::index()];
+            self.bucket = Some(settings);
             return Ok(());
         }
         if table.is_bucket() {

@@ -38,7 +38,8 @@ impl Knowledge {
         let erasures: Vec<_> = latest.erasures.iter().map(|(id, erasure)| (id, erasure.at_ms)).collect();
         let mut facts = encode(&(tables, erasures, &latest.retention.holds, &latest.incarnations));
         if latest.topology.is_adopted() {
-            let (nodes, former) = (&latest.topology.members, &latest.topology.former_nodes);
+            let nodes = &latest.topology.members;
+            let former = &latest.topology.former_nodes;
             let ids: BTreeSet<_> = nodes.keys().chain(former.keys()).collect();
             facts.extend(encode(&(ids, &control.topology.residences)));
         }
@@ -84,7 +85,8 @@ pub struct Beginning<'a> {
 /// # Errors
 /// Has the kind `InvalidInput` if the description does not fit an adopted cluster.
 pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginning<'_>) -> io::Result<Control> {
-    let (latest, mut view) = (beginning.latest, View::new(Arc::clone(space)));
+    let latest = beginning.latest;
+    let mut view = View::new(Arc::clone(space));
     let mut control = Control::load(&**space, cluster)?;
     let mut timeline = control.timeline.clone();
     timeline.restores.push(beginning.restore);
@@ -128,7 +130,8 @@ pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginni
 
 /// Replaces the topology by one with the described nodes, and takes the regions that are gone from the tenants.
 fn reseed(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: &Beginning<'_>) -> Result<(), String> {
-    let (before, latest) = (Arc::clone(&control.topology), beginning.latest);
+    let before = Arc::clone(&control.topology);
+    let latest = beginning.latest;
     let mut next = before.reseed(&latest.topology, cluster, beginning.now_ms)?;
     if !beginning.is_trial {
         next.keep_distrust(&before, &latest.topology)?;
@@ -193,13 +196,15 @@ fn carry_holds(control: &mut Control, view: &mut View, latest: &Control) {
 
 /// Replaces the erasures by those of the last backup, and restarts those whose data the restore may have brought back.
 fn carry_erasures(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: &Beginning<'_>) {
-    let (latest, (region, full_ms)) = (beginning.latest, beginning.backups);
+    let latest = beginning.latest;
+    let (region, full_ms) = beginning.backups;
     let regions: Vec<RegionId> = cluster.regions.iter().map(|region| region.id).collect();
     // The rows of fences, erasures and cuts.
     for kind in [b'f', b'g', b'o'] {
         view.delete_range(keys::DATA, vec![kind], vec![kind + 1]);
     }
-    (control.fenced, control.cuts) = (latest.fenced.clone(), latest.cuts.clone());
+    control.fenced = latest.fenced.clone();
+    control.cuts = latest.cuts.clone();
     for data in latest.destroyed.iter().filter(|data| matches!(data, Discarded::Tenant(_))) {
         destroy::put(control, view, *data);
     }

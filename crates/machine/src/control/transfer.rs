@@ -120,7 +120,8 @@ impl Control {
         if !self.needs_instructions(tenant) {
             return Ok(());
         }
-        let (recipient, purpose) = (&found.entry.content.id, found.purpose());
+        let recipient = &found.entry.content.id;
+        let purpose = found.purpose();
         let instructed = self.instructed(tenant, purpose, now_ms).map_err(|why| format!("{recipient}: {why}"))?;
         if self.agreement(tenant).is_none_or(|agreement| agreement.list("recipients").all(|id| id != recipient)) {
             return Err(found.reason("is not named in the processing agreement"));

@@ -61,7 +61,8 @@ pub fn increment(
     entries: Range<u64>,
     mut emit: impl FnMut(Write<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (from, to) = (keys::number(entries.start), keys::number(entries.end));
+    let from = keys::number(entries.start);
+    let to = keys::number(entries.end);
     dump::rows(space, keys::CHANGE, Bound::Included(&from), Bound::Excluded(&to), |key, value| {
         emit((keys::CHANGE, key, Update::Put(value)))
     })

@@ -158,7 +158,8 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
     plane.run(Edition::NEWEST, 0, &create("olga", &[Role::Auditor]));
     plane.run(Edition::NEWEST, 0, &create("ann", &[]));
     let control = plane.machine.control();
-    let (olga, ann) = (control.user("olga").unwrap().id, Account::clone(control.user("ann").unwrap()));
+    let olga = control.user("olga").unwrap().id;
+    let ann = Account::clone(control.user("ann").unwrap());
     let tenant = ann.tenant;
     let set = ControlCommand::SetConcept { tenant, concept: concept(olga), draft: draft() };
     assert_eq!(plane.run(Edition::NEWEST, 0, &set), ControlOutcome::Noted);
@@ -208,7 +209,8 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
 
 /// Creates ann and olga, who owns the group of [`concept`], which needs no attestation. Returns ann's request for it.
 fn clerks(plane: &mut Plane, change: fn(&mut Group)) -> impl Fn(u64) -> AccessOrder + use<> {
-    let (name, allowed_regions) = ("acme".to_owned(), vec![RegionId::new(1)]);
+    let name = "acme".to_owned();
+    let allowed_regions = vec![RegionId::new(1)];
     let acme = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: draft() };
     let ControlOutcome::Tenant(Tenant { id: tenant, .. }) = plane.run(Edition::NEWEST, 0, &acme) else { panic!() };
     let [olga, by] = ["olga", "ann"].map(|login| {
@@ -247,7 +249,8 @@ impl Plane {
 fn ended_accesses_are_purged_and_the_epoch_stays() {
     let mut plane = Plane::new();
     let request = clerks(&mut plane, |group| group.emergency_hours = 1);
-    let (ann, tenant) = (request(0).by, request(0).tenant);
+    let ann = request(0).by;
+    let tenant = request(0).tenant;
     plane.order(10, request(1_000));
     plane.order(10, AccessOrder { act: Act::Take, ..request(1_000) });
     plane.order(10, request(2_000));

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 /// addition to the draft of the change itself.
 pub(crate) fn drafts(before: Option<&Account>, after: &Account, operation: &AuditDraft) -> Vec<AuditDraft> {
     let roles = |account: &Account| account.grants.iter().map(|grant| grant.role.name()).collect::<BTreeSet<_>>();
-    let (old, new) = (before.map(roles).unwrap_or_default(), roles(after));
+    let old = before.map(roles).unwrap_or_default();
+    let new = roles(after);
     let draft = |action, fields| AuditDraft { action, fields, values: None, ..operation.clone() };
     let names =
         |of: &BTreeSet<&str>, without: &BTreeSet<&str>| of.difference(without).map(|&name| name.into()).collect();
@@ -34,7 +35,8 @@ mod tests {
             drafts.into_iter().map(|draft| (draft.action, draft.fields.join(","))).collect::<Vec<_>>()
         };
         let of = |action, fields: &str| (action, fields.to_owned());
-        let (reader, both) = (account(&[Role::Reader]), account(&[Role::Soc, Role::Reader]));
+        let reader = account(&[Role::Reader]);
+        let both = account(&[Role::Soc, Role::Reader]);
         assert_eq!(said(None, &both), [of(audit::Action::RoleGrant, "reader,soc")]);
         assert_eq!(said(Some(&reader), &both), [of(audit::Action::RoleGrant, "soc")]);
         assert_eq!(

@@ -49,7 +49,8 @@ impl Step<'_> {
 
     /// Purges the notes, also those of images, of an origin's changes up to the sequence number `last`.
     pub(crate) fn purge_deletions(&mut self, partition: PartitionId, origin: Origin, last: u64) -> io::Result<()> {
-        let (from, to) = (keys::deletions(partition, origin, 0), keys::deletions(partition, origin, last + 1));
+        let from = keys::deletions(partition, origin, 0);
+        let to = keys::deletions(partition, origin, last + 1);
         // Deleting an empty range would still slow down scans of the indexes, which share the keyspace.
         if !self.view.scan(keys::DUTY, Bound::Included(&from), Bound::Excluded(&to), 1)?.is_empty() {
             self.view.delete_range(keys::DUTY, from, to);

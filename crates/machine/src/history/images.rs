@@ -74,7 +74,8 @@ impl Step<'_> {
         new: &Record,
         began: Began,
     ) {
-        let (stamp, partition) = (writer.stamp, writer.tenant.partition(self.machine.partitions));
+        let stamp = writer.stamp;
+        let partition = writer.tenant.partition(self.machine.partitions);
         // A snapshot may have brought the effects of this change and of later ones already.
         let is_joined =
             self.state.values.joined.get(&partition).is_some_and(|far| stamp.sequence <= far.get(stamp.origin));
@@ -109,8 +110,10 @@ impl Reader {
 
     /// Returns an origin's changes after `after` up to `last`, or `None` if some are not here or they are too large.
     pub fn changes_between(&self, origin: Origin, after: u64, last: u64) -> io::Result<Option<Vec<Change>>> {
-        let (from, to) = (keys::change(self.partition, origin, after), keys::change(self.partition, origin, last));
-        let (from, to) = (Bound::Excluded(from.as_slice()), Bound::Included(to.as_slice()));
+        let from = keys::change(self.partition, origin, after);
+        let to = keys::change(self.partition, origin, last);
+        let from = Bound::Excluded(from.as_slice());
+        let to = Bound::Included(to.as_slice());
         let count = usize::try_from(last.saturating_sub(after)).unwrap_or(usize::MAX);
         let rows = self.space.scan_within(keys::CHANGE, from, to, false, count, BETWEEN_BYTES_MAX)?;
         if rows.len() < count {

@@ -64,7 +64,9 @@ impl Export {
     }
 
     fn pieces(&mut self, batch: &Batch) -> Vec<MoveCommand> {
-        let (attempt, first, chunks) = (self.attempt, self.next_sequence, batch.as_bytes().chunks(PIECE_BYTES_MAX));
+        let attempt = self.attempt;
+        let first = self.next_sequence;
+        let chunks = batch.as_bytes().chunks(PIECE_BYTES_MAX);
         self.next_sequence += chunks.len() as u64;
         let piece = |(chunk, sequence)| MoveCommand::Import {
             attempt,
@@ -170,7 +172,8 @@ impl DataMachine {
         let space = self.space.snapshot()?;
         let stage = Ownerships::load(&*space)?.ownership(attempt.partition, self.group, self.groups).stage;
         let Stage::Importing(import) = stage else { return Ok(None) };
-        let (start, end) = (Bound::Included(from.as_slice()), Bound::Excluded(to.as_slice()));
+        let start = Bound::Included(from.as_slice());
+        let end = Bound::Excluded(to.as_slice());
         let rows = space.scan_within(storage::Keyspace(*keyspace), start, end, false, SCAN_ROWS, COMPARED_BYTES)?;
         let hashes = rows.into_iter().map(|(key, value)| (key, blake3::hash(&value).into())).collect();
         Ok((import.attempt == attempt).then_some(Imported { tenants: import.tenants, hashes }))
@@ -224,7 +227,8 @@ impl DataMachine {
             && let Some((keyspace, from, to)) = ranges.pop_front()
         {
             let left_bytes = end_bytes - batch.as_bytes().len();
-            let (start, end) = (Bound::Included(from.as_slice()), Bound::Excluded(to.as_slice()));
+            let start = Bound::Included(from.as_slice());
+            let end = Bound::Excluded(to.as_slice());
             let rows = self.space.scan_within(keyspace, start, end, false, SCAN_ROWS, left_bytes)?;
             rows.iter().for_each(|(key, value)| batch.put(keyspace, key, value));
             if let Some((last, _)) = rows.last().filter(|_| has_more(&rows, SCAN_ROWS, left_bytes)) {
@@ -237,7 +241,8 @@ impl DataMachine {
     /// Returns the command that opens the partition in the target. Fails unless this node has applied the seal of this
     /// attempt, and has sent every row.
     pub fn close_export(&self, export: &Export) -> io::Result<MoveCommand> {
-        let (attempt, partition) = (export.attempt, export.attempt.partition);
+        let attempt = export.attempt;
+        let partition = export.attempt.partition;
         // Held to the end, so that no entry is applied between the reads below.
         let mut applied = self.applied.lock();
         let is_sent = tap_of(&mut applied, attempt)?.is_empty() && export.is_scanned();
@@ -256,7 +261,8 @@ impl DataMachine {
         let partition = export.attempt.partition;
         let sum = self.buckets(partition)?.into_values().fold(Sum::ZERO, Sum::plus);
         let key = |region| keys::transfer(partition, RegionId::new(region));
-        let (from, to) = (key(0), key(u16::MAX));
+        let from = key(0);
+        let to = key(u16::MAX);
         let transfers = self.space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
         // A region's row of progress covers all partitions of the group, so only this one's vector is taken.
         let progress = values.progress.iter().filter_map(|(region, all)| Some((*region, all.get(&partition)?.clone())));

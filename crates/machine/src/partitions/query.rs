@@ -69,7 +69,8 @@ impl DataMachine {
 
     /// Returns the partitions that are being imported, are sealed, or are being sent by this node.
     pub fn moving(&self) -> BTreeSet<PartitionId> {
-        let (exported, ownerships) = (self.exported(), self.ownerships.load());
+        let exported = self.exported();
+        let ownerships = self.ownerships.load();
         let rows =
             ownerships.rows.iter().filter(|(_, row)| matches!(row.stage, Stage::Importing(_) | Stage::Sealed(_)));
         rows.map(|(partition, _)| *partition).chain(exported.map(|attempt| attempt.partition)).collect()
@@ -82,7 +83,8 @@ impl DataMachine {
 
     /// Returns an estimate of the size of a tenant's records; 0 if the disk fails.
     pub fn tenant_bytes(&self, tenant: TenantId) -> u64 {
-        let (from, to) = (tenant.get().to_be_bytes(), (tenant.get() + 1).to_be_bytes());
+        let from = tenant.get().to_be_bytes();
+        let to = (tenant.get() + 1).to_be_bytes();
         self.space.range_bytes(keys::DATA, &from, &to).unwrap_or(0)
     }
 

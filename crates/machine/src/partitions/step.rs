@@ -123,7 +123,8 @@ impl Step<'_> {
         epoch: u64,
         resumes: bool,
     ) -> MoveOutcome {
-        let (old, mut tenants) = (self.ownership_of(partition), BTreeSet::new());
+        let old = self.ownership_of(partition);
+        let mut tenants = BTreeSet::new();
         match &old.stage {
             Stage::Open | Stage::Sealed(_) => return MoveOutcome::Refused,
             Stage::Importing(earlier) if resumes => {
@@ -135,7 +136,8 @@ impl Step<'_> {
             Stage::Gone => {}
         }
         // Either group may have had the partition in a later generation than the other knows of.
-        let (generation, number) = (generation.max(old.generation) + 1, old.last_attempt + 1);
+        let generation = generation.max(old.generation) + 1;
+        let number = old.last_attempt + 1;
         let attempt = Move { partition, from, to: self.machine.group, generation, number };
         let stage = Stage::Importing(Import { attempt, epoch, next: 0, tenants });
         self.put_ownership(partition, Ownership { last_attempt: number, stage, ..old });
@@ -170,7 +172,8 @@ impl Step<'_> {
 
     /// Writes the batch that ends with this piece. Returns false, and writes nothing, if it is not sound.
     fn import_batch(&mut self, import: &mut Import, last: &[u8]) -> io::Result<bool> {
-        let (partition, partitions) = (import.attempt.partition, self.machine.partitions);
+        let partition = import.attempt.partition;
+        let partitions = self.machine.partitions;
         let (keyspace, from, to) = pieces(partition);
         let earlier = self.view.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), usize::MAX)?;
         let bytes: Vec<&[u8]> = earlier.iter().map(|(_, piece)| piece.as_slice()).chain([last]).collect();
@@ -217,7 +220,8 @@ impl Step<'_> {
     }
 
     fn open_partition(&mut self, attempt: Move, closing: Closing) -> io::Result<MoveOutcome> {
-        let (partition, old) = (attempt.partition, self.ownership_of(attempt.partition));
+        let partition = attempt.partition;
+        let old = self.ownership_of(attempt.partition);
         // A repetition must get the same answer, also if the partition has moved on since.
         if old.generation >= attempt.generation {
             return Ok(MoveOutcome::Opened);
@@ -304,7 +308,8 @@ impl Step<'_> {
     }
 
     fn release_partition(&mut self, attempt: Move) -> io::Result<MoveOutcome> {
-        let (partition, old) = (attempt.partition, self.ownership_of(attempt.partition));
+        let partition = attempt.partition;
+        let old = self.ownership_of(attempt.partition);
         if old.stage != Stage::Sealed(attempt) {
             return Ok(if old.generation >= attempt.generation { MoveOutcome::Done } else { MoveOutcome::Refused });
         }
@@ -324,7 +329,8 @@ impl Step<'_> {
             }
         }
         let key = |region| keys::transfer(partition, RegionId::new(region));
-        let (from, to) = (key(0), key(u16::MAX));
+        let from = key(0);
+        let to = key(u16::MAX);
         for (key, _) in self.view.scan(keys::META, Bound::Included(&from), Bound::Included(&to), usize::MAX)? {
             self.view.delete(keys::META, key);
         }
@@ -376,7 +382,8 @@ fn check((keyspace, key, update): Write<'_>, partition: PartitionId, partitions:
     match update {
         Update::DeleteTo(_) if keyspace == keys::DATA => None,
         Update::Put(value) if keyspace == keys::DATA => {
-            let ((tenant, table, name), record) = (keys::parse_record(key), decode::<Record>(value).ok()?);
+            let (tenant, table, name) = keys::parse_record(key);
+            let record = decode::<Record>(value).ok()?;
             Some((owner, convergence::row_sum(tenant, table, name, Some(&record))))
         }
         _ => Some((owner, Sum::ZERO)),

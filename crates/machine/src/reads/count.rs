@@ -58,7 +58,9 @@ impl Reader {
                 (keys::DUTY, [&start[..], &range.from].concat(), end)
             }
         };
-        let (mut count, mut rows, mut size_bytes) = (0, 0, 0);
+        let mut count = 0;
+        let mut rows = 0;
+        let mut size_bytes = 0;
         for row in view.rows(keyspace, Bound::Included(&first), Bound::Excluded(&end), ROWS_AT_ONCE) {
             let (row, value) = row?;
             let is_match = match range {
@@ -75,12 +77,14 @@ impl Reader {
                 }
             };
             count += u64::from(is_match);
-            (rows, size_bytes) = (rows + 1, size_bytes + value.len());
+            rows = rows + 1;
+            size_bytes = size_bytes + value.len();
             if rows >= ROWS_AT_ONCE || size_bytes >= BYTES_AT_ONCE {
                 if !may_continue() {
                     return Ok(None);
                 }
-                (rows, size_bytes) = (0, 0);
+                rows = 0;
+                size_bytes = 0;
             }
         }
         Ok(Some(count))
@@ -99,7 +103,8 @@ impl Reader {
         let mut count = 0;
         if let Plan::Table { from, to, .. } = &search.plan {
             let key = |key: &str| keys::record(tenant, table, key);
-            let (first, end) = (key(from), to.as_deref().map_or_else(|| keys::table_end(tenant, table), key));
+            let first = key(from);
+            let end = to.as_deref().map_or_else(|| keys::table_end(tenant, table), key);
             if first >= end {
                 return Ok(Some(0));
             }

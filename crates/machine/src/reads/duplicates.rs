@@ -56,7 +56,9 @@ impl Reader {
         let evolved = derived(&view, tenant, table)?.evolved;
         let prefix = keys::index_entries(tenant, table, index.id);
         let end = after_all(prefix.clone()).unwrap_or_default();
-        let (mut from, mut found, mut size_bytes) = ([&prefix, after].concat(), Vec::new(), 0);
+        let mut from = [&prefix, after].concat();
+        let mut found = Vec::new();
+        let mut size_bytes = 0;
         while from < end {
             if found.len() >= limit || size_bytes >= PAGE_BYTES || !may_continue() {
                 return Ok((found, Some(from.split_off(prefix.len()))));
@@ -76,7 +78,8 @@ impl Reader {
 
 /// Scans for the first run of two or more equal entries. `previous` has the last values seen and their first key.
 fn next_run(view: &View, from: &[u8], end: &[u8]) -> io::Result<Run> {
-    let (mut previous, mut keys): (Option<(Vec<u8>, String)>, Vec<String>) = (None, Vec::new());
+    let mut previous: Option<(Vec<u8>, String)> = None;
+    let mut keys: Vec<String> = Vec::new();
     let rows = view.rows(keys::DUTY, Bound::Included(from), Bound::Excluded(end), ENTRIES_AT_ONCE);
     for (row, count) in rows.zip(1..) {
         let (row, offset) = row?;

@@ -62,7 +62,8 @@ impl DataMachine {
         after: u64,
         limit: usize,
     ) -> io::Result<Vec<Change>> {
-        let (from, to) = (keys::change(partition, origin, after), keys::change(partition, origin, u64::MAX));
+        let from = keys::change(partition, origin, after);
+        let to = keys::change(partition, origin, u64::MAX);
         let scan = || self.space.scan(keys::CHANGE, Bound::Excluded(&from), Bound::Included(&to), false, limit);
         self.while_open(partition, scan)?.iter().map(|(_, value)| stored(value)).collect()
     }
@@ -82,7 +83,8 @@ impl DataMachine {
 
     /// Returns the convergence hashes of a partition, by bucket.
     pub fn buckets(&self, partition: PartitionId) -> io::Result<BTreeMap<u16, convergence::Sum>> {
-        let (from, to) = (keys::bucket(partition, 0), keys::bucket(partition, u16::MAX));
+        let from = keys::bucket(partition, 0);
+        let to = keys::bucket(partition, u16::MAX);
         let rows =
             self.space.scan(keys::BUCKET, Bound::Included(&from), Bound::Included(&to), false, convergence::BUCKETS)?;
         let sum = |bytes: Vec<u8>| {
@@ -158,9 +160,11 @@ impl DataMachine {
     /// Returns the rows of a task's state whose keys begin with `prefix`, in order.
     pub fn task_rows(&self, task: &str, prefix: &[u8]) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let from = keys::duty_row(task, prefix);
-        let (skip, to) = (from.len() - prefix.len(), model::index::after_all(from.clone()));
+        let skip = from.len() - prefix.len();
+        let to = model::index::after_all(from.clone());
         let to = to.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let (mut rows, mut after) = (Vec::new(), None::<Vec<u8>>);
+        let mut rows = Vec::new();
+        let mut after = None::<Vec<u8>>;
         loop {
             let start = after.as_deref().map_or(Bound::Included(from.as_slice()), Bound::Excluded);
             let part = self.space.scan(keys::DUTY, start, to, false, TASK_ROWS_AT_ONCE)?;
@@ -193,7 +197,8 @@ impl Reader {
             }
             origins.push((changes.into(), more));
         }
-        let (mut found, mut seen) = (Vec::new(), seen.clone());
+        let mut found = Vec::new();
+        let mut seen = seen.clone();
         // Stop when an origin with unread changes runs out: those of other origins may depend on them.
         while found.len() < limit && !origins.iter().any(|(changes, more)| changes.is_empty() && *more) {
             // Time stamps alone are not in causal order after a clock that was ahead.
@@ -217,7 +222,9 @@ fn changes_from(
     limit: usize,
 ) -> io::Result<(Vec<Change>, bool)> {
     let key = |sequence| keys::change(partition, origin, sequence);
-    let (at, first, last) = (at.map(key), key(0), key(u64::MAX));
+    let at = at.map(key);
+    let first = key(0);
+    let last = key(u64::MAX);
     let at = at.as_ref().map(|key| &key[..]);
     let (from, to) = if backwards { (Bound::Included(&first[..]), at) } else { (at, Bound::Included(&last[..])) };
     let rows = space.scan_within(keys::CHANGE, from, to, backwards, limit, CHANGES_BYTES)?;

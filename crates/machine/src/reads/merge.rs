@@ -81,12 +81,14 @@ impl Merge {
         backwards: bool,
     ) -> io::Result<Self> {
         let derived = derived(view, tenant, table)?;
-        let (mut indexes, mut parts) = (BTreeMap::new(), Vec::with_capacity(spans.len()));
+        let mut indexes = BTreeMap::new();
+        let mut parts = Vec::with_capacity(spans.len());
         for span in spans {
             let state =
                 derived.indexes.iter().find(|state| state.index.id == span.index && state.phase == Phase::Ready);
             let index = &state.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, NO_INDEX))?.index;
-            let (prefix, visible) = (keys::index_entries(tenant, table, index.id), mask::first_hidden(fields, index));
+            let prefix = keys::index_entries(tenant, table, index.id);
+            let visible = mask::first_hidden(fields, index);
             indexes.entry(index.id).or_insert_with(|| {
                 let fields = index.fields[..visible.unwrap_or(index.fields.len())].to_vec();
                 Index { fields, ..*index }
@@ -102,7 +104,8 @@ impl Merge {
                 ties: visible.map(|fields| Ties { prefix_bytes: prefix.len(), fields, descending: backwards }),
             });
         }
-        let (evolved, ties_left) = (derived.evolved, Cell::new(TIES_MAX));
+        let evolved = derived.evolved;
+        let ties_left = Cell::new(TIES_MAX);
         Ok(Self { tenant, table, indexes, evolved, parts, backwards, after: None, ties_left })
     }
 
@@ -130,7 +133,8 @@ impl Merge {
         let parts = self.parts.iter().filter(|part| part.left.0 < part.left.1);
         let mut streams: Vec<_> = parts.map(|part| self.stream(view, part, at_once)).collect();
         // `heads` has the next entry of each stream, except of those in `taken`.
-        let (mut heads, mut taken) = (BTreeSet::<(Entry, usize)>::new(), Vec::from_iter(0..streams.len()));
+        let mut heads = BTreeSet::<(Entry, usize)>::new();
+        let mut taken = Vec::from_iter(0..streams.len());
         let mut last = self.after.clone();
         let mut next = move || -> io::Result<Option<Entry>> {
             loop {
@@ -154,7 +158,8 @@ impl Merge {
         if self.parts.len() == 1 && !self.indexes.values().any(Index::is_multi_valued) {
             return true;
         }
-        let (key, record) = (record_of(bytes, offset).unwrap_or_default(), seen(record, &self.evolved));
+        let key = record_of(bytes, offset).unwrap_or_default();
+        let record = seen(record, &self.evolved);
         self.indexes.values().all(|index| {
             let rows = entries(self.tenant, self.table, index, key, &record);
             self.parts.iter().filter(|part| part.index == index.id).all(|part| {
@@ -174,7 +179,8 @@ impl Merge {
         part: &'a Part,
         at_once: usize,
     ) -> Box<dyn Iterator<Item = io::Result<Entry>> + 'a> {
-        let (from, to) = (Bound::Included(part.left.0.as_slice()), Bound::Excluded(part.left.1.as_slice()));
+        let from = Bound::Included(part.left.0.as_slice());
+        let to = Bound::Excluded(part.left.1.as_slice());
         let shorten = move |entry: io::Result<Entry>| -> io::Result<Entry> {
             let (row, offset) = entry?;
             Ok(entry_of(part.unshared(&row).to_vec(), record_of(&row, &offset).map_or(0, str::len)))

@@ -110,7 +110,8 @@ impl Query<'_> {
         }
         let start = if after.is_some() { Bound::Excluded(first.as_slice()) } else { Bound::Included(first.as_slice()) };
         // Hidden records do not count towards the limit, or short pages would show where they are.
-        let (mut found, rows_max) = (0, if self.fields.is_some() { ENTRIES_MAX } else { limit });
+        let mut found = 0;
+        let rows_max = if self.fields.is_some() { ENTRIES_MAX } else { limit };
         for (row, count) in view.rows(keys::DATA, start, Bound::Excluded(&end), limit.max(1)).take(rows_max).zip(1..) {
             let (key, row) = row?;
             let key = keys::record_key(&key);
@@ -150,13 +151,16 @@ impl Query<'_> {
         let state = state.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, NO_INDEX))?;
         let start = keys::index_entries(self.tenant, self.table, range.index);
         let key = |rest: &[u8]| [&start, rest].concat();
-        let (first, after) = (key(&range.from), range.after.as_deref().map(key));
+        let first = key(&range.from);
+        let after = range.after.as_deref().map(key);
         let end = range.to.as_deref().map(key).or_else(|| after_all(start.clone())).unwrap_or_default();
-        let (prefix_bytes, descending) = (start.len(), range.descending);
+        let prefix_bytes = start.len();
+        let descending = range.descending;
         let ties =
             mask::first_hidden(self.fields, &state.index).map(|fields| Ties { prefix_bytes, fields, descending });
         let resume = after.as_deref().map(|after| ties.map_or_else(|| after.to_vec(), |ties| ties.before_run(after)));
-        let (mut from, mut to) = (Bound::Included(first.as_slice()), Bound::Excluded(end.as_slice()));
+        let mut from = Bound::Included(first.as_slice());
+        let mut to = Bound::Excluded(end.as_slice());
         match (&resume, descending) {
             (Some(resume), false) => from = Bound::Excluded(resume),
             (Some(resume), true) => to = Bound::Excluded(resume),
@@ -178,8 +182,8 @@ impl Query<'_> {
     }
 
     fn search(&self, view: &View, search: &Search) -> io::Result<Page> {
-        let (table, limit) =
-            ((self.tenant, self.table), (search.limit as usize).clamp(1, model::limit::PAGE_RECORDS_MAX));
+        let table = (self.tenant, self.table);
+        let limit = (search.limit as usize).clamp(1, model::limit::PAGE_RECORDS_MAX);
         let after = search.after.as_deref().map(merge::entry_at);
         match &search.plan {
             Plan::Table { from, to, backwards } => {
@@ -221,8 +225,10 @@ impl Query<'_> {
         backwards: bool,
         limit: usize,
     ) -> io::Result<Page> {
-        let (mut page, key) = (Page::default(), |key: &str| keys::record(self.tenant, self.table, key));
-        let (mut first, mut end) = (key(from), to.map_or_else(|| keys::table_end(self.tenant, self.table), key));
+        let mut page = Page::default();
+        let key = |key: &str| keys::record(self.tenant, self.table, key);
+        let mut first = key(from);
+        let mut end = to.map_or_else(|| keys::table_end(self.tenant, self.table), key);
         match (&search.after, backwards) {
             (Some(after), true) => end = [key("").as_slice(), after.as_slice()].concat(),
             (Some(after), false) => first = [key("").as_slice(), after.as_slice(), &[0]].concat(),
@@ -231,7 +237,8 @@ impl Query<'_> {
         if first >= end {
             return Ok(page);
         }
-        let (first, end) = (Bound::Included(first.as_slice()), Bound::Excluded(end.as_slice()));
+        let first = Bound::Included(first.as_slice());
+        let end = Bound::Excluded(end.as_slice());
         let mut found = 0;
         for (row, count) in view.rows_in(keys::DATA, first, end, backwards, limit.max(ROWS_AT_ONCE_MIN)).zip(1..) {
             let (key, row) = row?;
@@ -276,7 +283,8 @@ impl Query<'_> {
         }
         let mut page = Page::default();
         // `found` counts the records that meet the conditions, and `count` all entries looked at.
-        let (mut found, mut count) = (0, 0);
+        let mut found = 0;
+        let mut count = 0;
         loop {
             // Take as many entries as the page may need, so that their records can be read together.
             let next =
@@ -325,8 +333,11 @@ impl Query<'_> {
         limit: usize,
         position: impl Fn(&Entry) -> String,
     ) -> io::Result<Page> {
-        let (mut page, mut records, mut next) = (Page::default(), records.peekable(), order.next.as_ref());
-        let (mut found, mut count) = (0, 0);
+        let mut page = Page::default();
+        let mut records = records.peekable();
+        let mut next = order.next.as_ref();
+        let mut found = 0;
+        let mut count = 0;
         loop {
             let mut run = TextOrder::next_run(&mut records)?;
             let Some(end) = run.last().map(|last| position(&last.entry)) else { break };
@@ -421,7 +432,8 @@ impl DataMachine {
 impl Reader {
     /// Reads records, like [`DataMachine::read_local`].
     pub fn read(&self, tenant: TenantId, table: TableId, select: &Select) -> io::Result<Found> {
-        let (edition, repeats_records) = (Edition::NEWEST, self.repeats_records);
+        let edition = Edition::NEWEST;
+        let repeats_records = self.repeats_records;
         let query = Query {
             tenant,
             table,

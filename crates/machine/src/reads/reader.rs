@@ -36,11 +36,13 @@ impl DataMachine {
         self.require_open(&*space, partition)?;
         // With 0 and `u16::MAX`, these are the keys of the lowest and the highest origin.
         let key = |number| keys::chain(partition, Origin::new(RegionId::new(number), number));
-        let (from, to) = (key(0), key(u16::MAX));
+        let from = key(0);
+        let to = key(u16::MAX);
         let rows = space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
         let rows = rows.iter().filter_map(|(key, row)| Some((keys::parse_chain(key)?.1, row)));
         let positions = rows.map(|(origin, row)| Ok((origin, stored(row)?))).collect::<io::Result<Positions>>()?;
-        let (ignores_gaps, repeats_records) = (self.has(defects::GAP_IGNORED), self.has(defects::MERGED_TWICE));
+        let ignores_gaps = self.has(defects::GAP_IGNORED);
+        let repeats_records = self.has(defects::MERGED_TWICE);
         Ok(Reader { space, partition, positions, ignores_gaps, repeats_records, pauses: self.has(defects::PAGE_TORN) })
     }
 }

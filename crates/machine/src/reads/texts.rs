@@ -59,7 +59,9 @@ impl TextOrder {
         records: &mut Peekable<impl Iterator<Item = io::Result<Ranked>>>,
     ) -> io::Result<Vec<Ranked>> {
         let Some(first) = records.next().transpose()? else { return Ok(Vec::new()) };
-        let (shared, mut size_bytes, mut run) = (first.shared(), first.row.len(), vec![first]);
+        let shared = first.shared();
+        let mut size_bytes = first.row.len();
+        let mut run = vec![first];
         // An error is taken too: a run that lacks records must not be returned.
         let belongs = |next: &io::Result<Ranked>| next.as_ref().ok().is_none_or(|next| next.shared() == shared);
         while let Some(next) = shared.as_ref().and_then(|_| records.next_if(belongs)).transpose()? {

@@ -46,7 +46,8 @@ impl Ties {
         stored: impl Iterator<Item = io::Result<Entry>>,
         after: Option<Vec<u8>>,
     ) -> impl Iterator<Item = io::Result<Entry>> {
-        let (mut stored, mut run) = (stored.peekable(), Run::default());
+        let mut stored = stored.peekable();
+        let mut run = Run::default();
         let entries = std::iter::from_fn(move || {
             if run.keys.is_empty() {
                 match self.next_run(&mut stored) {
@@ -75,7 +76,8 @@ impl Ties {
     fn next_run(self, stored: &mut Peekable<impl Iterator<Item = io::Result<Entry>>>) -> io::Result<Run> {
         let Some((first, offset)) = stored.next().transpose()? else { return Ok(Run::default()) };
         let key_of = |entry: &[u8], offset: &[u8]| record_of(entry, offset).unwrap_or_default().to_owned();
-        let (shared, mut keys) = (self.shared(&first).to_vec(), vec![key_of(&first, &offset)]);
+        let shared = self.shared(&first).to_vec();
+        let mut keys = vec![key_of(&first, &offset)];
         // An error is taken too: a run that lacks entries must not be returned.
         let belongs = |entry: &io::Result<Entry>| entry.as_ref().ok().is_none_or(|(key, _)| key.starts_with(&shared));
         while let Some(entry) = stored.next_if(belongs) {

@@ -91,7 +91,8 @@ impl Reader {
         range: &IndexRange,
         mut each: impl FnMut(&str, &[u8]) -> ControlFlow<()>,
     ) -> io::Result<Option<Vec<u8>>> {
-        let (start, limit) = (keys::index_entries(tenant, table, range.index), range.limit as usize);
+        let start = keys::index_entries(tenant, table, range.index);
+        let limit = range.limit as usize;
         let key = |rest: &[u8]| [&start, rest].concat();
         let first = range.after.as_deref().map_or_else(|| key(&range.from), |after| [key(after), vec![0]].concat());
         let end = range.to.as_deref().map(key).or_else(|| after_all(start.clone())).unwrap_or_default();
@@ -102,10 +103,13 @@ impl Reader {
         let names: Vec<&str> = entries.iter().map(|(row, offset)| record_of(row, offset).unwrap_or_default()).collect();
         let Some(first) = names.first() else { return Ok(None) };
         // Keys often rise with the indexed time, and a step to the next record costs a fraction of a search.
-        let (mut done, mut seen, mut goes_on) = (0, 0, true);
+        let mut done = 0;
+        let mut seen = 0;
+        let mut goes_on = true;
         self.visit((tenant, table), (first, None), |key, row| {
             if key == names[done] {
-                (done, goes_on) = (done + 1, each(key, row).is_continue());
+                done = done + 1;
+                goes_on = each(key, row).is_continue();
             }
             seen += 1;
             let is_near = seen <= done * STEPS_MAX && names.get(done).is_some_and(|next| *next > key);

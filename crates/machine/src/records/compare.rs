@@ -41,7 +41,8 @@ impl Step<'_> {
         for (index, (operation, effect)) in (0..).zip(transact.operations.iter().zip(&effects)) {
             let is_stock = |field: &&FieldId| floors.get(&operation.table).is_some_and(|ids| ids.contains(field));
             if let Some(field) = effect.overdrawn.iter().find(is_stock) {
-                let (refusal, draft) = (Refusal::BelowZero(index, *field), draft_of(&transact.draft, operation, &[]));
+                let refusal = Refusal::BelowZero(index, *field);
+                let draft = draft_of(&transact.draft, operation, &[]);
                 self.audit(&AuditDraft { refused: Some(refusal.reason().into()), ..draft });
                 return Ok(Outcome::Refused(refusal));
             }
@@ -55,7 +56,8 @@ impl Step<'_> {
 
     /// Merges each operation into a copy of its record.
     fn effects(&mut self, transact: &Transact, plan: &Plan, rules: &Rules) -> io::Result<Vec<Effect>> {
-        let (header, mut ops) = (self.next_header(transact, plan.latest), plan.ops.iter());
+        let header = self.next_header(transact, plan.latest);
+        let mut ops = plan.ops.iter();
         let mut effects = Vec::with_capacity(plan.olds.len());
         for (operation, old) in transact.operations.iter().zip(&plan.olds) {
             let old = match old {
@@ -68,7 +70,8 @@ impl Step<'_> {
             };
             let op = ops.next().expect("each operation that changes something was planned");
             let new = merge(old.as_ref(), header.writer(), &observe(old.as_ref(), op.clone())).record;
-            let (old, evolved) = (old.unwrap_or_default(), &rules.of(operation.table).evolved);
+            let old = old.unwrap_or_default();
+            let evolved = &rules.of(operation.table).evolved;
             effects.push(Effect::between(&seen(&old, evolved), &seen(&new, evolved)));
         }
         Ok(effects)
@@ -91,7 +94,8 @@ impl Effect {
     fn between(old: &Record, new: &Record) -> Self {
         let mut effect = Self { existed: old.exists(), ..Self::default() };
         for field in old.fields.keys().chain(new.fields.keys()).copied().collect::<BTreeSet<_>>() {
-            let (before, after) = (value_of(old, field), value_of(new, field));
+            let before = value_of(old, field);
+            let after = value_of(new, field);
             let start = if let Value::Int(number) = before { number } else { 0 };
             effect.overdrawn.extend(matches!(after, Value::Int(number) if number < start.min(0)).then_some(field));
             let had_value = before != Value::Null;

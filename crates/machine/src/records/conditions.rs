@@ -30,7 +30,8 @@ impl Step<'_> {
     pub(crate) fn audit_filters(&mut self, transact: &Transact) {
         for operation in &transact.operations {
             let Some((_, names)) = on_values(operation).and_then(|values| values.filter.as_ref()) else { continue };
-            let (resource, fields) = (Some(operation.resource.clone()), names.clone());
+            let resource = Some(operation.resource.clone());
+            let fields = names.clone();
             self.audit(&AuditDraft { action: audit::Action::RecordView, resource, fields, ..transact.draft.clone() });
         }
     }

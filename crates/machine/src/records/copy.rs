@@ -73,7 +73,8 @@ impl Step<'_> {
     /// Begins a copy, or copies the next batch. A finished copy is remembered, so that a leader that does not know of
     /// the end yet does not start it again.
     pub(crate) fn copy(&mut self, command: CopyCommand) -> io::Result<Outcome> {
-        let (tenant, from) = (command.tenant, command.from);
+        let tenant = command.tenant;
+        let from = command.from;
         let mut derived = crate::state::derived::Derived::clone(&*self.derived(tenant, from)?);
         // Table ids grow, so a lower target belongs to an earlier copy. A tenant `is_closed` once it is deleted.
         let is_stale = derived.copying.as_ref().zip(command.to).is_some_and(|(copying, to)| to < copying.to);
@@ -93,7 +94,8 @@ impl Step<'_> {
 
     /// Reads the next records (`DATA`) or pre-images (`DUTY`) after a key.
     fn scan(&self, keyspace: Keyspace, after: &[u8], end: &[u8]) -> io::Result<Chunk> {
-        let (mut chunk, mut size_bytes) = (Chunk::default(), 0);
+        let mut chunk = Chunk::default();
+        let mut size_bytes = 0;
         let offset = if keyspace == keys::DUTY { 1 } else { 0 };
         for row in self.view.rows(keyspace, Bound::Excluded(after), Bound::Excluded(end), COPIED_AT_ONCE) {
             let (key, row) = row?;
@@ -111,7 +113,9 @@ impl Step<'_> {
 
     /// Copies the next batch, each record from its pre-image if it has one, and returns the new progress.
     fn copy_more(&mut self, copying: Copying, command: &CopyCommand) -> io::Result<Copying> {
-        let (tenant, from, after) = (command.tenant, command.from, copying.after.as_str());
+        let tenant = command.tenant;
+        let from = command.from;
+        let after = copying.after.as_str();
         let saved = self.scan(keys::DUTY, &keys::preimage(tenant, from, after), &keys::preimage_end(tenant, from))?;
         let present = self.scan(keys::DATA, &keys::record(tenant, from, after), &keys::table_end(tenant, from))?;
         // Both lists are complete only up to the lowest key at which one of them was cut off.
@@ -123,7 +127,9 @@ impl Step<'_> {
         let mut records = present.records;
         records.extend(saved.records);
         records.retain(|key, _| is_covered(key));
-        let (mut operations, mut size_bytes, mut count) = (Vec::new(), 0, copying.count);
+        let mut operations = Vec::new();
+        let mut size_bytes = 0;
+        let mut count = copying.count;
         let keeps_ages = self.edition >= since::KEPT_AGES && !self.machine.has(defects::AGE_RENEWED);
         for (key, record) in &records {
             let Some(record) = record.as_ref().filter(|record| record.exists()) else { continue };
@@ -132,7 +138,8 @@ impl Step<'_> {
             for (field, state) in seen(record, &command.evolved).visible() {
                 let Some((merge, name)) = command.fields.get(&field) else { continue };
                 let value = state.value();
-                (size_bytes, fields) = (size_bytes + value.size_bytes(), fields + 1);
+                size_bytes = size_bytes + value.size_bytes();
+                fields = fields + 1;
                 add_value(&mut operations, command, copying.to, key, (field, *merge, value), Some(name));
                 // The age needs room for one more field.
                 if size_bytes >= TRANSACTION_BYTES || keeps_ages && fields == limit::FIELDS_MAX {
@@ -180,7 +187,9 @@ fn add_value(
     if operations.last().is_none_or(|last| last.key != key) {
         let change = OperationChange::Upsert { set: Vec::new(), increment: Vec::new() };
         let resource = format!("{}/records/{key}", command.draft.resource.as_deref().unwrap_or_default());
-        let (condition, names, key) = (Condition::Nothing, BTreeMap::new(), key.to_owned());
+        let condition = Condition::Nothing;
+        let names = BTreeMap::new();
+        let key = key.to_owned();
         operations.push(RecordOperation { table, key, condition, seen: None, change, resource, names });
     }
     let operation = operations.last_mut().expect("one was just added");

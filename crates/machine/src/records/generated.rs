@@ -11,7 +11,8 @@ use std::io;
 /// stamps apart that repeat the time of a clock that was ahead.
 pub fn key(stamp: Stamp, operation: usize) -> String {
     let Stamp { hlc, origin, sequence } = stamp;
-    let (region, incarnation) = (origin.region.get(), origin.incarnation);
+    let region = origin.region.get();
+    let incarnation = origin.incarnation;
     format!("{:016x}{region:04x}{incarnation:04x}{:06x}{operation:02x}", hlc.bits(), sequence & 0xff_ffff)
 }
 

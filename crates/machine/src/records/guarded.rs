@@ -34,7 +34,8 @@ impl Step<'_> {
         for (op, old) in ops.iter().zip(&olds) {
             self.store(header.writer(), op, old.as_ref())?;
         }
-        let (stamp, partition) = (header.stamp(), header.partition);
+        let stamp = header.stamp();
+        let partition = header.partition;
         self.append_change(&Change::new(header, Body { request_id: None, trace: None, ops }, previous));
         drafts.iter().for_each(|draft| self.audit(draft));
         let vector = self.state.values.vector(partition);
@@ -54,7 +55,8 @@ impl Step<'_> {
                     return Ok(None);
                 }
                 let prefix = keys::index_entries(tenant, table, *index);
-                let (from, to) = ([&prefix, &from[..]].concat(), [&prefix, &to[..]].concat());
+                let from = [&prefix, &from[..]].concat();
+                let to = [&prefix, &to[..]].concat();
                 let first = self.view.scan(keys::DUTY, Bound::Included(&from), Bound::Excluded(&to), 1)?;
                 first.first().and_then(|(row, offset)| index::record_of(row, offset)) == key.as_deref()
             }

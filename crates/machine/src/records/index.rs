@@ -51,7 +51,8 @@ pub fn entries(tenant: TenantId, table: TableId, index: &Index, key: &str, recor
     let Some(at) = index.fields.iter().position(|column| column.form.is_multi_valued()) else {
         return vec![with_key(with_values(prefix, &index.fields))];
     };
-    let (before, after) = (with_values(prefix, &index.fields[..at]), with_values(Vec::new(), &index.fields[at + 1..]));
+    let before = with_values(prefix, &index.fields[..at]);
+    let after = with_values(Vec::new(), &index.fields[at + 1..]);
     let encoded = |value: &Value| {
         let mut bytes = Vec::new();
         append(&mut bytes, value);
@@ -118,10 +119,12 @@ impl Step<'_> {
         if derived.indexes.is_empty() {
             return Ok(());
         }
-        let (old, new) = (old.map(|old| seen(old, &derived.evolved)), seen(new, &derived.evolved));
+        let old = old.map(|old| seen(old, &derived.evolved));
+        let new = seen(new, &derived.evolved);
         for state in derived.indexes.iter().filter(|state| state.phase != Phase::Dropped) {
             let of = |record| entries(tenant, table, &state.index, key, record);
-            let (mut before, mut after) = (old.as_deref().map(of).unwrap_or_default(), of(&new));
+            let mut before = old.as_deref().map(of).unwrap_or_default();
+            let mut after = of(&new);
             // Entries that stay are not written again.
             let kept: Vec<Row> = before.extract_if(.., |entry| after.binary_search(entry).is_ok()).collect();
             after.retain(|entry| kept.binary_search(entry).is_err());
@@ -178,7 +181,8 @@ impl Step<'_> {
             Phase::Dropped => {
                 let from = keys::index_entries(tenant, table, states[at].index.id);
                 let to = after_all(from.clone()).unwrap_or_default();
-                let (from, to) = (Bound::Included(from.as_slice()), Bound::Excluded(to.as_slice()));
+                let from = Bound::Included(from.as_slice());
+                let to = Bound::Excluded(to.as_slice());
                 let rows = self.view.scan(keys::DUTY, from, to, BUILT_AT_ONCE)?;
                 if rows.len() < BUILT_AT_ONCE {
                     states.remove(at);
@@ -200,10 +204,13 @@ impl Step<'_> {
         evolved: &EvolvedFields,
         after: &str,
     ) -> io::Result<Option<String>> {
-        let (from, to) = (keys::record(tenant, table, after), keys::table_end(tenant, table));
+        let from = keys::record(tenant, table, after);
+        let to = keys::table_end(tenant, table);
         // An empty key belongs to no record, so that excluding it excludes nothing.
         let bounds = (Bound::Excluded(from.as_slice()), Bound::Excluded(to.as_slice()));
-        let (mut rows, mut size_bytes, mut last) = (Vec::new(), 0, None);
+        let mut rows = Vec::new();
+        let mut size_bytes = 0;
+        let mut last = None;
         for (row, count) in self.view.rows(keys::DATA, bounds.0, bounds.1, BUILT_AT_ONCE).zip(1..) {
             let (key, row) = row?;
             let key = keys::record_key(&key);

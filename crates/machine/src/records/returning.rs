@@ -56,7 +56,8 @@ impl Step<'_> {
     fn returning(&mut self, transact: Transact, rules: &Rules, view: Option<AuditDraft>) -> io::Result<Outcome> {
         let Some(mut draft) = view else { return self.transact(transact, rules) };
         // A repeated request gets the same records, whatever they are by now.
-        let (tenant, row) = (transact.tenant, row_of(&transact, "records"));
+        let tenant = transact.tenant;
+        let row = row_of(&transact, "records");
         let targets: Vec<(TableId, String)> =
             transact.operations.iter().map(|operation| (operation.table, operation.key.clone())).collect();
         let outcome = self.transact(transact, rules)?;
@@ -84,7 +85,8 @@ impl Step<'_> {
 
     /// Returns the records that exist, or `None` if together they are too large for a response.
     fn load_small(&self, tenant: TenantId, targets: &[(TableId, String)]) -> io::Result<Option<Vec<Option<Record>>>> {
-        let (mut records, mut size_bytes) = (Vec::with_capacity(targets.len()), 0);
+        let mut records = Vec::with_capacity(targets.len());
+        let mut size_bytes = 0;
         for (table, key) in targets {
             let row = self.view.get(keys::DATA, &keys::record(tenant, *table, key))?;
             size_bytes += row.as_ref().map_or(0, Vec::len);

@@ -74,11 +74,14 @@ impl Step<'_> {
         if self.is_barred(tenant, residence.as_ref(), true)? {
             return Ok(Outcome::Deferred(Deferral::Outdated));
         }
-        let (holder, unchanged) = (self.holder(home, residence.as_ref()), BTreeMap::new());
+        let holder = self.holder(home, residence.as_ref());
+        let unchanged = BTreeMap::new();
         let may_hand = to != self.machine.origin.region && !self.is_closed(tenant)?;
-        let (mut ops, mut is_met_in_full) = (Vec::new(), true);
+        let mut ops = Vec::new();
+        let mut is_met_in_full = true;
         for Want { table, key, field, amount: wanted } in wants {
-            let (old, evolved) = (self.load(tenant, table, &key)?, evolved.get(&table).unwrap_or(&unchanged));
+            let old = self.load(tenant, table, &key)?;
+            let evolved = evolved.get(&table).unwrap_or(&unchanged);
             let held = old.as_ref().map_or(0, |old| holder.stock(seen(old, evolved).fields.get(&field)).held);
             let held = if may_hand { i64::try_from(held.max(0)).unwrap_or(i64::MAX) } else { 0 };
             let amount = held.min(wanted.max(held / i64::from(regions.max(1))));

@@ -126,10 +126,12 @@ impl Step<'_> {
             return Ok(Err(Stop::Deferred(Deferral::Outdated)));
         }
         // `claims` collects the values for unique indexes, and `wants` the stock to request from other regions.
-        let (mut plan, mut claims, mut wants) = (Plan::default(), Vec::new(), Vec::new());
+        let mut plan = Plan::default();
+        let mut claims = Vec::new();
+        let mut wants = Vec::new();
         let mut rewritten_bytes = 0;
-        let (partition, has_rule) =
-            (transact.tenant.partition(self.machine.partitions), self.edition >= since::REPEATED_REMOVALS);
+        let partition = transact.tenant.partition(self.machine.partitions);
+        let has_rule = self.edition >= since::REPEATED_REMOVALS;
         let applied = self.state.values.vector(partition);
         let is_ahead = |stamp: Stamp| has_rule && applied.get(stamp.origin) < stamp.sequence;
         for (index, operation) in (0u32..).zip(&transact.operations) {
@@ -233,7 +235,8 @@ impl Step<'_> {
     /// Merges and audits each operation, then appends them as one change. `observe` adds the counter totals they saw.
     pub(super) fn write(&mut self, transact: &Transact, plan: Plan, rules: &Rules) -> io::Result<Written> {
         let (header, previous) = self.header(transact.tenant, transact.schema_version, plan.latest);
-        let (stamp, partition) = (header.stamp(), header.partition);
+        let stamp = header.stamp();
+        let partition = header.partition;
         let mut planned = plan.ops.into_iter();
         let mut ops = Vec::with_capacity(planned.len());
         let mut results = Vec::with_capacity(transact.operations.len());
@@ -269,7 +272,8 @@ impl Step<'_> {
 
     /// Advances the clock beyond `latest`. Returns the header of the next local change, and the previous chain value.
     pub(crate) fn header(&mut self, tenant: TenantId, schema_version: u32, latest: Hlc) -> (Header, Digest) {
-        let (partition, origin) = (tenant.partition(self.machine.partitions), self.machine.origin);
+        let partition = tenant.partition(self.machine.partitions);
+        let origin = self.machine.origin;
         let Position { sequence, chain } = self.position(partition, origin);
         let seen = self.state.values.vector(partition);
         let deps = seen.iter().filter(|(other, _)| *other != origin).collect();

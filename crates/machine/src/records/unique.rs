@@ -53,7 +53,8 @@ impl Step<'_> {
         op: &Op,
         rules: &Rules,
     ) -> io::Result<Option<Vec<Claim>>> {
-        let (derived, mut claims) = (self.derived(tenant, op.table)?, Vec::new());
+        let derived = self.derived(tenant, op.table)?;
+        let mut claims = Vec::new();
         let OpKind::Upsert { fields } = &op.kind else { return Ok(Some(claims)) };
         // Since feature version 3 (`home` is set) the command names the unique indexes; before, stored flags decide.
         let named = rules.home.filter(|_| !self.machine.has(defects::UNIQUE_EARLY)).map(|_| &rules.of(op.table).unique);
@@ -69,7 +70,8 @@ impl Step<'_> {
                 let value = |column: &Column| column.form.value(value_after(old, writes, column.field));
                 state.index.fields.iter().map(value).collect()
             };
-            let (before, values): (Vec<Value>, Vec<Value>) = (values(&[]), values(fields));
+            let before: Vec<Value> = values(&[]);
+            let values: Vec<Value> = values(fields);
             if values.contains(&Value::Null) {
                 continue;
             }
@@ -77,7 +79,9 @@ impl Step<'_> {
             if named.is_some() && !is_unchanged && state.phase != Phase::Ready {
                 return Ok(None);
             }
-            let (table, key, index) = (op.table, op.key.clone(), state.index.clone());
+            let table = op.table;
+            let key = op.key.clone();
+            let index = state.index.clone();
             claims.push(Claim { operation, table, key, index, values, derived: Arc::clone(&derived), is_unchanged });
         }
         Ok(Some(claims))
@@ -109,7 +113,8 @@ impl Step<'_> {
             append_in(&mut from, *column, value);
         }
         let to = after_all(from.clone()).unwrap_or_default();
-        let (from, to) = (Bound::Included(from.as_slice()), Bound::Excluded(to.as_slice()));
+        let from = Bound::Included(from.as_slice());
+        let to = Bound::Excluded(to.as_slice());
         for row in self.view.rows(keys::DUTY, from, to, ENTRIES_AT_ONCE) {
             let (row, offset) = row?;
             let Some(key) = record_of(&row, &offset) else { continue };

@@ -13,7 +13,8 @@ use std::io;
 impl Step<'_> {
     /// Applies changes in order, up to the first that is refused. The flag says whether its data may be stored here.
     pub(crate) fn foreign(&mut self, changes: Vec<(Change, bool)>) -> io::Result<Outcome> {
-        let (mut applied, mut refused) = (0, None);
+        let mut applied = 0;
+        let mut refused = None;
         for (change, allowed_here) in changes {
             let (change, allowed_here) = self.as_resident(change, allowed_here)?;
             let header = &change.header;

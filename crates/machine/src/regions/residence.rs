@@ -53,7 +53,8 @@ impl Step<'_> {
         action: Action,
         old: Option<Presence>,
     ) -> io::Result<Option<Presence>> {
-        let (is_absent, applied) = (old.is_none(), self.applied_of(tenant));
+        let is_absent = old.is_none();
+        let applied = self.applied_of(tenant);
         let old = old.unwrap_or_default();
         let is_later = is_absent || epoch > old.epoch;
         let with = |role: Role| Some(Presence { epoch, role, ..old.clone() });
@@ -148,7 +149,8 @@ impl Step<'_> {
 
     /// Begins the copies in a partition again, because a snapshot has skipped changes.
     pub(crate) fn restart_fills(&mut self, partition: PartitionId) -> io::Result<()> {
-        let (from, to) = (keys::presence(TenantId::new(0)), keys::presence(TenantId::new(u64::MAX)));
+        let from = keys::presence(TenantId::new(0));
+        let to = keys::presence(TenantId::new(u64::MAX));
         for (key, row) in self.view.scan(keys::DUTY, Bound::Included(&from), Bound::Included(&to), usize::MAX)? {
             let tenant = TenantId::new(key.last_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)));
             let presence: Presence = stored(&row)?;

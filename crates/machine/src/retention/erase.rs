@@ -22,7 +22,8 @@ type Range = (Keyspace, Vec<u8>, Vec<u8>);
 
 /// Returns the ranges with everything of a tenant except for its records.
 fn ranges(tenant: TenantId) -> Vec<Range> {
-    let (from, to) = (tenant.get().to_be_bytes(), (tenant.get() + 1).to_be_bytes());
+    let from = tenant.get().to_be_bytes();
+    let to = (tenant.get() + 1).to_be_bytes();
     let kinds = kinds::OF_DATA.iter().filter(|kind| kind.3.is_some_and(|place| BY_TENANT.contains(&place)));
     kinds.map(|(keyspace, prefix, ..)| (*keyspace, [prefix, &from[..]].concat(), [prefix, &to[..]].concat())).collect()
 }
@@ -44,7 +45,8 @@ impl Step<'_> {
             }
             EraseCommand::Lists(lists) => {
                 for (index, list) in lists {
-                    let (key, next) = (keys::number(index), keys::number(index + 1));
+                    let key = keys::number(index);
+                    let next = keys::number(index + 1);
                     if self.view.get(keys::AUDIT_DETAIL, &key)?.is_some() {
                         // A put alone would leave the row in its chunk.
                         self.view.delete_range(keys::AUDIT_DETAIL, key.into(), next.into());
@@ -64,7 +66,8 @@ impl Step<'_> {
 impl DataMachine {
     /// Returns whether a tenant has records or tombstones.
     pub fn has_records(&self, tenant: TenantId) -> io::Result<bool> {
-        let (from, to) = (tenant.get().to_be_bytes(), (tenant.get() + 1).to_be_bytes());
+        let from = tenant.get().to_be_bytes();
+        let to = (tenant.get() + 1).to_be_bytes();
         self.has_rows(tenant, (keys::DATA, from.to_vec(), to.to_vec()))
     }
 

@@ -138,7 +138,8 @@ pub fn is_deleted_everywhere(record: &Record, stable: &VersionVector, before: Hl
 impl DataMachine {
     /// Returns the first event that each node of the region still needs, as last reported.
     pub fn needs(&self) -> io::Result<BTreeMap<NodeId, u64>> {
-        let (from, to) = (keys::needs(NodeId::new(0)), keys::needs(NodeId::new(u64::MAX)));
+        let from = keys::needs(NodeId::new(0));
+        let to = keys::needs(NodeId::new(u64::MAX));
         let rows = self.space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
         let node = |key: &[u8]| NodeId::new(key.last_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)));
         rows.iter().map(|(key, row)| Ok((node(key), stored(row)?))).collect()
@@ -156,7 +157,8 @@ impl DataMachine {
     ) -> io::Result<Option<u64>> {
         let first = self.changes_after(partition, origin, 0, 1)?;
         let Some(first) = first.first().filter(|change| change.header.hlc < time) else { return Ok(None) };
-        let (mut low, mut high) = (first.header.sequence, head.sequence);
+        let mut low = first.header.sequence;
+        let mut high = head.sequence;
         while low < high {
             let middle = low + (high - low).div_ceil(2);
             let found = self.changes_after(partition, origin, middle - 1, 1)?;

@@ -51,7 +51,8 @@ impl Step<'_> {
         first: &FirstFences,
         has_fenced: bool,
     ) -> io::Result<()> {
-        let (here, requested) = ((!has_fenced).then_some(self.machine.origin.region), Hlc::new(erased.at_ms, 0));
+        let here = (!has_fenced).then_some(self.machine.origin.region);
+        let requested = Hlc::new(erased.at_ms, 0);
         // Advance the clock: other regions erase every write that is stamped before the request.
         self.state.values.scalars.hlc = stamp::observe(self.state.values.scalars.hlc, requested);
         let mut ops = Vec::new();

@@ -37,7 +37,8 @@ impl DataMachine {
     }
 
     fn piece_of(&self, reader: &Reader, scope: &Scope, at: &Cursor) -> io::Result<(Piece, Option<Cursor>)> {
-        let (partition, positions) = (reader.partition, reader.positions.clone());
+        let partition = reader.partition;
+        let positions = reader.positions.clone();
         // A piece covers one tenant. After the last one the next stage begins, or the empty last piece follows.
         let Some(tenant) = scope.tenants.iter().copied().find(|tenant| end_of(*tenant) > at.key) else {
             if let Some(stage) = at.stage.next() {
@@ -49,7 +50,8 @@ impl DataMachine {
         };
         let from = at.key.clone().max(tenant.get().to_be_bytes().to_vec());
         let (mut rows, scanned) = self.rows_of_piece(reader, at.stage.keyspace(), &from, end_of(tenant))?;
-        let (mut end, mut fields) = (scanned.clone(), ALL_FIELDS);
+        let mut end = scanned.clone();
+        let mut fields = ALL_FIELDS;
         let content = match at.stage {
             Stage::Requests => Content::Requests(rows.into_iter().filter_map(request).collect()),
             Stage::Conflicts => Content::Conflicts(decoded(rows)?),
@@ -89,7 +91,9 @@ impl DataMachine {
         from: &[u8],
         end: Vec<u8>,
     ) -> io::Result<(Rows, Vec<u8>)> {
-        let (start, stop, piece_bytes) = (Bound::Included(from), Bound::Excluded(&end[..]), self.sizes.piece_bytes);
+        let start = Bound::Included(from);
+        let stop = Bound::Excluded(&end[..]);
+        let piece_bytes = self.sizes.piece_bytes;
         let mut rows = reader.space.scan_within(keyspace, start, stop, false, PIECE_ROWS, piece_bytes)?;
         if let Some((large, _)) = rows.pop_if(|(key, row)| row.len() > piece_bytes && key.as_slice() != from) {
             return Ok((rows, large));

@@ -44,7 +44,8 @@ pub enum Unsound {
 impl Summary {
     /// Summarises the stored records from one cursor of a snapshot up to another, or to its end.
     pub(super) fn between(reader: &Reader, scope: &Scope, at: &Cursor, next: Option<&Cursor>) -> io::Result<Self> {
-        let (mut summary, view) = (Self::default(), reader.view());
+        let mut summary = Self::default();
+        let view = reader.view();
         let next = next.filter(|next| next.stage == Stage::Records);
         // The exclusive end key. A cursor inside a record (after its first field) puts that record in the range.
         let last = next.map(|next| if next.field > ALL_FIELDS.0 { after(&next.key) } else { next.key.clone() });
@@ -111,7 +112,8 @@ impl Piece {
         if end.is_empty() {
             return self.stage().next().is_none();
         }
-        let (begins, requested) = ((self.stage(), from), (at.stage, &at.key));
+        let begins = (self.stage(), from);
+        let requested = (at.stage, &at.key);
         let is_next = match begins == requested {
             true => self.fields.0 == at.field,
             // A piece may skip to the start of a tenant: those that only one of the regions may have are left out.

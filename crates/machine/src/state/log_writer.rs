@@ -68,12 +68,14 @@ impl AuditLogWriter {
 
     /// Begins a log entry with the leader's random bytes, from which salts are derived.
     pub fn begin(&mut self, nonce: [u8; 16]) {
-        (self.nonce, self.is_replayed) = (nonce, false);
+        self.nonce = nonce;
+        self.is_replayed = false;
     }
 
     /// Like [`Self::begin`], for an entry whose commands every replica executes.
     pub(crate) fn begin_replayed(&mut self, nonce: [u8; 16]) {
-        (self.nonce, self.is_replayed) = (nonce, true);
+        self.nonce = nonce;
+        self.is_replayed = true;
     }
 
     /// Returns the name of a node for an entry. Replicas may know different topologies, but all know the founders.

@@ -99,7 +99,8 @@ impl Ownerships {
     pub(crate) fn load(space: &dyn StateStore) -> io::Result<Self> {
         let mut ownerships = Self::default();
         for key_of in [keys::route, keys::ownership] {
-            let (from, to) = (key_of(PartitionId::new(0)), key_of(PartitionId::new(u16::MAX)));
+            let from = key_of(PartitionId::new(0));
+            let to = key_of(PartitionId::new(u16::MAX));
             let rows = space.scan(keys::META, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
             rows.iter().try_for_each(|(key, value)| ownerships.take(key, value))?;
         }

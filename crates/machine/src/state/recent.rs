@@ -33,7 +33,8 @@ pub struct Recent {
 impl Recent {
     /// Loads the identities from the state store.
     pub(crate) fn read(space: &dyn StateStore) -> io::Result<Self> {
-        let (from, to) = (keys::identities(0), keys::identities(u64::MAX));
+        let from = keys::identities(0);
+        let to = keys::identities(u64::MAX);
         let rows = space.scan(keys::DUTY, Bound::Included(&from), Bound::Included(&to), false, usize::MAX)?;
         let mut recent = Self::default();
         for (key, row) in rows {

@@ -97,7 +97,8 @@ pub(crate) fn of_tenants_in(space: &dyn StateStore, partition: PartitionId, part
     let is_own = |id: &u64| TenantId::new(*id).partition(partitions) == partition;
     let mut found = Vec::new();
     for section @ (keyspace, prefix) in OF_TENANT {
-        let (mut tenants, mut next) = (BTreeSet::new(), 0);
+        let mut tenants = BTreeSet::new();
+        let mut next = 0;
         let end = model::index::after_all(prefix.to_vec());
         while let Some(candidate) = (next..u64::MAX).find(is_own) {
             let from = [prefix, &candidate.to_be_bytes()[..]].concat();

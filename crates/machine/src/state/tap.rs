@@ -75,7 +75,8 @@ impl Tap {
     /// Takes all deleted ranges, and keys whose rows have about this size. Thus no key that was written after the
     /// deletion of its range is sent before that deletion.
     pub(crate) fn take(&mut self, size_bytes: usize) -> (Vec<Range>, Vec<(Keyspace, Vec<u8>)>) {
-        let (ranges, mut keys) = (std::mem::take(&mut self.ranges), Vec::new());
+        let ranges = std::mem::take(&mut self.ranges);
+        let mut keys = Vec::new();
         self.memory_bytes -= ranges.iter().map(|(_, from, to)| ENTRY_BYTES + from.len() + to.len()).sum::<usize>();
         let left_bytes = self.backlog_bytes.saturating_sub(size_bytes);
         while self.backlog_bytes > left_bytes

@@ -56,11 +56,13 @@ fn a_counter_never_leaves_its_range_and_nothing_else_of_the_transaction_is_done(
 
 #[test]
 fn what_regions_add_together_beyond_the_range_reads_as_its_end_and_can_be_taken_back() {
-    let (mut eu, mut us) = (Fixture::new(1), Fixture::new(2));
+    let mut eu = Fixture::new(1);
+    let mut us = Fixture::new(2);
     for fixture in [&mut eu, &mut us] {
         fixture.one(add("a", i64::MAX - 1));
     }
-    let (to_us, to_eu) = (eu.exchange(), us.exchange());
+    let to_us = eu.exchange();
+    let to_eu = us.exchange();
     eu.one(to_eu);
     us.one(to_us);
     assert_eq!((count(&eu, "a"), count(&us, "a")), (Some(Value::Int(i64::MAX)), Some(Value::Int(i64::MAX))));
@@ -145,7 +147,9 @@ fn read(select: &Select) -> Command {
 fn a_page_ends_with_its_bytes_and_all_pages_hold_every_record_once() {
     let mut fixture = Fixture::new(1);
     fill(&*fixture.machine.read_space(), 11, PAGE_BYTES / 4);
-    let (mut after, mut keys, mut pages) = (None, Vec::new(), 0);
+    let mut after = None;
+    let mut keys = Vec::new();
+    let mut pages = 0;
     loop {
         let Outcome::Records(Found { records, more, .. }) = fixture.one(read(&page(after))) else {
             panic!("a read finds")
@@ -214,7 +218,8 @@ fn a_transaction_rewrites_no_more_than_memory_bears() {
 
 #[test]
 fn changes_of_another_region_that_rewrite_much_are_left_to_every_replica() {
-    let (mut eu, mut us) = (Fixture::new(1), Fixture::new(2));
+    let mut eu = Fixture::new(1);
+    let mut us = Fixture::new(2);
     (0..12).for_each(|number| drop(eu.one(add(&format!("k{number:02}"), 1))));
     fill(&*us.machine.read_space(), 12, PAGE_BYTES);
     let changes = eu.exchange();

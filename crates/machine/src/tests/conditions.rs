@@ -13,7 +13,9 @@ use model::{Column, FieldId, Hlc, Merge, Value, VersionVector};
 const UNTIL: FieldId = FieldId::new(4);
 
 fn add(by: i64, missing: Option<FieldId>) -> Write {
-    let (set, increment, defaults) = (Vec::new(), vec![(COUNT, by)], vec![(CITY, Merge::Lww, text("Bern"))]);
+    let set = Vec::new();
+    let increment = vec![(COUNT, by)];
+    let defaults = vec![(CITY, Merge::Lww, text("Bern"))];
     write("a", OperationChange::CreateOrPatch { set, increment, defaults, missing })
 }
 
@@ -83,7 +85,9 @@ fn a_retry_in_another_region_leads_to_the_same_generated_key() {
 #[test]
 fn a_record_that_is_due_goes_unless_it_was_extended_before_the_fence_or_written_after_it() {
     let mut beds = [Fixture::new(1), Fixture::new(2)];
-    let (before, past, future) = (Hlc::new(beds[0].wall_ms, 0), Value::Time(1), Value::Time(i64::MAX));
+    let before = Hlc::new(beds[0].wall_ms, 0);
+    let past = Value::Time(1);
+    let future = Value::Time(i64::MAX);
     let expiring = |key: &str, time: &Value| {
         let values = OnValues { base: Condition::Nothing, filter: None, expires_at: Some(UNTIL) };
         with(Condition::OnValues(Box::new(values)), set(key, UNTIL, time.clone()))

@@ -45,7 +45,8 @@ fn go_on(fixture: &mut Fixture, to: Option<TableId>) {
 }
 
 fn records(fixture: &Fixture, table: TableId) -> BTreeMap<String, Vec<Value>> {
-    let (mut all, mut after) = (BTreeMap::new(), None);
+    let mut all = BTreeMap::new();
+    let mut after = None;
     loop {
         let select = Select::Range { from: String::new(), to: None, after, limit: 500 };
         let found = fixture.machine.read_local(TENANT, table, &select).unwrap();

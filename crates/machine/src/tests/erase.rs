@@ -37,7 +37,8 @@ fn erase(fixture: &mut Fixture, command: EraseCommand) {
 }
 
 fn rows(fixture: &Fixture, keyspace: storage::Keyspace, tenant: TenantId) -> usize {
-    let (from, to) = (tenant.get().to_be_bytes(), (tenant.get() + 1).to_be_bytes());
+    let from = tenant.get().to_be_bytes();
+    let to = (tenant.get() + 1).to_be_bytes();
     let space = fixture.machine.read_space();
     space.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), false, 99).unwrap().len()
 }
@@ -74,7 +75,8 @@ fn only_rows_that_nothing_counts_on_are_removed_one_by_one() {
     let mut fixture = Fixture::new(1);
     put(&mut fixture, TENANT, "a");
     let record = (keys::DATA.0, keys::record(TENANT, TABLE, "a"));
-    let (leaf, values) = ((keys::AUDIT_LEAF.0, keys::number(0).into()), (keys::AUDIT_DETAIL.0, keys::number(0).into()));
+    let leaf = (keys::AUDIT_LEAF.0, keys::number(0).into());
+    let values = (keys::AUDIT_DETAIL.0, keys::number(0).into());
     erase(&mut fixture, EraseCommand::Rows(vec![record, leaf, values]));
     let has = |keyspace| fixture.machine.read_space().get(keyspace, &keys::number(0)).unwrap().is_some();
     assert!(fixture.value(TENANT, "a", NAME).is_some() && has(keys::AUDIT_LEAF) && !has(keys::AUDIT_DETAIL));
@@ -84,7 +86,8 @@ fn only_rows_that_nothing_counts_on_are_removed_one_by_one() {
 fn the_change_log_tells_whether_it_still_has_erased_changes() {
     let mut fixture = Fixture::new(1);
     ["a", "b"].into_iter().for_each(|key| put(&mut fixture, TENANT, key));
-    let (partition, origin) = (TENANT.partition(4), fixture.machine.origin);
+    let partition = TENANT.partition(4);
+    let origin = fixture.machine.origin;
     let upto = |last| [(origin, last)].into_iter().collect::<VersionVector>();
     assert!(fixture.machine.has_changes_upto(partition, &upto(1)).unwrap());
     fixture.one(Command::Purge(PurgeCommand::Changes(vec![(partition, origin, 1)])));
@@ -206,7 +209,8 @@ fn an_erasure_begins_again_in_a_restored_cluster() {
 fn a_restore_or_a_hold_comes_before_the_decision_to_destroy_or_is_too_late() {
     let mut plane = Plane::new();
     let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("there is none") };
-    let (tenant, draft) = (acme.id, || AuditDraft::new(audit::Action::TableDelete));
+    let tenant = acme.id;
+    let draft = || AuditDraft::new(audit::Action::TableDelete);
     let fields = vec![("n".to_owned(), model::FieldKind::Int, model::Merge::Lww)];
     plane.apply(&ControlCommand::CreateTable { tenant, name: "t".into(), fields, draft: draft() });
     let retain = |change| ControlCommand::Retain { changes: vec![change], draft: draft() };
@@ -283,7 +287,8 @@ fn an_erasure_keeps_its_retained_recordings_through_its_reports() {
 fn no_command_gives_the_rows_of_a_bucket_to_a_table() {
     let mut plane = Plane::new();
     let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("there is none") };
-    let (tenant, draft) = (acme.id, || AuditDraft::new(audit::Action::TableCreate));
+    let tenant = acme.id;
+    let draft = || AuditDraft::new(audit::Action::TableCreate);
     let field = || vec![TableChange::AddField("name".into(), FieldKind::Text, Merge::Lww)];
     let mut make = |name: &str, changes: Vec<TableChange>| {
         let made = plane.apply(&ControlCommand::MakeTable { tenant, name: name.into(), changes, draft: draft() });
@@ -291,7 +296,8 @@ fn no_command_gives_the_rows_of_a_bucket_to_a_table() {
         table.id
     };
     let settings = || vec![TableChange::SetBucket(Default::default())];
-    let (bucket, table) = (make("audio", settings()), make("calls", field()));
+    let bucket = make("audio", settings());
+    let table = make("calls", field());
     let source = Source { table: bucket, moment_ms: 0, is_restored: true };
     let commands = [
         ControlCommand::CopyTable { tenant, from: bucket, name: "copy".into(), draft: draft() },

@@ -46,7 +46,8 @@ fn assert_equal(one: &Fixture, other: &Fixture) {
 #[test]
 fn many_audit_log_entries_are_stored_as_chunks_and_read_like_single_ones() {
     let stored = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
-    let (mut leader, mut executing) = (Fixture::on(stored.clone(), 1), Fixture::new(1));
+    let mut leader = Fixture::on(stored.clone(), 1);
+    let mut executing = Fixture::new(1);
     executing.evaluates = false;
     let erased = EraseCommand::Rows(vec![(keys::AUDIT_DETAIL.0, keys::number(260).into())]);
     for fixture in [&mut leader, &mut executing] {
@@ -64,8 +65,10 @@ fn many_audit_log_entries_are_stored_as_chunks_and_read_like_single_ones() {
 
 #[test]
 fn a_replica_that_only_writes_reaches_the_leaders_state_and_can_lead() {
-    let (mut leader, mut follower) = (Fixture::new(1), Fixture::new(1));
-    let (mut seen, task) = (follower.machine.assignments(), "shard-0".to_owned());
+    let mut leader = Fixture::new(1);
+    let mut follower = Fixture::new(1);
+    let mut seen = follower.machine.assignments();
+    let task = "shard-0".to_owned();
     for round in 0..6 {
         let commands = [
             add("a", round),
@@ -102,7 +105,8 @@ fn an_entry_has_at_least_the_edition_of_the_previous_release_and_of_its_group() 
 
 #[test]
 fn effects_after_another_entry_change_nothing_and_are_evaluated_again() {
-    let (mut old, mut new) = (Fixture::new(1), Fixture::new(1));
+    let mut old = Fixture::new(1);
+    let mut new = Fixture::new(1);
     old.one(add("a", 1));
     new.one(add("a", 1));
     let late = old.prepare(encoded(&[add("a", 10), read("a")])).unwrap();
@@ -133,7 +137,8 @@ fn a_command_that_panics_does_so_alone_and_is_in_no_log() {
 
 #[test]
 fn effects_are_split_between_entries_and_those_of_one_command_that_fit_into_none_are_left_to_all_replicas() {
-    let (mut leader, mut follower) = (Fixture::new(1), Fixture::new(1));
+    let mut leader = Fixture::new(1);
+    let mut follower = Fixture::new(1);
     // Each patch adds a field, until the record alone is larger than an entry.
     let field = |number: usize| {
         let value = Value::Text("x".repeat(limit::VALUE_BYTES_MAX));
@@ -143,7 +148,8 @@ fn effects_are_split_between_entries_and_those_of_one_command_that_fit_into_none
     };
     let mut commands: Vec<Command> = (0..90).map(field).collect();
     commands.push(add("small", 1));
-    let (mut rest, mut entries) = (encoded(&commands), Vec::new());
+    let mut rest = encoded(&commands);
+    let mut entries = Vec::new();
     while !rest.is_empty() {
         let prepared = leader.prepare(rest.clone()).unwrap();
         assert!(prepared.entry.len() <= consensus::COMMAND_BYTES_MAX);
@@ -160,7 +166,8 @@ fn effects_are_split_between_entries_and_those_of_one_command_that_fit_into_none
 
 #[test]
 fn small_entries_with_large_effects_are_written_in_several_batches() {
-    let (mut leader, follower) = (Fixture::new(1), Fixture::new(1));
+    let mut leader = Fixture::new(1);
+    let follower = Fixture::new(1);
     let mut entries = Vec::new();
     for number in 0..20 {
         let large = put(&number.to_string(), Value::Text("x".repeat(limit::VALUE_BYTES_MAX)));
@@ -189,7 +196,8 @@ fn the_control_plane_is_the_same_whoever_evaluated() {
         let space = MemoryEngine::new().space("control", &KEYSPACES).unwrap();
         ControlMachine::open(space, cluster(), AuditLogWriter::new(cluster(), "control", GroupId::CONTROL)).unwrap()
     };
-    let (one, other) = (open(), open());
+    let one = open();
+    let other = open();
     let create = |name: &str| ControlCommand::CreateTenant {
         name: name.into(),
         allowed_regions: vec![RegionId::new(1)],

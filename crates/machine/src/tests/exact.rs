@@ -101,7 +101,8 @@ fn a_request_that_was_refused_for_want_of_stock_stays_refused_here() {
 #[test]
 fn earlier_versions_are_kept_for_as_long_as_the_table_says() {
     let mut fixture = Fixture::new(1);
-    (fixture.wall_ms, fixture.edition) = (10 * 86_400_000, crate::compat::Edition::Second);
+    fixture.wall_ms = 10 * 86_400_000;
+    fixture.edition = crate::compat::Edition::Second;
     fixture.one(Command::Transact(put("a", &[(COUNT, Value::Int(0))])));
     define(&mut fixture, Vec::new(), 2);
     let mut began = vec![fixture.machine.hlc()];

@@ -8,7 +8,8 @@ use crate::draft::AuditDraft;
 use model::{FieldId, Hlc, Index, Merge, Value};
 
 pub(super) fn erasure(erasure: u64, at_ms: u64) -> Fence {
-    let (keys, draft) = ([(TABLE, ["a".to_owned()].into())].into(), AuditDraft::new(audit::Action::RecordErase));
+    let keys = [(TABLE, ["a".to_owned()].into())].into();
+    let draft = AuditDraft::new(audit::Action::RecordErase);
     Fence::Records(ErasedRecords { erasure, at_ms, keys, earlier: None, draft })
 }
 
@@ -33,7 +34,8 @@ fn define(version: u32, indexes: Vec<Index>) -> Command {
 fn a_change_of_another_region_with_the_same_time_takes_no_version_away() {
     let mut beds = [Fixture::new(1), Fixture::new(2)];
     for (fixture, value) in beds.iter_mut().zip(["here", "there"]) {
-        let (indexes, evolved) = (Vec::new(), [].into());
+        let indexes = Vec::new();
+        let evolved = [].into();
         fixture.one(Command::Index(IndexCommand::Define {
             tenant: TENANT,
             table: TABLE,
@@ -53,7 +55,8 @@ fn a_change_of_another_region_with_the_same_time_takes_no_version_away() {
 
 #[test]
 fn writes_and_definitions_that_do_not_know_the_table_or_the_end_of_the_tenant_wait() {
-    let (mut fixture, outdated) = (Fixture::new(1), Outcome::Deferred(Deferral::Outdated));
+    let mut fixture = Fixture::new(1);
+    let outdated = Outcome::Deferred(Deferral::Outdated);
     fixture.one(Command::Fence(TENANT, Fence::Constraints(TABLE, 2)));
     fixture.reopen();
     let mut knowing = set("a", NAME, "x");
@@ -94,7 +97,8 @@ fn a_record_whose_time_is_over_takes_no_writes_and_its_key_can_be_used_again() {
     let mut late = set("a", COUNT, "late");
     late.tables.values_mut().for_each(|table| table.expires_before = before);
     assert_eq!(beds[1].one(Command::Write(late.clone())), Outcome::Deferred(Deferral::Expiring));
-    let (keys, draft) = (vec!["a".to_owned()], AuditDraft::new(audit::Action::RecordExpire));
+    let keys = vec!["a".to_owned()];
+    let draft = AuditDraft::new(audit::Action::RecordExpire);
     let expired = Expired { tenant: TENANT, table: TABLE, schema_version: 1, keys, before, draft };
     beds[0].one(Command::Purge(PurgeCommand::Expire(expired)));
     exchange(&mut beds);

@@ -46,7 +46,8 @@ fn follow(fixture: &Fixture, seen: &mut VersionVector, limit: usize) -> usize {
 
 #[test]
 fn a_page_that_ends_by_size_holds_back_what_depends_on_the_rest() {
-    let (mut first, mut second) = (Fixture::new(1), Fixture::new(2));
+    let mut first = Fixture::new(1);
+    let mut second = Fixture::new(2);
     (0..70).for_each(|_| write(&mut first, &"x".repeat(VALUE_BYTES_MAX)));
     second.one(first.exchange());
     write(&mut second, "after all of them");
@@ -57,7 +58,8 @@ fn a_page_that_ends_by_size_holds_back_what_depends_on_the_rest() {
 
 #[test]
 fn no_change_is_passed_over_after_a_clock_that_was_ahead() {
-    let (mut first, mut second) = (Fixture::new(1), Fixture::new(2));
+    let mut first = Fixture::new(1);
+    let mut second = Fixture::new(2);
     let put = |fixture: &mut Fixture, key: &str| {
         let change = OperationChange::Put(vec![(NAME, Merge::Lww, text("x"))]);
         fixture.one(Command::Transact(transact(TENANT, key, Condition::Nothing, change)));
@@ -78,7 +80,8 @@ proptest! {
     #[test]
     fn a_follower_sees_each_change_once_and_after_its_causes(steps in proptest::collection::vec(step(), 1..60)) {
         let mut beds: Vec<Fixture> = (1..).take(REGIONS).map(Fixture::new).collect();
-        let (mut seen, mut written) = (VersionVector::new(), 0);
+        let mut seen = VersionVector::new();
+        let mut written = 0;
         // In the end every region has everything, and the follower reads on until nothing is left.
         let pairs = (0..REGIONS * REGIONS * REGIONS).map(|n| Step::Exchange(n % REGIONS, n / REGIONS % REGIONS));
         let end = pairs.chain((0..60).map(|_| Step::Follow(0, 2)));

@@ -41,7 +41,8 @@ fn results_of_requests_leave_after_their_time() {
 
 #[test]
 fn expired_records_are_deleted_for_all_regions_and_their_values_are_not_recorded() {
-    let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
+    let mut one = Fixture::new(1);
+    let mut other = Fixture::new(2);
     ["a", "b", "c"].iter().for_each(|key| put(&mut one, key, None));
     other.one(one.exchange());
     // Each command advances the fixture's clock, so "b" is written again after the cutoff. "d" never existed.

@@ -29,7 +29,8 @@ const fn failed(guard: u32) -> Outcome {
 #[test]
 fn a_failed_guard_changes_nothing_and_no_value_reaches_the_audit_log() {
     let mut bed = Fixture::new(1);
-    let (unused, at) = (|| Guard::Unused("a".into()), |version| Guard::At("a".into(), version));
+    let unused = || Guard::Unused("a".into());
+    let at = |version| Guard::At("a".into(), version);
     let first = written(write(&mut bed, vec![unused()], vec![set("a", "one")]));
     let second = written(write(&mut bed, vec![at(first)], vec![set("a", "two")]));
     assert_eq!(write(&mut bed, vec![at(first)], vec![set("b", "three")]), failed(0));
@@ -56,7 +57,8 @@ fn the_first_entry_of_an_index_guards_once_the_index_is_ready() {
         vec![Guard::First { index: 0, from: Vec::new(), to: vec![0xff], key: key.map(str::to_owned) }]
     };
     assert_eq!(write(&mut bed, first(None), vec![set("a", "m")]), Outcome::Deferred(Deferral::Index));
-    let (indexes, evolved) = (vec![Index { id: 0, fields: vec![NAME.into()], unique: false }], Default::default());
+    let indexes = vec![Index { id: 0, fields: vec![NAME.into()], unique: false }];
+    let evolved = Default::default();
     bed.one(Command::Index(IndexCommand::Define { tenant: TENANT, table: TABLE, indexes, history_days: 0, evolved }));
     bed.one(Command::Index(IndexCommand::Build { tenant: TENANT, table: TABLE }));
     written(write(&mut bed, first(None), vec![set("a", "m")]));

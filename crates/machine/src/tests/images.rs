@@ -48,7 +48,8 @@ fn names(old: &str, new: &str) -> Shown {
 
 #[test]
 fn each_region_has_the_effects_that_concurrent_changes_had_there() {
-    let (mut eu, mut us) = (region(1), region(2));
+    let mut eu = region(1);
+    let mut us = region(2);
     set(&mut eu, "loses");
     us.wall_ms += 100;
     set(&mut us, "wins");
@@ -60,7 +61,8 @@ fn each_region_has_the_effects_that_concurrent_changes_had_there() {
 
 #[test]
 fn a_late_increment_has_its_own_sums() {
-    let (mut eu, mut us) = (region(1), region(2));
+    let mut eu = region(1);
+    let mut us = region(2);
     let add = |by| OperationChange::Upsert { set: Vec::new(), increment: vec![(COUNT, by)] };
     write(&mut eu, add(1));
     us.wall_ms += 100;
@@ -81,8 +83,8 @@ fn a_gap_in_the_versions_gives_no_wrong_image() {
     set(&mut fixture, "c");
     keep(&mut fixture, 1);
     ["d", "e", "f", "g"].into_iter().for_each(|name| set(&mut fixture, name));
-    let (start, end) =
-        ([None, names("a", "b"), None, names("c", "d")], [names("d", "e"), names("e", "f"), names("f", "g")]);
+    let start = [None, names("a", "b"), None, names("c", "d")];
+    let end = [names("d", "e"), names("e", "f"), names("f", "g")];
     assert_eq!(images(&fixture, NAME), [&start[..], &end[..]].concat());
 
     let partition = TENANT.partition(4);

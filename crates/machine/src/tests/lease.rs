@@ -222,7 +222,9 @@ proptest! {
     #[test]
     fn only_the_current_holder_counts(operations in proptest::collection::vec((0u8..3, 0u64..3, 0u64..4), 1..40)) {
         let mut fixture = Fixture::new(1);
-        let (mut epoch, mut number, mut value) = (0u64, 0u64, 0u64);
+        let mut epoch = 0u64;
+        let mut number = 0u64;
+        let mut value = 0u64;
         let mut expected: BTreeMap<String, String> = BTreeMap::new();
         for (kind, back, key) in operations {
             if kind == 0 {

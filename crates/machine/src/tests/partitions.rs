@@ -47,7 +47,8 @@ fn empty() -> Arc<dyn StateStore> {
 /// Returns the group that has the partition at first, and the other one.
 fn groups() -> [Fixture; 2] {
     [0, 1].map(|offset| {
-        let (group, observer) = (GroupId::new((partition().get() + offset) % 2), Arc::new(Silent::default()));
+        let group = GroupId::new((partition().get() + offset) % 2);
+        let observer = Arc::new(Silent::default());
         let watches = Arc::clone(&observer) as Arc<dyn Observer>;
         let machine = DataMachine::open(group, HERE, 4, empty(), log_writer(group), watches).unwrap();
         Fixture { machine, observer, index: 0, wall_ms: 1_000_000, edition: Edition::NEWEST, evaluates: true }
@@ -66,7 +67,8 @@ fn run(group: &mut Fixture, command: MoveCommand) -> MoveOutcome {
 }
 
 fn begin(source: &Fixture, target: &mut Fixture) -> (Move, Export) {
-    let (partition, from) = (partition(), source.machine.group());
+    let partition = partition();
+    let from = source.machine.group();
     let begin = MoveCommand::Begin { partition, from, generation: source.machine.generation(partition), epoch: 1 };
     let Begun(attempt) = run(target, begin) else { panic!("the target refuses") };
     (attempt, source.machine.begin_export(attempt).unwrap())
@@ -97,7 +99,8 @@ fn relocate(source: &mut Fixture, target: &mut Fixture) {
 
 /// Returns the rows that belong to the partition.
 fn rows(group: &Fixture) -> Vec<(Keyspace, Vec<u8>, Vec<u8>)> {
-    let (space, mut found) = (group.machine.read_space(), Vec::new());
+    let space = group.machine.read_space();
+    let mut found = Vec::new();
     for keyspace in (0..KEYSPACES.len() as u8).map(Keyspace) {
         let all = space.scan(keyspace, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
         let is_own = |key: &[u8]| owner_of(keyspace, key).and_then(|owner| owner.partition(4)) == Some(partition());
@@ -108,10 +111,14 @@ fn rows(group: &Fixture) -> Vec<(Keyspace, Vec<u8>, Vec<u8>)> {
 
 #[test]
 fn a_partition_that_is_written_while_it_moves_arrives_exactly_and_leaves_nothing() {
-    let ([mut source, mut target], tenant, partition) = (groups(), tenant(), partition());
+    let [mut source, mut target] = groups();
+    let tenant = tenant();
+    let partition = partition();
     let neighbour = (1..).map(TenantId::new).find(|other| other.partition(4).get() == (partition.get() + 2) % 4);
-    let (neighbour, late) = (neighbour.unwrap(), tenants().nth(1).unwrap());
-    let (table, indexes) = (TABLE, vec![Index { id: 0, fields: vec![NAME.into()], unique: false }]);
+    let neighbour = neighbour.unwrap();
+    let late = tenants().nth(1).unwrap();
+    let table = TABLE;
+    let indexes = vec![Index { id: 0, fields: vec![NAME.into()], unique: false }];
     source.one(Command::Index(IndexCommand::Define { tenant, table, indexes, history_days: 1, evolved: [].into() }));
     write(&mut source, neighbour, "a", "stays");
     for number in 0..20 {
@@ -205,8 +212,10 @@ fn a_copy_with_other_records_is_not_opened() {
 
 #[test]
 fn only_a_later_generation_replaces_a_route() {
-    let ([mut home, other], partition) = (groups(), partition());
-    let (first, second) = (home.machine.group(), other.machine.group());
+    let [mut home, other] = groups();
+    let partition = partition();
+    let first = home.machine.group();
+    let second = other.machine.group();
     for (group, generation, now, former) in
         [(second, 1, second, first), (first, 2, first, second), (second, 1, first, second)]
     {
@@ -222,7 +231,8 @@ fn backups_leave_an_import_out_and_begin_anew_after_a_move() {
     write(&mut source, tenant(), "a", "one");
     let now = |group: &Fixture| Summary::of(&*group.machine.read_space()).unwrap();
     let restored = |group: &Fixture| {
-        let (id, space) = (group.machine.group(), empty());
+        let id = group.machine.group();
+        let space = empty();
         let origin = Origin::new(HERE.region, 1);
         let mut rebuild = Rebuild::new(id, origin, 4, Arc::clone(&space), log_writer(id)).unwrap();
         dump::full_state(&*group.machine.read_space(), false, |row| rebuild.put_full_state(row)).unwrap();
@@ -247,7 +257,9 @@ fn backups_leave_an_import_out_and_begin_anew_after_a_move() {
 
 #[test]
 fn a_resumed_move_sends_only_what_differs() {
-    let ([mut source, mut target], tenant, partition) = (groups(), tenant(), partition());
+    let [mut source, mut target] = groups();
+    let tenant = tenant();
+    let partition = partition();
     for number in 0..100 {
         write(&mut source, tenant, &format!("k{number}"), &"v".repeat(400));
     }
@@ -262,7 +274,8 @@ fn a_resumed_move_sends_only_what_differs() {
 
     let resume = MoveCommand::Resume { partition, from: attempt.from, generation: 0, epoch: 1 };
     let Begun(attempt) = run(&mut target, resume) else { panic!("the target refuses") };
-    let (mut export, mut sent_bytes) = (source.machine.begin_export(attempt).unwrap(), 0);
+    let mut export = source.machine.begin_export(attempt).unwrap();
+    let mut sent_bytes = 0;
     export.resume();
     while !export.is_scanned() {
         let pieces = match export.to_compare() {
@@ -295,7 +308,8 @@ fn rows_that_are_appended_during_a_move_are_sent_once() {
 #[test]
 fn the_scan_overtakes_inserts_and_a_backlog_delays_writes() {
     use crate::log::evaluate::Prepare;
-    let ([mut source, mut target], value) = (groups(), "v".repeat(10_000));
+    let [mut source, mut target] = groups();
+    let value = "v".repeat(10_000);
     write(&mut source, tenant(), "y", &value);
     let (_, mut export) = begin(&source, &mut target);
     let ends = (0..40).any(|round| {

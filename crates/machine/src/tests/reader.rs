@@ -20,7 +20,9 @@ fn by_name() -> Index {
 fn fixture(defect: Option<Defect>) -> Fixture {
     let mut fixture = Fixture::new(1);
     fixture.machine = fixture.machine.planted(defect.into());
-    let (tenant, table, indexes) = (TENANT, TABLE, vec![by_name()]);
+    let tenant = TENANT;
+    let table = TABLE;
+    let indexes = vec![by_name()];
     fixture.one(Command::Index(IndexCommand::Define { tenant, table, indexes, history_days: 1, evolved: [].into() }));
     fixture.one(Command::Index(IndexCommand::Build { tenant, table }));
     assert_eq!(fixture.machine.indexes(tenant, table).unwrap()[0].phase, Phase::Ready);
@@ -85,7 +87,8 @@ fn a_record_that_is_newer_than_the_vector_in_memory_comes_with_its_own() {
 fn versions_end_at_the_size_of_a_page_and_go_on() {
     let mut fixture = fixture(None);
     (0..40).for_each(|_| put(&mut fixture, "a", &"x".repeat(VALUE_BYTES_MAX)));
-    let (mut until, mut pages) = (Some(Hlc::from_bits(u64::MAX)), Vec::new());
+    let mut until = Some(Hlc::from_bits(u64::MAX));
+    let mut pages = Vec::new();
     while let Some(last) = until {
         let (versions, more) = reader(&fixture).versions(TENANT, TABLE, "a", last, 500).unwrap();
         until = versions.last().filter(|_| more).map(|(began, _)| Hlc::from_bits(began.bits() - 1));
@@ -100,7 +103,8 @@ fn duplicates_end_at_the_size_of_a_page_and_go_on() {
     for number in 0..40 {
         put(&mut fixture, &format!("k{number}"), &format!("{:02}", number / 2).repeat(VALUE_BYTES_MAX / 2));
     }
-    let (mut after, mut pages) = (Some(Vec::new()), Vec::new());
+    let mut after = Some(Vec::new());
+    let mut pages = Vec::new();
     while let Some(place) = after {
         let (found, next) = reader(&fixture).duplicates(TENANT, TABLE, &by_name(), &place, 500, || true).unwrap();
         pages.push(found.len());

@@ -55,7 +55,8 @@ fn rows(space: &dyn StateStore, keyspace: Keyspace) -> Vec<(Vec<u8>, Vec<u8>)> {
 type Backup = (Batch, Summary);
 
 fn back_up(fixture: &Fixture, before: Option<&Summary>) -> Backup {
-    let (space, mut rows) = (fixture.machine.read_space(), Batch::default());
+    let space = fixture.machine.read_space();
+    let mut rows = Batch::default();
     let keep = |row: storage::batch::Write<'_>| {
         rows.push(row);
         Ok(())
@@ -121,7 +122,8 @@ proptest! {
             }
         }
         let rebuilt = restore_with_cuts(&backups, &cuts);
-        let (was, is) = (beds[0].machine.read_space(), rebuilt.machine().read_space());
+        let was = beds[0].machine.read_space();
+        let is = rebuilt.machine().read_space();
         for keyspace in [keys::DATA, keys::CHANGE, keys::AUDIT_LEAF, keys::AUDIT_DETAIL, keys::AUDIT_NODE, keys::BUCKET] {
             prop_assert_eq!(rows(&*was, keyspace), rows(&*is, keyspace), "{}", KEYSPACES[usize::from(keyspace.0)]);
         }

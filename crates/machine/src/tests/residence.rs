@@ -58,7 +58,8 @@ fn rows(bed: &Fixture, keyspace: Keyspace) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 fn keep_versions(bed: &mut Fixture) {
-    let (indexes, evolved) = (Vec::new(), Default::default());
+    let indexes = Vec::new();
+    let evolved = Default::default();
     bed.one(Command::Index(IndexCommand::Define { tenant: TENANT, table: TABLE, indexes, history_days: 7, evolved }));
 }
 
@@ -82,7 +83,8 @@ fn populated() -> Fixture {
 
 #[test]
 fn comparison_finds_a_missing_record_and_passes_over_later_writes() {
-    let (mut old, mut new) = (populated(), Fixture::new(2));
+    let mut old = populated();
+    let mut new = Fixture::new(2);
     let hashes = old.machine.hashes(TENANT, &[]).unwrap();
     assert!(is_written(&mut old, add("k007", 1)) && deliver(&old, &mut new, true));
     assert_eq!((hashes.rows.len(), new.machine.differs(&hashes, |_| true).unwrap()), (201, None));
@@ -94,7 +96,8 @@ fn comparison_finds_a_missing_record_and_passes_over_later_writes() {
 
 #[test]
 fn copy_of_a_tenant_that_is_written_to_has_every_increment_and_version() {
-    let (mut old, mut new) = (populated(), Fixture::new(2));
+    let mut old = populated();
+    let mut new = Fixture::new(2);
     keep_versions(&mut new);
     assert!(act(&mut new, 1, Action::Begin) && deliver(&old, &mut new, false));
     let mut pieces = 0;
@@ -123,11 +126,13 @@ fn crowded(engine: &MemoryEngine) -> (Fixture, Command) {
     let space = engine.space("data", &keys::KEYSPACES).unwrap();
     let mut bed = Fixture { evaluates: false, ..Fixture::on(Arc::clone(&space), 2) };
     // The long keys of the records and of their index entries make the deletions larger than a batch.
-    let (indexes, evolved) = (vec![Index { id: 0, fields: vec![NAME.into()], unique: false }], Default::default());
+    let indexes = vec![Index { id: 0, fields: vec![NAME.into()], unique: false }];
+    let evolved = Default::default();
     bed.one(Command::Index(IndexCommand::Define { tenant: TENANT, table: TABLE, indexes, history_days: 0, evolved }));
     assert!(act(&mut bed, 1, Action::Begin));
     let state = FieldState::Register { value: text("a"), stamp: Stamp { sequence: 1, ..Stamp::default() } };
-    let (row, mut batch) = (encode(&Record { fields: [(NAME, state)].into(), tombstone: None }), Batch::default());
+    let row = encode(&Record { fields: [(NAME, state)].into(), tombstone: None });
+    let mut batch = Batch::default();
     for number in 0..2_100 {
         batch.put(keys::DATA, keys::record(TENANT, TABLE, &format!("{number:0500}")), row.clone());
     }
@@ -159,7 +164,8 @@ fn shortened_piece_ends_at_the_same_key_after_a_crash_in_its_middle() {
 
 #[test]
 fn change_without_content_voids_the_first_piece_and_is_refused_after_it() {
-    let (mut old, mut new) = (populated(), Fixture::new(2));
+    let mut old = populated();
+    let mut new = Fixture::new(2);
     act(&mut new, 1, Action::Begin);
     let early = piece(&old, &new).unwrap();
     assert!(!act(&mut new, 1, Action::Copy(early.clone())), "the changes of the piece come first");
@@ -174,7 +180,8 @@ fn change_without_content_voids_the_first_piece_and_is_refused_after_it() {
 
 #[test]
 fn snapshot_that_skips_changes_restarts_the_copy() {
-    let (old, mut new) = (Fixture::new(1), Fixture::new(2));
+    let old = Fixture::new(1);
+    let mut new = Fixture::new(2);
     act(&mut new, 1, Action::Begin);
     while let Some(piece) = piece(&old, &new) {
         assert!(act(&mut new, 1, Action::Copy(piece)));
@@ -219,7 +226,8 @@ fn stock_of_a_region_that_has_left_is_spent_once_also_if_it_returns() {
 
 #[test]
 fn region_that_has_left_keeps_only_headers() {
-    let (mut old, mut other) = (populated(), Fixture::new(2));
+    let mut old = populated();
+    let mut other = Fixture::new(2);
     let before = old.machine.vector(TENANT.partition(4));
     while act(&mut old, 2, Action::Erase) && role(&old) != Role::Left {}
     assert_eq!(old.machine.vector(TENANT.partition(4)), before, "no deletion replicates");

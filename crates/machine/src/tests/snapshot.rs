@@ -42,7 +42,8 @@ fn truncate(fixture: &mut Fixture) {
 
 /// Sends a snapshot. Calls `meanwhile` between the pieces. Returns the number of commands that joined them.
 fn send(from: &mut Fixture, to: &mut Fixture, mut meanwhile: impl FnMut(&mut Fixture, &mut Fixture)) -> usize {
-    let (partition, source) = (TENANT.partition(4), RegionId::new(1));
+    let partition = TENANT.partition(4);
+    let source = RegionId::new(1);
     let scope = Scope { tenants: BTreeSet::from([TENANT]), ..Scope::default() };
     let mut transfer = Transfer::begin(to.machine.vector(partition));
     let mut joined = 0;
@@ -54,7 +55,8 @@ fn send(from: &mut Fixture, to: &mut Fixture, mut meanwhile: impl FnMut(&mut Fix
             transfer.positions.clone_from(&piece.positions);
         }
         while let Some(rest) = to.machine.split(&mut piece).unwrap() {
-            let (piece, transfer) = (std::mem::replace(&mut piece, rest), transfer.clone());
+            let piece = std::mem::replace(&mut piece, rest);
+            let transfer = transfer.clone();
             to.one(Command::Snapshot(SnapshotCommand::Join { from: source, piece, transfer }));
             joined += 1;
         }
@@ -70,7 +72,8 @@ fn send(from: &mut Fixture, to: &mut Fixture, mut meanwhile: impl FnMut(&mut Fix
 }
 
 fn exchange(one: &mut Fixture, other: &mut Fixture) {
-    let (theirs, ours) = (other.exchange(), one.exchange());
+    let theirs = other.exchange();
+    let ours = one.exchange();
     for (fixture, changes) in [(one, theirs), (other, ours)] {
         let done = fixture.one(changes);
         assert!(matches!(done, Outcome::Taken { refused: None, .. }), "{done:?}");
@@ -85,7 +88,8 @@ fn assert_equal(one: &Fixture, other: &Fixture) {
 // Invariant (convergence): A snapshot keeps the newer writes of its receiver.
 #[test]
 fn a_region_that_lacks_removed_changes_gets_records_of_any_size_and_keeps_its_own() {
-    let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
+    let mut one = Fixture::new(1);
+    let mut other = Fixture::new(2);
     let keys = |each| (0..300).step_by(each).map(|number| format!("k{number}"));
     write(&mut one, keys(1), &upsert("first"));
     exchange(&mut one, &mut other);
@@ -118,8 +122,10 @@ fn large() -> OperationChange {
 
 /// Removes what is left of a deleted record.
 fn forget(fixture: &mut Fixture, key: &str) {
-    let (partition, before) = (TENANT.partition(4), Hlc::from_bits(u64::MAX));
-    let (stable, records) = (fixture.machine.vector(partition), vec![keys::record(TENANT, TABLE, key)]);
+    let partition = TENANT.partition(4);
+    let before = Hlc::from_bits(u64::MAX);
+    let stable = fixture.machine.vector(partition);
+    let records = vec![keys::record(TENANT, TABLE, key)];
     fixture.one(Command::Purge(PurgeCommand::Deletions { partition, stable, before, records }));
 }
 
@@ -133,7 +139,8 @@ fn no_record_is_skipped_when_a_large_one_changes_between_its_parts() {
     for (change, after_pieces) in
         changes.iter().flat_map(|change| (1..6).map(move |after_pieces| (change, after_pieces)))
     {
-        let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
+        let mut one = Fixture::new(1);
+        let mut other = Fixture::new(2);
         write(&mut one, ["big".to_owned()], &large());
         write(&mut one, (0..9).map(|number| format!("k{number}")), &upsert("small"));
         truncate(&mut one);
@@ -151,7 +158,8 @@ fn no_record_is_skipped_when_a_large_one_changes_between_its_parts() {
 
 #[test]
 fn a_forgotten_deletion_right_before_a_large_record_is_noticed() {
-    let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
+    let mut one = Fixture::new(1);
+    let mut other = Fixture::new(2);
     let name = OperationChange::Put(vec![(NAME, Merge::Lww, text("gone"))]);
     write(&mut one, ["a".to_owned()], &name);
     exchange(&mut one, &mut other);
@@ -187,7 +195,8 @@ fn a_piece_that_skips_or_lacks_something_is_refused() {
 #[test]
 fn a_conflict_is_listed_once_whether_its_winner_came_before_a_snapshot_or_during_it() {
     for is_before in [true, false] {
-        let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
+        let mut one = Fixture::new(1);
+        let mut other = Fixture::new(2);
         put(&mut other, "k", "loser");
         (0..3).for_each(|_| put(&mut one, "earlier", "x"));
         put(&mut one, "k", "winner");
@@ -223,7 +232,8 @@ fn a_put_during_a_snapshot_replaces_the_record_in_a_region_that_lacks_the_snapsh
 
 #[test]
 fn a_request_that_took_effect_elsewhere_is_known_after_a_snapshot() {
-    let (mut one, mut other) = (Fixture::new(1), Fixture::new(2));
+    let mut one = Fixture::new(1);
+    let mut other = Fixture::new(2);
     let mut add =
         transact(TENANT, "k", Condition::Nothing, OperationChange::Upsert { set: vec![], increment: vec![(COUNT, 5)] });
     add.idempotency = Some(crate::command::Idempotency { key: "a".into(), digest: [1; 32] });
@@ -305,13 +315,16 @@ fn changes_count_as_known_once_each_tenant_is_in_a_snapshot() {
         found.into_iter().map(|(origin, position)| (origin.region.get(), position.sequence)).collect()
     };
     let found = |transfers: &[(u16, Transfer)], tenants: &[&Tenant]| found_with(transfers, tenants, &[]);
-    let (everywhere, pinned, alone) = (allowed(&[1, 2, 3]), allowed(&[1, 3]), allowed(&[1]));
+    let everywhere = allowed(&[1, 2, 3]);
+    let pinned = allowed(&[1, 3]);
+    let alone = allowed(&[1]);
     let of_second = (2, transfer(&[(1, 9), (2, 8), (3, 7)], None));
     let of_third = (3, transfer(&[(1, 6), (2, 5), (3, 8)], None));
     let begun = (3, transfer(&[(3, 8)], Some(Cursor::default())));
     assert_eq!(found(std::slice::from_ref(&of_second), &[&everywhere, &alone]), [(1, 9), (2, 8), (3, 7)]);
     assert_eq!(found(&[of_second.clone(), begun], &[&everywhere, &pinned]), [(2, 8)], "the pinned tenant is not there");
-    let (both, tenants) = ([of_second.clone(), of_third], [&everywhere, &pinned]);
+    let both = [of_second.clone(), of_third];
+    let tenants = [&everywhere, &pinned];
     assert_eq!(found(&both, &tenants), [(1, 6), (2, 8), (3, 8)]);
     assert_eq!(
         found_with(&both, &tenants, &[(3, 6)]),

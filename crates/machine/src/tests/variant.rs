@@ -42,13 +42,16 @@ fn draft() -> AuditDraft {
 }
 
 fn expired() -> Expired {
-    let (keys, before) = (Vec::new(), Hlc::ZERO);
+    let keys = Vec::new();
+    let before = Hlc::ZERO;
     Expired { tenant: TENANT, table: TABLE, schema_version: 1, keys, before, draft: draft() }
 }
 
 #[test]
 fn commands_keep_their_numbers() {
-    let (task, select, partition) = (String::new(), Select::Key("a".into()), PartitionId::new(0));
+    let task = String::new();
+    let select = Select::Key("a".into());
+    let partition = PartitionId::new(0);
     let commands = [
         Command::Transact(transact(TENANT, "a", Condition::Nothing, OperationChange::Check)),
         Command::Read(Read { tenant: TENANT, table: TABLE, select, draft: draft() }),
@@ -90,7 +93,9 @@ fn commands_keep_their_numbers() {
     let deferrals = [Deferral::Outdated, Deferral::Index, Deferral::Expiring, Deferral::Stock(Vec::new())];
     assert_eq!(deferrals.map(number), [0, 1, 2, 3]);
     assert_eq!([Discarded::Tenant(TENANT), Discarded::Table(TENANT, TABLE)].map(number), [0, 1]);
-    let (stable, before, records) = (VersionVector::default(), Hlc::ZERO, Vec::new());
+    let stable = VersionVector::default();
+    let before = Hlc::ZERO;
+    let records = Vec::new();
     let commands = [
         PurgeCommand::Changes(Vec::new()),
         PurgeCommand::Needs { node: NodeId::new(1), event: 0 },
@@ -202,7 +207,8 @@ fn outcomes_keep_their_numbers() {
 /// Leaves out the first variants, which would show in the numbers of the others.
 #[test]
 fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
-    let (name, region) = (String::new(), RegionId::new(1));
+    let name = String::new();
+    let region = RegionId::new(1);
     let order = AccessOrder {
         tenant: TENANT,
         id: None,
@@ -295,7 +301,8 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
 
 #[test]
 fn variants_of_restores_and_of_strict_mode_keep_their_numbers() {
-    let (by, source) = (UserId::new(1), Source { table: TABLE, moment_ms: 0, is_restored: true });
+    let by = UserId::new(1);
+    let source = Source { table: TABLE, moment_ms: 0, is_restored: true };
     let commands = [
         ControlCommand::MakeRestored {
             tenant: TENANT,
@@ -349,7 +356,9 @@ fn variants_of_registers_keep_their_numbers() {
 /// Leaves out the variants with private parts, which would show in the numbers of the others.
 #[test]
 fn variants_of_moves_keep_their_numbers() {
-    let (partition, from, to) = (PartitionId::new(0), model::GroupId::new(0), model::GroupId::new(1));
+    let partition = PartitionId::new(0);
+    let from = model::GroupId::new(0);
+    let to = model::GroupId::new(1);
     let attempt = Move { partition, from, to, generation: 1, number: 1 };
     let residence = ResidenceCommand { tenant: TENANT, epoch: 1, action: Action::Begin };
     assert_eq!([Command::Move(MoveCommand::Seal(attempt)), Command::Residence(residence)].map(number), [18, 19]);
@@ -421,7 +430,9 @@ fn variants_of_recordings_keep_their_numbers() {
         Guard::Before(0),
     ];
     assert_eq!(guards.map(number), [0, 1, 2, 3]);
-    let (guards, ops, drafts) = (Vec::new(), Vec::new(), Vec::new());
+    let guards = Vec::new();
+    let ops = Vec::new();
+    let drafts = Vec::new();
     let guarded = Guarded { tenant: TENANT, table: TABLE, residence: None, guards, ops, drafts };
     assert_eq!(number(Command::Guarded(guarded)), 20);
     assert_eq!(number(TableChange::SetBucket(BucketSettings::default())), 11);

@@ -103,8 +103,10 @@ impl<'de> de::Visitor<'de> for EitherFormat {
 impl Default for Topology {
     /// Returns the topology of a cluster without nodes.
     fn default() -> Self {
-        let (name, environment) = (String::new(), Environment::Development);
-        let (regions, links) = (Vec::new(), Vec::new());
+        let name = String::new();
+        let environment = Environment::Development;
+        let regions = Vec::new();
+        let links = Vec::new();
         Self::seed(&Cluster { name, environment, partitions: 1, groups: 1, detection_shards: 1, regions, links })
     }
 }

@@ -76,7 +76,8 @@ impl Topology {
 
     fn check_ids(&self, latest: &Self, described: &Cluster) -> Result<(), String> {
         for region in &described.regions {
-            let (name, id) = (&region.name, region.id);
+            let name = &region.name;
+            let id = region.id;
             if self.former_regions.contains_key(&id) {
                 return Err(format!("region {name} has id = {}, which is that of a removed region", id.get()));
             }
@@ -96,7 +97,8 @@ impl Topology {
 
     /// Returns voters for all groups: in different racks if possible, and the same number of groups for each node.
     fn spread(&self, groups: u16) -> Layout {
-        let (mut layout, mut loads) = (Layout::default(), BTreeMap::new());
+        let mut layout = Layout::default();
+        let mut loads = BTreeMap::new();
         for region in self.cluster.regions.iter().map(|region| region.id) {
             layout.control.extend(self.choose(region, &mut BTreeMap::new()));
             for group in (0..groups).map(GroupId::new) {
@@ -122,14 +124,16 @@ impl Topology {
 
     /// Records the nodes and regions that the description lacks, so that their ids are never used again.
     fn record_former(&mut self, before: &Self, latest: &Self, now_ms: u64) {
-        let (mut nodes, mut regions) = (before.former_nodes.clone(), before.former_regions.clone());
+        let mut nodes = before.former_nodes.clone();
+        let mut regions = before.former_regions.clone();
         nodes.extend(latest.former_nodes.clone());
         // The changes that such a region had handed over since the restored point in time are gone.
         let lost = |name: &str| FormerRegion { name: name.to_owned(), at_ms: now_ms, cuts: Some(Cuts::new()) };
         for region in before.cluster.regions.iter().chain(&latest.cluster.regions) {
             regions.entry(region.id).or_insert_with(|| lost(&region.name));
             for node in &region.nodes {
-                let (name, region) = (node.name.clone(), region.name.clone());
+                let name = node.name.clone();
+                let region = region.name.clone();
                 nodes.entry(node.id).or_insert(FormerNode { name, region, removed_ms: now_ms, destruction: None });
             }
         }
@@ -138,7 +142,8 @@ impl Topology {
         }
         nodes.retain(|id, _| !self.members.contains_key(id));
         regions.retain(|id, _| self.cluster.region(*id).is_none());
-        (self.former_nodes, self.former_regions) = (nodes, regions);
+        self.former_nodes = nodes;
+        self.former_regions = regions;
     }
 }
 
@@ -166,7 +171,8 @@ mod tests {
 
     #[test]
     fn the_described_nodes_share_the_groups_and_no_id_is_free_again() {
-        let (mut then, latest) = (adopted(3, &[(1, &[1, 2]), (2, &[3])]), adopted(9, &[(1, &[1, 4]), (3, &[5])]));
+        let mut then = adopted(3, &[(1, &[1, 2]), (2, &[3])]);
+        let latest = adopted(9, &[(1, &[1, 4]), (3, &[5])]);
         then.layout.moved.insert(PartitionId::new(7), GroupId::new(0));
         let described = cluster(&[(1, &[1, 6, 7, 8, 9])]);
         let next = then.reseed(&latest, &described, 50).unwrap();
@@ -186,7 +192,8 @@ mod tests {
     #[test]
     fn a_region_that_was_copying_a_tenant_erases_it() {
         let [one, two, three] = [1, 2, 3].map(RegionId::new);
-        let (id, allowed_regions) = (TenantId::new(5), vec![three, one]);
+        let id = TenantId::new(5);
+        let allowed_regions = vec![three, one];
         let tenant = Tenant { id, name: "acme".into(), allowed_regions, continuity_class: 1, tables: Vec::new() };
         let mut then = adopted(3, &[(1, &[1]), (2, &[2]), (3, &[3])]);
         then.residences.insert(id, Residence { filling: [two].into(), ..Residence::default() });

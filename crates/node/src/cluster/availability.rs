@@ -36,7 +36,8 @@ impl Overview {
 
     /// Updates the metrics of groups and links.
     pub(crate) fn observe_groups(&self) {
-        let (metrics, topology) = (&self.node.metrics, self.node.topology());
+        let metrics = &self.node.metrics;
+        let topology = self.node.topology();
         metrics.held_groups.set(self.node.held().count() as f64);
         metrics.topology_epoch.set(topology.epoch as f64);
         metrics.change_running.set(f64::from(topology.running.is_some()));

@@ -134,12 +134,14 @@ impl Point {
 
 /// Estimates the latency at a rank by interpolating in its bucket, as Prometheus does. `within` has cumulative counts.
 fn seconds_at(rank: f64, within: impl Iterator<Item = u64>) -> f64 {
-    let (mut lower, mut below) = (0.0, 0.0);
+    let mut lower = 0.0;
+    let mut below = 0.0;
     for (upper, count) in SECONDS.into_iter().zip(within.map(|count| count as f64)) {
         if count >= rank {
             return lower + (upper - lower) * (rank - below) / (count - below);
         }
-        (lower, below) = (upper, count);
+        lower = upper;
+        below = count;
     }
     lower
 }

@@ -26,7 +26,8 @@ pub(crate) fn reasons(node: &Node, counts: impl Fn(RegionId) -> bool) -> Vec<(St
         regions.retain(|region| counts(*region) && control.incomplete(owner, &[*region]).next().is_some());
         let tables: Vec<_> = control.incomplete(owner, &regions).collect();
         let names = tables.iter().take(NAMED_MAX).map(|table| table.name.as_str()).collect::<Vec<_>>().join(", ");
-        let (name, more) = (&owner.name, if tables.len() > NAMED_MAX { " and others" } else { "" });
+        let name = &owner.name;
+        let more = if tables.len() > NAMED_MAX { " and others" } else { "" };
         let regions = regions.iter().map(|region| node.region_name(*region)).collect::<Vec<_>>().join(" and ");
         let remedy = match tables.iter().any(|table| control.is_missing(owner, table.id)) {
             true => format!(
@@ -82,7 +83,8 @@ pub(super) async fn list(node: &Node, who: &Who, tenant: &str) -> ApiResult<Miss
 pub(super) async fn settle(node: &Node, who: &Who, tenant: &str, request: &NewRecovery) -> ApiResult<MissingData> {
     let (owner, resource) = permitted(node, who, tenant).await?;
     // Only what is missing counts: the request is safe to repeat, and tells the platform nothing of other tables.
-    let (control, found) = (node.control(), find(node, &owner).await);
+    let control = node.control();
+    let found = find(node, &owner).await;
     let named = control.incomplete(&owner, &owner.allowed_regions).filter(|table| request.tables.contains(&table.name));
     let (tables, names): (BTreeSet<_>, Vec<_>) = named.map(|table| (table.id, table.name.as_str())).unzip();
     let absent = BTreeSet::from_iter(&found.files);

@@ -13,7 +13,9 @@ pub(super) struct Backlogs(BTreeMap<RegionId, BTreeMap<TenantId, Arrears>>);
 impl Backlogs {
     /// Asks the nodes that respond, in the regions that have a bucket.
     pub(super) async fn read(node: &Node, peers: &BTreeMap<NodeId, Probe>) -> Self {
-        let (control, request, mut all) = (node.control(), Backlog { epoch: 0, scope: Scope::All }, BTreeMap::new());
+        let control = node.control();
+        let request = Backlog { epoch: 0, scope: Scope::All };
+        let mut all = BTreeMap::new();
         for region in &control.topology.cluster.regions {
             if control.topology.is_source(region.id) && !backlog::buckets(&control, region.id).is_empty() {
                 let mut nodes = control.topology.nodes_in(region.id);
@@ -47,11 +49,13 @@ impl Backlogs {
 
     /// Reports absent recordings, and those that have had too few copies for longer than `late_ms`.
     pub(super) fn stuck(&self, node: &Node, late_ms: u64) -> Vec<Stuck> {
-        let (now_ms, mut stuck) = (node.world.clock.wall_ms(), Vec::new());
+        let now_ms = node.world.clock.wall_ms();
+        let mut stuck = Vec::new();
         let is_late = |since_ms: &u64| since_ms + late_ms < now_ms;
         for ((region, all), is_archive) in self.0.iter().flat_map(|region| [(region, false), (region, true)]) {
             let tenants = Vec::from_iter(all.iter().filter(|(id, _)| (**id == TenantId::PLATFORM) == is_archive));
-            let (kind, mut sum) = (if is_archive { "archived events" } else { "recordings" }, Arrears::default());
+            let kind = if is_archive { "archived events" } else { "recordings" };
+            let mut sum = Arrears::default();
             tenants.iter().for_each(|(_, arrears)| sum.add(arrears));
             let mut report = |why: String, since_ms: Option<u64>| {
                 stuck.push(Stuck { what: format!("{kind} in region {}", node.region_name(*region)), why, since_ms });
@@ -83,8 +87,8 @@ impl Backlogs {
 
 /// Returns the reasons why this region is not known to have the files of all rows that it has applied.
 pub(super) async fn lacking(node: &Node) -> Vec<String> {
-    let (tenants, request) =
-        (backlog::tenants(&node.control(), node.region.id), Backlog { epoch: 0, scope: Scope::All });
+    let tenants = backlog::tenants(&node.control(), node.region.id);
+    let request = Backlog { epoch: 0, scope: Scope::All };
     if tenants.is_empty() {
         return Vec::new();
     }

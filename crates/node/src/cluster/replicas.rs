@@ -116,7 +116,8 @@ pub(crate) fn register(calls: &mut Calls, overview: &Arc<Overview>) {
         overview.compare_and_note(group, Cursor::default()).await
     });
     calls.on(&overview.node, |node, _: Peer, Compare(group)| async move {
-        let (began, mut all) = (Instant::now(), compare_slice(&node, group, Cursor::default()).await?);
+        let began = Instant::now();
+        let mut all = compare_slice(&node, group, Cursor::default()).await?;
         while let Some(from) = all.next.clone().filter(|_| all.difference.is_none() && began.elapsed() < REQUESTED_MAX)
         {
             let slice = compare_slice(&node, group, from).await?;
@@ -128,8 +129,11 @@ pub(crate) fn register(calls: &mut Calls, overview: &Arc<Overview>) {
 
 /// Compares the replicas of a group while this node leads it. Runs until the node stops.
 pub(crate) async fn run(overview: Arc<Overview>, group: GroupId) {
-    let (node, data) = (&*overview.node, &overview.node.data[&group]);
-    let (mut from, mut due, mut is_recorded) = (Cursor::default(), Instant::now() + PASS_PAUSE, false);
+    let node = &*overview.node;
+    let data = &overview.node.data[&group];
+    let mut from = Cursor::default();
+    let mut due = Instant::now() + PASS_PAUSE;
+    let mut is_recorded = false;
     loop {
         let applied = data.group.applied().unwrap_or(0);
         tokio::time::sleep(node.world.until_beat(SLICE_PAUSE)).await;
@@ -229,7 +233,8 @@ impl Overview {
 
     /// Has the leaders of this region compare their replicas, for a few seconds at most.
     pub(crate) async fn compare_replicas(&self) -> ReplicaComparison {
-        let (node, mut all) = (&*self.node, ReplicaComparison::default());
+        let node = &*self.node;
+        let mut all = ReplicaComparison::default();
         let outcomes = join_all(node.data.keys().map(|group| ask_leader(node, *group, Compare(*group)))).await;
         for (group, outcome) in node.data.keys().zip(outcomes) {
             let about = |text: &str| format!("group {}: {text}", group.name());

@@ -48,8 +48,10 @@ pub(crate) async fn run(topic: Arc<Overview>, data: PathBuf) {
         let elapsed = std::mem::replace(&mut read_at, Instant::now()).elapsed();
         let used = disk_used_percent(&data);
         topic.history.lock().disk_used_percent = used;
-        let (time_ms, mut readings) = (topic.node.world.clock.wall_ms(), read_all(&topic).await);
-        let (node, mut asked) = (&*topic.node, Vec::new());
+        let time_ms = topic.node.world.clock.wall_ms();
+        let mut readings = read_all(&topic).await;
+        let node = &*topic.node;
+        let mut asked = Vec::new();
         for (id, reading) in &mut readings {
             asked.push(async move { reading.load = node.call(*id, &ReadLoad).await.ok() });
         }

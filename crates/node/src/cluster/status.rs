@@ -73,7 +73,8 @@ impl Overview {
     pub(crate) async fn whole_status(&self) -> ApiResult<ClusterStatus> {
         let (mut peers, readings) = futures::future::join(probe_all(&self.node), read_all(self)).await;
         peers.insert(self.node.local.id, Probe::Reported(Report::own(&self.node, &self.links)));
-        let (reports, backlogs) = (groups::reports(&self.node).await, Backlogs::read(&self.node, &peers).await);
+        let reports = groups::reports(&self.node).await;
+        let backlogs = Backlogs::read(&self.node, &peers).await;
         let mut raft: Vec<consensus::GroupStatus> = reports.values().flatten().map(|one| one.status.clone()).collect();
         raft.push(self.node.control.group.status());
         // A follower does not know whether its leader reaches a majority. Use the leader's own report.
@@ -103,7 +104,8 @@ impl Overview {
                 .filter_map(|(key, link)| self.stuck_link(*key, link)),
         );
         stuck.extend(self.node.clocks.fault().map(|why| Stuck { what: "clock".into(), why, since_ms: None }));
-        let (exposed, cluster) = (exposed(&reports), self.node.cluster());
+        let exposed = exposed(&reports);
+        let cluster = self.node.cluster();
         let late = exposed.iter().filter(|((_, to), ms)| **ms > EXPOSED_MS_MAX && !self.is_fenced(*to));
         stuck.extend(late.map(|((group, to), ms)| Stuck {
             what: format!("group {} in {}", group.name(), self.node.region_name(*to)),
@@ -205,7 +207,8 @@ impl Overview {
         if !status.is_led {
             return stuck("no leader with a majority: a majority of its voters cannot be reached from here".into());
         }
-        let (applied, committed) = (status.applied.unwrap_or(0), status.committed.unwrap_or(0));
+        let applied = status.applied.unwrap_or(0);
+        let committed = status.committed.unwrap_or(0);
         (applied + BEHIND_MAX < committed)
             .then(|| stuck(format!("{} entries are committed and not applied here yet", committed - applied)))?
     }
@@ -300,7 +303,8 @@ impl Overview {
 
     /// Reports members that respond but lack many log entries, according to the leaders of their groups.
     fn stuck_members(&self, peers: &BTreeMap<NodeId, Probe>) -> Vec<Stuck> {
-        let (topology, mut stuck) = (self.node.topology(), Vec::new());
+        let topology = self.node.topology();
+        let mut stuck = Vec::new();
         for (leader, probe) in peers {
             let Probe::Reported(report) = probe else { continue };
             for status in &report.leads {

@@ -66,7 +66,8 @@ impl Overview {
         let node = &*self.node;
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         node.viewed(who, RESOURCE).await?;
-        let (cluster, mut asked) = (node.cluster(), Vec::new());
+        let cluster = node.cluster();
+        let mut asked = Vec::new();
         for (_, one) in cluster.nodes() {
             asked.push(async move { node.call(one.id, &ReadUsage).await.map_err(|_| one.name.clone()) });
         }
@@ -97,7 +98,8 @@ impl Overview {
 
 /// Measures the tenants that this node holds.
 fn measure(node: &Node) -> Sizes {
-    let (control, mut sizes) = (node.control(), Sizes::new());
+    let control = node.control();
+    let mut sizes = Sizes::new();
     for data in node.data.values().filter(|data| data.group.applied().is_some()) {
         for tenant in control.tenants.values().filter(|one| one.id != TenantId::PLATFORM && !control.is_deleted(one.id))
         {
@@ -113,7 +115,8 @@ fn measure(node: &Node) -> Sizes {
 
 /// Returns the largest copy of each of the largest tenants.
 fn largest(of_nodes: Vec<Sizes>) -> Vec<(String, BTreeMap<String, u64>)> {
-    let (mut copies, mut seen): (Vec<_>, _) = (of_nodes.into_iter().flatten().collect(), BTreeSet::new());
+    let mut copies: Vec<_> = of_nodes.into_iter().flatten().collect();
+    let mut seen = BTreeSet::new();
     copies.sort_by_cached_key(|(_, tables)| Reverse(tables.values().sum::<u64>()));
     copies.into_iter().filter(|(tenant, _)| seen.insert(tenant.clone())).take(TENANTS_MAX).collect()
 }

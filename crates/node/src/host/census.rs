@@ -33,7 +33,9 @@ struct Count {
 /// # Errors
 /// A file or a folder cannot be read, or there is no file with data.
 pub(super) fn take(data: &Path) -> io::Result<Result<String, String>> {
-    let (mut plain, mut encrypted, mut is_cut) = (Vec::new(), 0, false);
+    let mut plain = Vec::new();
+    let mut encrypted = 0;
+    let mut is_cut = false;
     for folder in super::folders::ALL {
         let count = count(&data.join(folder))?;
         plain.extend((count.plain > 0).then(|| format!("{folder}/")));
@@ -52,7 +54,8 @@ pub(super) fn take(data: &Path) -> io::Result<Result<String, String>> {
 }
 
 fn count(top: &Path) -> io::Result<Count> {
-    let (mut count, mut folders) = (Count::default(), vec![top.to_owned()]);
+    let mut count = Count::default();
+    let mut folders = vec![top.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in unless_gone(std::fs::read_dir(folder))?.into_iter().flatten() {
             let Some(entry) = unless_gone(entry)? else { break };
@@ -86,7 +89,9 @@ fn is_encrypted(path: &Path) -> io::Result<Option<bool>> {
         _ if path.file_name().and_then(|name| BlobName::parse(name.to_str()?)).is_some() => return looks_random(path),
         _ => return Ok(None),
     }
-    let (file, mut start, mut end) = (File::open(path)?, [0; MARKER.len()], [0; MARKER.len()]);
+    let file = File::open(path)?;
+    let mut start = [0; MARKER.len()];
+    let mut end = [0; MARKER.len()];
     let Some(last) = file.metadata()?.len().checked_sub(MARKER.len() as u64) else { return Ok(None) };
     file.read_exact_at(&mut start, 0)?;
     file.read_exact_at(&mut end, last)?;
@@ -96,7 +101,8 @@ fn is_encrypted(path: &Path) -> io::Result<Option<bool>> {
 
 /// A blob has no marker, so it is judged by the distribution of its first bytes. Well compressed plaintext passes too.
 fn looks_random(path: &Path) -> io::Result<Option<bool>> {
-    let (mut sample, mut counts) = (Vec::new(), [0_u16; 256]);
+    let mut sample = Vec::new();
+    let mut counts = [0_u16; 256];
     File::open(path)?.take(SAMPLE_BYTES).read_to_end(&mut sample)?;
     for byte in &sample {
         counts[usize::from(*byte)] += 1;
@@ -144,7 +150,8 @@ mod tests {
         assert!(take(data).unwrap().unwrap().starts_with("2 files "));
 
         let blob = format!("recordings/00/{:032}-1-2", 0);
-        let (audio, mut sealer) = (b"RIFF silence".repeat(400), Sealer::new(&keyring::Secret::from_bytes([7; 32])));
+        let audio = b"RIFF silence".repeat(400);
+        let mut sealer = Sealer::new(&keyring::Secret::from_bytes([7; 32]));
         assert!(sealer.push(&mut audio.as_slice()).is_none());
         write(data, &blob, &sealer.finish().0);
         assert!(take(data).unwrap().unwrap().starts_with("3 files "));

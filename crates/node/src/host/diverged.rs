@@ -81,7 +81,8 @@ pub(super) async fn found(node: &Node) -> Divergence {
 /// Writes the marker, and the audit entry if the control group takes it. Returns the error to end with.
 pub(super) async fn conclude(node: &Node, config: &Config, divergence: Divergence) -> anyhow::Error {
     node.stopping.store(true, Ordering::Release);
-    let (why, marker) = (divergence.to_string(), config.data.join(MARKER));
+    let why = divergence.to_string();
+    let marker = config.data.join(MARKER);
     if let Err(error) = key_file::replace_secret(&marker, format!("{why}\n")) {
         tracing::error!(%error, "the marker of the divergence cannot be written");
     }

@@ -39,12 +39,14 @@ pub(super) fn check(data: &Path) -> anyhow::Result<()> {
 
 /// Adds the folders that have come into use to the list.
 fn record(data: &Path) -> anyhow::Result<()> {
-    let (mut used, mut has_new) = (listed(data)?, false);
+    let mut used = listed(data)?;
+    let mut has_new = false;
     for name in ALL {
         has_new |= !contents(&data.join(name))?.is_empty() && used.insert(name.to_owned());
     }
     if has_new {
-        let (list, text) = (data.join(FILE), used.into_iter().map(|name| name + "\n").collect::<String>());
+        let list = data.join(FILE);
+        let text = used.into_iter().map(|name| name + "\n").collect::<String>();
         let new = list.with_extension("new");
         let written = fs::write(&new, text).and_then(|()| File::open(&new)?.sync_all());
         written.and_then(|()| fs::rename(&new, &list)).with_context(|| list.display().to_string())?;

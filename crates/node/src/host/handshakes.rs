@@ -68,7 +68,9 @@ fn client_hello(version: u16, suites: &[u16]) -> Vec<u8> {
     let list = |numbers: &[u16]| sized(numbers.iter().flat_map(|number| number.to_be_bytes()).collect());
     let extension = |kind: u16, numbers: &[u16]| [kind.to_be_bytes().to_vec(), sized(list(numbers))].concat();
     let extensions = [extension(SUPPORTED_GROUPS, &GROUPS), extension(SIGNATURE_ALGORITHMS, &SIGNATURES)].concat();
-    let (random, no_session, no_compression) = (vec![0; 32], vec![0], vec![1, 0]);
+    let random = vec![0; 32];
+    let no_session = vec![0];
+    let no_compression = vec![1, 0];
     let body = [version.to_be_bytes().to_vec(), random, no_session, list(suites), no_compression, sized(extensions)];
     // The type `client_hello`, and the first of the three bytes of its length.
     let message = [vec![1, 0], sized(body.concat())].concat();
@@ -86,7 +88,8 @@ mod tests {
 
     /// Runs the trials against a server of the test, which handles each connection with `serve`.
     async fn against(serve: impl AsyncFn(TcpStream)) -> io::Result<Vec<&'static str>> {
-        let (listener, proxies) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Proxies::default());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let proxies = Proxies::default();
         let address = listener.local_addr().unwrap();
         let serving = async {
             while let Ok((stream, _)) = listener.accept().await {

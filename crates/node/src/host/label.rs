@@ -87,7 +87,8 @@ impl Label {
 
     /// Writes the label atomically: a crash leaves either the old or the new one.
     pub(crate) fn write(&self, data: &Path) -> anyhow::Result<()> {
-        let (path, temporary) = (data.join(FILE), data.join("born.new"));
+        let path = data.join(FILE);
+        let temporary = data.join("born.new");
         let text = "# What this data belongs to. Written by the node, which refuses to start on it as anything else.\n"
             .to_owned()
             + &toml::to_string(self)?;
@@ -101,7 +102,8 @@ impl Label {
     fn contradictions(&self, now: &Cluster, node: &str) -> Vec<String> {
         let mut all = Vec::new();
         let mut compare = |what: &str, now: &dyn std::fmt::Display, before: &dyn std::fmt::Display| {
-            let (now, before) = (now.to_string(), before.to_string());
+            let now = now.to_string();
+            let before = before.to_string();
             if now != before {
                 all.push(format!("{what} = {now}; the data was written with {what} = {before}"));
             }
@@ -114,7 +116,8 @@ impl Label {
             compare("node", &format!("\"{node}\""), &format!("\"{}\"", self.node));
         }
         for region in &now.regions {
-            let (name, id) = (&region.name, region.id.get());
+            let name = &region.name;
+            let id = region.id.get();
             if let Some(before) = self.regions.get(name).filter(|before| **before != id) {
                 all.push(format!("region \"{name}\" has id = {id}; the data was written with id = {before}"));
             } else if let Some((before, _)) = self.regions.iter().find(|(before, of)| **of == id && *before != name) {

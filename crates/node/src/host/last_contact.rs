@@ -20,7 +20,8 @@ pub(super) fn elapsed(data: &Path, now_ms: u64) -> Duration {
 pub(super) async fn run(node: Arc<Node>, data: PathBuf) {
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let (clock, path) = (&node.world.clock, data.join(FILE));
+        let clock = &node.world.clock;
+        let path = data.join(FILE);
         let age = node.auth.confirmation.get().map(|confirmation| confirmation.age(clock.monotonic()));
         if let Some(age) = age.filter(|age| *age < INTERVAL && node.control().has_baseline()) {
             let text = clock.wall_ms().saturating_sub(age.as_millis() as u64).to_string();

@@ -89,7 +89,8 @@ pub(super) fn refuse(config: &Config) -> anyhow::Result<()> {
 /// Waits until the topology says that this node leaves or was removed. Being absent from it is no such proof: the
 /// topology of a restored backup may be older than the node.
 pub(super) async fn told(node: &Node) {
-    let (own, mut changes) = (node.local.id, node.known.changes());
+    let own = node.local.id;
+    let mut changes = node.known.changes();
     let is_told = |topology: &Topology| {
         topology.state_of(own) == Some(NodeState::Leaving) || topology.former_nodes.contains_key(&own)
     };
@@ -101,7 +102,8 @@ pub(super) async fn told(node: &Node) {
 
 /// Destroys the keys of a node that serves no client any more, reports that, and stops it. [`conclude`] follows.
 pub(super) async fn leave(running: Running, data: &Path, files: Files, signals: &mut Signals) -> anyhow::Result<()> {
-    let (node, folder) = (Arc::clone(&running.node), data.to_owned());
+    let node = Arc::clone(&running.node);
+    let folder = data.to_owned();
     topology::leave::flush(&node).await;
     let marker = blocking(move || destroy(&folder, &files)).await??;
     let reported = tokio::select! {
@@ -118,7 +120,8 @@ pub(super) async fn leave(running: Running, data: &Path, files: Files, signals: 
 /// # Errors
 /// [`Removed`] if the node had finished before, or if its report is still not confirmed.
 pub async fn resume(config: &Config, described: &Cluster) -> anyhow::Result<bool> {
-    let (data, marker) = (&config.data, Marker::read(&config.data)?);
+    let data = &config.data;
+    let marker = Marker::read(&config.data)?;
     if marker.is_none() && !data.join(stored_topology::FILE).exists() {
         return Ok(false);
     }
@@ -247,11 +250,14 @@ mod tests {
 
     #[test]
     fn keys_are_overwritten_and_their_names_survive_a_crash_and_the_deletion() {
-        let (folder, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (data, root) = (folder.path(), RootKey::new(Secret::from_bytes([1; 32])));
+        let folder = tempfile::tempdir().unwrap();
+        let elsewhere = tempfile::tempdir().unwrap();
+        let data = folder.path();
+        let root = RootKey::new(Secret::from_bytes([1; 32]));
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
         let (_, key) = KeyFile::create(data, &root, &entropy).unwrap();
-        let (files, tenant) = (Files::encrypted(key.clone()), data.join("archive/keys/acme"));
+        let files = Files::encrypted(key.clone());
+        let tenant = data.join("archive/keys/acme");
         std::fs::create_dir_all(data.join("archive/keys")).unwrap();
         files.generate_tenant_key(&tenant).unwrap();
         std::fs::write(data.join(stored_topology::FILE), "peers").unwrap();

@@ -194,7 +194,8 @@ mod tests {
 
     #[test]
     fn the_listening_sockets_of_this_process_are_found_and_no_connection() {
-        let (tcp, udp) = (TcpListener::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
+        let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
+        let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
         let client = TcpStream::connect(tcp.local_addr().unwrap()).unwrap();
         let real = listening().unwrap();
         assert!(real.contains(&(Protocol::Tcp, tcp.local_addr().unwrap())));

@@ -174,7 +174,8 @@ mod tests {
         let drop_in = |hook| {
             run(&format!("nft 'table inet t {{ chain {hook} {{ type filter hook {hook} priority 0; drop; }}; }}'"))
         };
-        let (ports, peer) = (crate::host::listeners::of_machine, Ipv4Addr::LOCALHOST.into());
+        let ports = crate::host::listeners::of_machine;
+        let peer = Ipv4Addr::LOCALHOST.into();
         run("ip link set lo up");
         let _open = ["127.0.0.1:25", "0.0.0.0:23"].map(|address| std::net::TcpListener::bind(address).unwrap());
         let telnet = audit::bia::Port { protocol: audit::bia::Protocol::Tcp, number: 23 };

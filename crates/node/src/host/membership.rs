@@ -30,7 +30,8 @@ pub(super) fn spawn(tasks: &mut JoinSet<()>, manager: &Arc<Manager>, link: &Arc<
 /// Keeps this node's addresses in the topology.
 async fn announce(manager: Arc<Manager>) {
     let mut changes = manager.node.known.changes();
-    let (addresses, mut logged) = (Addresses::of(&manager.node.local), String::new());
+    let addresses = Addresses::of(&manager.node.local);
+    let mut logged = String::new();
     loop {
         let Err(problem) = manager.announce(&addresses).await.map_err(|problem| problem.to_string()) else {
             let _ = changes.changed().await;
@@ -72,7 +73,8 @@ pub(super) async fn outdated(link: &QuicLink, known: &KnownTopology, own: NodeId
     loop {
         tokio::time::sleep(RETRY_AFTER).await;
         topology::follow::fetch(link, known, own).await;
-        let (now, described) = (known.get(), ids(&first.cluster));
+        let now = known.get();
+        let described = ids(&first.cluster);
         if !first.is_adopted() && (ids(&now.cluster) != described || ids(&now.founding) != described) {
             return anyhow::anyhow!(
                 "a peer has responded now, with other nodes than cluster.toml: start this node again"
@@ -96,7 +98,8 @@ pub(super) async fn explain_joining(node: &Node, server: &MetricsServer) -> Infa
 }
 
 fn awaited(node: &Node) -> String {
-    let (topology, own) = (node.topology(), node.local.id);
+    let topology = node.topology();
+    let own = node.local.id;
     let founder = match topology.regions.get(&node.region.id) {
         Some(RegionState::Joining { founder }) => Some(*founder),
         _ => None,

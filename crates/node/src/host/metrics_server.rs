@@ -196,7 +196,8 @@ mod tests {
 
     #[test]
     fn a_node_with_a_failed_component_serves_but_is_not_ready() {
-        let (down, fault) = (["lake".into()], "not running in the pipeline: lake");
+        let down = ["lake".into()];
+        let fault = "not running in the pipeline: lake";
         assert_eq!(warnings(SERVING, None, &down), Ok(format!("{fault}\n")));
         assert_eq!(warnings(READY, None, &down), Err(fault.into()));
         assert_eq!(warnings(READY, None, &[]), Ok(String::new()));

@@ -22,8 +22,10 @@ const FREE_PERCENT_MIN: u64 = 10;
 /// Watches groups, nodes, regions and the disk until the node stops.
 pub(crate) async fn run(node: Arc<Node>, links: Arc<Links>, data: PathBuf) {
     let mut groups = vec![Leadership::of(&node, &node.control.group)];
-    let (mut nodes, mut regions) = (Silence::<NodeId>::default(), Silence::<RegionId>::default());
-    let (mut disk_checked, mut is_full) = (None::<Instant>, false);
+    let mut nodes = Silence::<NodeId>::default();
+    let mut regions = Silence::<RegionId>::default();
+    let mut disk_checked = None::<Instant>;
+    let mut is_full = false;
     loop {
         groups.extend(node.data.values().skip(groups.len() - 1).map(|data| Leadership::of(&node, &data.group)));
         groups.iter_mut().for_each(|led| led.check(&node));
@@ -81,7 +83,8 @@ impl Leadership {
             tracing::info!(group = self.name, term = status.term, "this node leads the group");
         }
         if !node.holds(self.group.id()) {
-            (self.lost, self.is_logged) = (None, false);
+            self.lost = None;
+            self.is_logged = false;
             return;
         }
         if !status.is_led {

@@ -166,7 +166,8 @@ impl Observer {
             Check::Algorithms => self.algorithms()?,
             Check::BackupKey => self.backup_key().await?,
             Check::RootKey => {
-                let (config, others) = (self.config.clone(), self.backup_folders());
+                let config = self.config.clone();
+                let others = self.backup_folders();
                 blocking(move || machine::root_key(&config, &others)).await??
             }
             Check::Kernel => machine::kernel("/proc/sys".as_ref()),
@@ -191,7 +192,8 @@ impl Observer {
 
     /// Observes the firewall of the next node, so that each is tried by one peer.
     async fn next_firewall(&self) -> anyhow::Result<()> {
-        let (cluster, own) = (self.node.cluster(), self.node.local.id);
+        let cluster = self.node.cluster();
+        let own = self.node.local.id;
         let peers =
             cluster.nodes().map(|(_, node)| node).filter(|node| node.id != own && self.node.control().has_baseline());
         let Some(peer) = peers.min_by_key(|node| (node.id < own, node.id)) else { return Ok(()) };
@@ -238,7 +240,8 @@ impl Observer {
 
     async fn backup_key(&self) -> anyhow::Result<Finding> {
         let recipients = self.effective.borrow().backup.as_ref().map(|one| one.recipients.clone()).unwrap_or_default();
-        let (config, others) = (self.config.clone(), self.backup_folders());
+        let config = self.config.clone();
+        let others = self.backup_folders();
         let search = move || {
             machine::has_file(&config, &others, &config.data, &|text| {
                 backup::cipher::has_private_key(text, &recipients)

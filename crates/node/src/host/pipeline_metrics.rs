@@ -81,7 +81,8 @@ impl Families {
         let refused = options("refused_files", "Topology and lists whose files are bad, and are not in use.");
         let refused_files = IntGauge::with_opts(refused).expect("the name is well formed");
         registry.register(Box::new(refused_files.clone())).expect("every name is registered once");
-        let (counters, gauges) = (counters.into(), gauges.into());
+        let counters = counters.into();
+        let gauges = gauges.into();
         Self { registry, counters, gauges, sources, sources_now, dead_letters, refused_files }
     }
 

@@ -102,7 +102,8 @@ impl Prepared {
             own.context("the configuration was checked")?.incarnation = label.incarnation;
         }
         let stored = StoredTopology::read(&config.data, &cluster)?;
-        let (described, cluster) = (&cluster, stored_topology::present(&stored.topology, &cluster, &config.node)?);
+        let described = &cluster;
+        let cluster = stored_topology::present(&stored.topology, &cluster, &config.node)?;
         let bootstrap = folder_state.secrets.as_deref().map(bootstrap::read).transpose()?;
         let audit_key = config::read(&config.keys.audit)?;
         let audit_key =
@@ -245,7 +246,8 @@ fn surprises(config: &Config, cluster: &Cluster, mode: &StartMode) -> anyhow::Re
     if !config.rule_pack && config.detection.rules.is_none() && crate::settings::ignored_keys(config)?.is_empty() {
         found.push(NOTHING_DETECTED.to_owned());
     }
-    let (minutes, minutes_max) = (config.sessions.lifetime_minutes, identity::session::LIFETIME_MS_MAX / MINUTE_MS);
+    let minutes = config.sessions.lifetime_minutes;
+    let minutes_max = identity::session::LIFETIME_MS_MAX / MINUTE_MS;
     if u64::from(minutes) > minutes_max {
         found.push(format!("sessions.lifetime_minutes = {minutes}: every session ends after {minutes_max} minutes"));
     }

@@ -63,7 +63,8 @@ fn require_sign_off(node: &Node, own: &str) -> anyhow::Result<()> {
 /// Notes the program that runs, and observes its sign-off, until the node stops or must stop.
 pub(super) async fn run(node: Arc<Node>, data: PathBuf) -> anyhow::Error {
     let started_ms = node.world.clock.wall_ms();
-    let (mut changes, mut is_noted) = (node.control.machine.changes(), false);
+    let mut changes = node.control.machine.changes();
+    let mut is_noted = false;
     let mut search = SearchProgram::default();
     loop {
         if !is_noted && (data.join(LAST).exists() || is_required(&node) && node.confirmed_now().await.is_some()) {
@@ -124,7 +125,8 @@ impl SearchProgram {
 }
 
 async fn note(data: &Path) -> anyhow::Result<()> {
-    let (new, last) = (data.join(LAST).with_extension("new"), data.join(LAST));
+    let new = data.join(LAST).with_extension("new");
+    let last = data.join(LAST);
     tokio::fs::write(&new, sha256().await?).await?;
     tokio::fs::File::open(&new).await?.sync_all().await?;
     tokio::fs::rename(new, &last).await.with_context(|| last.display().to_string())
@@ -142,7 +144,8 @@ fn is_tested(node: &Node, release: &Entry) -> bool {
 }
 
 fn release(node: &Node, sha256: &str) -> Option<Arc<Entry>> {
-    let (control, now_ms) = (node.control(), node.world.clock.wall_ms());
+    let control = node.control();
+    let now_ms = node.world.clock.wall_ms();
     let same = control.register(TenantId::PLATFORM).open(kind::RELEASE).filter(|one| one.field("sha256") == sha256);
     same.filter(|release| control.is_signed_off(release, now_ms)).max_by_key(|release| release.changed_ms).cloned()
 }

@@ -95,7 +95,8 @@ impl Job<'_> {
     }
 
     fn check(&self) -> anyhow::Result<()> {
-        let (Self { config, cluster, .. }, catalog) = (self, &self.source.catalog);
+        let Self { config, cluster, .. } = self;
+        let catalog = &self.source.catalog;
         let (region, _) = cluster.node_named(&config.node).context("the configuration was checked")?;
         ensure!(
             (&catalog.cluster, &catalog.region) == (&cluster.name, &region.name),
@@ -126,7 +127,8 @@ impl Job<'_> {
     pub fn run(&self, progress: Progress<'_>) -> anyhow::Result<Restored> {
         let Self { source, chain, config, cluster, has_private_key, is_trial } = *self;
         self.check()?;
-        let (data, marker) = (&config.data, config.data.join(UNFINISHED));
+        let data = &config.data;
+        let marker = config.data.join(UNFINISHED);
         clear(data, &format!("{} {:?}", chain.last.digest(), source.at_ms))?;
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
         let files = data_keys::open(config, data_keys::root_key(config)?.as_ref(), &entropy)?;
@@ -135,7 +137,8 @@ impl Job<'_> {
             .archive
             .is_some()
             .then(|| LocalArchive::open_with(&data.join(siem::search::archiver::FOLDER), &files));
-        let (archive, now_ms) = (archive.transpose()?.map(Arc::new), SystemClock::new().wall_ms());
+        let archive = archive.transpose()?.map(Arc::new);
+        let now_ms = SystemClock::new().wall_ms();
         let target =
             Target { engine: &engine, archive, cluster: Some(cluster), entropy: &SystemEntropy, now_ms, is_trial };
         let restored = region::rebuild(source, chain, &target, progress)?;

@@ -89,7 +89,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     for concern in &prepared.concerns {
         tracing::warn!("{concern}");
     }
-    let (mut signals, hangup) = (Signals::listen()?, signal(SignalKind::hangup())?);
+    let mut signals = Signals::listen()?;
+    let hangup = signal(SignalKind::hangup())?;
     prepared.folder_state.prepare()?;
     let is_safe = prepared.bootstrap.as_ref().is_some_and(|first| !first.settings.is_empty());
     if is_safe
@@ -106,7 +107,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let blobs = s3_server::open_blobs(&prepared.config)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let (_, member) = prepared.cluster.node_named(&prepared.config.node).context("the configuration was checked")?;
-    let (own, sockets) = (member.id, prepared.config.sockets(member));
+    let own = member.id;
+    let sockets = prepared.config.sockets(member);
     // All addresses are bound before anything that other nodes could notice, so that a port in use ends the start here.
     let api_context = || format!("the API's address {}", sockets.api);
     let api = bind_only(sockets.api).with_context(api_context)?;
@@ -136,7 +138,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let world =
         World { clock, entropy, engine, background, detection, link: Arc::clone(&link) as Arc<dyn transport::Link> };
     let (rules_sender, rules) = watch::channel(std::mem::take(&mut prepared.rules));
-    let (addresses, clock) = (Arc::<Addresses>::default(), Arc::clone(&world.clock));
+    let addresses = Arc::<Addresses>::default();
+    let clock = Arc::clone(&world.clock);
     let start = start_parameters(&mut prepared, &known, world, &addresses, rules, &files, blobs);
     let (stop, stopped) = watch::channel(false);
     let until = |mut stopped: watch::Receiver<bool>| async move {
@@ -153,7 +156,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         None if config.metrics.is_exposed(sockets.metrics) => Scrapers::Exposed(gate.clone()),
         None => Scrapers::Local,
     };
-    let (data, tls) = (config.data.clone(), certificate.config()?);
+    let data = config.data.clone();
+    let tls = certificate.config()?;
     let server = Arc::new(MetricsServer::new(Arc::clone(&link), data, tls, scrapers, starting_message));
     let mut serving = JoinSet::new();
     serving.spawn(Arc::clone(&server).serve(metrics, until(stopped.clone())));
@@ -165,7 +169,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         running = Running::start(start) => running?,
         error = membership::outdated(&link, &known, own), if has_lost_disk => return Err(error),
     };
-    let (node, topics) = (Arc::clone(&running.node), Arc::clone(&running.topics));
+    let node = Arc::clone(&running.node);
+    let topics = Arc::clone(&running.topics);
     let archive_section = crate::settings::own::archive_section(&config)?;
     topics.topology.archive_section.get_or_init(|| archive_section);
     let renewed = certificates::Certificates::start(&topics, &link, &certificate, &config)?;
@@ -281,7 +286,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         // A socket is polled by the runtime in which it begins to listen.
         let _inside = s3_threads.enter();
         let listener = socket.listen(LISTEN_BACKLOG).with_context(|| s3_context(settings.listen))?;
-        let (tls, stop) = (certificate.config()?, until(stopped.clone()));
+        let tls = certificate.config()?;
+        let stop = until(stopped.clone());
         let served = s3_server::serve(listener, settings, tls, &config.api, Arc::clone(&gateway), &topics, stop)?;
         transfers.spawn_on(served, &s3_threads);
     }
@@ -290,7 +296,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         let listener = socket.listen(LISTEN_BACKLOG).with_context(|| postgres_context(address))?;
         tracing::info!(listen = %address, "serving PostgreSQL's protocol");
         let listener = api::StreamListener::new(listener, config.api.proxies.clone());
-        let (gateway, stop) = (Arc::clone(&gateway), until(stopped.clone()));
+        let gateway = Arc::clone(&gateway);
+        let stop = until(stopped.clone());
         serving
             .spawn_on(postgres::serve(listener, &*certificate.config()?, gateway, router.clone(), stop), &s3_threads);
     }
@@ -392,7 +399,8 @@ fn start_parameters(
     blobs: Arc<dyn blobs::files::Files>,
 ) -> Start {
     let config = &prepared.config;
-    let (raft, cluster) = (config.raft, Arc::new(prepared.cluster.clone()));
+    let raft = config.raft;
+    let cluster = Arc::new(prepared.cluster.clone());
     Start {
         cluster: Arc::clone(&cluster),
         topology: known.clone(),
@@ -427,7 +435,9 @@ fn start_parameters(
 
 /// Translates the state of the data folder for [`Running::start`].
 fn disk(config: &Config, cluster: &Arc<Cluster>, folder_state: &FolderState) -> Disk {
-    let (data, cluster, node) = (config.data.clone(), Arc::clone(cluster), config.node.clone());
+    let data = config.data.clone();
+    let cluster = Arc::clone(cluster);
+    let node = config.node.clone();
     // Called if the region starts over: stores its new incarnation in the folder's label, marked as catching up.
     let keep = Box::new(move |incarnation| {
         let mut label = Label::of(&cluster, &node, true);

@@ -48,7 +48,8 @@ impl Follower {
         install::clean(own);
         topics.settings.own.get_or_init(|| own.clone());
         topics.blocks.configure(own.detection.blocks.clone());
-        let (effective, (pipeline, latest, in_use, faults)) = (watch::Sender::new(own.clone()), Default::default());
+        let effective = watch::Sender::new(own.clone());
+        let (pipeline, latest, in_use, faults) = Default::default();
         let mut follower = Self {
             topics: Arc::clone(topics),
             own: own.clone(),
@@ -78,8 +79,10 @@ impl Follower {
 
     /// Follows the node's own rules until settings are stored, and then those. Runs until the node stops.
     pub(super) async fn run(mut self, pipeline: mpsc::Sender<Reconfigure>, refused_rules: Vec<RuleError>) {
-        let (node, mut recorded) = (Arc::clone(&self.topics.node), Faults::new());
-        let (mut changes, mut reloads) = (node.control.machine.changes(), self.rules.subscribe());
+        let node = Arc::clone(&self.topics.node);
+        let mut recorded = Faults::new();
+        let mut changes = node.control.machine.changes();
+        let mut reloads = self.rules.subscribe();
         let mut watching = tokio::task::JoinSet::new();
         if self.version == 0 {
             watching.spawn(reload::watch(refused_rules, self.rules.clone(), Arc::clone(&node)));
@@ -109,7 +112,8 @@ impl Follower {
     fn publish(&self) {
         let mut applied = self.topics.settings.applied.lock();
         let applied = applied.get_or_insert_default();
-        (applied.version, applied.faults) = (self.version, self.faults.clone());
+        applied.version = self.version;
+        applied.faults = self.faults.clone();
         applied.has_rules = !reload::is_empty(&self.rules.borrow().rules);
     }
 
@@ -117,12 +121,14 @@ impl Follower {
     async fn apply(&mut self) {
         let version = self.topics.node.control().settings_version();
         if version != self.version || self.latest.is_none() {
-            let (node, own) = (Arc::clone(&self.topics.node), self.own.clone());
+            let node = Arc::clone(&self.topics.node);
+            let own = self.own.clone();
             let written =
                 spawn_blocking(move || write(&node, &own, version)).await.unwrap_or_else(|error| Err(error.into()));
             let why = written.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default();
-            (self.version, self.latest, self.faults) =
-                (version, written.ok().map(Arc::new), Area::ALL.map(|area| (area, why.clone())).into());
+            self.version = version;
+            self.latest = written.ok().map(Arc::new);
+            self.faults = Area::ALL.map(|area| (area, why.clone())).into();
         }
         let Some(latest) = self.latest.clone() else { return };
         telemetry::set_log(latest.log());
@@ -143,7 +149,8 @@ impl Follower {
         let folder = to.folder.path().to_owned();
         let Rules { snapshot, blocks, .. } = spawn_blocking(move || to.rules()).await??;
         // The node holds the rules, so they must not hold it.
-        let (node, own) = (Arc::downgrade(&self.topics.node), self.own.clone());
+        let node = Arc::downgrade(&self.topics.node);
+        let own = self.own.clone();
         let load = Box::new(move |version| earlier_rules(&node.upgrade()?, &own, version));
         let stored = Some(Arc::new(StoredRules { version: self.version, folder, load }));
         self.rules.send_replace(RuleSnapshot { stored, ..snapshot });
@@ -163,11 +170,13 @@ impl Follower {
         self.switch_object_storage(to.object_storage()?);
         let mut destination = spawn_blocking(move || to.note_backup().and_then(|()| to.backup())).await??;
         destination.iter_mut().for_each(|to| to.revision = self.version);
-        let (destination, backups) = (destination.map(Arc::new), &self.topics.backups);
+        let destination = destination.map(Arc::new);
+        let backups = &self.topics.backups;
         if let Some((new, old)) =
             destination.as_ref().zip(backups.destination()).filter(|(new, old)| new.config.to != old.config.to)
         {
-            let (node, to) = (&self.topics.node, new.config.to.clone());
+            let node = &self.topics.node;
+            let to = new.config.to.clone();
             let key = old.signing_key(node);
             let noted =
                 tokio::time::timeout(RETRY_INTERVAL, old.with(node, move |all| all.forward_to(&to, &key))).await;
@@ -194,7 +203,8 @@ impl Follower {
 
 /// Gives the recordings the object storage that a configuration names.
 fn configure_object_storage(topics: &Topics, config: &Config) {
-    let (cluster, region) = (&topics.node.cluster().name, &topics.node.region.name);
+    let cluster = &topics.node.cluster().name;
+    let region = &topics.node.region.name;
     let storage = config.object_storage.as_ref().map(|to| to.storage(cluster, region, config.is_inert()));
     topics.recordings.copies.set_object_storage(storage);
 }
@@ -213,8 +223,8 @@ fn earlier_rules(node: &Arc<Node>, own: &Config, version: u64) -> Option<Arc<Rul
 /// Audits a fault as a refused file of the pipeline, which raises an alert.
 async fn record(node: &Node, version: u64, why: &str) {
     tracing::error!(version, why, "this node cannot run a part of the stored settings");
-    let (tenant, resource) =
-        (Some("platform".into()), Some(format!("pipeline/{}/settings/{version}", node.local.name)));
+    let tenant = Some("platform".into());
+    let resource = Some(format!("pipeline/{}/settings/{version}", node.local.name));
     let draft = AuditDraft {
         tenant,
         resource,

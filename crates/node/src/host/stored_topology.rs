@@ -90,7 +90,8 @@ impl StoredTopology {
     /// Starts the tasks that store each new topology and apply it to the link.
     pub(super) fn follow(self, config: &Config, known: &KnownTopology, link: &Arc<QuicLink>) -> JoinSet<()> {
         self.moved.iter().for_each(|(id, moved)| link.set_peer(*id, moved.to.clone()));
-        let (mut tasks, dialled) = (JoinSet::new(), KnownTopology::new(self.dialled()));
+        let mut tasks = JoinSet::new();
+        let dialled = KnownTopology::new(self.dialled());
         tasks.spawn(certificates::follow(Arc::clone(link), dialled.clone(), config.clone()));
         tasks.spawn(self.keep(config.data.clone(), known.clone(), dialled));
         tasks
@@ -102,7 +103,8 @@ impl StoredTopology {
         loop {
             self.advance(Topology::clone(&known.get()));
             dialled.learn(&Arc::new(self.dialled()));
-            let (copy, data) = (self.clone(), data.clone());
+            let copy = self.clone();
+            let data = data.clone();
             match blocking(move || copy.write(&data)).await.and_then(|written| written) {
                 Ok(()) => {
                     let _ = changes.changed().await;
@@ -133,7 +135,9 @@ pub(super) fn present(topology: &Topology, described: &Cluster, name: &str) -> a
     );
     for region in &mut cluster.regions {
         if let Some(node) = region.nodes.iter_mut().find(|node| node.id == own.id) {
-            (node.link, node.api, node.metrics) = (own.link.clone(), own.api.clone(), own.metrics.clone());
+            node.link = own.link.clone();
+            node.api = own.api.clone();
+            node.metrics = own.metrics.clone();
             region.incarnation = own_region.incarnation;
         }
     }
@@ -147,7 +151,8 @@ mod tests {
     /// Returns a cluster whose nodes have these link ports.
     fn cluster(ports: &[u16]) -> Cluster {
         let node = |(id, port): (u16, &u16)| {
-            let (api, metrics) = (100 + id, 200 + id);
+            let api = 100 + id;
+            let metrics = 200 + id;
             format!("{{ id = {id}, name = 'eu-{id}', link = 'h:{port}', api = 'h:{api}', metrics = 'h:{metrics}' }}")
         };
         let nodes = (1..).zip(ports).map(node).collect::<Vec<_>>().join(", ");
@@ -182,7 +187,8 @@ mod tests {
 
     #[test]
     fn a_node_takes_its_peers_from_the_topology_and_its_own_address_from_its_file() {
-        let (topology, mut described) = (adopted(&[1, 2, 3]), cluster(&[8, 9]));
+        let topology = adopted(&[1, 2, 3]);
+        let mut described = cluster(&[8, 9]);
         described.regions[0].incarnation = 4;
         let found = present(&topology, &described, "eu-2").unwrap();
         assert_eq!((ports(&found), found.regions[0].incarnation), (vec![1, 9, 3], 4));

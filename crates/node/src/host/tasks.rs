@@ -35,7 +35,8 @@ pub async fn recover(node: &Node) {
 /// Waits until this node's past is compared with the other regions, and its control plane is the present one. A replica
 /// that lags and has no quorum cannot tell, so the wait is bounded; its group takes no writes until it can.
 pub async fn compare_past(node: &Node) {
-    let (group, until) = (&node.control.group, tokio::time::Instant::now() + CONTROL_WAIT);
+    let group = &node.control.group;
+    let until = tokio::time::Instant::now() + CONTROL_WAIT;
     let current = async {
         while !node.control().keys.is_empty() && !replica::wait::is_current(group).await {
             tokio::time::sleep(CONTROL_WAIT / 50).await;
@@ -89,7 +90,8 @@ pub(crate) async fn measure_disk(node: Arc<Node>, data: PathBuf) {
 pub(crate) fn observe_disk(node: &Node, data: &Path) {
     // Space that is reserved for root does not count, because the node cannot use it.
     if let Ok(disk) = rustix::fs::statvfs(data) {
-        let (gauge, bytes) = (&node.metrics.disk_bytes, |blocks: u64| blocks as f64 * disk.f_frsize as f64);
+        let gauge = &node.metrics.disk_bytes;
+        let bytes = |blocks: u64| blocks as f64 * disk.f_frsize as f64;
         gauge.with_label_values(&["free"]).set(bytes(disk.f_bavail));
         gauge.with_label_values(&["size"]).set(bytes(disk.f_blocks - disk.f_bfree + disk.f_bavail));
     }
@@ -100,7 +102,8 @@ pub(crate) async fn merge(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
     let mut pause = MERGE_INTERVAL;
     loop {
         tokio::time::sleep(pause).await;
-        let (engine, began) = (Arc::clone(&engine), node.world.clock.monotonic());
+        let engine = Arc::clone(&engine);
+        let began = node.world.clock.monotonic();
         pause = match tokio::task::spawn_blocking(move || engine.merge_tables()).await {
             Ok(Ok(true)) => {
                 node.world.clock.monotonic().saturating_sub(began).max(Duration::from_secs(1)) * MERGE_PAUSE_FACTOR
@@ -119,7 +122,8 @@ pub(crate) async fn reclaim(engine: Arc<storage::RocksEngine>, node: Arc<Node>) 
     loop {
         tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
         for (id, data) in node.data.iter() {
-            let (engine, name) = (Arc::clone(&engine), format!("data-{}", id.get()));
+            let engine = Arc::clone(&engine);
+            let name = format!("data-{}", id.get());
             if tokio::task::spawn_blocking(move || engine.reclaim(&name)).await.unwrap_or(false) {
                 // The last checkpoint has links to the old files.
                 let _ = data.group.checkpoint().await;

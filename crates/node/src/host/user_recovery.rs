@@ -122,7 +122,8 @@ async fn send(stream: &mut UnixStream, message: &impl Serialize) -> anyhow::Resu
 }
 
 async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> anyhow::Result<T> {
-    let (mut limited, mut bytes) = (stream.take(MESSAGE_BYTES_MAX), Vec::new());
+    let mut limited = stream.take(MESSAGE_BYTES_MAX);
+    let mut bytes = Vec::new();
     timeout(MESSAGE_TIMEOUT, limited.read_to_end(&mut bytes)).await??;
     Ok(serde_json::from_slice(&bytes)?)
 }

@@ -104,7 +104,8 @@ async fn encrypt_all(
         None => Vec::new(),
     };
     let sizes = tables.iter().map(|table| table.size_bytes).chain(files.iter().map(|file| file.size_bytes));
-    let (count, mut left_bytes) = (tables.len() + files.len(), sizes.sum::<u64>());
+    let count = tables.len() + files.len();
+    let mut left_bytes = sizes.sum::<u64>();
     node.metrics.plain_bytes.set(left_bytes as f64);
     if count > 0 {
         tracing::info!(files = count, bytes = left_bytes, "encrypting existing data in the background");

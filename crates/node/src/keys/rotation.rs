@@ -62,7 +62,9 @@ impl Keys {
     pub(crate) async fn run(self) {
         // A new node first copies its groups, whose files may have what a rotation destroys.
         topology::admitted(&self.node).await;
-        let (keys, mut progress, mut retry) = (Arc::new(self), Progress::default(), RETRY_MIN);
+        let keys = Arc::new(self);
+        let mut progress = Progress::default();
+        let mut retry = RETRY_MIN;
         let mut changes = keys.node.control.machine.changes();
         loop {
             if let Err(error) = keys.run_once(&mut progress).await {
@@ -193,7 +195,8 @@ impl Keys {
     }
 
     fn draft(&self, action: audit::Action) -> AuditDraft {
-        let (tenant, resource) = (Some("platform".into()), Some(RESOURCE.into()));
+        let tenant = Some("platform".into());
+        let resource = Some(RESOURCE.into());
         AuditDraft { tenant, resource, node: self.node.local.id, ..AuditDraft::new(action) }
     }
 }

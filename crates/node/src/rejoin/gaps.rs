@@ -51,7 +51,9 @@ pub(crate) async fn await_filled(node: &Node) {
 }
 
 async fn fill(node: &Node) {
-    let (control, region, mut checks) = (node.control(), node.region.id, Vec::new());
+    let control = node.control();
+    let region = node.region.id;
+    let mut checks = Vec::new();
     for (tenant, tables) in control.gaps_in(region) {
         checks.push(filled(node, &control, &control.tenants[&tenant], tables));
     }
@@ -72,7 +74,8 @@ async fn fill(node: &Node) {
 
 /// Returns those of a tenant's tables that this region has got back, or does not need any more.
 async fn filled(node: &Node, control: &Control, owner: &Tenant, mut tables: Vec<TableId>) -> Vec<(TenantId, TableId)> {
-    let (tenant, here) = (owner.id, node.region.id);
+    let tenant = owner.id;
+    let here = node.region.id;
     let is_gone = control.is_destroyed(machine::control::destroy::Discarded::Tenant(tenant));
     if is_gone || !control.topology.receives(owner, here) {
         return tables.into_iter().map(|table| (tenant, table)).collect();
@@ -81,9 +84,12 @@ async fn filled(node: &Node, control: &Control, owner: &Tenant, mut tables: Vec<
     if tables.is_empty() {
         return Vec::new();
     }
-    let (group, mut request) = (node.group_of(tenant), Inspect { tenant, wanted: VersionVector::new(), order: None });
+    let group = node.group_of(tenant);
+    let mut request = Inspect { tenant, wanted: VersionVector::new(), order: None };
     let is_whole = |report: &Report| matches!(report.state, State::Unmoved | State::Serving);
-    let (mut changes, mut sources, mut has_all) = (VersionVector::new(), vec![here], true);
+    let mut changes = VersionVector::new();
+    let mut sources = vec![here];
+    let mut has_all = true;
     for region in node.other_regions(owner).into_iter().filter(|region| control.topology.is_source(*region)) {
         let report = node.call_region(region, group, &request).await;
         // A complete copy may have changes that were lost here, and is about to serve. A partial one takes no writes.

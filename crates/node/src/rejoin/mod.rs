@@ -153,7 +153,8 @@ impl Rejoin {
 
     /// Rejoins a data group whose region has kept its data.
     pub async fn data(&self, raft: &Group) {
-        let (group, region_peers) = (raft.id(), self.region_peers());
+        let group = raft.id();
+        let region_peers = self.region_peers();
         let mut waiting = WaitLog::default();
         let is_adopted = self.gates.known.get().is_adopted();
         // In an adopted cluster it only leaves. The leader adds it again if the topology has a replica for it.
@@ -248,7 +249,8 @@ impl Rejoin {
     /// Finds the leader and has it execute a request. Returns the node that has done so, if any.
     async fn send_to_leader(&self, ask: Request, others: &BTreeSet<NodeId>) -> Option<NodeId> {
         // Asks the leader named in the last response, or else the next node in turn, for about two rounds.
-        let (mut hint, mut candidates) = (None, others.iter().cycle());
+        let mut hint = None;
+        let mut candidates = others.iter().cycle();
         for _ in 0..=2 * others.len() {
             let to = hint.take().or_else(|| candidates.next().copied())?;
             match send(&*self.link, to, &ask).await.ok() {

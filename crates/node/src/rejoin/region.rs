@@ -36,7 +36,8 @@ impl Rejoin {
     /// `restored` has the tables on this node. Without it no gaps are noted, as in earlier releases.
     pub async fn region(&self, control: &ControlGroup, restored: Option<&Tables>) -> NewIncarnation {
         // Every node is a member of the home group, so it stands for all.
-        let (region_peers, group) = (self.region_peers(), self.cluster.home());
+        let region_peers = self.region_peers();
+        let group = self.cluster.home();
         let mut waiting = WaitLog::default();
         loop {
             let reported = self.poll_states(group, &region_peers).await;
@@ -91,7 +92,8 @@ impl Rejoin {
             node: self.member.id,
             ..AuditDraft::new(audit::Action::ClusterMember)
         };
-        let (region, described) = (self.region.id, self.region.incarnation);
+        let region = self.region.id;
+        let described = self.region.incarnation;
         let command = match restored.cloned() {
             Some(restored) => {
                 ControlCommand::Gaps { change: GapChange::BeginAnew { region, described, restored }, draft }
@@ -123,7 +125,8 @@ fn sources(node: &Node) -> Vec<RegionId> {
 
 /// Waits until a restored region has everything that the other regions had when they first connected.
 pub async fn catch_up(node: &Node, links: &Links) {
-    let (began, mut logged_at) = (Instant::now(), Instant::now());
+    let began = Instant::now();
+    let mut logged_at = Instant::now();
     loop {
         let others = sources(node);
         let links = links.views.lock().clone();

@@ -22,7 +22,8 @@ pub fn folder(root: &Path) -> Result<Files> {
 }
 
 fn follow(root: &Path, reference: Reference, path: &Path, files: &mut Files) -> Result<Option<PathBuf>> {
-    let (name, source) = (path.display().to_string(), root.join(path));
+    let name = path.display().to_string();
+    let source = root.join(path);
     if !matches!(reference, Reference::Rules | Reference::Pipeline)
         && (reference != Reference::List || path.is_absolute())
     {
@@ -48,7 +49,8 @@ pub(super) fn rules(from: &Path, to: &Path, files: &mut Files) -> Result<()> {
     }
     for entry in fs::read_dir(from).with_context(|| from.display().to_string())? {
         let name = entry?.file_name();
-        let (from, to) = (from.join(&name), to.join(&name));
+        let from = from.join(&name);
+        let to = to.join(&name);
         if name.as_encoded_bytes().starts_with(b".") {
             continue;
         } else if from.is_dir() {

@@ -105,7 +105,8 @@ pub(super) fn flatten(mut table: Table) -> Keys {
 
 /// Turns keys with dots into nested tables.
 pub(super) fn nest(keys: impl IntoIterator<Item = (String, Value)>) -> Table {
-    let (mut table, mut inner) = (Table::new(), BTreeMap::<String, Keys>::new());
+    let mut table = Table::new();
+    let mut inner = BTreeMap::<String, Keys>::new();
     for (key, value) in keys {
         match key.split_once('.') {
             Some((first, rest)) => inner.entry(first.into()).or_default().insert(rest.into(), value),

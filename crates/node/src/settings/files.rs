@@ -42,7 +42,8 @@ pub(crate) fn pack(files: &Files) -> Result<Bytes> {
             "{path}: secrets stay on the nodes, in {SECRETS}/"
         );
     }
-    let (plain, advice) = (encode(files), "keep large lists on the nodes, and name them by absolute paths");
+    let plain = encode(files);
+    let advice = "keep large lists on the nodes, and name them by absolute paths";
     ensure!(
         files.len() <= FILES_MAX && plain.len() <= BYTES_MAX,
         "more than {FILES_MAX} files or {} MiB: {advice}",
@@ -64,7 +65,9 @@ pub fn changed<'a>(old: &'a Files, new: &'a Files) -> BTreeSet<&'a String> {
 
 /// Returns the changed files in words, and a unified diff.
 pub(super) fn describe(old: &Files, new: &Files) -> (Vec<String>, String) {
-    let (mut paths, mut words, mut diff) = (Vec::from_iter(changed(old, new)), Vec::new(), String::new());
+    let mut paths = Vec::from_iter(changed(old, new));
+    let mut words = Vec::new();
+    let mut diff = String::new();
     // These say where data goes, so no number of rules may push them out of sight.
     paths.sort_by_key(|path| (*path != ROOT, !path.ends_with(".toml")));
     for path in paths {

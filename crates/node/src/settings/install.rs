@@ -131,7 +131,8 @@ impl Installed {
 
     pub fn backup(&self) -> Result<Option<Destination>> {
         let Section { backup, .. } = toml::from_str(&self.section(Area::Backup)?)?;
-        let (region, environment) = (&self.node.region.name, self.node.cluster().environment);
+        let region = &self.node.region.name;
+        let environment = self.node.cluster().environment;
         backup
             .filter(|_| !self.own.is_inert())
             .map(|config| Destination::new(&config, region, environment, &self.own.data))
@@ -144,7 +145,8 @@ impl Installed {
     }
 
     fn reach_object_storage(&self) -> Result<()> {
-        let (old, new) = (with_stored_backup(self.own.clone())?.object_storage, self.object_storage()?);
+        let old = with_stored_backup(self.own.clone())?.object_storage;
+        let new = self.object_storage()?;
         let cluster = self.node.cluster();
         let place = (cluster.name.as_str(), self.node.region.name.as_str());
         let recordings = self.own.data.join(folders::RECORDINGS);
@@ -171,8 +173,10 @@ impl Installed {
     /// Returns the absolute path of a reference in a file whose stored folder is `base`.
     fn locate(&self, base: &Path, reference: Reference, given: &str) -> Result<Option<PathBuf>> {
         own::refuse_literal(reference)?;
-        let (stored, local) = (joined(base, given), joined(parent(&self.own.path), given));
-        let (name, copy) = (stored.display().to_string(), joined(self.folder.path(), &stored));
+        let stored = joined(base, given);
+        let local = joined(parent(&self.own.path), given);
+        let name = stored.display().to_string();
+        let copy = joined(self.folder.path(), &stored);
         let content = || self.files.get(&name).with_context(|| format!("{name} is not among the stored files"));
         match reference {
             Reference::Rules => self.prepare_rules(&stored)?,
@@ -259,7 +263,8 @@ pub fn with_stored_backup(mut config: Config) -> Result<Config> {
     let path = config.data.join(folders::SETTINGS).join(BACKUP);
     if path.exists() {
         let section: Section = toml::from_str(&config::read(&path)?).with_context(|| path.display().to_string())?;
-        (config.backup, config.object_storage) = (section.backup, section.object_storage);
+        config.backup = section.backup;
+        config.object_storage = section.object_storage;
     }
     Ok(config)
 }

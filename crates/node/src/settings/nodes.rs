@@ -81,7 +81,8 @@ pub(crate) fn register(calls: &mut Calls, topic: &Arc<StoredSettings>) {
 
 /// Sends a request to all nodes at once. Returns the names of each one's region and itself, with its response.
 pub(crate) async fn ask_all<C: Call>(node: &Node, request: &C) -> Vec<(String, String, Option<C::Response>)> {
-    let (cluster, mut asked) = (node.cluster(), Vec::new());
+    let cluster = node.cluster();
+    let mut asked = Vec::new();
     for (region, one) in cluster.nodes() {
         asked.push(async { (region.name.clone(), one.name.clone(), node.call(one.id, request).await.ok()) });
     }
@@ -90,7 +91,8 @@ pub(crate) async fn ask_all<C: Call>(node: &Node, request: &C) -> Vec<(String, S
 
 impl StoredSettings {
     pub(crate) fn report(&self) -> Option<Applied> {
-        let (mut applied, faults) = (self.applied.lock().clone()?, self.ingestion.faults());
+        let mut applied = self.applied.lock().clone()?;
+        let faults = self.ingestion.faults();
         if !faults.is_empty() {
             applied.faults.entry(Area::Pipeline).or_insert_with(|| faults.join("; "));
         }
@@ -110,7 +112,8 @@ impl StoredSettings {
         loop {
             let members = if node.home().group.is_leader() { node.region_nodes() } else { Vec::new() };
             self.offers.send_modify(|offers| offers.retain(|id, _| members.iter().any(|one| one.id == *id)));
-            let (offers, mut asked) = (&self.offers, Vec::new());
+            let offers = &self.offers;
+            let mut asked = Vec::new();
             for one in &members {
                 asked.push(async move {
                     if let Ok(applied) = node.call(one.id, &Report).await

@@ -93,7 +93,9 @@ pub(crate) fn archive_section(config: &Config) -> Result<String> {
 
 /// Returns the keys that can be stored, and the files of the node that they name.
 fn read(config: &Config, with_rules: bool) -> Result<(Parts, Vec<PathBuf>)> {
-    let (mut keys, folder, mut parts) = (keys(config)?, joined(parent(&config.path), ""), Parts::new());
+    let mut keys = keys(config)?;
+    let folder = joined(parent(&config.path), "");
+    let mut parts = Parts::new();
     keys.retain(|key, _| is_of_stored_section(key) && key != RULES);
     keys.extend([("rule_pack".into(), config.rule_pack.into()), ("log".into(), config.telemetry.log.clone().into())]);
     if let Some(rules) = config.detection.rules.as_ref().filter(|_| with_rules) {
@@ -177,7 +179,8 @@ pub(super) fn merge(regions: &BTreeMap<String, BTreeMap<String, Parts>>, winners
             None => placed.extend(by_region),
         }
     }
-    let (mut keys, mut files) = (Keys::new(), Files::new());
+    let mut keys = Keys::new();
+    let mut files = Files::new();
     for (place, key, part) in placed {
         let Some(part) = part else { continue };
         let mut below = |reference, path: &str| {

@@ -83,7 +83,8 @@ impl StoredSettings {
     }
 
     pub(super) async fn change(&self, who: &Who, change: SettingsChange) -> ApiResult<SettingsChanged> {
-        let (node, SettingsChange { base, files, delete, reason, dry_run }) = (&*self.node, change);
+        let node = &*self.node;
+        let SettingsChange { base, files, delete, reason, dry_run } = change;
         if reason.len() > REASON_BYTES_MAX {
             return Err(Problem::invalid("reason", format!("at most {REASON_BYTES_MAX} bytes")));
         }
@@ -169,7 +170,8 @@ impl StoredSettings {
 
     /// Returns the nodes that do not respond.
     async fn check_on_nodes(&self, packed: &Bytes) -> ApiResult<Vec<String>> {
-        let (mut silent, mut faults) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+        let mut silent = Vec::new();
+        let mut faults = BTreeMap::<String, Vec<String>>::new();
         for (_, node, found) in ask_all(&self.node, &Check(packed.clone())).await {
             match found {
                 Some(found) => found.into_iter().for_each(|why| faults.entry(why).or_default().push(node.clone())),
@@ -222,7 +224,8 @@ fn command(version: SettingsVersion, diff: String, draft: AuditDraft) -> Control
 /// Returns the command that gives a new cluster its settings.
 pub(crate) fn first_version(files: &Files, draft: AuditDraft) -> anyhow::Result<ControlCommand> {
     Document::of(files)?;
-    let ((changes, diff), packed) = (files::describe(&Files::new(), files), files::pack(files)?);
+    let (changes, diff) = files::describe(&Files::new(), files);
+    let packed = files::pack(files)?;
     Ok(command(
         SettingsVersion { number: 1, at_ms: 0, by: String::new(), reason: "holdfast init".into(), changes, packed },
         diff,

@@ -61,7 +61,8 @@ impl Opener {
         machine: Arc<dyn consensus::Machine>,
         waits_to_be_added: bool,
     ) -> Result<Group, StartError> {
-        let (timing, factor) = (self.timing, if id == GroupId::CONTROL { CONTROL_TIMING_FACTOR } else { 1 });
+        let timing = self.timing;
+        let factor = if id == GroupId::CONTROL { CONTROL_TIMING_FACTOR } else { 1 };
         let timing = Timing {
             heartbeat_ms: timing.heartbeat_ms * factor,
             election_min_ms: timing.election_min_ms * factor,
@@ -128,8 +129,10 @@ impl Opener {
     }
 
     pub async fn data(&mut self, id: GroupId, control: &ControlGroup) -> Result<DataGroup, StartFailed> {
-        let (topology, observer) = (self.topology.get(), Arc::clone(&self.observer));
-        let (cluster, founders) = (&topology.cluster, topology.extension.founders.get(&(self.region.id, id)));
+        let topology = self.topology.get();
+        let observer = Arc::clone(&self.observer);
+        let cluster = &topology.cluster;
+        let founders = topology.extension.founders.get(&(self.region.id, id));
         let founders = founders.filter(|all| all.contains(&self.local) && !self.has_lost_log && !self.is_alone);
         let is_added = id.get() >= cluster.groups && !self.has_lost_log;
         let waits_to_be_added = (self.waits_to_be_added || is_added) && founders.is_none() && !self.is_alone;
@@ -156,7 +159,8 @@ impl Opener {
 
     /// Opens the groups that are added later, until the node stops.
     pub async fn follow(mut self, node: Arc<Node>) {
-        (self.has_lost_log, self.is_alone) = (false, false);
+        self.has_lost_log = false;
+        self.is_alone = false;
         let mut epochs = self.topology.changes();
         loop {
             let Some(id) = self.topology.get().group_ids().nth(node.data.count()) else {

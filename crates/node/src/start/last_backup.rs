@@ -12,7 +12,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Lets the node take writes unless the last backup has a past that the region lacks.
 pub(super) async fn compare(topics: Arc<Topics>, folder: Option<PathBuf>) {
-    let (node, settings) = (&topics.node, &topics.settings);
+    let node = &topics.node;
+    let settings = &topics.settings;
     // Stored settings may name another destination than the node's own file.
     while !settings.is_simulated && node.control().settings_version() > 0 && settings.applied.lock().is_none() {
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -90,12 +90,14 @@ impl Running {
         let metrics = Arc::new(Metrics::new());
         let clock = Arc::clone(&start.world.clock);
         let log_clock = Arc::new(LogClock::default());
-        let (of_metrics, of_log_clock) = (Arc::clone(&metrics), Arc::clone(&log_clock));
+        let of_metrics = Arc::clone(&metrics);
+        let of_log_clock = Arc::clone(&log_clock);
         let watcher = Watcher { metrics: of_metrics, clock, log_clock: of_log_clock, known: start.topology.clone() };
         let watcher = Arc::new(watcher);
         let mut tasks = JoinSet::new();
 
-        let (region, has_lost_log) = (region.clone(), rejoin.is_some());
+        let region = region.clone();
+        let has_lost_log = rejoin.is_some();
         let locator = Arc::new(Locator::new(link, start.topology.clone(), region.id, member.id));
         let topology = start.topology.get();
         let founds_region = topology.regions.get(&region.id) == Some(&RegionState::Joining { founder: member.id });
@@ -294,7 +296,8 @@ impl Running {
 /// The task of indexes wakes up for every change of the control plane, so the wait for a bucket needs no waker. Tokio
 /// draws a random number for each wait on a `watch`, which would change the simulated runs of clusters without buckets.
 async fn run_indexes_and_recordings(recordings: Arc<Recordings>) {
-    let (node, mut checked) = (Arc::clone(&recordings.node), None::<u64>);
+    let node = Arc::clone(&recordings.node);
+    let mut checked = None::<u64>;
     let indexes = index_task::run(Arc::clone(&node));
     let first_bucket = std::future::poll_fn(move |_| {
         let control = node.control();

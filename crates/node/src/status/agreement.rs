@@ -39,7 +39,8 @@ pub(super) enum Subject {
 /// Returns the hashes of this node's control plane, and of the partitions that it leads.
 pub(super) async fn hashes(node: Arc<Node>) -> Option<Vec<(Subject, [u8; 32])>> {
     let read = move || {
-        let (control, (position, hash)) = (node.control(), node.control.machine.checksum()?);
+        let control = node.control();
+        let (position, hash) = node.control.machine.checksum()?;
         let mut all = vec![(Subject::Control(position.clone()), hash)];
         // A tenant that comes or goes changes the hash, and not the vector.
         let is_partial = |tenant: &&Arc<model::Tenant>| {
@@ -66,7 +67,8 @@ pub(super) async fn hashes(node: Arc<Node>) -> Option<Vec<(Subject, [u8; 32])>> 
 
 /// Compares the hashes of the nodes that respond. The others have findings of their own.
 pub(super) async fn examine(node: &Node, found: &mut Findings) {
-    let (mut first, mut differences) = (BTreeMap::new(), BTreeSet::new());
+    let mut first = BTreeMap::new();
+    let mut differences = BTreeSet::new();
     let responses = ask_all(node, &ReadHashes).await;
     for (region, name, hashes) in &responses {
         for (subject, hash) in hashes.iter().flatten() {

@@ -16,7 +16,8 @@ const NODES: &str = "holdfast cluster nodes";
 impl Examiner {
     /// Examines the region's copies. Returns the text for the case that all is well.
     pub(super) async fn copies(&self, found: &mut Findings, status: &ClusterStatus) -> &'static str {
-        let (node, topology) = (&self.node, self.node.topology());
+        let node = &self.node;
+        let topology = self.node.topology();
         let files = ["recordings", "archived events"].map(|kind| format!("{kind} in region {}", status.region));
         if status.stuck.iter().any(|one| files.contains(&one.what))
             || !missing::reasons(node, |region| region == node.region.id).is_empty()
@@ -78,7 +79,8 @@ impl Examiner {
 
     /// Examines this node's files of recordings and of events.
     pub(super) fn files(&self, found: &mut Findings) {
-        let (mut add, check) = (|level, text: String, next| found.add(level, "files", text, next), "check the disk");
+        let mut add = |level, text: String, next| found.add(level, "files", text, next);
+        let check = "check the disk";
         let OwnFiles { unchecked, lost_bytes, damaged } =
             self.overview.recordings.repair.own_files().unwrap_or_default();
         if let Some(why) = unchecked {

@@ -25,8 +25,8 @@ impl Findings {
     }
 
     pub fn add(&mut self, level: StatusLevel, area: &str, text: impl ToString, next: &str) {
-        let (places, next) =
-            (self.place.iter().cloned().collect(), (level != StatusLevel::Ok).then(|| next.to_owned()));
+        let places = self.place.iter().cloned().collect();
+        let next = (level != StatusLevel::Ok).then(|| next.to_owned());
         self.all.push(Finding { level, area: area.into(), places, text: text.to_string(), next });
     }
 

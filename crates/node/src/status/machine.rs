@@ -37,8 +37,11 @@ impl Call for Examine {
 
 impl Examiner {
     pub(super) async fn machine(&self) -> Option<Machine> {
-        let (node, applied, own) = (&*self.node, self.settings.report()?, self.settings.own.get()?.clone());
-        let (mut found, is_stored) = (Findings::about(Some(&node.local.name)), applied.version > 0);
+        let node = &*self.node;
+        let applied = self.settings.report()?;
+        let own = self.settings.own.get()?.clone();
+        let mut found = Findings::about(Some(&node.local.name));
+        let is_stored = applied.version > 0;
         match self.certificates.get().and_then(|concerns| concerns()) {
             None => found.add(Unknown, "certificates", "not read yet", "holdfast cluster certificates"),
             Some(all) => all.iter().for_each(|(level, text, next)| found.add(*level, "certificates", text, next)),

@@ -129,7 +129,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_refusal_is_critical_after_a_minute_and_ends_with_a_delivery_and_a_drop_is_told_for_an_hour() {
         let waiting = Counts { running: 1, buffered_events: 5, ..Counts::default() };
-        let (course, refused) = (Course::default().advance(waiting), Counts { retries: 1, ..waiting });
+        let course = Course::default().advance(waiting);
+        let refused = Counts { retries: 1, ..waiting };
         assert_eq!(levels(course), [], "a sink may gather events");
         let course = course.advance(refused);
         assert_eq!(levels(course), [Warning]);

@@ -96,7 +96,8 @@ impl Examiner {
     fn replication(found: &mut Findings, status: ClusterStatus) -> &'static str {
         let mut everywhere = Findings::about(None);
         for Stuck { what, why, .. } in status.stuck {
-            let (text, next) = (format!("{what}: {why}"), "holdfast cluster status");
+            let text = format!("{what}: {why}");
+            let next = "holdfast cluster status";
             match what.split(' ').next() {
                 Some("node" | "region") => {
                     everywhere.add(Critical, "nodes", text, "read the node's log; holdfast cluster nodes")
@@ -120,13 +121,15 @@ impl Examiner {
     }
 
     async fn backups(&self, found: &mut Findings) -> ApiResult<&'static str> {
-        let (backups, now_ms) = (self.overview.backups.backups_view()?, self.node.now_ms());
+        let backups = self.overview.backups.backups_view()?;
+        let now_ms = self.node.now_ms();
         let mut add = |level, text: &str, next| found.add(level, "backups", text, next);
         if backups.to.is_none() {
             add(Warning, "the region is not backed up", "add [backup] to the settings");
             return Ok("");
         }
-        let (next, files) = ("holdfast backups status", backups.recordings.as_ref());
+        let next = "holdfast backups status";
+        let files = backups.recordings.as_ref();
         backups
             .failed
             .iter()

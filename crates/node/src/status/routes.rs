@@ -45,13 +45,15 @@ pub fn router() -> OpenApiRouter<Arc<Examiner>> {
 /// the cluster. Administrators and auditors get the deadlines of their tenant, and every account its own.
 #[utoipa::path(get, path = "/v1/status", tag = "cluster", responses((status = 200, body = StatusReport)))]
 async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResult<Response> {
-    let (node, mut found) = (&topic.node, Findings::about(None));
+    let node = &topic.node;
+    let mut found = Findings::about(None);
     let mut scope = if deadlines::sees_tenant(node, &who) { StatusScope::Tenant } else { StatusScope::Own };
     let lines = if node.capability(&who.session).permits(Action::ClusterRead, TenantId::PLATFORM).is_ok() {
         node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, "status").await?;
         scope = StatusScope::Cluster;
         // A region without a quorum cannot audit the read, and its state is needed most then.
-        let (assessment, lines) = (own_assessment(&topic.assessor, &who), deadlines::lines(node, &who));
+        let assessment = own_assessment(&topic.assessor, &who);
+        let lines = deadlines::lines(node, &who);
         let ((), assessment, lines) = join3(examine(&topic, &mut found), assessment, lines).await;
         measures(&mut found, assessment);
         lines
@@ -86,10 +88,13 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
 /// Asks all nodes and regions, and adds the findings about the cluster.
 async fn examine(topic: &Examiner, found: &mut Findings) {
     let node = &*topic.node;
-    let (machines, mismatches) = (ask_all(node, &machine::Examine), node.world.link.find_mismatches());
+    let machines = ask_all(node, &machine::Examine);
+    let mismatches = node.world.link.find_mismatches();
     let (machines, mismatches, ()) = join3(machines, mismatches, agreement::examine(node, found)).await;
     mismatches.iter().for_each(|why| found.add(Critical, UPGRADE, why, "see 'Upgrades' in the manual"));
-    let (cluster, awaited, mut asked) = (node.cluster(), edition::awaited(node), Vec::new());
+    let cluster = node.cluster();
+    let awaited = edition::awaited(node);
+    let mut asked = Vec::new();
     if !awaited.is_empty() {
         let next = "upgrade them; the last one ends the way back to the old release";
         found.add(Warning, UPGRADE, format!("under way; not upgraded yet: {}", awaited.join(", ")), next);
@@ -194,7 +199,8 @@ impl Examiner {
     }
 
     fn changes(&self, found: &mut Findings) {
-        let (control, now_ms) = (self.node.control(), self.node.now_ms());
+        let control = self.node.control();
+        let now_ms = self.node.now_ms();
         let open = control.proposals.values().filter(|one| one.tenant == TenantId::PLATFORM && one.is_open(now_ms));
         let erasures = control.erasures.values().filter(|one| one.ended_ms.is_none());
         let counts = [("open proposals", open.count()), ("running erasures", erasures.count())];

@@ -26,13 +26,16 @@ impl Examiner {
     pub(crate) fn watch(self: Arc<Self>, monitor: Monitor, dead_letters: PathBuf) -> impl Future<Output = ()> {
         let flow = Arc::clone(self.pipeline.get_or_init(|| Arc::new(Flow::new(monitor, dead_letters))));
         async move {
-            let (node, mut shown, mut due) = (&self.node, Conditions::new(), Instant::now());
+            let node = &self.node;
+            let mut shown = Conditions::new();
+            let mut due = Instant::now();
             loop {
                 sleep(node.world.until_beat(POLL_INTERVAL)).await;
                 let flow = Arc::clone(&flow);
                 let _ = node.world.background.spawn_blocking(move || flow.sample()).await;
                 if !node.home().group.is_leader() {
-                    (shown, due) = (self.show(&shown, Conditions::new()), Instant::now());
+                    shown = self.show(&shown, Conditions::new());
+                    due = Instant::now();
                 } else if due <= Instant::now() {
                     due = Instant::now() + CHECK_INTERVAL;
                     let findings = timeout(CHECK_TIMEOUT, self.findings()).await.unwrap_or_default();

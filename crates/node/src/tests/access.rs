@@ -20,10 +20,12 @@ impl Fixture {
     /// Creates the groups `soc` and `reader`. Olga owns both, and is Carol's superior.
     async fn organise(&self) {
         self.person("olga").await;
-        let (control, draft) = (self.node.control(), || AuditDraft::new(audit::Action::AccessPerson));
+        let control = self.node.control();
+        let draft = || AuditDraft::new(audit::Action::AccessPerson);
         let owner = control.user("olga").unwrap().id;
         for account in control.users.values() {
-            let (known, email) = (control.profile(account.id), Some(format!("{}@example.org", account.login)));
+            let known = control.profile(account.id);
+            let email = Some(format!("{}@example.org", account.login));
             let profile =
                 Profile { version: known.version + 1, email, superior: Some(owner), ..Profile::clone(&known) };
             let keep = ControlCommand::KeepUser { account: Account::clone(account), profile, draft: draft() };
@@ -84,7 +86,8 @@ async fn a_deadline_reaches_its_person_once() {
 #[tokio::test(start_paused = true)]
 async fn ended_requests_and_logouts_take_no_rows_after_their_time() {
     let fixture = Fixture::start(Vec::new()).await;
-    let (node, mut tasks) = (&fixture.node, JoinSet::new());
+    let node = &fixture.node;
+    let mut tasks = JoinSet::new();
     tasks.spawn(store::retention::platform::run(Arc::clone(node)));
     fixture.organise().await;
     for _ in 0..3 {
@@ -110,7 +113,8 @@ async fn a_use_counts_for_the_access_that_permits_it() {
     let mut tasks = JoinSet::new();
     tasks.spawn(uses::run(Arc::clone(&fixture.node)));
     fixture.organise().await;
-    let (reader, soc) = (fixture.ask_for("reader", true).await, fixture.ask_for("soc", true).await);
+    let reader = fixture.ask_for("reader", true).await;
+    let soc = fixture.ask_for("soc", true).await;
     fixture.node.permit(&fixture.who, Action::IncidentRead, TenantId::PLATFORM, "incidents").await.unwrap();
     let used_ms = async |id| fixture.topics.workflow.access(&fixture.who, id).await.unwrap().used_ms;
     until("the use is stored", async || used_ms(soc.id).await).await;

@@ -59,7 +59,8 @@ impl Region {
             writeln!(text, "[[regions.nodes]]\nid = {id}\nname = 'eu-{id}'").unwrap();
             writeln!(text, "link = '127.0.0.{id}:1'\napi = '127.0.0.{id}:2'\nmetrics = '127.0.0.{id}:3'").unwrap();
         }
-        let (cluster, began) = (Arc::new(Cluster::parse(&text).unwrap()), Instant::now());
+        let cluster = Arc::new(Cluster::parse(&text).unwrap());
+        let began = Instant::now();
         tokio::time::advance(lag).await;
         let mut region = Self { nodes: vec![], files: vec![], folders: vec![], network: MemoryNetwork::new(3) };
         for id in 1..=count {
@@ -77,7 +78,8 @@ impl Region {
     }
 
     async fn open(&self, index: usize, config: &ArchiveConfig) {
-        let (topics, data) = (&self.nodes[index].topics, self.folders[index].path());
+        let topics = &self.nodes[index].topics;
+        let data = self.folders[index].path();
         let folders = Folders { data, blobs: data.join("recordings"), encryption: &encryption::Files::plain() };
         topics.open_archive(config, Some(folders), PACE).await.unwrap();
         tokio::spawn(archiver::run(Arc::clone(&topics.search)));
@@ -113,13 +115,15 @@ impl Region {
 
     /// Returns the sequences that a search of acme on a node would read.
     async fn sequences(&self, index: usize) -> Vec<u64> {
-        let (worker, mut files) = (self.worker(index), Vec::new());
+        let worker = self.worker(index);
+        let mut files = Vec::new();
         assert!(self.topics(index).search.read_latest(worker).await);
         let Snapshot { files: stored, open } = worker.catalog.archive.snapshot(&Tenants::one("acme"), Span::ALL);
         for file in stored {
             files.extend(worker.catalog.load(&file).await.unwrap());
         }
-        let (audit, progress) = (Tenants::none().into(), Progress::default());
+        let audit = Tenants::none().into();
+        let progress = Progress::default();
         let mut all =
             Vec::from_iter(Merge::new(Snapshot { files, open }, Span::ALL, &audit, &progress).map(|one| one.order().2));
         all.sort_unstable();
@@ -181,7 +185,8 @@ async fn another_node_continues_after_the_writer_and_small_files_are_merged() {
     let old_ms = BEGIN_MS - DAY_MS;
     region.ingest(0, [old_ms; 10]).await;
     region.await_files(0, 10).await;
-    let (writer, first) = (region.writer(0), region.worker(0).catalog.archive.files().remove(0));
+    let writer = region.writer(0);
+    let first = region.worker(0).catalog.archive.files().remove(0);
     let other = (writer + 1) % 3;
     region.ingest(other, [old_ms; 10]).await;
     sleep(Duration::from_secs(1)).await;

@@ -24,7 +24,8 @@ async fn after_a_minute(when_cut_off: Honoured) -> [&'static str; 2] {
         node.auth.confirmation.get_or_init(|| Confirmation::new(when_cut_off));
         tasks.spawn(confirm(Arc::clone(node)));
     }
-    let (foreign, local) = (log_in(machines.topics(1), "ada").await, log_in(machines.topics(3), "ada").await);
+    let foreign = log_in(machines.topics(1), "ada").await;
+    let local = log_in(machines.topics(3), "ada").await;
     let answer = async |at, who: &Caller| {
         machines.node(at).authenticate(who.clone()).await.map_or_else(|problem| problem.kind(), |_| "in")
     };
@@ -79,7 +80,8 @@ async fn with_the_baseline_trust_ends_after_an_hour_unless_nobody_else_can_revok
             id: "baseline".into(),
             ..Content::default()
         })];
-        let (tenant, draft) = (model::TenantId::PLATFORM, AuditDraft::new(audit::Action::RegisterPut));
+        let tenant = model::TenantId::PLATFORM;
+        let draft = AuditDraft::new(audit::Action::RegisterPut);
         node.propose_control(&ControlCommand::Register { tenant, changes, draft }).await.unwrap();
         // Nothing renews it.
         node.auth.confirmation.get_or_init(|| Confirmation::new(Honoured::Local).after(before * MINUTE));

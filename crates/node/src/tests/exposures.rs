@@ -35,7 +35,8 @@ async fn switch(node: &Node, change: StrictChange) {
 #[tokio::test(start_paused = true)]
 async fn a_new_strict_cluster_is_strict_before_it_has_an_account() {
     let fixture = Fixture::with_options(FixtureOptions::default()).await;
-    let (node, gate) = (&fixture.node, expose(&fixture.node));
+    let node = &fixture.node;
+    let gate = expose(&fixture.node);
     tokio::spawn(set_up_strict(Arc::clone(node), Arc::clone(&fixture.topics.topology), strict_state()));
     let mut changes = node.control.machine.changes();
     while node.control().keys.is_empty() {
@@ -62,7 +63,8 @@ async fn the_secrets_of_a_strict_cluster_do_not_change_one_that_is_set_up() {
 #[tokio::test(start_paused = true)]
 async fn an_exposure_is_known_in_all_regions_and_its_gate_follows_the_switch() {
     let machines = Machines::start(&[1, 1]).await;
-    let (here, there) = (machines.node(1), machines.node(2));
+    let here = machines.node(1);
+    let there = machines.node(2);
     let gate = expose(there);
     let is_at = async |passage: Passage| {
         until("the gate follows", async || (gate.passage() == passage).then_some(())).await;

@@ -24,7 +24,8 @@ impl Conditions for Slow {
 
 /// Commits a command in the turn of a tenant, and returns the time that this took.
 async fn commit(node: &Node, tenant: u64) -> Duration {
-    let (began, command) = (Instant::now(), Command::Audit(AuditDraft::new(audit::Action::TableOpen)));
+    let began = Instant::now();
+    let command = Command::Audit(AuditDraft::new(audit::Action::TableOpen));
     node.propose_for(TenantId::new(tenant), GROUP, &command).await.unwrap();
     began.elapsed()
 }
@@ -58,7 +59,8 @@ async fn a_busy_tenant_keeps_its_rate_and_quiet_ones_wait_for_one_entry() {
     machines.network.set_conditions(Slow);
     let leader = machines.node(1).data[&GROUP].group.leader().unwrap().get();
     for node in [leader, leader % 3 + 1].map(|id| machines.node(id)) {
-        let (alone, calm) = (busy(node).await, quiet(node).await);
+        let alone = busy(node).await;
+        let calm = quiet(node).await;
         let (beside, longest) = tokio::join!(busy(node), quiet(node));
         assert!(beside * 10 >= alone * 7, "{beside} commands beside others, {alone} alone");
         assert!(longest <= calm * 3, "{longest:?} beside a busy tenant, {calm:?} without");

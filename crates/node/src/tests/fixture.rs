@@ -115,7 +115,8 @@ impl Fixture {
         let rules = watch::channel(RuleSnapshot { limits: with.limits, ..RuleSnapshot::of(with.rules) }).0;
         let FixtureOptions { addresses, sinks, .. } = with;
         start.settings = Settings { rules: rules.subscribe(), addresses, sinks, ..start.settings };
-        (start.bootstrap, start.defect) = (with.first.map(bootstrap), with.defect.into());
+        start.bootstrap = with.first.map(bootstrap);
+        start.defect = with.defect.into();
         let running = Running::start(start).await.unwrap();
         Self { node: Arc::clone(&running.node), topics: Arc::clone(&running.topics), rules, running }
     }
@@ -209,7 +210,8 @@ pub(crate) fn start_of(
 ) -> Start {
     let (region, member) = cluster.node(NodeId::new(id)).unwrap();
     let link = network.join(Peer { node: member.id, region: region.id, zone: member.zone.clone() });
-    let (background, entropy) = (tokio::runtime::Handle::current(), Arc::new(Counted::default()));
+    let background = tokio::runtime::Handle::current();
+    let entropy = Arc::new(Counted::default());
     Start {
         topology: Arc::clone(cluster).into(),
         cluster: Arc::clone(cluster),

@@ -102,7 +102,8 @@ async fn nobody_learns_from_refusals_which_logins_exist() {
 
 #[tokio::test(start_paused = true)]
 async fn a_success_clears_failures_only_if_all_came_from_its_address() {
-    let (fixture, stranger) = (Fixture::start(Vec::new()).await, IpAddr::from([198, 51, 100, 7]));
+    let fixture = Fixture::start(Vec::new()).await;
+    let stranger = IpAddr::from([198, 51, 100, 7]);
     for (login, first, eleventh) in [("ann", OFFICE, "credentials-refused"), ("bob", stranger, "too-many-requests")] {
         let totp = fixture.person(login).await;
         for address in [first].into_iter().chain([OFFICE; 8]) {
@@ -209,7 +210,8 @@ async fn refusals_that_are_repeated_are_written_once_and_then_counted() {
 #[tokio::test(start_paused = true)]
 async fn whoever_may_not_manage_users_learns_of_no_tenant() {
     let fixture = Fixture::start(Vec::new()).await;
-    let (name, allowed_regions) = ("bolt".to_owned(), vec![fixture.node.region.id]);
+    let name = "bolt".to_owned();
+    let allowed_regions = vec![fixture.node.region.id];
     let tenant = ControlCommand::CreateTenant {
         name,
         allowed_regions,
@@ -235,7 +237,8 @@ async fn whoever_may_not_manage_users_learns_of_no_tenant() {
 #[tokio::test(start_paused = true)]
 async fn everybody_can_have_a_second_factor_and_recover_from_its_loss() {
     let fixture = Fixture::start(Vec::new()).await;
-    let (own, carol) = (TotpSecret::generate(&Counted::default()), "Unlikely-horse-7-battery");
+    let own = TotpSecret::generate(&Counted::default());
+    let carol = "Unlikely-horse-7-battery";
     let enrol = |code: String| ChangeSecondFactor { current: carol.into(), secret: own.base32(), code, totp: None };
     let refused = fixture.topics.accounts.change_second_factor(&fixture.who, enrol("000000".into())).await;
     assert_eq!(kind(&refused), "invalid", "an authenticator that does not work would lock her out");
@@ -265,7 +268,8 @@ async fn a_new_password_is_neither_the_old_one_nor_an_earlier_one() {
         let request = ChangePassword { current: current.into(), new: new.into(), totp: code() };
         kind(&fixture.topics.accounts.change_password(&who, request).await)
     };
-    let (second, third) = ("Better-Zebra-9-Stapler", "Quiet-Harbour-Lamp-71");
+    let second = "Better-Zebra-9-Stapler";
+    let third = "Quiet-Harbour-Lamp-71";
     assert_eq!(change(RIGHT, RIGHT).await, "invalid", "the one that somebody else chose");
     assert_eq!(change(RIGHT, second).await, "in");
     assert_eq!(change(second, third).await, "in");

@@ -54,7 +54,8 @@ fn described(regions: &[u64]) -> Cluster {
 
 impl Machines {
     fn new(regions: &[u64]) -> Self {
-        let (cluster, network) = (Arc::new(described(regions)), MemoryNetwork::new(3));
+        let cluster = Arc::new(described(regions));
+        let network = MemoryNetwork::new(3);
         Self { cluster, network, began: Instant::now(), lives: BTreeMap::new(), defect: model::Planted::NONE }
     }
 
@@ -144,7 +145,8 @@ impl Machines {
 
     /// Writes a record at a node, and retries until that is acknowledged.
     pub(super) async fn write(&self, at: u64, tenant: &str, key: &str) {
-        let (node, tenant) = (self.node(at), self.tenant(tenant));
+        let node = self.node(at);
+        let tenant = self.tenant(tenant);
         let operation = RecordOperation {
             table: TABLE,
             key: key.into(),
@@ -172,7 +174,8 @@ impl Machines {
 
     /// Returns whether a node has a record.
     pub(super) fn has(&self, at: u64, tenant: &str, key: &str) -> bool {
-        let (node, tenant) = (self.node(at), self.tenant(tenant));
+        let node = self.node(at);
+        let tenant = self.tenant(tenant);
         let found = node.data_of(tenant).machine.read_local(tenant, TABLE, &Select::Key(key.into())).unwrap();
         !found.records.is_empty()
     }

@@ -141,7 +141,8 @@ async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
     let space = space.unwrap();
     // The record of a rejected notification, which cannot be decoded.
     let broken = keys::record(TenantId::PLATFORM, platform::REFUSED, "mail/a");
-    let (key, disk) = (broken.clone(), Arc::clone(&space));
+    let key = broken.clone();
+    let disk = Arc::clone(&space);
     mail.answers(move |notice| match notice.topic {
         Topic::Page => {
             let mut batch = Batch::default();

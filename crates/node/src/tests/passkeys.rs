@@ -107,7 +107,8 @@ async fn a_passkey_is_a_second_factor_that_no_lockout_stops() {
 #[tokio::test(start_paused = true)]
 async fn another_domain_gets_a_warning_once_there_is_a_passkey() {
     use crate::host::passkey_domain::{concern, note};
-    let (fixture, data) = (Fixture::start(Vec::new()).await, tempfile::tempdir().unwrap());
+    let fixture = Fixture::start(Vec::new()).await;
+    let data = tempfile::tempdir().unwrap();
     let run = async |domain: &str| {
         let noting = note(std::sync::Arc::clone(&fixture.node), data.path().into(), domain.into());
         let _ = tokio::time::timeout(Duration::from_secs(1), noting).await;

@@ -36,7 +36,8 @@ async fn a_retry_gets_its_result_although_the_request_is_invalid_by_now() {
 async fn versions_of_an_erased_record_are_hidden_before_they_are_removed() {
     let shop = Shop::start(None).await;
     let names = async || {
-        let (page, options) = (Page { after: None, limit: 10 }, ReadOptions::default());
+        let page = Page { after: None, limit: 10 };
+        let options = ReadOptions::default();
         let read = shop.topics.records.versions(&shop.who, &ann(), &page, &options).await.unwrap();
         let records = read.value.versions.into_iter().filter_map(|version| version.record);
         records.map(|record| record.fields["name"].clone()).collect::<Vec<_>>()

@@ -60,9 +60,11 @@ fn merge(from: IncidentId) -> IncidentAction {
 
 /// Runs in real time, because the requests are real.
 async fn escalate(topics: &str) {
-    let (service, key) = (Arc::new(Mutex::new(PagerDuty::default())), tempfile::NamedTempFile::new().unwrap());
+    let service = Arc::new(Mutex::new(PagerDuty::default()));
+    let key = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&key, ROUTING_KEY).unwrap();
-    let (listener, served) = (tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::clone(&service));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let served = Arc::clone(&service);
     let config = format!(
         "type = 'webhook'\nformat = 'pagerduty'\nurl = 'http://{}'\nrouting_key = '{}'\nwants.topics = {topics}",
         listener.local_addr().unwrap(),
@@ -102,7 +104,8 @@ async fn escalate(topics: &str) {
     until("no page is on its way", async || (fixture.pages("taken") == 7).then_some(())).await;
     fixture.operation(second, merge(first)).await;
     expect([5, 1, 1]).await;
-    let (clock, subject) = (ClockKind::Nis2EarlyWarning, String::from("CSIRT"));
+    let clock = ClockKind::Nis2EarlyWarning;
+    let subject = String::from("CSIRT");
     let aware_ms = Some(fixture.node.now_ms() - 13 * 3_600_000);
     let start = StartClock { clock, subject: subject.clone(), aware_ms, limit_hours: None, why: None };
     let whole = fixture.operation(second, IncidentAction::StartClock(start)).await;
@@ -172,7 +175,8 @@ async fn a_late_retry_does_not_revive_a_merged_incident_but_an_undo_does() {
 /// Returns an alert of the platform about a tenant, with one further entity.
 fn alert(time_ms: u64, tag: &str, tenant: &str, about: (&str, &str)) -> Alert {
     let entities = [("tenant", tenant), about].map(|(kind, name)| entity::parse(kind, name).unwrap()).into();
-    let (id, semantic_hash) = (EventId::from_bytes([1; 16]), SemanticHash::from_bytes([1; 32]));
+    let id = EventId::from_bytes([1; 16]);
+    let semantic_hash = SemanticHash::from_bytes([1; 32]);
     let event = EventSummary { id, time_ms, class_uid: 0, activity_id: 0, text: String::new(), entities };
     let rule = RuleReference { id: tag.into(), title: tag.into(), semantic_hash, tags: vec![tag.into()] };
     Alert::new("platform".into(), rule, Severity::High, [(TENANT_FIELD.into(), tenant.into())].into(), [event])
@@ -219,7 +223,8 @@ async fn a_listed_tenant_gets_the_incidents_and_pages_about_it_and_nothing_of_ot
 
 #[tokio::test(start_paused = true)]
 async fn the_sink_of_a_slower_region_gets_an_alert_about_the_control_plane_and_its_incident_once() {
-    let (machines, sink) = (Machines::start(&[1, 1]).await, Scripted::file());
+    let machines = Machines::start(&[1, 1]).await;
+    let sink = Scripted::file();
     machines.topics(2).incidents.sinks.replace(vec![sink.clone()]);
     let alert = alert(machines.node(1).now_ms(), "granted", "acme", ("region", "control"));
     for (id, expected) in [(1, 0), (2, 1), (2, 1)] {

@@ -97,8 +97,11 @@ fn contains(space: &dyn StateStore, keyspace: Keyspace, text: &str) -> bool {
 
 impl Exchange {
     async fn start(regions: u8, settings: BucketSettings) -> Self {
-        let (cluster, network, began) = (described(regions), MemoryNetwork::new(3), Instant::now());
-        let (mut nodes, mut files) = (Vec::new(), Vec::new());
+        let cluster = described(regions);
+        let network = MemoryNetwork::new(3);
+        let began = Instant::now();
+        let mut nodes = Vec::new();
+        let mut files = Vec::new();
         for id in 1..=regions {
             let mut start = start_of(&cluster, id.into(), &network, began, MemoryEngine::auto_sync());
             let memory = Arc::new(Memory::new(Arc::clone(&start.world.clock)));
@@ -108,7 +111,8 @@ impl Exchange {
             nodes.push(Running::start(Start { bootstrap, ..start }).await.unwrap());
             files.push(memory);
         }
-        let (tenant, bucket) = (TenantId::PLATFORM, TableId::new(0));
+        let tenant = TenantId::PLATFORM;
+        let bucket = TableId::new(0);
         let mut made = Self { nodes, files, network, tenant, bucket, agents: Vec::new() };
         until("the cluster is set up", async || made.node(0).session_keys()).await;
         let allowed_regions = (1..=regions.min(2)).map(|id| RegionId::new(id.into())).collect();
@@ -142,7 +146,8 @@ impl Exchange {
     }
 
     async fn create(&self, name: &str, settings: BucketSettings) -> TableId {
-        let (tenant, changes) = (self.tenant, vec![TableChange::SetBucket(settings)]);
+        let tenant = self.tenant;
+        let changes = vec![TableChange::SetBucket(settings)];
         self.control(ControlCommand::MakeTable { tenant, name: name.into(), changes, draft: draft() }).await;
         self.node(0).control().tenants[&tenant].bucket(name).unwrap().id
     }
@@ -156,7 +161,8 @@ impl Exchange {
         let secret = identity::totp::TotpSecret::generate(&Counted::default());
         let account = Account { totp: Some(secret.clone()), ..account(login, tenant, &[role]) };
         self.control(ControlCommand::CreateUser { account, draft: draft() }).await;
-        let (caller, totp) = (Caller::new(Ipv4Addr::LOCALHOST.into(), None), Some(secret.code(self.now_ms())));
+        let caller = Caller::new(Ipv4Addr::LOCALHOST.into(), None);
+        let totp = Some(secret.code(self.now_ms()));
         let login = Login { login: login.into(), password: PASSWORD.into(), totp };
         let token = self.nodes[0].topics.accounts.login(&caller, login).await.unwrap().token;
         self.node(0).authenticate(Caller { bearer: Some(token), ..caller }).await.unwrap()
@@ -189,7 +195,9 @@ impl Exchange {
     }
 
     async fn get(&self, at: usize, name: &str) -> Result<Vec<u8>, Error> {
-        let (topic, who, bucket) = (self.topic(at), &self.agents[at], self.open(at, Action::RecordRead).await);
+        let topic = self.topic(at);
+        let who = &self.agents[at];
+        let bucket = self.open(at, Action::RecordRead).await;
         let version = topic.find(who, &bucket, name, None).await?;
         let download = topic.listen(who, &bucket, &version, 0..version.content().unwrap().size, "api").await?;
         Ok(download.try_collect::<Vec<_>>().await?.concat())
@@ -200,13 +208,15 @@ impl Exchange {
     }
 
     async fn purge(&self, at: usize, version: &Version) -> Result<(), Error> {
-        let (bucket, id) = (self.open(at, Action::RecordDelete).await, version.version_id());
+        let bucket = self.open(at, Action::RecordDelete).await;
+        let id = version.version_id();
         self.topic(at).purge(&self.agents[at], &bucket, &version.name, &id, false).await.map(drop)
     }
 
     /// Returns the name of each version and marker, also of replaced ones.
     async fn versions(&self, at: usize) -> Vec<String> {
-        let (bucket, listing) = (self.open(at, Action::RecordRead).await, Listing { limit: 100, ..Listing::default() });
+        let bucket = self.open(at, Action::RecordRead).await;
+        let listing = Listing { limit: 100, ..Listing::default() };
         let page = self.topic(at).list_versions(&self.agents[at], &bucket, &listing, true).await.unwrap();
         page.items.into_iter().map(|listed| listed.version.name).collect()
     }
@@ -227,10 +237,13 @@ impl Exchange {
 #[tokio::test(start_paused = true)]
 async fn replaced_and_deleted_recordings_leave_no_file_and_no_route_for_records_shows_a_bucket() {
     let pbx = Exchange::start(1, BucketSettings::default()).await;
-    let (topic, who, bucket) = (pbx.topic(0), &pbx.agents[0], pbx.open(0, Action::RecordWrite).await);
+    let topic = pbx.topic(0);
+    let who = &pbx.agents[0];
+    let bucket = pbx.open(0, Action::RecordWrite).await;
     pbx.put(named("call"), b"first").await;
     let upload = topic.begin_upload(who, &bucket, named("call")).await.unwrap();
-    let (large, mut listed) = (vec![7; 5 << 20], Vec::new());
+    let large = vec![7; 5 << 20];
+    let mut listed = Vec::new();
     for (number, bytes) in [(2, &b"replaced"[..]), (2, &b"end"[..]), (1, &large[..])] {
         let incoming = pbx.send(&bucket, bytes).await;
         let part = topic.put_part(who, &bucket, (&upload, number), None, incoming).await.unwrap();
@@ -280,7 +293,9 @@ async fn the_accepted_loss_of_a_file_ends_when_it_is_back_intact_and_a_second_lo
     assert_eq!(absent().await, [1, 1]);
     assert_eq!(pbx.topic(0).repair.own_files().unwrap().lost_bytes, bytes.len() as u64);
 
-    let (tenant, tables, files) = (name.tenant, BTreeSet::new(), [name.id.0].into());
+    let tenant = name.tenant;
+    let tables = BTreeSet::new();
+    let files = [name.id.0].into();
     let change = machine::control::gaps::GapChange::Closed { tenant, tables, files, effects: Vec::new() };
     pbx.control(ControlCommand::Gaps { change, draft: draft() }).await;
     assert_eq!(absent().await, [0, 0]);
@@ -332,7 +347,9 @@ async fn pages_of_any_size_add_up_to_the_names_and_their_common_prefixes() {
         };
         let expected: BTreeSet<String> = names.into_iter().filter(|name| name.starts_with(prefix)).map(entry).collect();
         for limit in [1, 2, 100] {
-            let (prefix, delimiter, mut all) = (prefix.to_owned(), delimiter.map(str::to_owned), Vec::new());
+            let prefix = prefix.to_owned();
+            let delimiter = delimiter.map(str::to_owned);
+            let mut all = Vec::new();
             let mut listing = Listing { prefix, delimiter, limit, ..Listing::default() };
             loop {
                 let page = pbx.topic(0).list(&pbx.agents[0], &bucket, &listing).await.unwrap();
@@ -353,7 +370,8 @@ async fn pages_of_any_size_add_up_to_the_names_and_their_common_prefixes() {
 #[tokio::test(start_paused = true)]
 async fn a_hold_in_one_region_prevents_a_purge_in_another_that_has_not_heard_of_it() {
     let pbx = Exchange::start(3, lockable()).await;
-    let (held, free) = (pbx.put(named("held"), b"one").await, pbx.put(named("free"), b"two").await);
+    let held = pbx.put(named("held"), b"one").await;
+    let free = pbx.put(named("free"), b"two").await;
     pbx.has_files(2).await;
     pbx.network.partition(&[NodeId::new(1), NodeId::new(3)], &[NodeId::new(2)]);
     let bucket = pbx.open(0, Action::RecordWrite).await;
@@ -397,8 +415,8 @@ async fn an_erasure_by_subject_reaches_all_regions_and_reports_what_a_lock_retai
     let kept = pbx.put(of_subject(PERSON, pbx.locked("kept-call", 600 * MINUTE)), b"two").await;
     pbx.put(of_subject("another", named("other-call")), b"three").await;
     pbx.has_files(3).await;
-    let (admin, retention) =
-        (pbx.administrator("tia", pbx.tenant, Role::TenantAdmin).await, &pbx.nodes[0].topics.retention);
+    let admin = pbx.administrator("tia", pbx.tenant, Role::TenantAdmin).await;
+    let retention = &pbx.nodes[0].topics.retention;
     let by_subject = |subject: &str| NewErasure { subjects: vec![subject.to_owned()], ..NewErasure::default() };
 
     pbx.retain(RetentionChange::Hold(pbx.tenant, Some("file 7".into()))).await;
@@ -434,9 +452,10 @@ async fn the_request_of_a_data_subject_names_restricts_and_erases_recordings() {
     let pbx = Exchange::start(1, lockable()).await;
     let version = pbx.put(of_subject("c-9", named("own-call")), b"one").await;
     pbx.put(named("other-call"), b"two").await;
-    let (admin, subjects) =
-        (pbx.administrator("tia", pbx.tenant, Role::TenantAdmin).await, &pbx.nodes[0].topics.subjects);
-    let (id, owner) = ("ticket".to_owned(), Some("ann".to_owned()));
+    let admin = pbx.administrator("tia", pbx.tenant, Role::TenantAdmin).await;
+    let subjects = &pbx.nodes[0].topics.subjects;
+    let id = "ticket".to_owned();
+    let owner = Some("ann".to_owned());
     subjects
         .open(&admin, NewSubjectRequest { id, right: SubjectRight::Erasure, received_ms: None, owner })
         .await
@@ -466,7 +485,8 @@ async fn the_request_of_a_data_subject_names_restricts_and_erases_recordings() {
 #[tokio::test(start_paused = true)]
 async fn a_lock_keeps_a_dropped_bucket_and_its_tenant() {
     let pbx = Exchange::start(1, lockable()).await;
-    let (tenant, empty) = (pbx.tenant, pbx.create("empty", lockable()).await);
+    let tenant = pbx.tenant;
+    let empty = pbx.create("empty", lockable()).await;
     pbx.put(pbx.locked("call", MINUTE), b"one").await;
     pbx.retain(RetentionChange::Time(Kept::DroppedTables, 4_000)).await;
     // A request drops only an empty bucket, but an upload can race it.

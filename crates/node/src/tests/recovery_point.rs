@@ -49,7 +49,8 @@ impl Bolt {
     async fn start(mode: &str) -> Self {
         let machines = Machines::start(&[1, 1, 1]).await;
         let tenant = create_tenant(&machines, BOLT).await;
-        let (name, changes) = ("people".into(), vec![text_field("name")]);
+        let name = "people".into();
+        let changes = vec![text_field("name")];
         control(&machines, ControlCommand::MakeTable { tenant, name, changes, draft: draft() }).await;
         let account = account("ann", tenant, &[Role::Agent]);
         control(&machines, ControlCommand::CreateUser { account, draft: draft() }).await;
@@ -63,7 +64,8 @@ impl Bolt {
             until("the regions replicate", async || is_linked().await.then_some(())).await;
         }
         bolt.apply(BIA).await;
-        let (id, fields) = (safeguard::RECOVERY_POINT, [("mode".to_owned(), mode.to_owned())]);
+        let id = safeguard::RECOVERY_POINT;
+        let fields = [("mode".to_owned(), mode.to_owned())];
         let content =
             Content { kind: kind::SAFEGUARD.into(), id: id.into(), fields: fields.into(), ..Content::default() };
         let changes = vec![RegisterChange::Put(content)];
@@ -92,7 +94,8 @@ impl Bolt {
             change: Some(Change::Put([("name".to_owned(), json!("Ann"))].into())),
             written_ms: None,
         };
-        let (who, options) = (&self.sessions[at as usize - 1], WriteOptions { durability, ..Default::default() });
+        let who = &self.sessions[at as usize - 1];
+        let options = WriteOptions { durability, ..Default::default() };
         Ok(self.machines.topics(at).records.transact(who, BOLT, vec![operation], &options).await?.durable)
     }
 
@@ -135,7 +138,8 @@ async fn acknowledged_writes_that_stay_in_one_region_span_less_than_the_limit() 
     bolt.machines.write(1, &neighbour, "old").await;
     sleep(10 * LIMIT).await;
     for at in [1, 2] {
-        let (mut acknowledged, began) = (Vec::new(), Instant::now());
+        let mut acknowledged = Vec::new();
+        let began = Instant::now();
         let refusal = loop {
             match bolt.write(at, Durability::Region).await {
                 Ok(Durable::AsAsked) => acknowledged.push(began.elapsed()),

@@ -56,7 +56,8 @@ async fn without_a_majority_a_difference_is_reported_and_stops_nobody() {
     let machines = Machines::start(&[2]).await;
     machines.write(1, "acme", "a").await;
     machines.everywhere(&["a"]).await;
-    let (tenant, mut batch) = (machines.tenant("acme"), Batch::default());
+    let tenant = machines.tenant("acme");
+    let mut batch = Batch::default();
     // The convergence hashes stay equal, so only the rows tell.
     batch.delete(keys::DATA, keys::record(tenant, super::machines::TABLE, "a"));
     machines.node(2).data_of(tenant).machine.read_space().write(batch).unwrap();

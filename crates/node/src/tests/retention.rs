@@ -25,7 +25,8 @@ async fn a_backlog_does_not_wait_for_the_regular_rounds() {
     let changes = vec![RetentionChange::Table(machines.tenant("acme"), TABLE, Some(period.as_millis() as u64))];
     machines.node(1).propose_control(&ControlCommand::Retain { changes, draft: draft() }).await.unwrap();
     let deleted = async |key| until(key, async || (!machines.has(1, "acme", key)).then(Instant::now)).await;
-    let (first, last) = (deleted("00000").await, deleted("11999").await);
+    let first = deleted("00000").await;
+    let last = deleted("11999").await;
     assert!((10..60).contains(&(last - first).as_secs()), "{:?}", last - first);
     machines.stop().await;
 }

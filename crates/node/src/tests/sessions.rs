@@ -38,7 +38,8 @@ async fn create(fixture: &Fixture, account: Account) {
 }
 
 async fn create_acme(fixture: &Fixture) -> TenantId {
-    let (name, allowed_regions) = ("acme".to_owned(), vec![fixture.node.region.id]);
+    let name = "acme".to_owned();
+    let allowed_regions = vec![fixture.node.region.id];
     let command = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: draft() };
     fixture.node.propose_control(&command).await.unwrap();
     fixture.node.control().tenant("acme").unwrap().id
@@ -124,7 +125,8 @@ async fn strict_mode_refuses_a_password_like_the_generated_one() {
 #[tokio::test(start_paused = true)]
 async fn each_end_of_a_session_is_logged_once_with_its_reason() {
     let fixture = Fixture::start(Vec::new()).await;
-    let (node, acme) = (&fixture.node, create_acme(&fixture).await);
+    let node = &fixture.node;
+    let acme = create_acme(&fixture).await;
     // Carol's session stays open.
     let open_before = count_open(&fixture);
     for login in ["ann", "bob", "cem", "dora"] {
@@ -196,7 +198,8 @@ async fn a_session_that_ends_with_an_access_is_logged_without_a_further_request(
 #[tokio::test(start_paused = true)]
 async fn only_the_only_administrator_is_recovered() {
     let fixture = Fixture::start(Vec::new()).await;
-    let (accounts, acme) = (&fixture.topics.accounts, create_acme(&fixture).await);
+    let accounts = &fixture.topics.accounts;
+    let acme = create_acme(&fixture).await;
     create(&fixture, account("rita", acme, &[Role::Reader])).await;
     let lost = create_administrator(&fixture, "ann", acme).await;
     let ann = stored(&fixture, "ann");

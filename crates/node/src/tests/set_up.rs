@@ -23,7 +23,8 @@ async fn an_unregistered_keeper_of_backups_is_a_violation_after_a_week_or_once_a
     let changes = vec![RegisterChange::Put(baseline)];
     control(ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft: draft() }).await;
     control(ControlCommand::CreateProbeTenant { draft: draft() }).await;
-    let (name, allowed_regions) = ("acme".into(), vec![RegionId::new(1)]);
+    let name = "acme".into();
+    let allowed_regions = vec![RegionId::new(1)];
     control(ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 1, draft: draft() }).await;
     assert_eq!([0, SET_UP_MS].map(alerts), [false, true]);
 

@@ -76,7 +76,8 @@ async fn what_was_held_back_for_long_does_not_hide_what_was_stored_before_it() {
 async fn the_next_leaseholder_counts_on_from_segments_or_tells_that_they_are_damaged() {
     for is_damaged in [false, true] {
         let fixture = Fixture::start(&rules(50), RolloutLimits::default()).await;
-        let (task, now_ms) = (task_of(0), fixture.now_ms());
+        let task = task_of(0);
+        let now_ms = fixture.now_ms();
         fixture.ingest((0..49).map(|n| knock("a", now_ms + n))).await;
         let segment =
             |fixture: &Fixture| fixture.node.home().machine.task_rows(&task, SEGMENT).unwrap().into_iter().next();
@@ -102,7 +103,8 @@ async fn the_next_leaseholder_counts_on_from_segments_or_tells_that_they_are_dam
 #[tokio::test(start_paused = true)]
 async fn an_alert_about_a_name_that_is_too_long_is_stored() {
     let fixture = Fixture::start(&rules(2), RolloutLimits::default()).await;
-    let (door, now_ms) = ("x".repeat(100_000), fixture.now_ms());
+    let door = "x".repeat(100_000);
+    let now_ms = fixture.now_ms();
     fixture.ingest([knock(&door, now_ms), knock(&door, now_ms + 1)]).await;
     fixture.until(|fixture| fixture.alerts_of("knocks") == 1).await;
     fixture.stop().await;
@@ -170,7 +172,8 @@ async fn how_a_shard_does_is_told_with_its_rules_on_trial_and_what_waits() {
     fixture.until(|fixture| !would_raise(&fixture.node, 0).unwrap().is_empty()).await;
     let examples = would_raise(&fixture.node, 0).unwrap();
     assert!(examples.len() == 1 && examples["knocks"][0].events == 1, "{examples:?}");
-    let (trial, told) = (on_trial(&fixture).unwrap(), fixture.topics.detection.whole_status().await.unwrap());
+    let trial = on_trial(&fixture).unwrap();
+    let told = fixture.topics.detection.whole_status().await.unwrap();
     assert_eq!((trial.is_foretold, trial.rules[0].rule.as_str(), trial.rules[0].allowed), (false, "knocks", None));
     let shard = &told.shards[0];
     assert_eq!((shard.node.as_deref(), shard.report.as_ref().unwrap().phase.as_str()), (Some("eu-1"), "shadow"));
@@ -208,7 +211,8 @@ async fn rules_are_listed_with_how_each_stands() {
 async fn where_no_archive_is_kept_nothing_is_expected_and_new_rules_come_into_charge() {
     let fixture = Fixture::start(&rules(5), RolloutLimits { shadow_ms: 10_000, ..RolloutLimits::default() }).await;
     fixture.until(|fixture| report(fixture).is_some()).await;
-    let (tell, rules_now) = (fixture.rules.clone(), fixture.rules.subscribe());
+    let tell = fixture.rules.clone();
+    let rules_now = fixture.rules.subscribe();
     let telling =
         tokio::spawn(siem::detection::reload::keep_forecasting(tell, rules_now, Arc::clone(&fixture.topics.search)));
     fixture.rules.send_modify(|now| (now.rules, now.forecast) = (rules_of(&rules(2)), None));
@@ -282,7 +286,8 @@ async fn who_logs_in_from_two_countries_or_is_at_a_door_in_another_is_noticed() 
         ("eve", "192.0.2.1"),
         ("ann", "203.0.113.1"),
     ] {
-        let (user, address) = (Some(user.to_owned()), Some(address.to_owned()));
+        let user = Some(user.to_owned());
+        let address = Some(address.to_owned());
         let tenant = Some("platform".to_owned());
         let draft =
             AuditDraft { tenant, user, address, node: fixture.node.local.id, ..AuditDraft::new(audit::Action::Login) };

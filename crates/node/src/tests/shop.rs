@@ -45,7 +45,8 @@ impl Shop {
         let fixture = Fixture::with_options(FixtureOptions { first, defect, ..FixtureOptions::default() }).await;
         let node = Arc::clone(&fixture.node);
         until("the cluster is set up", async || node.session_keys()).await;
-        let (name, allowed_regions) = (ACME.into(), vec![node.region.id]);
+        let name = ACME.into();
+        let allowed_regions = vec![node.region.id];
         let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 1, draft: draft() };
         node.propose_control(&create).await.unwrap();
         let tenant = node.control().tenant(ACME).unwrap().id;
@@ -79,14 +80,16 @@ impl Shop {
     /// Creates a table with the fields `name`, `city` and `age`, an index on `city`, and earlier versions.
     pub(super) async fn create(&self, name: &str) {
         let age = TableChange::AddField("age".into(), FieldKind::Int, Merge::Lww);
-        let (index, history) = (TableChange::AddIndex(names(&["city"])), TableChange::SetHistory(1));
+        let index = TableChange::AddIndex(names(&["city"]));
+        let history = TableChange::SetHistory(1);
         let changes = vec![text_field("name"), text_field("city"), age, index, history];
         self.control(ControlCommand::MakeTable { tenant: self.tenant, name: name.into(), changes, draft: draft() })
             .await;
     }
 
     pub(super) async fn change(&self, changes: Vec<TableChange>) {
-        let (tenant, Table { id: table, version, .. }) = (self.tenant, self.people());
+        let tenant = self.tenant;
+        let Table { id: table, version, .. } = self.people();
         self.control(ControlCommand::ChangeTable { tenant, table, version, changes, draft: draft() }).await;
     }
 
@@ -111,8 +114,8 @@ impl Shop {
             change: Some(change.clone()),
             written_ms: None,
         };
-        let (operations, options) =
-            (keys.iter().map(operation).collect(), WriteOptions { token, ..Default::default() });
+        let operations = keys.iter().map(operation).collect();
+        let options = WriteOptions { token, ..Default::default() };
         Ok(self.topics.records.transact(&self.who, ACME, operations, &options).await?.token)
     }
 

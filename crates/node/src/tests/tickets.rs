@@ -15,7 +15,8 @@ use std::time::Duration;
 impl Fixture {
     async fn ticket(&self) -> TicketView {
         let incident = self.happens(1, "mallory", Severity::High).await.to_string();
-        let (queue, description) = ("jira".to_owned(), String::new());
+        let queue = "jira".to_owned();
+        let description = String::new();
         let request = NewTicket { incident, queue, title: None, description };
         self.topics.incidents.open_ticket(&self.who, request).await.unwrap()
     }
@@ -39,7 +40,8 @@ async fn two_changes_at_once_are_told_together_and_only_one_was_made_to_what_bot
         [one, other].into_iter().filter_map(Result::err).all(|why| matches!(why, Problem::PreconditionFailed { .. }))
     );
     let all = (0..8).map(|number| {
-        let (fixture, id) = (&fixture, &ticket.id);
+        let fixture = &fixture;
+        let id = &ticket.id;
         async move { fixture.remark(id, &number.to_string(), Precondition::Unstated).await.unwrap() }
     });
     futures::future::join_all(all).await;

@@ -27,7 +27,8 @@ impl Shop {
 
     /// Returns the token of a session that has seen the next write.
     fn ahead(&self) -> Option<String> {
-        let (node, origin) = (&self.node, self.node.region.origin());
+        let node = &self.node;
+        let origin = self.node.region.origin();
         let mut vector = node.data_of(self.tenant).machine.vector(node.partition_of(self.tenant));
         vector.raise(origin, vector.get(origin) + 1);
         Some(self.topics.records.sign(self.tenant, vector).unwrap())
@@ -55,7 +56,9 @@ async fn a_waiting_follower_gets_a_field_that_is_added_meanwhile() {
 #[tokio::test(start_paused = true)]
 async fn a_field_that_arrives_before_its_description_is_waited_for() {
     let shop = Shop::start(None).await;
-    let (position, at, options) = (shop.position().await, ann(), ReadOptions::default());
+    let position = shop.position().await;
+    let at = ann();
+    let options = ReadOptions::default();
     shop.write_elsewhere(4).await;
     assert!(matches!(shop.follow(Some(&position), 0).await, Err(Problem::Unavailable { .. })));
     let read = shop.topics.records.get_record(&shop.who, &at, &options);
@@ -67,7 +70,9 @@ async fn a_field_that_arrives_before_its_description_is_waited_for() {
 
 #[tokio::test(start_paused = true)]
 async fn a_record_with_an_unknown_field_is_refused_unless_the_control_plane_does_not_know_it_either() {
-    let (shop, at, options) = (Shop::start(None).await, ann(), ReadOptions::default());
+    let shop = Shop::start(None).await;
+    let at = ann();
+    let options = ReadOptions::default();
     shop.write_elsewhere(4).await;
     shop.topics.records.get_record(&shop.who, &at, &options).await.unwrap();
     shop.node.control.group.shutdown().await;
@@ -78,12 +83,15 @@ async fn a_record_with_an_unknown_field_is_refused_unless_the_control_plane_does
 #[tokio::test(start_paused = true)]
 async fn a_filter_is_refused_if_a_record_that_it_leaves_out_has_an_unknown_field() {
     for (field, is_cut_off, is_refused) in [(1, true, false), (4, false, false), (4, true, true)] {
-        let (shop, options) = (Shop::start(None).await, ReadOptions::default());
+        let shop = Shop::start(None).await;
+        let options = ReadOptions::default();
         shop.write_elsewhere(field).await;
         if is_cut_off {
             shop.node.control.group.shutdown().await;
         }
-        let (records, who, filter) = (&shop.topics.records, &shop.who, Some("name != \"new\" AND NOT name = null"));
+        let records = &shop.topics.records;
+        let who = &shop.who;
+        let filter = Some("name != \"new\" AND NOT name = null");
         let range =
             KeyRange { filter: filter.map(Into::into), order: Some("key".into()), limit: 9, ..KeyRange::default() };
         for error in [
@@ -104,7 +112,8 @@ async fn a_filter_is_refused_if_a_record_that_it_leaves_out_has_an_unknown_field
 #[tokio::test(start_paused = true)]
 async fn an_export_does_not_omit_a_field_that_arrives_before_its_description() {
     let shop = Shop::start(None).await;
-    let (wanted, options) = (Wanted { filter: None, after: None, limit: 9 }, ReadOptions::default());
+    let wanted = Wanted { filter: None, after: None, limit: 9 };
+    let options = ReadOptions::default();
     let export = || shop.topics.records.export_page(&shop.who, (ACME, PEOPLE), &wanted, &options);
     shop.write_elsewhere(4).await;
     let (early, ()) = tokio::join!(biased; export(), async {
@@ -129,7 +138,9 @@ async fn nothing_is_shown_or_written_after_a_wait_in_which_the_session_has_ended
     for end in ["logout", "account", "tenant"] {
         let shop = Shop::start(None).await;
         let Shop { node, who, .. } = &shop;
-        let (position, at, keys) = (shop.position().await, ann(), ["bob".to_owned()]);
+        let position = shop.position().await;
+        let at = ann();
+        let keys = ["bob".to_owned()];
         let options = ReadOptions { token: shop.ahead(), ..ReadOptions::default() };
         let meanwhile = async {
             let epoch = who.session.account().epoch + 1;
@@ -160,7 +171,9 @@ async fn nothing_is_shown_or_written_after_a_wait_in_which_the_session_has_ended
 async fn a_field_that_is_retired_during_a_wait_is_neither_shown_nor_written() {
     let shop = Shop::start(None).await;
     shop.put(PEOPLE, "ann", json!({"age": 7})).await;
-    let (at, keys, options) = (ann(), ["bob".to_owned()], ReadOptions { token: shop.ahead(), ..Default::default() });
+    let at = ann();
+    let keys = ["bob".to_owned()];
+    let options = ReadOptions { token: shop.ahead(), ..Default::default() };
     let put = Change::Put([("age".to_owned(), json!(1))].into());
     let (read, written, ()) = tokio::join!(
         biased;

@@ -51,10 +51,12 @@ async fn a_generated_key_is_repeated_and_its_record_changes_only_while_it_matche
         assert_eq!(written.record.map(|record| record.key), written.key);
         written.key.unwrap()
     };
-    let (first, second) = (insert("one").await, insert("two").await);
+    let first = insert("one").await;
+    let second = insert("two").await;
     assert!(first < second && insert("one").await == first);
     let write = async |key: &str, body: Value| {
-        let (at, options) = (at(key), WriteOptions::default());
+        let at = at(key);
+        let options = WriteOptions::default();
         let written = records.write_record(&shop.who, &at, patch(body), Precondition::Unstated, &options).await;
         written.map(|written| written.created)
     };
@@ -118,7 +120,8 @@ async fn a_record_goes_at_its_time_unless_it_is_held_or_a_region_that_is_away_ha
     let who = machines.node(2).authenticate(log_in(machines.topics(2), "ann").await).await.unwrap();
     let keep = async |key: &str, seconds: u64| {
         let change = patch(json!({"set": {"until": home.world.clock.wall_ms() + seconds * 1_000}, "create": true}));
-        let (records, options) = (&machines.topics(2).records, WriteOptions::default());
+        let records = &machines.topics(2).records;
+        let options = WriteOptions::default();
         records.write_record(&who, &at(key), change, Precondition::Unstated, &options).await.unwrap();
     };
     let is_gone = |key: &str| [1, 2, 3].into_iter().all(|node| !machines.has(node, ACME, key)).then_some(());
@@ -151,7 +154,8 @@ async fn a_record_goes_at_its_time_unless_it_is_held_or_a_region_that_is_away_ha
 #[tokio::test(start_paused = true)]
 async fn stock_under_an_erased_key_is_written_off_also_after_the_erasure_has_ended() {
     let shop = Shop::start(None).await;
-    let (node, table) = (&shop.node, TableId::new(1));
+    let node = &shop.node;
+    let table = TableId::new(1);
     let admin = administrator(&shop, "tia", &[Role::TenantAdmin]).await;
     let seats = json!({"add_fields": [{"name": "seats", "kind": "int", "merge": "counter", "minimum": 0}]});
     let seats = serde_json::from_value(seats).unwrap();

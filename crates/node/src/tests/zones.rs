@@ -17,7 +17,8 @@ async fn the_trial_fails_if_another_zone_gets_through() {
         zone.clone_into(&mut cluster.regions[0].nodes[0].zone);
         Router::new(node.region.id, Arc::new(Gates::new(node.region.id, node.known.clone())), Zones::of(&cluster))
     };
-    let (guarded, open) = (router("data"), router(TRIAL_ZONE));
+    let guarded = router("data");
+    let open = router(TRIAL_ZONE);
     assert_eq!(
         guarded.zones.trial(node, &*guarded).await.unwrap(),
         "a peer of another zone was refused by all 8 services"

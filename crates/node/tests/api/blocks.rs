@@ -211,10 +211,12 @@ async fn a_tenant_of_one_region_is_refused_what_would_go_to_all_but_its_alerts_b
 
 #[tokio::test(start_paused = true)]
 async fn a_search_for_a_person_lists_the_entries_in_which_the_third_release_named_a_blocked_address() {
-    let (network, rules) = (MemoryNetwork::new(7), RuleSnapshot::of(std::sync::Arc::default()));
+    let network = MemoryNetwork::new(7);
+    let rules = RuleSnapshot::of(std::sync::Arc::default());
     let [alice] = Client::start_grouped(&network, ["eu"], 4, model::Planted::NONE, rules).await;
     for (tenant, address) in [("acme", BAD), ("acme", LAST), ("globex", BAD)] {
-        let (tenant, resource) = (Some(tenant.into()), Some(format!("blocks/{address}/a1")));
+        let tenant = Some(tenant.into());
+        let resource = Some(format!("blocks/{address}/a1"));
         let draft = AuditDraft { tenant, resource, ..AuditDraft::new(audit::Action::BlockSet) };
         alice.node.record(model::TenantId::PLATFORM, draft).await.unwrap();
     }
@@ -227,9 +229,11 @@ async fn a_search_for_a_person_lists_the_entries_in_which_the_third_release_name
 
 #[tokio::test(start_paused = true)]
 async fn an_erased_tenant_leaves_no_saved_search_and_no_blocked_address_in_the_audit_log() {
-    let (network, rules) = (MemoryNetwork::new(7), RuleSnapshot::of(std::sync::Arc::default()));
+    let network = MemoryNetwork::new(7);
+    let rules = RuleSnapshot::of(std::sync::Arc::default());
     let [alice] = Client::start_grouped(&network, ["eu"], 4, model::Planted::NONE, rules).await;
-    let (carol, node) = (alice.of("carol"), &alice.node);
+    let carol = alice.of("carol");
+    let node = &alice.node;
     assert_ne!(node.group_of(node.control().tenant("acme").unwrap().id), node.home_id());
     let sven = carol.add_user("sven", "acme", Grant::whole(Role::Soc)).await;
     assert_eq!(sven.post("/v1/blocks", by_hand(&sven, BAD)).await.status, 201);

@@ -27,7 +27,8 @@ async fn play(seed: u64) -> Result<BTreeSet<&'static str>, String> {
 }
 
 fn check(seeds: Range<u64>) {
-    let (mut shown, mut failures) = (BTreeSet::new(), Vec::new());
+    let mut shown = BTreeSet::new();
+    let mut failures = Vec::new();
     for seed in seeds {
         match fixture::runtime().block_on(play(seed)) {
             Ok(routes) => shown.extend(routes),

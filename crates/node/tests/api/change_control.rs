@@ -66,7 +66,8 @@ async fn appoint_signer(globex: &Globex) -> Value {
 
 #[tokio::test(start_paused = true)]
 async fn a_release_needs_passed_reports_and_a_signer_whose_right_lasts() {
-    let (globex, propose) = (Globex::start().await, "POST /v1/releases");
+    let globex = Globex::start().await;
+    let propose = "POST /v1/releases";
     let tests = "test result: ok. 7 passed; 0 failed";
     let release = json!({"version": "1.4.0", "sha256": "cd".repeat(32), "qa": tests,
         "staging": "test result: ok. 5 passed; 0 failed", "drills": [DRILL]});

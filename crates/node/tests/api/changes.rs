@@ -33,7 +33,8 @@ async fn of_two_changes_of_one_version_the_second_is_refused() {
     let program = json!({"name": "dialer", "tenant": "acme", "grants": [{"role": "soc"}]});
     accepted(&alice.post("/v1/programs", program).await);
     let policy = |title: &str| json!({"title": title, "fields": {"subject": "workplace"}});
-    let (calls, entry) = (format!("{TABLES}/calls"), "/v1/registers/policy/desk");
+    let calls = format!("{TABLES}/calls");
+    let entry = "/v1/registers/policy/desk";
     accepted(&alice.json("PUT", entry, &[("if-none-match", "*")], policy("Desk")).await);
     assert_eq!(alice.json("PUT", entry, &[("if-none-match", "*")], policy("Other")).await.status, 412);
 
@@ -82,7 +83,8 @@ async fn of_two_simultaneous_changes_one_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_condition_that_would_be_ignored_is_refused() {
-    let (alice, calls) = (Client::start("alice").await, format!("{TABLES}/calls"));
+    let alice = Client::start("alice").await;
+    let calls = format!("{TABLES}/calls");
     for condition in [("if-match", "\"1-1\""), ("if-none-match", "*")] {
         assert_refused(&alice.send("DELETE", &calls, &[condition], "").await, 400, "cannot check If-Match");
     }
@@ -115,7 +117,8 @@ async fn every_route_without_a_body_refuses_one() {
 
 #[tokio::test(start_paused = true)]
 async fn adding_a_field_again_replaces_none_of_its_rules() {
-    let (alice, calls) = (Client::start("alice").await, format!("{TABLES}/calls"));
+    let alice = Client::start("alice").await;
+    let calls = format!("{TABLES}/calls");
     let add = async |field: Value| alice.json("PATCH", &calls, &[], json!({"add_fields": [field]})).await;
     let state = json!({"name": "state", "kind": "text", "enum": ["open"]});
     for field in [state.clone(), state, json!({"name": "state", "kind": "text"})] {

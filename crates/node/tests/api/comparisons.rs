@@ -32,7 +32,8 @@ fn merge(key: &str, set: Value) -> Value {
 }
 
 async fn transact(client: &Client, mode: &str, operations: &[Value]) -> Answer {
-    let (path, body) = (format!("/v1/tenants/acme/transactions?{mode}=true"), json!({"operations": operations}));
+    let path = format!("/v1/tenants/acme/transactions?{mode}=true");
+    let body = json!({"operations": operations});
     client.post(&path, body).await
 }
 
@@ -43,7 +44,8 @@ async fn records(client: &Client) -> Value {
 #[tokio::test(start_paused = true)]
 async fn a_dry_run_counts_as_the_write_does_and_changes_nothing() {
     let alice = people().await;
-    let (before, rows) = (records(&alice).await, [("a", "Ann"), ("b", "Bob"), ("c", "Cy")]);
+    let before = records(&alice).await;
+    let rows = [("a", "Ann"), ("b", "Bob"), ("c", "Cy")];
     let rows = rows.map(|(key, name)| put(key, json!({"name": name})));
     let lost = json!({"people": {"blocked": 1, "seats": 1}});
     let expected = json!({"created": [2], "changed": 1, "same": 1, "uncompared": 0, "lost": lost});

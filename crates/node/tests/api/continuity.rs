@@ -20,7 +20,8 @@ async fn apply(client: &Client, text: &str) -> crate::fixture::Answer {
 }
 
 async fn apply_before_upgrade(client: &Client, text: &str) {
-    let (applied, draft) = (json!({"text": text, "at_ms": 0, "by": "ada"}), AuditDraft::new(audit::Action::BiaApply));
+    let applied = json!({"text": text, "at_ms": 0, "by": "ada"});
+    let draft = AuditDraft::new(audit::Action::BiaApply);
     client.node.keep_json(CONTINUITY, ANALYSIS.into(), Condition::Nothing, &applied, draft).await.unwrap();
 }
 

@@ -106,8 +106,8 @@ impl Globex {
     async fn replace_password(&self, login: &str) {
         let old = Account::clone(self.client.node.control().user(login).unwrap());
         let password = PasswordHash::new(PASSWORD, Cost::Cheap, &SystemEntropy);
-        let (account, draft) =
-            (Account { password, epoch: old.epoch + 1, ..old }, AuditDraft::new(audit::Action::UserUpdate));
+        let account = Account { password, epoch: old.epoch + 1, ..old };
+        let draft = AuditDraft::new(audit::Action::UserUpdate);
         self.client.node.propose_control(&ControlCommand::UpdateUser { account, draft }).await.unwrap();
     }
 
@@ -250,7 +250,8 @@ async fn the_end_of_the_last_administrator_is_told_early_and_is_an_alarm_only_in
 
 #[tokio::test(start_paused = true)]
 async fn only_two_people_extend_a_secret_and_never_one_that_has_ended_or_is_exposed() {
-    let (globex, extend) = (Globex::strict().await, json!({"extend": true}));
+    let globex = Globex::strict().await;
+    let extend = json!({"extend": true});
     for who in ["sam", "carol", &globex.billing] {
         assert_eq!(globex.send(who, EXTEND, extend.clone()).await.kind(), "forbidden");
     }

@@ -218,7 +218,8 @@ async fn a_linked_person_of_a_strict_tenant_enrols_a_second_factor_unless_the_pr
     let first = acme.session(&acme.log_in(claims.clone(), Value::Null, None).await);
     assert_eq!(expect(200, &first.get("/v1/me").await)["needs_second_factor"], true);
     assert_eq!(first.get("/v1/access/requests").await.kind(), "mfa-required");
-    let (secret, now_ms) = (TotpSecret::generate(&SystemEntropy), first.node.now_ms());
+    let secret = TotpSecret::generate(&SystemEntropy);
+    let now_ms = first.node.now_ms();
     let enrolment = json!({"current": "", "secret": secret.base32(), "code": secret.code(now_ms)});
     expect(200, &first.json("PUT", "/v1/me/second-factor", &[], enrolment).await);
 

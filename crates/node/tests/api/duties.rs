@@ -129,7 +129,8 @@ async fn a_refused_read_is_logged_as_refused() {
     let position = alice.get(&format!("{RECORDS}?prefix=none")).await.header("holdfast-session").to_owned();
     write(&alice, "k", "changed").await;
     put(&alice, "acme", ("application", "bob"), "purpose=work").await;
-    let (bob, headers) = (alice.of("bob"), [("holdfast-recipient", "printer"), ("holdfast-session", &*position)]);
+    let bob = alice.of("bob");
+    let headers = [("holdfast-recipient", "printer"), ("holdfast-session", &*position)];
     for path in ["records/k", "records/k/versions", "records", "export", "changes"] {
         assert_refused(&bob.send("GET", &format!("{TENANT}/tables/calls/{path}"), &headers, "").await, 403, "payment");
     }
@@ -145,7 +146,8 @@ async fn a_refused_read_is_logged_as_refused() {
 #[tokio::test(start_paused = true)]
 async fn the_account_of_a_recipient_gets_records_and_recordings_only_as_deliveries() {
     let alice = instructed().await;
-    let (letters, cards) = (bucket(&alice, "letters", "contact").await, bucket(&alice, "cards", "payment").await);
+    let letters = bucket(&alice, "letters", "contact").await;
+    let cards = bucket(&alice, "cards", "payment").await;
     put(&alice, "acme", ("application", "bob"), "purpose=work recipient=printer").await;
     let bob = alice.of("bob");
     assert_eq!(bob.get(&letters).await.status, 200);
@@ -163,12 +165,14 @@ async fn the_account_of_a_recipient_gets_records_and_recordings_only_as_deliveri
 #[tokio::test(start_paused = true)]
 async fn the_copy_of_a_recording_has_the_category_and_the_age_of_its_source() {
     let alice = instructed().await;
-    let (letters, _) = (bucket(&alice, "letters", "contact").await, bucket(&alice, "cards", "payment").await);
+    let letters = bucket(&alice, "letters", "contact").await;
+    bucket(&alice, "cards", "payment").await;
     let terms = "purposes=work,support categories=contact,payment limits=support:contact regions=eu";
     put(&alice, "acme", ("agreement", "dpa"), terms).await;
     put(&alice, "acme", ("application", "bob"), "purpose=support").await;
     wait_days(&alice, 8).await;
-    let (topic, who) = (&alice.topics.recordings, alice.of("alice").who().await);
+    let topic = &alice.topics.recordings;
+    let who = alice.of("alice").who().await;
     let from = topic.bucket(&who, Action::RecordRead, "cards").await.unwrap();
     let to = topic.bucket(&who, Action::RecordWrite, "letters").await.unwrap();
     let source = topic.find(&who, &from, "call", None).await.unwrap();
@@ -361,7 +365,8 @@ async fn a_search_counts_events_keys_and_alerts_that_a_hold_keeps() {
     crate::incidents::raise_in(&alice.of("carol"), "acme", 1, detection::Severity::High).await;
     wait_days(&alice, 10).await;
     write(&alice, "user1", "x").await;
-    let (alice, sue) = (alice.of("alice"), alice.add_user("sue", "acme", Grant::whole(Role::Soc)).await);
+    let sue = alice.add_user("sue", "acme", Grant::whole(Role::Soc)).await;
+    let alice = alice.of("alice");
     let events = "{\"user\":\"user1\"}\n{\"user\":\"user2\"}";
     accepted(&sue.send("POST", "/v1/events", &[("content-type", "application/x-ndjson")], events).await);
     ok(&alice, "POST /v1/subject-requests", json!({"id": "t-1", "right": "access"})).await;

@@ -29,7 +29,8 @@ async fn events_are_taken_all_or_none() {
 #[tokio::test(start_paused = true)]
 async fn files_of_a_log_have_one_address_each() {
     let client = Client::start("carol").await;
-    let (alice, log) = (client.of("alice"), "/v1/audit/logs/eu-0");
+    let alice = client.of("alice");
+    let log = "/v1/audit/logs/eu-0";
     // Each record is an entry of the log, and a full tile has 256.
     for batch in 0..3 {
         let put = |key| json!({"op": "put", "table": "calls", "key": format!("{batch}-{key}"), "fields": {"a": 1}});

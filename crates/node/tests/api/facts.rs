@@ -83,7 +83,8 @@ async fn nobody_clears_or_hides_the_fault_of_their_own_device() {
 async fn an_import_without_a_date_does_not_count() {
     let globex = Globex::start().await;
     put(&globex, "carol", "device/laptop", json!({})).await;
-    let (carol, now_ms) = (globex.client.of("carol"), globex.client.node.now_ms());
+    let carol = globex.client.of("carol");
+    let now_ms = globex.client.node.now_ms();
     for (query, expected) in [
         (format!("?dated_ms={}", now_ms - 40 * DAY_MS), "too old"),
         (format!("?dated_ms={now_ms}"), "passed"),

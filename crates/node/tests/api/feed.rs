@@ -127,7 +127,8 @@ async fn a_live_view_is_told_of_a_restriction_and_of_its_end() {
     take(json!({"step": "add", "records": {"live": ["a"]}})).await;
     let first = alice.get(&format!("{LIVE}/export")).await.header("holdfast-session").to_owned();
     for step in ["restrict", "lift"] {
-        let (path, position) = (format!("{LIVE}/changes?live=true&{NOT_ENDED}"), listed(&alice).await);
+        let path = format!("{LIVE}/changes?live=true&{NOT_ENDED}");
+        let position = listed(&alice).await;
         let headers = [("holdfast-session", position.as_str())];
         let (waiting, _) = tokio::join!(biased; alice.send("GET", &path, &headers, ""), take(json!({"step": step})));
         assert_eq!(waiting.status, 410, "{step}");
@@ -154,7 +155,8 @@ async fn a_live_view_is_told_of_other_grants_and_fields_but_not_of_a_new_field()
 
 #[tokio::test(start_paused = true)]
 async fn a_region_that_is_behind_serves_neither_a_live_view_nor_the_tokens_of_two_tasks() {
-    let (network, changes) = (MemoryNetwork::new(7), RECORDS.replace("records", "changes?wait=0"));
+    let network = MemoryNetwork::new(7);
+    let changes = RECORDS.replace("records", "changes?wait=0");
     let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
     let write = async |client: &Client, key: &str| {
         client.put(&format!("{RECORDS}/{key}"), &[]).await.header("holdfast-session").to_owned()
@@ -164,8 +166,10 @@ async fn a_region_that_is_behind_serves_neither_a_live_view_nor_the_tokens_of_tw
     accepted(&eu.json("PATCH", &RECORDS.replace("/records", ""), &[], json!({"history_days": 1})).await);
     until(async || (us.get(&filtered).await.status == 200).then_some(())).await;
     network.partition(&[eu.node.local.id], &[us.node.local.id]);
-    let (there, here) = (write(&eu, "a").await, write(&us, "b").await);
-    let (live, both) = (format!("{changes}&live=true"), format!("{here}~{there}"));
+    let there = write(&eu, "a").await;
+    let here = write(&us, "b").await;
+    let live = format!("{changes}&live=true");
+    let both = format!("{here}~{there}");
     assert_eq!([read(&changes, &there).await, read(&live, &there).await], [200, 425]);
     assert_eq!([read(RECORDS, &here).await, read(RECORDS, &both).await], [200, 425]);
     for (token, stale) in [(&here, false), (&there, true)] {

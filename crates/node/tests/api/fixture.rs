@@ -146,7 +146,8 @@ impl Client {
         };
         let cluster = format!("{head}groups = {groups}\n") + &(1..).zip(regions).map(region).collect::<String>();
         let cluster = Arc::new(Cluster::parse(&cluster).unwrap());
-        let (clock, mut clients) = (Arc::new(VirtualClock(Instant::now(), AtomicU64::new(0))), Vec::new());
+        let clock = Arc::new(VirtualClock(Instant::now(), AtomicU64::new(0)));
+        let mut clients = Vec::new();
         for region in regions {
             let name = format!("{region}-1");
             clients.push(Self::start_node(&cluster, network, clock.clone(), name, defect, rules.clone()).await);
@@ -170,7 +171,8 @@ impl Client {
         let clock: Arc<dyn Clock> = virtual_clock.clone();
         let (region, member) = cluster.node_named(&name).unwrap();
         let link = network.join(transport::Peer { node: member.id, region: region.id, zone: member.zone.clone() });
-        let (background, engine) = (tokio::runtime::Handle::current(), Arc::new(storage::MemoryEngine::auto_sync()));
+        let background = tokio::runtime::Handle::current();
+        let engine = Arc::new(storage::MemoryEngine::auto_sync());
         let (publisher, rules) = tokio::sync::watch::channel(rules);
         let settings = Settings {
             session_ms: SESSION_MS,
@@ -206,14 +208,18 @@ impl Client {
             sizes: Default::default(),
         };
         let running = Running::start(start).await.unwrap();
-        let (node, topics) = (Arc::clone(&running.node), Arc::clone(&running.topics));
-        let (folder, files, config) = (tempfile::tempdir().unwrap(), encryption::Files::plain(), Default::default());
+        let node = Arc::clone(&running.node);
+        let topics = Arc::clone(&running.topics);
+        let folder = tempfile::tempdir().unwrap();
+        let files = encryption::Files::plain();
+        let config = Default::default();
         let data = folder.path().to_owned();
         topics.open_archive(&Default::default(), None, Default::default()).await.unwrap();
         let gate = pipeline::gate::Gate::new(pipeline::gate::Passage::Open);
         let intake = Intake::load(&config, (&data, &files), Arc::default(), &clock, &gate).unwrap();
         let pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await.unwrap();
-        let (router, _running) = (router(&topics, &[]), Arc::new((running, pipeline, publisher, folder)));
+        let router = router(&topics, &[]);
+        let _running = Arc::new((running, pipeline, publisher, folder));
         Self {
             node,
             topics,
@@ -286,7 +292,8 @@ impl Client {
 
     /// Returns a client with a new session of this user, who has shown a second factor.
     pub fn of(&self, login: &str) -> Self {
-        let (control, now_ms) = (self.node.control(), self.node.now_ms());
+        let control = self.node.control();
+        let now_ms = self.node.now_ms();
         let account = control.effective_account(control.user(login).unwrap().id, now_ms).unwrap();
         let id = identity::session::generate_id(self.node.region.id, &SystemEntropy);
         let issued = self.node.session_keys().unwrap().issue(&account, self.address, true, now_ms, SESSION_MS, id);
@@ -406,7 +413,8 @@ async fn check_status(request: Request, next: Next) -> Response {
     let response = next.run(request).await;
     // Methods are case-sensitive: `PoST` is not the document's `post`.
     let key = if method == method.to_uppercase() { method.to_lowercase() } else { String::new() };
-    let (operation, status) = (&DOCUMENT["paths"][&route][&key], response.status());
+    let operation = &DOCUMENT["paths"][&route][&key];
+    let status = response.status();
     let is_documented = operation.is_null() || operation["responses"][status.as_str()].is_object();
     assert!(is_documented, "{method} {route} responds with {status}, which is not documented");
     response

@@ -23,10 +23,12 @@ pub async fn raise_in(client: &Client, tenant: &str, number: u8, severity: Sever
         text: "login failed".into(),
         entities: [Entity { kind: EntityKind::User, name: format!("user{number}").into() }].into(),
     };
-    let (id, semantic_hash) = (format!("rule{number}").into(), SemanticHash::from_bytes([number; 32]));
+    let id = format!("rule{number}").into();
+    let semantic_hash = SemanticHash::from_bytes([number; 32]);
     let rule = RuleReference { id, title: "Failed login".into(), semantic_hash, tags: Vec::new() };
     let alert = Alert::new(tenant.into(), rule, severity, Default::default(), vec![event]);
-    let (id, draft) = (alert.id.to_string(), AuditDraft::new(audit::Action::AlertRaised));
+    let id = alert.id.to_string();
+    let draft = AuditDraft::new(audit::Action::AlertRaised);
     client.node.keep_json(ALERTS, id.clone(), Condition::BeAbsent, &alert, draft).await.unwrap();
     let path = format!("/v1/alerts/{id}");
     (id, until(async || client.get(&path).await.json()["incident"].as_str().map(str::to_owned)).await)
@@ -83,7 +85,8 @@ async fn an_act_on_an_incident_that_has_changed_is_refused_where_the_client_says
     let act = async |what: &str, tag: &str, body: Value| {
         client.json("POST", &format!("/v1/incidents/{id}/{what}"), &[("if-match", tag)], body).await
     };
-    let (seen, close) = (client.get(&format!("/v1/incidents/{id}")).await, json!({"cause": "c", "actions": "a"}));
+    let seen = client.get(&format!("/v1/incidents/{id}")).await;
+    let close = json!({"cause": "c", "actions": "a"});
     assert_eq!(act("assign", seen.header("etag"), json!({"assignee": "bob"})).await.status, 200);
     for outdated in [seen.header("etag"), "\"old\""] {
         assert_eq!(act("close", outdated, close.clone()).await.kind(), "precondition-failed");
@@ -95,8 +98,8 @@ async fn an_act_on_an_incident_that_has_changed_is_refused_where_the_client_says
 async fn every_act_takes_its_own_body_and_no_other() {
     let (client, id) = start().await;
     let post = async |what: &str, body: Value| client.post(&format!("/v1/incidents/{id}/{what}"), body).await;
-    let ((alert, second), (_, third)) =
-        (raise(&client, 2, Severity::High).await, raise(&client, 3, Severity::High).await);
+    let (alert, second) = raise(&client, 2, Severity::High).await;
+    let (_, third) = raise(&client, 3, Severity::High).await;
     let good = [
         ("assign", json!({"assignee": "bob"}), "assigned"),
         ("unassign", json!({}), "unassigned"),

@@ -73,7 +73,8 @@ async fn categories_follow_renamed_fields() {
 
 #[tokio::test(start_paused = true)]
 async fn a_swap_takes_categories_along_and_is_refused_if_they_disagree() {
-    let (globex, swap) = (instructed(DAY_MS).await, json!({"swap_with": "calls"}));
+    let globex = instructed(DAY_MS).await;
+    let swap = json!({"swap_with": "calls"});
     put(&globex, "ada", "categories/calls", json!({"*": "contact"})).await;
     let request = format!("PATCH {PAYROLL}");
     assert_refused(&globex.send("ada", &request, swap.clone()).await, 409, "pay in payroll and contact in calls");
@@ -85,7 +86,8 @@ async fn a_swap_takes_categories_along_and_is_refused_if_they_disagree() {
 #[tokio::test(start_paused = true)]
 async fn a_running_session_loses_access_when_the_agreement_ends() {
     let globex = instructed(5_000).await;
-    let (mia, record) = (globex.client.of("mia"), format!("{PAYROLL}/records/k"));
+    let mia = globex.client.of("mia");
+    let record = format!("{PAYROLL}/records/k");
     assert_eq!(mia.get(&record).await.status, 200);
     tokio::time::sleep(Duration::from_secs(6)).await;
     assert_refused(&mia.get(&record).await, 403, "agreement has ended");

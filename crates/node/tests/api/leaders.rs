@@ -26,7 +26,8 @@ async fn a_forwarded_command_gets_its_outcome_from_a_leader_that_has_handed_over
     nodes.sort_by_key(|client| client.node.control.group.is_leader());
     let [sender, next, leader] = nodes.each_ref().map(|client| &client.node);
     network.set_conditions(Late(leader.local.id, sender.local.id));
-    let (command, began) = (ControlCommand::Audit(AuditDraft::new(audit::Action::DataCompact)), Instant::now());
+    let command = ControlCommand::Audit(AuditDraft::new(audit::Action::DataCompact));
+    let began = Instant::now();
     let hand_over = async {
         sleep(DELAY / 10).await;
         leader.control.group.transfer_leader(next.local.id).await.unwrap();

@@ -55,11 +55,13 @@ async fn raise(client: &Client, tag: &str, tenants: &[&str], group: Option<(&str
         text: String::new(),
         entities: [Entity { kind: EntityKind::Tenant, name: (*tenant).into() }].into(),
     };
-    let (id, semantic_hash) = (format!("{tag}-{}", tenants.join("-")).into(), SemanticHash::from_bytes([1; 32]));
+    let id = format!("{tag}-{}", tenants.join("-")).into();
+    let semantic_hash = SemanticHash::from_bytes([1; 32]);
     let rule = RuleReference { id, title: "Emergency".into(), semantic_hash, tags: vec![tag.into()] };
     let key: BTreeMap<String, String> = group.into_iter().map(|(field, value)| (field.into(), value.into())).collect();
     let alert = Alert::new("platform".into(), rule, Severity::High, key, (0_u8..).zip(tenants).map(event));
-    let (id, draft) = (alert.id.to_string(), AuditDraft::new(audit::Action::AlertRaised));
+    let id = alert.id.to_string();
+    let draft = AuditDraft::new(audit::Action::AlertRaised);
     client.node.keep_json(ALERTS, id.clone(), Condition::BeAbsent, &alert, draft).await.unwrap();
     id
 }
@@ -200,7 +202,8 @@ async fn the_first_review_after_an_upgrade_or_a_restore_overlaps_the_last() {
     let mut restored = (*carol.node.control().access.marks[&log]).clone();
     restored.values_mut().for_each(|mark| mark.root = [1; 32]);
     for marks in [BTreeMap::new(), restored] {
-        let (until_ms, draft) = (carol.node.now_ms(), AuditDraft::new(audit::Action::LogsReview));
+        let until_ms = carol.node.now_ms();
+        let draft = AuditDraft::new(audit::Action::LogsReview);
         carol.node.propose_control(&ControlCommand::SignMarkedLog { log, until_ms, marks, draft }).await.unwrap();
         assert_eq!(sign().await, true);
         assert_eq!(sign().await, false);

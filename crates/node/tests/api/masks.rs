@@ -126,7 +126,8 @@ async fn a_change_of_hidden_fields_begins_no_version() {
     assert_eq!(then.json(), first[0]["record"]);
     write(json!({"name": "Anna"})).await;
     write(json!({"salary": 3})).await;
-    let (all, visible) = (versions(&alice).await, versions(&mia).await);
+    let all = versions(&alice).await;
+    let visible = versions(&mia).await;
     assert_eq!((all.len(), visible.len()), (4, 2));
     assert_eq!((&visible[0]["began_ms"], &visible[1]), (&all[1]["began_ms"], &first[0]));
 }
@@ -186,7 +187,8 @@ async fn a_reference_shows_no_hidden_table_and_no_hidden_record() {
 
 #[tokio::test(start_paused = true)]
 async fn conflicts_of_hidden_and_retired_fields_take_no_place_in_pages() {
-    let (network, list) = (MemoryNetwork::new(7), "/v1/tenants/acme/conflicts?limit=2");
+    let network = MemoryNetwork::new(7);
+    let list = "/v1/tenants/acme/conflicts?limit=2";
     let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
     let added = json!({"add_fields": [{"name": "c", "kind": "text"}]});
     assert_eq!(eu.json("PATCH", CALLS, &[], added).await.status, 200);

@@ -111,7 +111,8 @@ async fn evidence_counts_by_its_date_and_tenants_see_no_names_of_the_provider() 
     let process = Content { is_sample: true, ..entry("process", "night-watch", ("subject", "incident-management")) };
     register(&carol, RegisterChange::Put(process.clone())).await;
     for (days_ago, is_passed, state) in [(400, true, "missing"), (2, true, "passed"), (1, false, "failed")] {
-        let (topic, dated_ms) = ("review".to_owned(), BEGIN_MS - days_ago * DAY_MS);
+        let topic = "review".to_owned();
+        let dated_ms = BEGIN_MS - days_ago * DAY_MS;
         let evidence = Evidence { topic, is_passed, dated_ms, expires_ms: u64::MAX, ..Evidence::default() };
         register(&carol, RegisterChange::Attest(process.key(), evidence)).await;
         let found = check(&carol, "tom-10.2", NAME).await;
@@ -121,7 +122,8 @@ async fn evidence_counts_by_its_date_and_tenants_see_no_names_of_the_provider() 
         );
     }
     accepted(&carol.post("/v1/tenants", json!({"name": "initech"})).await);
-    let (whole, own) = (carol.get("/v1/controls").await, carol.of("alice").get("/v1/controls").await);
+    let whole = carol.get("/v1/controls").await;
+    let own = carol.of("alice").get("/v1/controls").await;
     assert_eq!((&own.json()["tenant"], &own.json()["sample"]), (&json!("acme"), &json!(true)));
     assert!(whole.text().contains("night-watch") && whole.text().contains("initech"));
     for name in ["night-watch", "initech", "carol"] {
@@ -135,7 +137,8 @@ async fn evidence_counts_by_its_date_and_tenants_see_no_names_of_the_provider() 
 #[tokio::test(start_paused = true)]
 async fn an_exception_needs_an_approver_and_is_never_green() {
     let globex = Globex::start().await;
-    let (carol, until_ms) = (globex.client.of("carol"), BEGIN_MS + 30 * DAY_MS);
+    let carol = globex.client.of("carol");
+    let until_ms = BEGIN_MS + 30 * DAY_MS;
     let unapproved = entry("exception", "tom-8.0.c", ("decision", "not-applicable"));
     register(&carol, RegisterChange::Put(Content { expires_ms: Some(until_ms), ..unapproved })).await;
     let fields = json!({"decision": "risk-accepted", "reason": "One region is agreed"});

@@ -27,11 +27,14 @@ struct Exchange {
 async fn exchanges(seed: u64, hidden: u64, callers: &[&'static str], is_chosen: fn(&Route) -> bool) -> Vec<Exchange> {
     let mut store = Store::start().await;
     store.write_history(Random(seed), Random(hidden)).await;
-    let (routes, mut random, mut exchanges) = (Route::all(), Random(!seed), Vec::new());
+    let routes = Route::all();
+    let mut random = Random(!seed);
+    let mut exchanges = Vec::new();
     for &caller in callers {
         let client = store.client.of(caller);
         for (number, route) in routes.iter().enumerate().filter(|(_, route)| is_chosen(route)) {
-            let (method, below) = (route.method.as_str(), route.path.trim_start_matches(TENANT_ROUTES));
+            let method = route.method.as_str();
+            let below = route.path.trim_start_matches(TENANT_ROUTES);
             for round in 0..route.rounds(number, caller) {
                 let request = match (route.is_of_data(), method) {
                     _ if caller == CHECKER => requests::dry_run(round),
@@ -40,7 +43,8 @@ async fn exchanges(seed: u64, hidden: u64, callers: &[&'static str], is_chosen: 
                     (false, _) => route.sample(),
                 };
                 let pages = store.pages(&client, method, &request).await;
-                let (route, request) = (format!("{method} {below}"), format!("{request:?}"));
+                let route = format!("{method} {below}");
+                let request = format!("{request:?}");
                 exchanges.push(Exchange { caller, route, request, pages });
             }
         }

@@ -66,7 +66,8 @@ async fn a_token_is_of_its_user_its_list_and_its_parameters() {
 
 #[tokio::test(start_paused = true)]
 async fn places_the_core_names_come_back_to_it_sealed() {
-    let (network, keys) = (MemoryNetwork::new(7), ["w", "x", "y", "z"]);
+    let network = MemoryNetwork::new(7);
+    let keys = ["w", "x", "y", "z"];
     let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
     network.partition(&[eu.node.local.id], &[us.node.local.id]);
     for key in keys {
@@ -108,7 +109,8 @@ async fn tokens_move_to_a_new_session_key_and_only_those_of_an_ended_key_are_ref
     };
     let next = async |token: &str| client.of("alice").get(&format!("{RECORDS}?page_token={token}")).await.status;
 
-    let (old, id) = (token().await, client.node.control().next_session_key());
+    let old = token().await;
+    let id = client.node.control().next_session_key();
     change(SecretChange::AnnounceSessionKey(identity::SessionKey::generate(id, &*client.node.world.entropy))).await;
     assert_eq!(token().await, old);
     change(SecretChange::UseSessionKey(id)).await;

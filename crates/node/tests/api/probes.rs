@@ -30,7 +30,9 @@ async fn start(defect: Planted) -> Client {
 }
 
 async fn run(client: &Client, names: &[&str]) -> Vec<ProbeResult> {
-    let (carol, mut names, mut results) = (client.of("carol"), json!(names), Vec::new());
+    let carol = client.of("carol");
+    let mut names = json!(names);
+    let mut results = Vec::new();
     loop {
         let response = carol.post(PROBES, json!({"names": names})).await;
         let run: ProbeRun = serde_json::from_value(accepted(&response)).unwrap();
@@ -111,7 +113,8 @@ async fn two_regions_set_up_at_once_around_a_taken_login_and_each_runs_its_probe
 #[tokio::test(start_paused = true)]
 async fn a_probe_fails_without_the_state_that_guards_and_passes_once_the_tenant_is_mended() {
     let client = start(Planted::NONE).await;
-    let (tenant, draft) = (tenant(&client), || AuditDraft::new(audit::Action::ConfigUpdate));
+    let tenant = tenant(&client);
+    let draft = || AuditDraft::new(audit::Action::ConfigUpdate);
     let register = |change| ControlCommand::Register { tenant, changes: vec![change], draft: draft() };
     let close = |kind: &str, id: &str| register(RegisterChange::Close((kind.into(), id.into())));
     let agreement = |field: &str, value: &str| {
@@ -185,7 +188,8 @@ async fn the_tenant_of_the_probes_reaches_no_other_and_the_platform_cannot_take_
         assert_refused(&client.of(login).get("/v1/tenants/acme/tables").await, 404, "no such tenant");
         assert_eq!(client.of(login).post(PROBES, json!({})).await.status, 403);
     }
-    let (carol, before) = (client.of("carol"), client.node.control());
+    let carol = client.of("carol");
+    let before = client.node.control();
     let user = json!({"login": "mole", "person": "Mo", "tenant": "holdfast-probes", "password": GIVEN, "grants": []});
     assert_eq!(carol.post("/v1/users", user).await.status, 403);
     assert_eq!(carol.json("PATCH", "/v1/users/probe-admin", &[], json!({"password": GIVEN})).await.status, 403);
@@ -207,8 +211,11 @@ async fn credentials_that_are_a_month_old_are_replaced() {
     let control = client.node.control();
     let account = identity::Account::clone(control.user("probe-service").unwrap());
     let mut profile = identity::Profile::clone(&control.profile(account.id));
-    (profile.version, profile.reviewed_ms) = (profile.version + 1, Some(client.node.now_ms() - 31 * DAY_MS));
-    let (id, old, draft) = (account.id, profile.program.clone(), AuditDraft::new(audit::Action::UserUpdate));
+    profile.version = profile.version + 1;
+    profile.reviewed_ms = Some(client.node.now_ms() - 31 * DAY_MS);
+    let id = account.id;
+    let old = profile.program.clone();
+    let draft = AuditDraft::new(audit::Action::UserUpdate);
     client.node.propose_control(&ControlCommand::KeepUser { account, profile, draft }).await.unwrap();
     assert_pass(&client, &["uninstructed-category"]).await;
     let secret = |service: Option<identity::service_account::ServiceAccount>| service.unwrap().secrets[0].session();
@@ -239,9 +246,11 @@ async fn each_planted_break_fails_its_measures() {
         let carol = start(model::Defect::named(by.to_owned().leak()).into()).await.of("carol");
         let measure = async |id: &str| accepted(&carol.get(&format!("/v1/controls/tom-{id}")).await)["measure"].clone();
         if by == "review-missed" {
-            let (kind, region, until_ms) =
-                (identity::access::LogKind::FailedLogins, carol.node.region.id, carol.node.now_ms() - 11 * DAY_MS);
-            let (tenant, draft) = (TenantId::PLATFORM, AuditDraft::new(audit::Action::LogsReview));
+            let kind = identity::access::LogKind::FailedLogins;
+            let region = carol.node.region.id;
+            let until_ms = carol.node.now_ms() - 11 * DAY_MS;
+            let tenant = TenantId::PLATFORM;
+            let draft = AuditDraft::new(audit::Action::LogsReview);
             carol
                 .node
                 .propose_control(&ControlCommand::SignLog { tenant, kind, region, until_ms, draft })
@@ -263,7 +272,9 @@ async fn probes_pass_after_a_second_region_has_renewed_their_requests_too() {
     use machine::control::access::AccessOrder;
     let client = start(Planted::NONE).await;
     for access in client.node.control().access.accesses.values() {
-        let (tenant, request, by) = (access.tenant, Some(access.request.clone()), access.user);
+        let tenant = access.tenant;
+        let request = Some(access.request.clone());
+        let by = access.user;
         let order =
             AccessOrder { tenant, id: None, request, act: Act::Request, by, is_manager: false, seen: None, why: None };
         client

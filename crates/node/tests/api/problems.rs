@@ -58,7 +58,8 @@ async fn bodies_of_another_type_shape_or_size_are_refused() {
         put("application/json", format!("{{\"fields\":{{\"a\":{}", "[".repeat(100_000))).await.kind(),
         "malformed"
     );
-    let (unknown, twice) = (r#"{"fields":{"a":1},"more":1}"#, r#"{"fields":{"a":1},"fields":{"a":1}}"#);
+    let unknown = r#"{"fields":{"a":1},"more":1}"#;
+    let twice = r#"{"fields":{"a":1},"fields":{"a":1}}"#;
     for shape in ["[]", r#"[{"a":1}]"#, "{}", r#"{"fields":[]}"#, unknown, twice] {
         assert_eq!(put("application/json", shape.into()).await.kind(), "invalid", "{shape}");
     }

@@ -33,7 +33,9 @@ impl Random {
 
     /// Returns fields. A few records have only the hidden one, and a few more values than get an entry each.
     fn fields(&mut self) -> Value {
-        let (queue, at, name) = (self.pick(&QUEUES), self.below(4), self.pick(&NAMES).0);
+        let queue = self.pick(&QUEUES);
+        let at = self.below(4);
+        let name = self.pick(&NAMES).0;
         let mut phones: Vec<String> = (0..self.below(4)).map(|_| self.pick(&PHONES).to_owned()).collect();
         match self.below(10) {
             0 => return json!({"secret": at}),
@@ -87,8 +89,12 @@ impl Random {
     }
 
     fn comparison(&mut self, records: &[Value]) -> (String, Vec<bool>) {
-        let (queue, other, at) = (self.pick(&QUEUES), self.pick(&QUEUES), self.below(4) as u64);
-        let ((name, folded), phone, word) = (self.pick(&NAMES), self.pick(&PHONES), self.pick(&["an", "anna", "mull"]));
+        let queue = self.pick(&QUEUES);
+        let other = self.pick(&QUEUES);
+        let at = self.below(4) as u64;
+        let (name, folded) = self.pick(&NAMES);
+        let phone = self.pick(&PHONES);
+        let word = self.pick(&["an", "anna", "mull"]);
         let of = |text: String, holds: &dyn Fn(&Value) -> bool| (text, records.iter().map(holds).collect::<Vec<_>>());
         let has_word = |one: &Value, start: &str| {
             text(one, "fold(name)").is_some_and(|all| all.split(' ').any(|word| word.starts_with(start)))
@@ -175,7 +181,8 @@ async fn advised(alice: &Client, client: &Client, path: &str) -> Option<Value> {
 
 /// Returns the keys of all pages of a list.
 async fn listed(alice: &Client, client: &Client, list: &str) -> Option<Vec<String>> {
-    let (mut page, mut keys) = (advised(alice, client, list).await?, Vec::new());
+    let mut page = advised(alice, client, list).await?;
+    let mut keys = Vec::new();
     loop {
         keys.extend(page["records"].as_array().unwrap().iter().map(|one| one["key"].as_str().unwrap().to_owned()));
         let Some(token) = page["next_page_token"].as_str() else { return Some(keys) };
@@ -187,8 +194,10 @@ async fn listed(alice: &Client, client: &Client, list: &str) -> Option<Vec<Strin
 
 #[tokio::test(start_paused = true)]
 async fn random_queries_equal_a_naive_evaluation_and_refusals_name_indexes_that_serve_them() {
-    let ((alice, mia), mut random) = (people().await, Random(45));
-    let (mut records, mut served) = (vec![Value::Null; 30], 0);
+    let (alice, mia) = people().await;
+    let mut random = Random(45);
+    let mut records = vec![Value::Null; 30];
+    let mut served = 0;
     for step in 0..200 {
         let table = alice.get(PEOPLE).await.json();
         let old: Vec<&Value> = table["indexes"].as_array().unwrap().iter().map(|index| &index["fields"]).collect();
@@ -198,12 +207,14 @@ async fn random_queries_equal_a_naive_evaluation_and_refusals_name_indexes_that_
         }
         // All records are written at first, and one before each query.
         for at in (0..records.len()).filter(|at| step == 0 || step % 30 == *at) {
-            let (key, mut record) = (format!("{at:02}"), random.fields());
+            let key = format!("{at:02}");
+            let mut record = random.fields();
             assert_eq!(put(&alice, &key, &record).await.status, 200);
             record["key"] = key.into();
             records[at] = record;
         }
-        let (is_masked, order) = (random.below(3) == 0, random.order());
+        let is_masked = random.below(3) == 0;
+        let order = random.order();
         let (filter, holds) = match random.below(8) {
             0 => (String::new(), vec![true; records.len()]),
             _ => random.filter(&records, 2),
@@ -216,7 +227,8 @@ async fn random_queries_equal_a_naive_evaluation_and_refusals_name_indexes_that_
         let expected: Vec<String> = keys.filter(|key| visible.contains(key)).collect();
         assert!(is_masked || visible.len() == records.len());
         let columns = order.iter().map(|(name, descends)| format!("{name}{}", if *descends { " desc" } else { "" }));
-        let (by, matches) = (parameter("order", &columns.collect::<Vec<_>>().join(",")), parameter("filter", &filter));
+        let by = parameter("order", &columns.collect::<Vec<_>>().join(","));
+        let matches = parameter("filter", &filter);
         let list = format!("{PEOPLE}/records?fields=at&limit={}{matches}{by}", random.pick(&[1, 4, 9, 100]));
         let Some(mut found) = listed(&alice, client, &list).await else { continue };
         let record = |key: &String| &records[key.parse::<usize>().unwrap()];

@@ -24,7 +24,8 @@ async fn reads_of(alice: &Client, account: &str) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn every_route_is_found_and_reads_of_other_records_are_not() {
     let alice = Client::start("alice").await;
-    let (position, bob) = (open_request(&alice).await, alice.of("bob"));
+    let position = open_request(&alice).await;
+    let bob = alice.of("bob");
     for path in ["records/l", "records?prefix=l", "count"] {
         accepted(&bob.get(&format!("{CALLS}/{path}")).await);
     }
@@ -51,7 +52,8 @@ async fn every_route_is_found_and_reads_of_other_records_are_not() {
 #[tokio::test(start_paused = true)]
 async fn copies_and_former_names_are_searched_and_upper_bounds_say_so() {
     let alice = Client::start("alice").await;
-    let (_, bob) = (open_request(&alice).await, alice.of("bob"));
+    open_request(&alice).await;
+    let bob = alice.of("bob");
     accepted(&bob.get(RECORD).await);
     copy_calls(&alice).await;
     ok(&bob, "GET /v1/tenants/acme/tables/before/records", Null).await;
@@ -74,7 +76,9 @@ async fn a_long_answer_comes_in_pages() {
     let alice = Client::start("alice").await;
     open_request(&alice).await;
     let read = |number: usize| {
-        let (tenant, user, resource) = (Some("acme".into()), Some(format!("u{number}")), Some(RECORD[4..].into()));
+        let tenant = Some("acme".into());
+        let user = Some(format!("u{number}"));
+        let resource = Some(RECORD[4..].into());
         let draft = AuditDraft { tenant, user, resource, ..AuditDraft::new(audit::Action::RecordView) };
         alice.node.record(alice.node.control().tenant("acme").unwrap().id, draft)
     };

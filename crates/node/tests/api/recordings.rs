@@ -45,7 +45,8 @@ async fn versions_are_listed_in_pages_read_in_ranges_and_kept_by_a_hold() {
     let first = upload(&alice, "a:1", "audio/wav", &sound()).await;
     let second = upload(&alice, "a:1", "audio/wav", b"").await;
     let other = upload(&alice, "b/1", "audio/wav", b"b").await;
-    let (mut listed, mut token) = (Vec::new(), String::new());
+    let mut listed = Vec::new();
+    let mut token = String::new();
     loop {
         let page = accepted(&alice.get(&format!("{BUCKET}/recordings?versions=true&limit=1{token}")).await);
         listed.extend(page["recordings"].as_array().unwrap().iter().cloned());
@@ -73,8 +74,10 @@ async fn versions_are_listed_in_pages_read_in_ranges_and_kept_by_a_hold() {
 async fn an_upload_with_a_range_a_condition_or_no_body_is_refused() {
     let alice = Client::start("alice").await;
     create_bucket(&alice).await;
-    let (first, path) = (upload(&alice, NAME, "audio/wav", b"sound").await, format!("{BUCKET}/recordings"));
-    let (kind, body) = (("content-type", "application/json"), json!({"name": NAME, "content": ""}).to_string());
+    let first = upload(&alice, NAME, "audio/wav", b"sound").await;
+    let path = format!("{BUCKET}/recordings");
+    let kind = ("content-type", "application/json");
+    let body = json!({"name": NAME, "content": ""}).to_string();
     for header in [("Content-Range", "bytes 5-9/10"), ("If-None-Match", "*")] {
         assert_refused(&alice.send("POST", &path, &[kind, header], body.clone()).await, 422, header.0);
     }
@@ -87,7 +90,8 @@ async fn a_link_serves_ranges_as_its_session_and_nothing_that_runs() {
     let alice = Client::start("alice").await;
     create_bucket(&alice).await;
     upload(&alice, NAME, "Audio/WAV; rate=8000", &sound()).await;
-    let (bob, url) = (alice.of("bob"), link(&alice, NAME).await);
+    let bob = alice.of("bob");
+    let url = link(&alice, NAME).await;
     let part = play(&alice, &url, "bytes=70000-").await;
     assert_eq!((part.status.as_u16(), part.header("content-range")), (206, "bytes 70000-149999/150000"));
     assert_eq!(part.header("content-type"), "audio/wav");
@@ -126,7 +130,8 @@ async fn readers_and_auditors_see_the_listens_of_all_regions_and_which_are_missi
     for range in ["bytes=0-99", "bytes=-20"] {
         assert_eq!(play(&eu, &url, range).await.status, 206);
     }
-    let (bob, recording) = (us.of("bob"), format!("{BUCKET}/recording?name={NAME}"));
+    let bob = us.of("bob");
+    let recording = format!("{BUCKET}/recording?name={NAME}");
     until(async || (bob.get(&recording).await.status == 200).then_some(())).await;
     accepted(&bob.get(&format!("{BUCKET}/recording/content?name={NAME}&length=7")).await);
 
@@ -203,7 +208,8 @@ async fn the_feed_has_what_happens_to_versions_and_no_name_that_was_erased() {
         let answer = send(&alice, &request, &body).await;
         assert!(answer.status.is_success(), "{request}: {}", answer.text());
     }
-    let (mut token, mut changes) = (start.clone(), Vec::new());
+    let mut token = start.clone();
+    let mut changes = Vec::new();
     for _ in 0..8 {
         let answer = follow(&alice, &token, 1).await;
         changes.extend(accepted(&answer)["changes"].as_array().unwrap().iter().cloned());
@@ -223,7 +229,8 @@ async fn the_feed_has_what_happens_to_versions_and_no_name_that_was_erased() {
     ]);
     assert_eq!(shown, expected);
 
-    let (put, request) = (format!("POST {DOTTED}/recordings"), "POST /v1/subject-requests/t-1");
+    let put = format!("POST {DOTTED}/recordings");
+    let request = "POST /v1/subject-requests/t-1";
     ok(&alice, &put, json!({"name": "hers", "content": "UklG"})).await;
     ok(&alice, "POST /v1/subject-requests", json!({"id": "t-1", "right": "restriction"})).await;
     ok(&alice, request, json!({"step": "add", "records": {"calls.eu": ["hers"]}})).await;

@@ -269,7 +269,8 @@ async fn a_transaction_that_another_region_replays_has_each_result_at_the_index_
 
 #[tokio::test(start_paused = true)]
 async fn an_integer_is_refused_only_if_it_would_be_rounded() {
-    let (alice, table) = (Client::start("alice").await, "/v1/tenants/acme/tables/numbers");
+    let alice = Client::start("alice").await;
+    let table = "/v1/tenants/acme/tables/numbers";
     let fields = ["float", "decimal", "int", "list"].map(|kind| json!({"name": kind, "kind": kind}));
     assert_eq!(alice.post("/v1/tenants/acme/tables", json!({"name": "numbers", "fields": fields})).await.status, 201);
     for (field, number, is_refused) in [
@@ -290,7 +291,8 @@ async fn an_integer_is_refused_only_if_it_would_be_rounded() {
         let operations =
             format!(r#"{{"operations": [{{"op": "put", "table": "numbers", "key": "{key}", {fields}}}]}}"#);
         for (path, body) in [("tables/numbers/records", format!("{{{fields}}}")), ("transactions", operations)] {
-            let (path, headers) = (format!("/v1/tenants/acme/{path}"), [("content-type", "application/json")]);
+            let path = format!("/v1/tenants/acme/{path}");
+            let headers = [("content-type", "application/json")];
             let answer = alice.send("POST", &path, &headers, body).await;
             assert_eq!([answer.status == 422, answer.text().contains("rounded")], [is_refused; 2], "{}", answer.text());
         }

@@ -19,7 +19,8 @@ async fn post(client: &Client, path: &str, body: Value) -> Answer {
 }
 
 async fn import(client: &Client, path: &str, file: &str) -> Answer {
-    let (path, headers) = (format!("/v1/registers/{path}"), [("content-type", "text/csv")]);
+    let path = format!("/v1/registers/{path}");
+    let headers = [("content-type", "text/csv")];
     Box::pin(client.send("POST", &path, &headers, file.to_owned())).await
 }
 
@@ -44,7 +45,8 @@ async fn an_owner_attests_and_everybody_acknowledges_but_only_administrators_wri
     accepted(&post(&bob, "policy/desk/acknowledgement", json!({"version": 1})).await);
     accepted(&alice.of("bob").get(crate::fixture::RECORDS).await);
 
-    let (alice, bob) = (alice.of("alice"), alice.of("bob"));
+    let bob = alice.of("bob");
+    let alice = alice.of("alice");
     assert_refused(&put(&alice, "device/a", json!({"owner": "carol"})).await, 422, "not the login");
     accepted(&put(&alice, "device/a", json!({"owner": "bob"})).await);
     accepted(&put(&alice, "device/b", json!({})).await);
@@ -110,7 +112,8 @@ async fn a_file_is_imported_whole_or_not_at_all() {
     let last = get(&alice, &format!("device?limit=1&page_token={token}")).await;
     assert_eq!((ids(&last), last.json()["next_page_token"].is_null()), (vec!["c".to_owned()], true));
 
-    let (path, headers) = ("/v1/registers/device?dry_run=true", [("content-type", "text/csv")]);
+    let path = "/v1/registers/device?dry_run=true";
+    let headers = [("content-type", "text/csv")];
     let dry = accepted(&alice.send("POST", path, &headers, "id,serial\na,\nb,S2\n").await);
     assert_eq!((&dry["removed"], &dry["reopened"]), (&json!({"serial": 1}), &json!(["b"])));
     assert_eq!(accepted(&get(&alice, "device/a").await)["fields"]["serial"], "S1");

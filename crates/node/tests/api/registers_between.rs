@@ -43,7 +43,8 @@ async fn a_region_that_is_cut_off_enforces_the_register_and_refuses_to_change_it
     let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
     instruct(&eu, "eu, us").await;
     until(async || {
-        let (k, l) = (us.get(&format!("{RECORDS}/k")).await, us.get(&format!("{RECORDS}/l")).await);
+        let k = us.get(&format!("{RECORDS}/k")).await;
+        let l = us.get(&format!("{RECORDS}/l")).await;
         (k.status == 403 && l.status == 200).then_some(())
     })
     .await;
@@ -56,7 +57,8 @@ async fn a_region_that_is_cut_off_enforces_the_register_and_refuses_to_change_it
 
 #[tokio::test(start_paused = true)]
 async fn a_copy_keeps_the_categories_and_restrictions_of_its_source() {
-    let (alice, records) = (Client::start("alice").await, "/v1/tenants/acme/tables/before/records");
+    let alice = Client::start("alice").await;
+    let records = "/v1/tenants/acme/tables/before/records";
     instruct(&alice, "eu").await;
     accepted(&alice.post(&format!("{CALLS}/copy"), json!({"name": "before"})).await);
     until(async || alice.node.control().tenant("acme").unwrap().table("before").map(|_| ())).await;
@@ -78,7 +80,8 @@ async fn a_legal_hold_refuses_the_erasure_of_a_subject() {
 
 #[tokio::test(start_paused = true)]
 async fn a_feed_shows_neither_an_uninstructed_field_nor_a_restricted_record() {
-    let (alice, changes) = (Client::start("alice").await, format!("{CALLS}/changes?wait=0"));
+    let alice = Client::start("alice").await;
+    let changes = format!("{CALLS}/changes?wait=0");
     let token = alice.get(&changes).await.header("holdfast-session").to_owned();
     instruct(&alice, "eu").await;
     let feed = accepted(&alice.send("GET", &changes, &[("holdfast-session", token.as_str())], "").await);

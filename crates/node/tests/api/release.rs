@@ -67,7 +67,8 @@ async fn the_platforms_look_without_values_is_a_view_in_the_tenants_log() {
     for key in ["k", "l"] {
         put(&alice, "calls", key, json!({"b": "x"})).await;
     }
-    let (carol, otto) = (alice.of("carol"), alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await);
+    let carol = alice.of("carol");
+    let otto = alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
     assert_eq!(written(&carol).await, ["calls/records/k null", "calls/records/l null"]);
     let size = carol.node.home().machine.audit_head().0;
     for _ in 0..2 {
@@ -143,7 +144,8 @@ async fn the_platform_sees_a_strict_tenants_audit_values_only_by_delegation_and_
     globex.with_approval("ada", STRICT, json!({"delegate_values_hours": 1})).await;
     assert!(sees(&aud).await);
 
-    let (node, now_ms) = (&aud.node, aud.node.now_ms());
+    let node = &aud.node;
+    let now_ms = aud.node.now_ms();
     let account = node.control().effective_account(node.control().user("aud").unwrap().id, now_ms).unwrap();
     let id = identity::session::generate_id(node.region.id, &SystemEntropy);
     let issued = node.session_keys().unwrap().issue(&account, aud.address, false, now_ms, 600_000, id);

@@ -24,8 +24,8 @@ async fn add_sub_processor(client: &Client, tenant: &str, title: &str) {
     let fields = [("role".to_owned(), "sub-processor".to_owned())].into();
     let content =
         Content { kind: "recipient".into(), id: "r".into(), title: title.into(), fields, ..Content::default() };
-    let (tenant, draft) =
-        (client.node.control().tenant(tenant).unwrap().id, AuditDraft::new(audit::Action::RegisterPut));
+    let tenant = client.node.control().tenant(tenant).unwrap().id;
+    let draft = AuditDraft::new(audit::Action::RegisterPut);
     let command = ControlCommand::Register { tenant, changes: vec![RegisterChange::Put(content)], draft };
     client.node.propose_control(&command).await.unwrap();
 }
@@ -77,7 +77,8 @@ async fn the_documents_of_a_tenant_name_no_other() {
 
 #[tokio::test(start_paused = true)]
 async fn trestle_accepts_the_oscal_documents_and_rejects_a_planted_fault() {
-    let (carol, folder) = (Client::start("carol").await, tempfile::tempdir().unwrap());
+    let carol = Client::start("carol").await;
+    let folder = tempfile::tempdir().unwrap();
     let trestle = |arguments: &[&str]| {
         let program = std::env::var_os("HOLDFAST_TRESTLE").unwrap_or("trestle".into());
         let output = Command::new(program).args(arguments).current_dir(folder.path()).output();

@@ -15,7 +15,8 @@ async fn a_key_acts_as_its_token_until_that_is_logged_out() {
     recorder.bearer = alice.post("/v1/programs", new).await.json()["secret"].as_str().map(str::to_owned);
     for (client, login) in [(recorder, "acme-recorder"), (alice, "alice")] {
         let given: S3Credentials = serde_json::from_value(client.send("POST", PATH, &[], "").await.json()).unwrap();
-        let (node, id) = (&client.node, given.access_key_id);
+        let node = &client.node;
+        let id = given.access_key_id;
         assert!(id.starts_with(if login == "alice" { "HFS" } else { "HFP" }), "{id} shows an address");
         assert_eq!(node.access_secret(&id), Some(given.secret_access_key));
         assert_ne!(node.ticket_secret(&id), node.access_secret(&id));
@@ -34,7 +35,8 @@ async fn a_key_acts_as_its_token_until_that_is_logged_out() {
 #[tokio::test(start_paused = true)]
 async fn a_person_without_a_second_factor_gets_tickets_and_no_credentials() {
     let mut bob = Client::start("bob").await;
-    let (node, id) = (bob.node.clone(), model::SessionId::new([1; 16]));
+    let node = bob.node.clone();
+    let id = model::SessionId::new([1; 16]);
     let account = node.control().user("bob").cloned().unwrap();
     let issued = node.session_keys().unwrap().issue(&account, bob.address, false, node.now_ms(), 60_000, id);
     bob.bearer = Some(issued.token);

@@ -54,7 +54,8 @@ async fn an_owner_requests_for_a_service_account_and_approves_nothing_of_it() {
     assert_refused(&globex.send("hal", "POST /v1/programs", new.clone()).await, 403, "--service-account dialler");
     new["grants"] = json!([]);
     let created = globex.with_approval("hal", "POST /v1/programs", new).await;
-    let (secret, until_ms) = (created["secret"].as_str().unwrap(), globex.client.node.now_ms() + DAY_MS);
+    let secret = created["secret"].as_str().unwrap();
+    let until_ms = globex.client.node.now_ms() + DAY_MS;
     let request = |by, group| {
         let body =
             json!({"group": group, "purpose": "work", "why": "x", "until_ms": until_ms, "service_account": "dialler"});
@@ -82,7 +83,8 @@ async fn a_person_has_one_account_and_an_auditor_a_critical_password_and_another
     twin["person"] = json!("NG, Nia");
     assert_refused(&globex.send("ada", "POST /v1/users", twin).await, 403, "has the account nia");
     for (login, days) in [("ivy", 90), ("carl", 90), ("mia", 180)] {
-        let (control, now_ms) = (globex.client.node.control(), globex.client.node.now_ms());
+        let control = globex.client.node.control();
+        let now_ms = globex.client.node.now_ms();
         let account = control.effective_account(control.user(login).unwrap().id, now_ms).unwrap();
         let password = control.user("nia").unwrap().password.clone();
         let end_ms =
@@ -158,7 +160,8 @@ async fn the_agreement_purges_all_tables_but_the_kept_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn a_recording_still_plays_when_the_first_one_has_reached_the_agreed_age() {
-    let (alice, bucket) = (instructed().await, "/v1/tenants/acme/buckets/sound");
+    let alice = instructed().await;
+    let bucket = "/v1/tenants/acme/buckets/sound";
     accepted(&alice.post("/v1/tenants/acme/buckets", json!({"name": "sound"})).await);
     put(&alice, "acme", ("categories", "sound"), "*=contact").await;
     turn_on(&alice, "retention").await;
@@ -190,7 +193,8 @@ async fn a_release_needs_reports_that_a_tester_has_signed_for_its_program() {
     let fields = json!({"fields": {"key": key.verifying_key().to_base64()}});
     accepted(&carol.json("PUT", "/v1/registers/tester/ci", &[], fields).await);
     turn_on(&carol, "baseline").await;
-    let (program, tests) = ("ab".repeat(32), "test result: ok. 3 passed; 0 failed\n");
+    let program = "ab".repeat(32);
+    let tests = "test result: ok. 3 passed; 0 failed\n";
     let drill = sign(include_str!("../../../controls/tests/drills/region-kill.json"), "drill", &program, &key);
     let staging = sign(&tests.repeat(2), "staging", &program, &key);
     let good = sign(tests, "qa", &program, &key);

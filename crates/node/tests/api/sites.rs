@@ -14,7 +14,8 @@ use std::time::Duration;
 const SITE: &str = "/v1/sites/fra1";
 
 async fn change(client: &Client, change: RegisterChange) {
-    let (changes, draft) = (vec![change], AuditDraft::new(audit::Action::RegisterPut));
+    let changes = vec![change];
+    let draft = AuditDraft::new(audit::Action::RegisterPut);
     client
         .node
         .command(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft }, "site")

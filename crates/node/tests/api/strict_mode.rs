@@ -21,12 +21,16 @@ async fn shortcuts(globex: &Globex) -> Vec<Shortcut> {
     automatic["version"] = json!(2);
     automatic["groups"]["calls"]["automatic"] = json!(true);
     let reader = json!([{"role": "reader", "tables": {"payroll": null}}]);
-    let (direct, wider) = (json!({"grants": reader}), json!({"networks": ["192.0.0.0/16"]}));
-    let (bound, mut unbound) = (new_program("export", reader.clone()), new_program("report", reader));
+    let direct = json!({"grants": reader});
+    let wider = json!({"networks": ["192.0.0.0/16"]});
+    let bound = new_program("export", reader.clone());
+    let mut unbound = new_program("report", reader);
     unbound["networks"] = json!(["0.0.0.0/0"]);
     let administrator = new_user("nia", "globex", json!([{"role": "tenant-admin"}]));
-    let (shared, plain) = (new_user("globex-admin", "globex", json!([])), new_user("noa", "globex", json!([])));
-    let (billing, link) = ("PATCH /v1/programs/billing", json!({"sso_name": "ada@globex.example"}));
+    let shared = new_user("globex-admin", "globex", json!([]));
+    let plain = new_user("noa", "globex", json!([]));
+    let billing = "PATCH /v1/programs/billing";
+    let link = json!({"sso_name": "ada@globex.example"});
     vec![
         ("ada", "PATCH /v1/users/pat", direct, "direct-role", "is not assigned directly"),
         ("ada", "POST /v1/users", administrator, "approver", PROPOSED),
@@ -64,7 +68,8 @@ async fn without_strict_mode_each_shortcut_works_and_is_logged_with_its_kinds() 
         let entries = globex.entries("action=access.bypass").await;
         count += 1;
         assert_eq!(entries.len(), count, "{request}");
-        let (last, kinds) = (&entries[count - 1], kinds.split(',').collect::<Vec<_>>());
+        let last = &entries[count - 1];
+        let kinds = kinds.split(',').collect::<Vec<_>>();
         assert_eq!((&last["user"], &last["fields"]), (&json!(login), &json!(kinds)), "{request}");
     }
 }
@@ -127,7 +132,8 @@ async fn an_approved_request_succeeds_once() {
 #[tokio::test(start_paused = true)]
 async fn an_approval_covers_one_act_of_one_author() {
     let globex = Globex::strict().await;
-    let (mut narrow, mut wide) = (globex.policy().await, globex.policy().await);
+    let mut narrow = globex.policy().await;
+    let mut wide = globex.policy().await;
     narrow["groups"]["calls"]["days_max"] = json!(30);
     wide["groups"]["calls"]["roles"] = json!([{"role": "agent"}]);
     let reset = globex.propose("ada", RESET, json!({"password": GIVEN})).await;
@@ -186,7 +192,8 @@ async fn an_administrator_cannot_approve_a_secret_for_an_account_that_they_creat
 async fn a_directory_cannot_move_a_member_to_another_identity_alone() {
     let globex = Globex::strict().await;
     let replace = |path: &str, value: Value| json!({"Operations": [{"op": "replace", "path": path, "value": value}]});
-    let (patch, rename) = ("PATCH /scim/v2/Users/mia", replace("userName", json!("pat@globex.example")));
+    let patch = "PATCH /scim/v2/Users/mia";
+    let rename = replace("userName", json!("pat@globex.example"));
     assert_refused(&globex.send(&globex.directory, patch, rename.clone()).await, 403, "needs a second person");
     accepted(&globex.vote("olga", 1, true).await);
     assert_eq!(globex.ok(&globex.directory, patch, rename).await["userName"], "pat@globex.example");

@@ -53,7 +53,8 @@ async fn a_restricted_record_is_neither_read_nor_written_until_that_is_lifted() 
 
 #[tokio::test(start_paused = true)]
 async fn a_record_stays_restricted_while_another_request_restricts_it() {
-    let (globex, second) = (opened().await, "POST /v1/subject-requests/t-2");
+    let globex = opened().await;
+    let second = "POST /v1/subject-requests/t-2";
     globex.ok("ada", "POST /v1/subject-requests", json!({"id": "t-2", "right": "restriction", "owner": "mia"})).await;
     globex.ok("mia", second, json!({"step": "add", "records": {"payroll": ["k"]}})).await;
     for request in [STEP, second] {
@@ -117,7 +118,8 @@ async fn only_the_owner_of_an_open_request_pages_through_a_table_without_a_recip
 /// Opens a request, with contacts and calls of the customer 4711 and of a stranger.
 async fn with_calls() -> Globex {
     let globex = Globex::start().await;
-    let (text, tables) = (|name: &str| json!({"name": name, "kind": "text"}), "/v1/tenants/globex/tables");
+    let text = |name: &str| json!({"name": name, "kind": "text"});
+    let tables = "/v1/tenants/globex/tables";
     let calls = json!([{"name": "contact", "kind": "text", "references": "people"}, {"name": "secs", "kind": "int"},
         {"name": "cost", "kind": "decimal"}, text("note")]);
     for (name, fields) in [("people", json!([text("number"), text("email")])), ("talks", calls)] {
@@ -134,7 +136,8 @@ async fn with_calls() -> Globex {
         ("talks/records/secs", json!({"secs": 4711})),
         ("talks/records/note", json!({"note": "ask ann@example.com first"})),
     ] {
-        let (path, body) = (format!("{tables}/{record}"), json!({"fields": fields}).to_string());
+        let path = format!("{tables}/{record}");
+        let body = json!({"fields": fields}).to_string();
         let headers = [("if-none-match", "*"), ("content-type", "application/json")];
         let written = globex.client.of("mia").send("PUT", &path, &headers, body).await;
         assert_eq!(written.status, 201, "{}", written.text());
@@ -221,7 +224,8 @@ async fn no_key_tells_whose_hidden_value_a_search_has_found() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restriction_refuses_the_export_and_the_erasure_by_others() {
-    let (globex, second) = (opened().await, "POST /v1/subject-requests/t-2");
+    let globex = opened().await;
+    let second = "POST /v1/subject-requests/t-2";
     globex.ok("ada", STEP, step("restrict")).await;
     globex.ok("ada", "POST /v1/subject-requests", json!({"id": "t-2", "right": "access", "owner": "mia"})).await;
     globex.ok("mia", second, json!({"step": "add", "records": {"payroll": ["k"]}})).await;
@@ -234,7 +238,8 @@ async fn a_restriction_refuses_the_export_and_the_erasure_by_others() {
 
 #[tokio::test(start_paused = true)]
 async fn an_erasure_names_the_keys_that_have_no_record() {
-    let (globex, body) = (Globex::start().await, json!({"records": {"payroll": ["k", "typo"]}}));
+    let globex = Globex::start().await;
+    let body = json!({"records": {"payroll": ["k", "typo"]}});
     assert_eq!(globex.ok("ada", "POST /v1/tenants/globex/erasures", body).await["absent"], json!(["payroll/typo"]));
 }
 
@@ -244,7 +249,8 @@ async fn write(globex: &Globex, operations: Value) {
 
 #[tokio::test(start_paused = true)]
 async fn changes_since_the_search_are_reviewed_and_erased_keys_are_still_followed() {
-    let (globex, find) = (with_calls().await, json!({"step": "find", "values": ["4711"]}));
+    let globex = with_calls().await;
+    let find = json!({"step": "find", "values": ["4711"]});
     put(&globex, "ada", "identifiers/people", json!({"fields": "number"})).await;
     globex.ok("mia", STEP, find.clone()).await;
     globex.ok("mia", STEP, json!({"step": "remove", "records": {"talks": ["secs"]}})).await;

@@ -20,8 +20,8 @@ pub async fn put(client: &Client, tenant: &str, (kind, id): (&str, &str), fields
     let content = Content { kind: kind.into(), id: id.into(), fields, ..Content::default() };
     let security = Evidence { topic: "security".into(), is_passed: true, expires_ms: u64::MAX, ..Evidence::default() };
     let changes = vec![RegisterChange::Put(content.clone()), RegisterChange::Attest(content.key(), security)];
-    let (tenant, draft) =
-        (client.node.control().tenant(tenant).unwrap().id, AuditDraft::new(audit::Action::RegisterPut));
+    let tenant = client.node.control().tenant(tenant).unwrap().id;
+    let draft = AuditDraft::new(audit::Action::RegisterPut);
     let outcome = client.node.propose_control(&ControlCommand::Register { tenant, changes, draft }).await.unwrap();
     assert!(matches!(outcome, ControlOutcome::Noted), "{outcome:?}");
 }
@@ -118,7 +118,8 @@ async fn the_record_has_what_was_observed_and_flags_the_differences() {
         let record = alice.topics.processing.record(None, period_ms).unwrap();
         assert!(record.rows().iter().all(|row| row.len() == controls::types::ProcessingRecord::COLUMNS.len()));
         let line = |one: &controls::types::ProcessingActivity| {
-            let (categories, differences) = (one.categories.join(","), one.differences.join(";"));
+            let categories = one.categories.join(",");
+            let differences = one.differences.join(";");
             format!("{}|{}|{}{}|{categories}|{differences}", one.operation, one.purpose, one.table, one.recipient)
         };
         record.tenants[0]
@@ -161,14 +162,18 @@ impl Sink for Pager {
 
 fn notification(topic: Topic, tenant: &str) -> Notification {
     let body = json!({"incident": "7", "title": format!("paid with {CARD}")}).to_string();
-    let (key, tenant, subject, severity) = ("k".into(), tenant.into(), "about acme".into(), detection::Severity::High);
+    let key = "k".into();
+    let tenant = tenant.into();
+    let subject = "about acme".into();
+    let severity = detection::Severity::High;
     Notification { key, topic, tenant, at_ms: 0, severity, subject, to: Vec::new(), body }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_sink_gets_masked_events_of_the_tenants_that_allow_it_and_every_page() {
     let alice = instructed().await;
-    let (pager, egress) = (Arc::new(Pager::default()), Egress::default());
+    let pager = Arc::new(Pager::default());
+    let egress = Egress::default();
     let sink = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, Some("soc".into()));
     let unnamed = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, None);
     egress.open(&alice.node);
@@ -199,7 +204,8 @@ async fn an_event_that_does_not_name_its_tenant_counts_as_the_tenants() {
     let carol = Client::start("carol").await;
     put(&carol, "platform", ("nda", "n"), "categories=security-events").await;
     put(&carol, "platform", ("recipient", "soc"), "country=DE purpose=work nda=n categories=security-events").await;
-    let (pager, egress) = (Arc::new(Pager::default()), Egress::default());
+    let pager = Arc::new(Pager::default());
+    let egress = Egress::default();
     let sink = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, Some("soc".into()));
     egress.open(&carol.node);
     assert_eq!(sink.deliver_for(&["acme".into()], &[notification(Topic::Event, "platform")]).await, (1, Ok(())));

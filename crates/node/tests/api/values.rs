@@ -24,7 +24,8 @@ async fn refusal(client: &Client, path: &str) -> (String, String) {
 #[tokio::test(start_paused = true)]
 async fn numbers_and_times_are_read_in_each_of_their_forms() {
     let client = Client::start("alice").await;
-    let (carol, time_ms) = (client.of("carol"), 1_797_555_600_000_u64);
+    let carol = client.of("carol");
+    let time_ms = 1_797_555_600_000_u64;
     for limit in ["5", "5.0", "5e0"] {
         assert_eq!(client.get(&format!("{RECORDS}?limit={limit}")).await.status, 200, "{limit}");
     }

@@ -84,7 +84,8 @@ fn decode_at(segment: &[u8], start: usize) -> Option<Found<'_>> {
     }
     let length = (u32_at(4) & !SEALED) as usize;
     let sequence = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes are eight bytes"));
-    let (begin, end) = (start + HEADER_BYTES, start + HEADER_BYTES + length);
+    let begin = start + HEADER_BYTES;
+    let end = start + HEADER_BYTES + length;
     let bytes = segment.get(begin..end).filter(|_| length <= STORED_BYTES_MAX)?;
     let is_sealed = u32_at(4) & SEALED != 0;
     (crc32c::crc32c(bytes) == u32_at(16)).then_some(Found { start, end, sequence, is_sealed, bytes })
@@ -97,7 +98,8 @@ pub fn fuzz(records: &[&[u8]], damage: &[(u16, u8)]) {
     if records.iter().any(|bytes| memchr::memmem::find(bytes, &MARKER).is_some()) {
         return;
     }
-    let (mut segment, mut ranges) = (Vec::new(), Vec::new());
+    let mut segment = Vec::new();
+    let mut ranges = Vec::new();
     for (sequence, bytes) in (0..).zip(records) {
         let start = segment.len();
         write(&mut segment, sequence, bytes, None);
@@ -109,7 +111,8 @@ pub fn fuzz(records: &[&[u8]], damage: &[(u16, u8)]) {
             *byte ^= mask;
         }
     }
-    let (mut at, mut found) = (0, Vec::new());
+    let mut at = 0;
+    let mut found = Vec::new();
     while let Some(record) = next(&segment, at, records.len() as u64) {
         assert!(record.start >= at && record.end > record.start, "each step goes on");
         at = record.end;
@@ -125,7 +128,8 @@ mod tests {
     use proptest::prelude::*;
 
     fn all(segment: &[u8], key: Option<&Records>) -> Vec<(u64, Vec<u8>)> {
-        let (mut at, mut found) = (0, Vec::new());
+        let mut at = 0;
+        let mut found = Vec::new();
         while let Some(record) = next(segment, at, u64::MAX) {
             assert!(record.end > at, "each step goes on");
             at = record.end;

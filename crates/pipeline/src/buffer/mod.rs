@@ -215,7 +215,8 @@ impl Buffer {
         let mut appended = 0;
         let mut refused = None;
         // `framed` collects `pending` encoded records for one write. It is written before the segments change.
-        let (mut framed, mut pending) = (Vec::new(), 0);
+        let mut framed = Vec::new();
+        let mut pending = 0;
         for bytes in records {
             let overhead = self.tail_key.as_ref().map_or(0, |_| Records::OVERHEAD_BYTES);
             let size = (frame::HEADER_BYTES + bytes.len() + overhead) as u64;
@@ -312,9 +313,11 @@ impl Buffer {
         loop {
             let Some(index) = self.segment_to_read() else { return Ok(Next::Nothing) };
             let is_last = index + 1 == self.segments.len();
-            let (first, size_bytes) = (self.segments[index].first, self.segments[index].size_bytes);
+            let first = self.segments[index].first;
+            let size_bytes = self.segments[index].size_bytes;
             if self.reader.first != Some(first) {
-                (self.reader.first, self.reader.at) = (Some(first), frame::MAGIC.len());
+                self.reader.first = Some(first);
+                self.reader.at = frame::MAGIC.len();
                 self.reader.key = self.segments[index].key(&self.folder, &self.files);
                 self.reader.bytes.clear();
             }
@@ -322,7 +325,8 @@ impl Buffer {
                 self.segments[index].read_rest(&self.folder, &mut self.reader.bytes)?;
             }
             let end = self.segments.get(index + 1).map_or(self.next_sequence, |next| next.first);
-            let (at, expected) = (self.reader.at, self.reader.expected);
+            let at = self.reader.at;
+            let expected = self.reader.expected;
             // Finds the next intact record with a number below `end`, the first number after this segment.
             match frame::next(&self.reader.bytes, at, end) {
                 Some(found) if found.sequence < expected => {
@@ -333,7 +337,8 @@ impl Buffer {
                 Some(found) if found.sequence > expected || found.start > at => {
                     let records = found.sequence - expected;
                     let bytes = (found.start - at) as u64;
-                    (self.reader.at, self.reader.expected) = (found.start, found.sequence);
+                    self.reader.at = found.start;
+                    self.reader.expected = found.sequence;
                     // Without missing records, the damage is in confirmed ones only and is not reported.
                     if records > 0 {
                         return Ok(Next::Damaged { bytes, records });
@@ -341,9 +346,11 @@ impl Buffer {
                 }
                 // The expected record. It counts as damaged if it cannot be decrypted.
                 Some(found) => {
-                    let (sequence, size) = (found.sequence, (found.end - found.start) as u64);
+                    let sequence = found.sequence;
+                    let size = (found.end - found.start) as u64;
                     let content = found.content(self.reader.key.as_ref());
-                    (self.reader.at, self.reader.expected) = (found.end, sequence + 1);
+                    self.reader.at = found.end;
+                    self.reader.expected = sequence + 1;
                     return Ok(match content {
                         Some(bytes) => Next::Record { sequence, bytes },
                         None => Next::Damaged { bytes: size, records: 1 },
@@ -352,7 +359,8 @@ impl Buffer {
                 // The records at the end of this segment are missing.
                 None if expected < end => {
                     let bytes = (self.reader.bytes.len().saturating_sub(at)) as u64;
-                    (self.reader.at, self.reader.expected) = (self.reader.bytes.len(), end);
+                    self.reader.at = self.reader.bytes.len();
+                    self.reader.expected = end;
                     return Ok(Next::Damaged { bytes, records: end - expected });
                 }
                 None if is_last => return Ok(Next::Nothing),

@@ -56,7 +56,8 @@ impl Segment {
         if frame::next(&bytes, frame::MAGIC.len(), u64::MAX).is_none_or(|found| found.is_sealed) {
             return Ok(());
         }
-        let (mut encrypted, mut at) = (frame::MAGIC.to_vec(), frame::MAGIC.len());
+        let mut encrypted = frame::MAGIC.to_vec();
+        let mut at = frame::MAGIC.len();
         while let Some(found) = frame::next(&bytes, at, u64::MAX) {
             at = found.end;
             if let Some(content) = found.content(Some(key)) {
@@ -82,14 +83,16 @@ impl Segment {
         let mut bytes = Vec::new();
         self.read_rest(folder, &mut bytes)?;
         // `next` and `end` follow the record with the highest number; `frame::next` skips damaged bytes.
-        let (mut next, mut end) = (self.first, frame::MAGIC.len());
+        let mut next = self.first;
+        let mut end = frame::MAGIC.len();
         let mut at = frame::MAGIC.len();
         // An upper bound for sequence numbers: a segment cannot contain more records than fit into its bytes.
         let below = self.first.saturating_add((bytes.len() / frame::HEADER_BYTES) as u64 + 1);
         while let Some(found) = frame::next(&bytes, at, below) {
             at = found.end;
             if found.sequence >= next {
-                (next, end) = (found.sequence + 1, found.end);
+                next = found.sequence + 1;
+                end = found.end;
             }
         }
         let torn = bytes.len().saturating_sub(end) as u64;

@@ -119,7 +119,8 @@ proptest! {
 
 #[test]
 fn a_tenant_that_floods_the_folder_loses_only_its_own_letters() {
-    let (folder, keys) = (tempfile::tempdir().unwrap(), Files::plain());
+    let folder = tempfile::tempdir().unwrap();
+    let keys = Files::plain();
     let of = |tenant: &str, at_ms| {
         let mut letter = DeadLetter::of_damage(at_ms, &"sink".into(), &Refusal::Damaged { bytes: 1, records: 1 });
         letter.event.tenant = Some(tenant.into());

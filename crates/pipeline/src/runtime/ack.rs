@@ -68,7 +68,8 @@ mod tests {
     fn a_batch_is_done_when_every_branch_is_durable() {
         let (done, mut acked) = oneshot::channel();
         let ack = BatchAck::new(Some(done));
-        let (one, other) = (Branch::of(&ack), Branch::of(&ack));
+        let one = Branch::of(&ack);
+        let other = Branch::of(&ack);
         drop(ack);
         one.mark_durable();
         assert_eq!(acked.try_recv(), Err(oneshot::error::TryRecvError::Empty));
@@ -80,7 +81,8 @@ mod tests {
     fn a_batch_of_which_a_branch_was_lost_is_never_done() {
         let (done, mut acked) = oneshot::channel();
         let ack = BatchAck::new(Some(done));
-        let (one, other) = (Branch::of(&ack), Branch::of(&ack));
+        let one = Branch::of(&ack);
+        let other = Branch::of(&ack);
         drop(ack);
         drop(one);
         other.mark_durable();

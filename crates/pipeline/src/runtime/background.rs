@@ -39,7 +39,8 @@ pub(super) async fn poll_letters(shared: Shared, (root, keys): (PathBuf, Files),
             }
             audit_acts(&**witness, &root, &keys).await;
         }
-        let (folder, keys) = (root.clone(), keys.clone());
+        let folder = root.clone();
+        let keys = keys.clone();
         let found = tokio::task::spawn_blocking(move || dead::replays(&folder, &keys)).await;
         let files = match found {
             Ok(Ok(files)) => files,

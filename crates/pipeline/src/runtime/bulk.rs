@@ -86,8 +86,8 @@ impl BulkDelivery {
         loop {
             // A reload may have changed the limits.
             let Roll { events, bytes, time } = self.roll();
-            let (events, bytes) =
-                (events.min(queue::EVENTS_MAX as usize / 2), bytes.min(queue::BYTES_MAX as usize / 2));
+            let events = events.min(queue::EVENTS_MAX as usize / 2);
+            let bytes = bytes.min(queue::BYTES_MAX as usize / 2);
             let roll = Roll { events, bytes, time };
             let mut batches = pin!(gather(&mut *queue, time, |batch, records| self.add_records(batch, records, roll)));
             let Some((batch, receipts)) = batches.next().await else { return };
@@ -99,7 +99,8 @@ impl BulkDelivery {
     /// Delivers from the disk buffer until the pipeline stops. Events collected by then are read again after the next
     /// start.
     pub(super) async fn drain_disk(&self, disk: &Arc<Disk>, stop: watch::Receiver<bool>) {
-        let (roll, reads) = (self.roll(), Box::pin(disk.batches()));
+        let roll = self.roll();
+        let reads = Box::pin(disk.batches());
         let batches = gather(reads, roll.time, |batch, records| self.add_records(batch, records, roll));
         let mut batches = pin!(until_stop(batches, stop));
         while let Some((batch, reads)) = batches.next().await {
@@ -145,7 +146,8 @@ impl BulkDelivery {
 
     /// Removes and returns the records of tenants that the sink does not admit now.
     fn take_refused(&self, records: &mut Vec<Record>, rows: &mut Arc<Vec<Row>>) -> Vec<(Record, Refusal)> {
-        let (rows, mut refused) = (Arc::make_mut(rows), Vec::new());
+        let rows = Arc::make_mut(rows);
+        let mut refused = Vec::new();
         for (record, row) in std::mem::take(records).into_iter().zip(std::mem::take(rows)) {
             match self.sink.admit(record.tenant.as_deref().unwrap_or(&row.entry.tenant)) {
                 Ok(()) => {
@@ -162,7 +164,9 @@ impl BulkDelivery {
     async fn deliver_all(&self, batch: Collected) {
         self.counters.leave_out(batch.left_out);
         self.dead_letters.append_records(&self.name, &batch.refused).await;
-        let (mut records, mut rows, mut pause) = (batch.records, Arc::new(batch.rows), PAUSE_MIN);
+        let mut records = batch.records;
+        let mut rows = Arc::new(batch.rows);
+        let mut pause = PAUSE_MIN;
         loop {
             let refused = self.take_refused(&mut records, &mut rows);
             self.dead_letters.append_records(&self.name, &refused).await;

@@ -178,7 +178,8 @@ impl Starter {
         if config.is_none() && !path.exists() {
             return Ok(None);
         }
-        let (counters, dead_letters) = (self.shared.metrics.of(name), Arc::clone(&self.shared.dead_letters));
+        let counters = self.shared.metrics.of(name);
+        let dead_letters = Arc::clone(&self.shared.dead_letters);
         let opened =
             Disk::open(name, (&path, &self.files), config.unwrap_or(&LEFT_OVER), Arc::clone(&counters), dead_letters);
         let disk = opened.map_err(|error| NotStarted::Disk { path, error })?;
@@ -202,20 +203,24 @@ impl Starter {
         (buffer, disk): (Option<BufferConfig>, Option<Arc<Disk>>),
     ) -> RunningSink {
         let buffer = buffer.filter(|_| disk.is_some());
-        let (mut tasks, tenant) = (self.tasks(name, disk.clone()), Arc::clone(&self.tenant));
+        let mut tasks = self.tasks(name, disk.clone());
+        let tenant = Arc::clone(&self.tenant);
         let destination = match outlet.clone() {
             Outlet::Builtin(inlet) => Destination::Builtin(inlet, tenant),
             Outlet::Switched(switch) => Destination::External(switch, tenant),
         };
-        let (counters, dead_letters) = (Arc::clone(&tasks.counters), Arc::clone(&self.shared.dead_letters));
-        let (delivering, filling) = (Supervisor::new(name, &counters), Supervisor::new(name, &counters));
+        let counters = Arc::clone(&tasks.counters);
+        let dead_letters = Arc::clone(&self.shared.dead_letters);
+        let delivering = Supervisor::new(name, &counters);
+        let filling = Supervisor::new(name, &counters);
         let worker = Worker::new(Delivery { name: Arc::clone(name), destination, counters, dead_letters });
         match disk {
             None => {
                 tasks.set.spawn(supervised!(delivering, worker.drain_queue(&mut queue)));
             }
             Some(disk) => {
-                let (disk_copy, stop) = (Arc::clone(&disk), tasks.stop.subscribe());
+                let disk_copy = Arc::clone(&disk);
+                let stop = tasks.stop.subscribe();
                 tasks.set.spawn(supervised!(filling, deliver::to_disk(&mut queue, &disk_copy)));
                 tasks.set.spawn(supervised!(delivering, worker.drain_disk(&disk, stop.clone())));
             }
@@ -227,10 +232,12 @@ impl Starter {
         let folder = self.folder.join("sources");
         std::fs::create_dir_all(&folder).map_err(|error| NotStarted::Disk { path: folder.clone(), error })?;
         let name: Arc<str> = format!("{}.{}", self.node, entry.name).into();
-        let (clock, files) = (Arc::clone(&self.clock), self.files.clone());
+        let clock = Arc::clone(&self.clock);
+        let files = self.files.clone();
         let ctx = Context { clock, folder, files, counters: Arc::default(), closing: Closing::new(&self.parked) };
         let closing = matches!(entry.config, SourceConfig::Syslog(_)).then(|| ctx.closing.clone());
-        let (config, gate) = (entry.config.clone(), self.gate.clone());
+        let config = entry.config.clone();
+        let gate = self.gate.clone();
         // Read first, so that a change in between is noticed by the next reload. Opening reports a bad file.
         let token = config.token().ok().flatten();
         let source = open_source(Arc::clone(&name), config.clone(), ctx.clone(), gate.clone()).await;
@@ -247,18 +254,24 @@ impl Starter {
     ) -> Result<RunningSource, NotStarted> {
         let (entry, reopen) = configured.unzip();
         let disk = self.open_disk(&name, entry.as_ref().and_then(|entry| entry.buffer.as_ref()))?;
-        let (mut pumps, mut task) = (self.tasks(&name, disk.clone()), JoinSet::new());
+        let mut pumps = self.tasks(&name, disk.clone());
+        let mut task = JoinSet::new();
         let (out, batches) = source::channel();
         let mut batches = ReceiverStream::new(batches);
         let supervisor = || Supervisor::new(&name, &pumps.counters);
-        let (pumping, filling, running) = (supervisor(), supervisor(), supervisor());
-        let (shared, shared_copy, name_copy) = (self.shared.clone(), self.shared.clone(), Arc::clone(&name));
+        let pumping = supervisor();
+        let filling = supervisor();
+        let running = supervisor();
+        let shared = self.shared.clone();
+        let shared_copy = self.shared.clone();
+        let name_copy = Arc::clone(&name);
         match disk {
             None => {
                 pumps.set.spawn(supervised!(pumping, pump::direct(&shared, &name, &mut batches)));
             }
             Some(disk) => {
-                let (disk_copy, stop) = (Arc::clone(&disk), pumps.stop.subscribe());
+                let disk_copy = Arc::clone(&disk);
+                let stop = pumps.stop.subscribe();
                 pumps
                     .set
                     .spawn(supervised!(filling, pump::to_disk(&shared_copy, &name_copy, &mut batches, &disk_copy)));

@@ -52,7 +52,8 @@ impl DeadLetterQueue {
 
     async fn write(self: &Arc<Self>, letters: Arc<Vec<DeadLetter>>) {
         loop {
-            let (dead_letters, batch) = (Arc::clone(self), Arc::clone(&letters));
+            let dead_letters = Arc::clone(self);
+            let batch = Arc::clone(&letters);
             match tokio::task::spawn_blocking(move || dead_letters.letters.lock().append(&batch)).await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => tracing::error!(%error, "dead letters cannot be written"),

@@ -73,8 +73,11 @@ struct Prepared {
 
 impl Destination {
     fn prepare(&self, mut records: Vec<Record>) -> Prepared {
-        let (mut kept, mut refused, mut left_out) = (Vec::with_capacity(records.len()), Vec::new(), 0);
-        let (mut untimed, mut unread) = (0, 0);
+        let mut kept = Vec::with_capacity(records.len());
+        let mut refused = Vec::new();
+        let mut left_out = 0;
+        let mut untimed = 0;
+        let mut unread = 0;
         let payload = match self {
             Self::Builtin(inlet, _) => {
                 // Each delivery has one tenant. The sort is stable, so it keeps the order within each stream.
@@ -180,7 +183,8 @@ impl Delivery {
         self.counters.leave_out(prepared.left_out);
         self.counters.count_unread(prepared.untimed, prepared.unread);
         self.dead_letters.append_records(&self.name, &std::mem::take(&mut prepared.refused)).await;
-        let (mut at, mut pause) = (0, PAUSE_MIN);
+        let mut at = 0;
+        let mut pause = PAUSE_MIN;
         while at < prepared.records.len() {
             let (taken, offered, result) = self.destination.deliver(&prepared, at).await;
             at += taken;

@@ -67,9 +67,12 @@ impl Disk {
             tracing::warn!(component = %name, bytes = buffer.torn_bytes(), "a buffer's incomplete end was cut off");
         }
         counters.set_on_disk(buffer.waiting(), buffer.size_bytes());
-        let (appended, freed) = (Notify::new(), Notify::new());
-        let (name, when_full) = (Arc::clone(name), config.when_full);
-        let (buffer, taken_until) = (Mutex::new(buffer), AtomicU64::new(0));
+        let appended = Notify::new();
+        let freed = Notify::new();
+        let name = Arc::clone(name);
+        let when_full = config.when_full;
+        let buffer = Mutex::new(buffer);
+        let taken_until = AtomicU64::new(0);
         let closes_at = Mutex::new(Instant::now() + SEGMENT_TIME);
         Ok(Arc::new(Self { name, buffer, when_full, counters, dead_letters, taken_until, closes_at, appended, freed }))
     }
@@ -96,7 +99,8 @@ impl Disk {
             let freed = self.freed.notified();
             let disk = Arc::clone(self);
             let rest = lines.split_off(at);
-            (lines, at) = (rest, 0);
+            lines = rest;
+            at = 0;
             let attempt = tokio::task::spawn_blocking(move || {
                 let mut buffer = disk.buffer.lock();
                 let appended = buffer.append(&lines);
@@ -163,7 +167,8 @@ impl Disk {
     }
 
     async fn try_take(self: &Arc<Self>) -> io::Result<Option<Taken>> {
-        let (disk, now) = (Arc::clone(self), Instant::now());
+        let disk = Arc::clone(self);
+        let now = Instant::now();
         let ((records, until), damage) =
             tokio::task::spawn_blocking(move || disk.read(now)).await.map_err(stopped)??;
         self.report_damage(damage).await;
@@ -192,7 +197,9 @@ impl Disk {
             buffer.close_segment()?;
             self.update_gauges(&buffer);
         }
-        let (mut records, mut damage, mut bytes_taken) = (Vec::new(), Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut damage = Vec::new();
+        let mut bytes_taken = 0;
         while records.len() < TAKE_MAX && bytes_taken < TAKE_BYTES_MAX {
             let next = match buffer.read() {
                 // The position is past what was read before the error, so that must be returned.
@@ -262,10 +269,12 @@ mod tests {
 
     #[tokio::test]
     async fn an_empty_read_does_not_confirm_records_that_a_sink_collects() {
-        let (folder, files) = (tempfile::tempdir().unwrap(), Files::plain());
+        let folder = tempfile::tempdir().unwrap();
+        let files = Files::plain();
         let letters = DeadLetters::open(&folder.path().join("dead"), &files, 1 << 20).unwrap();
         let letters = Arc::new(DeadLetterQueue::new(letters, Default::default(), Arc::new(Stopped)));
-        let (path, config) = (folder.path().join("buffer"), toml::from_str("max_bytes = 1048576").unwrap());
+        let path = folder.path().join("buffer");
+        let config = toml::from_str("max_bytes = 1048576").unwrap();
         let disk = Disk::open(&"lake".into(), (&path, &files), &config, Arc::default(), letters).unwrap();
         let event = RawEvent { source: SourceKind::Ndjson, received_ms: 0, position: None, bytes: "{}".into() };
         assert!(disk.append(&[event.into()]).await);

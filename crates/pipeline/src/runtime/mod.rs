@@ -107,7 +107,8 @@ impl Pipeline {
     pub async fn start(topology: &Topology, host: Host) -> Result<Self, NotStarted> {
         let Host { clock, folder, files, node, tenant, inlets, own_sources, sinks, witness, gate, .. } = host;
         let version = Version::new(topology, sinks)?;
-        let (letters, metrics) = (dead_letters_folder(&folder), ComponentCounters::default());
+        let letters = dead_letters_folder(&folder);
+        let metrics = ComponentCounters::default();
         let opened = DeadLetters::open(&letters, &files, host.dead_letters_bytes_max);
         let opened = opened.map_err(|error| NotStarted::Disk { path: letters.clone(), error })?;
         let dead_letters = Arc::new(DeadLetterQueue::new(opened, metrics.clone(), Arc::clone(&clock)));
@@ -185,7 +186,8 @@ impl Pipeline {
 
     /// Returns the number of events in each disk buffer that no component uses any more. Blocks.
     pub fn abandoned_events(&self) -> std::io::Result<BTreeMap<String, u64>> {
-        let (folder, mut found) = (self.starter.folder.join(BUFFERS), BTreeMap::new());
+        let folder = self.starter.folder.join(BUFFERS);
+        let mut found = BTreeMap::new();
         for entry in folder.exists().then(|| std::fs::read_dir(&folder)).transpose()?.into_iter().flatten() {
             let name = entry?.file_name().to_string_lossy().into_owned();
             let tasks = self.sources.get(&*name).map(|source| &source.pumps);
@@ -259,7 +261,8 @@ impl Pipeline {
                 kept.push(entry.clone());
             }
         }
-        let (mut opened, mut later) = (Vec::new(), Vec::new());
+        let mut opened = Vec::new();
+        let mut later = Vec::new();
         for entry in wanted {
             if is_among(entry, &kept) {
                 continue;
@@ -291,8 +294,9 @@ impl Pipeline {
     }
 
     fn start_source(&mut self, opened: Opened) -> Result<(), NotStarted> {
-        let (name, addresses, counters) =
-            (Arc::clone(&opened.name), opened.source.addresses(), opened.source.counters());
+        let name = Arc::clone(&opened.name);
+        let addresses = opened.source.addresses();
+        let counters = opened.source.counters();
         self.sources.insert(Arc::clone(&name), self.starter.start_source(opened)?);
         self.addresses.insert(Arc::clone(&name), addresses);
         self.monitor.sources.lock().insert(name, counters);
@@ -312,7 +316,9 @@ impl Pipeline {
 
     /// Puts the plan into use. The new queue of a sink fills while its old tasks finish.
     async fn swap_sinks(&mut self, version: &Version, outlets: Vec<(SinkEntry, Outlet)>) -> Result<(), NotStarted> {
-        let (mut old, mut queues, mut waiting) = (std::mem::take(&mut self.sinks), BTreeMap::new(), Vec::new());
+        let mut old = std::mem::take(&mut self.sinks);
+        let mut queues = BTreeMap::new();
+        let mut waiting = Vec::new();
         for (SinkEntry { name, buffer, .. }, mut outlet) in outlets {
             let is_kept = old.get(&name).is_some_and(|sink| sink.switch_to(&outlet, buffer.as_ref()));
             if is_kept && let Some(sink) = old.remove(&name) {
@@ -327,7 +333,8 @@ impl Pipeline {
         }
         let sources = &version.topology.sources;
         let tenants = sources.iter().filter_map(|entry| Some((entry.name.clone(), entry.tenant.clone()?))).collect();
-        let (plan, detector) = (Arc::clone(&version.plan), self.inlets.get(DETECTOR).cloned());
+        let plan = Arc::clone(&version.plan);
+        let detector = self.inlets.get(DETECTOR).cloned();
         plan.attach(&self.starter.shared.calls);
         let join_calls = version.topology.join_calls;
         self.starter.shared.routes.store(Some(Arc::new(Routes { plan, queues, tenants, detector, join_calls })));

@@ -29,7 +29,8 @@ impl Monitor {
             let counts = counters.read().into_iter().collect();
             (Arc::clone(name), counts)
         });
-        let (components, sources) = (self.metrics.read(), sources.collect());
+        let components = self.metrics.read();
+        let sources = sources.collect();
         Status { components, sources, dead_letters_bytes, dead_letters_files_lost }
     }
 }

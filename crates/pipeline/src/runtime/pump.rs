@@ -154,10 +154,12 @@ impl Shared {
 
 /// Passes a source's batches directly to the queues. Returns when the source ends.
 pub(super) async fn direct(shared: &Shared, source: &Arc<str>, batches: &mut ReceiverStream<Batch>) {
-    let (entry, counters) = (Entry::From(Arc::clone(source)), shared.metrics.of(source));
+    let entry = Entry::From(Arc::clone(source));
+    let counters = shared.metrics.of(source);
     let mut batches = pin!(shared.accept(source, batches));
     while let Some((records, done)) = batches.next().await {
-        let (count, started) = (records.len() as u64, tokio::time::Instant::now());
+        let count = records.len() as u64;
+        let started = tokio::time::Instant::now();
         shared.run(&entry, records, done).await;
         counters.wait(started.elapsed());
         counters.send(count);
@@ -180,7 +182,8 @@ pub(super) async fn to_disk(shared: &Shared, source: &Arc<str>, batches: &mut Re
 /// Passes records from the disk buffer to the queues until the pipeline stops. Takes one batch at a time, because the
 /// buffer is confirmed in order.
 pub(super) async fn from_disk(shared: &Shared, source: &Arc<str>, disk: &Arc<Disk>, stop: watch::Receiver<bool>) {
-    let (entry, counters) = (Entry::From(Arc::clone(source)), shared.metrics.of(source));
+    let entry = Entry::From(Arc::clone(source));
+    let counters = shared.metrics.of(source);
     let mut batches = pin!(until_stop(disk.batches(), stop));
     while let Some((records, until)) = batches.next().await {
         let (done, acked) = oneshot::channel();

@@ -20,7 +20,9 @@ pub(super) fn gather<Joined: Default + Send, Receipt: Send>(
 ) -> impl Stream<Item = (Joined, Vec<Receipt>)> + Send {
     futures::stream::unfold((input.fuse(), add), move |(mut input, add)| async move {
         let mut next = Some(input.next().await?);
-        let (mut joined, mut receipts, deadline) = (Joined::default(), Vec::new(), Instant::now() + linger);
+        let mut joined = Joined::default();
+        let mut receipts = Vec::new();
+        let deadline = Instant::now() + linger;
         while let Some((records, receipt)) = next {
             receipts.push(receipt);
             next = match add(&mut joined, records) {
@@ -66,7 +68,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn batches_are_joined_until_the_size_the_time_or_the_end() {
-        let ((out, groups), started) = (groups(2, LINGER), Instant::now());
+        let (out, groups) = groups(2, LINGER);
+        let started = Instant::now();
         let mut groups = pin!(groups);
         (0..3).for_each(|number| out.send((Vec::new(), number)).unwrap());
         assert_eq!((groups.next().await, started.elapsed()), (Some(vec![0, 1]), Duration::ZERO));
@@ -86,7 +89,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_stop_passes_on_no_batches_that_are_being_joined() {
-        let ((out, groups), stop) = (groups(2, LINGER), watch::Sender::new(false));
+        let (out, groups) = groups(2, LINGER);
+        let stop = watch::Sender::new(false);
         let mut groups = pin!(until_stop(groups, stop.subscribe()));
         out.send((Vec::new(), 0)).unwrap();
         assert_eq!(groups.next().now_or_never(), None);

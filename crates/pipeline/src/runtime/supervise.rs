@@ -28,7 +28,8 @@ pub(super) struct Supervisor {
 
 impl Supervisor {
     pub(super) fn new(name: &Arc<str>, counters: &Arc<Counters>) -> Self {
-        let (name, counters) = (Arc::clone(name), Arc::clone(counters));
+        let name = Arc::clone(name);
+        let counters = Arc::clone(counters);
         Self { name, counters, is_up: true, since: Instant::now(), pause: PAUSE_MIN }
     }
 

@@ -114,8 +114,10 @@ struct Evidence {
 
 impl Evidence {
     fn of(from: impl Read) -> io::Result<Self> {
-        let (mut from, mut line) = (BufReader::new(from), Vec::new());
-        let (mut evidence, mut number) = (Self::default(), 1);
+        let mut from = BufReader::new(from);
+        let mut line = Vec::new();
+        let mut evidence = Self::default();
+        let mut number = 1;
         loop {
             let length = (&mut from).take(CHUNK_BYTES).read_until(b'\n', &mut line)?;
             if line.is_empty() {
@@ -200,7 +202,8 @@ impl<R: Read> Decoded<R> {
         if matches!(result, DecoderResult::InputEmpty) {
             return Ok(());
         }
-        let (line, name) = (self.line, self.decoder.encoding().name());
+        let line = self.line;
+        let name = self.decoder.encoding().name();
         Err(io::Error::other(format!("line {line} is not {name}: mend it, or name another encoding with --encoding")))
     }
 }

@@ -26,7 +26,8 @@ impl Hidden {
     /// Reads the sheet at a position among all sheets of a workbook.
     pub(super) fn of(book: &[u8], position: usize, size_bytes_max: u64) -> io::Result<Self> {
         let mut parts = Parts { zip: ZipArchive::new(Cursor::new(book))?, size_bytes_max };
-        let (mut hidden, mut line) = (Self::default(), 0_u64);
+        let mut hidden = Self::default();
+        let mut line = 0_u64;
         let Some(path) = parts.path_of_sheet(position)? else { return Ok(hidden) };
         parts.elements(&path, |name, element| {
             let number = |name| attribute(element, name)?.parse::<u64>().ok();
@@ -60,7 +61,9 @@ impl Hidden {
 impl Parts<'_> {
     /// The workbook names a relationship for each sheet, and the relationship its part.
     fn path_of_sheet(&mut self, position: usize) -> io::Result<Option<String>> {
-        let (mut count, mut id, mut target) = (0, None, None);
+        let mut count = 0;
+        let mut id = None;
+        let mut target = None;
         self.elements("xl/workbook.xml", |name, element| {
             if name == "sheet" && count == position {
                 id = attribute(element, "id");

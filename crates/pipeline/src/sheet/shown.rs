@@ -35,7 +35,8 @@ impl Shown {
 }
 
 fn pieces(format: &str) -> Option<Vec<Piece>> {
-    let (mut letters, mut pieces) = (format.chars(), Vec::new());
+    let mut letters = format.chars();
+    let mut pieces = Vec::new();
     while let Some(letter) = letters.next() {
         match letter {
             '0' | '#' => pieces.push(Piece::Digit { is_padded: letter == '0' }),
@@ -52,7 +53,8 @@ fn pieces(format: &str) -> Option<Vec<Piece>> {
 fn fill(value: f64, pieces: &[Piece]) -> Option<String> {
     let first = pieces.iter().position(|piece| matches!(piece, Piece::Digit { .. }))?;
     let digits = value.abs().to_string();
-    let (mut digits, mut text) = (digits.trim_start_matches('0').chars().rev(), Vec::<char>::new());
+    let mut digits = digits.trim_start_matches('0').chars().rev();
+    let mut text = Vec::<char>::new();
     for (at, piece) in pieces.iter().enumerate().rev() {
         text.extend(match *piece {
             Piece::Letter(letter) => Some(letter),

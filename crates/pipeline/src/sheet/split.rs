@@ -32,7 +32,8 @@ enum State {
 pub(super) fn split(text: &[u8], delimiter: u8, is_spaced: bool) -> Split {
     let first = if is_spaced { State::Space } else { State::Start };
     let mut row = Split { cells: Vec::new(), length: text.len(), is_open: false };
-    let (mut cell, mut state) = (Cell::default(), first);
+    let mut cell = Cell::default();
+    let mut state = first;
     for (at, &byte) in text.iter().enumerate() {
         state = match (state, byte) {
             (State::Quoted, b'"') => State::Closed,

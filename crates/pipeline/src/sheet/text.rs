@@ -33,7 +33,9 @@ pub(super) struct RawRecord {
 
 impl Text {
     pub(super) fn open(from: impl Read + Send + 'static) -> io::Result<Self> {
-        let (encoding, undecoded, text) = (Encoding::Bytes, Vec::new(), BytesMut::new());
+        let encoding = Encoding::Bytes;
+        let undecoded = Vec::new();
+        let text = BytesMut::new();
         let mut file =
             Self { reader: Box::new(from), encoding, is_cr_only: false, undecoded, text, is_eof: false, line: 1 };
         let first = file.read()?;

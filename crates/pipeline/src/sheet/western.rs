@@ -84,7 +84,8 @@ fn is_spelled(word: &[char], at: usize) -> bool {
 /// Checks a sign that is no letter.
 fn is_placed(word: &[char], at: usize) -> bool {
     let [before, after] = neighbours(word, at);
-    let (head, tail) = (&word[..at], &word[at + 1..]);
+    let head = &word[..at];
+    let tail = &word[at + 1..];
     match word[at] {
         // This is € in ISO 8859-15.
         '¤' => false,
@@ -97,7 +98,8 @@ fn is_placed(word: &[char], at: usize) -> bool {
         // These are í, ñ and ó on a Mac.
         '’' if head.len() <= 2 || after.is_uppercase() => true,
         '’' => {
-            let (head, tail): (String, String) = (head.iter().collect(), tail.iter().take(3).collect());
+            let head: String = head.iter().collect();
+            let tail: String = tail.iter().take(3).collect();
             ["qu", "ll", "jourd", "st", "nt"].iter().any(|end| head.ends_with(end))
                 || ["s", "t", "d", "m", "re", "ve", "ll"].contains(&tail.trim_end_matches(|sign| !is_letter(sign)))
         }

@@ -99,7 +99,9 @@ pub fn read(
     let mut merged = Merged::new(&book.merge_cells_by_sheet_name(&name).map_err(damaged)?);
     let position = book.sheet_names().iter().position(|other| *other == name).unwrap_or_default();
     let hidden = Hidden::of(&bytes, position, size_bytes_max).map_err(damaged)?;
-    let (mut has_begun, mut remarks, mut hidden_lines) = (false, Vec::new(), Vec::new());
+    let mut has_begun = false;
+    let mut remarks = Vec::new();
+    let mut hidden_lines = Vec::new();
     rows(&mut book, &name, &uncomputed, size_bytes_max, |mut row| {
         if has_begun {
             hidden_lines.extend(hidden.has_row(row.line).then_some(row.line));
@@ -204,7 +206,8 @@ fn choose(book: &mut Book<'_>, wanted: Option<&str>, column: &str, size_bytes_ma
     });
     let mut found = Vec::new();
     for sheet in &sheets {
-        let (mut count, mut has_header) = (0, false);
+        let mut count = 0;
+        let mut has_header = false;
         rows(book, &sheet.name, &BTreeSet::new(), size_bytes_max, |row| {
             count += 1;
             has_header = row.has(column);
@@ -238,7 +241,8 @@ fn awaits_calculation(zip: &[u8]) -> bool {
 
 /// Returns the positions of formulas without a value. Libraries write none, or 0 in a workbook that `is_pending`.
 fn uncomputed(book: &mut Book<'_>, sheet: &str, is_pending: bool) -> io::Result<BTreeSet<(u32, u32)>> {
-    let (mut cells, mut found) = (book.worksheet_cells_reader(sheet).map_err(damaged)?, BTreeSet::new());
+    let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
+    let mut found = BTreeSet::new();
     while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(damaged)? {
         let is_missing = match cell.value {
             DataRef::Empty => true,
@@ -265,7 +269,9 @@ fn rows(
     mut each: impl FnMut(Row) -> io::Result<bool>,
 ) -> io::Result<()> {
     let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
-    let (mut row, mut last, mut left) = (Row::default(), None, size_bytes_max * SHARING_MAX);
+    let mut row = Row::default();
+    let mut last = None;
+    let mut left = size_bytes_max * SHARING_MAX;
     while let Some((found, style)) = cells.next_cell_with_style_id().map_err(damaged)? {
         let position = found.get_position();
         if last.replace(position) >= Some(position) || position.1 >= COLUMNS_MAX {

@@ -63,7 +63,8 @@ impl Directory {
     pub fn open(name: &str, config: &DirectoryConfig) -> Result<Self, OpenError> {
         let folder = config.folder.clone();
         std::fs::create_dir_all(&folder).map_err(|error| OpenError::File { path: folder.clone(), error })?;
-        let (name, wants) = (name.to_owned(), config.wants.clone());
+        let name = name.to_owned();
+        let wants = config.wants.clone();
         let segment_size_bytes_max = config.segment_size_bytes_max;
         Ok(Self { name, folder, segment_size_bytes_max, write_lock: Arc::default(), wants })
     }
@@ -96,7 +97,8 @@ impl Sink for Directory {
                 }
             }
         }
-        let (guard, limit) = (Arc::clone(&self.write_lock).lock_owned().await, self.segment_size_bytes_max);
+        let guard = Arc::clone(&self.write_lock).lock_owned().await;
+        let limit = self.segment_size_bytes_max;
         let written = tokio::task::spawn_blocking(move || {
             let _guard = guard;
             lines.iter().try_for_each(|((folder, day), text)| append(folder, day, text.as_bytes(), limit))

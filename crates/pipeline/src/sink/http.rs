@@ -120,7 +120,8 @@ pub(super) async fn check_response(response: reqwest::Response) -> Result<Vec<u8
 
 /// Like [`check_response`], with errors that contain none of the secrets.
 pub(super) async fn check_response_hiding(response: reqwest::Response, secrets: &Secrets) -> Result<Vec<u8>, Refused> {
-    let (status, wait) = (response.status(), retry_after(response.headers()));
+    let status = response.status();
+    let wait = retry_after(response.headers());
     // Reads the whole body, so that the connection can be reused.
     let body = body(response).await.unwrap_or_default();
     if status.is_success() {

@@ -36,7 +36,8 @@ pub fn row(row: &mut Row, inspection: &mut Inspection) -> bool {
     for bytes in row.line.iter_mut().chain([&mut row.entry.event.raw]) {
         let mut line = text::line(&bytes[..]).into_owned();
         if inspection.text(&mut line) {
-            (*bytes, is_masked) = (line.into(), true);
+            *bytes = line.into();
+            is_masked = true;
         }
     }
     is_masked

@@ -203,7 +203,8 @@ impl Mail {
     /// Sends a separate mail to each recipient, because a server rejects a whole mail at the first recipient that it
     /// refuses. Only recipients that were refused temporarily are tried again.
     async fn send_separately(&self, notification: &Notification, to: &[Mailbox]) -> Result<(), Refused> {
-        let (mut accepted, mut outcome) = (BTreeSet::new(), Ok(()));
+        let mut accepted = BTreeSet::new();
+        let mut outcome = Ok(());
         for to in to {
             match self.send(notification, std::slice::from_ref(to)).await {
                 Ok(()) => drop(accepted.insert(to.email.to_string())),
@@ -369,7 +370,9 @@ fn text(notification: &Notification) -> String {
     let time = time.map(|time| format!("{time:.0}")).unwrap_or_default();
     let object = serde_json::from_str::<serde_json::Value>(&notification.body);
     let object = object.and_then(|object| serde_json::to_string_pretty(&object)).unwrap_or_default();
-    let (subject, tenant, key) = (plain(&notification.subject), plain(&notification.tenant), plain(&notification.key));
+    let subject = plain(&notification.subject);
+    let tenant = plain(&notification.tenant);
+    let key = plain(&notification.key);
     let severity = notification.severity.name();
     let text =
         format!("{subject}\n\nseverity: {severity}\ntenant: {tenant}\ntime: {time}\nreference: {key}\n\n{object}\n");

@@ -71,7 +71,9 @@ impl Otlp {
                 value
             });
         let client = http::client(&config.tls, config.timeout_seconds)?;
-        let (name, url, wants) = (name.to_owned(), config.url.clone(), config.wants.clone());
+        let name = name.to_owned();
+        let url = config.url.clone();
+        let wants = config.wants.clone();
         Ok(Self { name, url, authorization, client, wants })
     }
 

@@ -110,7 +110,9 @@ impl Batcher {
     /// Like [`Self::batches`], for events that each name their stream.
     fn batches_each(&self, frames: impl Iterator<Item = (Arc<str>, Framed)>) -> Vec<Batch> {
         let received_ms = self.clock.wall_ms();
-        let (mut batches, mut batch, mut size) = (Vec::new(), Batch::default(), 0);
+        let mut batches = Vec::new();
+        let mut batch = Batch::default();
+        let mut size = 0;
         for (stream, frame) in frames {
             let (bytes, reason) = match frame {
                 Ok(bytes) => (bytes, None),

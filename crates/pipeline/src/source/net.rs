@@ -160,7 +160,8 @@ impl Listener {
                         continue;
                     };
                     let tls = self.tls.as_ref().map(|tls| tls.config(self.clock.monotonic(), self.reload_interval));
-                    let (open, serve) = (OpenGuard::new(&self.counters), serve.clone());
+                    let open = OpenGuard::new(&self.counters);
+                    let serve = serve.clone();
                     let last = LastRead::now(&self.clock);
                     let last_copy = last.clone();
                     let connection = connections.spawn(async move {

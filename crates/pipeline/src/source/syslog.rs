@@ -195,7 +195,8 @@ impl Source for SyslogUdp {
             let batcher =
                 Batcher::new(SourceKind::Syslog, &self.name, Arc::clone(&self.clock), Arc::clone(&counters), out);
             let mut buffer = vec![0; LINE_SIZE_BYTES_MAX];
-            let (mut dropped, mut checked_at) = (self.dropped_before, self.clock.monotonic());
+            let mut dropped = self.dropped_before;
+            let mut checked_at = self.clock.monotonic();
             let closing = self.closing.clone();
             let mut due = std::pin::pin!(closing.due());
             // Each sender's stream name and last line, with which `said` expands "last message repeated N times".
@@ -308,7 +309,8 @@ impl Source for SyslogTcp {
     fn run(self: Box<Self>, out: Sender<Batch>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
             let batcher = Batcher::new(SourceKind::Syslog, &self.name, self.clock, self.counters, out.clone());
-            let (silence, closing) = (self.silence, self.closing.clone());
+            let silence = self.silence;
+            let closing = self.closing.clone();
             let serve = move |stream: Stream, _| {
                 let batcher = batcher.clone().for_peer(stream.peer());
                 let closing = closing.clone();
@@ -331,7 +333,8 @@ impl Source for SyslogTcp {
 async fn read(mut reader: Stream, batcher: &Batcher, silence: Duration, closing: &Closing) -> io::Result<()> {
     let mut framer = Framer::syslog(LINE_SIZE_BYTES_MAX);
     let mut chunk = vec![0; CHUNK_SIZE_BYTES];
-    let (mut frames, mut last) = (Vec::new(), Last::default());
+    let mut frames = Vec::new();
+    let mut last = Last::default();
     let mut is_half_closed = false;
     loop {
         let received = tokio::select! {

@@ -220,7 +220,8 @@ impl Checker<'_> {
             let Ok(enrich) = config.open_in(&topology.folder, &topology.lists) else { continue };
             let Some(fault) = enrich.file().verdict().fault.filter(|_| enrich.file().is_missing()) else { continue };
             // `chosen` are the transforms behind the list whose records, or whose work, a condition selects.
-            let (mut behind, mut chosen) = (BTreeSet::from([&*transform.name]), BTreeSet::<&str>::new());
+            let mut behind = BTreeSet::from([&*transform.name]);
+            let mut chosen = BTreeSet::<&str>::new();
             for (name, inputs) in topology.in_order() {
                 let Some(next) = topology.transforms.iter().find(|next| next.name == *name) else { continue };
                 if !inputs.iter().any(|input| behind.contains(input.component())) {

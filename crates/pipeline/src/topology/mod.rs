@@ -72,7 +72,9 @@ impl Topology {
             Some(detector) => detector.inputs.extend(unused),
             None if unused.is_empty() => {}
             None => {
-                let (name, lines, inputs) = (DETECTOR.into(), Lines::new(), unused);
+                let name = DETECTOR.into();
+                let lines = Lines::new();
+                let inputs = unused;
                 self.sinks.push(SinkEntry {
                     name,
                     line: 0,

@@ -153,7 +153,8 @@ impl<'t> Parser<'t> {
             }
             _ => {
                 let Some(config) = self.config(&name, line, settings) else { return };
-                let (inputs, config) = (inputs.unwrap_or_default(), Some(config));
+                let inputs = inputs.unwrap_or_default();
+                let config = Some(config);
                 topology.sinks.push(SinkEntry { name, line, inputs, config, buffer, recipient, lines });
             }
         }

@@ -99,8 +99,8 @@ impl Transform for Exchange {
             return;
         }
         let mut fields = view.into_owned();
-        let (times, length_ms) =
-            (if is_call(&fields) { &self.of_records } else { &self.local }, clock::length_ms(&fields));
+        let times = if is_call(&fields) { &self.of_records } else { &self.local };
+        let length_ms = clock::length_ms(&fields);
         let id_ms = clock::id_seconds(&fields).map(|seconds| u64::from(seconds) * 1_000);
         let read = |name: &str, after_start_ms: u64| {
             let time_ms = times.read(fields.get(name)?, record.received_ms)?;

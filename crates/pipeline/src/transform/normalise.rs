@@ -266,7 +266,8 @@ fn is_generated(name: &str) -> bool {
 /// Adds missing attributes that every event needs, and those that are derived from others.
 fn add_defaults(fields: &mut Fields) {
     let number = |fields: &Fields, name: &str| fields.get(name).and_then(Value::as_u64).unwrap_or(0);
-    let (class, activity) = (number(fields, "class_uid"), number(fields, "activity_id"));
+    let class = number(fields, "class_uid");
+    let activity = number(fields, "activity_id");
     let product = fields.get("logsource.product").cloned().unwrap_or_else(|| "unknown".into());
     for (name, value) in [
         ("class_uid", Value::from(class)),

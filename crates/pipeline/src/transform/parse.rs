@@ -80,7 +80,8 @@ impl ParseConfig {
             Format::Cef => Parser::Cef,
             Format::Leef => Parser::Leef,
             Format::KeyValue => {
-                let (pair, value) = (self.between_pairs.unwrap_or(' '), self.between_key_and_value.unwrap_or('='));
+                let pair = self.between_pairs.unwrap_or(' ');
+                let value = self.between_key_and_value.unwrap_or('=');
                 if pair == value || [pair, value].contains(&'"') || value.is_whitespace() {
                     let why = "must be a character that is neither a quote, white space, nor between_pairs";
                     return Err(BadTransform::Setting { key: "between_key_and_value", why });

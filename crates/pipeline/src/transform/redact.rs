@@ -166,13 +166,15 @@ impl Redact {
     /// Redacts fields. `view` may have further ones, which detection would derive from these. `is_own` says that
     /// transforms have set them.
     fn redacted(&self, fields: Fields, view: &Fields, is_own: bool) -> Fields {
-        let (has_derived, has_json) = (copies::has_derived(&fields), copies::has_json_message(&fields));
+        let has_derived = copies::has_derived(&fields);
+        let has_json = copies::has_json_message(&fields);
         // Nobody has chosen the names of an unparsed event, so a listed name counts at any depth.
         let is_listed = |names: &[String], field: &str| {
             let last = field.rsplit('.').next().unwrap_or_default();
             is_listed(names, field) || !is_own && names.iter().any(|name| name.eq_ignore_ascii_case(last))
         };
-        let (mut copies, masked) = (Copies::default(), |_: &Value| MASK.to_owned());
+        let mut copies = Copies::default();
+        let masked = |_: &Value| MASK.to_owned();
         for (name, value) in view {
             if is_listed(&self.remove, name) {
                 // A topology also removes fields of its own once it has mapped them, and means to keep the result.

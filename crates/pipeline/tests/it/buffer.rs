@@ -18,7 +18,8 @@ fn one(buffer: &mut Buffer, bytes: &[u8]) -> Result<u64, NotAppended> {
 
 /// Reads everything. Returns the records and the number of those reported as missing.
 fn drain(buffer: &mut Buffer) -> (Vec<(u64, Vec<u8>)>, u64) {
-    let (mut records, mut missing) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut missing = 0;
     // A limit for the number of calls. There are fewer records and damaged parts.
     for _ in 0..100_000 {
         match buffer.read().unwrap() {

@@ -52,7 +52,8 @@ const MESSAGES: [(&str, &str, Option<u64>); 9] = [
 
 /// Returns a message of a program in each carrier.
 fn carried(program: &str, message: &str) -> Vec<(&'static str, SourceKind, String)> {
-    let (time, file) = ("2026-06-15T02:04:59Z", format!("Jun 15 02:04:59 web1 {program}[812]: {message}"));
+    let time = "2026-06-15T02:04:59Z";
+    let file = format!("Jun 15 02:04:59 web1 {program}[812]: {message}");
     let lines = [
         ("RFC 3164", format!("<38>{file}")),
         ("rsyslog's forward format", format!("<38>{time} web1 {program}[812]: {message}")),
@@ -132,7 +133,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4))]
     #[test]
     fn every_message_is_the_same_event_in_every_carrier(user in "[a-z][a-z0-9._]{2,10}[0-9]", host in 1..255_u8) {
-        let (address, plans) = (format!("203.0.113.{host}"), plans(&format!("203.0.113.{host}")));
+        let address = format!("203.0.113.{host}");
+        let plans = plans(&format!("203.0.113.{host}"));
         for (program, message, status) in MESSAGES {
             let message = message.replace("{user}", &user).replace("{address}", &address);
             let outcome = status.map_or_else(String::new, |status| format!(", status_id: {status}"));

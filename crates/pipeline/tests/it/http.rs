@@ -40,7 +40,8 @@ impl Running {
             counters: Arc::default(),
         };
         let source = config.open("http", &around).await.unwrap();
-        let (address, counters) = (source.addresses()[0], source.counters());
+        let address = source.addresses()[0];
+        let counters = source.counters();
         let (out, batches) = channel();
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { source.run(out).await.unwrap() });
@@ -315,7 +316,8 @@ async fn a_repeated_request_of_a_shipper_counts_once() {
         let taken = async { running.batches.recv().await.unwrap().events[0].id() };
         tokio::join!(client.post(format!("{base}{path}")).body(body).send(), taken).1
     };
-    let (hec, bulk) = (r#"{"event":"a","time":1781489099}"#, "{\"index\":{}}\n{\"@timestamp\":1781489099}\n");
+    let hec = r#"{"event":"a","time":1781489099}"#;
+    let bulk = "{\"index\":{}}\n{\"@timestamp\":1781489099}\n";
     for (path, elsewhere, body) in
         [("/services/collector", "/services/collector?host=b", hec), ("/_bulk", "/b/_bulk", bulk)]
     {
@@ -327,7 +329,8 @@ async fn a_repeated_request_of_a_shipper_counts_once() {
 
 #[tokio::test]
 async fn equal_requests_without_a_key_are_separate_if_the_source_says_so() {
-    let (authority, mut running) = (Authority::new(), Running::start("retries = 'by_key'").await);
+    let authority = Authority::new();
+    let mut running = Running::start("retries = 'by_key'").await;
     let mut ids = Vec::new();
     for _ in 0..2 {
         let request = client(&authority, false).post(format!("http://{}/v1/events", running.address));

@@ -177,7 +177,8 @@ fn a_line_is_looked_up_as_rules_see_it_and_cannot_mark_itself() {
 #[test]
 fn a_failed_download_keeps_the_last_good_list_also_over_a_restart() {
     let folder = tempfile::tempdir().unwrap();
-    let (path, text) = (folder.path().join("l.txt"), text("l.txt", NETWORK));
+    let path = folder.path().join("l.txt");
+    let text = text("l.txt", NETWORK);
     let start =
         || read(folder.path(), &text, Lists::kept_in(LastGood::new(folder.path().join("kept"), Files::plain())));
     assert_eq!(look_up(&start(), "203.0.113.199"), json!({}), "a node goes on without a list");
@@ -185,8 +186,10 @@ fn a_failed_download_keeps_the_last_good_list_also_over_a_restart() {
     std::fs::write(&path, &good).unwrap();
     let running = start();
     let list = running.lists.all().remove(0);
-    let (page, gzip) = ("<!DOCTYPE html>\n<title>429</title>\n", packed(&good));
-    let (half, in_line) = (&good[..good.find("203.0.113.50").unwrap()], &good[..good.len() - 2]);
+    let page = "<!DOCTYPE html>\n<title>429</title>\n";
+    let gzip = packed(&good);
+    let half = &good[..good.find("203.0.113.50").unwrap()];
+    let in_line = &good[..good.len() - 2];
     let texts = ["", "# nothing today\n", page, "Too many requests", half, in_line];
     for bad in texts.iter().map(|text| text.as_bytes()).chain([&gzip[..gzip.len() - 9]]) {
         std::fs::write(&path, bad).unwrap();

@@ -80,11 +80,13 @@ impl Running {
             counters: Arc::default(),
         };
         let source = config.open("otlp", &around).await.unwrap();
-        let (addresses, counters) = (source.addresses(), source.counters());
+        let addresses = source.addresses();
+        let counters = source.counters();
         let (out, batches) = channel();
         let mut tasks = JoinSet::new();
         tasks.spawn(async move { source.run(out).await.unwrap() });
-        let (grpc, http) = (addresses[0], addresses[1]);
+        let grpc = addresses[0];
+        let http = addresses[1];
         Self { grpc, http, counters, batches, _folder: folder, _tasks: tasks }
     }
 

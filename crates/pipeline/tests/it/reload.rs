@@ -53,7 +53,8 @@ fn out(inputs: &str) -> String {
 async fn a_connection_outlives_new_transforms_new_sources_and_a_port_that_is_taken() {
     let folder = tempfile::tempdir().unwrap();
     let read = |parts: &[&str]| feed::topology(folder.path(), &parts.concat());
-    let (lines, (sinks, mut seen)) = (listener("lines", "127.0.0.1:0"), sink(true));
+    let lines = listener("lines", "127.0.0.1:0");
+    let (sinks, mut seen) = sink(true);
     let (host, _feed) = feed::host(folder.path(), sinks.clone());
     let mut pipeline = Pipeline::start(&read(&[&lines, &out("'lines'")]), host).await.unwrap();
     let mut sender = TcpStream::connect(pipeline.addresses()["lines"][0]).await.unwrap();
@@ -66,7 +67,8 @@ async fn a_connection_outlives_new_transforms_new_sources_and_a_port_that_is_tak
     sender.write_all(b"second secret\n").await.unwrap();
     assert!(next(&mut seen).await.contains("second [redacted]"));
 
-    let (taken, addresses) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), pipeline.addresses().clone());
+    let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addresses = pipeline.addresses().clone();
     let moved = listener("lines", &taken.local_addr().unwrap().to_string());
     let refused = pipeline.reload(&read(&[&moved, &out("'lines'")]), sinks).await.unwrap_err();
     assert!(refused.to_string().contains("cannot listen"), "{refused}");
@@ -83,7 +85,8 @@ async fn events_that_wait_for_a_sink_reach_its_successor_once() {
     for (buffer, then) in [("", ""), (on_disk, on_disk), ("", on_disk), (on_disk, "")] {
         let folder = tempfile::tempdir().unwrap();
         let topology = feed::topology(folder.path(), &(out("'audit'") + buffer));
-        let ((down, mut tried), (up, mut seen)) = (sink(false), sink(true));
+        let (down, mut tried) = sink(false);
+        let (up, mut seen) = sink(true);
         let (host, feed) = feed::host(folder.path(), down);
         let mut pipeline = Pipeline::start(&topology, host).await.unwrap();
         let acknowledged = feed.give(SourceKind::Ndjson, 0, &[r#"{"a":"waits"}"#]).await;
@@ -100,7 +103,8 @@ async fn events_that_wait_for_a_sink_reach_its_successor_once() {
 async fn is_let_in(address: std::net::SocketAddr, token: &str) -> bool {
     let head = "POST /v1/events HTTP/1.1\r\nHost: h\r\nContent-Type: application/x-ndjson\r\nContent-Length: 7";
     let request = format!("{head}\r\nAuthorization: Bearer {token}\r\n\r\n{{\"a\":1}}");
-    let (mut stream, mut status) = (TcpStream::connect(address).await.unwrap(), [0_u8; 10]);
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let mut status = [0_u8; 10];
     stream.write_all(request.as_bytes()).await.unwrap();
     tokio::time::timeout(SOON, stream.read_exact(&mut status)).await.expect("it is answered").unwrap();
     &status == b"HTTP/1.1 2"
@@ -108,7 +112,9 @@ async fn is_let_in(address: std::net::SocketAddr, token: &str) -> bool {
 
 #[tokio::test]
 async fn a_reload_takes_a_new_token_and_keeps_the_old_one_in_place_of_a_bad_one() {
-    let (folder, old, new) = (tempfile::tempdir().unwrap(), "the-old-token-of-the-test", "the-new-token-of-the-test");
+    let folder = tempfile::tempdir().unwrap();
+    let old = "the-old-token-of-the-test";
+    let new = "the-new-token-of-the-test";
     let write = |token: &str| std::fs::write(folder.path().join("token"), token).unwrap();
     write(old);
     let source = "[sources.posted]\ntype = 'http'\naddress = '127.0.0.1:0'\ntoken = 'token'\n";
@@ -142,7 +148,8 @@ async fn a_changed_listener_loses_no_line() {
     let mut pipeline = Pipeline::start(&read(""), host).await.unwrap();
     let mut connection = TcpStream::connect(pipeline.addresses()["tcp"][0]).await.unwrap();
     let datagrams = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let (changed, mut sent) = (read("buffer = { max_bytes = 1048576 }"), 0);
+    let changed = read("buffer = { max_bytes = 1048576 }");
+    let mut sent = 0;
     let send = async {
         // The end of the connection is announced, and a line that crosses the announcement still arrives.
         assert_eq!(connection.read(&mut [0]).await.unwrap(), 0);

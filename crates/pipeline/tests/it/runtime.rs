@@ -156,7 +156,8 @@ async fn start(folder: &Path, text: &str) -> World {
 }
 
 async fn start_with(folder: &Path, text: &str, log: Arc<Seen>, inlet: Arc<dyn Inlet>) -> World {
-    let (outside, copy) = (Arc::<Seen>::default(), Arc::<Seen>::default());
+    let outside = Arc::<Seen>::default();
+    let copy = Arc::<Seen>::default();
     let sink = |seen: &Arc<Seen>| Arc::new(Outside(Arc::clone(seen))) as Arc<dyn Sink>;
     let sinks = Sinks::from([("outside".into(), sink(&outside)), ("copy".into(), sink(&copy))]);
     let witness = Arc::<Witnessed>::default();

@@ -151,7 +151,8 @@ async fn a_webhook_gives_up_on_a_wrong_request_and_goes_where_no_redirect_leads(
 
 #[tokio::test]
 async fn a_server_of_another_authority_is_told_nothing() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let other = Authority::new();
     let (receiver, _) = webhook(&authority, vec![]).await;
     std::fs::write(other.path("secret"), SECRET).unwrap();
     let sink = open(&format!(
@@ -187,7 +188,8 @@ async fn syslog_goes_over_tls_and_finds_its_receiver_again() {
         let parsed = events::source::syslog::parse(line.as_bytes(), NOW_MS).unwrap();
         assert_eq!((parsed.message.as_str(), parsed.parameters[0].2.as_str()), ("Brute force", key));
     };
-    let (first, second) = ([notice("a")], [notice("b")]);
+    let first = [notice("a")];
+    let second = [notice("b")];
     let (outcome, line) = tokio::join!(sink.deliver(&first), take());
     assert_eq!(outcome, (1, Ok(())));
     check(line, "a");
@@ -393,7 +395,8 @@ async fn a_service_gets_the_secrets_from_files_and_no_error_repeats_them() {
     )
     .unwrap();
     config.resolve(authority.path("url").parent().unwrap());
-    let (sink, one) = (config.open("pager", &clock()).unwrap(), [notice("incident/1/2")]);
+    let sink = config.open("pager", &clock()).unwrap();
+    let one = [notice("incident/1/2")];
     let why = "answer 404 Not Found: no /hook/… for …".to_owned();
     assert_eq!(sink.deliver(&one).await, (0, Err(Refused::Later(why))));
     later(sink.deliver(&one).await);
@@ -450,8 +453,11 @@ async fn a_mail_waits_while_the_account_is_refused_and_then_has_a_new_token() {
     let refusal = "550 5.7.30 Basic authentication is not supported for Client Submission";
     let server = support::smtp::Server::start(&authority, true, vec![Some(refusal)]).await;
     std::fs::write(authority.path("secret"), "a&b").unwrap();
-    let (ca, secret) = (authority.path("ca.pem"), authority.path("secret"));
-    let (ca, secret, port) = (ca.display(), secret.display(), server.address.port());
+    let ca = authority.path("ca.pem");
+    let secret = authority.path("secret");
+    let ca = ca.display();
+    let secret = secret.display();
+    let port = server.address.port();
     let base = format!(
         "type = 'smtp'\nhost = 'localhost'\nport = {port}\nsecurity = 'starttls'\nca = '{ca}'\nusername = 'soc'\n\
          from = 'soc@example.org'\nto = ['duty@example.org']\ntimeout_seconds = {PATIENCE}\n"
@@ -502,7 +508,8 @@ async fn a_mail_is_given_up_only_if_it_or_its_recipient_is_at_fault() {
 
 #[tokio::test]
 async fn the_token_for_a_mail_is_asked_for_through_the_proxy() {
-    let (authority, proxy) = (Authority::new(), tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let authority = Authority::new();
+    let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     std::fs::write(authority.path("secret"), SECRET).unwrap();
     let address = proxy.local_addr().unwrap();
     let sink = open(&format!(

@@ -29,7 +29,8 @@ const SILENCE: Duration = Duration::from_secs(SILENCE_SECONDS_MAX);
 async fn syslog_arrives_over_tcp_in_both_framings_and_over_udp() {
     let (out, mut events) = frames();
     let tcp = SyslogTcp::bind("tcp", "127.0.0.1:0".parse().unwrap(), None, SILENCE, clock()).await.unwrap();
-    let (address, counters) = (tcp.addresses()[0], tcp.counters());
+    let address = tcp.addresses()[0];
+    let counters = tcp.counters();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Box::new(tcp).run(out.clone()));
     let mut peer = tokio::net::TcpStream::connect(address).await.unwrap();
@@ -69,11 +70,13 @@ async fn until(mut holds: impl FnMut() -> bool) {
 
 #[tokio::test]
 async fn syslog_over_tls_lets_in_only_clients_of_its_authority() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let other = Authority::new();
     let (out, mut events) = frames();
     let files = authority.server(true);
     let source = SyslogTcp::bind("tls", ANY.parse().unwrap(), Some(&files), SILENCE, clock()).await.unwrap();
-    let (address, counters) = (source.addresses()[0], source.counters());
+    let address = source.addresses()[0];
+    let counters = source.counters();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Box::new(source).run(out));
     let mut peer = tls(&authority, address, true).await.unwrap();
@@ -137,7 +140,8 @@ async fn silence_ends_a_connection_and_what_came_before_is_kept() {
     let (out, mut events) = frames();
     let silence = Duration::from_millis(50);
     let source = SyslogTcp::bind("tcp", ANY.parse().unwrap(), None, silence, clock()).await.unwrap();
-    let (address, counters) = (source.addresses()[0], source.counters());
+    let address = source.addresses()[0];
+    let counters = source.counters();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Box::new(source).run(out));
     let mut peer = TcpStream::connect(address).await.unwrap();
@@ -166,7 +170,8 @@ async fn nobody_is_closed_for_silence_unless_others_need_the_room() {
     let clock = Arc::new(Set(AtomicU64::new(1)));
     let source = SyslogTcp::bind("tcp", ANY.parse().unwrap(), None, Duration::MAX, clock.clone()).await.unwrap();
     let source = source.connections_max(2).peer_connections_max(9);
-    let (address, counters) = (source.addresses()[0], source.counters());
+    let address = source.addresses()[0];
+    let counters = source.counters();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Box::new(source).run(out));
     let mut first = TcpStream::connect(address).await.unwrap();
@@ -190,7 +195,8 @@ async fn a_line_is_known_by_who_sent_it_and_counts_as_often_as_it_says() {
     let folder = tempfile::tempdir().unwrap();
     for mode in ["udp", "tcp"] {
         let source = open(&format!("type = 'syslog'\nmode = '{mode}'\naddress = '{ANY}'"), folder.path()).await;
-        let (address, (out, mut from)) = (source.addresses()[0], channel());
+        let address = source.addresses()[0];
+        let (out, mut from) = channel();
         let _task = tokio::spawn(source.run(out));
         let line = b"<38>Jun 15 02:04:59 sshd[1]: message repeated 3 times: [ Failed password for root from ::1 port 4 ssh2]\n";
         if mode == "udp" {
@@ -211,7 +217,8 @@ async fn more_connections_than_allowed_wait_for_their_turn() {
     let source = SyslogTcp::bind("tcp", ANY.parse().unwrap(), None, SILENCE, clock()).await.unwrap();
     // All connections come from the same peer.
     let source = source.peer_connections_max(CONNECTIONS_MAX + 1);
-    let (address, counters) = (source.addresses()[0], source.counters());
+    let address = source.addresses()[0];
+    let counters = source.counters();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Box::new(source).run(out));
     let mut peers = Vec::new();
@@ -232,7 +239,8 @@ async fn more_connections_than_allowed_wait_for_their_turn() {
 async fn a_full_channel_holds_a_tcp_peer_back_and_loses_nothing() {
     let (out, mut events) = frames();
     let source = SyslogTcp::bind("tcp", ANY.parse().unwrap(), None, SILENCE, clock()).await.unwrap();
-    let (address, counters) = (source.addresses()[0], source.counters());
+    let address = source.addresses()[0];
+    let counters = source.counters();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Box::new(source).run(out));
     const LINES: u64 = 60_000;
@@ -267,7 +275,8 @@ async fn datagrams_that_the_kernel_dropped_are_counted() {
     let (out, mut events) = frames();
     let clock = Arc::new(Ticking(AtomicU64::new(0)));
     let source = SyslogUdp::bind("udp", ANY.parse().unwrap(), clock).await.unwrap();
-    let (address, counters) = (source.addresses()[0], source.counters());
+    let address = source.addresses()[0];
+    let counters = source.counters();
     let sender = tokio::net::UdpSocket::bind(ANY).await.unwrap();
     // The source does not read yet, so the socket's buffer overflows.
     const SENT: u64 = 20_000;
@@ -318,7 +327,8 @@ fn texts(batch: &Batch) -> Vec<(u64, String)> {
 #[tokio::test]
 async fn a_file_is_read_on_where_it_was_durable_and_again_where_it_was_not() {
     let folder = tempfile::tempdir().unwrap();
-    let (log, checkpoint) = (folder.path().join("a.log"), folder.path().join("source.checkpoint.json"));
+    let log = folder.path().join("a.log");
+    let checkpoint = folder.path().join("source.checkpoint.json");
     let config = format!(
         "type = 'file'\npaths = ['{}/*.log']\nformat = 'syslog'\npoll_milliseconds = 2",
         folder.path().display()
@@ -396,7 +406,8 @@ async fn each_record_of_a_file_has_a_place_of_its_own() {
 #[tokio::test]
 async fn a_batch_that_is_durable_does_not_cover_for_one_before_it_that_is_not() {
     let folder = tempfile::tempdir().unwrap();
-    let (log, checkpoint) = (folder.path().join("a.log"), folder.path().join("source.checkpoint.json"));
+    let log = folder.path().join("a.log");
+    let checkpoint = folder.path().join("source.checkpoint.json");
     std::fs::write(&log, "one\n").unwrap();
     let config = format!("type = 'file'\npaths = ['{}']\nformat = 'ndjson'\npoll_milliseconds = 2", log.display());
     let (out, mut from) = channel();

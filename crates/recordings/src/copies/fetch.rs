@@ -54,7 +54,9 @@ impl Copies {
 
     /// Returns whether a blob belongs in the object store, and another node of this region has a stub for it.
     pub(crate) async fn is_moved_out(&self, name: BlobName) -> bool {
-        let (shared, node, request) = (&self.shared, &self.shared.node, &HasStubs(vec![name]));
+        let shared = &self.shared;
+        let node = &self.shared.node;
+        let request = &HasStubs(vec![name]);
         // A node that rejoins fetches before it knows its settings.
         let policy = self.object_storage().map(|storage| storage.policy.clone()).unwrap_or_default();
         if policy.age_ms(&node.control(), name.tenant, name.bucket).is_none() {
@@ -139,7 +141,8 @@ impl Whole {
             let reader = Arc::clone(&reader);
             async move { reader.read(range, &[]).await }
         });
-        let (segments, hasher) = (reads.buffered(SEGMENTS_AHEAD).boxed(), Box::new(blake3::Hasher::new()));
+        let segments = reads.buffered(SEGMENTS_AHEAD).boxed();
+        let hasher = Box::new(blake3::Hasher::new());
         Self { sources, segments, hasher, hash: blob.hash, left: size, used: Vec::new(), is_mismatch: false }
     }
 
@@ -159,7 +162,8 @@ impl Whole {
     /// Compares the hash. It does not tell which of several sources was wrong, so each has to check its copy.
     fn judge(&mut self) -> Result<()> {
         self.is_mismatch = self.hasher.finalize() != self.hash;
-        let (sources, name) = (&self.sources, self.sources.name);
+        let sources = &self.sources;
+        let name = self.sources.name;
         let mut distrusted = sources.copies.distrusted.lock().remove(&name).unwrap_or_default();
         distrusted.retain(|source| !self.used.contains(source));
         if !self.is_mismatch {

@@ -31,13 +31,15 @@ impl Call for Pin {
 impl Copies {
     /// Has the holders of blobs keep them until the result is dropped. It does not wait for them.
     pub(crate) fn pin(&self, names: Vec<BlobName>) -> oneshot::Sender<()> {
-        let (node, mut requests) = (Arc::clone(&self.shared.node), BTreeMap::<NodeId, Pin>::new());
+        let node = Arc::clone(&self.shared.node);
+        let mut requests = BTreeMap::<NodeId, Pin>::new();
         for name in names {
             for holder in self.shared.holders(name) {
                 requests.entry(holder).or_default().0.push(name);
             }
         }
-        let ((guard, mut dropped), end) = (oneshot::channel::<()>(), Instant::now() + RENEWED_MAX);
+        let (guard, mut dropped) = oneshot::channel::<()>();
+        let end = Instant::now() + RENEWED_MAX;
         self.spawn(async move {
             while Instant::now() < end {
                 let mut calls = Vec::new();

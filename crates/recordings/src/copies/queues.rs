@@ -96,7 +96,8 @@ mod tests {
 
     /// Sends frames to copies that take these times for each. Returns the time that it took, and the frames of each.
     async fn upload(frame_ms: [u64; 3]) -> (Duration, Vec<usize>) {
-        let (mut queues, start) = (Queues::new(2), Instant::now());
+        let mut queues = Queues::new(2);
+        let start = Instant::now();
         let copies = frame_ms.map(|frame_ms| {
             let mut frames = queues.add(false);
             async move {

@@ -55,7 +55,8 @@ impl Copies {
 impl Reader {
     /// Returns the wanted plaintext of these chunks. At a damaged one it goes on with another copy.
     async fn read(self: Arc<Self>, mut chunks: Range<u64>) -> Result<Vec<Bytes>> {
-        let (mut opened, mut damaged) = (Vec::new(), Vec::new());
+        let mut opened = Vec::new();
+        let mut damaged = Vec::new();
         while !chunks.is_empty() {
             let (source, mut sealed) = self.sources.read(format::sealed_range(&chunks, self.size), &damaged).await?;
             while !sealed.is_empty() {

@@ -36,7 +36,8 @@ impl Copies {
 
     /// Serves a stream of [`transport::Service::Blob`].
     pub async fn serve(self: Arc<Self>, peer: Peer, mut stream: Box<dyn FrameStream>) {
-        let (stream, here) = (&mut *stream, self.shared.node.region.id);
+        let stream = &mut *stream;
+        let here = self.shared.node.region.id;
         let Ok(request) = wire::receive(stream).await else { return };
         let reply = match decode::<Request>(&request) {
             Ok(Request::Write { name, size }) if peer.region == here => self.store(name, size, stream).await,

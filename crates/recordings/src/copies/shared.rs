@@ -130,7 +130,8 @@ impl Shared {
     /// Reads a segment of the local copy, which must have `size` bytes.
     pub(super) async fn read(&self, name: BlobName, size: u64, range: Range<u64>) -> Result<BytesMut, Failure> {
         let length = range.end.checked_sub(range.start).filter(|length| *length <= SEGMENT_BYTES && range.end <= size);
-        let (length, files) = (length.ok_or(Failure::Refused)?, self.files.clone().ok_or(Failure::Refused)?);
+        let length = length.ok_or(Failure::Refused)?;
+        let files = self.files.clone().ok_or(Failure::Refused)?;
         let read = move || match files.open(name)? {
             Some(file) if file.size() != size => {
                 Err(io::Error::new(ErrorKind::InvalidData, "the file has the wrong size"))
@@ -161,7 +162,8 @@ impl Shared {
 
     /// Removes files from all nodes of this region. Repair finds those of a node that does not respond.
     pub(super) async fn discard(&self, names: Vec<BlobName>) {
-        let (request, mut calls) = (Discard(names), Vec::new());
+        let request = Discard(names);
+        let mut calls = Vec::new();
         for to in self.node.topology().nodes_in(self.node.region.id) {
             calls.push(self.node.call(to, &request));
         }

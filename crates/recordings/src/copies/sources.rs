@@ -42,7 +42,8 @@ pub(super) struct Sources {
 impl Sources {
     pub(super) fn new(copies: &Arc<Copies>, name: BlobName, size: u64, purpose: Purpose) -> Self {
         let shared = &copies.shared;
-        let (own, here) = (shared.node.local.id, shared.node.region.id);
+        let own = shared.node.local.id;
+        let here = shared.node.region.id;
         let mut order = shared.candidates(name, here);
         if purpose == Purpose::Fetch {
             order.retain(|node| *node != own);
@@ -59,7 +60,9 @@ impl Sources {
 
     /// Returns a segment, unverified, with its source. Asks each node but the `skipped` ones at most once.
     pub(super) async fn read(&self, range: Range<u64>, skipped: &[NodeId]) -> Result<(NodeId, BytesMut)> {
-        let (mut tried, mut waiting, mut running) = (skipped.to_vec(), Vec::new(), FuturesUnordered::new());
+        let mut tried = skipped.to_vec();
+        let mut waiting = Vec::new();
+        let mut running = FuturesUnordered::new();
         loop {
             if let Some(source) = self.next(&tried) {
                 tried.push(source);
@@ -114,7 +117,8 @@ impl Sources {
 
     /// Asks a node to check its copy, and does not wait.
     pub(super) fn report(&self, source: NodeId) {
-        let (shared, name) = (Arc::clone(&self.copies.shared), self.name);
+        let shared = Arc::clone(&self.copies.shared);
+        let name = self.name;
         if !self.reported.lock().insert(source) {
             return;
         }
@@ -131,7 +135,9 @@ impl Sources {
     }
 
     async fn ask(&self, source: NodeId, range: Range<u64>) -> (NodeId, Result<BytesMut, Failure>) {
-        let (shared, name, size) = (&self.copies.shared, self.name, self.size);
+        let shared = &self.copies.shared;
+        let name = self.name;
+        let size = self.size;
         if source == shared.node.local.id {
             return (source, in_time(shared.read(name, size, range)).await);
         }

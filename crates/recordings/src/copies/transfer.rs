@@ -78,7 +78,8 @@ impl Transfer {
 
     /// Finds a node that accepts the copy. The failure is `Full` if any was.
     async fn place(&self, first: NodeId) -> Result<Target, Failure> {
-        let (mut node, mut reason) = (first, Failure::Refused);
+        let mut node = first;
+        let mut reason = Failure::Refused;
         loop {
             let opened = in_time(self.open(node)).await;
             self.shared.observe(node, !matches!(opened, Err(Failure::Lost)));
@@ -92,7 +93,8 @@ impl Transfer {
     }
 
     async fn open(&self, node: NodeId) -> Result<Target, Failure> {
-        let (name, size) = (self.name, self.size);
+        let name = self.name;
+        let size = self.size;
         if node == self.shared.node.local.id {
             return Receiving::begin(Arc::clone(&self.shared), name, size).await.map(Target::Local);
         }

@@ -40,7 +40,8 @@ struct Acknowledgements {
 impl Copies {
     /// Begins a blob, whose file has `sealed_size` bytes if that is known. Returns once a majority has room for it.
     pub async fn create(&self, name: BlobName, sealed_size: Option<u64>) -> Result<Writer> {
-        let (shared, region) = (Arc::clone(&self.shared), self.shared.node.region.id);
+        let shared = Arc::clone(&self.shared);
+        let region = self.shared.node.region.id;
         if !shared.has_root_key && !name.is_archive() {
             let detail = "this node has no root key, and stores no recordings without one: set up encryption at rest";
             return Err(Error::BucketState(detail.into()));
@@ -55,8 +56,10 @@ impl Copies {
         let majority = place::majority(wanted);
         let mut queues = Queues::new(majority);
         let copies = stand_ins.drain(..wanted).map(|node| (node, queues.add(shared.avoids(node)))).collect();
-        let ((sender, events), (kept, is_kept)) = (mpsc::unbounded_channel(), oneshot::channel());
-        let (stand_ins, may_exist) = (Mutex::new(stand_ins), AtomicBool::new(false));
+        let (sender, events) = mpsc::unbounded_channel();
+        let (kept, is_kept) = oneshot::channel();
+        let stand_ins = Mutex::new(stand_ins);
+        let may_exist = AtomicBool::new(false);
         let transfer = Transfer { shared, name, size: sealed_size, stand_ins, events: sender, may_exist };
         self.spawn(transfer.run(copies, is_kept));
         let spare = wanted.saturating_sub(majority);

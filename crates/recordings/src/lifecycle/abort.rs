@@ -38,7 +38,9 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
 
 /// Returns the ids of the wanted uploads, after trying to abort each. Their rows show the outcome.
 pub(crate) async fn wanted(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraft) -> Result<Vec<String>> {
-    let (node, mut scan, mut ids) = (rows.node, rows.scan(Kind::Upload.with_prefix("")), Vec::new());
+    let node = rows.node;
+    let mut scan = rows.scan(Kind::Upload.with_prefix(""));
+    let mut ids = Vec::new();
     while let Some(Row::Upload(upload)) = scan.next().await?.map(|stored| stored.row) {
         let key = upload.id.to_string();
         let matches =

@@ -84,11 +84,13 @@ async fn ask_for_purges(node: &Node, replaced: &Replaced) {
 }
 
 async fn run_rounds(node: &Node) {
-    let (mut changes, began) = (node.control.machine.changes(), Instant::now());
+    let mut changes = node.control.machine.changes();
+    let began = Instant::now();
     // The end of each bucket's last round, and whether this node has completed it.
     let mut last = BTreeMap::<(TenantId, TableId), (Instant, bool)>::new();
     loop {
-        let (buckets, mut next) = (pauses(&node.control()), Instant::now() + PAUSE_MAX);
+        let buckets = pauses(&node.control());
+        let mut next = Instant::now() + PAUSE_MAX;
         last.retain(|bucket, _| buckets.contains_key(bucket));
         for ((tenant, bucket), pause) in buckets {
             let due = |(at, is_done): (Instant, bool)| at + if is_done { pause } else { pause.min(PAUSE_RETRY) };
@@ -128,8 +130,10 @@ fn pauses(control: &Control) -> BTreeMap<(TenantId, TableId), Duration> {
 
 /// Returns whether this node leads the tenant's group, and has all its rows: a snapshot brings them in any order.
 fn is_turn(rows: &Rows<'_>) -> bool {
-    let (node, tenant) = (rows.node, rows.tenant.id);
-    let (data, partition) = (node.data_of(tenant), node.partition_of(tenant));
+    let node = rows.node;
+    let tenant = rows.tenant.id;
+    let data = node.data_of(tenant);
+    let partition = node.partition_of(tenant);
     let applied = data.machine.vector(partition);
     let is_joined =
         |transfer: &Transfer| transfer.positions.iter().all(|(origin, at)| at.sequence <= applied.get(*origin));
@@ -160,7 +164,8 @@ async fn round(rows: &Rows<'_>) -> Result<()> {
 
 /// Only an upload's own region aborts it, or a completion there would race that. The home stands in for one that left.
 async fn abort_old_uploads(rows: &Rows<'_>, is_home: bool) -> Result<()> {
-    let (mut scan, now_ms) = (rows.scan(Kind::Upload.with_prefix("")), rows.node.world.clock.wall_ms());
+    let mut scan = rows.scan(Kind::Upload.with_prefix(""));
+    let now_ms = rows.node.world.clock.wall_ms();
     while let Some(stored) = scan.next().await? {
         let Row::Upload(upload) = &stored.row else { continue };
         let is_own = upload.region == rows.node.region.id || is_home && !rows.tenant.allows(upload.region);
@@ -177,8 +182,10 @@ async fn abort_old_uploads(rows: &Rows<'_>, is_home: bool) -> Result<()> {
 
 /// Deletes discarded rows, and begins the erasure of hidden versions whose request has not.
 async fn finish_leaving(rows: &Rows<'_>) -> Result<()> {
-    let (mut scan, mut keys) = (rows.scan(Kind::Leaving.named("")), BTreeSet::<String>::new());
-    let (now_ms, mut found) = (grounds(rows, false).await?.now_ms, ErasedRecordings::default());
+    let mut scan = rows.scan(Kind::Leaving.named(""));
+    let mut keys = BTreeSet::<String>::new();
+    let now_ms = grounds(rows, false).await?.now_ms;
+    let mut found = ErasedRecordings::default();
     while keys.len() < KEYS_MAX
         && let Some(stored) = scan.next().await?
     {
@@ -214,8 +221,9 @@ async fn purge_versions(rows: &Rows<'_>) -> Result<()> {
     let mut is_done = true;
     let name_of =
         |stored: &Stored| if let Row::Version(version) = &stored.row { Some(version.name.clone()) } else { None };
-    let (mut scan, mut versions, mut due) =
-        (rows.scan(Kind::Version.with_prefix("")), Vec::<Stored>::new(), Vec::new());
+    let mut scan = rows.scan(Kind::Version.with_prefix(""));
+    let mut versions = Vec::<Stored>::new();
+    let mut due = Vec::new();
     loop {
         let next = scan.next().await?;
         if next.as_ref().and_then(name_of) != versions.first().and_then(name_of) {
@@ -237,7 +245,8 @@ async fn purge_versions(rows: &Rows<'_>) -> Result<()> {
 
 /// Deletes the parts that a completed upload does not list.
 async fn delete_unused_parts(rows: &Rows<'_>) -> Result<()> {
-    let (mut scan, mut owner) = (rows.scan(Kind::Part.with_prefix("")), None::<(Id, Option<BTreeSet<Id>>)>);
+    let mut scan = rows.scan(Kind::Part.with_prefix(""));
+    let mut owner = None::<(Id, Option<BTreeSet<Id>>)>;
     while let Some(stored) = scan.next().await? {
         let Row::Part(part) = stored.row else { continue };
         if owner.as_ref().is_none_or(|(id, _)| *id != part.upload) {

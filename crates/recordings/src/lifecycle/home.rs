@@ -126,7 +126,8 @@ async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<D
 
 /// Executes an act in the home region. `draft` names the actor, and gets the resource of each entry.
 pub(crate) async fn decide(rows: &Rows<'_>, act: Act, draft: AuditDraft) -> Result<Decision> {
-    let (node, region) = (rows.node, home::of(rows.node, &rows.tenant));
+    let node = rows.node;
+    let region = home::of(rows.node, &rows.tenant);
     let is_planted = matches!(act, Act::Purge { .. }) && node.home().machine.has(defects::PURGED_ANYWHERE);
     if region == node.region.id || is_planted {
         return execute(rows, &act, &draft).await;
@@ -172,7 +173,8 @@ async fn execute(rows: &Rows<'_>, act: &Act, draft: &AuditDraft) -> Result<Decis
         Act::AddSubjects(id, subjects) => (id, add_subjects(rows, *id, subjects, draft).await),
     };
     if let Err(Error::Locked(reason)) = &done {
-        let (resource, refused) = (Some(rows.resource(&id.to_string())), Some(reason.clone()));
+        let resource = Some(rows.resource(&id.to_string()));
+        let refused = Some(reason.clone());
         rows.node.record(rows.tenant.id, AuditDraft { resource, refused, ..draft.clone() }).await?;
     }
     done.map(|()| Decision::default())

@@ -25,7 +25,8 @@ pub(super) async fn grounds(rows: &Rows<'_>, bypasses: bool) -> Result<Grounds> 
 
 /// Fails while a region's backups may have later locks, which a removal or a rewrite of a row would override.
 pub(super) fn require_latest(rows: &Rows<'_>) -> Result<()> {
-    let (control, tenant) = (rows.node.control(), rows.tenant.id);
+    let control = rows.node.control();
+    let tenant = rows.tenant.id;
     let counts = |region: &&model::RegionId| {
         **region == rows.node.region.id
             || control.topology.is_source(**region) && control.needs_latest(tenant, rows.table)
@@ -128,7 +129,8 @@ pub(crate) async fn delete_rows(rows: &Rows<'_>, ids: &[Id]) -> Result<()> {
 /// Returns `false` if deletions wait for a region.
 pub(super) async fn outdated(rows: &Rows<'_>, names: &[Vec<Stored>], expires: bool) -> Result<bool> {
     // After the reads: a version that was replaced under a hold must not be purged on older grounds.
-    let (grounds, mut deletions) = (grounds(rows, false).await?, Vec::new());
+    let grounds = grounds(rows, false).await?;
+    let mut deletions = Vec::new();
     let is_alone = rows.tenant.allowed_regions.len() == 1;
     for versions in names {
         outdated_of_name(rows, versions, grounds, expires, |_| is_alone).await?;
@@ -161,9 +163,11 @@ async fn outdated_of_name(
     expires: bool,
     is_settled: impl Fn(Id) -> bool,
 ) -> Result<()> {
-    let (tenant, node) = (Some(rows.tenant.name.clone()), rows.node.local.id);
+    let tenant = Some(rows.tenant.name.clone());
+    let node = rows.node.local.id;
     let draft = AuditDraft { tenant, node, ..AuditDraft::new(audit::Action::RecordingPurge) };
-    let (mut is_any_left, mut is_null_left) = (false, false);
+    let mut is_any_left = false;
+    let mut is_null_left = false;
     for (at, reason) in reasons(rows, versions, if expires { grounds.now_ms } else { 0 }).into_iter().enumerate().rev()
     {
         let Row::Version(one) = &versions[at].row else { continue };
@@ -189,15 +193,18 @@ const REPLACED: &str = "replaced";
 
 /// Returns for each version of a name, newest first, the reason to purge it, if there is one.
 pub(super) fn reasons(rows: &Rows<'_>, versions: &[Stored], now_ms: u64) -> Vec<Option<&'static str>> {
-    let (period_ms, limits) = (rows.node.control().imposed_ms(rows.tenant.id, rows.table), rows.limits());
+    let period_ms = rows.node.control().imposed_ms(rows.tenant.id, rows.table);
+    let limits = rows.limits();
     let is_over = |since_ms: Option<u64>, time_ms: Option<u64>| {
         since_ms.zip(time_ms).is_some_and(|(since, time)| since + time < now_ms)
     };
-    let (mut follows_null, mut successor_ms) = (false, None);
+    let mut follows_null = false;
+    let mut successor_ms = None;
     let reason = |stored: &Stored| {
         let Row::Version(version) = &stored.row else { return None };
         let is_replaced = version.is_null && std::mem::replace(&mut follows_null, true);
-        let (name, created_ms) = (&version.name, Some(version.created_ms));
+        let name = &version.name;
+        let created_ms = Some(version.created_ms);
         let is_expired = is_over(successor_ms, limits.time_ms(name, |rule| rule.noncurrent_days))
             || is_over(created_ms, limits.time_ms(name, |rule| rule.expire_days))
             || is_over(Some(version.uploaded_ms()), period_ms);

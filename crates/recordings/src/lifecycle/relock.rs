@@ -43,7 +43,8 @@ pub async fn repeat(node: &Node, tenant: TenantId) -> Result<()> {
         let Some(rows) = gap.and_then(|_| Rows::of(node, tenant, name.bucket)) else { continue };
         let Some(Row::Version(version)) = rows.get(name.id).await?.map(|stored| stored.row) else { continue };
         for change in missing(version.lock, later) {
-            let (tenant, node) = (Some(rows.tenant.name.clone()), node.local.id);
+            let tenant = Some(rows.tenant.name.clone());
+            let node = node.local.id;
             let draft = AuditDraft { tenant, node, ..AuditDraft::new(audit::Action::RecordingLock) };
             match home::decide(&rows, Act::Lock { id: name.id, change, bypasses: true }, draft).await {
                 Ok(_) | Err(Error::Locked(_) | Error::NoSuchVersion) => {}

@@ -12,7 +12,8 @@ const ROWS_AT_ONCE: usize = 64;
 /// Rewraps the page of rows after a key, and returns the key at which the next one begins.
 pub(super) async fn page(rows: &Rows<'_>, after: Option<String>) -> Result<Option<String>> {
     let (key, None) = TenantKey::current(rows).await? else { return Ok(None) };
-    let ((found, next), mut writes) = (rows.by_key(after, ROWS_AT_ONCE).await?, Vec::new());
+    let (found, next) = rows.by_key(after, ROWS_AT_ONCE).await?;
+    let mut writes = Vec::new();
     for (id, _) in found.iter().filter_map(Row::blob).filter(|(_, blob)| blob.tenant_key != key.id) {
         writes.push(rewrap(rows, &key, id));
     }
@@ -22,7 +23,8 @@ pub(super) async fn page(rows: &Rows<'_>, after: Option<String>) -> Result<Optio
 async fn rewrap(rows: &Rows<'_>, key: &TenantKey, id: Id) -> Result<()> {
     for _ in 0..ATTEMPTS_MAX {
         let Some(stored) = rows.get(id).await? else { return Ok(()) };
-        let (mut row, mut guards) = (stored.row.clone(), vec![stored.guard()]);
+        let mut row = stored.row.clone();
+        let mut guards = vec![stored.guard()];
         let blob = match &mut row {
             Row::Version(Version { body: Body::Content(Content { layout: Layout::Whole(blob), .. }), .. }) => blob,
             // Another region may be deleting a part that no version lists.

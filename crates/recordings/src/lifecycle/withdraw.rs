@@ -67,7 +67,8 @@ async fn originals(rows: &Rows<'_>, id: Id) -> Result<Vec<Id>> {
 }
 
 pub(super) async fn withdraw(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraft) -> Result<Withdrawn> {
-    let (until, mut ids) = (Instant::now() + TIME_MAX, matching(rows, wanted).await?);
+    let until = Instant::now() + TIME_MAX;
+    let mut ids = matching(rows, wanted).await?;
     // An earlier attempt may have hidden versions, which are then no longer sorted by their names.
     for stored in rows.scan(Kind::Leaving.named("")).all().await? {
         if let Row::Erasing(version, _) = stored.row
@@ -179,7 +180,9 @@ pub(crate) async fn leftovers(rows: &Rows<'_>, ids: &BTreeSet<String>, done: &mu
     for id in ids.iter().filter_map(|id| Id::parse(id)) {
         match rows.get(id).await?.map(|stored| stored.row) {
             None | Some(Row::Discarded(_)) => {
-                let (from, to, limit) = (format!("{id}s"), Some(format!("{id}t")), u8::MAX.into());
+                let from = format!("{id}s");
+                let to = Some(format!("{id}t"));
+                let limit = u8::MAX.into();
                 let subjects = rows
                     .query(rows.table, vec![Select::Range { from, to, after: None, limit }], VersionVector::new())
                     .await?;

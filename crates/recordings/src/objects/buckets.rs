@@ -50,8 +50,8 @@ impl Recordings {
             target => target?,
         };
         if !target.table.is_bucket() {
-            let (resource, problem) =
-                (target.resource("*"), Problem::forbidden("the grant covers no field of the bucket"));
+            let resource = target.resource("*");
+            let problem = Problem::forbidden("the grant covers no field of the bucket");
             return Err(self.node.deny(who, resource, "no field", problem).await.into());
         }
         if action == Action::RecordRead {
@@ -84,7 +84,8 @@ impl Recordings {
 
     /// Lists the buckets that a session may see, by name.
     pub async fn buckets(&self, who: &Who) -> Result<Vec<Bucket>> {
-        let (tenant, capability) = (self.own_tenant(who).await?, self.node.capability(&who.session));
+        let tenant = self.own_tenant(who).await?;
+        let capability = self.node.capability(&who.session);
         self.node.viewed(who, &format!("tenants/{}/buckets", tenant.name)).await?;
         let visible = tenant.tables.iter().filter(|table| capability.allows(Action::TableRead, table.id).is_ok());
         let mut all: Vec<_> = visible.filter_map(|table| self.describe(&tenant, table, Action::TableRead)).collect();
@@ -94,7 +95,8 @@ impl Recordings {
 
     /// Returns the names of the cluster's regions that may not have the data of a session's tenant.
     pub async fn excluded_regions(&self, who: &Who) -> Result<Vec<String>> {
-        let (tenant, topology) = (self.own_tenant(who).await?, self.node.topology());
+        let tenant = self.own_tenant(who).await?;
+        let topology = self.node.topology();
         let excluded = topology.cluster.regions.iter().filter(|region| !tenant.allows(region.id));
         Ok(excluded.map(|region| region.name.clone()).collect())
     }
@@ -109,7 +111,8 @@ impl Recordings {
         limits: BucketLimits,
     ) -> Result<Bucket> {
         bucket::check_name(name).map_err(Error::BucketName)?;
-        let (tenant, capability) = (self.own_tenant(who).await?, self.node.capability(&who.session));
+        let tenant = self.own_tenant(who).await?;
+        let capability = self.node.capability(&who.session);
         if tenant.bucket(name).is_some_and(|table| capability.allows(Action::TableRead, table.id).is_ok()) {
             return Err(Error::BucketExists);
         }
@@ -142,7 +145,8 @@ impl Recordings {
         change: impl FnOnce(&mut BucketSettings, &mut BucketLimits),
     ) -> Result<Bucket> {
         let (bucket, resource) = self.managed(who, name).await?;
-        let (mut settings, mut limits) = (bucket.settings, BucketLimits::clone(&bucket.limits));
+        let mut settings = bucket.settings;
+        let mut limits = BucketLimits::clone(&bucket.limits);
         change(&mut settings, &mut limits);
         if settings == bucket.settings && limits == *bucket.limits {
             return Ok(bucket);
@@ -166,7 +170,8 @@ impl Recordings {
             check_copies(&bucket.tenant, &settings)?;
         }
         let draft = described(self.node.draft(who, audit::Action::TableUpdate), resource, &values(&settings, &limits));
-        let (tenant, changes) = (bucket.tenant.id, self.changes(settings, limits, &bucket.limits)?);
+        let tenant = bucket.tenant.id;
+        let changes = self.changes(settings, limits, &bucket.limits)?;
         let command = ControlCommand::ChangeTable { tenant, table: bucket.id, version: bucket.version, changes, draft };
         self.changed(&bucket.tenant, self.node.submit(&command).await?)
     }
@@ -230,7 +235,9 @@ impl Recordings {
 
     fn describe(&self, tenant: &Arc<Tenant>, table: &Table, action: Action) -> Option<Bucket> {
         let details = self.node.control().details(tenant.id, table.id)?;
-        let (tenant, settings, limits) = (Arc::clone(tenant), details.bucket?, Arc::clone(&details.limits));
+        let tenant = Arc::clone(tenant);
+        let settings = details.bucket?;
+        let limits = Arc::clone(&details.limits);
         Some(Bucket {
             tenant,
             id: table.id,
@@ -272,7 +279,8 @@ fn check_copies(tenant: &Tenant, settings: &BucketSettings) -> Result<()> {
 
 /// Fails if a list of the bucket's versions would show any.
 async fn require_empty(rows: &Rows<'_>) -> Result<()> {
-    let (mut scan, mut deleted) = (rows.scan(Kind::Version.with_prefix("")), None);
+    let mut scan = rows.scan(Kind::Version.with_prefix(""));
+    let mut deleted = None;
     while let Some(stored) = scan.next().await? {
         let Row::Version(version) = stored.row else { continue };
         let is_replaced = version.is_null && deleted.as_ref() == Some(&version.name);

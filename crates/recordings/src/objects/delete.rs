@@ -28,7 +28,8 @@ impl Recordings {
     /// Hides the current version of a name. It is no error if there is none.
     pub async fn delete(&self, who: &Who, bucket: &Bucket, name: &str) -> Result<Deleted> {
         check_name(name)?;
-        let (rows, id) = (self.rows(bucket, Action::RecordDelete)?, Id::generate(&*self.node.world.entropy));
+        let rows = self.rows(bucket, Action::RecordDelete)?;
+        let id = Id::generate(&*self.node.world.entropy);
         let is_marker = bucket.settings.versioning != Versioning::Off;
         // Another region's deletion is not enough: the home may purge it before it has the versions that it hides here.
         if !is_marker && resolve(&rows, name, None).await?.is_none() {
@@ -37,7 +38,8 @@ impl Recordings {
             return Ok(Deleted::default());
         }
         for _ in 0..ATTEMPTS_MAX {
-            let (body, mut write) = (if is_marker { Body::Marker } else { Body::Deletion }, Write::default());
+            let body = if is_marker { Body::Marker } else { Body::Deletion };
+            let mut write = Write::default();
             let addition = Addition { id, name, body, lock: Lock::default(), precondition: &Precondition::Nothing };
             let (marker, replaces) = self.add_version(who, (bucket, &rows), addition, None, &mut write).await?;
             if rows.write(write).await?.is_some() {

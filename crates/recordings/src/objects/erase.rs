@@ -40,7 +40,8 @@ impl Buckets for Recordings {
     ) -> ApiResult<Withdrawn> {
         // This fence forbids nothing, but the home region has the others' earlier uploads once it is raised.
         let catch_up = || fence::raise(&self.node, tenant, Fence::Constraints(bucket, 0));
-        let (mut unreached, rows) = (catch_up().await, || Rows::new(&self.node, Arc::clone(tenant), bucket));
+        let mut unreached = catch_up().await;
+        let rows = || Rows::new(&self.node, Arc::clone(tenant), bucket);
         if unreached.is_empty() {
             let uploads = abort::wanted(&rows(), &wanted, &draft).await?;
             if !uploads.is_empty() {
@@ -59,7 +60,8 @@ impl Buckets for Recordings {
 
     async fn is_locked(&self, tenant: &Arc<Tenant>, bucket: TableId) -> ApiResult<bool> {
         let rows = Rows::new(&self.node, Arc::clone(tenant), bucket);
-        let (control, draft) = (self.node.control(), AuditDraft::new(audit::Action::View));
+        let control = self.node.control();
+        let draft = AuditDraft::new(audit::Action::View);
         // A search from before the deletion may have missed a lock, so the one before the destruction begins anew.
         let is_discarded = control.is_deleted(tenant.id) || tenant.tables.iter().all(|table| table.id != bucket);
         let key = (tenant.id, bucket, is_discarded);
@@ -74,7 +76,8 @@ impl Buckets for Recordings {
         if earlier == Some(None) {
             return Ok(false);
         }
-        let (turn, began) = (|after| home::decide(&rows, Act::FindLockAfter(after), draft.clone()), Instant::now());
+        let turn = |after| home::decide(&rows, Act::FindLockAfter(after), draft.clone());
+        let began = Instant::now();
         let mut found = turn(earlier.clone().flatten()).await?;
         while found.next.is_some() && began.elapsed() < SEARCH_TIME {
             found = turn(found.next).await?;
@@ -99,7 +102,8 @@ impl Buckets for Recordings {
         limit: usize,
     ) -> ApiResult<Vec<Located>> {
         let rows = Rows::new(&self.node, Arc::clone(tenant), bucket);
-        let (ids, mut found) = (matching(&rows, wanted).await?, Vec::new());
+        let ids = matching(&rows, wanted).await?;
+        let mut found = Vec::new();
         for some in ids.chunks(VERSIONS_AT_ONCE) {
             for stored in rows.get_all(some).await?.into_iter().flatten() {
                 let Row::Version(version) = stored.row else { continue };
@@ -128,7 +132,9 @@ impl Buckets for Recordings {
 impl Rows<'_> {
     /// Returns whether an erasure would have taken a version, had it existed then.
     pub(super) fn is_forgotten(&self, version: &Version) -> bool {
-        let (control, described, lock) = (self.node.control(), describe(&Row::Version(version.clone())), version.lock);
+        let control = self.node.control();
+        let described = describe(&Row::Version(version.clone()));
+        let lock = version.lock;
         let is_locked =
             lock.is_held || lock.retention.is_some_and(|one| one.until_ms > self.node.world.clock.wall_ms());
         let is_of = |person| described.matches(person, self.table).any(|(_, degree)| degree == Degree::Whole);

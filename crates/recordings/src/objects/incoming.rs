@@ -91,7 +91,8 @@ impl Incoming {
 
     /// Waits until a majority of the copies is durable.
     pub(super) async fn finish(mut self) -> Result<Durable> {
-        let (md5, (last, hash)) = (self.md5(), self.sealer.finish());
+        let md5 = self.md5();
+        let (last, hash) = self.sealer.finish();
         self.writer.write(last).await?;
         self.writer.finish().await?;
         Ok(Durable { name: self.name, md5, size: self.size, secret: self.secret, hash, source: self.source })
@@ -107,7 +108,8 @@ impl Recordings {
         let reservation = Box::pin(self.quotas.reserve(bucket.tenant.id, sealed_size(size.unwrap_or(0)))).await?;
         let entropy = &*self.node.world.entropy;
         let name = self.rows(bucket, Action::RecordWrite)?.blob_name(Id::generate(entropy));
-        let (secret, writer) = (Secret::generate(entropy), self.copies.create(name, size.map(sealed_size)).await?);
+        let secret = Secret::generate(entropy);
+        let writer = self.copies.create(name, size.map(sealed_size)).await?;
         Ok(Incoming {
             name,
             sealer: Sealer::new(&secret),
@@ -143,7 +145,8 @@ impl<'a> Commit<'a> {
         if self.attempts > ATTEMPTS_MAX {
             return Err(contended());
         }
-        let (Durable { name, size, secret, hash, .. }, (key, op)) = (self.durable, TenantKey::current(rows).await?);
+        let Durable { name, size, secret, hash, .. } = self.durable;
+        let (key, op) = TenantKey::current(rows).await?;
         let guards = vec![Guard::Before(self.limit_ms), Guard::Unused(name.id.to_string())];
         Ok((key.wrap(*name, secret, *size, *hash), Write { guards, ops: op.into_iter().collect(), ..Write::default() }))
     }

@@ -106,7 +106,8 @@ impl Recordings {
         if bounds.into_iter().flatten().any(|bound| bound.len() > BOUND_BYTES_MAX || bound.contains('\0')) {
             return Err(Error::Invalid("a prefix or a marker is too long, or has a zero byte".into()));
         }
-        let (rows, gate) = (self.rows(bucket, Action::RecordRead)?, Gate::open(&self.node, who));
+        let rows = self.rows(bucket, Action::RecordRead)?;
+        let gate = Gate::open(&self.node, who);
         let capability = self.node.capability(&who.session);
         // A program that synchronises a folder would upload the file again, and the preview of an erasure needs it.
         let shows_restricted = capability.permits(Action::TableManage, bucket.tenant.id).is_ok()
@@ -158,12 +159,15 @@ async fn walk<T>(
     shows_restricted: bool,
     entry: impl Fn(Row, &Place) -> Entry<T>,
 ) -> Result<Page<T>> {
-    let (mut page, limit) =
-        (Page { items: Vec::new(), prefixes: Vec::new(), next: None }, listing.limit.min(ENTRIES_MAX));
-    let (mut scan, (from, mut skipped)) =
-        (rows.scan(kind.with_prefix(&listing.prefix)), start(rows, kind, listing).await?);
+    let mut page = Page { items: Vec::new(), prefixes: Vec::new(), next: None };
+    let limit = listing.limit.min(ENTRIES_MAX);
+    let mut scan = rows.scan(kind.with_prefix(&listing.prefix));
+    let (from, mut skipped) = start(rows, kind, listing).await?;
     scan.seek(from);
-    let (mut name, mut place, mut last, mut count) = (String::new(), Place::default(), None, 0);
+    let mut name = String::new();
+    let mut place = Place::default();
+    let mut last = None;
+    let mut count = 0;
     while let Some(mut stored) = scan.next().await?.filter(|_| limit > 0) {
         let is_restricted = matches!(&stored.row, Row::Version(version) if rows.restricts(version));
         if is_restricted
@@ -186,7 +190,8 @@ async fn walk<T>(
                 return Ok(Page { next: Some((name, None)), ..page });
             }
             skipped.take_if(|_| listing.after.as_ref() != Some(own));
-            (name, place.follows_null) = (own.clone(), false);
+            name = own.clone();
+            place.follows_null = false;
         }
         let found = entry(stored.row, &place).filter(|_| !is_restricted || shows_restricted);
         place.follows_null |= is_null;

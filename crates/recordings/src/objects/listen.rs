@@ -127,7 +127,9 @@ impl Recordings {
 
     /// Applies the categories of a version and its sources, and charges the bytes to the recipient or the budget.
     async fn release(&self, who: &Who, bucket: &Bucket, version: &Version, bytes: u64, is_copy: bool) -> Result<()> {
-        let (node, control, tenant) = (&self.node, self.node.control(), &*bucket.tenant);
+        let node = &self.node;
+        let control = self.node.control();
+        let tenant = &*bucket.tenant;
         let category = |id| control.category(tenant.id, id, model::bucket::FIELD);
         let inherited = version.lineage(bucket.id).map(|(id, _)| category(id)).filter(|one| *one != UNCLASSIFIED);
         let categories = Vec::from_iter(BTreeSet::from_iter(inherited.chain([category(bucket.id)])));
@@ -165,7 +167,8 @@ impl Recordings {
         version: &Version,
         range: Range<u64>,
     ) -> Result<Download> {
-        let (rows, mut pieces) = (self.rows(bucket, Action::RecordRead)?, pieces(version, &range));
+        let rows = self.rows(bucket, Action::RecordRead)?;
+        let mut pieces = pieces(version, &range);
         let names: Vec<BlobName> = pieces.iter().map(|piece| rows.blob_name(piece.id)).collect();
         let is_long = names.len() > 1 || range.end.saturating_sub(range.start) > UNPINNED_BYTES_MAX;
         let pin = is_long.then(|| self.copies.pin(names));
@@ -179,18 +182,21 @@ impl Recordings {
             }
         }
         let reader = Arc::new((Arc::clone(self), who.clone(), bucket.clone(), version.clone(), pin));
-        let (opener, clock) = (Arc::clone(&reader), Arc::clone(&self.node.world.clock));
+        let opener = Arc::clone(&reader);
+        let clock = Arc::clone(&self.node.world.clock);
         let open = move |piece: Piece| {
             let opener = Arc::clone(&opener);
             async move { opener.0.open(&opener.2, piece).await }
         };
-        let (mut confirmed, mut known) = (clock.monotonic(), None);
+        let mut confirmed = clock.monotonic();
+        let mut known = None;
         let confirm = move |bytes: Bytes| {
             let is_due = clock.monotonic() >= confirmed + CONFIRM_INTERVAL;
             if is_due {
                 confirmed = clock.monotonic();
             }
-            let (reader, now) = (Arc::clone(&reader), reader.0.node.control().version);
+            let now = reader.0.node.control().version;
+            let reader = Arc::clone(&reader);
             let has_changed = known.replace(now) != Some(now);
             async move {
                 let (topic, who, bucket, version, _) = &*reader;

@@ -40,8 +40,10 @@ impl Assembly {
 impl Recordings {
     pub async fn begin_upload(&self, who: &Who, bucket: &Bucket, new: NewObject) -> Result<Upload> {
         self.check_object(bucket, &new)?;
-        let (rows, NewObject { name, metadata, lock, checksum }) = (self.rows(bucket, Action::RecordWrite)?, new);
-        let (id, created_ms) = (Id::generate(&*self.node.world.entropy), self.node.world.clock.wall_ms());
+        let rows = self.rows(bucket, Action::RecordWrite)?;
+        let NewObject { name, metadata, lock, checksum } = new;
+        let id = Id::generate(&*self.node.world.entropy);
+        let created_ms = self.node.world.clock.wall_ms();
         let upload = Upload { id, name, created_ms, region: self.node.region.id, metadata, lock, checksum };
         let drafts = vec![self.upload_draft(
             who,
@@ -100,7 +102,9 @@ impl Recordings {
             }
             let earlier = rows.first(&span).await?;
             let order = if let Some(Stored { row: Row::Part(earlier), .. }) = &earlier { earlier.order + 1 } else { 0 };
-            let (id, md5, created_ms) = (durable.name.id, durable.md5, self.node.world.clock.wall_ms());
+            let id = durable.name.id;
+            let md5 = durable.md5;
+            let created_ms = self.node.world.clock.wall_ms();
             let part = Part { id, upload: upload.id, number, order, created_ms, md5, checksum: checksum.clone(), blob };
             write.guards.extend([stored.guard(), is_first(&span, earlier.as_ref())]);
             write.ops.push(Row::Part(part.clone()).write(rows.table, None));
@@ -145,7 +149,8 @@ impl Recordings {
         if !listed.is_sorted_by(|one, next| one.0 < next.0) {
             return Err(Error::PartOrder);
         }
-        let (all, mut parts) = (purge::parts_of(&rows, upload.id).await?, Vec::with_capacity(listed.len()));
+        let all = purge::parts_of(&rows, upload.id).await?;
+        let mut parts = Vec::with_capacity(listed.len());
         for (number, etag) in listed {
             let newest = all.get(all.partition_point(|part| part.number < *number));
             let part = newest.filter(|part| part.number == *number && hex::encode(part.md5) == *etag);
@@ -169,8 +174,10 @@ impl Recordings {
         precondition: &Precondition,
     ) -> Result<Version> {
         self.check_precondition(bucket, precondition)?;
-        let (rows, upload) = (self.rows(bucket, Action::RecordWrite)?, &assembly.upload);
-        let (parts, table) = (&assembly.parts, &rows);
+        let rows = self.rows(bucket, Action::RecordWrite)?;
+        let upload = &assembly.upload;
+        let parts = &assembly.parts;
+        let table = &rows;
         let read = |index: usize| async move {
             let Part { id, blob, .. } = &parts[index];
             let key = crate::keys::of_blob(table, *id, blob).await?;
@@ -184,7 +191,8 @@ impl Recordings {
         ))
         .await?;
         let refer = |part: &Part| PartRef { id: part.id, number: part.number, size: part.blob.size };
-        let (size, metadata) = (assembly.parts.iter().map(|part| part.blob.size).sum(), upload.metadata.clone());
+        let size = assembly.parts.iter().map(|part| part.blob.size).sum();
+        let metadata = upload.metadata.clone();
         let layout = Layout::Parts(assembly.parts.iter().map(refer).collect());
         let body = Body::Content(Content { size, etag: assembly.etag(), checksum, metadata, layout });
         for _ in 0..ATTEMPTS_MAX {

@@ -158,7 +158,8 @@ impl Recordings {
         commit: &mut Commit<'_>,
     ) -> Result<(Bucket, Version, VersionVector)> {
         let bucket = self.confirm(who, bucket).await?;
-        let (rows, metadata) = (self.rows(&bucket, Action::RecordWrite)?, durable.bequeath(&new.metadata));
+        let rows = self.rows(&bucket, Action::RecordWrite)?;
+        let metadata = durable.bequeath(&new.metadata);
         check_metadata(&metadata)?;
         let mut needs_scan = self.scanner.get().is_some() && durable.size > 0;
         loop {
@@ -172,7 +173,9 @@ impl Recordings {
                 ))
                 .await?;
             }
-            let (etag, checksum, metadata) = (hex::encode(durable.md5), new.checksum.clone(), metadata.clone());
+            let etag = hex::encode(durable.md5);
+            let checksum = new.checksum.clone();
+            let metadata = metadata.clone();
             let body =
                 Body::Content(Content { size: durable.size, etag, checksum, metadata, layout: Layout::Whole(blob) });
             let addition = Addition { id: durable.name.id, name: &new.name, body, lock: new.lock, precondition };
@@ -204,7 +207,8 @@ impl Recordings {
             lock.retention = Some(Retention { mode: default.mode, until_ms: end_ms(default, created_ms) });
         }
         let order = newest.map_or(0, |newest| newest.order + 1).max(created_ms << 16);
-        let (is_null, region) = (bucket.settings.versioning != Versioning::Enabled, self.node.region.id);
+        let is_null = bucket.settings.versioning != Versioning::Enabled;
+        let region = self.node.region.id;
         let version = Version { id, name: name.into(), order, created_ms, region, is_null, body, lock };
         if let Some(restricted) = Box::pin(rows.displaced_by(&version)).await? {
             return Err(rows.refusal(who, restricted).await);

@@ -95,7 +95,8 @@ impl Recordings {
 
 impl Restore<'_> {
     fn draft(&self, action: audit::Action) -> AuditDraft {
-        let (Version { id, name, created_ms, lock, .. }, content) = (&self.version, self.version.content());
+        let Version { id, name, created_ms, lock, .. } = &self.version;
+        let content = self.version.content();
         let values = json!({"recording": {"name": name, "restored": true, "created_ms": created_ms, "lock": lock,
             "bytes": content.map(|one| one.size), "etag": content.map(|one| &one.etag)}});
         let draft = self.topic.draft(self.who, action, &self.rows, &id.to_string());
@@ -150,7 +151,9 @@ impl Restore<'_> {
 
     /// Returns whether an erasure covers the version, or a restriction that would not apply in this bucket.
     fn is_withheld(&self) -> bool {
-        let (control, tenant, key) = (self.rows.node.control(), self.bucket.tenant.id, self.version.id.to_string());
+        let control = self.rows.node.control();
+        let tenant = self.bucket.tenant.id;
+        let key = self.version.id.to_string();
         let mut erasures = control.erasures.values().filter(|erasure| erasure.tenant == tenant);
         let mut others = control.all_tables(tenant).filter(|table| table.is_bucket() && table.id != self.bucket.id);
         self.rows.is_forgotten(&self.version)
@@ -161,7 +164,8 @@ impl Restore<'_> {
     }
 
     fn check(&self) -> Result<NewObject> {
-        let (version, pieces) = (&self.version, self.version.pieces());
+        let version = &self.version;
+        let pieces = self.version.pieces();
         let metadata = version.content().map(|content| content.metadata.clone()).unwrap_or_default();
         // A retention that has ended is no error here.
         let lock = Lock { retention: None, is_held: version.lock != Lock::default() };
@@ -178,7 +182,9 @@ impl Restore<'_> {
 
     /// Begins the upload of a version that the bucket lacks, or ends it once all parts are there.
     async fn advance(&mut self, upload: Option<Stored>, is_replaced: bool) -> Result<RestoreProgress> {
-        let (NewObject { name, metadata, .. }, id, node) = (self.check()?, self.version.id, self.rows.node);
+        let NewObject { name, metadata, .. } = self.check()?;
+        let id = self.version.id;
+        let node = self.rows.node;
         if self.is_withheld() {
             return Ok(progress(RestoreState::Withheld));
         }
@@ -194,7 +200,8 @@ impl Restore<'_> {
             None if !is_replaced => {}
             _ => return Ok(progress(RestoreState::Replaced)),
         }
-        let (mut parts, pieces) = (purge::parts_of(&self.rows, id).await?, self.version.pieces());
+        let mut parts = purge::parts_of(&self.rows, id).await?;
+        let pieces = self.version.pieces();
         parts.dedup_by_key(|part| part.number);
         let arrived = |piece: &PartRef| {
             let part = &parts[parts.binary_search_by_key(&piece.number, |part| part.number).ok()?];
@@ -206,7 +213,9 @@ impl Restore<'_> {
         let mut write = Write { guards: guards.collect(), ..Write::default() };
         if !wanted.is_empty() {
             if upload.is_none() {
-                let (created_ms, region, lock) = (node.world.clock.wall_ms(), node.region.id, Lock::default());
+                let created_ms = node.world.clock.wall_ms();
+                let region = node.region.id;
+                let lock = Lock::default();
                 let row = Row::Upload(Upload { id, name, created_ms, region, metadata, lock, checksum: None });
                 write.ops.push(row.write(self.rows.table, None));
                 write.drafts.push(self.draft(audit::Action::RecordingUpload));

@@ -32,7 +32,8 @@ impl Rows<'_> {
         if self.node.control().register(self.tenant.id).open(kind::RESTRICTION).next().is_none() {
             return Ok(None);
         }
-        let (mut scan, mut is_current) = (self.scan(Kind::Version.named(&new.name)), true);
+        let mut scan = self.scan(Kind::Version.named(&new.name));
+        let mut is_current = true;
         while let Some(Row::Version(old)) = scan.next().await?.map(|stored| stored.row) {
             if (is_current || old.is_null) && self.restricts(&old) {
                 return Ok(Some(old.id));
@@ -50,7 +51,8 @@ impl Rows<'_> {
         if self.restricts(version) {
             return Err(self.refusal(who, version.id).await);
         }
-        let (control, key) = (self.node.control(), version.id.to_string());
+        let control = self.node.control();
+        let key = version.id.to_string();
         let names_it = |subject: &Subject| match subject {
             Subject::Records(all) => all.get(&self.table).is_some_and(|keys| keys.contains(&key)),
             Subject::Tenant => false,

@@ -39,7 +39,8 @@ impl Recordings {
     ) -> Result<()> {
         let Some(socket) = self.scanner.get() else { return Ok(()) };
         let Some(name) = find_malware(socket, content).await? else { return Ok(()) };
-        let (rows, why) = (self.rows(bucket, identity::Action::RecordWrite)?, format!("the scanner has found {name}"));
+        let rows = self.rows(bucket, identity::Action::RecordWrite)?;
+        let why = format!("the scanner has found {name}");
         let draft = self.draft(who, audit::Action::RecordingPut, &rows, &id.to_string());
         let values = Some((None, Some(serde_json::json!({"recording": {"name": object}}).to_string())));
         self.node.record(bucket.tenant.id, AuditDraft { refused: Some(why.clone()), values, ..draft }).await?;

@@ -98,7 +98,9 @@ impl Chores {
     }
 
     fn take_due(&self) -> Vec<(NodeId, Tidy)> {
-        let (topology, mut state, mut taken) = (self.node.topology(), self.state.lock(), Vec::new());
+        let topology = self.node.topology();
+        let mut state = self.state.lock();
+        let mut taken = Vec::new();
         state.owed.retain(|to, (due, tidy)| {
             if topology.state_of(*to).is_none() {
                 return false;

@@ -64,7 +64,8 @@ async fn read_rows<T>(
     ids: Vec<Id>,
     each: fn(Option<&Record>, bool) -> T,
 ) -> Option<Vec<T>> {
-    let (data, place) = (node.data_of(tenant), node.place(tenant));
+    let data = node.data_of(tenant);
+    let place = node.place(tenant);
     node.serves(tenant).then_some(())?;
     reach(data, data.group.read_index().await?).await.ok()?;
     let was_whole = is_whole(node, tenant).ok()?;
@@ -114,7 +115,9 @@ pub(super) fn joined(machine: &DataMachine, partition: PartitionId) -> io::Resul
 }
 
 fn is_whole(node: &Node, tenant: TenantId) -> io::Result<bool> {
-    let (machine, partition, here) = (&node.data_of(tenant).machine, node.partition_of(tenant), node.region.id);
+    let machine = &node.data_of(tenant).machine;
+    let partition = node.partition_of(tenant);
+    let here = node.region.id;
     let is_filling = node.topology().residences.get(&tenant).is_some_and(|of| of.filling.contains(&here));
     Ok(!is_filling
         && machine.presence(tenant)?.is_none_or(|presence| presence.role.is_whole())

@@ -149,8 +149,10 @@ pub(super) fn register(calls: &mut Calls, holder: &Arc<Holder>) {
 
 impl Holder {
     pub(super) fn new(node: Arc<Node>, copies: Arc<Copies>) -> Self {
-        let (queued, ended) = ([Notify::new(), Notify::new()], watch::Sender::new(()));
-        let (has_fetched, has_suspect) = (Notify::new(), Notify::new());
+        let queued = [Notify::new(), Notify::new()];
+        let ended = watch::Sender::new(());
+        let has_fetched = Notify::new();
+        let has_suspect = Notify::new();
         Self {
             node,
             copies,
@@ -224,7 +226,8 @@ impl Holder {
 
     /// Queues a fetch unless there is one. Returns `false` if there is no room.
     pub(super) fn enqueue(&self, name: BlobName, blob: Blob, is_urgent: bool) -> bool {
-        let (mut state, lane) = (self.state.lock(), usize::from(is_urgent));
+        let mut state = self.state.lock();
+        let lane = usize::from(is_urgent);
         if state.waiting[lane].len() < NAMES_MAX && state.fetching.insert(name) {
             state.failed.remove(&name);
             state.waiting[lane].push_back((name, blob));
@@ -234,9 +237,11 @@ impl Holder {
     }
 
     async fn fetch(&self, Fetch { blobs, is_urgent }: Fetch, from: RegionId) -> Option<Vec<Held>> {
-        let (here, is_planted) = (self.node.region.id, self.node.home().machine.has(defects::BYTES_ABROAD));
+        let here = self.node.region.id;
+        let is_planted = self.node.home().machine.has(defects::BYTES_ABROAD);
         (self.is_running() && self.copies.files().is_some() && (from == here || is_planted)).then_some(())?;
-        let (mut ended, mut queued) = (self.ended.subscribe(), Vec::<Option<BlobName>>::new());
+        let mut ended = self.ended.subscribe();
+        let mut queued = Vec::<Option<BlobName>>::new();
         for (name, blob) in blobs {
             let is_allowed = is_planted || name.is_archive() || self.receives(name.tenant, here);
             // A failure that took longer than the last request is told first, so that another holder is tried.
@@ -371,7 +376,8 @@ impl Holder {
     /// Removes files that no row needs any more: now, or when their downloads have ended. A stub stays until its object
     /// is gone, so that no crash forgets that.
     pub(super) async fn delete(&self, names: Vec<BlobName>) -> io::Result<()> {
-        let (are_stubs, mut free) = (self.copies.has_stubs(names.clone()).await.unwrap_or_default(), Vec::new());
+        let are_stubs = self.copies.has_stubs(names.clone()).await.unwrap_or_default();
+        let mut free = Vec::new();
         for (name, is_stub) in names.into_iter().zip(are_stubs.into_iter().chain(std::iter::repeat(false))) {
             if is_stub || self.is_pinned(name) {
                 let deferred = &mut self.state.lock().deferred;

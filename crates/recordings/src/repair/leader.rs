@@ -77,7 +77,8 @@ pub(super) struct Leader {
 
 impl Leader {
     pub(super) fn new(mender: Arc<Mender>, chores: Arc<Chores>) -> Self {
-        let (node, state) = (Arc::clone(&mender.node), Mutex::default());
+        let node = Arc::clone(&mender.node);
+        let state = Mutex::default();
         Self { node, mender, chores, state, may_pass: Notify::new(), may_attempt: Notify::new() }
     }
 
@@ -111,7 +112,8 @@ impl Leader {
 
     fn arrears(&self, scope: &Scope) -> Option<BTreeMap<TenantId, Arrears>> {
         self.step().ok()?;
-        let (node, mut state) = (&self.node, self.state.lock());
+        let node = &self.node;
+        let mut state = self.state.lock();
         let control = node.control();
         let forgotten = state.queue.forget_absent(|name| control.is_given_up(name.tenant, name.id.0));
         state.given_up.0.extend(forgotten);
@@ -128,7 +130,8 @@ impl Leader {
 
     /// Returns the arrears of all tenants that this node leads.
     pub(super) fn own_arrears(&self) -> Arrears {
-        let (all, mut sum) = (self.state.lock().queue.arrears(&Scope::All), Arrears::default());
+        let all = self.state.lock().queue.arrears(&Scope::All);
+        let mut sum = Arrears::default();
         all.values().for_each(|arrears| sum.add(arrears));
         sum
     }
@@ -148,7 +151,8 @@ impl Leader {
     }
 
     async fn follow(&self) {
-        let (mut roles, mut changes) = (Vec::new(), vec![self.node.control.machine.changes()]);
+        let mut roles = Vec::new();
+        let mut changes = vec![self.node.control.machine.changes()];
         loop {
             for data in self.node.data.values().skip(roles.len()) {
                 roles.push(data.group.changes());
@@ -179,14 +183,17 @@ impl Leader {
     /// Brings the state in line with the control plane and the groups, and reads some changes. Returns whether there
     /// are more.
     fn step(&self) -> io::Result<bool> {
-        let (node, mut guard) = (&*self.node, self.state.lock());
-        let (state, control) = (&mut *guard, node.control());
+        let node = &*self.node;
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        let control = node.control();
         if state.epoch != Some(control.topology.epoch) {
             let placement = Placement::of(&control.topology, node.region.id);
             if placement != state.placement {
                 state.queue.void(|_| true);
             }
-            (state.epoch, state.placement) = (Some(control.topology.epoch), placement);
+            state.epoch = Some(control.topology.epoch);
+            state.placement = placement;
             state.queue.hurry();
             self.may_attempt.notify_one();
         }
@@ -198,7 +205,8 @@ impl Leader {
                 state.queue.void(|tenant| tenants.contains(&tenant));
             }
         }
-        let (mut buckets, mut partitions) = (BTreeMap::new(), BTreeSet::new());
+        let mut buckets = BTreeMap::new();
+        let mut partitions = BTreeSet::new();
         for (tenant, bucket) in backlog::buckets(&control, node.region.id) {
             if !node.data_of(tenant).group.is_leader() || !node.serves(tenant) {
                 continue;
@@ -239,7 +247,8 @@ impl Leader {
             };
             for id in journal.added {
                 let Some(mut entry) = FileRow::read(&*space, id)?.map(|row| self.archive_entry(&row)) else { continue };
-                (entry.need.found.has_majority, entry.due) = (true, entry.due + OWN_UPLOAD_WAIT);
+                entry.need.found.has_majority = true;
+                entry.due = entry.due + OWN_UPLOAD_WAIT;
                 state.queue.add(Entry { change: Some((self.node.region.origin(), epoch)), ..entry });
                 self.may_attempt.notify_one();
             }
@@ -250,14 +259,16 @@ impl Leader {
     }
 
     fn archive_entry(&self, row: &FileRow) -> Entry {
-        let (need, since_ms) = (Need::new(row.name(), row.blob(), true), crate::archive::Label(row.id).written_ms());
+        let need = Need::new(row.name(), row.blob(), true);
+        let since_ms = crate::archive::Label(row.id).written_ms();
         let region = self.node.region.id;
         Entry { need, recording: row.id, region, since_ms, change: None, attempts: 0, due: Instant::now() }
     }
 
     fn read_changes(&self, state: &mut State, partition: PartitionId) -> io::Result<bool> {
         let data = &self.node.data[&self.node.group_of_partition(partition)];
-        let (vector, joined) = (data.machine.vector(partition), joined(&data.machine, partition)?);
+        let vector = data.machine.vector(partition);
+        let joined = joined(&data.machine, partition)?;
         let place = (data.group.id(), data.machine.generation(partition), data.group.deletions());
         let source = Source { place, is_joined: vector.covers(&joined), joined };
         let followed = state.partitions.get(&partition).filter(|(known, _)| *known == source);
@@ -298,7 +309,8 @@ impl Leader {
     }
 
     fn note(&self, queue: &mut Queue, change: &Change, deleted: &mut Vec<BlobName>) -> io::Result<()> {
-        let (header, tenant) = (&change.header, change.header.tenant);
+        let header = &change.header;
+        let tenant = change.header.tenant;
         for op in change.body().into_iter().flat_map(|body| &body.ops) {
             let Some(id) = queue.has_bucket((tenant, op.table)).then(|| Id::parse(&op.key)).flatten() else { continue };
             let name = BlobName { id, tenant, bucket: op.table };
@@ -311,9 +323,11 @@ impl Leader {
                 continue;
             };
             let Some(mut entry) = self.entry(name, &row, Some(header.origin.region)) else { continue };
-            (entry.since_ms, entry.change) = (header.hlc.wall_ms(), Some((header.origin, header.sequence)));
+            entry.since_ms = header.hlc.wall_ms();
+            entry.change = Some((header.origin, header.sequence));
             if entry.region == self.node.region.id {
-                (entry.need.found.has_majority, entry.due) = (true, entry.due + OWN_UPLOAD_WAIT);
+                entry.need.found.has_majority = true;
+                entry.due = entry.due + OWN_UPLOAD_WAIT;
             }
             queue.add(entry);
             self.may_attempt.notify_one();
@@ -332,7 +346,8 @@ impl Leader {
 
     /// Returns the entry for the blob of a row. A part does not say its region; without `writer` it counts as own.
     fn entry(&self, name: BlobName, row: &Row, writer: Option<RegionId>) -> Option<Entry> {
-        let (here, blob) = (self.node.region.id, row.blob()?.1.clone());
+        let here = self.node.region.id;
+        let blob = row.blob()?.1.clone();
         let (recording, region, since_ms) = match row {
             Row::Version(version) | Row::Erasing(version, _) => (version.id, version.region, version.created_ms),
             Row::Part(part) => (part.upload, writer.unwrap_or(here), part.created_ms),
@@ -355,7 +370,8 @@ impl Leader {
             for gone in needs.extract_if(.., |need| self.is_deleted(need.name).unwrap_or(false)) {
                 self.state.lock().queue.remove(gone.name);
             }
-            let (epoch, round) = (self.node.topology().epoch, self.state.lock().queue.round());
+            let epoch = self.node.topology().epoch;
+            let round = self.state.lock().queue.round();
             self.mender.mend(&mut needs, true).await;
             self.mender.leak(&needs).await;
             // A check that was asked for meanwhile may be about files that are back, so those stay due.
@@ -376,7 +392,8 @@ impl Leader {
 
     /// Tells the nodes that may have kept a copy in the place of a holder that it has arrived.
     fn relieve_stand_ins(&self, needs: &[Need]) {
-        let (topology, here) = (self.node.topology(), self.node.region.id);
+        let topology = self.node.topology();
+        let here = self.node.region.id;
         let repaired = needs.iter().filter(|need| need.was_lacking && need.found.is_complete);
         let repaired: BTreeSet<u8> = repaired.map(|need| need.name.slot()).collect();
         for node in topology.nodes_in(here) {
@@ -451,7 +468,8 @@ impl Leader {
 
     /// Ends the accepted loss of each blob that is back and intact, so that a second loss is reported.
     async fn end_acceptances(&self, needs: &mut [Need]) -> io::Result<()> {
-        let (node, control) = (&self.node, self.node.control());
+        let node = &self.node;
+        let control = self.node.control();
         let is_back = |need: &&mut Need| !need.found.is_absent && control.is_given_up(need.name.tenant, need.name.id.0);
         for need in needs.iter_mut().filter(is_back) {
             // A node that has restarted no longer knows that its copy is damaged.
@@ -476,7 +494,8 @@ impl Leader {
     fn left(&self, entries: Vec<Entry>, needs: Vec<Need>) -> Vec<Entry> {
         let is_given_up =
             |need: &Need| need.found.is_absent && self.node.control().is_given_up(need.name.tenant, need.name.id.0);
-        let (mut left, mut regions) = (Vec::new(), BTreeMap::new());
+        let mut left = Vec::new();
+        let mut regions = BTreeMap::new();
         for (entry, need) in entries.into_iter().zip(needs).filter(|(_, need)| !need.is_done()) {
             if is_given_up(&need) {
                 self.state.lock().given_up.0.insert(need.name);

@@ -82,7 +82,8 @@ impl Mender {
 
     /// Has the holders compare their copies with the hashes. A damaged one counts as absent afterwards.
     pub(super) async fn verify(&self, needs: &[Need]) {
-        let (topology, here) = (self.node.topology(), self.node.region.id);
+        let topology = self.node.topology();
+        let here = self.node.region.id;
         let wanted: Vec<Vec<NodeId>> = needs.iter().map(|need| holders(&topology, here, need.name.slot())).collect();
         // Those that have a copy have just responded, so no dead node is waited for.
         let has_copy =
@@ -95,7 +96,8 @@ impl Mender {
 
     /// Repeats [`Mender::mend`] while fetches end, so that a long pass goes no faster than its bytes.
     pub(super) async fn persist(&self, needs: &mut [Need]) {
-        let (mut fewest, mut idle) = (usize::MAX, 0);
+        let mut fewest = usize::MAX;
+        let mut idle = 0;
         while idle < IDLE_ATTEMPTS_MAX {
             self.mend(needs, false).await;
             match needs.iter().filter(|need| need.found.is_fetching && !need.found.is_absent).count() {
@@ -107,7 +109,8 @@ impl Mender {
     }
 
     pub(super) async fn mend(&self, needs: &mut [Need], is_urgent: bool) {
-        let (topology, here) = (self.node.topology(), self.node.region.id);
+        let topology = self.node.topology();
+        let here = self.node.region.id;
         let wanted: Vec<Vec<NodeId>> = needs.iter().map(|need| holders(&topology, here, need.name.slot())).collect();
         let mut seen = self.look(needs, &wanted).await;
         for ((need, wanted), seen) in needs.iter_mut().zip(&wanted).zip(&seen) {
@@ -125,7 +128,8 @@ impl Mender {
         }
         let elsewhere = self.look(needs, &others).await;
         for (index, need) in needs.iter_mut().enumerate() {
-            let (asked, found) = (&others[index], &elsewhere[index]);
+            let asked = &others[index];
+            let found = &elsewhere[index];
             if count(&seen[index], &wanted[index]) == 0 {
                 need.found.is_absent = count(found, asked) == 0;
                 need.found.is_lost = need.found.is_absent && !asked.is_empty() && found.len() == asked.len();
@@ -249,7 +253,8 @@ impl Mender {
         if !self.node.home().machine.has(defects::BYTES_ABROAD) {
             return;
         }
-        let (control, topology) = (self.node.control(), self.node.topology());
+        let control = self.node.control();
+        let topology = self.node.topology();
         let abroad = |need: &Need| -> Vec<NodeId> {
             let is_allowed = |region| control.tenants.get(&need.name.tenant).is_none_or(|of| of.allows(region));
             let regions = topology.cluster.regions.iter().filter(|region| !is_allowed(region.id));
@@ -285,7 +290,8 @@ fn count(seen: &Seen, nodes: &[NodeId]) -> usize {
 }
 
 fn judge(seen: &Seen, wanted: &[NodeId]) -> Found {
-    let (copies, has) = (count(seen, wanted), |state| seen.values().any(|held| *held == state));
+    let copies = count(seen, wanted);
+    let has = |state| seen.values().any(|held| *held == state);
     Found {
         is_complete: copies > 0 && copies == wanted.len(),
         has_majority: copies > 0 && copies >= majority(wanted.len()),
@@ -318,7 +324,8 @@ mod tests {
     fn one_holder_brings_a_blob_into_the_region_and_another_tries_after_a_failure() {
         let name = BlobName { id: Id::default(), tenant: TenantId::new(1), bucket: TableId::new(1) };
         let blob = Blob { size: 1, hash: [0; 32], tenant_key: Id::default(), wrapped_key: Vec::new() };
-        let (mut need, [a, b, c]) = (Need::new(name, blob, true), [1, 2, 3].map(NodeId::new));
+        let mut need = Need::new(name, blob, true);
+        let [a, b, c] = [1, 2, 3].map(NodeId::new);
         let seen = |first| Seen::from([(a, first), (b, Held::Absent), (c, Held::Absent)]);
         assert_eq!(fetchers(&need, &seen(Held::Absent)), [a]);
         assert!(fetchers(&need, &seen(Held::Fetching)).is_empty());

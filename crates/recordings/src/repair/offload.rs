@@ -88,7 +88,8 @@ pub(super) struct Offload {
 
 pub(super) fn register(calls: &mut Calls, holder: &Arc<Holder>) {
     calls.on(holder, |holder, _: Peer, MovedOut(names)| async move {
-        let (storage, control) = (holder.copies.object_storage()?, holder.node.control());
+        let storage = holder.copies.object_storage()?;
+        let control = holder.node.control();
         // This node may have learnt that the blobs come back before the sender has.
         let moves = |name: &BlobName| storage.policy.age_ms(&control, name.tenant, name.bucket).is_some();
         holder.replace_by_stubs(names.into_iter().filter(moves).collect()).await.ok()
@@ -133,7 +134,8 @@ impl Offload {
 
     /// Returns `None` if this node has nothing to do with an object store.
     pub(super) fn report(&self) -> Option<ObjectsReport> {
-        let (storage, stubs) = (self.holder.copies.object_storage(), self.sweeper.stubs());
+        let storage = self.holder.copies.object_storage();
+        let stubs = self.sweeper.stubs();
         let state = self.state.lock();
         (storage.is_some() || stubs.files > 0).then(|| ObjectsReport {
             location: storage.as_ref().map(|storage| storage.location()),

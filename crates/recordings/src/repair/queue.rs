@@ -54,7 +54,8 @@ impl Entry {
 
     /// `is_first` tells whether no other absent blob of its recording is counted.
     fn arrears(&self, is_first: bool) -> Arrears {
-        let (found, mut arrears) = (self.need.found, Arrears::default());
+        let found = self.need.found;
+        let mut arrears = Arrears::default();
         let amount = Amount::one(sealed_size(self.need.blob.size));
         if !found.has_majority && !found.is_lost {
             arrears.below_majority = amount;
@@ -69,7 +70,8 @@ impl Entry {
             arrears.lacking_since_ms.insert(self.region, self.since_ms);
         }
         if !self.need.is_replicated {
-            (arrears.unreplicated, arrears.unreplicated_since_ms) = (1, Some(self.since_ms));
+            arrears.unreplicated = 1;
+            arrears.unreplicated_since_ms = Some(self.since_ms);
         }
         arrears
     }
@@ -113,7 +115,9 @@ impl Queue {
         for (bucket, basis) in buckets {
             if self.buckets.get(&bucket).is_none_or(|watch| watch.basis != basis) {
                 self.rounds += 1;
-                let (round, due, spilled) = (self.rounds, Instant::now(), Arrears::default());
+                let round = self.rounds;
+                let due = Instant::now();
+                let spilled = Arrears::default();
                 let watch = Watch { basis, round, is_checked: false, checked_rows: 0, due, spilled, respilled: None };
                 self.buckets.insert(bucket, watch);
             }
@@ -128,7 +132,10 @@ impl Queue {
     pub(super) fn void(&mut self, is_affected: impl Fn(TenantId) -> bool) {
         self.rounds += 1;
         for (_, watch) in self.buckets.iter_mut().filter(|((tenant, _), _)| is_affected(*tenant)) {
-            (watch.round, watch.is_checked, watch.checked_rows, watch.due) = (self.rounds, false, 0, Instant::now());
+            watch.round = self.rounds;
+            watch.is_checked = false;
+            watch.checked_rows = 0;
+            watch.due = Instant::now();
         }
     }
 
@@ -155,7 +162,8 @@ impl Queue {
     /// Returns the number of the pass.
     pub(super) fn begin_pass(&mut self, bucket: Bucket) -> Option<u64> {
         let watch = self.buckets.get_mut(&bucket)?;
-        (watch.checked_rows, watch.respilled) = (0, None);
+        watch.checked_rows = 0;
+        watch.respilled = None;
         Some(watch.round)
     }
 
@@ -182,7 +190,8 @@ impl Queue {
             return;
         }
         watch.due = Instant::now() + if watch.respilled.is_some() { PASS_AFTER_SPILL } else { PASS_INTERVAL };
-        (watch.is_checked, watch.checked_rows) = (true, 0);
+        watch.is_checked = true;
+        watch.checked_rows = 0;
         watch.spilled = watch.respilled.clone().unwrap_or_default();
     }
 
@@ -234,7 +243,9 @@ impl Queue {
             found if found.is_fetching => RETRY_MIN,
             _ => RETRY_MAX.min(RETRY_MIN * (1_u32 << entry.attempts.min(8))),
         };
-        (entry.attempts, entry.due, entry.need) = (entry.attempts.saturating_add(1), Instant::now() + pause, need);
+        entry.attempts = entry.attempts.saturating_add(1);
+        entry.due = Instant::now() + pause;
+        entry.need = need;
         if entry.attempts < FRESH_ATTEMPTS || self.entries.len() < ENTRIES_MAX / 2 {
             self.entries.insert(entry.need.name, entry);
         } else {
@@ -243,7 +254,8 @@ impl Queue {
     }
 
     pub(super) fn arrears(&self, scope: &Scope) -> BTreeMap<TenantId, Arrears> {
-        let (mut all, mut absent) = (BTreeMap::<TenantId, Arrears>::new(), BTreeSet::new());
+        let mut all = BTreeMap::<TenantId, Arrears>::new();
+        let mut absent = BTreeSet::new();
         for ((tenant, _), watch) in &self.buckets {
             let checked_rows = if watch.is_checked { 0 } else { watch.checked_rows };
             let arrears = Arrears { is_partial: !watch.is_checked, checked_rows, ..watch.spilled.clone() };
@@ -336,7 +348,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn blobs_without_room_are_counted_once_and_leave_room_for_new_ones() {
-        let (mut queue, many) = (watching(), ENTRIES_MAX / 2 + 7);
+        let mut queue = watching();
+        let many = ENTRIES_MAX / 2 + 7;
         for _ in 0..2 {
             pass(&mut queue, (0..many).map(|number| entry(number, None)).collect());
             assert_eq!(arrears(&queue, &Scope::Passed).repairable.files, many as u64);

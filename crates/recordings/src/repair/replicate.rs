@@ -83,7 +83,9 @@ pub(super) async fn ask(
     changes: VersionVector,
     wanted: usize,
 ) -> bool {
-    let (request, topology, mut confirmed) = (Replicate { version, changes }, node.topology(), 0);
+    let request = Replicate { version, changes };
+    let topology = node.topology();
+    let mut confirmed = 0;
     let mut regions = FuturesUnordered::new();
     for region in node.other_regions(tenant) {
         if topology.is_serving(region) {

@@ -61,7 +61,8 @@ fn first_window(scrubbed: Option<u64>, now_ms: u64) -> u64 {
 
 /// A scrub that is behind skips no slot. One that the clock has left ahead returns to it.
 fn next_window(window: u64, now_ms: u64) -> u64 {
-    let (next, now) = (window + 1, now_ms / WINDOW_MS);
+    let next = window + 1;
+    let now = now_ms / WINDOW_MS;
     if next > now { now + 1 } else { now - (now - next) % 256 }
 }
 
@@ -72,13 +73,15 @@ fn until(due_ms: u64, now_ms: u64) -> Duration {
 /// Returns whether the slot has files.
 async fn scrub_slot(holder: &Holder, window: u64) -> bool {
     // The sweep reports a slot that cannot be listed.
-    let (node, slot) = (&*holder.node, (window % 256) as u8);
+    let node = &*holder.node;
+    let slot = (window % 256) as u8;
     let mut all = holder.list(slot).await.unwrap_or_default();
     let has_files = !all.is_empty();
     let is_first = holders(&node.topology(), node.region.id, slot).first() == Some(&node.local.id);
     let has_turn = |name: BlobName| (window / 256 + u64::from(name.id.0[1])).is_multiple_of(OBJECT_ROUNDS);
     all.retain(|entry| !entry.is_stub || is_first && has_turn(entry.name));
-    let (total, mut done) = (all.iter().map(|entry| entry.size).sum::<u64>().max(1), 0);
+    let total = all.iter().map(|entry| entry.size).sum::<u64>().max(1);
+    let mut done = 0;
     for entries in all.chunks(BATCH) {
         let names: Vec<BlobName> = entries.iter().map(|entry| entry.name).collect();
         let mut fates = fate::ask(node, &names).await;
@@ -159,7 +162,8 @@ async fn audit(holder: &Holder, name: BlobName) -> bool {
     let Some(rows) = Rows::of(node, name.tenant, name.bucket) else { return true };
     let resource =
         if name.is_archive() { format!("archive/files/{}", name.id) } else { rows.resource(&name.id.to_string()) };
-    let (tenant, resource) = (Some(rows.tenant.name.clone()), Some(resource));
+    let tenant = Some(rows.tenant.name.clone());
+    let resource = Some(resource);
     let draft = AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(audit::Action::RecordingDamage) };
     node.record(name.tenant, draft).await.is_ok()
 }

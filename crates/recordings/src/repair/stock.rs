@@ -53,7 +53,8 @@ impl Stock {
         let files = self.files.clone();
         let look = move || files.map_or(Ok(Drift::default()), |files| files.drift().map_err(|error| error.to_string()));
         let found = aside(look).await.unwrap_or_else(|problem| Err(problem.to_string()));
-        let (drift, mut state) = (found.clone().unwrap_or_default(), self.state.lock());
+        let drift = found.clone().unwrap_or_default();
+        let mut state = self.state.lock();
         state.checked = Some(found.map(|_| Instant::now()));
         if drift.lost_bytes > 0 {
             tracing::error!(bytes = drift.lost_bytes, "files of recordings have vanished from this node's disk");

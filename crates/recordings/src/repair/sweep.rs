@@ -83,7 +83,9 @@ impl Sweeper {
             stubs: Amount::default(),
             orphans: BTreeMap::new(),
         };
-        let (placement, buckets, slots) = (Placement::default(), BTreeSet::new(), vec![slot; 256]);
+        let placement = Placement::default();
+        let buckets = BTreeSet::new();
+        let slots = vec![slot; 256];
         let state = State { version: None, epoch: None, placement, buckets, since_ms: 0, slots, is_sweeping: false };
         Self { node: Arc::clone(&holder.node), holder, mender, state: Mutex::new(state), asked: Notify::new() }
     }
@@ -95,7 +97,8 @@ impl Sweeper {
 
     /// Has these slots swept soon.
     pub(super) fn visit(&self, slots: impl IntoIterator<Item = u8>) {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         for slot in slots {
             let slot = &mut state.slots[usize::from(slot)];
             slot.due = slot.due.min(now);
@@ -106,7 +109,8 @@ impl Sweeper {
     /// Returns `None` until this node has applied a topology of this epoch.
     pub(super) fn left(&self, epoch: u64) -> Option<Left> {
         self.refresh();
-        let (state, mut left) = (self.state.lock(), Left::default());
+        let state = self.state.lock();
+        let mut left = Left::default();
         for slot in &state.slots {
             left.slots += u16::from(slot.left.is_none());
             left.amount.add(slot.left.unwrap_or_default());
@@ -116,7 +120,8 @@ impl Sweeper {
 
     pub(super) fn is_settled(&self) -> bool {
         let is_clean = self.left(0) == Some(Left::default());
-        let (state, now) = (self.state.lock(), Instant::now());
+        let state = self.state.lock();
+        let now = Instant::now();
         is_clean && !state.is_sweeping && state.slots.iter().all(|slot| slot.due > now)
     }
 
@@ -141,14 +146,17 @@ impl Sweeper {
         let [mut stock, mut stubs] = [Amount::default(); 2];
         all.iter().for_each(|entry| if entry.is_stub { &mut stubs } else { &mut stock }.add(Amount::one(entry.size)));
         let slot = &mut self.state.lock().slots[usize::from(slot)];
-        (slot.stock, slot.stubs) = (stock, stubs);
+        slot.stock = stock;
+        slot.stubs = stubs;
         Some(all)
     }
 
     /// Voids the sweeps of the slots that a change of the control plane may have left files in.
     fn refresh(&self) {
-        let (node, mut guard) = (&*self.node, self.state.lock());
-        let (state, control) = (&mut *guard, node.control());
+        let node = &*self.node;
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        let control = node.control();
         if state.version.replace(control.version) == Some(control.version) {
             return;
         }
@@ -166,7 +174,10 @@ impl Sweeper {
         }
         for (number, slot) in (0..=u8::MAX).zip(&mut state.slots) {
             if has_lost_bucket || has_moved && state.placement.relieves(node.local.id, number) {
-                (slot.due, slot.pause, slot.left, slot.round) = (Instant::now(), RETRY_MIN, None, slot.round + 1);
+                slot.due = Instant::now();
+                slot.pause = RETRY_MIN;
+                slot.left = None;
+                slot.round = slot.round + 1;
                 self.asked.notify_one();
             }
         }
@@ -194,7 +205,8 @@ impl Sweeper {
     /// Returns the slot that is due, its round, and the time up to which this node hands over even the files that it
     /// holds. The error is the time at which one is due.
     fn begin(&self) -> Result<(u8, u64, Option<u64>), Instant> {
-        let (mut state, now) = (self.state.lock(), Instant::now());
+        let mut state = self.state.lock();
+        let now = Instant::now();
         let all = (0..=u8::MAX).zip(&state.slots).map(|(number, slot)| (slot.due, number));
         let (due, number) = all.min().expect("there are 256 slots");
         if due > now {
@@ -209,7 +221,8 @@ impl Sweeper {
     }
 
     fn end(&self, number: u8, round: u64, left: Option<Amount>) {
-        let (is_holder, mut state) = (self.holder.is_holder(number), self.state.lock());
+        let is_holder = self.holder.is_holder(number);
+        let mut state = self.state.lock();
         state.is_sweeping = false;
         let slot = &mut state.slots[usize::from(number)];
         if slot.round != round {
@@ -222,18 +235,23 @@ impl Sweeper {
             (false, _) => slot.pause,
         };
         slot.pause = if is_clean { RETRY_MIN } else { RETRY_MAX.min(2 * slot.pause) };
-        (slot.due, slot.left) = (slot.due.min(Instant::now() + pause), left);
+        slot.due = slot.due.min(Instant::now() + pause);
+        slot.left = left;
     }
 
     /// Returns the files that have yet to be handed over, or `None` if some could not be judged.
     async fn sweep(&self, slot: u8, hands_over_until_ms: Option<u64>) -> Option<Amount> {
-        let (all, mut left, mut is_whole) = (self.list(slot).await?, Amount::default(), true);
+        let all = self.list(slot).await?;
+        let mut left = Amount::default();
+        let mut is_whole = true;
         let known_orphans = std::mem::take(&mut self.state.lock().slots[usize::from(slot)].orphans);
         for entries in all.chunks(BATCH) {
             let names: Vec<BlobName> = entries.iter().map(|entry| entry.name).collect();
             let mut fates = fate::ask(&self.node, &names).await;
-            let (now_ms, is_holder) = (self.node.world.clock.wall_ms(), self.holder.is_holder(slot));
-            let (mut unneeded, mut surplus) = (Vec::new(), Vec::new());
+            let now_ms = self.node.world.clock.wall_ms();
+            let is_holder = self.holder.is_holder(slot);
+            let mut unneeded = Vec::new();
+            let mut surplus = Vec::new();
             for entry in entries {
                 let goes = !is_holder || hands_over_until_ms.is_some_and(|until_ms| entry.written_ms <= until_ms);
                 match fates.remove(&entry.name) {
@@ -268,7 +286,8 @@ impl Sweeper {
 
     /// Has the holders of a slot fetch and verify blobs, and then removes them here. Returns the others.
     async fn hand_over(&self, slot: u8, mut needs: Vec<Need>, stubs: &BTreeSet<BlobName>) -> Option<Amount> {
-        let (node, mut left) = (&*self.node, Amount::default());
+        let node = &*self.node;
+        let mut left = Amount::default();
         if needs.is_empty() {
             return Some(left);
         }
@@ -310,7 +329,8 @@ impl Sweeper {
     async fn verify(&self, holder: NodeId, mut blobs: Vec<(BlobName, Blob)>) -> Vec<(BlobName, Blob)> {
         let mut intact = Vec::new();
         while !blobs.is_empty() {
-            let (mut request, mut bytes) = (Verify(Vec::new()), 0);
+            let mut request = Verify(Vec::new());
+            let mut bytes = 0;
             while bytes < VERIFY_BYTES
                 && let Some(next) = blobs.pop()
             {
@@ -334,7 +354,8 @@ impl Sweeper {
                 if names.is_empty() {
                     break;
                 }
-                let (fates, mut deleted) = (fate::ask(&self.node, &names).await, Vec::new());
+                let fates = fate::ask(&self.node, &names).await;
+                let mut deleted = Vec::new();
                 for name in &names {
                     match fates.get(name) {
                         Some(Fate::Deleted) => deleted.push(*name),

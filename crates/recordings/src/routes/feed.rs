@@ -54,7 +54,8 @@ async fn follow_bucket(
     Query(query): Query<FollowQuery>,
     headers: HeaderMap,
 ) -> ApiResult<Response> {
-    let (bounds, token) = ((wait_time(query.wait)?, page_limit(query.limit)?), consumer_token(&headers)?);
+    let bounds = (wait_time(query.wait)?, page_limit(query.limit)?);
+    let token = consumer_token(&headers)?;
     let token = token.filter(|_| query.now != Some(true));
     let bucket = at.open(&topic.recordings, &who, Action::RecordRead).await?;
     let read = topic.follow(&who, &bucket, token.as_deref(), bounds).await?;

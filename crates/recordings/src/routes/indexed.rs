@@ -71,7 +71,9 @@ pub(super) async fn heard(
     name: &str,
     id: Option<Id>,
 ) -> (BTreeSet<Id>, BTreeSet<String>) {
-    let (node, tenant, mut asking) = (rows.node, rows.tenant.id, Vec::new());
+    let node = rows.node;
+    let tenant = rows.tenant.id;
+    let mut asking = Vec::new();
     let dropped_ms = node
         .control()
         .dropped_tables(tenant)
@@ -95,7 +97,8 @@ pub(super) async fn heard(
             });
         }
     }
-    let (mut all, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
+    let mut all = BTreeSet::new();
+    let mut incomplete = BTreeSet::new();
     for (region, response) in join_all(asking).await {
         let (ids, is_complete) = response.ok().flatten().unwrap_or_default();
         all.extend(ids);
@@ -110,7 +113,8 @@ fn hash(name: &str) -> [u8; 32] {
 
 pub(super) async fn serve_heard(node: Arc<Node>, peer: Peer, request: Heard) -> Option<(BTreeSet<Id>, bool)> {
     (node.control().tenants.get(&request.tenant)?.allows(peer.region) && node.holds(request.group)).then_some(())?;
-    let (log, mut ids) = (GroupLog::open(&node, request.group, Freshness::Committed).await.ok()?, BTreeSet::new());
+    let log = GroupLog::open(&node, request.group, Freshness::Committed).await.ok()?;
+    let mut ids = BTreeSet::new();
     let note = |event: AuditEvent, detail: Option<Detail>| {
         // An erasure removes the name, and leaves the id.
         let is_named = detail
@@ -134,8 +138,10 @@ pub(super) async fn read_index(
     mut note: impl FnMut(AuditEvent, Option<Detail>) -> bool,
 ) -> io::Result<Option<u64>> {
     let held = node.read_held(group, |data| index::indexed_from(&*data.machine.read_space()));
-    let (size, deadline) = (log.head.size, node.world.clock.monotonic() + SEARCH_TIME_MAX);
-    let (from, mut end) = (held.ok_or_else(|| unreached(group))??.min(size), size);
+    let size = log.head.size;
+    let deadline = node.world.clock.monotonic() + SEARCH_TIME_MAX;
+    let from = held.ok_or_else(|| unreached(group))??.min(size);
+    let mut end = size;
     while node.world.clock.monotonic() < deadline {
         let held = node.read_held(group, |data| index::find(&*data.machine.read_space(), prefix, end, BATCH_ENTRIES));
         let mut numbers = held.ok_or_else(|| unreached(group))??;

@@ -41,7 +41,8 @@ async fn recording_listens(
     at: InBucket,
     Query(query): Query<VersionQuery>,
 ) -> ApiResult<Response> {
-    let ((name, id), node) = (query.checked()?, &*topic.node);
+    let (name, id) = query.checked()?;
+    let node = &*topic.node;
     let gate = Gate::open(node, &who);
     let rows = permitted_rows(&topic, &who, &at).await?;
     let live = if rows.table == ANY_TABLE { None } else { resolve(&rows, name, id).await? };
@@ -88,7 +89,8 @@ async fn recording_listens(
 
 /// Returns the rows of a bucket that the session may audit or read.
 async fn permitted_rows<'a>(topic: &'a Recordings, who: &Who, at: &InBucket) -> ApiResult<Rows<'a>> {
-    let (node, tenant) = (&*topic.node, enter(topic, who, &at.tenant).await?);
+    let node = &*topic.node;
+    let tenant = enter(topic, who, &at.tenant).await?;
     let table = tenant.bucket(&at.bucket).map_or(ANY_TABLE, |bucket| bucket.id);
     if !may_audit(node, who, &tenant, table) {
         let bucket = topic.bucket(who, Action::RecordRead, &at.bucket).await?;

@@ -135,7 +135,8 @@ async fn list_recordings(
     at: InBucket,
     Query(query): Query<ListQuery>,
 ) -> ApiResult<Response> {
-    let (prefix, delimiter) = (query.prefix.unwrap_or_default(), query.delimiter);
+    let prefix = query.prefix.unwrap_or_default();
+    let delimiter = query.delimiter;
     if prefix.len() > NAME_BYTES_MAX {
         return Err(Problem::invalid("prefix", format!("at most {NAME_BYTES_MAX} bytes")));
     }
@@ -176,7 +177,8 @@ async fn get_recording(
 ) -> ApiResult<Response> {
     let (name, id) = query.checked()?;
     let bucket = at.open(&topic, &who, Action::RecordRead).await?;
-    let (version, rows) = (topic.find(&who, &bucket, name, id).await?, topic.rows(&bucket, Action::RecordRead)?);
+    let version = topic.find(&who, &bucket, name, id).await?;
+    let rows = topic.rows(&bucket, Action::RecordRead)?;
     let is_latest = id.is_none() || resolve(&rows, name, None).await?.is_some_and(|newest| newest.id == version.id);
     let may_be_replaced = version.is_null && !is_latest;
     let is_replaced =
@@ -248,8 +250,8 @@ async fn lock_recording(
     _: Unconditional,
     request: Json<RecordingLockChange>,
 ) -> ApiResult<Response> {
-    let (version, RecordingLockChange { hold, retention, remove_retention, bypass }) =
-        (query.checked()?, request.value);
+    let version = query.checked()?;
+    let RecordingLockChange { hold, retention, remove_retention, bypass } = request.value;
     let change = match (hold, retention, remove_retention) {
         (Some(is_held), None, false) => LockChange::Hold(is_held),
         (None, Some(retention), false) => LockChange::Retain(Some(views::retention(retention))),
@@ -274,7 +276,8 @@ async fn tag_recording(
     _: Unconditional,
     request: Json<RecordingTags>,
 ) -> ApiResult<Response> {
-    let (version, bucket) = (query.checked()?, at.open(&topic, &who, Action::RecordWrite).await?);
+    let version = query.checked()?;
+    let bucket = at.open(&topic, &who, Action::RecordWrite).await?;
     topic.tag(&who, &bucket, version, request.value.tags).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
@@ -292,7 +295,8 @@ async fn add_recording_subjects(
     _: Unconditional,
     request: Json<RecordingSubjects>,
 ) -> ApiResult<Response> {
-    let (version, subjects) = (query.checked()?, request.value.subjects);
+    let version = query.checked()?;
+    let subjects = request.value.subjects;
     let is_bad =
         |one: &String| one.trim().is_empty() || one.contains(|letter: char| letter == ',' || letter.is_control());
     if !(1..=SUBJECTS_MAX).contains(&subjects.len()) || subjects.iter().any(is_bad) {

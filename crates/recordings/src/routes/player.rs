@@ -183,7 +183,8 @@ async fn listen(
     let download = topic.listen(&who, &bucket, &version, range.clone(), "player").await?;
     if range.end - range.start > RESPONSE_BYTES_MAX {
         // A tab asks for everything first. After an error, the response ends short of its length.
-        let (node, tenant) = (Arc::clone(&topic.node), bucket.tenant.id);
+        let node = Arc::clone(&topic.node);
+        let tenant = bucket.tenant.id;
         let paced = download.and_then(move |bytes| {
             let node = Arc::clone(&node);
             async move {
@@ -235,7 +236,8 @@ mod tests {
         fn a_ticket_with_any_changed_character_is_refused(at: prop::sample::Index, other in "[ -~]") {
             let claims = Claims { key: "k".into(), bucket: "calls".into(), version: Id([7; 16]), expires_ms: 1 << 40 };
             let ticket = claims.sign("secret");
-            let (mut changed, at) = (ticket.clone(), at.index(ticket.len()));
+            let mut changed = ticket.clone();
+            let at = at.index(ticket.len());
             changed.replace_range(at..=at, &other);
             prop_assert_eq!(Claims::verify(&changed, |_| Some("secret".into())).is_some(), changed == ticket);
             prop_assert!(Claims::verify(&ticket, |_| Some("secret".into())).is_some());

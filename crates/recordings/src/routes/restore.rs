@@ -58,7 +58,8 @@ async fn restore_recording(
     enter(&topic, &who, &at.tenant).await?;
     let bucket = topic.bucket_to_restore(&who, &at.bucket).await?;
     let mut pieces = pieces(&who, body);
-    let (mut read, malformed) = (BytesMut::new(), || Problem::malformed("the body is not one of `holdfast restore`"));
+    let mut read = BytesMut::new();
+    let malformed = || Problem::malformed("the body is not one of `holdfast restore`");
     let head = loop {
         match read.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) {
             Some(HEAD_BYTES_MAX..) => return Err(malformed()),

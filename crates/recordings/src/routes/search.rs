@@ -89,7 +89,9 @@ pub(super) async fn listens(node: &Node, tenant: &Tenant, version: Id, created_m
     if all.iter().all(|(_, found, is_reached)| *is_reached && found.is_complete && !found.has_upload) {
         all = ask_regions(node, tenant, version, 0).await;
     }
-    let (mut listens, mut unreachable_regions, mut incomplete_regions) = (Vec::new(), Vec::new(), Vec::new());
+    let mut listens = Vec::new();
+    let mut unreachable_regions = Vec::new();
+    let mut incomplete_regions = Vec::new();
     for (region, Found { listeners, is_complete, .. }, is_reached) in all {
         if !is_reached {
             unreachable_regions.push(region.clone());
@@ -126,7 +128,8 @@ async fn ask_region(node: &Node, region: RegionId, searches: Vec<Search>) -> (St
     for search in &searches {
         asking.push(tokio::time::timeout(REGION_TIME_MAX, node.call_region(region, search.group, search)));
     }
-    let (mut all, mut is_reached) = (Found { is_complete: true, ..Found::default() }, true);
+    let mut all = Found { is_complete: true, ..Found::default() };
+    let mut is_reached = true;
     for response in join_all(asking).await {
         let Ok(Some(found)) = response else {
             is_reached = false;
@@ -148,7 +151,8 @@ async fn serve(searcher: Arc<Searcher>, peer: Peer, search: Search) -> Option<Fo
     if !tenant.allows(peer.region) || !node.holds(search.group) {
         return None;
     }
-    let (data, partition) = (node.data.get(&search.group)?, node.partition_of(tenant.id));
+    let data = node.data.get(&search.group)?;
+    let partition = node.partition_of(tenant.id);
     let log = GroupLog::open(&node, search.group, Freshness::Committed).await.ok()?;
     if log.is_local() && !data.machine.owns(partition) && data.machine.generation(partition) == 0 {
         return Some(Found { is_complete: true, ..Found::default() });
@@ -162,8 +166,10 @@ async fn serve(searcher: Arc<Searcher>, peer: Peer, search: Search) -> Option<Fo
 
 impl Search {
     async fn run(&self, node: &Node, log: &GroupLog, tenant: &str) -> io::Result<Found> {
-        let (head, deadline) = (log.head, node.world.clock.monotonic() + SEARCH_TIME_MAX);
-        let (mut found, suffix) = (Found::default(), format!("/records/{}", self.version));
+        let head = log.head;
+        let deadline = node.world.clock.monotonic() + SEARCH_TIME_MAX;
+        let mut found = Found::default();
+        let suffix = format!("/records/{}", self.version);
         let note = |event: AuditEvent, detail| {
             if event.outcome == Outcome::Success && event.tenant.as_deref() == Some(tenant) {
                 found.note(event, detail);
@@ -226,7 +232,9 @@ impl Found {
 
     fn add(&mut self, listener: Listener, more: Requests) {
         let all = self.listeners.entry(listener).or_insert(Requests { count: 0, bytes: 0, ..more });
-        (all.first_ms, all.last_ms) = (all.first_ms.min(more.first_ms), all.last_ms.max(more.last_ms));
-        (all.count, all.bytes) = (all.count + more.count, all.bytes.saturating_add(more.bytes));
+        all.first_ms = all.first_ms.min(more.first_ms);
+        all.last_ms = all.last_ms.max(more.last_ms);
+        all.count = all.count + more.count;
+        all.bytes = all.bytes.saturating_add(more.bytes);
     }
 }

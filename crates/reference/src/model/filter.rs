@@ -61,11 +61,13 @@ impl Filter {
                 phones.as_array().into_iter().flatten().filter_map(Value::as_str).any(|one| one.starts_with(start))
             }),
             Self::And(one, other) => {
-                let (one, other) = (one.bounds(values), other.bounds(values));
+                let one = one.bounds(values);
+                let other = other.bounds(values);
                 (one.0 && other.0, one.1 && other.1)
             }
             Self::Or(one, other) => {
-                let (one, other) = (one.bounds(values), other.bounds(values));
+                let one = one.bounds(values);
+                let other = other.bounds(values);
                 (one.0 || other.0, one.1 || other.1)
             }
             Self::Not(part) => {

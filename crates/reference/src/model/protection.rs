@@ -51,7 +51,8 @@ impl Switch {
     }
 
     pub const fn turn(&mut self) {
-        (self.turns, self.is_pending) = (self.turns + 1, true);
+        self.turns = self.turns + 1;
+        self.is_pending = true;
     }
 
     /// Returns whether a node that had `known` changes when a request was sent may respond by this state.
@@ -85,7 +86,8 @@ impl Protections {
         self.approvals.values_mut().for_each(|(_, used)| *used = 0);
         for (rule, switch) in &mut self.switches {
             let may_return = matches!(rule, Rule::Restriction(_)) && switch.turns > 0 && !switch.is_on();
-            (switch.is_pending, switch.is_stuck) = (may_return, may_return);
+            switch.is_pending = may_return;
+            switch.is_stuck = may_return;
         }
     }
 }

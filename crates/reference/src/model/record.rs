@@ -235,7 +235,8 @@ fn expired_until(model: &Model, all: &[(&Entry, &Write)], lifetime: Duration, no
     let mut renewals: Vec<_> = renewals.filter_map(|(_, write)| Some((write.acknowledged?, write.sent))).collect();
     renewals.sort();
     // A renewal keeps the record until `sent + lifetime` at least. One acknowledged later may have found it expired.
-    let (mut alive_until, mut expired) = (lifetime, None);
+    let mut alive_until = lifetime;
+    let mut expired = None;
     for (acknowledged, sent) in renewals.into_iter().chain([(now, now)]) {
         if acknowledged > alive_until && !model.is_held(alive_until, acknowledged) {
             expired = Some(acknowledged - lifetime);

@@ -14,7 +14,8 @@ fn model() -> Model {
 
 /// Adds a write of the record `a` that saw these writes, and was acknowledged at this second.
 fn write(model: &mut Model, second: u64, saw: &[usize], change: Option<Change>) -> usize {
-    let (at, write) = (Duration::from_secs(second), model.writes.len());
+    let at = Duration::from_secs(second);
+    let write = model.writes.len();
     let saw = saw.iter().copied().collect();
     model.writes.push(Write { region: Some(0), sent: at, acknowledged: Some(at), saw, ..Write::default() });
     let entry = change.map(|change| Entry { write, change, is_settled: true, creates: false });
@@ -78,7 +79,8 @@ fn an_erasure_takes_what_came_before_it_and_spares_a_new_record() {
     let mut model = model();
     write(&mut model, 1, &[], tag("person"));
     let write_id = write(&mut model, 2, &[0], None);
-    let (keys, pending) = (vec!["a".into()], [].into());
+    let keys = vec!["a".into()];
+    let pending = [].into();
     model.erasures.push(Erasure { write: write_id, table: 0, keys, number: None, pending, deleted: None });
     let all = || json!([null, "person", "another"]);
     assert_eq!(allowed(&model, 3, &[0, 1], "tag", all()), json!([null]));

@@ -109,7 +109,8 @@ impl Recordings {
     /// Enters an upload that is about to be sent, and returns its number.
     pub fn add(&mut self, mut version: Version) -> usize {
         for number in self.named(version.name) {
-            let (earlier, replaces) = (&mut self.versions[number], !version.bucket.is_versioned);
+            let earlier = &mut self.versions[number];
+            let replaces = !version.bucket.is_versioned;
             earlier.removals += u64::from(replaces);
             match earlier.was_shown(version.region, version.sent) {
                 true => version.follows.push(number),

@@ -49,7 +49,8 @@ impl Model {
 
     /// Rolls the model back to a restore's point in time. Returns the tables that must exist afterwards.
     pub fn rewind(&mut self, window: &Window) -> Vec<Expected> {
-        let (Window { from: (from, before), to: (to, after) }, mut expected) = (window, Vec::new());
+        let Window { from: (from, before), to: (to, after) } = window;
+        let mut expected = Vec::new();
         self.losses += 1;
         self.applied.clear();
         self.shown.clear();
@@ -59,7 +60,8 @@ impl Model {
                 continue;
             }
             // A write sent after the window is undone. One not acknowledged before the window may or may not survive.
-            (write.is_refused, write.is_undone) = (write.sent > *to, write.sent > *to);
+            write.is_refused = write.sent > *to;
+            write.is_undone = write.sent > *to;
             write.acknowledged.take_if(|at| *at >= *from);
             write.may_be_lost |= write.acknowledged.is_none();
         }
@@ -79,7 +81,9 @@ impl Model {
             let Some((before, after)) = known else { continue };
             table.constraint =
                 if before.constraint == after.constraint { after.constraint } else { Constraint::Requested };
-            (table.view, table.changed_from, table.retired) = (before.view.clone(), 0, after.retired.clone());
+            table.view = before.view.clone();
+            table.changed_from = 0;
+            table.retired = after.retired.clone();
             expected.push(Expected {
                 table: index,
                 view: before.view.clone(),

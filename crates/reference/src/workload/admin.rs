@@ -25,16 +25,17 @@ impl Client {
 
     /// Reads the description of a table at a node, which must not be older than the one that it showed before.
     pub async fn describe(&mut self, node: Node, table: usize) -> Option<Value> {
-        let (baseline, before) =
-            (self.baseline(node, table, None), self.model().tables[table].versions.get(&node).copied());
+        let baseline = self.baseline(node, table, None);
+        let before = self.model().tables[table].versions.get(&node).copied();
         let call = self.as_admin(self.call(Route::Table, table, ""));
         match self.run.send(node, &call).await {
             Outcome::Done(response) => {
                 // A relayed request is served by any node.
                 let before = before.filter(|_| !self.run.is_elastic());
                 if let Some(later) = self.model().tables[table].describe(node, &response.body, before) {
-                    let (node, name, version) =
-                        (self.run.name(node), &response.body["name"], &response.body["version"]);
+                    let node = self.run.name(node);
+                    let name = &response.body["name"];
+                    let version = &response.body["version"];
                     self.run
                         .violation(Check::Control, &format!("{node} shows version {version} of {name} after {later}"));
                 }
@@ -50,7 +51,8 @@ impl Client {
     }
 
     pub async fn describe_any(&mut self) {
-        let (node, count) = (self.node(), self.model().tables.len());
+        let node = self.node();
+        let count = self.model().tables.len();
         let table = self.random.index(count);
         self.describe(node, table).await;
     }
@@ -86,8 +88,8 @@ impl Client {
             }
             self.switch_region();
             let Some((table, changes)) = self.generate_change(number) else { continue };
-            let (node, is_constraint) =
-                (self.node(), ["strong", "add_unique_indexes"].iter().any(|of| changes.get(of).is_some()));
+            let node = self.node();
+            let is_constraint = ["strong", "add_unique_indexes"].iter().any(|of| changes.get(of).is_some());
             let is_constraint = is_constraint || self.model().tables[table].role == Role::Stock;
             // A change is made on the version that the node has, which is the newest one or is refused.
             if self
@@ -132,7 +134,8 @@ impl Client {
     /// Patches a new field alone, right after it was added.
     async fn use_new_field(&mut self, table: usize, field: &Value) {
         let Some(name) = field["name"].as_str() else { return };
-        let (change, key) = (Change::Patch([(name.to_owned(), Effect::Set(self.value(field)))].into()), self.key());
+        let change = Change::Patch([(name.to_owned(), Effect::Set(self.value(field)))].into());
+        let key = self.key();
         if self.model().tables[table].name_of(name).is_some() {
             self.write(vec![Operation::new(table, &key, change, Condition::Exists)]).await;
         }
@@ -140,9 +143,12 @@ impl Client {
 
     fn generate_change(&mut self, number: u64) -> Option<(usize, Value)> {
         let role = [Role::Notes, Role::Notes, Role::Notes, Role::Notes, Role::Stock, Role::Seats][self.random.index(6)];
-        let (table, roll, which) = (self.table(role)?, self.random.below(12), self.random.index(6));
+        let table = self.table(role)?;
+        let roll = self.random.below(12);
+        let which = self.random.index(6);
         let model = self.model();
-        let (known, fields) = (&model.tables[table], self.has(Feature::Fields));
+        let known = &model.tables[table];
+        let fields = self.has(Feature::Fields);
         let is_open = known.constraint != Constraint::Holds;
         let extra = known.names().find(|name| name.starts_with("extra"));
         let changes = match (role, roll) {
@@ -179,7 +185,9 @@ impl Client {
             }
             let bank = self.table(Role::Bank).filter(|_| self.random.percent(70));
             let Some(table) = bank.or_else(|| self.table(Role::Notes)) else { continue };
-            let (name, tenant, node) = (format!("copy{number}"), self.tenant().name, self.node());
+            let name = format!("copy{number}");
+            let tenant = self.tenant().name;
+            let node = self.node();
             self.session = None;
             let baseline = self.baseline(node, table, Some(self.tenant().home())).applied_only().unsettled();
             self.model().tables[table].is_copied = true;
@@ -213,7 +221,8 @@ impl Client {
         };
         let call = Route::List.call(&[tenant, name]).bearer(&self.tenant().agent).query("limit", 500);
         let call = call.query("level", "home");
-        let (mut records, mut token) = (Vec::new(), None);
+        let mut records = Vec::new();
+        let mut token = None;
         loop {
             let Outcome::Done(page) = self.run.send(node, &call.clone().page(token.as_deref())).await else {
                 return None;
@@ -240,11 +249,13 @@ impl Client {
                 vec![self.key(), self.key()]
             };
             let node = self.node();
-            let (baseline, name) = (self.baseline(node, table, None), self.model().tables[table].name.clone());
+            let baseline = self.baseline(node, table, None);
+            let name = self.model().tables[table].name.clone();
             let call = self.as_admin(Route::Erase.call(&[self.tenant().name])).json(json!({"records": {name: keys}}));
             let (write, index) = {
                 let mut model = self.model();
-                let (write, pending) = (model.writes.len(), Default::default());
+                let write = model.writes.len();
+                let pending = Default::default();
                 // The control plane stores an erasure, so it survives the loss of any one region.
                 model.writes.push(Write { sent: self.run.now(), is_remote: true, ..Write::default() });
                 model.erasures.push(Erasure { write, table, keys, number: None, pending, deleted: None });
@@ -278,7 +289,8 @@ impl Client {
         let Outcome::Done(list) = self.run.send(node, &self.as_admin(Route::Erasures.call(&[]))).await else {
             return false;
         };
-        let (mut model, mut has_ended) = (self.model(), true);
+        let mut model = self.model();
+        let mut has_ended = true;
         for erasure in model.erasures.iter_mut().filter(|erasure| erasure.number.is_some()) {
             let listed = items(&list, "erasures").iter().find(|one| one["id"].as_u64() == erasure.number);
             if listed.is_some_and(|listed| listed["deleted"] == true) {

@@ -18,7 +18,8 @@ impl Run {
         if !self.archive.lock().agent.is_empty() {
             return Ok(());
         }
-        let (node, regions) = (self.first_node(0), [self.region_name(0)]);
+        let node = self.first_node(0);
+        let regions = [self.region_name(0)];
         // In this class, a region with no other tenant makes only the backups that somebody asks for.
         let tenant = json!({"name": ARCHIVE, "allowed_regions": regions, "continuity_class": 3});
         self.must_send(node, &Route::CreateTenant.call(&[]).bearer(&self.admin).json(tenant)).await?;
@@ -31,7 +32,8 @@ impl Run {
         let program =
             send(Route::CreateProgram, json!({"name": "archivist", "tenant": ARCHIVE, "grants": grants})).await?;
         let mut archive = self.archive.lock();
-        (archive.admin, archive.agent) = (admin, program.body["secret"].as_str().unwrap_or_default().to_owned());
+        archive.admin = admin;
+        archive.agent = program.body["secret"].as_str().unwrap_or_default().to_owned();
         Ok(())
     }
 
@@ -74,7 +76,8 @@ impl Run {
     }
 
     pub(super) async fn verify_archive(&self) -> Verdict {
-        let (node, archive) = (self.archive_node(), self.archive.lock().clone());
+        let node = self.archive_node();
+        let archive = self.archive.lock().clone();
         let read = async |call: Call| {
             self.must_send(node, &call).await.map(|one| one.body).map_err(|why| (Check::Losses, why))
         };

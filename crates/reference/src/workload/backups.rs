@@ -20,13 +20,15 @@ impl Run {
 
     /// Requests a backup of a region, and waits for it.
     pub(super) async fn back_up(&self, region: usize) -> Result<(), String> {
-        let (node, status) = (self.first_node(region), Route::Backups.call(&[]).bearer(&self.admin));
+        let node = self.first_node(region);
+        let status = Route::Backups.call(&[]).bearer(&self.admin);
         let before = self.must_send(node, &Route::BackUp.call(&[]).bearer(&self.admin)).await?.body;
         let is_made = async || {
             let now = self.attempt(node, &status).await?.body;
             let is_later = now["last"]["moment_ms"].as_u64() >= before["requested_ms"].as_u64();
             // The files of recordings follow their backup. Those that went with a region or a restore stay missing.
-            let (files, may_miss) = (&now["recordings"], self.tenants.iter().any(|one| one.model.lock().losses > 0));
+            let files = &now["recordings"];
+            let may_miss = self.tenants.iter().any(|one| one.model.lock().losses > 0);
             let is_through = files["through"].as_u64() >= now["last"]["number"].as_u64();
             let is_made = is_later && (files.is_null() || is_through && (may_miss || files["missing"] == 0));
             is_made.then_some(()).ok_or_else(|| format!("{} is not backed up: {now}", self.region_name(region)))
@@ -64,7 +66,8 @@ impl Client {
 
     /// Checks that the tables are those of the point in time, and that a legal hold of then is in force.
     async fn judge_restored(&mut self, expected: Vec<Expected>) -> Verdict {
-        let (node, name) = (self.node(), self.tenant().name);
+        let node = self.node();
+        let name = self.tenant().name;
         for Expected { table, view, is_exact } in expected {
             self.await_table(table).await.map_err(|why| (Check::Backups, why))?;
             let found = self.model().tables[table].view.clone();
@@ -88,7 +91,8 @@ impl Client {
         verify::replicate(self).await.map_err(no_service)?;
         for region in self.tenant().regions() {
             for _ in 0..4 {
-                let (node, key) = (self.run.first_node(region), note_key(self.random.below(NOTE_KEYS)));
+                let node = self.run.first_node(region);
+                let key = note_key(self.random.below(NOTE_KEYS));
                 let Some(table) = self.table(Role::Notes) else { return Ok(()) };
                 self.versions(node, table, &key).await;
                 self.audited(node, table, &key).await;

@@ -173,7 +173,8 @@ impl Client {
         self.session.iter().for_each(|(_, seen)| applied.join(seen));
         let mut seen = applied.clone();
         region.and_then(|region| model.shown.get(&region)).into_iter().for_each(|shown| seen.join(shown));
-        let (settled, presence) = (model.tables[table].settled(node), [model.presence, model.tables[table].presence]);
+        let settled = model.tables[table].settled(node);
+        let presence = [model.presence, model.tables[table].presence];
         // The node that has shown a changed table may not be the one that serves the next relayed request.
         let settled = settled.filter(|_| !self.run.is_elastic() || model.tables[table].changed_from == 0);
         let losses = model.forked.is_none_or(|forked| forked != node.region && forked != home).then_some(model.losses);
@@ -261,7 +262,8 @@ impl Client {
             (0..model.tables.len()).filter(is_named).any(|table| model.tables[table].presence.discards > 0);
         // A tenant that was ever deleted explains a 401 or a 404; a table that was ever dropped explains only a 404.
         if model.presence.discards == 0 && !(is_missing && is_discarded) {
-            let (node, request) = (self.run.name(baseline.node), &call.request);
+            let node = self.run.name(baseline.node);
+            let request = &call.request;
             self.run
                 .violation(Check::Control, &format!("{node} has forgotten: {} got {}", request.path, response.body));
         }
@@ -311,7 +313,8 @@ impl Client {
 
     /// Requests the records of the other tenant, or in a region that may not store them. That must fail.
     async fn probe_isolation(&mut self) {
-        let (other, nodes) = (&self.run.tenants[1 - self.tenant], self.run.nodes(self.run.serving()));
+        let other = &self.run.tenants[1 - self.tenant];
+        let nodes = self.run.nodes(self.run.serving());
         let node = nodes[self.random.index(nodes.len())];
         let owner = if self.tenant().regions().contains(&node.region) { other } else { self.tenant() };
         let moves = self.model().moves;
@@ -319,7 +322,8 @@ impl Client {
         let is_shown = matches!(self.run.send(node, &call).await, Outcome::Done(_));
         // The tenant may have moved to the region meanwhile.
         if is_shown && (owner.name == other.name || self.model().moves == moves) {
-            let (node, by) = (self.run.name(node), self.tenant().name);
+            let node = self.run.name(node);
+            let by = self.tenant().name;
             self.run.violation(Check::Access, &format!("{node} shows the records of {} to {by}", owner.name));
         }
     }

@@ -45,7 +45,8 @@ impl Client {
     }
 
     fn ticket(&mut self) -> Option<Operation> {
-        let (table, key) = (self.table(Role::Tickets)?, format!("t{}", self.random.next_u64()));
+        let table = self.table(Role::Tickets)?;
+        let key = format!("t{}", self.random.next_u64());
         Some(Operation::new(table, &key, Change::Put(tagged(Effects::new())), Condition::NewKey))
     }
 

@@ -60,7 +60,8 @@ impl Client {
             .call(&[])
             .bearer(&self.run.admin)
             .json(json!({"logs": {"missing-changes": setup::KEPT_LONG_S}}));
-        let (nodes, mut attempts) = (self.run.nodes(self.run.serving()), 0);
+        let nodes = self.run.nodes(self.run.serving());
+        let mut attempts = 0;
         let send = || {
             attempts += 1;
             self.run.attempt(nodes[attempts % nodes.len()], &call)
@@ -78,7 +79,8 @@ impl Client {
 
     /// Asks once for the end of any hold, because no region may leave a tenant that has one.
     async fn lift_hold(&mut self) {
-        let (node, now) = (self.node(), self.run.now());
+        let node = self.node();
+        let now = self.run.now();
         self.model().holds.iter_mut().for_each(|(_, ended)| *ended = ended.or(Some(now)));
         self.run.send(node, &self.hold(None)).await;
     }
@@ -89,7 +91,8 @@ impl Client {
         if self.model().is_moving() {
             return true;
         }
-        let (node, now) = (self.node(), self.run.now());
+        let node = self.node();
+        let now = self.run.now();
         // `Some` if a hold is in force: it stops being certain before the request to end it is sent.
         let ends =
             self.model().holds.last_mut().filter(|(_, ended)| ended.is_none()).map(|(_, ended)| *ended = Some(now));
@@ -117,7 +120,8 @@ impl Client {
                 [Route::DeleteTenant, Route::RestoreTenant].map(|route| route.call(&[tenant]).bearer(&self.run.admin))
             }
         };
-        let (node, sent) = (self.node(), self.run.now());
+        let node = self.node();
+        let sent = self.run.now();
         let discards = presence(&mut self.model(), subject).discards + 1;
         *presence(&mut self.model(), subject) = Presence { is_in_doubt: true, discards, restored: None };
         match self.run.send(node, &discard).await {
@@ -138,7 +142,8 @@ impl Client {
         self.pause(0, latest_ms).await;
         for _ in 0..RESTORES_MAX {
             self.switch_region();
-            let (node, restore_sent) = (self.node(), self.run.now());
+            let node = self.node();
+            let restore_sent = self.run.now();
             match self.run.send(node, &restore).await {
                 Outcome::Done(_) => {
                     self.run.cluster.note(&format!("{} is restored", discard.request.path));
@@ -149,7 +154,8 @@ impl Client {
                 Outcome::Refused(response)
                     if subject.map_or(response.status == 409, |_| response.body["object"] == "table") =>
                 {
-                    let (mut model, now) = (self.model(), self.run.now());
+                    let mut model = self.model();
+                    let now = self.run.now();
                     let expires = (sent + self.run.swarm.discarded).saturating_sub(model.skew);
                     if now < expires || subject.is_none() && model.is_held(restore_sent, now) {
                         self.run.violation(Check::Control, &format!("{} failed in time", restore.request.path));
@@ -166,7 +172,8 @@ impl Client {
 
     /// Creates a table in the place of one that is gone.
     async fn create_table(&mut self) {
-        let (node, name) = (self.node(), format!("notes{}", self.random.next_u64()));
+        let node = self.node();
+        let name = format!("notes{}", self.random.next_u64());
         let description = setup::notes(&self.run.swarm, &name, false);
         let call = self.as_admin(Route::CreateTable.call(&[self.tenant().name])).json(description);
         if let Outcome::Done(response) = self.run.send(node, &call).await {

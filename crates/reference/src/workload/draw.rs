@@ -47,7 +47,8 @@ impl Client {
 
     /// Generates a value for a field with this description.
     pub fn value(&mut self, field: &Value) -> Value {
-        let (name, number) = (stem(field["name"].as_str().unwrap_or_default()), self.random.next_u64());
+        let name = stem(field["name"].as_str().unwrap_or_default());
+        let number = self.random.next_u64();
         let is_large = self.has(Feature::Large) && self.random.percent(70);
         let size = if is_large { self.run.settings.large_bytes / 16 } else { 1 };
         match (name, field["kind"].as_str().unwrap_or_default()) {
@@ -80,7 +81,8 @@ impl Client {
     /// values, so that many small records follow a large one.
     pub fn fields(&mut self, table: usize, key: &str, is_put: bool) -> Effects {
         let is_hot = (0..HOT_KEYS).any(|number| note_key(number) == key);
-        let (described, mut fields) = (self.model().tables[table].fields().to_vec(), Effects::new());
+        let described = self.model().tables[table].fields().to_vec();
+        let mut fields = Effects::new();
         for field in &described {
             let name = stem(field["name"].as_str().unwrap_or_default());
             let percent = match name {
@@ -135,7 +137,8 @@ impl Client {
 
     /// Generates a change of the stock. Until the minimum holds, clients take no more than there was at the beginning.
     fn stock(&mut self, table: usize, item: u64, may_add: bool) -> Option<Operation> {
-        let (key, amount) = (format!("i{item}"), self.random.between(1, 9) as i64);
+        let key = format!("i{item}");
+        let amount = self.random.between(1, 9) as i64;
         let holds = self.model().tables[table].constraint == Constraint::Holds;
         let units = |effect| tagged(one("units", effect));
         let (change, condition) = match self.random.below(20) {
@@ -169,7 +172,8 @@ impl Client {
     /// Changes the stock of one or two items.
     pub async fn change_stock(&mut self) {
         let Some(table) = self.table(Role::Stock) else { return };
-        let (first, count) = (self.random.below(ITEMS), 1 + u64::from(self.random.percent(25)));
+        let first = self.random.below(ITEMS);
+        let count = 1 + u64::from(self.random.percent(25));
         let operations = (first..first + count).filter_map(|item| self.stock(table, item % ITEMS, true)).collect();
         self.write(operations).await;
     }
@@ -189,7 +193,8 @@ impl Client {
         };
         let row = if self.has(Feature::Queries) { ["s", "S", "Ś"][self.random.index(3)] } else { "s" };
         let order = Change::Put(tagged(one("seat", Effect::Set(json!(format!("{row}{}", self.seat()))))));
-        let (stock, item) = (self.table(Role::Stock).filter(|_| self.random.percent(50)), self.random.below(ITEMS));
+        let stock = self.table(Role::Stock).filter(|_| self.random.percent(50));
+        let item = self.random.below(ITEMS);
         let taken = stock.and_then(|stock| self.stock(stock, item, false));
         self.write([Operation::new(table, &key, order, Condition::Absent)].into_iter().chain(taken).collect()).await;
     }
@@ -208,8 +213,8 @@ impl Client {
                 self.audit_bank(table).await;
                 continue;
             }
-            let (amount, offsets) =
-                (self.random.between(0, 40) as i64 - 20, [self.random.below(4), self.random.below(4)]);
+            let amount = self.random.between(0, 40) as i64 - 20;
+            let offsets = [self.random.below(4), self.random.below(4)];
             let add = |account: u64, by| {
                 let change = Change::Patch(one("balance", Effect::Add(by)));
                 Operation::new(table, &format!("a{account:03}"), change, Condition::Exists)

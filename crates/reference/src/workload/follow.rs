@@ -71,7 +71,8 @@ impl Follower {
 
     /// Asks for changes. Returns their number.
     async fn poll(&mut self, node: Node, wait_seconds: u64) -> Option<usize> {
-        let (client, token) = (&mut self.client, &self.followed.as_ref()?.token);
+        let client = &mut self.client;
+        let token = &self.followed.as_ref()?.token;
         let call = client
             .call(Route::Changes, TABLE, "")
             .query("wait", wait_seconds)

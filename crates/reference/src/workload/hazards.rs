@@ -7,7 +7,8 @@ use crate::topology::Hazard;
 
 /// `victim` is the running node that the change removes, and `other` any node.
 pub(super) fn draw(run: &Run, random: &mut Random, victim: Option<Node>, other: Node) -> Vec<Hazard> {
-    let (archive, mut hazards) = (run.archive.lock().clone(), Vec::new());
+    let archive = run.archive.lock().clone();
+    let mut hazards = Vec::new();
     let files = archive.files.into_values().collect();
     match victim.filter(|node| node.region == archive.region) {
         Some(node) if random.percent(70) => hazards.push(Hazard::LastCopies(files, node)),

@@ -53,7 +53,8 @@ impl Operator {
 
     /// Checks that a node which was taken for dead is taken back.
     async fn stop_for_a_while(&mut self) -> Verdict {
-        let (node, failed) = (self.any(&self.view.active(0)), |why| (Check::Service, why));
+        let node = self.any(&self.view.active(0));
+        let failed = |why| (Check::Service, why);
         self.machines.impose(Hazard::Away(node)).await.map_err(failed)?;
         self.until("the stopped node is not drained", |view| !view.active(0).contains(&node)).await?;
         self.machines.impose(Hazard::SlowLink(node)).await.map_err(failed)?;

@@ -18,7 +18,8 @@ fn tags<'a>(records: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
 impl Client {
     /// Reads something about the past of any record.
     pub async fn read_history(&mut self) {
-        let (node, key) = (self.node(), self.key());
+        let node = self.node();
+        let key = self.key();
         let Some(table) = self.table(Role::Notes) else { return };
         match self.random.below(4) {
             0 => drop(self.conflicts(node).await),
@@ -30,7 +31,9 @@ impl Client {
     /// Reads all versions of a record, and one of them by its time. Returns their tags.
     pub async fn versions(&mut self, node: Node, table: usize, key: &str) -> Option<BTreeSet<String>> {
         let call = self.call(Route::Versions, table, key).query("limit", self.random.between(5, 60));
-        let (mut first, mut token, mut versions) = (None::<Baseline>, None, Vec::new());
+        let mut first = None::<Baseline>;
+        let mut token = None;
+        let mut versions = Vec::new();
         loop {
             let (baseline, response) = self.read(node, table, None, call.clone().page(token.as_deref())).await?;
             (response.status == 200).then_some(())?;
@@ -41,7 +44,8 @@ impl Client {
                 break;
             }
         }
-        let (baseline, found) = (first?, tags(versions.iter().map(|version| &version["record"]["fields"])));
+        let baseline = first?;
+        let found = tags(versions.iter().map(|version| &version["record"]["fields"]));
         self.judge_past(&baseline, key, &found, "its versions");
         let began = self.random.pick(&versions).and_then(|version| version["began_ms"].as_u64());
         if let Some(began) = began {
@@ -61,7 +65,8 @@ impl Client {
         let mut found = BTreeSet::new();
         for action in ["record.put", "record.patch", "record.delete"] {
             let call = Route::AuditEntries.call(&[]).bearer(&self.tenant().auditor).query("limit", 500);
-            let (call, mut token) = (call.query("table", &name).query("key", key).query("action", action), None);
+            let call = call.query("table", &name).query("key", key).query("action", action);
+            let mut token = None;
             loop {
                 let Outcome::Done(response) = self.run.send(node, &call.clone().page(token.as_deref())).await else {
                     return None;
@@ -115,7 +120,8 @@ impl Client {
     /// Reads the conflicts of the tenant. Returns the tags among their values.
     pub async fn conflicts(&mut self, node: Node) -> Option<BTreeSet<String>> {
         let call = Route::Conflicts.call(&[self.tenant().name]).bearer(&self.tenant().agent).query("limit", 500);
-        let (mut found, mut token) = (BTreeSet::new(), None);
+        let mut found = BTreeSet::new();
+        let mut token = None;
         loop {
             let Outcome::Done(response) = self.run.send(node, &call.clone().page(token.as_deref())).await else {
                 return None;

@@ -15,19 +15,22 @@ impl Client {
     pub fn violation(&self, check: Check, baseline: &Baseline, key: &str, why: &str) {
         let model = self.model();
         let writes = model.history(baseline.table, key, &baseline.seen, self.run.now()).describe();
-        let (node, tenant, table) =
-            (self.run.name(baseline.node), self.tenant().name, &model.tables[baseline.table].name);
+        let node = self.run.name(baseline.node);
+        let tenant = self.tenant().name;
+        let table = &model.tables[baseline.table].name;
         self.run.violation(check, &format!("{node} {tenant}/{table}/{key}: {why}; its last writes: {writes}"));
     }
 
     /// Judges a record with all its fields, or its absence, unless a lost region or a discarded table prevents that.
     // Invariant (clients): A read has every write that its level and its session promise, and no value that is gone.
     pub fn judge_record(&self, baseline: &Baseline, key: &str, record: Option<&Value>) {
-        let (mut model, now) = (self.model(), self.run.now());
+        let mut model = self.model();
+        let now = self.run.now();
         if !baseline.can_judge(&model) {
             return;
         }
-        let (table, history) = (&model.tables[baseline.table], model.history(baseline.table, key, &baseline.seen, now));
+        let table = &model.tables[baseline.table];
+        let history = model.history(baseline.table, key, &baseline.seen, now);
         let fields = record.and_then(|record| record["fields"].as_object()).into_iter().flatten();
         let mut fields: BTreeMap<&str, Option<&Value>> =
             fields.map(|(name, value)| (stem(name), Some(value))).collect();
@@ -92,7 +95,9 @@ impl Client {
 
     /// Reads a record, and returns its entity tag.
     pub async fn get_record(&mut self, table: usize, key: &str) -> Option<String> {
-        let (node, level, call) = (self.node(), self.level(), self.call(Route::Get, table, key));
+        let node = self.node();
+        let level = self.level();
+        let call = self.call(Route::Get, table, key);
         let (baseline, response) = self.read(node, table, Some(level), call.clone()).await?;
         match response.status {
             200 => self.judge_record(&baseline, key, Some(&response.body)),

@@ -73,7 +73,8 @@ impl Operator {
 
     async fn leave_follower_behind(&mut self, region: usize) -> Verdict {
         self.grow(region, 3).await?;
-        let (nodes, key) = (self.view.active(region), format!("missed{}", self.run.now().as_millis()));
+        let nodes = self.view.active(region);
+        let key = format!("missed{}", self.run.now().as_millis());
         self.note(&format!("{} misses writes, and gets them over a slow link", self.run.name(nodes[1])));
         self.machines.impose(Hazard::Away(nodes[1])).await.map_err(no_service)?;
         for _ in 0..MISSED_RECORDS {
@@ -92,7 +93,8 @@ impl Operator {
     /// or until its loss is accepted.
     async fn lose_disks(&mut self, restores: bool) -> Verdict {
         let run = std::sync::Arc::clone(&self.run);
-        let (node, admin) = (run.archive_node(), run.archive.lock().admin.clone());
+        let node = run.archive_node();
+        let admin = run.archive.lock().admin.clone();
         self.note(&format!("{} loses all its disks; it is restored: {restores}", run.region_name(node.region)));
         let on_loss = || {
             for tenant in &run.tenants {

@@ -82,7 +82,8 @@ impl Operator {
             Operation::Remove => self.remove(region, false).await,
             Operation::RemoveDead => self.remove(region, true).await,
             Operation::SetRack => {
-                let (node, rack) = (self.any(&self.view.active(region)), format!("rack{}", self.random.below(3)));
+                let node = self.any(&self.view.active(region));
+                let rack = format!("rack{}", self.random.below(3));
                 self.change(json!({"type": "set_rack", "node": self.run.name(node), "rack": rack})).await.map(drop)
             }
             Operation::Rebalance => {
@@ -134,7 +135,8 @@ impl Operator {
     pub(super) async fn remove(&mut self, region: usize, is_dead: bool) -> Verdict {
         self.grow(region, if is_dead { COPIES } else { 2 }).await?;
         let node = self.any(&self.view.nodes(|member| member.node.region == region));
-        let (name, fewer) = (self.run.name(node), self.view.active(region).len() <= COPIES);
+        let name = self.run.name(node);
+        let fewer = self.view.active(region).len() <= COPIES;
         if is_dead {
             self.destroy(&[node]).await?;
         }
@@ -143,7 +145,8 @@ impl Operator {
             return Ok(());
         }
         // A repetition is refused if the first request was carried out.
-        let (until, attest) = (self.deadline(), Route::Attest.call(&[]).json(json!({"node": name, "evidence": "7"})));
+        let until = self.deadline();
+        let attest = Route::Attest.call(&[]).json(json!({"node": name, "evidence": "7"}));
         loop {
             let node = self.node();
             match self.ask(node, attest.clone()).await {
@@ -159,12 +162,16 @@ impl Operator {
 
     /// Moves a tenant's partition to another group. Only the plans tell in which group it is.
     async fn move_partition(&mut self) -> Verdict {
-        let (groups, until, mut refusal) = (self.view.groups(), self.deadline(), String::new());
-        let (first, tenants) = (self.random.below(groups), if self.random.percent(80) { [0, 1] } else { [1, 0] });
+        let groups = self.view.groups();
+        let until = self.deadline();
+        let mut refusal = String::new();
+        let first = self.random.below(groups);
+        let tenants = if self.random.percent(80) { [0, 1] } else { [1, 0] };
         loop {
             for tenant in tenants {
                 for group in first..first + groups {
-                    let (node, name) = (self.node(), self.run.tenants[tenant].name);
+                    let node = self.node();
+                    let name = self.run.tenants[tenant].name;
                     let change = json!({"type": "move_partition", "tenant": name, "group": group % groups});
                     match self.ask(node, Route::PlanChange.call(&[]).json(change.clone())).await {
                         Ok(plan) if items(&plan, "steps").is_empty() => {}
@@ -281,7 +288,8 @@ impl Operator {
     async fn dispensable_region(&mut self) -> Verdict<usize> {
         self.require_regions(3).await?;
         let votes = |region: usize| self.view.nodes(|one| one.votes_in_control && one.node.region == region).len();
-        let (mut regions, total) = (self.view.regions(), self.view.nodes(|one| one.votes_in_control).len());
+        let mut regions = self.view.regions();
+        let total = self.view.nodes(|one| one.votes_in_control).len();
         regions.retain(|region| 2 * votes(*region) < total);
         let region = self.any(&regions);
         self.move_archive_from(region).await?;

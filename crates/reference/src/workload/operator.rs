@@ -150,9 +150,11 @@ impl Operator {
         self.note(&format!("asks for {change}"));
         let victim = change["node"].as_str().filter(|_| change["type"] == "remove_node");
         self.impose_hazards(victim.and_then(|name| self.run.node_named(name))).await?;
-        let (from, twist) = (self.view.epoch, self.twist.take());
+        let from = self.view.epoch;
+        let twist = self.twist.take();
         self.machines.allow(if twist == Some(Twist::Divide) { Faults::None } else { Faults::Any }).await;
-        let (until, mut is_repeated) = (self.deadline(), false);
+        let until = self.deadline();
+        let mut is_repeated = false;
         while let Err(why) = self.begin(&change, from, is_repeated).await {
             is_repeated = true;
             self.pause(until, format!("{change} does not begin: {why}")).await?;
@@ -170,7 +172,8 @@ impl Operator {
             return Ok(());
         }
         self.await_repair().await?;
-        let (other, victim) = (self.node(), victim.filter(|node| !self.destroyed.contains(node)));
+        let other = self.node();
+        let victim = victim.filter(|node| !self.destroyed.contains(node));
         for hazard in super::hazards::draw(&self.run, &mut self.random, victim, other) {
             self.note(&format!("imposes {:.40}", format!("{hazard:?}")));
             self.needs_repair |= matches!(hazard, Hazard::Unreadable(_) | Hazard::LastCopies(..));
@@ -260,10 +263,12 @@ impl Operator {
     /// Waits for the end of the change after the epoch `from`. Returns whether it was carried out. `change` is the
     /// request with which its losses are accepted.
     async fn follow(&mut self, from: u64, change: Option<&Value>) -> Verdict<bool> {
-        let (mut until, mut noted) = (self.deadline(), String::new());
+        let mut until = self.deadline();
+        let mut noted = String::new();
         // The data grows with the age of the run, and the simulator copies it in tiny pieces: over a slow link,
         // hardly faster than the clients write at their longest delay.
-        let (latest, mut seen) = (Instant::now() + CHANGE_WITHIN.max(4 * self.run.now()), BTreeSet::new());
+        let latest = Instant::now() + CHANGE_WITHIN.max(4 * self.run.now());
+        let mut seen = BTreeSet::new();
         let is_cancelled = loop {
             let node = self.node();
             let failure = self.look(node).await.err().map(|why| format!("; {why}")).unwrap_or_default();
@@ -312,7 +317,8 @@ impl Operator {
     /// Ends all faults, and waits until every node serves and has the present topology.
     pub async fn spread(&mut self) -> Verdict {
         self.machines.allow(Faults::None).await;
-        let (epoch, until) = (self.view.epoch, self.deadline());
+        let epoch = self.view.epoch;
+        let until = self.deadline();
         for node in self.view.nodes(|member| !self.destroyed.contains(&member.node)) {
             loop {
                 let why = match self.list_nodes(node).await {
@@ -328,11 +334,13 @@ impl Operator {
 
     /// Adds a node, and waits until it serves.
     pub async fn add_node(&mut self, region: usize, replaces: Option<Node>) -> Verdict {
-        let (node, from) = (Node { region, index: self.sizes[region] }, self.view.epoch);
+        let node = Node { region, index: self.sizes[region] };
+        let from = self.view.epoch;
         self.sizes[region] += 1;
         self.impose_hazards(replaces).await?;
         let rack = self.random.percent(50).then(|| format!("rack{}", self.random.below(3)));
-        let (name, replaces) = (self.run.name(node), replaces.map(|old| self.run.name(old)));
+        let name = self.run.name(node);
+        let replaces = replaces.map(|old| self.run.name(old));
         let body = json!({"name": name, "region": self.run.region_name(region), "rack": rack, "replaces": replaces});
         self.note(&format!("invites {body}"));
         self.machines.allow(Faults::Any).await;

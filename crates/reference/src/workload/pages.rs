@@ -135,7 +135,9 @@ impl Client {
     /// Reads all keys and values of a table in one page, also those of records that nobody asks for.
     pub async fn read_all(&mut self) {
         let Some(table) = self.table(Role::Notes) else { return };
-        let (node, level, call) = (self.node(), self.level(), self.call(Route::List, table, "").query("limit", 500));
+        let node = self.node();
+        let level = self.level();
+        let call = self.call(Route::List, table, "").query("limit", 500);
         let Some((baseline, page)) = self.read(node, table, Some(level), call).await else { return };
         if page.status == 200 && next_page(&page).is_none() {
             let records = items(&page, "records");
@@ -147,10 +149,14 @@ impl Client {
     /// Reads a list in small pages, with pauses in which records, indexes and the region change.
     pub async fn scan(&mut self) {
         let Some(table) = self.table(Role::Notes) else { return };
-        let (query, limit, level) = (self.query(), self.random.between(2, 6), self.level());
+        let query = self.query();
+        let limit = self.random.between(2, 6);
+        let level = self.level();
         let query = query.with_keys(limit == 3);
         let call = query.of(self.call(Route::List, table, "")).query("limit", limit);
-        let (mut first, mut token, mut records) = (None::<Baseline>, None, Vec::new());
+        let mut first = None::<Baseline>;
+        let mut token = None;
+        let mut records = Vec::new();
         loop {
             let node = self.node();
             let page = call.clone().page(token.as_deref());
@@ -241,13 +247,16 @@ impl Client {
         let call = query.filter(self.call(Route::Count, table, ""));
         let Some((baseline, response)) = self.read(node, table, None, call).await else { return };
         let (Some(count), model) = (response.body["count"].as_u64(), self.model()) else { return };
-        let (mut least, mut most) = (0, 0);
+        let mut least = 0;
+        let mut most = 0;
         for key in model.tables[table].records.keys() {
             let (must, may) = query.judge(key, &model.history(table, key, &baseline.seen, self.run.now()));
-            (least, most) = (least + u64::from(must), most + u64::from(may));
+            least = least + u64::from(must);
+            most = most + u64::from(may);
         }
         if baseline.can_judge(&model) && !(least..=most).contains(&count) {
-            let (node, table) = (self.run.name(node), &model.tables[table].name);
+            let node = self.run.name(node);
+            let table = &model.tables[table].name;
             self.run.violation(
                 Check::Pages,
                 &format!("{node} counts {count} in {table} for {query:?}, not {least} to {most}"),
@@ -258,7 +267,8 @@ impl Client {
     async fn duplicates(&mut self, table: usize) {
         // The route takes no session.
         self.session = None;
-        let (node, call) = (self.node(), self.call(Route::Duplicates, table, "").query("fields", "group"));
+        let node = self.node();
+        let call = self.call(Route::Duplicates, table, "").query("fields", "group");
         let Some((baseline, response)) = self.read(node, table, None, call).await else { return };
         for same in items(&response, "duplicates") {
             for key in same["keys"].as_array().into_iter().flatten().filter_map(Value::as_str) {
@@ -279,7 +289,8 @@ impl Client {
     pub async fn audit_bank(&mut self, table: usize) {
         let call = self.call(Route::List, table, "").query("limit", 500);
         let call = if self.random.percent(70) { call.query("order", "balance") } else { call };
-        let (node, level) = (self.node(), [Level::Linearizable, Level::Local][self.random.index(2)]);
+        let node = self.node();
+        let level = [Level::Linearizable, Level::Local][self.random.index(2)];
         let Some((baseline, response)) = self.read(node, table, Some(level), call).await else { return };
         if response.status == 200 && next_page(&response).is_none() && !self.may_be_partial(&self.model()) {
             self.judge_sum(&baseline, items(&response, "records"));

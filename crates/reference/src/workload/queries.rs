@@ -52,13 +52,16 @@ impl Client {
         };
         let first = self.random.index(keys.len());
         keys.rotate_left(first);
-        let (level, call) = (self.level(), self.call(Route::Lookup, table, "").json(json!({"keys": keys})));
+        let level = self.level();
+        let call = self.call(Route::Lookup, table, "").json(json!({"keys": keys}));
         let Some((baseline, response)) = self.read(node, table, Some(level), call.clone()).await else { return };
         if response.status != 200 {
             return self.run.unexpected(node, &call, &response);
         }
-        let (records, missing) = (items(&response, "records"), items(&response, "missing"));
-        let (mut found, mut absent) = (records.iter().peekable(), missing.iter());
+        let records = items(&response, "records");
+        let missing = items(&response, "missing");
+        let mut found = records.iter().peekable();
+        let mut absent = missing.iter();
         for key in &keys {
             let record = found.next_if(|record| key_of(record) == key);
             if record.is_none() && absent.next().is_none_or(|next| next != key) {
@@ -74,7 +77,8 @@ impl Client {
     /// Exports a table in small pages, between which its records change.
     // Invariant (clients): All pages of an export are from one snapshot.
     async fn export(&mut self, node: Node, table: usize) {
-        let (is_bank, count) = (self.is_bank(table), self.model().tables[table].records.len() as u64);
+        let is_bank = self.is_bank(table);
+        let count = self.model().tables[table].records.len() as u64;
         let query =
             if is_bank || self.random.percent(30) { Query::Prefix("") } else { Query::Search(self.filter(), "") };
         let call = query.of(self.call(Route::Export, table, "")).query("limit", 1 + count / 5);
@@ -82,7 +86,8 @@ impl Client {
         if page.status != 200 {
             return self.run.unexpected(node, &call, &page);
         }
-        let (later, mut records) = (self.model().writes.len(), items(&page, "records").to_vec());
+        let later = self.model().writes.len();
+        let mut records = items(&page, "records").to_vec();
         // The session stays out of further pages: theirs is that of the first, whatever the region has by now.
         let call = call.bearer(&self.tenant().agent);
         while let Some(token) = next_page(&page) {
@@ -107,7 +112,8 @@ impl Client {
 
     /// Sums up the bank, or selects notes, in SQL. Returns whether the query had a result.
     pub async fn report(&mut self, node: Node, table: usize, is_through_port: bool) -> bool {
-        let (is_bank, least) = (self.is_bank(table), self.rank());
+        let is_bank = self.is_bank(table);
+        let least = self.rank();
         let name = self.model().tables[table].name.clone();
         let (filter, condition) = match self.random.percent(50) {
             true => (Filter::Rank(least), format!("\"rank\" >= {least}")),
@@ -122,7 +128,8 @@ impl Client {
         let read = self.read(node, table, None, call).await;
         // A table that the node does not have is an error of the query.
         let Some((baseline, response)) = read.filter(|(_, response)| response.status == 200) else { return false };
-        let (rows, count) = (items(&response, "rows"), self.model().tables[table].records.len() as i64);
+        let rows = items(&response, "rows");
+        let count = self.model().tables[table].records.len() as i64;
         if !is_bank {
             let keys: Vec<&str> = rows.iter().filter_map(|row| row[0].as_str()).collect();
             self.judge_keys(Check::Pages, &baseline, filter, &keys, "a query in SQL");
@@ -141,7 +148,8 @@ impl Client {
     pub async fn dry_run(&mut self, node: Node, table: usize) -> bool {
         // The route takes no session.
         self.session = None;
-        let (most, baseline) = (self.rank(), self.baseline(node, table, Some(node.region)));
+        let most = self.rank();
+        let baseline = self.baseline(node, table, Some(node.region));
         let changes = json!({"change_fields": [{"name": "rank", "kind": "int", "maximum": most}]});
         let call = self.as_admin(self.call(Route::ChangeTable, table, "")).query("dry_run", true).json(changes);
         let Outcome::Done(response) = self.run.send(node, &call).await else { return false };

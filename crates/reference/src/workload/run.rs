@@ -86,7 +86,8 @@ impl Tenant {
 
     /// Lets the clients use the old and the new regions, none of which may give a wrong response.
     pub(super) fn begin_move(&self, new: &[usize]) {
-        let (old, mut model) = (self.regions(), self.model.lock());
+        let old = self.regions();
+        let mut model = self.model.lock();
         model.begin_move(old[0]);
         model.left.extend(old.iter().filter(|region| !new.contains(region)));
         self.regions.lock().extend(new.iter().filter(|region| !old.contains(region)));
@@ -192,7 +193,8 @@ impl Run {
     }
 
     pub(super) fn nodes(&self, regions: impl IntoIterator<Item = usize>) -> Vec<Node> {
-        let (all, mut nodes) = (self.regions.lock(), Vec::new());
+        let all = self.regions.lock();
+        let mut nodes = Vec::new();
         for region in regions {
             nodes.extend(all[region].nodes.iter().map(|index| Node { region, index: *index }));
         }
@@ -272,7 +274,8 @@ impl Run {
     }
 
     pub(super) fn unexpected(&self, node: Node, call: &Call, response: &Response) {
-        let (request, node) = (&call.request, self.name(node));
+        let request = &call.request;
+        let node = self.name(node);
         self.violation(Check::Service, &format!("{node}: {} {} got {}", request.method, request.path, response.body));
     }
 
@@ -347,7 +350,8 @@ impl Totp {
         let secret = self.secret.as_ref()?;
         loop {
             // Skip the previous code if it would expire within a tenth of a step.
-            let (now_ms, step) = (run.cluster.unix_ms(), self.used + 1);
+            let now_ms = run.cluster.unix_ms();
+            let step = self.used + 1;
             let step = step.max((now_ms + STEP_MS / 10) / STEP_MS - 1);
             if step <= now_ms / STEP_MS + 1 {
                 self.used = step;

@@ -20,7 +20,8 @@ impl Client {
                 return;
             }
             self.switch_region();
-            let (node, tenant) = (self.node(), self.tenant().name);
+            let node = self.node();
+            let tenant = self.tenant().name;
             let name = format!("{tenant}-reader{number}");
             let body =
                 json!({"name": name, "tenant": tenant, "grants": [{"role": "reader", "tables": {"notes": FIELDS}}]});

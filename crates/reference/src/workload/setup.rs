@@ -30,7 +30,8 @@ async fn log_in(run: &Run, login: &str, password: &str, device: &mut Totp) -> Re
 impl Run {
     /// Sends a request. If the deletion of a tenant has ended its session, logs in for the next one.
     pub(super) async fn send_in_session(&self, node: Node, call: &Call) -> Sent {
-        let (mut request, mut first) = (call.request.clone(), String::new());
+        let mut request = call.request.clone();
+        let mut first = String::new();
         if let Some((_, value)) = request.headers.iter_mut().find(|(name, _)| *name == "authorization") {
             first.clone_from(value);
             value.clone_from(self.renewed.lock().get(&first).unwrap_or(&first));
@@ -143,7 +144,8 @@ pub async fn accounts(run: &mut Run) -> Result<(), String> {
         let program = run.must_send(FIRST, &Route::CreateProgram.call(&[]).bearer(&admin).json(body)).await?;
         let auditor = program.body["secret"].as_str().unwrap_or_default().to_owned();
         let model = Mutex::new(Model { skew: run.settings.skew, ..Model::default() });
-        let (regions, programs) = (Mutex::new(regions), OnceLock::new());
+        let regions = Mutex::new(regions);
+        let programs = OnceLock::new();
         run.tenants.push(Tenant { name, regions, admin, agent, auditor, programs, model });
     }
     run.must_send(FIRST, &Route::Retain.call(&[]).bearer(&run.admin).json(json!({"logs": logs}))).await.map(drop)
@@ -170,7 +172,8 @@ pub fn notes(swarm: &Swarm, name: &str, is_strong: bool) -> Value {
     let merged = [("hits", "counter"), ("peak", "max"), ("low", "min")];
     let plain = plain.map(|(name, kind)| json!({"name": name, "kind": kind}));
     let merged = merged.map(|(name, merge)| json!({"name": name, "kind": "int", "merge": merge}));
-    let (mut fields, mut indexes) = ([&plain[..], &merged[..]].concat(), vec![json!(["group"]), json!(["rank"])]);
+    let mut fields = [&plain[..], &merged[..]].concat();
+    let mut indexes = vec![json!(["group"]), json!(["rank"])];
     if swarm.has(Feature::Queries) {
         fields.extend([json!({"name": "name", "kind": "text"}), json!({"name": "phones", "kind": "list"})]);
         indexes.extend(["fold(name)", "words(name)", "each(phones)"].map(|column| json!([column])));

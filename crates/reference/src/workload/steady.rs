@@ -18,7 +18,8 @@ pub(super) async fn serve(
     random: &mut Random,
     within: Duration,
 ) -> Result<(), String> {
-    let (tenant, until) = (&run.tenants[tenant], Instant::now() + within);
+    let tenant = &run.tenants[tenant];
+    let until = Instant::now() + within;
     let put = json!({"op": "put", "table": "marks", "key": "steady", "fields": {"n": 1}, "overwrite": true});
     let write = Route::Transact.call(&[tenant.name]).bearer(&tenant.agent).json(json!({"operations": [put]}));
     let read = Route::Get.call(&[tenant.name, "marks", "steady"]).bearer(&tenant.agent);

@@ -56,7 +56,9 @@ pub async fn all(run: &Arc<Run>, followers: Vec<Follower>) -> Verdict {
 /// Waits until all regions of a tenant have all its acknowledged writes. Changes replicate in order, so it is enough
 /// that one more write from each region is confirmed by all others.
 pub async fn replicate(client: &mut Client) -> Result<(), String> {
-    let (run, tenant, durable) = (&client.run, client.tenant(), client.model().acknowledged_writes());
+    let run = &client.run;
+    let tenant = client.tenant();
+    let durable = client.model().acknowledged_writes();
     let put = json!({"op": "put", "table": "marks", "key": "mark", "fields": {"n": 1}, "overwrite": true});
     let call = Route::Transact.call(&[tenant.name]).bearer(&tenant.agent).json(json!({"operations": [put]}));
     let regions = tenant.regions();
@@ -77,7 +79,8 @@ pub async fn replicate(client: &mut Client) -> Result<(), String> {
 
 /// Waits until a tenant that was deleted permanently is erased.
 async fn await_tenant_erasure(client: &Client) -> Verdict {
-    let (run, name) = (&client.run, client.tenant().name);
+    let run = &client.run;
+    let name = client.tenant().name;
     let call = Route::Erasures.call(&[]).bearer(&run.admin);
     let has_ended = async || {
         let list = run.attempt(run.first_node(run.serving()[0]), &call).await?;
@@ -121,8 +124,10 @@ impl Client {
     /// Reads a whole list at a node, and judges it.
     async fn list(&mut self, node: Node, table: usize, query: Query) -> Verdict<Vec<Value>> {
         let call = query.of(self.call(Route::List, table, "")).query("limit", 500);
-        let (until, mut token, mut records, mut first) =
-            (Instant::now() + self.run.settings.patience, None, Vec::new(), None);
+        let until = Instant::now() + self.run.settings.patience;
+        let mut token = None;
+        let mut records = Vec::new();
+        let mut first = None;
         loop {
             match self.read(node, table, Some(Level::Linearizable), call.clone().page(token.as_deref())).await {
                 Some((baseline, page)) if page.status == 200 => {
@@ -138,7 +143,8 @@ impl Client {
                     }
                 }
                 other if Instant::now() >= until => {
-                    let (node, why) = (self.run.name(node), other.map(|(_, page)| page.body));
+                    let node = self.run.name(node);
+                    let why = other.map(|(_, page)| page.body);
                     return Err(no_service(format!("{node} does not list {}: {why:?}", call.request.path)));
                 }
                 _ => drop(self.pause(200, 200).await),
@@ -221,7 +227,8 @@ impl Client {
 
     /// Waits until all records have expired; if they do so at a time of their own, those whose time is within the run.
     async fn await_expiry(&mut self, table: usize) -> Verdict {
-        let (until, epoch_ms) = (Instant::now() + self.run.settings.patience, self.model().tables[table].epoch_ms);
+        let until = Instant::now() + self.run.settings.patience;
+        let epoch_ms = self.model().tables[table].epoch_ms;
         // The only node of a region writes by its own clock until it reaches another, and such a record expires late.
         let has_single_node = self.run.cluster.regions().iter().any(|(_, nodes)| *nodes == 1);
         let latest_ms = self.run.cluster.unix_ms() + self.run.settings.skew.as_millis() as u64;
@@ -271,7 +278,8 @@ impl Client {
             self.pause(500, 500).await;
         }
         // Collect for each erased record the `tag` values, unique to each write, that must be gone.
-        let (durable, mut erased) = (self.model().durable(), Vec::new());
+        let durable = self.model().durable();
+        let mut erased = Vec::new();
         self.tenant().regions().iter().for_each(|region| self.model().apply(*region, &durable));
         {
             let model = self.model();

@@ -32,7 +32,8 @@ impl Client {
             if self.random.percent(10) {
                 self.switch_region();
             }
-            let (node, losses) = (self.node(), self.model().losses);
+            let node = self.node();
+            let losses = self.model().losses;
             board = match board.filter(|board| board.losses == losses && !self.random.percent(5)) {
                 Some(board) => self.update_board(node, board).await,
                 None => self.fill_board(node, losses).await,
@@ -92,8 +93,10 @@ impl Client {
 
     /// Checks that the images of a change show that change, and are missing only with a cause.
     fn judge_images(&self, baseline: &Baseline, filter: Filter, change: &Value) {
-        let (model, key) = (self.model(), key_of(change));
-        let (old, new) = (&change["old"]["fields"], &change["new"]["fields"]);
+        let model = self.model();
+        let key = key_of(change);
+        let old = &change["old"]["fields"];
+        let new = &change["new"]["fields"];
         let changed = change["changed"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let changed: Vec<&str> = changed.collect();
         // A region keeps the versions of all changes unless data was erased, discarded, moved, lost or joined.

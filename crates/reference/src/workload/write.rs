@@ -86,7 +86,8 @@ impl Operation {
     fn in_transaction(&self, model: &Model) -> Value {
         let mut body = self.body(model);
         body["op"] = json!(self.route().operation().0.to_lowercase());
-        (body["table"], body["key"]) = (json!(model.tables[self.table].name), json!(self.key));
+        body["table"] = json!(model.tables[self.table].name);
+        body["key"] = json!(self.key);
         match &self.condition {
             Condition::Any => body["overwrite"] = json!(true),
             Condition::Absent => body["if_none_match"] = json!("*"),
@@ -127,7 +128,8 @@ impl Client {
         }
         let mut sending = self.begin(operations);
         let call = self.request(&sending);
-        let (mut node, mut is_unknown) = (sending.baselines[0].node, false);
+        let mut node = sending.baselines[0].node;
+        let mut is_unknown = false;
         for _ in 0..ATTEMPTS {
             match self.run.send(node, &call).await {
                 Outcome::Done(response) => {
@@ -148,7 +150,8 @@ impl Client {
             if !sending.baselines[0].is_lossless(&self.model()) {
                 return false;
             }
-            (node, sending.is_repeated) = (self.node(), true);
+            node = self.node();
+            sending.is_repeated = true;
         }
         // After an attempt with an unknown outcome, the write may still take effect at any time.
         self.model().writes[sending.id].is_refused = !is_unknown;
@@ -157,7 +160,8 @@ impl Client {
     }
 
     fn begin(&mut self, mut operations: Vec<Operation>) -> PendingWrite {
-        let (node, regions) = (self.node(), self.tenant().regions());
+        let node = self.node();
+        let regions = self.tenant().regions();
         let is_moving = self.model().is_moving();
         let strong: Vec<Constraint> = {
             let model = self.model();
@@ -174,7 +178,8 @@ impl Client {
         let baselines: Vec<Baseline> = operations.iter().map(|one| self.baseline(node, one.table, region)).collect();
         let waits = self.has(Feature::Durability) && self.random.percent(20) && regions.len() > 1 && !is_moving;
         let remote = if waits { 1 + self.random.index(regions.len() - 1) } else { 0 };
-        let (mut model, sent) = (self.model(), self.run.now());
+        let mut model = self.model();
+        let sent = self.run.now();
         let id = model.writes.len();
         model.writes.push(Write { region, sent, saw: baselines[0].seen.clone(), ..Write::default() });
         for operation in &mut operations {
@@ -225,8 +230,10 @@ impl Client {
     /// Returns the baseline of a write. If its table may have become strong meanwhile, or the home may have moved, the
     /// write may have gone to another region, and then needs to see only the writes of its session.
     fn effective(&self, sending: &PendingWrite) -> Baseline {
-        let (mut model, mut baseline) = (self.model(), sending.baselines[0].clone());
-        let (is_in_place, is_at_home) = (baseline.is_in_place(&model), baseline.region == Some(self.tenant().home()));
+        let mut model = self.model();
+        let mut baseline = sending.baselines[0].clone();
+        let is_in_place = baseline.is_in_place(&model);
+        let is_at_home = baseline.region == Some(self.tenant().home());
         let may_be_elsewhere = |one: &Operation| {
             let table = &model.tables[one.table];
             let may_be_strong = table.role != Role::Stock && table.constraint != Constraint::Absent;
@@ -235,14 +242,16 @@ impl Client {
         // A region that was rolled back may have forgotten that a table is strong.
         if sending.operations.iter().any(may_be_elsewhere) || model.forked == Some(baseline.node.region) {
             baseline = self.anywhere(baseline);
-            (model.writes[sending.id].region, model.writes[sending.id].saw) = (None, baseline.seen.clone());
+            model.writes[sending.id].region = None;
+            model.writes[sending.id].saw = baseline.seen.clone();
         }
         baseline
     }
 
     fn acknowledge(&mut self, sending: &PendingWrite, response: &Response) {
         let mut baseline = self.effective(sending);
-        let (mut model, now) = (self.model(), self.run.now());
+        let mut model = self.model();
+        let now = self.run.now();
         for (operation, of_table) in sending.operations.iter().zip(&sending.baselines) {
             let is_settled = !sending.is_repeated && of_table.is_settled(&model);
             let entries = model.tables[operation.table].records.get_mut(&operation.key).into_iter().flatten();
@@ -326,7 +335,8 @@ impl Client {
         if self.is_hidden(&baseline, call, response) {
             return;
         }
-        let (model, now) = (self.model(), self.run.now());
+        let model = self.model();
+        let now = self.run.now();
         let has_cause = |(operation, of_table): (&Operation, &Baseline)| {
             let history = model.history(operation.table, &operation.key, &baseline.seen, now).without(sending.id);
             let is_sold = |seat: &Value| {

@@ -251,7 +251,8 @@ async fn serve_rows(node: Arc<Node>, _: Peer, ReadRows { group, scan, size_min }
 }
 
 async fn serve_poll(node: Arc<Node>, _: Peer, Poll { group, from, limit }: Poll) -> Option<Polled> {
-    let (data, arrived) = (node.held_group(group)?, Instant::now());
+    let data = node.held_group(group)?;
+    let arrived = Instant::now();
     until(&data.machine, POLL_WAIT, || data.machine.audit_head().0 > from).await;
     // The silence of a replica that is cut off, or behind the reader, says nothing about the log.
     if !data.group.is_led() || (!data.group.is_leader() && data.machine.audit_head().0 < from) {

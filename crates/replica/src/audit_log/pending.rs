@@ -99,7 +99,8 @@ impl PendingReads {
     pub(super) fn mark_written(&self, count: usize, index: u64, now: Duration) {
         let mut unwritten = self.unwritten.lock();
         unwritten.queue.remove_written(count);
-        (unwritten.since, unwritten.committed) = (now, Some(index));
+        unwritten.since = now;
+        unwritten.committed = Some(index);
         let written = unwritten.queue.written();
         drop(unwritten);
         self.written.send_replace(written);

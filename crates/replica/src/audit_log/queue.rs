@@ -100,7 +100,8 @@ impl Queue {
     pub fn new(boot_id: u64, mut journal: Box<dyn Journal>) -> io::Result<Self> {
         let records = journal.records()?;
         // `known` maps an entry's id to its index in `entries`. Records with the same id were merged, and are again.
-        let (mut entries, mut known) = (VecDeque::<Entry>::new(), BTreeMap::new());
+        let mut entries = VecDeque::<Entry>::new();
+        let mut known = BTreeMap::new();
         for (offset, record) in records.iter().enumerate() {
             let Ok((boot_id, number, view)) = decode::<(u64, u64, View)>(record) else { continue };
             match known.entry((boot_id, number)) {
@@ -181,7 +182,8 @@ impl Queue {
         // From here on the queued entries may have been sent, so no read may join them.
         self.open.clear();
         let (boot_id, first) = self.entries.front()?.id;
-        let (mut drafts, mut size_bytes) = (Vec::new(), 0);
+        let mut drafts = Vec::new();
+        let mut size_bytes = 0;
         for (entry, number) in self.entries.iter().zip(first..).take(BATCH_MAX) {
             if size_bytes >= BATCH_BYTES || entry.id != (boot_id, number) {
                 break;
@@ -226,7 +228,8 @@ mod tests {
     }
 
     fn read(user: &str, key: &str, request_id: Option<&str>) -> View {
-        let (user, request_id) = (Some(user.to_owned()), request_id.map(str::to_owned));
+        let user = Some(user.to_owned());
+        let request_id = request_id.map(str::to_owned);
         let values = Some((None, serde_json::to_string(&[key]).ok()));
         (0, AuditDraft { user, request_id, values, ..AuditDraft::new(audit::Action::RecordQuery) })
     }
@@ -305,8 +308,11 @@ mod tests {
         fn every_read_is_in_the_log_once_whatever_is_lost_or_restarted(
             steps in proptest::collection::vec((0..12_u8, 0..3_u8), 0..120),
         ) {
-            let (journals, mut log, mut answered) = (MemoryJournals::default(), Log::default(), Vec::new());
-            let (mut queue, mut sent) = (start(&journals, 1), None);
+            let journals = MemoryJournals::default();
+            let mut log = Log::default();
+            let mut answered = Vec::new();
+            let mut queue = start(&journals, 1);
+            let mut sent = None;
             for ((step, choice), number) in steps.into_iter().zip(2_u64..) {
                 match step {
                     0 => (queue, sent) = (start(&journals, number), None),
@@ -318,7 +324,8 @@ mod tests {
                     3 | 4 => sent.take().iter().for_each(|batch| queue.remove_written(batch.count)),
                     _ => {
                         // Long keys make batches end before the queue does.
-                        let (user, key) = (choice.to_string(), format!("{number}{}", "k".repeat(LIST_BYTES / 2)));
+                        let user = choice.to_string();
+                        let key = format!("{number}{}", "k".repeat(LIST_BYTES / 2));
                         queue.add(read(&user, &key, (step == 5).then_some(&key[..3])));
                         answered.push((user, key));
                     }

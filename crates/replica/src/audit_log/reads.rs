@@ -34,7 +34,8 @@ const SYNC_AFTER: Duration = Duration::from_millis(200);
 impl Node {
     /// Audits a read. The response may be sent when this returns. If the journal fails, the entry is committed at once.
     pub async fn record_read(&self, tenant: TenantId, table: TableId, draft: AuditDraft) -> ApiResult<()> {
-        let (reads, clock) = (&self.data_of(tenant).reads, &self.world.clock);
+        let reads = &self.data_of(tenant).reads;
+        let clock = &self.world.clock;
         let reader = (draft.session, tenant, table);
         let mut now = clock.monotonic();
         if !reads.is_open(&reader, now) {

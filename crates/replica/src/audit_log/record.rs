@@ -43,8 +43,10 @@ impl Node {
         user: Option<UserId>,
         draft: AuditDraft,
     ) -> ApiResult<()> {
-        let (why, who) = (draft.refused.clone().unwrap_or_default(), Some((subscriber(address), user)));
-        let (kind, now) = (Kind { tenant, action: draft.action.clone(), why, who }, self.world.clock.monotonic());
+        let why = draft.refused.clone().unwrap_or_default();
+        let who = Some((subscriber(address), user));
+        let kind = Kind { tenant, action: draft.action.clone(), why, who };
+        let now = self.world.clock.monotonic();
         // Only the first of its kind is written now. If that fails, it counts as a repeat, which a later flush writes.
         let Some((kind, draft)) = self.refusals.count(now, kind, draft) else { return Ok(()) };
         let written = self.record(tenant, draft.clone()).await;
@@ -92,7 +94,8 @@ impl Node {
         for some in others.chunks(ENTRIES_AT_ONCE) {
             let mut writes = Vec::with_capacity(some.len());
             for name in some {
-                let (tenant, resource) = (Some(name.clone()), Some(format!("tenants/{name}/{what}")));
+                let tenant = Some(name.clone());
+                let resource = Some(format!("tenants/{name}/{what}"));
                 let draft = AuditDraft { tenant, resource, ..self.draft(who, audit::Action::View) };
                 writes.push(self.record(TenantId::PLATFORM, draft));
             }

@@ -82,7 +82,8 @@ mod tests {
 
     #[test]
     fn the_first_is_written_and_the_others_are_counted() {
-        let (refusals, second) = (Refusals::default(), Duration::from_secs(1));
+        let refusals = Refusals::default();
+        let second = Duration::from_secs(1);
         assert!(refusals.count(second, kind("a", 1), AuditDraft::new(audit::Action::SessionRefused)).is_some());
         for _ in 0..5 {
             assert!(refusals.count(second, kind("a", 1), AuditDraft::new(audit::Action::SessionRefused)).is_none());
@@ -112,7 +113,8 @@ mod tests {
 
     #[test]
     fn whoever_comes_from_everywhere_does_not_make_it_grow_and_is_counted() {
-        let (refusals, now) = (Refusals::default(), Duration::ZERO);
+        let refusals = Refusals::default();
+        let now = Duration::ZERO;
         let draft = || AuditDraft { address: Some("x".into()), ..AuditDraft::new(audit::Action::SessionRefused) };
         let written = (0..10_000).filter_map(|host| refusals.count(now, kind("a", host), draft())).count();
         assert_eq!(written, KINDS_MAX + 1);

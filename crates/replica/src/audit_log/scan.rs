@@ -62,16 +62,19 @@ impl Scan {
     }
 
     pub fn read(&self, space: &dyn StateStore) -> io::Result<Scanned> {
-        let (Range { start, end }, keyspace) = (self.indexes.clone(), self.part.keyspace());
+        let Range { start, end } = self.indexes.clone();
+        let keyspace = self.part.keyspace();
         if start >= end || self.limit == 0 {
             return Ok(Scanned::default());
         }
-        let (from, to) = (self.part.key(start), self.part.key(end));
+        let from = self.part.key(start);
+        let to = self.part.key(end);
         if end - start == 1 {
             let rows = space.get(keyspace, &from)?.map(|value| (start, value)).into_iter().collect();
             return Ok(Scanned { rows, is_full: false });
         }
-        let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+        let from = Bound::Included(&from[..]);
+        let to = Bound::Excluded(&to[..]);
         let rows = space.scan_within(keyspace, from, to, self.is_backwards, self.limit, SCAN_BYTES)?;
         let size_bytes: usize = rows.iter().map(|(_, value)| value.len()).sum();
         let is_full = rows.len() >= self.limit || size_bytes >= SCAN_BYTES;

@@ -146,7 +146,8 @@ impl Node {
     /// Returns whether a tenant is being handed over to this region, or has just been. Its old regions may learn of the
     /// end first, and send clients here.
     fn takes_over(&self, tenant: TenantId) -> bool {
-        let (control, here) = (self.control(), self.region.id);
+        let control = self.control();
+        let here = self.region.id;
         let is_barred = |topology: &Topology| {
             let moving = topology.residences.get(&tenant).and_then(|residence| residence.moving.as_ref());
             moving.is_some_and(|moving| moving.barrier.is_some() && moving.to.contains(&here))
@@ -226,7 +227,8 @@ impl Node {
                 let resource = format!("tenants/{}/tables/{}", tenant.name, found.name);
                 // Without any permission on the table, the response is the same as if it did not exist.
                 let hidden = capability.allows(Action::TableRead, found.id).is_err();
-                let (stored, now_ms) = (control.account(who.session.user()), self.world.clock.wall_ms());
+                let stored = control.account(who.session.user());
+                let now_ms = self.world.clock.wall_ms();
                 if let Some(detail) =
                     stored.and_then(|stored| control.why_not_instructed(stored, action, found, now_ms))
                 {
@@ -273,7 +275,8 @@ impl Node {
 
     /// Returns the actions that a session may take in its own tenant, or on at least one of its tables.
     pub fn permissions(&self, session: &Session) -> Vec<String> {
-        let (capability, control) = (self.capability(session), self.control());
+        let capability = self.capability(session);
+        let control = self.control();
         let tables = control.tenants.get(&session.tenant()).map_or(&[][..], |tenant| &tenant.tables[..]);
         let may = |action: &&Action| {
             capability.permits(**action, session.tenant()).is_ok()

@@ -40,7 +40,8 @@ impl Balance {
 
     /// Adds the tokens that have accrued since the last refill.
     fn refill(&mut self, now: Duration) {
-        let (seconds, (requests, bytes)) = (now.saturating_sub(self.refilled_at).as_secs_f64(), rates(self.quota));
+        let seconds = now.saturating_sub(self.refilled_at).as_secs_f64();
+        let (requests, bytes) = rates(self.quota);
         self.requests = (self.requests + seconds * requests).min(requests);
         self.bytes = (self.bytes + seconds * bytes).min(bytes);
         self.refilled_at = now;
@@ -115,7 +116,8 @@ mod tests {
 
     #[test]
     fn as_many_requests_pass_as_the_quota_allows() {
-        let (usage, quota) = (Usage::default(), Quota { requests_per_second: Some(10), ..Quota::default() });
+        let usage = Usage::default();
+        let quota = Quota { requests_per_second: Some(10), ..Quota::default() };
         let passed = |from, to| (from..to).filter(|ms| usage.admit(at(*ms), TENANT, quota).is_ok()).count();
         assert_eq!(passed(0, 1_050), 25, "those of a second at once, one every 100 ms, and five that wait");
         assert_eq!(passed(1_050, 11_050), 100);
@@ -127,14 +129,16 @@ mod tests {
 
     #[test]
     fn a_request_waits_for_its_quota_if_that_does_not_take_long() {
-        let (usage, quota) = (Usage::default(), Quota { requests_per_second: Some(4), ..Quota::default() });
+        let usage = Usage::default();
+        let quota = Quota { requests_per_second: Some(4), ..Quota::default() };
         let waits: Vec<_> = (0..9).map_while(|_| usage.admit(at(0), TENANT, quota).ok()).collect();
         assert_eq!(waits, [0, 0, 0, 0, 250, 500].map(at));
     }
 
     #[test]
     fn a_stream_waits_for_its_bytes_and_keeps_no_request_out() {
-        let (usage, quota) = (Usage::default(), Quota { bytes_per_second: Some(1_000), ..Quota::default() });
+        let usage = Usage::default();
+        let quota = Quota { bytes_per_second: Some(1_000), ..Quota::default() };
         assert_eq!(usage.stream(at(0), TENANT, quota, 750), Ok(()));
         assert_eq!(usage.stream(at(0), TENANT, quota, 750), Err(at(500)));
         assert_eq!(usage.stream(at(500), TENANT, quota, 750), Ok(()));
@@ -143,7 +147,8 @@ mod tests {
 
     #[test]
     fn large_answers_are_paid_for_afterwards() {
-        let (usage, quota) = (Usage::default(), Quota { bytes_per_second: Some(1_000), ..Quota::default() });
+        let usage = Usage::default();
+        let quota = Quota { bytes_per_second: Some(1_000), ..Quota::default() };
         assert_eq!(usage.admit(at(0), TENANT, quota), Ok(at(0)));
         usage.spend(at(0), TENANT, quota, 5_000);
         assert_eq!(usage.admit(at(0), TENANT, quota).unwrap_err().retry_after, at(4_000));

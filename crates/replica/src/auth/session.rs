@@ -41,7 +41,8 @@ const TRUST_MAX: Duration = Duration::from_secs(3_600);
 impl Node {
     /// Checks a caller's token or access key against the present accounts and revocations.
     fn session_of(&self, caller: &Caller, keys: &SessionKeys) -> Result<Session, SessionError> {
-        let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
+        let control = self.control();
+        let now_ms = self.world.clock.wall_ms();
         let is_revoked = |session: SessionId| {
             let key = Select::Key(session.to_string());
             // If the revocations cannot be read, treat the session as revoked.
@@ -68,7 +69,8 @@ impl Node {
             };
         }
         let session = verify(caller.address)?;
-        let (user, tenant) = (session.user(), session.tenant());
+        let user = session.user();
+        let tenant = session.tenant();
         // Outside strict mode, a secret that a leaver may know works until it expires.
         if control.is_strict(tenant)
             && control.is_exposed(user, session.id())
@@ -189,7 +191,8 @@ impl Node {
         else {
             return Honoured::All;
         };
-        let (Confirmation { when_cut_off, at_ms, .. }, now) = (confirmation, self.world.clock.monotonic());
+        let Confirmation { when_cut_off, at_ms, .. } = confirmation;
+        let now = self.world.clock.monotonic();
         match now.saturating_sub(Duration::from_millis(at_ms.load(Ordering::Relaxed))) {
             age if age < VALIDITY => Honoured::All,
             _ if confirmation.age(now) >= TRUST_MAX && self.control().has_baseline() && self.can_be_outvoted() => {
@@ -202,7 +205,8 @@ impl Node {
     /// Returns whether the other regions can revoke access without this one.
     fn can_be_outvoted(&self) -> bool {
         let topology = self.topology();
-        let (voters, own) = (&topology.layout.control, topology.nodes_in(self.region.id));
+        let voters = &topology.layout.control;
+        let own = topology.nodes_in(self.region.id);
         2 * voters.iter().filter(|voter| own.contains(voter)).count() < voters.len()
     }
 }
@@ -229,7 +233,8 @@ pub struct Checked {
 impl Checked {
     /// Notes the state on which a check is about to rely.
     pub fn now(node: &Node) -> Self {
-        let (platform, at) = (node.home().machine.platform_changes(), node.world.clock.monotonic());
+        let platform = node.home().machine.platform_changes();
+        let at = node.world.clock.monotonic();
         Self { control_version: node.control().version, platform, at }
     }
 

@@ -76,7 +76,8 @@ async fn run_assigned(node: Arc<Node>, mut wanted: LeasedTasks, alert: Alert) {
         match node.home().machine.leases() {
             Ok(leases) => {
                 for work in &leased_tasks {
-                    let (task, revision) = (work.task(), work.revision());
+                    let task = work.task();
+                    let revision = work.revision();
                     let lease = leases.get(&task).filter(|lease| lease.holder == node.local.id).copied();
                     // Nothing to do: the job runs under this lease, or there is neither a job nor a lease here.
                     if running.get(&task).map(|job| job.epoch) == lease.map(|lease| lease.epoch) {
@@ -87,7 +88,9 @@ async fn run_assigned(node: Arc<Node>, mut wanted: LeasedTasks, alert: Alert) {
                         before.handle.abort();
                     }
                     let Some(lease) = lease else { continue };
-                    let (node, work, name) = (Arc::clone(&node), Arc::clone(work), task.clone());
+                    let node = Arc::clone(&node);
+                    let work = Arc::clone(work);
+                    let name = task.clone();
                     // A new lease is claimed first. That raises its epoch, so a later round starts the task.
                     let is_task = before.is_some() && lease.boot_id == Some(boot_id);
                     let handle = if is_task {
@@ -263,7 +266,8 @@ impl Scheduler {
         leases: &BTreeMap<String, Lease>,
     ) -> Option<(String, NodeId)> {
         if live != self.live {
-            (self.live, self.changed_at) = (live, now);
+            self.live = live;
+            self.changed_at = now;
         }
         let holder = |task: &String| leases.get(task).map(|lease| lease.holder);
         let mut counts: BTreeMap<NodeId, usize> = self.live.iter().map(|id| (*id, 0)).collect();

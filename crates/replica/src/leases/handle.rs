@@ -155,7 +155,9 @@ pub async fn certainly(node: &Node, command: &Command) {
 
 /// Splits a report into one or more parts. Also describes the items that are too large for any part.
 fn split_report(rows: Vec<Row>, writes: Vec<Transact>) -> (Vec<Part>, Vec<String>) {
-    let (mut parts, mut part, mut size_bytes) = (Vec::new(), Part::default(), 0);
+    let mut parts = Vec::new();
+    let mut part = Part::default();
+    let mut size_bytes = 0;
     let mut left_out = Vec::new();
     // Closes the current part if it is not empty and the next item does not fit.
     let mut reserve = |size: usize, part: &mut Part| {

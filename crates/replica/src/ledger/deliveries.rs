@@ -42,7 +42,8 @@ impl Node {
             _ => control.configured_recipient(tenant, id),
         });
         let purpose = found.map(|found| found.purpose().to_owned());
-        let (day, recipient) = (self.world.clock.wall_ms() / DAY_MS, recipient.map(str::to_owned));
+        let day = self.world.clock.wall_ms() / DAY_MS;
+        let recipient = recipient.map(str::to_owned);
         let delivery = Delivery { tenant, day, way: way.to_owned(), recipient, purpose };
         self.ledger.deliveries.lock().entry(delivery).or_default().add(amount);
     }
@@ -64,7 +65,8 @@ impl Node {
         if days.is_empty() {
             return Ok(all);
         }
-        let (from, to) = (key(tenant, &[&day_key(days.start)]), Some(key(tenant, &[&day_key(days.end)])));
+        let from = key(tenant, &[&day_key(days.start)]);
+        let to = Some(key(tenant, &[&day_key(days.end)]));
         let mut after = None;
         loop {
             let select = Select::Range { from: from.clone(), to: to.clone(), after, limit: PAGE_RECORDS_MAX as u32 };

@@ -20,7 +20,8 @@ const FLUSH_WAIT: Duration = Duration::from_secs(5);
 impl Node {
     /// Has the next flush audit that data was refused or masked on its way out, which raises an alert.
     pub fn warn_of_transfer(&self, action: audit::Action, resource: String, reason: String) {
-        let (key, at_ms) = ((action, resource), self.world.clock.wall_ms());
+        let key = (action, resource);
+        let at_ms = self.world.clock.wall_ms();
         let mut warnings = self.ledger.warnings.lock();
         if warnings.get(&key).is_none_or(|last| last.at_ms.abs_diff(at_ms) >= WARNING_PAUSE_MS) {
             warnings.insert(key, Warning { at_ms, reason: Some(reason) });
@@ -51,7 +52,8 @@ impl Node {
         };
         for (key, reason) in due {
             // Without an actor, its alert would join all others by node and region.
-            let (user, refused) = (Some("holdfast:transfers".to_owned()), Some(reason));
+            let user = Some("holdfast:transfers".to_owned());
+            let refused = Some(reason);
             let draft = AuditDraft { user, refused, ..system_draft(self, key.0.clone(), key.1.clone()) };
             self.record(TenantId::PLATFORM, draft).await?;
             self.ledger.warnings.lock().entry(key).and_modify(|warning| warning.reason = None);

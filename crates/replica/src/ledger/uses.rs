@@ -46,7 +46,8 @@ impl Node {
             return;
         }
         let Some(account) = control.account(session.user()) else { return };
-        let (now_ms, is_write) = (self.world.clock.wall_ms(), action != Action::RecordRead);
+        let now_ms = self.world.clock.wall_ms();
+        let is_write = action != Action::RecordRead;
         for role in control.roles(account, now_ms) {
             let grant = &role.grant;
             let permits =
@@ -54,11 +55,13 @@ impl Node {
             if role.withheld.is_some() || !permits || grant.cover(table.id) == Cover::None {
                 continue;
             }
-            let (mask, purpose) = (grant.mask(table.id), control.purpose(account, &role, now_ms).unwrap_or_default());
+            let mask = grant.mask(table.id);
+            let purpose = control.purpose(account, &role, now_ms).unwrap_or_default();
             let fields = table.fields.iter().filter(|field| mask.allows(field.id));
             let categories: BTreeSet<&str> = fields.map(|field| control.category(tenant, table.id, field.id)).collect();
             for category in categories {
-                let (table, region) = (table.name.clone(), self.region.name.clone());
+                let table = table.name.clone();
+                let region = self.region.name.clone();
                 let found = Use { tenant, table, purpose: purpose.into(), is_write, category: category.into(), region };
                 self.ledger.uses.lock().found.insert(found, now_ms / DAY_MS);
             }
@@ -73,7 +76,9 @@ impl Node {
         let Some(tenant) = control.tenant_ids.get(tenant).copied().filter(is_customer) else { return };
         let mut pending = self.ledger.uses.lock();
         if pending.found.len() < USES_MAX {
-            let (table, purpose, category) = (EVENTS.into(), EVENTS_PURPOSE.into(), SECURITY_EVENTS.into());
+            let table = EVENTS.into();
+            let purpose = EVENTS_PURPOSE.into();
+            let category = SECURITY_EVENTS.into();
             let found = Use { tenant, table, purpose, is_write: true, category, region: self.region.name.clone() };
             pending.found.insert(found, self.world.clock.wall_ms() / DAY_MS);
         }

@@ -160,7 +160,8 @@ mod tests {
     /// Returns a batch's number of commands and the milliseconds until it leaves, if commands arrive at these
     /// times.
     async fn gathered(arrivals: &[u64], linger: Option<(usize, u64)>) -> (usize, u128) {
-        let ((sender, mut waiting), began) = (queue(), Instant::now());
+        let (sender, mut waiting) = queue();
+        let began = Instant::now();
         let at = |ms| began + Duration::from_millis(ms);
         let arrive = async {
             for ms in arrivals.iter().copied() {

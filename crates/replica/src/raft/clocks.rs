@@ -155,7 +155,8 @@ impl Clocks {
     fn update(&self, responses: impl IntoIterator<Item = (NodeId, i64, Reading)>) {
         let now_ms = self.monotonic_ms();
         let now = |offset: i64| u64::try_from(offset.saturating_add(now_ms)).unwrap_or(0);
-        let (mut peers, mut peers_agreed) = (self.peers.lock(), Vec::new());
+        let mut peers = self.peers.lock();
+        let mut peers_agreed = Vec::new();
         for (node, at_ms, reading) in responses {
             let edition = if reading.edition < Edition::NEWEST as u8 { Edition::OLDEST_PEER } else { Edition::NEWEST };
             peers.insert(node, (signed(reading.wall_ms).saturating_sub(at_ms), edition));
@@ -188,14 +189,16 @@ impl Clocks {
     /// clock, or this node would date its writes wrongly, and a restore would leave them out.
     fn read_at_ms(&self, sent_ms: i64, wall_ms: u64) -> i64 {
         let now_ms = self.monotonic_ms();
-        let (middle_ms, doubt_ms) = (i64::midpoint(sent_ms, now_ms), (now_ms - sent_ms - ROUND_TRIP_MS).max(0) / 2);
+        let middle_ms = i64::midpoint(sent_ms, now_ms);
+        let doubt_ms = (now_ms - sent_ms - ROUND_TRIP_MS).max(0) / 2;
         let if_equal_ms = now_ms.saturating_add(signed(wall_ms) - signed(self.wall_ms()));
         if_equal_ms.clamp(middle_ms - doubt_ms, middle_ms + doubt_ms)
     }
 
     /// Polls the other nodes until the node stops.
     pub async fn run(self: Arc<Self>, world: World, known: KnownTopology, control: Arc<ControlMachine>, local: NodeId) {
-        let (mut rounds, mut fault) = (0, None);
+        let mut rounds = 0;
+        let mut fault = None;
         loop {
             // An upgrade needs the edition of every node.
             let is_upgrading = control.control().edition < Edition::NEWEST && !control.control().keys.is_empty();
@@ -312,7 +315,8 @@ mod tests {
         assert_eq!(clocks.wall_ms(), NOON_MS - 2 * HOUR_MS);
         // The time on which the other node has agreed before outweighs that.
         let clocks = Clocks::new(Arc::clone(&manual) as Arc<dyn Clock>);
-        let (wall_ms, agreed_ms) = (NOON_MS - 2 * HOUR_MS, Some(NOON_MS));
+        let wall_ms = NOON_MS - 2 * HOUR_MS;
+        let agreed_ms = Some(NOON_MS);
         clocks.update([(
             NodeId::new(2),
             clocks.monotonic_ms(),

@@ -14,7 +14,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the names of the nodes for which an upgrade waits: those that have not reported the newest edition.
 pub fn awaited(node: &Node) -> Vec<String> {
-    let (cluster, is_upgrading) = (node.cluster(), node.control().edition < Edition::NEWEST);
+    let cluster = node.cluster();
+    let is_upgrading = node.control().edition < Edition::NEWEST;
     let others = cluster.nodes().map(|(_, other)| other).filter(|other| is_upgrading && other.id != node.local.id);
     others.filter(|other| node.clocks.edition([other.id]) < Edition::NEWEST).map(|other| other.name.clone()).collect()
 }

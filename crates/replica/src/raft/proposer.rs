@@ -169,7 +169,8 @@ impl BatchSender {
     async fn run(self, mut waiting: Receiver<PendingCommands>) {
         let mut in_flight = FuturesUnordered::new();
         // The number of commands in the previous batch, and the time at which it was sent.
-        let (mut last_count, mut sent_at) = (0, Instant::now());
+        let mut last_count = 0;
+        let mut sent_at = Instant::now();
         // The number of callers when that batch ended, and the time until which they are waited for.
         let mut expected = (0, sent_at);
         // The submission that did not fit into the previous entry.
@@ -210,7 +211,8 @@ impl BatchSender {
                     }
                 };
             }
-            (last_count, sent_at) = (batch.count(), Instant::now());
+            last_count = batch.count();
+            sent_at = Instant::now();
             in_flight.push(self.deliver(batch));
         }
     }
@@ -285,7 +287,8 @@ impl BatchSender {
         let request = Forwarded { group: self.id, commands }.encode();
         let call = self.world.link.call(leader, Service::Propose, request.into(), RESPONSE_TIMEOUT);
         tokio::pin!(call);
-        let (mut changes, deadline) = (self.group.changes(), Instant::now() + HANDOVER_WAIT);
+        let mut changes = self.group.changes();
+        let deadline = Instant::now() + HANDOVER_WAIT;
         let response = loop {
             tokio::select! {
                 biased;

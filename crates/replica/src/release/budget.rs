@@ -66,7 +66,8 @@ impl Node {
         let user = who.session.user();
         let budget = budget(&self.control(), user, (tenant.id, table), fields, self.world.clock.wall_ms());
         let cost = PERIOD * u32::try_from(records).unwrap_or(u32::MAX) / budget;
-        let (request, group) = (Spend { account: (user, tenant.id, table.id), cost }, self.group_of(tenant.id));
+        let request = Spend { account: (user, tenant.id, table.id), cost };
+        let group = self.group_of(tenant.id);
         let leader = match self.data.get(&group).filter(|_| self.holds(group)) {
             Some(data) => data.group.leader(),
             None => self.locator.find(group).await.map(|holder| holder.node),
@@ -93,7 +94,8 @@ impl Node {
     }
 
     fn spend_here(&self, Spend { account, cost }: &Spend) -> bool {
-        let (mut all, now) = (self.ledger.budgets.lock(), self.world.clock.monotonic());
+        let mut all = self.ledger.budgets.lock();
+        let now = self.world.clock.monotonic();
         let full_at = all.entry(*account).or_default();
         let next = now.max(*full_at).saturating_add(*cost);
         (next <= now + PERIOD).then(|| *full_at = next).is_some()

@@ -71,7 +71,8 @@ struct Place<'a> {
 
 impl EntryRights {
     pub fn of(node: &Node, session: &Session) -> Self {
-        let (capability, tenant) = (node.capability(session), session.tenant());
+        let capability = node.capability(session);
+        let tenant = session.tenant();
         // `ABSENT` is the id of no tenant, so only a permission for all tenants covers it.
         let has_values_of_others = capability.permitting(Action::AuditValues, ABSENT).any(is_unlimited);
         let of_entries = capability.permitting(Action::AuditRead, tenant).cloned().collect();
@@ -154,7 +155,8 @@ impl EntryRights {
 
     /// Returns the tables that may have had a name at a time. A restored table stands for the one that it replaced.
     fn tables_named(&self, name: &str, time_ms: u64) -> Vec<&Table> {
-        let (control, tenant) = (&*self.control, self.tenant);
+        let control = &*self.control;
+        let tenant = self.tenant;
         let present = control.tenants.get(&tenant).and_then(|owner| owner.table(name));
         let mut excluded: Vec<TableId> =
             present.into_iter().flat_map(|table| control.restored_from(tenant, table.id).skip(1)).collect();
@@ -252,7 +254,8 @@ pub async fn release(gate: &Gate<'_>, entries: &mut [AuditEntry], named: Option<
         apply_budget(gate, entry, is_list).await;
     }
     let mut tenants: BTreeSet<String> = named.into_iter().collect();
-    let (mut with_values, mut shown) = (BTreeSet::<&str>::new(), Shown::default());
+    let mut with_values = BTreeSet::<&str>::new();
+    let mut shown = Shown::default();
     for entry in &*entries {
         let tenant = entry.event["tenant"].as_str();
         tenants.extend(tenant.map(str::to_owned));
@@ -274,7 +277,9 @@ pub async fn release(gate: &Gate<'_>, entries: &mut [AuditEntry], named: Option<
 
 /// Withholds the values of a record beyond the reader's budget, and masks those in a list. The entry itself stays.
 async fn apply_budget(gate: &Gate<'_>, entry: &mut AuditEntry, is_list: bool) -> Option<()> {
-    let (node, control, place) = (gate.node, gate.node.control(), Place::of(entry.event["resource"].as_str()?)?);
+    let node = gate.node;
+    let control = gate.node.control();
+    let place = Place::of(entry.event["resource"].as_str()?)?;
     let tenant = control.tenants.get(control.tenant_ids.get(place.tenant)?).filter(|one| node.has_budgets(one.id))?;
     let (detail, _) = entry.detail.as_mut().zip(place.key)?;
     let fields: BTreeSet<String> = [&detail["old"], &detail["new"]]
@@ -299,7 +304,8 @@ async fn apply_budget(gate: &Gate<'_>, entry: &mut AuditEntry, is_list: bool) ->
 /// Audits a look at the leaves of a tile for their tenants. Verifying a log reads all its tiles, so a tenant gets one
 /// entry for a session as long as a table would stay open.
 pub async fn release_leaves(node: &Node, who: &Who, leaves: &[Vec<u8>]) -> ApiResult<()> {
-    let (control, now) = (node.control(), node.world.clock.monotonic());
+    let control = node.control();
+    let now = node.world.clock.monotonic();
     let mut readers = BTreeMap::new();
     for leaf in leaves {
         let Some(name) = AuditEvent::decode(leaf).ok().and_then(|event| event.tenant) else { continue };

@@ -80,7 +80,8 @@ impl Node {
 
     /// Audits and counts the delivery of a recording to a recipient that was admitted.
     pub async fn deliver_recording(&self, who: &Who, tenant: &Tenant, bucket: &str, amount: Amount) -> ApiResult<()> {
-        let (control, named) = (self.control(), self.recipient(who).unwrap_or_default());
+        let control = self.control();
+        let named = self.recipient(who).unwrap_or_default();
         self.note_released(&control, who, tenant, bucket);
         let purpose = control.recipient(tenant.id, &named).map(|found| found.purpose());
         let values = serde_json::json!({"purpose": purpose, "tables": [bucket], "amount": amount});
@@ -154,7 +155,8 @@ impl Node {
             self.mask_list(who, tenant, items);
             return Ok(());
         };
-        let (control, now_ms) = (self.control(), self.world.clock.wall_ms());
+        let control = self.control();
+        let now_ms = self.world.clock.wall_ms();
         // The names are those with which the request began, and may be of other fields by now.
         let category = |(table, field): &(String, String)| {
             let table = tenant.table_or_bucket(table)?;

@@ -41,7 +41,8 @@ impl<'a> Gate<'a> {
             return Ok(());
         }
         let session = Box::pin(self.node.verified(&self.who.caller)).await?;
-        let (before, now) = (self.who.session.account(), session.account());
+        let before = self.who.session.account();
+        let now = session.account();
         let is_same = before.grants == now.grants
             && (before.must_change, before.is_factor_required) == (now.must_change, now.is_factor_required);
         if is_same { Ok(()) } else { Err(rights_changed()) }

@@ -39,7 +39,8 @@ impl<'a> Reading<'a> {
 
     /// Lets the read see restricted records, for the data subject's own request.
     pub fn include_restricted(&mut self) {
-        (self.includes_restricted, self.target.restricted) = (true, Default::default());
+        self.includes_restricted = true;
+        self.target.restricted = Default::default();
     }
 
     /// Returns whether the session still sees the table as in `target`; if not, `target` is updated. The error is the
@@ -73,7 +74,8 @@ impl<'a> Reading<'a> {
     /// Returns whether the table has changed within [`SCHEMA_WAIT`], or the control plane confirms that this node misses
     /// no change. Without the latter, a field whose definition is lost would block its record for ever.
     async fn wait_for_schema(&self) -> bool {
-        let (Target { tenant, table, .. }, mut changes) = (&self.target, self.node.control.machine.changes());
+        let Target { tenant, table, .. } = &self.target;
+        let mut changes = self.node.control.machine.changes();
         let is_it = |known: &model::Table| (known.id, known.version) == (table.id, table.version);
         let is_same = || self.node.control().tenants.get(&tenant.id).is_some_and(|now| now.tables.iter().any(is_it));
         let changed = async { while is_same() && changes.changed().await.is_ok() {} };
@@ -83,7 +85,8 @@ impl<'a> Reading<'a> {
     async fn check_again(&mut self) -> ApiResult<bool> {
         self.checked = Checked::now(self.node);
         self.who.to_mut().session = self.node.verified(&self.who.caller).await?;
-        let (tenant, table) = (&self.target.tenant.name, &self.target.table.name);
+        let tenant = &self.target.tenant.name;
+        let table = &self.target.table.name;
         let now = self.node.target(&self.who, Action::RecordRead, tenant, table).await?;
         let before = std::mem::replace(&mut self.target, now);
         if self.includes_restricted {

@@ -246,7 +246,8 @@ impl Inbox {
     fn disconnected(&mut self, now: Now) {
         if !matches!(self.stream, Stream::Closed { .. }) {
             self.drop_queued();
-            (self.heads, self.goal) = (None, None);
+            self.heads = None;
+            self.goal = None;
             self.stream = Stream::Closed { retry_at: now.monotonic_ms.saturating_add(self.backoff_ms()) };
             self.attempts = self.attempts.saturating_add(1);
         }
@@ -323,12 +324,14 @@ impl Inbox {
     }
 
     fn receive(&mut self, change: Change) -> Result<(), Alarm> {
-        let (origin, sequence) = (change.header.origin, change.header.sequence);
+        let origin = change.header.origin;
+        let sequence = change.header.sequence;
         let is_named = self.config.partitions.contains(&change.header.partition);
         if change.check().is_err() || !self.wants(origin) || !is_named {
             return Err(Alarm::BadChange { origin, sequence });
         }
-        let (weight, key) = (change.weight(), (change.header.partition, origin));
+        let weight = change.weight();
+        let key = (change.header.partition, origin);
         let position = self.positions.get(&key).copied().unwrap_or_default();
         match self.queues.push(position, change) {
             Ok(())
@@ -349,7 +352,8 @@ impl Inbox {
 
     /// Dequeues committed changes, whichever link brought them, and schedules the acknowledgement and the credit.
     fn committed(&mut self, now: Now, moved: Vec<(PartitionId, Origin, Position)>, effects: &mut Vec<Effect>) {
-        let (mut foreign, mut forked) = (false, None);
+        let mut foreign = false;
+        let mut forked = None;
         for (partition, origin, position) in moved {
             if !self.advance(partition, origin, position) {
                 continue;
@@ -457,7 +461,8 @@ impl Inbox {
         };
         if self.ahead.is_none() {
             let ahead_ms = latest.hlc.wall_ms().saturating_sub(now.wall_ms);
-            let (origin, sequence) = (latest.origin, latest.sequence);
+            let origin = latest.origin;
+            let sequence = latest.sequence;
             effects.push(Effect::Alarm(Alarm::FromTheFuture { origin, sequence, ahead_ms }));
         }
         self.ahead = Some((self.ahead.map_or(latest.hlc, |(hlc, _)| hlc.max(latest.hlc)), now.monotonic_ms));

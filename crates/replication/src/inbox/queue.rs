@@ -82,7 +82,8 @@ impl Queues {
         let mut ready = Ready::default();
         // For each queue, `until` is the last sequence taken and `next` the next index. `have` grows with the batch.
         let mut until: BTreeMap<(PartitionId, Origin), u64> = BTreeMap::new();
-        let (mut next, mut weight) = (BTreeMap::<(PartitionId, Origin), usize>::new(), 0);
+        let mut next = BTreeMap::<(PartitionId, Origin), usize>::new();
+        let mut weight = 0;
         let mut have = have.clone();
         // A change of one origin can unblock those of another, so repeat until a pass adds nothing.
         loop {

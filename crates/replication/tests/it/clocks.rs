@@ -29,7 +29,8 @@ fn what_is_causally_later_compares_later_whatever_the_clock_says() {
 #[test]
 fn a_clock_that_was_ahead_spoils_nothing_that_comes_after_it() {
     let hour = 3_600_000;
-    let (ahead, right) = (Hlc::new(2 * hour, 0), hour + 1_000);
+    let ahead = Hlc::new(2 * hour, 0);
+    let right = hour + 1_000;
     assert_eq!(stamp::after(ahead, Hlc::new(hour, 0), right), Hlc::new(right, 0));
     assert_eq!(stamp::believed(ahead, right), Hlc::new(right, 0));
     // Time does not go back within the allowed difference of clocks.

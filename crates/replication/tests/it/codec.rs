@@ -58,7 +58,8 @@ fn a_withheld_change_says_nothing_of_its_content() {
 #[test]
 fn operations_that_other_regions_could_not_merge_are_refused() {
     use model::{FieldId, Merge, TableId, Value};
-    let (table, field) = (TableId::new(1), FieldId::new(1));
+    let table = TableId::new(1);
+    let field = FieldId::new(1);
     let set = |n| vec![(field, FieldWrite::Set { value: Value::Int(n), merge: Merge::Lww })];
     let upsert = |fields| Op::upsert(table, "k", fields);
     assert_eq!(check(&[upsert(set(1)), upsert(set(2))]), Err(OpError::Repeated { index: 1 }));
@@ -83,7 +84,8 @@ fn variants_keep_their_numbers() {
     // `Pull` would show in the numbers of the others.
     assert_eq!(encode(&(Ask::Grant { credit: 7 }, Ask::Ack { durable: [].into() })), [1, 1, 7, 2, 0]);
     assert_eq!(encode(&Ask::Partitions([PartitionId::new(7)].into())), [1, 3, 1, 7]);
-    let (partition, origin) = (PartitionId::new(7), Origin::new(RegionId::new(8), 9));
+    let partition = PartitionId::new(7);
+    let origin = Origin::new(RegionId::new(8), 9);
     let answers = (Answer::Changes(vec![]), Answer::Heads([].into()), Answer::Truncated { partition, origin });
     assert_eq!(encode(&answers), [1, 0, 0, 1, 0, 2, 7, 8, 9]);
 }

@@ -35,7 +35,8 @@ proptest! {
 
     #[test]
     fn sums_are_a_group(one in any::<[u8; 32]>(), other in any::<[u8; 32]>()) {
-        let (one, other) = (Sum::of(Digest::new(one)), Sum::of(Digest::new(other)));
+        let one = Sum::of(Digest::new(one));
+        let other = Sum::of(Digest::new(other));
         prop_assert_eq!(one.plus(other), other.plus(one));
         prop_assert_eq!(one.plus(other).minus(other), one);
         prop_assert_eq!(Sum::from_bytes(one.to_bytes()), one);

@@ -85,7 +85,8 @@ fn a_value_that_is_replaced_does_not_stay_in_the_record() {
     route_writes(&mut fields, Some(&old), &evolved(&rules));
     let nothing = FieldWrite::Set { value: Value::ABSENT, merge: Merge::Lww };
     assert_eq!(fields, [(FieldId::new(12), set(8, Merge::Lww)), (FIELD, nothing)]);
-    let (deps, stamp) = (VersionVector::new(), Stamp { hlc: Hlc::new(9, 0), origin: origin(0), sequence: 2 });
+    let deps = VersionVector::new();
+    let stamp = Stamp { hlc: Hlc::new(9, 0), origin: origin(0), sequence: 2 };
     let op = Op { table: TABLE, key: "k".into(), kind: OpKind::Upsert { fields } };
     let new = merge(Some(&old), Writer { tenant: TENANT, stamp, deps: &deps }, &op).record;
     assert_eq!(value_of(&seen(&new, &evolved(&rules)), FIELD), Value::Int(8));
@@ -99,7 +100,8 @@ fn a_deletion_takes_values_of_all_places() {
         [Write { known: 1, write: set(7, Merge::Lww) }, Write { known: 2, write: FieldWrite::Increment { by: 1 } }];
     let old = record(&writes, &rules, &[0, 1]);
     assert_eq!(value_of(&seen(&old, &evolved(&rules)), FIELD), Value::Int(8));
-    let (deps, stamp) = (VersionVector::new(), Stamp { hlc: Hlc::new(9, 0), origin: origin(0), sequence: 2 });
+    let deps = VersionVector::new();
+    let stamp = Stamp { hlc: Hlc::new(9, 0), origin: origin(0), sequence: 2 };
     let op = replication::observe(Some(&old), Op::delete(TABLE, "k"));
     let deleted = merge(Some(&old), Writer { tenant: TENANT, stamp, deps: &deps }, &op).record;
     assert!(!seen(&deleted, &evolved(&rules)).exists());
@@ -118,7 +120,8 @@ fn a_write_that_loses_under_another_rule_is_a_conflict_once() {
     ] {
         let mut writes = [Write { known: 1, write: set(1, rules[0]) }, Write { known: 2, write: new }];
         writes.rotate_left(usize::from(is_old_later));
-        let (both, evolved) = (record(&writes, &rules, &[0, 1]), evolved(&rules));
+        let both = record(&writes, &rules, &[0, 1]);
+        let evolved = evolved(&rules);
         let listed = |old: &Record, are_concurrent: bool| -> Vec<_> {
             let found = conflicts(place, (Some(old), &both), &evolved, |_, _| are_concurrent);
             found.into_iter().map(|one| (one.loser.value.unwrap(), one.winner.value.unwrap())).collect()

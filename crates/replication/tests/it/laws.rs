@@ -98,7 +98,8 @@ fn conflicts_are_exact(merge: MergeFn) -> impl Fn(&[Step], &[usize]) -> Result<(
             &world.changes[index][stamp.sequence as usize - 1].header
         };
         for conflict in &listed {
-            let (winner, loser) = (header(conflict.winner.stamp), header(conflict.loser.stamp));
+            let winner = header(conflict.winner.stamp);
+            let loser = header(conflict.loser.stamp);
             prop_assert!(conflict.winner.stamp > conflict.loser.stamp);
             prop_assert!(!had_seen(winner, loser.stamp()) && !had_seen(loser, winner.stamp()), "{:?}", conflict);
         }

@@ -302,7 +302,9 @@ fn written(count: usize) -> World {
 
 fn inbox() -> (Inbox, Now) {
     let config = Config::new(GROUP, [PARTITION].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
-    let (mut inbox, now, mut effects) = (Inbox::new(config, []), Now { wall_ms: 1_000, monotonic_ms: 1 }, Vec::new());
+    let mut inbox = Inbox::new(config, []);
+    let now = Now { wall_ms: 1_000, monotonic_ms: 1 };
+    let mut effects = Vec::new();
     inbox.step(now, Input::Tick, &mut effects);
     assert_eq!(effects, vec![Effect::Open(NodeId::new(1))]);
     inbox.step(now, Input::Connected, &mut effects);
@@ -458,7 +460,8 @@ fn content_leaves_only_for_regions_where_it_may_be() {
 
     // The region that made the changes and lost them is not kept waiting for their content.
     let mut serve = Serve::new(origin(0).region, origin(1).region);
-    let (receiver, have) = (model::Origin::new(origin(1).region, 1), BTreeMap::new());
+    let receiver = model::Origin::new(origin(1).region, 1);
+    let have = BTreeMap::new();
     serve.ask(Ask::Pull { group: GROUP, receiver, have, relay: Default::default(), credit: 1_000 }).expect("a pull");
     assert_eq!(
         serve.next(&heads, bare, |_| Supply::Content),
@@ -468,12 +471,14 @@ fn content_leaves_only_for_regions_where_it_may_be() {
 
 #[test]
 fn a_stream_has_only_the_partitions_that_were_named() {
-    let (history, other) = (written(1), PartitionId::new(PARTITION.get() + 1));
+    let history = written(1);
+    let other = PartitionId::new(PARTITION.get() + 1);
     let heads = BTreeMap::from([(PARTITION, [(origin(1), 1)].into_iter().collect::<VersionVector>())]);
     let stored = |_, _, sequence: u64| history.changes[1].get(sequence as usize - 1).cloned();
     for (named, is_sent) in [(PARTITION, true), (other, false)] {
         let config = Config::new(GROUP, [named].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
-        let (mut it, now) = (Inbox::new(config, []), Now::default());
+        let mut it = Inbox::new(config, []);
+        let now = Now::default();
         let mut serve = Serve::new(origin(1).region, origin(0).region);
         effects_of(&mut it, now, Input::Tick);
         for effect in effects_of(&mut it, now, Input::Connected) {
@@ -490,7 +495,8 @@ fn a_stream_has_only_the_partitions_that_were_named() {
 #[test]
 fn a_link_has_not_caught_up_without_the_changes_of_a_region_that_is_gone() {
     let config = Config::new(GROUP, [PARTITION].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
-    let (mut it, now) = (Inbox::new(Config { absent: [origin(2).region].into(), ..config }, []), Now::default());
+    let mut it = Inbox::new(Config { absent: [origin(2).region].into(), ..config }, []);
+    let now = Now::default();
     effects_of(&mut it, now, Input::Tick);
     let effects = effects_of(&mut it, now, Input::Connected);
     assert!(matches!(&effects[1], Effect::Send(Ask::Pull { relay, .. }) if relay.contains(&origin(2).region)));

@@ -93,7 +93,8 @@ impl Access {
         (host, uri): (&str, &Uri),
         extensions: &mut Extensions,
     ) -> Result<()> {
-        let (exchange, address) = (Exchange::of(extensions), api::client_address(extensions)?);
+        let exchange = Exchange::of(extensions);
+        let address = api::client_address(extensions)?;
         let caller = Caller { request: exchange.id, access_key: Some(access_key), ..Caller::new(address, None) };
         let tenant = self.host.authenticate(caller, is_write, extensions).await?;
         exchange.tenant.get_or_init(|| tenant);
@@ -106,8 +107,8 @@ impl Access {
         let exchange = Exchange::of(request.extensions_mut());
         let operation = self.operations.iter().find(|operation| operation.name == request.s3_op().name());
         exchange.operation.get_or_init(|| operation.map_or("NotImplemented", |operation| operation.name));
-        let (host, uri) =
-            (crate::headers::text(request.headers(), "host").unwrap_or_default().to_owned(), request.uri().clone());
+        let host = crate::headers::text(request.headers(), "host").unwrap_or_default().to_owned();
+        let uri = request.uri().clone();
         self.authenticate(access_key, !request.method().is_safe(), (&host, &uri), request.extensions_mut()).await?;
         let operation = operation.ok_or_else(|| support::unknown_operation(request.s3_op().name()))?;
         operation.check_query(&uri)?;

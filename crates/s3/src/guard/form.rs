@@ -27,8 +27,8 @@ impl Access {
         mut head: Parts,
         exchange: &Exchange,
     ) -> Result<HttpResponse> {
-        let (host, path) =
-            (headers::text(&head.headers, "host").unwrap_or_default(), head.uri.path().trim_end_matches('/'));
+        let host = headers::text(&head.headers, "host").unwrap_or_default();
+        let path = head.uri.path().trim_end_matches('/');
         let bucket = match (self.style(host), path.strip_prefix('/')) {
             (Style::Bucket(bucket), None) => bucket,
             (Style::Path | Style::Unknown(_), Some(bucket)) if !bucket.contains('/') => bucket.into(),
@@ -43,7 +43,8 @@ impl Access {
         fields.0.insert("bucket".into(), bucket.clone());
         let (least, most) = self.check_policy(&fields)?;
         let headers = fields.headers()?;
-        let (carrier, upload) = (Operation::new("PostObject"), Operation::new("PutObject"));
+        let carrier = Operation::new("PostObject");
+        let upload = Operation::new("PutObject");
         let others = head.headers.iter().filter(|(name, value)| headers.get(*name) != Some(*value));
         carrier.check_headers(&others.map(|(name, value)| (name.clone(), value.clone())).collect())?;
         upload.check_query(&head.uri)?;
@@ -62,8 +63,9 @@ impl Access {
         });
         let user =
             fields.0.iter().filter_map(|(name, value)| Some((name.strip_prefix("x-amz-meta-")?.into(), value.clone())));
-        let (key, metadata, body) =
-            (fields.get("key").into(), Some(user.collect()), Some(dto::StreamingBlob::wrap(file)));
+        let key = fields.get("key").into();
+        let metadata = Some(user.collect());
+        let body = Some(dto::StreamingBlob::wrap(file));
         let location = format!("https://{host}{path}/{}", headers::escape(fields.get("key")));
         let input = dto::PutObjectInput { bucket, key, metadata, body, ..Default::default() };
         let Parts { method, uri, mut extensions, .. } = head;
@@ -112,7 +114,8 @@ impl Access {
         let signed_ms =
             signature::parse_date(fields.get("x-amz-date")).ok_or_else(|| denied("x-amz-date is malformed"))?;
         signature::check_age(signed_ms..time::unix_ms(&policy.expiration), self.host.wall_ms(), self.link_minutes())?;
-        let (mut covered, mut sizes) = (vec!["policy", "x-amz-signature"], (0, u64::MAX));
+        let mut covered = vec!["policy", "x-amz-signature"];
+        let mut sizes = (0, u64::MAX);
         for condition in &policy.conditions {
             let (field, holds) = match condition {
                 Condition::Eq { field, value } => (field, fields.get(field) == value),
@@ -180,7 +183,8 @@ impl Fields {
 
     fn respond(&self, output: dto::PutObjectOutput, mut location: String) -> HttpResponse {
         let etag = format!("\"{}\"", output.e_tag.map(dto::ETag::into_value).unwrap_or_default());
-        let ([bucket, key], mut response) = (["bucket", "key"].map(|name| self.get(name)), HttpResponse::default());
+        let [bucket, key] = ["bucket", "key"].map(|name| self.get(name));
+        let mut response = HttpResponse::default();
         let target = self.0.get("success_action_redirect").map_or(self.get("redirect"), String::as_str);
         *response.status_mut() = match self.get("success_action_status") {
             _ if target.starts_with("https://") || target.starts_with("http://") => {

@@ -28,7 +28,8 @@ impl FormData {
 
     /// Returns the fields before the file, by their names in lower case, with `${filename}` replaced.
     pub async fn fields(&mut self) -> Result<BTreeMap<String, String>> {
-        let (delimiter, mut fields) = (self.delimiter.clone(), BTreeMap::<String, String>::new());
+        let delimiter = self.delimiter.clone();
+        let mut fields = BTreeMap::<String, String>::new();
         self.text_before(&delimiter).await?;
         loop {
             let (name, path) = self.names().await?;
@@ -144,7 +145,8 @@ mod tests {
         let body = axum::body::Body::from_stream(futures::stream::iter(pieces));
         let body = Intake::new(body, std::time::Duration::from_secs(9), Arc::new(tokio::sync::Semaphore::new(0)));
         let mut data = FormData::new(body, "multipart/form-data; boundary=\"b\"").ok()?;
-        let (key, mut file) = (data.fields().await.ok()?.remove("key"), Vec::new());
+        let key = data.fields().await.ok()?.remove("key");
+        let mut file = Vec::new();
         while let Some(bytes) = data.file().await.ok()? {
             file.extend(bytes);
         }

@@ -116,8 +116,11 @@ impl Intake {
                 return Err(Fault::DocumentTooLarge);
             }
         }
-        let (document, mut state) = (Bytes::from(document), self.0.lock());
-        (state.body, state.buffered_bytes, state.document_bytes) = (document.clone().into(), 0, document.len());
+        let document = Bytes::from(document);
+        let mut state = self.0.lock();
+        state.body = document.clone().into();
+        state.buffered_bytes = 0;
+        state.document_bytes = document.len();
         Ok(document)
     }
 

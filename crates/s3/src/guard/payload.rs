@@ -38,7 +38,8 @@ enum Expected {
 impl Payload {
     /// Checks the headers, and reads nothing. `required` is the algorithm of the upload that a part belongs to.
     pub fn new<T>(request: &S3Request<T>, body: Option<StreamingBlob>, required: Option<Algorithm>) -> Result<Self> {
-        let (headers, body) = (&request.headers, body.unwrap_or_else(|| s3s::Body::empty().into()));
+        let headers = &request.headers;
+        let body = body.unwrap_or_else(|| s3s::Body::empty().into());
         let invalid = |message: &'static str| Failure::new(Code::InvalidRequest, message);
         let is_framed =
             ["x-amz-decoded-content-length", "x-amz-trailer"].into_iter().any(|name| headers.contains_key(name));
@@ -62,8 +63,8 @@ impl Payload {
         if sent.zip(required).is_some_and(|(sent, required)| sent != required) {
             return Err(invalid("the checksum of a part has the algorithm with which its upload was created"));
         }
-        let (intake, hasher) =
-            (Exchange::of(&request.extensions).intake.clone(), sent.or(required).map(Algorithm::hasher));
+        let intake = Exchange::of(&request.extensions).intake.clone();
+        let hasher = sent.or(required).map(Algorithm::hasher);
         Ok(Self { body, intake, size, received: 0, md5: declared_md5(headers)?, hasher, expected })
     }
 
@@ -97,7 +98,8 @@ impl Payload {
         }
         check_md5(self.md5, || md5)?;
         let Some(hasher) = self.hasher else { return Ok(None) };
-        let (algorithm, checksum) = (hasher.algorithm(), hasher.finish());
+        let algorithm = hasher.algorithm();
+        let checksum = hasher.finish();
         let expected = match self.expected {
             Expected::Nowhere => return Ok(Some(checksum)),
             Expected::Header(value) => value,

@@ -93,7 +93,10 @@ fn prepare(request: S3Request<Body>) -> Result<http::Request<Body>> {
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
     let uri = format!("{}?{query}", uri.path()).parse().map_err(|_| Failure(Code::InvalidURI.into()))?;
     let (mut head, body) = http::Request::new(input).into_parts();
-    (head.method, head.uri, head.headers, head.extensions) = (method, uri, headers, extensions);
+    head.method = method;
+    head.uri = uri;
+    head.headers = headers;
+    head.extensions = extensions;
     Ok(http::Request::from_parts(head, body))
 }
 

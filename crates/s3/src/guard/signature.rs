@@ -130,7 +130,8 @@ pub fn check_age(valid_ms: std::ops::Range<u64>, now_ms: u64, link_minutes: u32)
 
 /// Parses a time such as `20300101T120000Z` into Unix milliseconds.
 pub fn parse_date(text: &str) -> Option<u64> {
-    let (date, clock) = (text.get(..8)?, text.get(8..)?);
+    let date = text.get(..8)?;
+    let clock = text.get(8..)?;
     let date = format!("{}-{}-{}", date.get(..4)?, date.get(4..6)?, date.get(6..)?);
     time::parse(&format!("{date}{}:{}:{}", clock.get(..3)?, clock.get(3..5)?, clock.get(5..)?))
 }

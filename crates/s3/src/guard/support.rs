@@ -83,7 +83,8 @@ impl Operation {
         let mut reader = quick_xml::Reader::from_reader(document);
         reader.config_mut().expand_empty_elements = true;
         // The paths of the open elements. That of the root is empty.
-        let (mut open, mut text) = (Vec::<String>::new(), String::new());
+        let mut open = Vec::<String>::new();
+        let mut text = String::new();
         loop {
             match reader.read_event().map_err(|_| unreadable("the body is not well-formed XML"))? {
                 Event::Start(element) => {
@@ -101,7 +102,8 @@ impl Operation {
                     }
                 }
                 Event::End(_) => {
-                    let (path, text) = (open.pop().unwrap_or_default(), std::mem::take(&mut text));
+                    let path = open.pop().unwrap_or_default();
+                    let text = std::mem::take(&mut text);
                     self.elements.class(&path).map_or(Ok(()), |class| class.check(&path, text.trim()))?;
                 }
                 Event::Text(piece) if piece.trim().is_empty() => {}

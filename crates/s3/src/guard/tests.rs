@@ -70,7 +70,8 @@ impl S3 for Notes {
         mut request: S3Request<dto::PutObjectInput>,
     ) -> S3Result<S3Response<dto::PutObjectOutput>> {
         let body = request.input.body.take();
-        let (mut payload, mut md5) = (Payload::new(&request, body, None)?, Md5::new());
+        let mut payload = Payload::new(&request, body, None)?;
+        let mut md5 = Md5::new();
         while let Some(bytes) = payload.read().await? {
             md5.update(&bytes);
         }
@@ -98,8 +99,8 @@ impl Bench {
     }
 
     fn with_budget(bytes: usize) -> Self {
-        let (notes, names) =
-            (Notes::default(), vec!["PutObject", "CopyObject", "DeleteObjects", "PutBucketLifecycleConfiguration"]);
+        let notes = Notes::default();
+        let names = vec!["PutObject", "CopyObject", "DeleteObjects", "PutBucketLifecycleConfiguration"];
         let guard =
             Guard::new(Arc::new(notes.clone()), notes.clone(), names, Options { stall: STALL, ..Options::default() });
         Self { guard: Arc::new(Guard { budget: Arc::new(Semaphore::new(bytes)), ..guard }), notes }
@@ -156,7 +157,8 @@ fn sign(date: &str, canonical: &str) -> String {
 
 /// Returns a request that is signed in its headers. `line` is a method and a target with at most one parameter.
 fn signed(line: &str, hash: &str, headers: &[(&str, &str)], body: impl Into<Body>) -> Request<Body> {
-    let (date, (method, target)) = (amz_date(0), line.split_once(' ').unwrap());
+    let date = amz_date(0);
+    let (method, target) = line.split_once(' ').unwrap();
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let mut all = vec![("host", "s3.test"), ("x-amz-content-sha256", hash), ("x-amz-date", date.as_str())];
     all.extend_from_slice(headers);
@@ -261,7 +263,8 @@ async fn wrong_signatures_and_unknown_keys_are_audited() {
 #[tokio::test]
 async fn only_a_body_that_is_as_declared_is_committed() {
     let bench = Bench::new();
-    let (other_hash, other_md5) = ("0".repeat(64), [("content-md5", "AAAAAAAAAAAAAAAAAAAAAA==")]);
+    let other_hash = "0".repeat(64);
+    let other_md5 = [("content-md5", "AAAAAAAAAAAAAAAAAAAAAA==")];
     let cut = Body::from_stream(stream::iter([Ok("5\r\nhel"), Err(io::Error::other("reset"))]));
     let cases = [
         (chunked(4, HELLO), "IncompleteBody"),
@@ -319,7 +322,8 @@ async fn chunks_and_documents_are_bounded_each_and_together() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stalled_upload_ends_and_a_slow_one_does_not() {
-    let (bench, started) = (Bench::new(), Instant::now());
+    let bench = Bench::new();
+    let started = Instant::now();
     bench.refuses(chunked(5, stalled("5\r\nhel")), "RequestTimeout").await;
     assert_eq!(started.elapsed().as_secs(), STALL.as_secs());
     let slow = stream::iter(HELLO.bytes()).then(|byte| async move {
@@ -410,7 +414,8 @@ async fn a_document_is_refused_unless_all_of_it_is_read() {
 
 #[test]
 fn no_changed_or_cut_document_panics() {
-    let (operation, document) = (super::Operation::new("DeleteObjects"), b"<D> <Object><Key>&lt;a</Key></Object></D>");
+    let operation = super::Operation::new("DeleteObjects");
+    let document = b"<D> <Object><Key>&lt;a</Key></Object></D>";
     assert!(operation.check_document(document).is_ok());
     for at in 0..document.len() {
         for byte in b"<>/&!?;\xff" {
@@ -434,6 +439,7 @@ fn an_upgraded_cluster_keeps_short_links_and_path_style_until_they_are_set() {
     let mut access = Bench::new().guard.access.clone();
     access.options.domains = vec!["a.test".into()];
     assert_eq!((access.link_minutes(), access.style("calls.a.test")), (15, Style::Path));
-    (access.options.link_minutes, access.options.has_all_domains) = (Some(60), true);
+    access.options.link_minutes = Some(60);
+    access.options.has_all_domains = true;
     assert_eq!((access.link_minutes(), access.style("calls.a.test")), (60, Style::Bucket("calls".into())));
 }

@@ -70,11 +70,13 @@ async fn parts(
     version: &Version,
     input: &dto::GetObjectAttributesInput,
 ) -> Result<dto::GetObjectAttributesParts> {
-    let (all, limit) = (version.parts(), page_size(input.max_parts)?);
+    let all = version.parts();
+    let limit = page_size(input.max_parts)?;
     let start = usize::try_from(input.part_number_marker.unwrap_or(0)).unwrap_or(0).min(all.len());
     let end = (start + limit).min(all.len());
     let ids: Vec<Id> = all[start..end].iter().map(|part| part.id).collect();
-    let (rows, has_checksum) = (endpoint.topic.part_rows(bucket, &ids).await?, content(version).checksum.is_some());
+    let rows = endpoint.topic.part_rows(bucket, &ids).await?;
+    let has_checksum = content(version).checksum.is_some();
     let parts = (start as i32 + 1..).zip(&rows).map(|(number, part)| {
         let size = Some(part.blob.size.cast_signed());
         let entry = dto::ObjectPart { part_number: Some(number), size, ..Default::default() };

@@ -16,11 +16,13 @@ pub async fn list(
     who: &Who,
     request: S3Request<dto::ListBucketsInput>,
 ) -> Result<S3Response<dto::ListBucketsOutput>> {
-    let (input, mut all) = (request.input, endpoint.topic.buckets(who).await?);
+    let input = request.input;
+    let mut all = endpoint.topic.buckets(who).await?;
     let Some(limit) = usize::try_from(input.max_buckets.unwrap_or(i32::MAX)).ok().filter(|limit| *limit > 0) else {
         return Err(Failure::new(Code::InvalidArgument, "max-buckets is at least 1"));
     };
-    let (prefix, after) = (input.prefix.as_deref().unwrap_or_default(), input.continuation_token.unwrap_or_default());
+    let prefix = input.prefix.as_deref().unwrap_or_default();
+    let after = input.continuation_token.unwrap_or_default();
     all.retain(|bucket| bucket.name.starts_with(prefix) && bucket.name > after);
     let continuation_token = (all.len() > limit).then(|| all[limit - 1].name.clone());
     let entry = |bucket: Bucket| dto::Bucket {
@@ -28,7 +30,8 @@ pub async fn list(
         creation_date: Some(time::timestamp(bucket.settings.created_ms)),
         name: Some(bucket.name),
     };
-    let (buckets, owner) = (Some(all.into_iter().take(limit).map(entry).collect()), Some(endpoint.owner(who)));
+    let buckets = Some(all.into_iter().take(limit).map(entry).collect());
+    let owner = Some(endpoint.owner(who));
     Ok(S3Response::new(dto::ListBucketsOutput { buckets, continuation_token, owner, prefix: input.prefix }))
 }
 
@@ -38,7 +41,8 @@ pub async fn create(
     who: &Who,
     request: S3Request<dto::CreateBucketInput>,
 ) -> Result<S3Response<dto::CreateBucketOutput>> {
-    let (name, has_lock) = (&request.input.bucket, request.input.object_lock_enabled_for_bucket == Some(true));
+    let name = &request.input.bucket;
+    let has_lock = request.input.object_lock_enabled_for_bucket == Some(true);
     let location = request.input.create_bucket_configuration.as_ref().and_then(|all| all.location_constraint.as_ref());
     // Clients send the region for which they sign, whatever it is.
     if let Some(location) = location.map(|one| one.as_str()).filter(|location| *location != endpoint.region())

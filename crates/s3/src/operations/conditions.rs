@@ -101,7 +101,8 @@ impl Tags {
         let Some(list) = sent.get(name).map(|value| value.as_bytes()).filter(|list| !list.is_empty()) else {
             return Ok(None);
         };
-        let (mut is_quoted, mut all) = (false, Vec::new());
+        let mut is_quoted = false;
+        let mut all = Vec::new();
         let items = list.split(|byte| {
             is_quoted ^= *byte == b'"';
             *byte == b',' && !is_quoted

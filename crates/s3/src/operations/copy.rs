@@ -30,10 +30,12 @@ pub async fn object(
     mut request: S3Request<dto::CopyObjectInput>,
 ) -> Result<S3Response<dto::CopyObjectOutput>> {
     let user = request.input.metadata.take();
-    let (topic, input) = (&endpoint.topic, &request.input);
+    let topic = &endpoint.topic;
+    let input = &request.input;
     let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
     let mut new = metadata::new_object(&input.key, &request.headers, user)?;
-    let (precondition, requested) = (precondition(&request.headers)?, Algorithm::requested(&request.headers)?);
+    let precondition = precondition(&request.headers)?;
+    let requested = Algorithm::requested(&request.headers)?;
     let replaces = replaces_metadata(input)?;
     let source = Source::find(endpoint, who, &input.copy_source, &request.headers, None).await?;
     let original = content(&source.version);
@@ -80,17 +82,20 @@ pub async fn part(
     who: &Who,
     request: S3Request<dto::UploadPartCopyInput>,
 ) -> Result<S3Response<dto::UploadPartCopyOutput>> {
-    let (topic, input) = (&endpoint.topic, &request.input);
+    let topic = &endpoint.topic;
+    let input = &request.input;
     let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
     let number = Recordings::check_part_number(input.part_number)?;
     let range = input.copy_source_range.as_deref().map(parse_range).transpose()?;
     let upload = topic.upload(&bucket, &input.key, &input.upload_id).await?;
     let source = Source::find(endpoint, who, &input.copy_source, &request.headers, range).await?;
-    let (algorithm, transfer) = (upload.checksum.as_ref().and_then(Algorithm::of), endpoint.begin_transfer(who)?);
+    let algorithm = upload.checksum.as_ref().and_then(Algorithm::of);
+    let transfer = endpoint.begin_transfer(who)?;
     Exchange::of(&request.extensions).allow_keep_alive();
     let (incoming, checksum) = source.copy(endpoint, who, (&bucket, &transfer), algorithm).await?;
     let part = topic.put_part(who, &bucket, (&upload, number), checksum, incoming).await?;
-    let (e_tag, last_modified) = (Some(metadata::part_etag(part.md5)), Some(time::modified(part.created_ms)));
+    let e_tag = Some(metadata::part_etag(part.md5));
+    let last_modified = Some(time::modified(part.created_ms));
     let result = dto::CopyPartResult { e_tag, last_modified, ..Default::default() };
     Ok(S3Response::new(dto::UploadPartCopyOutput {
         copy_part_result: Some(with_checksum!(result, part.checksum.as_ref())),

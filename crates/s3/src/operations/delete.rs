@@ -35,7 +35,8 @@ pub async fn objects(
 ) -> Result<S3Response<dto::DeleteObjectsOutput>> {
     let input = request.input;
     let bucket = endpoint.topic.bucket(who, Action::RecordDelete, &input.bucket).await?;
-    let (objects, bypasses) = (input.delete.objects, input.bypass_governance_retention == Some(true));
+    let objects = input.delete.objects;
+    let bypasses = input.bypass_governance_retention == Some(true);
     if !(1..=OBJECTS_MAX).contains(&objects.len()) {
         return Err(Failure::new(Code::MalformedXML, "a request deletes between 1 and 1,000 objects"));
     }
@@ -44,9 +45,11 @@ pub async fn objects(
         let deletions: Vec<_> = some.iter().map(|object| delete(endpoint, who, &bucket, object, bypasses)).collect();
         outcomes.extend(join_all(deletions).await);
     }
-    let (mut deleted, mut errors) = (Vec::new(), Vec::new());
+    let mut deleted = Vec::new();
+    let mut errors = Vec::new();
     for (object, outcome) in objects.iter().zip(outcomes) {
-        let (key, version_id) = (Some(object.key.clone()), object.version_id.clone());
+        let key = Some(object.key.clone());
+        let version_id = object.version_id.clone();
         match outcome {
             Ok(_) if input.delete.quiet == Some(true) => {}
             Ok(done) => {
@@ -55,7 +58,8 @@ pub async fn objects(
                 deleted.push(dto::DeletedObject { delete_marker, delete_marker_version_id, key, version_id });
             }
             Err(Failure(error)) => {
-                let (code, message) = (Some(error.code().as_str().to_owned()), error.message().map(str::to_owned));
+                let code = Some(error.code().as_str().to_owned());
+                let message = error.message().map(str::to_owned);
                 errors.push(dto::Error { code, key, message, version_id });
             }
         }

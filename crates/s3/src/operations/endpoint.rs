@@ -118,7 +118,8 @@ mod tests {
     fn a_tenant_gets_half_of_the_transfers_and_a_node_no_more_than_all() {
         let slots = Slots::default();
         let take_all = |tenant| std::iter::from_fn(|| slots.take(TenantId::new(tenant))).collect::<Vec<_>>();
-        let (first, second) = (take_all(1), take_all(2));
+        let first = take_all(1);
+        let second = take_all(2);
         assert_eq!([first.len(), second.len(), take_all(3).len()], [TENANT_TRANSFERS_MAX, TENANT_TRANSFERS_MAX, 0]);
         drop((first, second));
         assert!(slots.0.lock().is_empty());

@@ -88,7 +88,8 @@ pub async fn set_cors(
 }
 
 fn cors_rule(endpoint: &Endpoint) -> Option<dto::CORSRule> {
-    let (allowed_origins, all) = (endpoint.options.origins.list(), || Some(vec!["*".into()]));
+    let allowed_origins = endpoint.options.origins.list();
+    let all = || Some(vec!["*".into()]);
     (!allowed_origins.is_empty()).then(|| dto::CORSRule {
         allowed_origins,
         allowed_methods: ["GET", "HEAD", "POST", "PUT", "DELETE"].map(String::from).into(),
@@ -115,7 +116,8 @@ pub async fn object_acl(
     who: &Who,
     request: S3Request<dto::GetObjectAclInput>,
 ) -> Result<S3Response<dto::GetObjectAclOutput>> {
-    let (input, owner) = (request.input, endpoint.owner(who));
+    let input = request.input;
+    let owner = endpoint.owner(who);
     view(endpoint, who, &input.bucket, &input.key, input.version_id.as_deref()).await?;
     Ok(S3Response::new(dto::GetObjectAclOutput {
         grants: Some(grants(owner.clone())),

@@ -44,7 +44,8 @@ pub async fn object(
 ) -> Result<S3Response<dto::GetObjectOutput>> {
     let transfer = Arc::new(endpoint.begin_transfer(who)?);
     let Reading { bucket, version, range, headers } = prepare(endpoint, who, &request).await?;
-    let (via, id) = (if request.extensions.get::<Link>().is_some() { "link" } else { "s3" }, who.caller.request);
+    let via = if request.extensions.get::<Link>().is_some() { "link" } else { "s3" };
+    let id = who.caller.request;
     let download = endpoint.topic.listen(who, &bucket, &version, range, via).await?;
     let frames = download.and_then(move |bytes| {
         let transfer = Arc::clone(&transfer);
@@ -93,7 +94,8 @@ fn as_get(head: dto::HeadObjectInput) -> GetObjectInput {
 }
 
 async fn prepare(endpoint: &Endpoint, who: &Who, request: &S3Request<GetObjectInput>) -> Result<Reading> {
-    let (topic, input) = (&endpoint.topic, &request.input);
+    let topic = &endpoint.topic;
+    let input = &request.input;
     let bucket = topic.bucket(who, Action::RecordRead, &input.bucket).await?;
     let version = topic.find(who, &bucket, &input.key, input.version_id.as_deref()).await?;
     let selection = match select(&version, request) {
@@ -132,8 +134,10 @@ async fn prepare(endpoint: &Endpoint, who: &Who, request: &S3Request<GetObjectIn
 }
 
 fn select(version: &Version, request: &S3Request<GetObjectInput>) -> Result<Selection> {
-    let (input, size) = (&request.input, content(version).size);
-    let (etag, modified) = (format!("\"{}\"", content(version).etag), time::http_date(version.created_ms));
+    let input = &request.input;
+    let size = content(version).size;
+    let etag = format!("\"{}\"", content(version).etag);
+    let modified = time::http_date(version.created_ms);
     Conditions::of_read(&request.headers)?.check(version)?;
     let is_unchanged = headers::text(&request.headers, "if-range").is_none_or(|seen| seen == etag || seen == modified);
     match (input.part_number, input.range.filter(|_| is_unchanged)) {
@@ -153,7 +157,8 @@ fn select(version: &Version, request: &S3Request<GetObjectInput>) -> Result<Sele
 /// Parts are counted from 1 without gaps, whichever numbers they were uploaded under.
 fn select_part(parts: &[PartRef], number: i32) -> Option<Selection> {
     let at = usize::try_from(number).ok()?.checked_sub(1)?;
-    let (part, start) = (parts.get(at)?, parts.iter().take(at).map(|part| part.size).sum::<u64>());
+    let start = parts.iter().take(at).map(|part| part.size).sum::<u64>();
+    let part = parts.get(at)?;
     Some(Selection::Part(part.id, start..start + part.size))
 }
 

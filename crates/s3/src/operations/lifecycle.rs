@@ -22,7 +22,8 @@ pub async fn get(
     if rules.is_empty() {
         return Err(Failure::new(Code::NoSuchLifecycleConfiguration, "the bucket's recordings do not expire"));
     }
-    let (rules, transition_default_minimum_object_size) = (Some(rules), Some(smallest_transition()));
+    let rules = Some(rules);
+    let transition_default_minimum_object_size = Some(smallest_transition());
     Ok(S3Response::new(dto::GetBucketLifecycleConfigurationOutput { rules, transition_default_minimum_object_size }))
 }
 
@@ -84,11 +85,9 @@ fn retention(endpoint: &Endpoint, bucket: &Bucket) -> Option<LifecycleRule> {
 
 /// The guard has refused the other members.
 fn parse((rule, number): (dto::LifecycleRule, u32)) -> Result<LifecycleRule> {
-    let (filter, expiration, noncurrent) = (
-        rule.filter.unwrap_or_default(),
-        rule.expiration.unwrap_or_default(),
-        rule.noncurrent_version_expiration.unwrap_or_default(),
-    );
+    let filter = rule.filter.unwrap_or_default();
+    let expiration = rule.expiration.unwrap_or_default();
+    let noncurrent = rule.noncurrent_version_expiration.unwrap_or_default();
     let mut prefixes = filter.prefix.into_iter().chain(rule.prefix).filter(|prefix| !prefix.is_empty());
     let (prefix, None, "Enabled" | "Disabled") =
         (prefixes.next().unwrap_or_default(), prefixes.next(), rule.status.as_str())

@@ -33,7 +33,8 @@ pub async fn objects(
     let bucket = endpoint.topic.bucket(who, Action::RecordRead, &input.bucket).await?;
     let encoding = Encoding::parse(input.encoding_type.as_ref())?;
     let listing = new_listing(input.prefix, input.delimiter, (input.marker, None), input.max_keys)?;
-    let (page, owner) = (endpoint.topic.list(who, &bucket, &listing).await?, Some(endpoint.owner(who)));
+    let page = endpoint.topic.list(who, &bucket, &listing).await?;
+    let owner = Some(endpoint.owner(who));
     Ok(S3Response::new(dto::ListObjectsOutput {
         name: Some(input.bucket),
         // The SDKs of AWS decode every name of this response but this one.
@@ -90,7 +91,8 @@ pub async fn versions(
     let encoding = Encoding::parse(input.encoding_type.as_ref())?;
     let listing =
         new_listing(input.prefix, input.delimiter, (input.key_marker, input.version_id_marker), input.max_keys)?;
-    let (page, owner) = (endpoint.topic.list_versions(who, &bucket, &listing, false).await?, endpoint.owner(who));
+    let page = endpoint.topic.list_versions(who, &bucket, &listing, false).await?;
+    let owner = endpoint.owner(who);
     Exchange::of(&request.extensions)
         .markers
         .get_or_init(|| page.items.iter().map(|one| one.version.content().is_none()).collect());
@@ -124,7 +126,8 @@ pub async fn uploads(
     let encoding = Encoding::parse(input.encoding_type.as_ref())?;
     let after = (input.key_marker, input.upload_id_marker);
     let listing = new_listing(input.prefix, input.delimiter, after, input.max_uploads)?;
-    let (page, owner) = (endpoint.topic.list_uploads(who, &bucket, &listing).await?, endpoint.owner(who));
+    let page = endpoint.topic.list_uploads(who, &bucket, &listing).await?;
+    let owner = endpoint.owner(who);
     let (next_name, next_id) = page.next.unzip();
     Ok(S3Response::new(dto::ListMultipartUploadsOutput {
         bucket: Some(input.bucket),

@@ -75,7 +75,8 @@ pub async fn set_retention(
     who: &Who,
     request: S3Request<dto::PutObjectRetentionInput>,
 ) -> Result<S3Response<dto::PutObjectRetentionOutput>> {
-    let (input, topic) = (request.input, &endpoint.topic);
+    let input = request.input;
+    let topic = &endpoint.topic;
     let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
     let retention = match input.retention.unwrap_or_default() {
         dto::ObjectLockRetention { mode: None, retain_until_date: None } => None,
@@ -84,7 +85,8 @@ pub async fn set_retention(
         }
         _ => return Err(malformed("a retention has a RetainUntilDate")),
     };
-    let (version, change) = ((input.key.as_str(), input.version_id.as_deref()), LockChange::Retain(retention));
+    let version = (input.key.as_str(), input.version_id.as_deref());
+    let change = LockChange::Retain(retention);
     topic.lock(who, &bucket, version, change, input.bypass_governance_retention == Some(true)).await?;
     Ok(S3Response::new(Default::default()))
 }
@@ -105,7 +107,8 @@ pub async fn set_hold(
     who: &Who,
     request: S3Request<dto::PutObjectLegalHoldInput>,
 ) -> Result<S3Response<dto::PutObjectLegalHoldOutput>> {
-    let (input, topic) = (request.input, &endpoint.topic);
+    let input = request.input;
+    let topic = &endpoint.topic;
     let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
     let is_held = input.legal_hold.and_then(|hold| parse_hold(hold.status?.as_str()));
     let change = LockChange::Hold(is_held.ok_or_else(|| malformed("Status is ON or OFF"))?);

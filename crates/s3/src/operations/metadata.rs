@@ -146,7 +146,8 @@ pub fn describe(all: &mut HeaderMap, version: &Version) {
 }
 
 pub fn distinct(pairs: Vec<(String, String)>) -> Result<Tags> {
-    let (count, tags) = (pairs.len(), Tags::from_iter(pairs));
+    let count = pairs.len();
+    let tags = Tags::from_iter(pairs);
     if tags.len() == count { Ok(tags) } else { Err(recordings::Error::InvalidTag.into()) }
 }
 

@@ -49,7 +49,8 @@ pub async fn parts(
 ) -> Result<S3Response<dto::ListPartsOutput>> {
     let input = request.input;
     let bucket = endpoint.topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
-    let (limit, after) = (page_size(input.max_parts)?, input.part_number_marker.unwrap_or(0));
+    let limit = page_size(input.max_parts)?;
+    let after = input.part_number_marker.unwrap_or(0);
     let (upload, mut parts) = endpoint.topic.parts(who, &bucket, &input.key, &input.upload_id).await?;
     parts.retain(|part| i32::from(part.number) > after);
     let is_truncated = limit > 0 && parts.len() > limit;
@@ -78,7 +79,8 @@ pub async fn complete(
     who: &Who,
     request: S3Request<CompleteMultipartUploadInput>,
 ) -> Result<S3Response<dto::CompleteMultipartUploadOutput>> {
-    let (topic, input) = (&endpoint.topic, &request.input);
+    let topic = &endpoint.topic;
+    let input = &request.input;
     let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
     let listed = listed_parts(input).iter().map(number_and_etag).collect::<Result<Vec<_>>>()?;
     if listed.is_empty() {
@@ -126,7 +128,9 @@ async fn commit(
     request: &S3Request<CompleteMultipartUploadInput>,
     listed: &[(u16, String)],
 ) -> Result<Version> {
-    let (topic, input, precondition) = (&endpoint.topic, &request.input, precondition(&request.headers)?);
+    let topic = &endpoint.topic;
+    let input = &request.input;
+    let precondition = precondition(&request.headers)?;
     topic.check_precondition(bucket, &precondition)?;
     let assembly = topic.assemble(bucket, &input.key, &input.upload_id, listed).await?;
     if let Some((part, _)) = assembly.parts.iter().zip(listed_parts(input)).find(|(part, sent)| !agrees(part, sent)) {
@@ -144,7 +148,8 @@ async fn commit(
 
 /// Refuses a completion that describes the object otherwise than the upload's first request has.
 fn check_description(upload: &Upload, sent: &HeaderMap) -> Result<()> {
-    let (own, given) = (&upload.metadata, metadata::new_object(&upload.name, sent, None)?);
+    let own = &upload.metadata;
+    let given = metadata::new_object(&upload.name, sent, None)?;
     // Values may be encoded, and only `s3s` decodes them.
     let mut user = sent.keys().filter_map(|name| name.as_str().strip_prefix("x-amz-meta-"));
     if user.all(|name| own.user.contains_key(name))

@@ -19,13 +19,16 @@ pub async fn object(
     who: &Who,
     mut request: S3Request<dto::PutObjectInput>,
 ) -> Result<S3Response<dto::PutObjectOutput>> {
-    let (topic, body, user) = (&endpoint.topic, request.input.body.take(), request.input.metadata.take());
+    let topic = &endpoint.topic;
+    let body = request.input.body.take();
+    let user = request.input.metadata.take();
     let bucket = topic.bucket(who, Action::RecordWrite, &request.input.bucket).await?;
     let new = metadata::new_object(&request.input.key, &request.headers, user)?;
     let precondition = precondition(&request.headers)?;
     topic.check_object(&bucket, &new)?;
     topic.check_precondition(&bucket, &precondition)?;
-    let (payload, transfer) = (Payload::new(&request, body, None)?, endpoint.begin_transfer(who)?);
+    let payload = Payload::new(&request, body, None)?;
+    let transfer = endpoint.begin_transfer(who)?;
     let mut incoming = topic.receive(&bucket, payload.size()).await?;
     let checksum = receive(payload, &transfer, &mut incoming).await?;
     let mut headers = checksum_headers(checksum.as_ref());
@@ -45,7 +48,8 @@ pub async fn part(
     who: &Who,
     mut request: S3Request<dto::UploadPartInput>,
 ) -> Result<S3Response<dto::UploadPartOutput>> {
-    let (topic, body) = (&endpoint.topic, request.input.body.take());
+    let topic = &endpoint.topic;
+    let body = request.input.body.take();
     let bucket = topic.bucket(who, Action::RecordWrite, &request.input.bucket).await?;
     let number = Recordings::check_part_number(request.input.part_number)?;
     let upload = topic.upload(&bucket, &request.input.key, &request.input.upload_id).await?;
@@ -58,7 +62,8 @@ pub async fn part(
     if let Some(checksum) = &part.checksum {
         checksum::set_header(&mut headers, checksum);
     }
-    let (e_tag, server_side_encryption) = (Some(metadata::part_etag(part.md5)), Some(encryption()));
+    let e_tag = Some(metadata::part_etag(part.md5));
+    let server_side_encryption = Some(encryption());
     Ok(S3Response::with_headers(dto::UploadPartOutput { e_tag, server_side_encryption, ..Default::default() }, headers))
 }
 

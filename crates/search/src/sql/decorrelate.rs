@@ -164,7 +164,8 @@ impl<'a> Domain<'a> {
                 .is_some_and(|call| call.fun.name() == "row_number" && call.params.order_by.is_empty())
         {
             let (numbered, place) = plan::number(input, row_number_udwf(), Default::default(), self.names)?;
-            (input, order) = (numbered, vec![place.sort(true, false)]);
+            input = numbered;
+            order = vec![place.sort(true, false)];
         }
         for call in calls.iter_mut().filter_map(plan::window_call) {
             call.params.partition_by.extend_from_slice(keys);

@@ -11,7 +11,8 @@ use std::sync::Arc;
 pub(super) const WHOLE: DataType = DataType::Decimal128(38, 0);
 
 pub(super) fn function() -> Arc<AggregateUDF> {
-    let (arguments, state) = (vec![WHOLE], Arc::default());
+    let arguments = vec![WHOLE];
+    let state = Arc::default();
     create_udaf(
         "distinct sum",
         arguments,

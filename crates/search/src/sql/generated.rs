@@ -56,7 +56,8 @@ impl Visitor for Collector<'_> {
         }
         let SetExpr::Select(mut select) = first.clone() else { return ControlFlow::Continue(()) };
         select.projection.retain(|item| !matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..)));
-        let (items, body) = (select.projection.clone(), SetExpr::Select(select).into());
+        let items = select.projection.clone();
+        let body = SetExpr::Select(select).into();
         let part = Query { with: self.with.clone(), body, order_by: None, ..query.clone() };
         let named = names(&part, self.environment).into_iter().flatten().zip(items);
         let unnamed = named.filter(|(_, item)| matches!(item, SelectItem::UnnamedExpr(_)));

@@ -113,7 +113,8 @@ fn opaque(input: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         create_udf("varying", vec![], DataType::Null, Volatility::Volatile, Arc::new(|_| Ok(ScalarValue::Null.into())));
     let schema = Arc::clone(input.schema());
     let columns = schema.fields().iter().map(|field| {
-        let (name, kind) = (field.name(), field.data_type().clone());
+        let name = field.name();
+        let kind = field.data_type().clone();
         let same = create_udf(
             "opaque",
             vec![kind.clone(), DataType::Null],

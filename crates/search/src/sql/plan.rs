@@ -56,7 +56,8 @@ pub(super) fn join(
     conditions: impl IntoIterator<Item = Expr>,
 ) -> Result<LogicalPlan> {
     let condition = conditions.into_iter().reduce(Expr::and).or((kind != JoinType::Inner).then(|| lit(true)));
-    let (on, nulls) = (JoinConstraint::On, NullEquality::NullEqualsNothing);
+    let on = JoinConstraint::On;
+    let nulls = NullEquality::NullEqualsNothing;
     Join::try_new(left.into(), right.into(), Vec::new(), condition, kind, on, nulls, false).map(LogicalPlan::Join)
 }
 
@@ -121,8 +122,10 @@ pub(super) fn number(
     (partition, order): (Vec<Expr>, Vec<SortExpr>),
     names: &Names,
 ) -> Result<(LogicalPlan, Expr)> {
-    let (mut call, name) = (WindowFunction::new(function, Vec::new()), names.fresh(""));
-    (call.params.partition_by, call.params.order_by) = (partition, order);
+    let mut call = WindowFunction::new(function, Vec::new());
+    let name = names.fresh("");
+    call.params.partition_by = partition;
+    call.params.order_by = order;
     call.params.window_frame = WindowFrame::new(Some(true));
     Ok((window(plan, vec![Expr::from(call).alias(&name)], names)?, ident(name)))
 }

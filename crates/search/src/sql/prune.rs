@@ -23,7 +23,8 @@ pub(super) fn prune(node: LogicalPlan, wanted: &BTreeSet<Column>) -> Result<Logi
             plan::project(input(projection.input, &exprs)?, exprs)?
         }
         LogicalPlan::Aggregate(groups) => {
-            let (keys, totals) = (groups.group_expr, kept(groups.aggr_expr));
+            let keys = groups.group_expr;
+            let totals = kept(groups.aggr_expr);
             plan::aggregate(input(groups.input, &[&keys[..], &totals].concat())?, keys, totals)?
         }
         LogicalPlan::TableScan(scan) => {

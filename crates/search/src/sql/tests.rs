@@ -60,7 +60,8 @@ impl Node for Tables {
     }
 
     fn rows(&self, scan: &Scan) -> io::Result<(Batch, Vec<u8>)> {
-        let (table, batch) = (&self.0[&self.1.lock()[scan.table]], scan.after.as_ref().map_or(0, |after| after[0]));
+        let table = &self.0[&self.1.lock()[scan.table]];
+        let batch = scan.after.as_ref().map_or(0, |after| after[0]);
         let mut rows = Rows::new(scan.columns.iter().map(|at| Some(FieldId::new(*at as u16))).collect(), None);
         let some = table.rows.chunks(9).nth(batch.into());
         for row in some.unwrap_or_default() {
@@ -191,10 +192,12 @@ fn offered_syntax() -> BTreeSet<String> {
 
 #[test]
 fn all_that_is_offered_agrees_with_postgresql() {
-    let (mut syntax, mut calls): (_, Vec<_>) = (offered_syntax(), overloads().collect());
+    let mut syntax = offered_syntax();
+    let mut calls: Vec<_> = overloads().collect();
     assert!(["SimilarTo", "FullOuter", "Intersect", "median"].iter().all(|one| syntax.contains(*one)));
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let (with_members, mut nodes) = (Regex::new(r"\b([A-Z]\w*) \{ \w+:").unwrap(), BTreeSet::new());
+    let with_members = Regex::new(r"\b([A-Z]\w*) \{ \w+:").unwrap();
+    let mut nodes = BTreeSet::new();
     compare_drawn(1, 30, |query, node| {
         let tree = format!("{:?}", super::parse(&query.sql));
         for word in tree.split(|c: char| !c.is_alphanumeric() && c != '_') {
@@ -225,7 +228,8 @@ fn all_that_is_offered_agrees_with_postgresql() {
 
 #[test]
 fn the_binder_names_every_member_of_the_nodes_that_it_reads() {
-    let (source, rest) = (binder_source(), Regex::new(r".*\.\.\s*\}").unwrap());
+    let source = binder_source();
+    let rest = Regex::new(r".*\.\.\s*\}").unwrap();
     let found: Vec<&str> = rest.find_iter(&source).map(|found| found.as_str()).collect();
     assert!(found.is_empty(), "read or refuse the other members: {found:#?}");
 }

@@ -19,7 +19,8 @@ pub(super) async fn collect(frame: DataFrame, names: Vec<String>, query: &Query)
     let mut stream = frame.execute_stream().await?;
     let schema = stream.schema();
     let columns = names.into_iter().zip(schema.fields().iter().map(|field| kind_of(field.data_type()))).collect();
-    let (mut answer, mut size_bytes) = (Answer { columns, ..Answer::default() }, 0);
+    let mut answer = Answer { columns, ..Answer::default() };
+    let mut size_bytes = 0;
     while let Some(batch) = stream.try_next().await? {
         let arrays = batch.columns().iter().map(convert).collect::<Result<Vec<ArrayRef>>>()?;
         for row in 0..batch.num_rows() {
@@ -54,7 +55,8 @@ pub(super) async fn texts(planned: Planned, query: &Query, session: &Session) ->
             }
             result.row_count += 1;
             if result.row_count > query.rows_max || result.cells.len() > query.result_bytes_max {
-                let (rows, size) = (query.rows_max, query.result_bytes_max >> 20);
+                let rows = query.rows_max;
+                let size = query.result_bytes_max >> 20;
                 refuse!("the result has more than {rows} rows or {size} MiB: group them, or read a range at a time");
             }
         }

@@ -121,7 +121,9 @@ impl ExecutionPlan for ScanExec {
         Ok(Arc::new(Statistics::new_unknown(&self.schema()).with_num_rows(Precision::Inexact(self.size_rows))))
     }
     fn execute(&self, _: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let (node, schema, mut next) = (Arc::clone(&self.node), self.schema(), Some(self.first.clone()));
+        let node = Arc::clone(&self.node);
+        let schema = self.schema();
+        let mut next = Some(self.first.clone());
         let batches = std::iter::from_fn(move || next.take().map(|scan| step(&*node, &schema, scan, &mut next)));
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), futures::stream::iter(batches))))
     }

@@ -44,7 +44,9 @@ impl Node for Calls {
 }
 
 fn query(sql: &str) -> Query {
-    let (sql, time_zone, time) = (sql.into(), "Europe/Berlin".into(), Duration::from_secs(1));
+    let sql = sql.into();
+    let time_zone = "Europe/Berlin".into();
+    let time = Duration::from_secs(1);
     Query {
         dialect: Dialect::Postgresql,
         sql,

@@ -15,7 +15,8 @@ pub(super) fn write(format: BlockFormat, ends: &Ends, now_ms: u64) -> String {
     match format {
         BlockFormat::Plain => ends.keys().map(|address| format!("{address}\n")).collect(),
         BlockFormat::Nftables => {
-            let (ipv4, ipv6) = (set("ipv4", IpAddr::is_ipv4, ends, now_ms), set("ipv6", IpAddr::is_ipv6, ends, now_ms));
+            let ipv4 = set("ipv4", IpAddr::is_ipv4, ends, now_ms);
+            let ipv6 = set("ipv6", IpAddr::is_ipv6, ends, now_ms);
             format!("add table {TABLE}\n{ipv4}{ipv6}")
         }
         BlockFormat::Kamailio => std::iter::once(COLUMNS.to_owned()).chain(ends.iter().map(row)).collect(),

@@ -63,7 +63,8 @@ impl Blocks {
     /// Ends all blocks of an address.
     pub async fn lift(&self, who: &Who, tenant: Option<&str>, address: &str) -> ApiResult<()> {
         let tenant = self.permitted(who, tenant, Action::IncidentManage, &resource(RESOURCE, address)).await?;
-        let (address, now_ms) = (parse(address)?, self.node.world.clock.wall_ms());
+        let address = parse(address)?;
+        let now_ms = self.node.world.clock.wall_ms();
         let mut blocks = stored::read(&self.node, Some(tenant.id))?;
         blocks.retain(|block| block.address == address && block.until_ms > now_ms);
         if blocks.is_empty() {
@@ -78,7 +79,8 @@ impl Blocks {
 
     /// Checks a permission, and returns the named tenant or else the session's.
     async fn permitted(&self, who: &Who, name: Option<&str>, action: Action, resource: &str) -> ApiResult<Arc<Tenant>> {
-        let (id, control) = (who.session.tenant(), self.node.control());
+        let id = who.session.tenant();
+        let control = self.node.control();
         self.node.permit(who, action, id, resource).await?;
         let mut tenant = control.tenants.get(&id);
         if let Some(name) = name.filter(|name| tenant.is_none_or(|own| own.name != *name)) {
@@ -112,19 +114,21 @@ impl Blocks {
     }
 
     async fn store(&self, who: &Who, tenant: &Tenant, request: NewBlock) -> ApiResult<BlockView> {
-        let (node, address) = (&*self.node, self.check(&request)?);
+        let node = &*self.node;
+        let address = self.check(&request)?;
         may_store_everywhere(node, tenant.id, "blocks by hand")?;
         if self.in_force(tenant)?.len() >= BLOCKS_MAX {
             return Err(Problem::conflict(format!("{BLOCKS_MAX} blocks are in force already: lift one")));
         }
-        let (id, by) = (Hex::of(who.caller.request).as_str().to_owned(), who.session.account().login.as_str());
+        let id = Hex::of(who.caller.request).as_str().to_owned();
+        let by = who.session.account().login.as_str();
         let cause = Cause { alert: None, by: Some(by.to_owned()), why: Some(request.why) };
         let mut block = Block { tenant: tenant.id, address, id, until_ms: request.until_ms, cause };
         // The record goes to all regions, like an alert, and the audit log stays in this one.
         if !node.cluster().regions.iter().all(|region| tenant.allows(region.id)) {
             let why = block.cause.why.take();
-            let (draft, values) =
-                (self.draft(who, tenant, audit::Action::BlockReason), serde_json::json!({ "why": why }));
+            let draft = self.draft(who, tenant, audit::Action::BlockReason);
+            let values = serde_json::json!({ "why": why });
             node.record(tenant.id, described(draft, block.resource(), &values)).await?;
         }
         node.keep_all(vec![block.set()], self.draft(who, tenant, audit::Action::BlockSet)).await?;

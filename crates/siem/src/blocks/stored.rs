@@ -42,7 +42,8 @@ impl Block {
     }
 
     pub fn view(self, node: &Node) -> BlockView {
-        let (Cause { alert, by, why }, tenant) = (self.cause, node.tenant_name(self.tenant));
+        let Cause { alert, by, why } = self.cause;
+        let tenant = node.tenant_name(self.tenant);
         BlockView { address: self.address.to_string(), tenant, until_ms: self.until_ms, alert, by, why }
     }
 
@@ -107,7 +108,8 @@ pub(super) fn read(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block
 
 /// Returns the blocks that have not ended, by address. Those of tenants that must not be in this region are left out.
 pub(super) fn in_force(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block>> {
-    let (mut blocks, control) = (read(node, tenant)?, node.control());
+    let mut blocks = read(node, tenant)?;
+    let control = node.control();
     let is_here = |block: &Block| control.tenants.get(&block.tenant).is_some_and(|of| of.allows(node.region.id));
     blocks.retain(|block| block.until_ms > node.world.clock.wall_ms() && is_here(block));
     blocks.sort_by_key(|block| (block.address, block.until_ms));
@@ -118,7 +120,8 @@ pub(super) fn in_force(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<B
 /// tenants that it names. Those that have ended lately are among them.
 pub(crate) fn of_incident(node: &Node, incident: &incidents::Incident) -> ApiResult<Vec<(u64, BlockView)>> {
     let has = |kind, name: &str| incident.entities.contains(&Entity { kind, name: name.into() });
-    let (control, mut blocks) = (node.control(), Vec::new());
+    let control = node.control();
+    let mut blocks = Vec::new();
     let named =
         control.tenants.values().filter(|one| one.id == TenantId::PLATFORM || has(EntityKind::Tenant, &one.name));
     for tenant in named.filter(|tenant| tenant.allows(node.region.id)) {

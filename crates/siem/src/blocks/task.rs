@@ -73,11 +73,13 @@ impl LeasedTask for Blocker {
     }
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
-        let (topic, node) = (&*self.0, &*self.0.node);
+        let topic = &*self.0;
+        let node = &*self.0.node;
         if let Some(name) = topic.unknown_rule() {
             lease.degraded(format!("detection.blocks.rules: no rule has the name or id '{name}'")).await;
         }
-        let (mut position, mut swept) = (None, node.world.clock.monotonic());
+        let mut position = None;
+        let mut swept = node.world.clock.monotonic();
         loop {
             let mut done = topic.follow(&mut lease, &mut position).await;
             if done.is_ok() && node.world.clock.monotonic() >= swept + SWEEP_INTERVAL {
@@ -99,7 +101,8 @@ impl LeasedTask for Blocker {
 
 impl Blocks {
     fn unknown_rule(&self) -> Option<String> {
-        let (rules, config) = (Arc::clone(&self.rules.borrow().rules), self.config());
+        let rules = Arc::clone(&self.rules.borrow().rules);
+        let config = self.config();
         config.rules.iter().find(|name| rules.header(name).is_none()).cloned()
     }
 
@@ -128,12 +131,14 @@ impl Blocks {
     /// Returns the block that a new alert calls for, and the time of the alert's last event.
     fn block_of(&self, entry: &ChangeLogEntry) -> Option<(Block, u64)> {
         let alert: Alert = serde_json::from_str(entry.text(ONLY).filter(|_| entry.table == ALERTS)?).ok()?;
-        let (rules, config) = (Arc::clone(&self.rules.borrow().rules), self.config());
+        let rules = Arc::clone(&self.rules.borrow().rules);
+        let config = self.config();
         let name = rules.header(&alert.rule.id).and_then(|header| header.name.as_deref());
         let rule = config.rules.iter().find(|rule| rule.as_str() == &*alert.rule.id || Some(rule.as_str()) == name)?;
         let now_ms = self.node.world.clock.wall_ms();
         // An event from a clock that is ahead did not happen after its alert.
-        let (last_ms, until_ms) = (alert.last_ms.min(entry.at_ms), entry.at_ms + config.minutes * MINUTE_MS);
+        let last_ms = alert.last_ms.min(entry.at_ms);
+        let until_ms = entry.at_ms + config.minutes * MINUTE_MS;
         if last_ms + AGE_MS_MAX < now_ms || until_ms <= now_ms {
             return None;
         }
@@ -146,8 +151,11 @@ impl Blocks {
 
     /// Stores blocks, except for addresses that are blocked, or were until after the last event of the alert.
     async fn set(&self, lease: &mut LeaseHandle, wanted: Vec<(Block, u64)>) -> Result<(), Stop> {
-        let (node, now_ms) = (&*self.node, self.node.world.clock.wall_ms());
-        let (mut lists, mut writes, mut full) = (BTreeMap::<TenantId, Vec<Block>>::new(), Vec::new(), None);
+        let node = &*self.node;
+        let now_ms = self.node.world.clock.wall_ms();
+        let mut lists = BTreeMap::<TenantId, Vec<Block>>::new();
+        let mut writes = Vec::new();
+        let mut full = None;
         for (block, last_ms) in wanted {
             let list = match lists.entry(block.tenant) {
                 Entry::Occupied(list) => list.into_mut(),
@@ -175,8 +183,10 @@ impl Blocks {
     /// Lifts the blocks of addresses that are spared by now, and deletes old blocks and those of erased tenants.
     /// Their saved searches go too: they are the only other records that the platform keeps for a tenant's analysts.
     async fn sweep(&self, lease: &mut LeaseHandle) -> Result<(), Stop> {
-        let (node, now_ms) = (&*self.node, self.node.world.clock.wall_ms());
-        let (mut lifts, mut keys) = (Vec::new(), Vec::new());
+        let node = &*self.node;
+        let now_ms = self.node.world.clock.wall_ms();
+        let mut lifts = Vec::new();
+        let mut keys = Vec::new();
         for block in stored::read(node, None)? {
             let is_here = || node.control().tenants.get(&block.tenant).is_some_and(|of| of.allows(node.region.id));
             if block.until_ms + KEPT_MS < now_ms || is_erased(node, block.tenant) {
@@ -202,7 +212,8 @@ impl Blocks {
 
 /// Deletes records of the platform. Unlike a transaction, a purge does not copy the values into the audit log.
 async fn purge(node: &Node, table: TableId, keys: &[String], draft: AuditDraft) {
-    let (tenant, before) = (TenantId::PLATFORM, Hlc::new(node.world.clock.wall_ms(), 0));
+    let tenant = TenantId::PLATFORM;
+    let before = Hlc::new(node.world.clock.wall_ms(), 0);
     for some in keys.chunks(TRANSACTION_OPERATIONS_MAX) {
         let expired = Expired { tenant, table, schema_version: 1, keys: some.to_vec(), before, draft: draft.clone() };
         certainly(node, &Command::Purge(PurgeCommand::Records(expired))).await;
@@ -217,7 +228,8 @@ fn audited(node: &Node, action: audit::Action, block: &Block, operation: RecordO
 
 /// Returns the position of this region's last change that is too old to block.
 fn last_old_change(node: &Node) -> io::Result<u64> {
-    let (partition, origin) = (node.partition_of(TenantId::PLATFORM), node.region.origin());
+    let partition = node.partition_of(TenantId::PLATFORM);
+    let origin = node.region.origin();
     let machine = &node.home().machine;
     let head = machine.positions().remove(&partition).and_then(|mut all| all.remove(&origin));
     let Some(head) = head else { return Ok(0) };

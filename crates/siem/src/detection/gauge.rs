@@ -39,7 +39,8 @@ impl Gauges {
 
     /// Removes the lag gauges of streams that are not read any more.
     pub(crate) fn keep(&mut self, streams: &[String]) {
-        let (lags, shard) = (&self.node.metrics.detection_lag_seconds, self.shard.as_str());
+        let lags = &self.node.metrics.detection_lag_seconds;
+        let shard = self.shard.as_str();
         self.streams.retain(|stream| {
             let is_read = streams.contains(stream);
             if !is_read {

@@ -114,7 +114,8 @@ fn fitted_json(alert: &Alert) -> Option<String> {
             return Some(json);
         }
         // Take the first measure that still removes something, and check the size again. `cut_texts` is one itself.
-        let (events, entities) = (alert.events.len(), alert.entities.len());
+        let events = alert.events.len();
+        let entities = alert.entities.len();
         if events > EVENTS_MIN {
             drop_events(&mut alert, (events / 4).max(EVENTS_MIN / 2));
         } else if entities > ENTITIES_MIN {

@@ -121,7 +121,8 @@ pub async fn watch(mut known: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>
             continue;
         }
         seen = now;
-        let (source, began) = (source.clone(), Instant::now());
+        let source = source.clone();
+        let began = Instant::now();
         // Loading a public pack takes half a second, so it runs on a thread for blocking work.
         let loaded = tokio::task::spawn_blocking(move || source.load()).await;
         let refused = match loaded {
@@ -192,7 +193,8 @@ fn log_forecast(forecast: &Forecasts) {
     let mut most: Vec<_> = forecast.iter().collect();
     most.sort_by(|one, other| other.1.per_day.total_cmp(&one.1.per_day));
     for (rule, expected) in most.into_iter().take(FORECASTS_LOGGED_MAX) {
-        let (per_day, at_most) = (expected.per_day.ceil(), expected.at_most_per_day.ceil());
+        let per_day = expected.per_day.ceil();
+        let at_most = expected.at_most_per_day.ceil();
         tracing::info!(%rule, per_day, at_most, "expected alerts a day, estimated from the last day's events");
     }
 }

@@ -33,7 +33,8 @@ pub(super) struct Replay {
 
 impl Replay {
     pub(super) async fn restore(lease: &LeaseHandle, has_positions: bool) -> Self {
-        let (meanings, originals) = (entries(lease.stored(MEANING).await), entries(lease.stored(ORIGINAL).await));
+        let meanings = entries(lease.stored(MEANING).await);
+        let originals = entries(lease.stored(ORIGINAL).await);
         let mut replay = Self {
             meanings: BTreeSet::from_iter(meanings),
             originals: BTreeMap::from_iter(originals),

@@ -197,10 +197,13 @@ async fn reprocess(
     first_event: u64,
 ) -> Option<Vec<Effect>> {
     let mut worker = rules.program().worker();
-    let (options, needed) = (Options::default(), span.needs(&rules));
-    let (mut events, mut read) = (Vec::new(), 0);
+    let options = Options::default();
+    let needed = span.needs(&rules);
+    let mut events = Vec::new();
+    let mut read = 0;
     for stream in streams::detected(&node) {
-        let (mut before, mut turns_before) = (u64::MAX, 0);
+        let mut before = u64::MAX;
+        let mut turns_before = 0;
         // A replica that is behind the shard would lack events of the span.
         let known = positions.get(&stream).copied().unwrap_or(0);
         loop {
@@ -217,7 +220,8 @@ async fn reprocess(
             read += if turn.is_full { streams::TURN } else { turn.events.len() };
             let all = || turn.events.iter().filter_map(|(_, stored)| stored.as_ref());
             for stored in all().filter(|stored| !is_of_probe(&stored.raw)) {
-                let (raw, owner) = (&stored.raw, stored.owner());
+                let raw = &stored.raw;
+                let owner = stored.owner();
                 // Only events that match a needed rule are parsed, and only those within the span are kept.
                 let is_matched = rules.program().run_raw_for(&mut worker, raw, owner).is_ok()
                     && worker.hits().any(|rule| needed.contains(&rule));
@@ -274,7 +278,8 @@ mod tests {
 
     #[test]
     fn what_ended_long_ago_and_what_is_too_much_is_refused_and_counted() {
-        let (mut late, now_ms) = (Reprocessor::default(), 100 * AGE_MS_MAX);
+        let mut late = Reprocessor::default();
+        let now_ms = 100 * AGE_MS_MAX;
         assert_eq!(late.add(now_ms, vec![span(0, 1), span(now_ms - 3_600_000, 2)]), [("r".into(), 1)]);
         let many = (0..2 * WAITING_MAX as u64).map(|n| span(now_ms - n, 3)).collect();
         assert_eq!(late.add(now_ms, many).len(), WAITING_MAX + 1);

@@ -55,7 +55,8 @@ impl Detection {
 
     /// Returns the status of all shards and streams of the region. Fails if an audit log cannot be reached.
     pub async fn whole_status(&self) -> ApiResult<DetectionStatus> {
-        let (mut status, mut heads) = (self.detection_status()?, Vec::new());
+        let mut status = self.detection_status()?;
+        let mut heads = Vec::new();
         for stream in streams::detected(&self.node) {
             let head = match streams::group_of(&stream) {
                 Some(group) => {
@@ -109,10 +110,12 @@ impl Detection {
     async fn stream_status(&self, shard: u16, heads: &[(String, u64)]) -> ApiResult<Vec<StreamStatus>> {
         let positions = shard::positions_of(&self.node, shard)
             .map_err(|error| internal("the position of a shard cannot be read", &error))?;
-        let (now_ms, mut all) = (self.node.world.clock.wall_ms(), Vec::with_capacity(heads.len()));
+        let now_ms = self.node.world.clock.wall_ms();
+        let mut all = Vec::with_capacity(heads.len());
         for (stream, head) in heads {
             let next = positions.get(stream).copied().unwrap_or(0);
-            let (behind, mut behind_ms) = (head.saturating_sub(next), None);
+            let behind = head.saturating_sub(next);
+            let mut behind_ms = None;
             // Read the stream only if there are unread events.
             if behind > 0 {
                 let waiting =

@@ -108,7 +108,8 @@ impl Segments {
     /// Returns the rows to store, in order, for these changes of the detector's rows.
     pub fn store(&mut self, changes: Vec<Row>) -> Vec<Row> {
         let mut stored: Vec<Row> = self.damaged.drain(..).map(|key| (key, None)).collect();
-        let (mut new, mut changed) = (Vec::new(), BTreeSet::new());
+        let mut new = Vec::new();
+        let mut changed = BTreeSet::new();
         // Remove the old version of each changed row. `new` collects the rows to write, `changed` the segments hit.
         for (key, value) in changes {
             match self.locations.remove(&key) {
@@ -191,7 +192,9 @@ mod tests {
         fn the_same_rows_come_back_and_deleted_ones_leave_the_disk(
             steps in proptest::collection::vec((0..400_u16, 0..300_u16, 0..5_usize, any::<bool>()), 1..12)
         ) {
-            let (mut segments, mut disk, mut expect) = (Segments::default(), Disk::new(), Disk::new());
+            let mut segments = Segments::default();
+            let mut disk = Disk::new();
+            let mut expect = Disk::new();
             for (step, (first, count, kind, restarts)) in (0_u8..).zip(steps) {
                 let value = [None, None, Some(1), Some(9), Some(ROW_BYTES_MAX)][kind].map(|size| vec![step; size]);
                 let changes = rows(first..first + count, value.as_deref());
@@ -210,7 +213,8 @@ mod tests {
 
         #[test]
         fn a_damaged_segment_takes_only_its_own_rows(bytes: Vec<u8>, part in 0..2_usize) {
-            let (mut segments, mut disk) = (Segments::default(), Disk::new());
+            let mut segments = Segments::default();
+            let mut disk = Disk::new();
             write(&mut disk, segments.store(rows(0..300, Some(b"v"))));
             disk.insert(key_of(0, [&[], DELETED][part]), bytes);
             let (mut segments, live) = restore(&disk);

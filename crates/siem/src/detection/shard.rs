@@ -211,7 +211,8 @@ impl Runner {
                 runner.propose(now_ms, &own, &snapshot);
             }
             runner.change_rules(now_ms, &mut effects).await?;
-            let (addresses, active) = (runner.addresses.clone(), runner.rollouts.active());
+            let addresses = runner.addresses.clone();
+            let active = runner.rollouts.active();
             runner.late.start_next(&runner.lease.node, addresses, active, &runner.cursor.next);
             if round.has_more {
                 tokio::task::yield_now().await;
@@ -230,7 +231,8 @@ impl Runner {
             let on_trial = self.rollouts.secondary().into_iter().flat_map(Detector::shadows);
             let on_trial = on_trial.filter(|(rule, _)| self.rollouts.is_in_shadow(rule));
             self.is_dirty |= self.examples.update(self.detector.shadows().iter().chain(on_trial));
-            let (known, late_spans) = (Some(self.known), self.late.waiting() as u64);
+            let known = Some(self.known);
+            let late_spans = self.late.waiting() as u64;
             let status = Status { known, late_spans, ..self.rollouts.status(now_ms) };
             self.is_dirty |= self.publisher.update(now_ms, status.with_counts(&self.detector));
         }
@@ -273,7 +275,8 @@ impl Runner {
         let watched = self.rollouts.take_watched().map(|all| (WATCHED.to_vec(), Some(encode(&all))));
         let rows = rows.chain(self.publisher.take_row()).chain(self.take_memo()).chain(watched).collect();
         self.lease.report(rows, writes).await?;
-        (self.reported_ms, self.is_dirty) = (now_ms, false);
+        self.reported_ms = now_ms;
+        self.is_dirty = false;
         self.reported_matches = self.detector.counts().matches;
         Ok(())
     }

@@ -90,10 +90,12 @@ impl Rejected {
 impl Status {
     pub(crate) fn with_counts(mut self, detector: &Detector) -> Self {
         let counts: Counts = detector.counts();
-        (self.keys, self.remembered) = (counts.keys, counts.remembered);
+        self.keys = counts.keys;
+        self.remembered = counts.remembered;
         self.counts = counters(counts).into_iter().map(|(name, count)| (name.to_owned(), count)).collect();
         let rules = detector.rules();
-        (self.rules, self.correlations) = (rules.rules().len() as u64, rules.correlations().len() as u64);
+        self.rules = rules.rules().len() as u64;
+        self.correlations = rules.correlations().len() as u64;
         self.shadows = top_rules(detector.shadows().iter().map(|(rule, shadow)| (rule.clone(), shadow.alerts)));
         self
     }

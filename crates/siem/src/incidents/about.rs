@@ -99,12 +99,15 @@ pub(super) fn alike(index: &IncidentIndex, incidents: Vec<IncidentSummary>) -> V
                 if row.alike.len() < ALIKE_MAX {
                     if one.widened_ms > row.widened_ms {
                         std::mem::swap(&mut row.id, &mut one.id);
-                        (row.opened_ms, row.widened_ms) = (one.opened_ms, one.widened_ms);
+                        row.opened_ms = one.opened_ms;
+                        row.widened_ms = one.widened_ms;
                     }
                     row.alike.push(one.id);
                 }
-                (row.first_ms, row.last_ms) = (row.first_ms.min(one.first_ms), row.last_ms.max(one.last_ms));
-                (row.alert_count, row.risk) = (row.alert_count + one.alert_count, row.risk.max(one.risk));
+                row.first_ms = row.first_ms.min(one.first_ms);
+                row.last_ms = row.last_ms.max(one.last_ms);
+                row.alert_count = row.alert_count + one.alert_count;
+                row.risk = row.risk.max(one.risk);
                 row.due_ms = row.due_ms.into_iter().chain(one.due_ms).min();
             }
             None => {

@@ -58,12 +58,14 @@ pub(super) fn of(action: IncidentAction, now_ms: u64) -> ApiResult<(Option<Strin
         }
         IncidentAction::Unsuppress => one(None, IncidentCommand::Unsuppress),
         IncidentAction::StartClock(start) => {
-            let (aware_ms, clock) = (start.aware_ms.unwrap_or(now_ms), clock(start.clock));
+            let aware_ms = start.aware_ms.unwrap_or(now_ms);
+            let clock = clock(start.clock);
             let limit_ms = start.limit_hours.map(|hours| hours.saturating_mul(3_600_000));
             one(start.why, IncidentCommand::StartClock { clock, subject: start.subject, aware_ms, limit_ms })
         }
         IncidentAction::MeetClock(met) => {
-            let (at_ms, clock) = (met.at_ms.unwrap_or(now_ms), clock(met.clock));
+            let at_ms = met.at_ms.unwrap_or(now_ms);
+            let clock = clock(met.clock);
             one(None, IncidentCommand::MeetClock { clock, subject: met.subject, at_ms, reference: met.reference })
         }
         IncidentAction::StopClock(stop) => {

@@ -110,7 +110,8 @@ fn sort_key(stored: &Stored) -> String {
 fn count_by_rule(newest_first: &[Stored]) -> Vec<AlertsOfRule> {
     let mut counts = BTreeMap::new();
     for Stored { alert, .. } in newest_first {
-        let (rule, last_ms) = (&alert.rule, alert.last_ms);
+        let rule = &alert.rule;
+        let last_ms = alert.last_ms;
         let new = || AlertsOfRule { rule: rule.id.to_string(), title: rule.title.to_string(), alerts: 0, last_ms };
         counts.entry(&rule.id).or_insert_with(new).alerts += 1;
     }
@@ -120,7 +121,8 @@ fn count_by_rule(newest_first: &[Stored]) -> Vec<AlertsOfRule> {
 }
 
 fn detail(stored: &Stored, view: AlertView, rule: Option<&Header>) -> AlertDetail {
-    let (alert, text) = (&stored.alert, |text: &Option<Arc<str>>| text.as_deref().map(str::to_owned));
+    let alert = &stored.alert;
+    let text = |text: &Option<Arc<str>>| text.as_deref().map(str::to_owned);
     AlertDetail {
         alert: view,
         semantic_hash: alert.rule.semantic_hash.to_string(),

@@ -71,7 +71,8 @@ pub async fn position(lease: &LeaseHandle, row: &[u8]) -> Option<u64> {
 /// Returns the entries after a position, and the position to continue from, which is unchanged if nothing is new.
 pub fn after(node: &Node, position: u64) -> io::Result<(Vec<ChangeLogEntry>, u64)> {
     let partition: PartitionId = node.partition_of(TenantId::PLATFORM);
-    let (from, origin) = (Bound::Excluded(position), node.region.origin());
+    let from = Bound::Excluded(position);
+    let origin = node.region.origin();
     let (changes, _) = node.home().machine.changes_from(partition, origin, from, false, CHANGES_AT_ONCE)?;
     let end = changes.last().map_or(position, |change| change.header.sequence);
     let of_platform = changes.iter().filter(|change| change.header.tenant == TenantId::PLATFORM);

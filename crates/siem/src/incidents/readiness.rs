@@ -24,7 +24,8 @@ const SILENCED_MAX: usize = 80;
 impl Incidents {
     /// Checks that each required rule alerts on canary events, and is not muted. Also returns the text of [`SILENCED`].
     pub async fn check_rules(&self, is_shadowed: bool) -> ApiResult<(Result<String, String>, String)> {
-        let (rules, control) = (self.rules.borrow().rules.clone(), self.node.control());
+        let rules = self.rules.borrow().rules.clone();
+        let control = self.node.control();
         let mut silent = self.canaries.lock().await.silent(&self.node, rules.clone(), is_shadowed).await?;
         for mute in active_mutes(&self.node)? {
             let is_muted = |name: &&str| {
@@ -108,7 +109,8 @@ impl Incidents {
                 |tenant, severity| config.policy(tenant, severity).is_some_and(|one| one.name == policy.name);
             tenants.any(|tenant| is_first(tenant, Severity::High) || is_first(tenant, Severity::Critical))
         }));
-        let (control, now_ms) = (self.node.control(), self.node.now_ms());
+        let control = self.node.control();
+        let now_ms = self.node.now_ms();
         let has_left = |login: &str| control.user(login).is_some_and(|account| account.disabled);
         let is_manned = |targets: &[Target]| {
             let mut recipients = targets.iter().flat_map(|target| config.resolve(target, now_ms));

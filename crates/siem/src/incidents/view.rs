@@ -316,7 +316,9 @@ fn block_notes(time_ms: u64, block: BlockView, now_ms: u64) -> Vec<IncidentNote>
         reopened: false,
         outcome: None,
     };
-    let (time_ms, actor, act) = (block.until_ms, "blocklist".into(), "dropped".into());
+    let time_ms = block.until_ms;
+    let actor = "blocklist".into();
+    let act = "dropped".into();
     let ended = IncidentNote { time_ms, actor, act, why: None, ..begun.clone() };
     [begun, ended].into_iter().filter(|note| note.time_ms <= now_ms || note.act == "blocked").collect()
 }

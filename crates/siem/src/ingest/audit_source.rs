@@ -80,7 +80,8 @@ impl LeasedTask for AuditReader {
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let stored = lease.stored(POSITIONS).await.pop().and_then(|(_, row)| decode(&row).ok());
         let mut positions: BTreeMap<String, u64> = stored.unwrap_or_default();
-        let (mut channel, follower) = (self.channel.clone(), Follower::new(Arc::clone(&lease.node)));
+        let mut channel = self.channel.clone();
+        let follower = Follower::new(Arc::clone(&lease.node));
         loop {
             // The source was dropped, so that the pipeline will not run again. Wait until the node stops.
             if channel.wait_for(Option::is_some).await.is_err() {

@@ -52,7 +52,8 @@ impl Ingestion {
         let gate = Gate::open(&self.node, who);
         may_see(&self.node, who, "pipeline/dead-letters").await?;
         let wanted = Wanted { component: filter.component.clone(), code: filter.code.clone(), ids: None };
-        let (page, node) = (filter.page.clone(), self.node.local.name.clone());
+        let page = filter.page.clone();
+        let node = self.node.local.name.clone();
         let work = move |folder: &Path, keys: &Files| {
             let (mut letters, unreadable) = dead::list(folder, keys)?;
             letters.retain(|one| wanted.has(one));
@@ -138,7 +139,8 @@ impl Ingestion {
         work: impl FnOnce(&Path, &Files) -> io::Result<T> + Send + 'static,
     ) -> ApiResult<T> {
         let running = self.running_pipeline()?;
-        let (folder, keys) = (running.dead_letters.clone(), running.files.clone());
+        let folder = running.dead_letters.clone();
+        let keys = running.files.clone();
         let guard = std::sync::Arc::clone(&running.lock).lock_owned().await;
         // If the request is cancelled, its work still ends before the next one begins.
         let done = tokio::task::spawn_blocking(move || {

@@ -96,7 +96,9 @@ impl Sink for CheckedSink {
     }
     async fn deliver_for(&self, owners: &[String], notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         let Some(node) = self.node().await else { return (0, Err(Refused::Later(NOT_RUNNING.into()))) };
-        let (mut ready, mut outgoing, mut refusal) = (Vec::new(), Vec::new(), None);
+        let mut ready = Vec::new();
+        let mut outgoing = Vec::new();
+        let mut refusal = None;
         for (index, notification) in notifications.iter().enumerate() {
             let owner = owners.get(index);
             let is_page = notification.topic == Topic::Page && self.sink.can_page();
@@ -147,7 +149,8 @@ impl Bulk for CheckedSink {
     async fn put(&self, owners: &[String], mut rows: Arc<Vec<Row>>) -> Result<(), Refused> {
         let node = self.node().await;
         let (Some(node), Some(bulk)) = (node, self.sink.bulk()) else { return Err(Refused::Later(NOT_RUNNING.into())) };
-        let (control, mut outgoing) = (node.control(), Vec::with_capacity(rows.len()));
+        let control = node.control();
+        let mut outgoing = Vec::with_capacity(rows.len());
         for (index, owner) in owners.iter().enumerate() {
             let (tenant, mut inspection) = self.inspection(&control, owner);
             // The caller keeps its rows for a retry, so they are copied, but only if something may be masked.

@@ -78,7 +78,8 @@ impl Follower {
         };
         let response = tail.response.lock().take();
         let Some(Response { polled, holder, at_ms }) = response else {
-            let (read_ms, waited) = (tail.read_ms, tail.began.elapsed());
+            let read_ms = tail.read_ms;
+            let waited = tail.began.elapsed();
             self.tails.lock().insert(group, tail);
             return Some(Followed { batch: None, read_ms, overdue_ms: (waited > OVERDUE).then_some(millis(waited)) });
         };
@@ -141,7 +142,9 @@ impl Follower {
 
     fn start(&self, group: GroupId, from: u64, holder: Option<NodeId>, pause: Duration) -> Tail {
         let response = Arc::new(Mutex::new(None));
-        let (node, arrived, slot) = (Arc::clone(&self.node), Arc::clone(&self.arrived), Arc::clone(&response));
+        let node = Arc::clone(&self.node);
+        let arrived = Arc::clone(&self.arrived);
+        let slot = Arc::clone(&response);
         let task = tokio::spawn(async move {
             if !pause.is_zero() {
                 sleep(pause).await;
@@ -157,7 +160,8 @@ impl Follower {
 /// Asks for the entries from a position on until a holder responds.
 async fn poll(node: &Node, group: GroupId, from: u64, mut holder: Option<NodeId>) -> Response {
     loop {
-        let (asked, asked_ms) = (Instant::now(), node.world.clock.wall_ms());
+        let asked = Instant::now();
+        let asked_ms = node.world.clock.wall_ms();
         let Ok(polled) = node.poll_log(group, (from, TURN), &mut holder).await else {
             sleep(RETRY_PAUSE).await;
             continue;

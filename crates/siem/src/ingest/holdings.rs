@@ -15,7 +15,8 @@ impl Ingestion {
         let running = self.piped.get().ok_or_else(|| io::Error::other("its pipeline has not started"))?;
         // Each place is read before those that its events go to, so that none is missed on its way.
         let abandoned = self.buffers.lock().abandoned.clone().transpose().map_err(io::Error::other)?;
-        let (folder, keys) = (&running.dead_letters, &running.files);
+        let folder = &running.dead_letters;
+        let keys = &running.files;
         let letters = dead::count(folder)?;
         let is_open =
             abandoned.is_none() || !dead::replays(folder, keys)?.is_empty() || !dead::acts(folder, keys)?.is_empty();

@@ -68,14 +68,17 @@ impl Intake {
         gate: &Gate,
     ) -> anyhow::Result<Self> {
         let loader = Arc::new(Loader::new(config, (data, files), addresses, clock, gate)?);
-        let (text, kept, nothing) = (loader.text(), loader.kept_text(), loader.nothing());
+        let text = loader.text();
+        let kept = loader.kept_text();
+        let nothing = loader.nothing();
         let of_file = text.clone().map_err(anyhow::Error::msg).and_then(|text| {
             check_is_whole(&text, kept.as_deref().unwrap_or_default())?;
             loader.load(&text, &nothing, false)
         });
         let fault = of_file.as_ref().err().map(|error| format!("{error:#}"));
         let loaded = of_file.ok().or_else(|| loader.load(&kept?, &nothing, false).ok()).unwrap_or(nothing);
-        let (topologies, loaded) = (watch::Sender::new(loaded.topology.clone()), Arc::new(loaded));
+        let topologies = watch::Sender::new(loaded.topology.clone());
+        let loaded = Arc::new(loaded);
         Ok(Self { loader, folder: topology::folder(data), files: files.clone(), text, loaded, fault, topologies })
     }
 
@@ -193,7 +196,9 @@ impl RunningIntake {
         self.loader = Arc::new(self.blocking(move |loader| loader.with(&config)).await??);
         let text = self.blocking(Loader::text).await?;
         self.fault = self.reload(text.clone(), false).await.err().map(|error| format!("{error:#}"));
-        (self.seen, self.tried, self.retry) = (text.clone(), text, (Instant::now() + RETRY_MIN, RETRY_MIN));
+        self.seen = text.clone();
+        self.tried = text;
+        self.retry = (Instant::now() + RETRY_MIN, RETRY_MIN);
         self.publish_faults();
         Ok(())
     }
@@ -201,7 +206,8 @@ impl RunningIntake {
     /// Takes no events from outside while this node is being removed, so that its buffers become empty and stay so.
     async fn pause_while_removed(&mut self) {
         let node = Arc::clone(&self.ingestion.node);
-        let (mut epochs, is_removed) = (node.known.changes(), || node.topology().is_removing(node.local.id));
+        let mut epochs = node.known.changes();
+        let is_removed = || node.topology().is_removing(node.local.id);
         if !is_removed() {
             return;
         }
@@ -263,7 +269,9 @@ impl RunningIntake {
     }
 
     async fn reload(&mut self, text: Text, reopens: bool) -> anyhow::Result<()> {
-        let (text, before, is_whole) = (text.map_err(anyhow::Error::msg)?, Arc::clone(&self.current), self.is_whole);
+        let text = text.map_err(anyhow::Error::msg)?;
+        let before = Arc::clone(&self.current);
+        let is_whole = self.is_whole;
         let loading = self.blocking(move |loader| {
             check_is_whole(&text, &before.text)?;
             let loaded = loader.load(&text, &before, reopens)?;
@@ -346,7 +354,8 @@ impl RunningIntake {
     /// Audits each version that is new.
     async fn report(&mut self) {
         self.publish_faults();
-        let (node, verdicts) = (Arc::clone(&self.ingestion.node), self.verdicts());
+        let node = Arc::clone(&self.ingestion.node);
+        let verdicts = self.verdicts();
         self.recorded.retain(|name, _| verdicts.contains_key(name));
         for (name, Verdict { version, fault }) in verdicts {
             let known = (version.clone(), fault.is_some());

@@ -68,9 +68,11 @@ impl Loader {
         clock: &Arc<dyn Clock>,
         gate: &Gate,
     ) -> anyhow::Result<Self> {
-        let (egress, copies) =
-            (Egress::default(), LastGood::new(topology::folder(data).join("last-good"), files.clone()));
-        let (own_lists, gate, clock) = (Lists::default(), gate.clone(), Arc::clone(clock));
+        let egress = Egress::default();
+        let copies = LastGood::new(topology::folder(data).join("last-good"), files.clone());
+        let own_lists = Lists::default();
+        let gate = gate.clone();
+        let clock = Arc::clone(clock);
         Self { addresses, config: DetectionConfig::default(), gate, egress, own_lists, clock, copies }.with(config)
     }
 
@@ -153,7 +155,8 @@ pub(super) fn check_is_whole(text: &str, before: &str) -> anyhow::Result<()> {
 
 /// Refuses a topology that brings a list without a good version.
 pub(super) fn check_new_lists(loaded: &Loaded, before: &Loaded) -> anyhow::Result<()> {
-    let (all, known) = (loaded.topology.lists.all(), before.topology.lists.all());
+    let all = loaded.topology.lists.all();
+    let known = before.topology.lists.all();
     let bad =
         all.iter().find(|list| !list.is_good() && !known.iter().any(|old| old.path() == list.path() && !old.is_good()));
     match bad.and_then(|list| list.verdict().fault) {

@@ -51,7 +51,8 @@ impl Ingestion {
         };
         let received_ms = self.node.world.clock.wall_ms();
         let event = |bytes| RawEvent { source: SourceKind::Ndjson, received_ms, position: None, bytes };
-        let (name, mut assigned) = (format!("{API_PREFIX}{source}"), Vec::with_capacity(lines.len()));
+        let name = format!("{API_PREFIX}{source}");
+        let mut assigned = Vec::with_capacity(lines.len());
         for (number, line) in (1..).zip(lines) {
             let read = self.assign_tenant(&who.session, event(line));
             let (taken, normalised) = read.map_err(|why| Problem::invalid(format!("line {number}"), why))?;

@@ -78,7 +78,8 @@ pub fn is_local(node: &Node, stream: &str) -> bool {
 pub fn detected(node: &Node) -> Vec<String> {
     let mut streams = names(node);
     if correlates_across_regions(node) {
-        let (cluster, topology) = (node.cluster(), node.topology());
+        let cluster = node.cluster();
+        let topology = node.topology();
         let present = cluster.regions.iter().map(|region| (&region.name, region.origin()));
         let former = topology.former_regions.iter().map(|(id, region)| (&region.name, former_origin(&topology, *id)));
         streams.extend(present.chain(former).flat_map(|(name, origin)| match_streams(node, name, origin)));
@@ -190,7 +191,8 @@ fn read(node: &Node, addresses: Option<&Addresses>, stream: &str, at: Bound<u64>
 
 /// Converts entries of an audit log to events.
 pub(super) fn of_leaves(node: &Node, addresses: Option<&Addresses>, stream: &str, leaves: Scanned) -> Turn {
-    let (now_ms, control) = (node.world.clock.wall_ms(), node.control());
+    let now_ms = node.world.clock.wall_ms();
+    let control = node.control();
     turn_of(stream, leaves, |position, leaf| {
         // An audit log entry is received when it happens, and names its own tenant.
         let (happened_ms, bytes) = parse_audit_entry(addresses, user_type::marked(&control, leaf));
@@ -201,7 +203,8 @@ pub(super) fn of_leaves(node: &Node, addresses: Option<&Addresses>, stream: &str
 }
 
 fn turn_of(stream: &str, scanned: Scanned, event: impl Fn(Position, Vec<u8>) -> Option<Taken>) -> Turn {
-    let (Scanned { rows, is_full }, name) = (scanned, Arc::<str>::from(stream));
+    let Scanned { rows, is_full } = scanned;
+    let name = Arc::<str>::from(stream);
     let last = rows.last().map(|(sequence, _)| *sequence);
     let position = |sequence| Position { stream: Arc::clone(&name), sequence };
     let events = rows.into_iter().map(|(sequence, value)| (sequence, event(position(sequence), value))).collect();
@@ -232,7 +235,8 @@ pub(crate) fn origin_of(node: &Node, stream: &str) -> Option<Origin> {
     let name = stream.strip_prefix(MATCH_PREFIX)?;
     // The names of regions contain no dots.
     let (name, incarnation) = name.split_once('.').map_or((name, None), |(name, number)| (name, number.parse().ok()));
-    let (cluster, topology) = (node.cluster(), node.topology());
+    let cluster = node.cluster();
+    let topology = node.topology();
     let configured = match cluster.region_named(name) {
         Some(region) => region.origin(),
         None => former_origin(&topology, *topology.former_regions.iter().find(|(_, one)| one.name == name)?.0),

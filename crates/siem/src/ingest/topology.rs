@@ -80,7 +80,8 @@ fn refuse(config: &DetectionConfig, findings: &[Finding]) -> anyhow::Result<()> 
 
 /// Translates the keys of `[detection]` into a topology. Stored positions and metrics have the components' names.
 fn translate_keys(config: &DetectionConfig) -> anyhow::Result<String> {
-    let (mut sources, mut sinks) = (BTreeMap::new(), BTreeMap::new());
+    let mut sources = BTreeMap::new();
+    let mut sinks = BTreeMap::new();
     for (mode, address) in [("udp", config.syslog_udp), ("tcp", config.syslog_tcp)] {
         let Some(address) = address.map(|address| address.to_string()) else { continue };
         sources.insert(format!("syslog-{mode}"), toml::toml! { type = "syslog" mode = mode address = address });
@@ -141,7 +142,8 @@ impl Witness for DeadLetterAudit {
     }
 
     fn cutoff_ms(&self, tenant: &str) -> u64 {
-        let (node, control) = (&self.0, self.0.control());
+        let node = &self.0;
+        let control = self.0.control();
         match control.tenant_ids.get(tenant).filter(|id| !control.retention.holds.contains_key(id)) {
             Some(id) if is_erased(node, *id) => u64::MAX,
             // Whole days, so that a file is rewritten once a day at most.

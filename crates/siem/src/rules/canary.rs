@@ -53,7 +53,9 @@ impl Canaries {
         rules: Arc<RuleSet>,
         is_shadowed: bool,
     ) -> ApiResult<BTreeMap<TenantId, Vec<&'static str>>> {
-        let (control, region, now_ms) = (node.control(), node.region.name.clone(), node.now_ms());
+        let control = node.control();
+        let region = node.region.name.clone();
+        let now_ms = node.now_ms();
         if !std::mem::replace(&mut self.rules, Arc::downgrade(&rules)).ptr_eq(&self.rules) {
             self.results.values_mut().for_each(|(at_ms, _)| *at_ms = 0);
         }
@@ -107,7 +109,8 @@ fn play(
     (region, tenant): (&str, &str),
     mut now_ms: u64,
 ) -> Vec<Effect> {
-    let (mut detector, mut effects) = (Detector::new(Arc::clone(rules), Options::default()), Vec::new());
+    let mut detector = Detector::new(Arc::clone(rules), Options::default());
+    let mut effects = Vec::new();
     for (action, outcome, _) in bursts.iter().flat_map(|burst| std::iter::repeat_n(burst, burst.2 * factor)) {
         now_ms += 1;
         let entry = json!({

@@ -51,7 +51,8 @@ impl Search {
         }
         let local = folders.as_ref().map(|folders| open_local(&self.node, folders)).transpose()?.flatten();
         let (data, folder) = folders.map(|folders| (folders.data.to_owned(), folders.blobs)).unzip();
-        let (recordings, runtime) = (Arc::clone(&self.recordings), tokio::runtime::Handle::current());
+        let recordings = Arc::clone(&self.recordings);
+        let runtime = tokio::runtime::Handle::current();
         let worker = ArchiveWorker {
             catalog: Arc::new(Catalog::new(Blobs { recordings, folder, runtime })),
             local: local.map(Arc::new).into(),
@@ -111,7 +112,8 @@ fn open_local(node: &Node, folders: &Folders<'_>) -> anyhow::Result<Option<Local
 pub(crate) async fn forecast(search: &Search, rules: Arc<RuleSet>) -> Forecasts {
     let Some(worker) = search.archive() else { return Forecasts::new() };
     search.read_latest(worker).await;
-    let (archive, to_ms) = (worker.archive(), search.node.world.clock.wall_ms());
+    let archive = worker.archive();
+    let to_ms = search.node.world.clock.wall_ms();
     let span = Span { from_ms: to_ms.saturating_sub(FORECAST_MS), to_ms };
     let report = tokio::task::spawn_blocking(move || archive::forecast::run(&archive, &rules, span, Bounds::default()));
     report.await.map(|report| report.forecast()).unwrap_or_default()

@@ -51,7 +51,8 @@ impl Catalog {
 
     /// Applies the commits that this node's replica has.
     pub async fn refresh(self: &Arc<Self>) -> io::Result<()> {
-        let (catalog, space) = (Arc::clone(self), self.blobs.recordings.node.home().machine.read_space());
+        let catalog = Arc::clone(self);
+        let space = self.blobs.recordings.node.home().machine.read_space();
         if Head::read(&*space)?.is_none_or(|head| self.head.lock().as_ref() == Some(&head)) {
             return Ok(());
         }
@@ -61,7 +62,9 @@ impl Catalog {
     fn read(&self, space: &dyn StateStore) -> io::Result<()> {
         let _refreshing = self.refreshing.lock();
         let head = || Head::read(space)?.ok_or(io::Error::from(io::ErrorKind::NotFound));
-        let (mut last, mut added, mut removed) = (head()?, BTreeMap::new(), BTreeSet::new());
+        let mut last = head()?;
+        let mut added = BTreeMap::new();
+        let mut removed = BTreeSet::new();
         let known = self.head().map(|known| known.epoch);
         let can_follow = match known {
             Some(known) => known == last.epoch || Journal::read(space, known + 1)?.is_some(),
@@ -112,9 +115,12 @@ impl Catalog {
 
     /// Stores files, and returns the rows that have yet to be committed. After an error none of them is kept.
     pub(super) async fn store(&self, files: Vec<NewFile>) -> io::Result<Vec<FileRow>> {
-        let (recordings, mut rows, mut failure) = (&self.blobs.recordings, Vec::new(), None);
+        let recordings = &self.blobs.recordings;
+        let mut rows = Vec::new();
+        let mut failure = None;
         let store = async |file: NewFile| {
-            let (tenant, hour) = (file.partition.tenant.to_string(), file.partition.hour);
+            let tenant = file.partition.tenant.to_string();
+            let hour = file.partition.hour;
             let content =
                 Content { tenant, hour, stray: file.stray, rows: file.rows, decoded_bytes: file.decoded_bytes() };
             recordings::archive::store(&recordings.node, &recordings.copies, content, file.bytes).await
@@ -146,7 +152,8 @@ pub(super) fn id_of(file: &FileEntry) -> Id {
 
 impl Blobs {
     async fn fetch(&self, blob: &Blob, range: Range<u64>) -> io::Result<Option<Bytes>> {
-        let (name, Recordings { node, copies, .. }) = (BlobName::in_archive(Id(blob.id)), &*self.recordings);
+        let name = BlobName::in_archive(Id(blob.id));
+        let Recordings { node, copies, .. } = &*self.recordings;
         // The tag of each chunk is checked, so no hash is needed.
         let sized = recordings::row::Blob::unkeyed(blob.size_bytes, [0; 32]);
         match copies.read(name, &sized, &blob.key, range).try_collect::<Vec<Bytes>>().await {

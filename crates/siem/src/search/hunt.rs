@@ -35,7 +35,8 @@ impl Search {
         } else {
             request.only.join(", ")
         };
-        let (sent, gaps) = (digest(&request, &hunt.rules), self.gaps_in(span).await?);
+        let sent = digest(&request, &hunt.rules);
+        let gaps = self.gaps_in(span).await?;
         let details = json!({"rules": summary, "sent": sent, "from_ms": span.from_ms, "to_ms": span.to_ms});
         self.audit_search(who, audit::Action::EventsHunt, (scope.name.as_str(), &scope.tenants), (&details, span))
             .await?;

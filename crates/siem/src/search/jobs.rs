@@ -70,7 +70,8 @@ impl Search {
         };
         let searcher = self.searcher(at, &ask).await?;
         let (Ask::Text(text) | Ask::Sql(text, _) | Ask::Histogram(text, _)) = &ask;
-        let (text, dialect) = (text.clone(), matches!(ask, Ask::Sql(..)).then_some(dialect));
+        let text = text.clone();
+        let dialect = matches!(ask, Ask::Sql(..)).then_some(dialect);
         let gaps = self.gaps_in(span).await?;
         let details = serde_json::json!({at: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
         self.audit_search(who, audit::Action::EventsSearch, (scope.name.as_str(), &scope.tenants), (&details, span))
@@ -144,7 +145,8 @@ impl Search {
         let worker = self.worker()?;
         self.read_latest(worker).await;
         let unreadable = |error| internal("the settings of the archive cannot be read", &error);
-        let (archive, policy) = (worker.archive(), worker.policy(&self.node).map_err(unreadable)?);
+        let archive = worker.archive();
+        let policy = worker.policy(&self.node).map_err(unreadable)?;
         let config = worker.shared_config(&self.node).map_err(unreadable)?;
         let control = self.node.control();
         let holds = |name: &str| {
@@ -288,10 +290,12 @@ impl Search {
         let mut bytes = [0; 16];
         self.node.world.entropy.fill(&mut bytes);
         let id = u128::from_be_bytes(bytes);
-        let (began_ms, tenant) = (self.node.world.clock.wall_ms(), scope.name.clone());
+        let began_ms = self.node.world.clock.wall_ms();
+        let tenant = scope.name.clone();
         let about = About { owner: owner(session), by: session.tenant(), kind, tenant, question, dialect, began_ms };
         let clock = Arc::clone(&self.node.world.clock);
-        let (jobs, mut scopes) = (&self.worker()?.jobs, self.scopes.lock());
+        let jobs = &self.worker()?.jobs;
+        let mut scopes = self.scopes.lock();
         let begun = jobs.begin(id, about, move || clock.wall_ms(), work);
         begun.map_err(|_| Problem::TooMany { retry_after: RETRY_AFTER })?;
         scopes.retain(|id, _| jobs.get(*id).is_some());

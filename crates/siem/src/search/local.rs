@@ -12,7 +12,9 @@ use std::sync::Arc;
 pub(super) async fn run(search: &Search, worker: &ArchiveWorker) {
     let (node, Some(root)) = (&*search.node, worker.local().map(|local| local.root().to_owned())) else { return };
     // The archive is stuck if it is full of events under legal hold. Nothing is read then, and that is audited once.
-    let (mut maintained_ms, mut is_stuck, mut is_recorded) = (0, false, false);
+    let mut maintained_ms = 0;
+    let mut is_stuck = false;
+    let mut is_recorded = false;
     let mut reader = Reader::new(search);
     while let Some(local) = worker.local() {
         let now_ms = node.world.clock.wall_ms();
@@ -56,7 +58,9 @@ async fn maintain(node: &Node, worker: &ArchiveWorker, local: &Arc<LocalArchive>
             let _ = replica::wait::aside(move || local.remove(removed.files)).await;
         }
     }
-    let (local, clock, now_ms) = (Arc::clone(local), Arc::clone(&node.world.clock), node.world.clock.wall_ms());
+    let local = Arc::clone(local);
+    let clock = Arc::clone(&node.world.clock);
+    let now_ms = node.world.clock.wall_ms();
     if let Err(error) = blocking(move || local.compact(now_ms, || clock.wall_ms() < now_ms + COMPACT_MS_MAX)).await {
         tracing::error!(%error, "files of the archive cannot be merged");
     }

@@ -57,8 +57,11 @@ impl Reader {
 
     /// Like [`Self::read`] without the wait. Returns the number of positions read.
     pub(super) async fn read_once(&mut self, archive: &Arc<Archive>) -> usize {
-        let (node, addresses, follower) = (Arc::clone(&self.node), self.addresses.clone(), Arc::clone(&self.follower));
-        let (archive, mut names) = (Arc::clone(archive), streams::names(&node));
+        let node = Arc::clone(&self.node);
+        let addresses = self.addresses.clone();
+        let follower = Arc::clone(&self.follower);
+        let archive = Arc::clone(archive);
+        let mut names = streams::names(&node);
         self.round = (self.round + 1) % names.len();
         names.rotate_left(self.round);
         let read = move || {
@@ -80,7 +83,9 @@ impl Reader {
 
 /// Adds a batch that was read from a position on. Returns the number of its positions.
 fn take(node: &Node, archive: &Archive, (stream, from): (&str, u64), Turn { events, .. }: Turn) -> usize {
-    let (count, now_ms, control) = (events.len(), node.world.clock.wall_ms(), node.control());
+    let count = events.len();
+    let now_ms = node.world.clock.wall_ms();
+    let control = node.control();
     // The log has removed events that this archive never got.
     if let Some((sequence, first)) = events.first().filter(|(sequence, _)| *sequence > from) {
         archive.note_gap(stream, *sequence, first.as_ref().map_or(now_ms, |first| first.raw.received_ms));
@@ -112,7 +117,8 @@ fn ingest(is_known: impl Fn(&str) -> bool, archive: &Archive, stream: &str, sequ
 /// Returns the streams on this node that have lost events at or after these positions, each with the first that is left.
 pub(super) fn purged(node: &Node, positions: &Positions) -> Vec<(String, u64)> {
     let first_left = |stream: String| {
-        let (next, head) = (positions.get(&stream).copied().unwrap_or(0), streams::head(node, &stream));
+        let next = positions.get(&stream).copied().unwrap_or(0);
+        let head = streams::head(node, &stream);
         let turn = streams::try_turn(node, None, &stream, next).ok()?;
         let first = turn.events.first().map_or(head, |(sequence, _)| *sequence);
         (first > next).then_some((stream, first))
@@ -152,7 +158,8 @@ impl Search {
 
     /// Returns `None` if the end of the stream is unknown, or cannot be read.
     async fn read_to_end(&self, worker: &ArchiveWorker, stream: String) -> Option<()> {
-        let (node, archive) = (&self.node, worker.archive());
+        let node = &self.node;
+        let archive = worker.archive();
         let end = match streams::group_of(&stream) {
             Some(group) => GroupLog::open(node, group, Freshness::Committed).await.ok()?.head.size,
             None if streams::is_audit(&stream) && !catch_up(&node.control.group).await => return None,
@@ -167,7 +174,9 @@ impl Search {
             }
             let from = archive.next(&stream);
             let turn = streams::fetch(node, self.addresses.as_deref(), &stream, (from, false), end).await.ok()?;
-            let (node, archive, stream) = (Arc::clone(node), Arc::clone(&archive), stream.clone());
+            let node = Arc::clone(node);
+            let archive = Arc::clone(&archive);
+            let stream = stream.clone();
             // The last entries of a log may be purged.
             if aside(move || take(&node, &archive, (&stream, from), turn)).await.ok()? == 0 {
                 break;

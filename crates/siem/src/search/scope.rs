@@ -51,7 +51,8 @@ impl Scope {
 
     /// Returns whether a session may see all of these events now.
     pub(super) fn is_open_to(&self, node: &Node, session: &Session) -> bool {
-        let (control, capability) = (node.control(), node.capability(session));
+        let control = node.control();
+        let capability = node.capability(session);
         let admission = Admission::of(node, session);
         let is_open = |name: &str| {
             let id = control.tenant_ids.get(name).copied().unwrap_or(ABSENT);
@@ -66,7 +67,8 @@ impl Scope {
 
     /// Returns the notes about events that a job leaves out, if it reads these audit logs.
     pub(super) fn notes(&self, audit: &Audit) -> Vec<String> {
-        let (count, remedy) = (self.left_out, Admission::REMEDY);
+        let count = self.left_out;
+        let remedy = Admission::REMEDY;
         let strict = format!("the events of tenants in strict mode were left out ({count}): {remedy}");
         exclusion_note(&self.tenants, audit).into_iter().chain((count > 0).then_some(strict)).collect()
     }
@@ -74,7 +76,8 @@ impl Scope {
 
 /// Checks that a session of the platform may search the events of a tenant, or of [`ALL`].
 async fn permit_platform(node: &Node, who: &Who, name: &str) -> ApiResult<()> {
-    let (control, resource) = (node.control(), format!("tenants/{name}/events"));
+    let control = node.control();
+    let resource = format!("tenants/{name}/events");
     let tenants: Vec<TenantId> = if name == ALL {
         control.tenants.keys().copied().collect()
     } else {

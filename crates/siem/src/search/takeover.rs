@@ -78,11 +78,13 @@ pub(super) fn register(calls: &mut Calls, search: &Arc<Search>) {
 
 /// Returns `None` if this node has no archive of its own.
 async fn step(node: &Node, worker: &ArchiveWorker, epoch: u64) -> io::Result<Option<Step>> {
-    let (mut guard, catalog) = (Arc::clone(&worker.takeover).lock_owned().await, &worker.catalog);
+    let mut guard = Arc::clone(&worker.takeover).lock_owned().await;
+    let catalog = &worker.catalog;
     let Some(local) = worker.local() else { return Ok(None) };
     replica::wait::is_current(&node.home().group).await;
     catalog.refresh().await?;
-    let (checkpoint, until) = (catalog.archive.checkpoint(), Instant::now() + READ_TIME);
+    let checkpoint = catalog.archive.checkpoint();
+    let until = Instant::now() + READ_TIME;
     if checkpoint.epoch != epoch {
         return Err(io::Error::other("this node lags behind its region"));
     }
@@ -94,7 +96,9 @@ async fn step(node: &Node, worker: &ArchiveWorker, epoch: u64) -> io::Result<Opt
     let policy = policy::of(node, &worker.shared_config(node)?);
     takeover.local.files.retain(|file| !policy.is_erased(&file.partition.tenant));
     if takeover.local.files.is_empty() {
-        let (events, damaged_files, own) = (takeover.verified, takeover.broken, takeover.local.checkpoint.clone());
+        let events = takeover.verified;
+        let damaged_files = takeover.broken;
+        let own = takeover.local.checkpoint.clone();
         return Ok(Some(Step::Done(Summary {
             next: own.next,
             complete_since_ms: own.complete_since_ms,

@@ -118,8 +118,8 @@ impl ArchiveWorker {
     }
 
     pub(super) fn shared_policy(&self, node: &Node) -> io::Result<Policy> {
-        let (config, moved_before_ms) =
-            (self.shared_config(node)?, self.catalog.head().map_or(0, |head| head.moved_before_ms));
+        let config = self.shared_config(node)?;
+        let moved_before_ms = self.catalog.head().map_or(0, |head| head.moved_before_ms);
         Ok(self.with_room(&self.catalog.archive, &config, Policy { moved_before_ms, ..policy::of(node, &config) }))
     }
 

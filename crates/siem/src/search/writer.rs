@@ -145,9 +145,11 @@ impl Drop for Writer<'_> {
 impl Writer<'_> {
     async fn run(&mut self) -> Result<Infallible, LeaseLost> {
         self.begin().await?;
-        let (node, archive) = (self.node, &self.worker.catalog.archive);
+        let node = self.node;
+        let archive = &self.worker.catalog.archive;
         let interval_ms = self.worker.pace.interval_ms;
-        let (mut due, mut erasures) = (Instant::now(), 0);
+        let mut due = Instant::now();
+        let mut erasures = 0;
         loop {
             let ended = node.control().erasures.values().filter(|erasure| erasure.ended_ms.is_some()).count();
             if std::mem::replace(&mut erasures, ended) != ended || Instant::now() >= due {
@@ -182,7 +184,8 @@ impl Writer<'_> {
         self.refresh().await?;
         let until = Instant::now() + BEGIN_WAIT;
         while self.worker.catalog.head().is_none() {
-            let (survey, topology) = (survey(node).await, node.topology());
+            let survey = survey(node).await;
+            let topology = node.topology();
             // The logs keep what a node has yet to archive, unless it is taken for dead.
             let reports = survey.iter().filter(|(id, _)| !topology.is_evacuated(**id));
             let began = reports.filter_map(|(_, report)| report.as_ref().ok()?.local.clone()).reduce(earliest);
@@ -192,7 +195,8 @@ impl Writer<'_> {
                 continue;
             }
             let gap_ms = if is_purged || node.region.incarnation > 0 { node.world.clock.wall_ms() } else { 0 };
-            let (inherited_since_ms, began) = (began.is_none().then_some(gap_ms), began.unwrap_or_default());
+            let inherited_since_ms = began.is_none().then_some(gap_ms);
+            let began = began.unwrap_or_default();
             self.commit(Head { next: began.clone(), began, inherited_since_ms, ..Head::default() }, &[], &[]).await?;
         }
         Ok(())
@@ -216,8 +220,8 @@ impl Writer<'_> {
 
     /// Commits stored files in the place of others, as the commit after `head`.
     async fn commit(&mut self, head: Head, added: &[FileRow], removed: &[Arc<FileEntry>]) -> Result<(), LeaseLost> {
-        let (head, removed) =
-            (Head { epoch: head.epoch + 1, ..head }, Vec::from_iter(removed.iter().map(|file| id_of(file))));
+        let head = Head { epoch: head.epoch + 1, ..head };
+        let removed = Vec::from_iter(removed.iter().map(|file| id_of(file)));
         let mut rows =
             Vec::from_iter(added.iter().map(FileRow::write).chain(removed.iter().copied().map(FileRow::delete)));
         let journal = Journal { at_ms: self.node.now_ms(), added: added.iter().map(|row| row.id).collect(), removed };
@@ -230,7 +234,8 @@ impl Writer<'_> {
 
     /// Writes the open events to files. Returns whether it has; otherwise they stay open.
     async fn flush(&mut self) -> Result<bool, LeaseLost> {
-        let (catalog, policy) = (&self.worker.catalog, Arc::clone(&self.policy));
+        let catalog = &self.worker.catalog;
+        let policy = Arc::clone(&self.policy);
         let archive = Arc::clone(&catalog.archive);
         let store = async {
             let flush = blocking(move || archive.flush(|tenant| !policy.is_erased(tenant))).await?;
@@ -254,7 +259,8 @@ impl Writer<'_> {
 
     /// Takes one step with the archive of a node. After an error, that waits for the next maintenance.
     async fn take_over(&mut self, from: NodeId) -> Result<(), LeaseLost> {
-        let (node, archive) = (self.node, &self.worker.catalog.archive);
+        let node = self.node;
+        let archive = &self.worker.catalog.archive;
         match node.call(from, &HandOver(self.head().epoch)).await {
             Ok(Step::Behind(next)) if next.iter().any(|(stream, next)| archive.next(stream) < *next) => {
                 self.reader.read(archive).await;
@@ -273,13 +279,15 @@ impl Writer<'_> {
     }
 
     async fn end_takeover(&mut self, from: NodeId, summary: Summary) -> Result<(), LeaseLost> {
-        let (node, head) = (self.node, self.head());
+        let node = self.node;
+        let head = self.head();
         // An archive that ends before the region began leaves the events in between to others.
         if covers(&summary.next, &head.began) {
             let since_ms = head.inherited_since_ms.unwrap_or(u64::MAX).min(summary.complete_since_ms);
             self.commit(Head { inherited_since_ms: Some(since_ms), ..head }, &[], &[]).await?;
         }
-        let (name, Summary { events, damaged_files, .. }) = (node.node_name(from), summary);
+        let name = node.node_name(from);
+        let Summary { events, damaged_files, .. } = summary;
         let values =
             Some((None, Some(serde_json::json!({"rows": events, "damaged_files": damaged_files}).to_string())));
         let draft =

@@ -130,7 +130,8 @@ impl SourceCounts {
             for (name, source) in &mut of_tenant.sources {
                 let faults = source.faults.iter().map(|(kind, (_, reason))| (kind.clone(), reason.clone())).collect();
                 source.faults.retain(|_, (at_ms, _)| *at_ms + FAULT_KEPT_MS > now_ms);
-                let (heard, usual) = (std::mem::take(&mut source.heard), source.share.history());
+                let heard = std::mem::take(&mut source.heard);
+                let usual = source.share.history();
                 news.push(News { tenant: tenant.clone(), source: name.clone(), heard, usual, faults });
             }
         }
@@ -139,7 +140,8 @@ impl SourceCounts {
 
     /// Returns the sources of one tenant or of all.
     pub fn read(&self, now_ms: u64, node: &str, only: Option<&str>) -> Reading {
-        let (mut sources, mut samples) = (Vec::new(), BTreeMap::<LogSource, BTreeSet<String>>::new());
+        let mut sources = Vec::new();
+        let mut samples = BTreeMap::<LogSource, BTreeSet<String>>::new();
         for (tenant, of_tenant) in self.tenants.iter().filter(|(name, _)| only.is_none_or(|only| only == *name)) {
             for (name, source) in
                 of_tenant.sources.iter().filter(|(_, source)| source.share.of_day(source.last_ms).0 > 0)
@@ -173,8 +175,10 @@ impl SourceCounts {
                 source.last_ms + DAY_MS > now_ms || !source.faults.is_empty()
             });
             let all = || tenant.sources.values().flat_map(|source| source.log_sources.values());
-            let (log_sources, names) = (all().count(), all().map(Fields::size).sum::<usize>());
-            (tenant.log_sources, tenant.names) = (log_sources, names);
+            let log_sources = all().count();
+            let names = all().map(Fields::size).sum::<usize>();
+            tenant.log_sources = log_sources;
+            tenant.names = names;
             exists(name) && !tenant.sources.is_empty()
         });
     }

@@ -138,7 +138,8 @@ impl Sources {
 
     /// Ends the round for the sources of a tenant. Returns the rows to store.
     async fn judge(&self, tenant: &str, sources: &mut BTreeMap<String, Watched>) -> Vec<Row> {
-        let (node, mut rows) = (&*self.node, Vec::new());
+        let node = &*self.node;
+        let mut rows = Vec::new();
         let is_here = tenant == PLATFORM || node.control().tenant(tenant).is_some_and(|one| one.allows(node.region.id));
         for name in sources.keys().cloned().collect::<Vec<_>>() {
             let key = [vec![ROW], encode(&(tenant, &name))].concat();
@@ -182,7 +183,8 @@ mod tests {
 
     #[test]
     fn a_stored_source_is_missed_after_a_restart_and_no_fault_is_recorded_twice() {
-        let (mut source, mut reasons) = (Watched::default(), Vec::new());
+        let mut source = Watched::default();
+        let mut reasons = Vec::new();
         for round in 0..40 {
             source.heard.extend((round < 20).then(|| ("pbx".to_owned(), 0)));
             source.faults.insert("share".into(), format!("fallen in round {round}"));

@@ -35,7 +35,8 @@ impl Sources {
         let tenant = may_see_alerts(node, who, "detection/sources").await?;
         let members = node.region_nodes();
         let readings = join_all(members.iter().map(|one| self.reading(one.id, tenant.as_deref()))).await;
-        let (mut all, mut unreached) = (Reading::default(), Vec::new());
+        let mut all = Reading::default();
+        let mut unreached = Vec::new();
         for (member, reading) in members.iter().zip(readings) {
             match reading {
                 Some(Reading { sources, samples }) => {

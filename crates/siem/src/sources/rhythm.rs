@@ -59,7 +59,8 @@ impl Rhythm {
     fn pass(&mut self, delay: Option<u32>) -> Option<Trouble> {
         self.age += 1;
         if self.age.is_multiple_of(MEMORY) {
-            (self.pauses, self.silences) = ([0, self.pauses[0]], [0, self.silences[0]]);
+            self.pauses = [0, self.pauses[0]];
+            self.silences = [0, self.silences[0]];
         }
         let Some(delay) = delay else {
             self.quiet += 1;
@@ -105,7 +106,9 @@ impl Habits {
                 self.hosts.entry(host.clone()).or_default();
             }
         }
-        let (mut silent, mut behind, mut has_moved) = (Vec::new(), Vec::new(), false);
+        let mut silent = Vec::new();
+        let mut behind = Vec::new();
+        let mut has_moved = false;
         self.hosts.retain(|host, rhythm| {
             match rhythm.pass(heard.get(host).copied()) {
                 Some(Trouble::Silent) if others.iter().any(|other| other.has_taken_over(host, rhythm.quiet)) => {
@@ -118,7 +121,8 @@ impl Habits {
             }
             !rhythm.is_forgotten()
         });
-        let (whole, mut reasons) = (self.whole.pass(heard.values().min().copied()), Vec::new());
+        let whole = self.whole.pass(heard.values().min().copied());
+        let mut reasons = Vec::new();
         if whole == Some(Trouble::Silent) && !has_moved {
             reasons.push(format!("silent: no event for {} minutes", self.whole.quiet));
         } else if !silent.is_empty() {
@@ -190,7 +194,8 @@ mod tests {
     #[test]
     fn a_host_that_moves_to_another_source_is_not_missed_but_one_that_sent_to_both_is() {
         for (minutes_there, alerts) in [(PATIENCE, 0), (70, 1)] {
-            let (mut here, mut there) = (Habits::default(), Habits::default());
+            let mut here = Habits::default();
+            let mut there = Habits::default();
             pass(&mut here, 60, &[("a", 0)]);
             pass(&mut there, minutes_there, &[("a", 0)]);
             assert_eq!((0..60).flat_map(|_| here.pass(&Heard::new(), &[&there])).count(), alerts);

@@ -37,7 +37,8 @@ pub(super) struct Share {
 
 impl Share {
     pub fn count(&mut self, now_ms: u64, is_understood: bool) {
-        let (hour, understood) = (now_ms / HOUR_MS, u64::from(is_understood));
+        let hour = now_ms / HOUR_MS;
+        let understood = u64::from(is_understood);
         match self.hours.back_mut() {
             Some(last) if last.0 >= hour => *last = (last.0, last.1 + 1, last.2 + understood),
             _ => {
@@ -85,7 +86,8 @@ impl Share {
     /// Adopts a usual share that is the mean of a longer time, such as the one from before a restart.
     pub fn recall(&mut self, (usual, usual_ms): Usual) {
         if usual_ms > self.usual_ms {
-            (self.usual, self.usual_ms) = (usual, usual_ms);
+            self.usual = usual;
+            self.usual_ms = usual_ms;
         }
     }
 

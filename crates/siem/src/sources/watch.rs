@@ -34,7 +34,8 @@ impl Unread {
     /// Returns the kinds and the descriptions of the faults that begin.
     fn check(&mut self, is_down: bool, files: u64, lost: u64) -> Vec<(&'static str, String)> {
         self.checks = if is_down || files > 0 { self.checks + 1 } else { 0 };
-        let (lost, mut faults) = (lost.saturating_sub(std::mem::replace(&mut self.lost, lost)), Vec::new());
+        let lost = lost.saturating_sub(std::mem::replace(&mut self.lost, lost));
+        let mut faults = Vec::new();
         if self.checks % REMINDER_CHECKS == UNREAD_CHECKS {
             let what =
                 if is_down { "the source is down".into() } else { format!("{files} files wait or cannot be read") };
@@ -47,11 +48,13 @@ impl Unread {
 
 /// Checks the sources until the node stops.
 pub async fn run(topic: Arc<Sources>) {
-    let (node, mut unread) = (&*topic.node, BTreeMap::new());
+    let node = &*topic.node;
+    let mut unread = BTreeMap::new();
     loop {
         tokio::time::sleep(node.world.until_beat(CHECK_INTERVAL)).await;
         for change in topic.changes() {
-            let (tenant, source) = (change.tenant.clone(), change.source.clone());
+            let tenant = change.tenant.clone();
+            let source = change.source.clone();
             let is_share = matches!(change.loss, Loss::Share { .. });
             let rules = Arc::clone(&topic.rules.borrow().rules);
             let judged = node.world.background.spawn(async move { reason(&rules, change) });
@@ -75,7 +78,8 @@ impl Sources {
 
     fn check_pipeline(&self, unread: &mut BTreeMap<Arc<str>, Unread>) {
         let Some((monitor, topology)) = self.pipeline.lock().clone() else { return };
-        let (counters, down) = (monitor.status().sources, monitor.down());
+        let counters = monitor.status().sources;
+        let down = monitor.down();
         unread.retain(|name, _| counters.contains_key(name));
         for source in &topology.sources {
             let Some(counts) = counters.get(&source.name) else { continue };
@@ -88,7 +92,8 @@ impl Sources {
     }
 
     fn changes(&self) -> Vec<Change> {
-        let (now_ms, control) = (self.node.world.clock.wall_ms(), self.node.control());
+        let now_ms = self.node.world.clock.wall_ms();
+        let control = self.node.control();
         let mut counts = self.counts.lock();
         counts.expire(now_ms, |tenant| tenant == PLATFORM || control.tenant(tenant).is_some());
         counts.take_changes(now_ms)

@@ -52,14 +52,17 @@ async fn is_written(topics: &Topics, ends: &[(u64, String)]) -> Result<(), Strin
 }
 
 async fn read(topics: &Topics) -> Result<Archived, String> {
-    let (catalog, mut files) = (&topics.search.archive().expect("it has one").catalog, Vec::new());
+    let catalog = &topics.search.archive().expect("it has one").catalog;
+    let mut files = Vec::new();
     catalog.refresh().await.map_err(|error| error.to_string())?;
     for file in catalog.archive.files() {
         let loaded =
             catalog.load(&file).await.map_err(|error| format!("cannot read {}: {error}", file.path.display()))?;
         files.extend(loaded);
     }
-    let (audit, progress, mut archived) = (Tenants::All.into(), Progress::default(), Archived::new());
+    let audit = Tenants::All.into();
+    let progress = Progress::default();
+    let mut archived = Archived::new();
     for event in Merge::new(Snapshot { files, open: Vec::new() }, Span::ALL, &audit, &progress) {
         let (_, stream, sequence) = event.order();
         if archived.insert((stream.to_owned(), sequence), event.raw.received_ms).is_some() {

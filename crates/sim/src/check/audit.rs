@@ -112,7 +112,8 @@ fn listed_once(reads: &[&Op], listed: &[(usize, String)], may_be_lost: impl Fn(&
 pub fn everything_is_recorded_once(evidence: &Evidence, findings: &mut Findings) {
     // The entries by request id. `listed` has the region and key of each read in an entry of combined reads.
     let mut entries: BTreeMap<String, Vec<AuditEvent>> = BTreeMap::new();
-    let (mut openers, mut listed) = (BTreeSet::new(), Vec::new());
+    let mut openers = BTreeSet::new();
+    let mut listed = Vec::new();
     for region in &evidence.regions {
         // All regions have the same log of the control group, so it is read once.
         for log in logs(&region.node).into_iter().filter(|log| log.group != GroupId::CONTROL || region.region == 0) {

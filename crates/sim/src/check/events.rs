@@ -40,7 +40,8 @@ fn detect(mut events: Vec<Event>) -> impl Iterator<Item = (String, Arc<str>)> {
     events.sort_by_key(|event| (event.time_ms, event.id));
     // Unlimited lateness: no event counts as late.
     let options = Options { allowed_lateness_ms: u64::MAX, ..Options::default() };
-    let (mut detector, mut effects) = (Detector::new(setup::rules(), options), Vec::new());
+    let mut detector = Detector::new(setup::rules(), options);
+    let mut effects = Vec::new();
     let mut now_ms = 0;
     for event in events {
         now_ms = event.time_ms;
@@ -111,7 +112,8 @@ pub fn current(node: &replica::Node) -> BTreeSet<String> {
 
 /// Describes how a node's alerts differ from those of an undisturbed run.
 pub fn difference(expected: &BTreeSet<String>, node: &replica::Node) -> Option<String> {
-    let (stored, current) = (stored(node), current(node));
+    let stored = stored(node);
+    let current = current(node);
     let named = |id: &String| format!("{id} ({})", stored.get(id).map_or("unknown", |alert| alert.rule.as_str()));
     let missing: Vec<String> = expected.difference(&current).map(named).collect();
     let excess: Vec<String> = current.difference(expected).map(named).collect();
@@ -147,7 +149,8 @@ pub fn undelivered(node: &replica::Node, outside: &ExternalSink) -> Option<Strin
 /// Finds alerts that are not in exactly one incident, and alerts of incidents that were never raised. A superseded
 /// alert may be in no incident if the last alert that supersedes it is in exactly one.
 pub fn misfiled(node: &replica::Node) -> Vec<String> {
-    let (stored, mut filed) = (stored(node), BTreeMap::<String, u32>::new());
+    let stored = stored(node);
+    let mut filed = BTreeMap::<String, u32>::new();
     for incident in siem::incidents::cache::incidents(node).unwrap_or_default() {
         for alert in incident.alerts.keys() {
             *filed.entry(alert.to_string()).or_default() += 1;

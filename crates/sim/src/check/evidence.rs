@@ -111,7 +111,8 @@ impl Evidence {
             regions.push(RegionState { region, node, changes });
         }
         let node = world.any_node()?;
-        let (ids, control) = (ids(&node)?, node.control());
+        let ids = ids(&node)?;
+        let control = node.control();
         let users = TENANTS.iter().map(|plan| Some(control.user(plan.login)?.id)).collect::<Option<_>>()?;
         Some(Self {
             history,

@@ -160,7 +160,8 @@ impl Seen {
             if status.role == Role::Leader {
                 self.term = self.term.max(status.term);
             }
-            let (last, deletions) = (status.last_log.max(status.applied), group.deletions());
+            let last = status.last_log.max(status.applied);
+            let deletions = group.deletions();
             if self.replicas.insert(status.node, (last, deletions)).is_some_and(|(_, before)| deletions > before) {
                 self.deleters.insert(status.node);
             }

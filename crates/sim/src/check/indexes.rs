@@ -32,7 +32,8 @@ pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
         let control = node.control();
         for (group, data) in node.data.iter().filter(|(group, _)| node.holds(**group)) {
             let space = data.machine.read_space();
-            let (records, stored) = (rows(&*space, keys::DATA), rows(&*space, keys::DUTY));
+            let records = rows(&*space, keys::DATA);
+            let stored = rows(&*space, keys::DUTY);
             // The keys of index entries begin with `y`, see `keys::index_entries`.
             let stored: BTreeMap<_, _> = stored.into_iter().filter(|(key, _)| key.starts_with(b"y")).collect();
             let mut expected = BTreeMap::new();
@@ -49,7 +50,9 @@ pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
                 }
             }
             if stored != expected {
-                let (stored, expected, name) = (stored.len(), expected.len(), &node.local.name);
+                let stored = stored.len();
+                let expected = expected.len();
+                let name = &node.local.name;
                 findings.push(format!("index: {name} {group}: {stored} entries are not the {expected} of the records"));
             }
         }

@@ -32,8 +32,10 @@ fn misplaced(node: &Node, topology: &Topology) -> Option<String> {
         return Some("lacks the newest topology".into());
     }
     for group in groups_of(node) {
-        let (id, members) = (group.id(), group.members());
-        let (wanted, name) = (topology.wanted_members(node.region.id, id), id.name());
+        let id = group.id();
+        let members = group.members();
+        let wanted = topology.wanted_members(node.region.id, id);
+        let name = id.name();
         if !wanted.contains(&node.local.id) {
             if group.status().last_log.is_some() {
                 return Some(format!("keeps its replica of group {name}"));
@@ -75,7 +77,9 @@ pub fn describe(world: &World) -> Vec<String> {
             lines.push(format!("{head}: {}", if world.all().contains(&id) { "down" } else { "destroyed" }));
             continue;
         };
-        let (known, applied, serves) = (node.topology().epoch, node.control().topology.epoch, world.is_serving(id));
+        let known = node.topology().epoch;
+        let applied = node.control().topology.epoch;
+        let serves = world.is_serving(id);
         let routes: Vec<u16> = partitions(&topology).map(|one| node.group_of_partition(one).get()).collect();
         lines.push(format!("{head}: serves {serves}, epoch {known} (applied {applied}), routes {routes:?}"));
         lines.extend(groups_of(&node).iter().map(|group| replica(&node, group, &topology)));
@@ -84,7 +88,9 @@ pub fn describe(world: &World) -> Vec<String> {
 }
 
 fn replica(node: &Node, group: &Group, topology: &Topology) -> String {
-    let (id, status, members) = (group.id(), group.status(), group.members());
+    let id = group.id();
+    let status = group.status();
+    let members = group.members();
     if status.last_log.is_none() && status.applied.is_none() {
         return format!("  {}: empty, joined {}", id.name(), group.has_joined());
     }

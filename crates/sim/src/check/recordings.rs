@@ -110,12 +110,14 @@ fn no_disk_has_plaintext(world: &World, files: &Files) -> Option<String> {
 
 /// Returns the blobs that a node's rows name, except those of deleted tenants.
 fn live(node: &Node) -> Vec<(BlobName, Blob)> {
-    let (control, mut blobs) = (node.control(), Vec::new());
+    let control = node.control();
+    let mut blobs = Vec::new();
     let buckets = control.table_details.iter().filter(|(_, details)| details.bucket.is_some());
     for (&(tenant, bucket), _) in
         buckets.filter(|((tenant, _), _)| node.serves(*tenant) && !control.is_deleted(*tenant))
     {
-        let (start, space) = (keys::record(tenant, bucket, ""), node.data_of(tenant).machine.read_space());
+        let start = keys::record(tenant, bucket, "");
+        let space = node.data_of(tenant).machine.read_space();
         for (_, value) in rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&start)) {
             let record = decode::<Record>(&value).ok().filter(Record::exists);
             let row = record.and_then(|record| Row::of_record(&record).ok());

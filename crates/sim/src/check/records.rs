@@ -32,7 +32,8 @@ pub fn writes_survive(evidence: &Evidence, findings: &mut Findings) {
         })
         .collect();
     for op in evidence.history.iter().filter(|op| op.writes()) {
-        let (id, key) = (op.idempotency(), evidence.request_id(op));
+        let id = op.idempotency();
+        let key = evidence.request_id(op);
         for region in TENANTS[op.tenant].regions {
             let count = counted[*region].get(key.as_str()).copied().unwrap_or(0);
             match (op.outcome, count) {
@@ -72,7 +73,8 @@ fn writes_of<'a>(region: &'a RegionState, ids: &Ids, key: &str, field: FieldId) 
     for change in region.changes.iter().filter(|change| change.header.tenant == ids.tenant) {
         let ops = change.body().into_iter().flat_map(|body| &body.ops);
         for op in ops.filter(|op| op.table == ids.calls && op.key == key) {
-            let (stamp, deps) = (change.header.stamp(), &change.header.deps);
+            let stamp = change.header.stamp();
+            let deps = &change.header.deps;
             match &op.kind {
                 OpKind::Delete { .. } | OpKind::Purge { .. } => writes.push(Write { stamp, deps, value: None }),
                 OpKind::Upsert { fields } => {
@@ -90,7 +92,8 @@ fn writes_of<'a>(region: &'a RegionState, ids: &Ids, key: &str, field: FieldId) 
 
 /// Returns every write that the conflict list names as the loser.
 fn losers(machine: &DataMachine, tenant: TenantId) -> BTreeSet<(String, FieldId, Stamp)> {
-    let (mut losers, mut after) = (BTreeSet::new(), None::<Vec<u8>>);
+    let mut losers = BTreeSet::new();
+    let mut after = None::<Vec<u8>>;
     loop {
         let (rows, more) = machine.conflicts(tenant, after.as_deref(), CONFLICTS_AT_ONCE).unwrap_or_default();
         let of = |(_, conflict): &(Vec<u8>, Conflict)| (conflict.key.clone(), conflict.field, conflict.loser.stamp);

@@ -37,7 +37,8 @@ impl Residency {
     // Invariant (tenants): Content reaches only permitted regions, also while they change.
     pub fn content_reaches_only_permitted_regions(&mut self, world: &World, findings: &mut Findings) {
         let Some(monitor) = &world.monitor else { return };
-        let (mut forbidden, are_all_up) = (monitor.forbidden.lock(), world.nodes().count() == world.all().len());
+        let mut forbidden = monitor.forbidden.lock();
+        let are_all_up = world.nodes().count() == world.all().len();
         for stay in world.regions().into_iter().flat_map(|region| TENANTS.map(|tenant| (region, tenant.name))) {
             if world.nodes().any(|node| is_permitted(&node, stay.1, setup::region_id(stay.0))) {
                 forbidden.remove(&stay);
@@ -49,7 +50,8 @@ impl Residency {
         }
         for (stay, (from, to)) in std::mem::take(&mut *monitor.suspects.lock()) {
             if forbidden.contains_key(&stay) {
-                let (tenant, region) = (stay.1, reference::topology::region_name(stay.0));
+                let tenant = stay.1;
+                let region = reference::topology::region_name(stay.0);
                 findings
                     .push(format!("residency: {from} has sent values of {tenant} to {to}, and {region} may have none"));
             }
@@ -69,7 +71,8 @@ impl Residency {
                 for (group, data) in node.data.iter() {
                     let all = rows(&*data.machine.read_space(), keyspace);
                     if let Some((key, _)) = all.iter().find(|(_, value)| has_value_of(tenant, value)) {
-                        let (node, key) = (&node.local.name, key.escape_ascii());
+                        let node = &node.local.name;
+                        let key = key.escape_ascii();
                         findings
                             .push(format!("residency: {node} has a value of {tenant} in {group} '{name}' under {key}"));
                     }

@@ -31,7 +31,8 @@ pub fn replicas_are_equal(world: &World, findings: &mut Findings) {
                     hasher.update(&(key.len() as u64).to_le_bytes()).update(&key).update(&value);
                 }
             }
-            let (applied, hash) = (data.group.applied(), hasher.finalize());
+            let applied = data.group.applied();
+            let hash = hasher.finalize();
             let at = (world.region_of(node.local.id), *group);
             let known = first.entry(at).or_insert_with(|| (applied, node.local.name.clone(), hash));
             if known.0 == applied && known.2 != hash {
@@ -139,7 +140,8 @@ pub fn logs_are_sound(evidence: &Evidence, findings: &mut Findings) {
                             .push(format!("chain: region {} {partition} {origin} has a gap in its log", region.region));
                     }
                     // All changes, purged ones too, must form one hash chain from 1 to the position.
-                    let (mut last, mut chain) = (0, Digest::ZERO);
+                    let mut last = 0;
+                    let mut chain = Digest::ZERO;
                     let mut stamped = BTreeMap::new();
                     for change in changes {
                         let header = &change.header;
@@ -159,7 +161,8 @@ pub fn logs_are_sound(evidence: &Evidence, findings: &mut Findings) {
                                 ));
                             }
                         }
-                        (last, chain) = (header.sequence, change.chain);
+                        last = header.sequence;
+                        chain = change.chain;
                     }
                     if last != position.sequence || chain != position.chain {
                         findings.push(format!(
@@ -217,7 +220,9 @@ pub fn nothing_is_left(world: &World, erased: &[String], findings: &mut Findings
                 let mut found =
                     ends.filter_map(|end| erased.iter().find(|text| value[..end].ends_with(text.as_bytes())));
                 if let Some(text) = found.next() {
-                    let (node, keyspace, key) = (&node.local.name, KEYSPACES[number], key.escape_ascii());
+                    let node = &node.local.name;
+                    let keyspace = KEYSPACES[number];
+                    let key = key.escape_ascii();
                     return findings.push(format!("removal: {node} still stores {text} in '{keyspace}' under {key}"));
                 }
             }

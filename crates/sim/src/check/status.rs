@@ -28,7 +28,8 @@ pub async fn follows_the_truth(world: &mut World, seed: u64) -> Result<(), Strin
     if recordings::has_lost_file(world) {
         return await_alarm(world, "a recording has no file anywhere", &recordings::has_lost_file).await;
     }
-    let (until, mut pause) = (Instant::now() + CALM_WITHIN, Duration::from_millis(500));
+    let until = Instant::now() + CALM_WITHIN;
+    let mut pause = Duration::from_millis(500);
     while let Some(alarm) = alarm(world).await {
         // A changed topology may have a region of two nodes, and a damaged file waits for its next reader.
         if world.monitor.is_some() || !world.damaged.is_empty() {
@@ -46,7 +47,8 @@ pub async fn follows_the_truth(world: &mut World, seed: u64) -> Result<(), Strin
 
 async fn await_alarm(world: &mut World, harm: &str, lasts: &dyn Fn(&World) -> bool) -> Result<(), String> {
     world.trace.log(format!("{harm}; the status must say so"));
-    let (until, mut pause) = (Instant::now() + ALARM_WITHIN, Duration::from_millis(500));
+    let until = Instant::now() + ALARM_WITHIN;
+    let mut pause = Duration::from_millis(500);
     while lasts(world) {
         world.stop_diverged().await;
         if let Some(alarm) = alarm(world).await {
@@ -78,7 +80,8 @@ async fn alarm(world: &World) -> Option<String> {
 async fn do_harm(world: &mut World, random: &mut Random) -> (String, Lasts) {
     let all = Vec::from_iter(world.nodes());
     let node = Arc::clone(&all[random.index(all.len())]);
-    let (id, region) = (node.local.id, world.of_region(world.region_of(node.local.id)));
+    let id = node.local.id;
+    let region = world.of_region(world.region_of(node.local.id));
     let drawn = match random.below(10) {
         // Rarer than the others, because it takes minutes to find.
         0..2 => damage_follower(&all),
@@ -147,7 +150,8 @@ fn flip(spaces: &[Arc<dyn StateStore>], key: Vec<u8>) -> Option<Lasts> {
 }
 
 fn delete_files(world: &World, id: NodeId) -> Option<(String, Lasts)> {
-    let (mut before, named) = (world.blobs_of(id), recordings::named_files(world, id));
+    let mut before = world.blobs_of(id);
+    let named = recordings::named_files(world, id);
     before.retain(|name| named.contains(name));
     if before.is_empty() {
         return None;

@@ -64,7 +64,8 @@ impl Nemesis {
     }
 
     async fn roll_region_back(&mut self, world: &mut World, region: usize, model: Option<&Workload>) {
-        let (nodes, is_cut_off) = (world.of_region(region), self.random.percent(50));
+        let nodes = world.of_region(region);
+        let is_cut_off = self.random.percent(50);
         world.trace.log(format!("{} is rolled back; cut off: {is_cut_off}", region_name(region)));
         world.network.partition(&nodes, &others(world, &nodes));
         tokio::time::sleep(self.random.millis(0, 500)).await;
@@ -72,7 +73,8 @@ impl Nemesis {
         model.inspect(|model| model.fork(is_cut_off.then_some(region)));
         world.lost_disks += 1;
         self.roll_back(world, &nodes).await;
-        let (heads, last_backup) = (heads_elsewhere(world, region), world.last_backup(region));
+        let heads = heads_elsewhere(world, region);
+        let last_backup = world.last_backup(region);
         if !is_cut_off {
             self.heal_network(world);
         }

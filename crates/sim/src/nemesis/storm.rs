@@ -91,7 +91,8 @@ impl Storm {
         let mut has = |aim: Aim, percent: u64| {
             self.aim == aim || self.aim == Aim::Anything && self.nemesis.random.percent(percent)
         };
-        let (hits_seals, hits_learners) = (has(Aim::Seals, 50), has(Aim::Learners, 25));
+        let hits_seals = has(Aim::Seals, 50);
+        let hits_learners = has(Aim::Learners, 25);
         self.seal_strikes = hits_seals.then_some(SEAL_STRIKES);
         if hits_learners {
             withhold(world);
@@ -103,7 +104,8 @@ impl Storm {
     }
 
     fn begin(&mut self) {
-        let (now, random) = (Instant::now(), &mut self.nemesis.random);
+        let now = Instant::now();
+        let random = &mut self.nemesis.random;
         self.phase = Phase::Raging { until: now + random.millis(2_500, 6_000), next_at: now + random.millis(0, 300) };
     }
 
@@ -200,7 +202,8 @@ fn busy_nodes(world: &World) -> Vec<NodeId> {
     for node in world.nodes() {
         let topology = node.topology();
         for group in groups_of(&node).into_iter().filter(|group| group.is_leader()) {
-            let (id, members) = (group.id(), group.members());
+            let id = group.id();
+            let members = group.members();
             let wanted = topology.voters(node.region.id, id);
             let new: Vec<NodeId> = wanted.iter().copied().filter(|voter| !members.voters.contains(voter)).collect();
             let has_moves = node.data.get(&id).is_some_and(|data| !data.machine.moving().is_empty());

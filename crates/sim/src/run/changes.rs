@@ -56,7 +56,8 @@ async fn change_and_check(
     world: &mut World,
     report: &mut Report,
 ) -> Result<(), String> {
-    let (nemesis, has_backups) = (options.nemesis(), options.swarm().has(Feature::Backups));
+    let nemesis = options.nemesis();
+    let has_backups = options.swarm().has(Feature::Backups);
     let pause = PAUSE * options.swarm().slowness();
     let mut workload = model::start(options, world, nemesis.skew_max(), pause).await?;
     let (mut fleet, machines) = Fleet::new(world, Storm::new(nemesis, scenario.aim()), true);
@@ -80,7 +81,9 @@ async fn change_and_check(
         fleet = restore_and_go_on(options, scenario, world, &mut workload, fleet).await?;
     }
     let result = workload.report();
-    (report.operations, report.acknowledged, report.routes) = (result.requests, result.successes, result.routes);
+    report.operations = result.requests;
+    report.acknowledged = result.successes;
+    report.routes = result.routes;
     result.violations.into_iter().chain(world.fault()).for_each(|finding| world.trace.finding(finding));
     settle(world, &mut fleet, &result.erased).await?;
     if options.swarm().has(Feature::Recordings) && world.trace.findings().is_empty() {
@@ -123,7 +126,8 @@ async fn restore_and_go_on(
 
 /// Waits until the nodes are as the topology says, and their stored state passes all checks.
 async fn settle(world: &mut World, fleet: &mut Fleet, erased: &[String]) -> Result<(), String> {
-    let (until, mut pause) = (Instant::now() + HEAL_WITHIN, Duration::from_millis(200));
+    let until = Instant::now() + HEAL_WITHIN;
+    let mut pause = Duration::from_millis(200);
     while world.trace.findings().is_empty() {
         let unsettled = layout::every_change_ends(world).or_else(|| {
             // A region that a tenant has left may have erased the values in its audit log.

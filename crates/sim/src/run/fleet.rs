@@ -62,7 +62,8 @@ impl Machines for Provider {
         let secret = topology::trust::secret_of(token).ok_or("the token cannot be read")?;
         let number = 1_000 + 256 * node.region as u64 + node.index as u64;
         let [link, api, metrics] = setup::addresses(number);
-        let (key, addresses) = (blake3::hash(&number.to_le_bytes()).into(), Addresses { link, api, metrics });
+        let key = blake3::hash(&number.to_le_bytes()).into();
+        let addresses = Addresses { link, api, metrics };
         let applicant = Applicant { secret, key, addresses, from: setup::address() };
         let all: Vec<_> = self.handles.lock().values().cloned().collect();
         let turn = self.attempts.fetch_add(1, Ordering::Relaxed) % all.len().max(1);
@@ -124,7 +125,9 @@ impl Fleet {
     pub(super) fn new(world: &World, storm: Storm, is_checked: bool) -> (Self, Arc<dyn Machines>) {
         let (sender, orders) = mpsc::channel(1);
         let provider = Provider { orders: sender, handles: Arc::clone(&world.handles), attempts: AtomicUsize::new(0) };
-        let (groups, residency, now) = (Groups::default(), Residency::default(), Instant::now());
+        let groups = Groups::default();
+        let residency = Residency::default();
+        let now = Instant::now();
         (
             Self {
                 orders,
@@ -212,7 +215,8 @@ impl Fleet {
     }
 
     fn calm_down(&mut self) {
-        (self.is_disturbed, self.disturbed_at) = (false, Instant::now());
+        self.is_disturbed = false;
+        self.disturbed_at = Instant::now();
     }
 
     async fn carry_out(&mut self, world: &mut World, order: Order) {

@@ -44,9 +44,12 @@ pub(super) fn shape(seed: u64) -> Shape {
 /// Runs clients under faults, repairs everything, waits until replication and detection have caught up, and checks the
 /// logs against the clients' history. `is_hunt` marks a run that only kills leaseholders. An error is a finding.
 pub(super) async fn play(options: Options, world: &mut World, report: &mut Report) -> Result<(), String> {
-    let (seed, is_hunt, history) = (options.seed, options.load != Load::Logs, History::default());
+    let seed = options.seed;
+    let is_hunt = options.load != Load::Logs;
+    let history = History::default();
     let pool = set_up(world, seed, is_hunt).await.map_err(|error| format!("setup: {error}"))?;
-    let (workload, mut nemesis) = (Workload::new(Arc::new(pool), Arc::clone(&history), is_hunt), options.nemesis());
+    let workload = Workload::new(Arc::new(pool), Arc::clone(&history), is_hunt);
+    let mut nemesis = options.nemesis();
     nemesis.skew(world);
     world.lie(options.plant == Some(Plant::LyingFsync));
     let (stop, stopped) = watch::channel(false);
@@ -80,7 +83,8 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
 
 async fn set_up(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<ClientPool> {
     crate::populate::create(world, seed, is_hunt).await?;
-    let (handles, trace) = (Arc::clone(&world.handles), Arc::clone(&world.trace));
+    let handles = Arc::clone(&world.handles);
+    let trace = Arc::clone(&world.trace);
     let mut pool = ClientPool { handles, trace, tokens: Default::default(), requests: Default::default() };
     pool.log_in_all().await?;
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -93,7 +97,8 @@ async fn inject(options: Options, nemesis: &mut Nemesis, world: &mut World) -> R
         Load::Hunt(kills) => (HUNT_PER_KILL * u32::try_from(kills).unwrap_or(u32::MAX), kills),
         _ => (options.duration(), u64::MAX),
     };
-    let (end, mut check_at) = (Instant::now() + time, Instant::now());
+    let end = Instant::now() + time;
+    let mut check_at = Instant::now();
     while Instant::now() < end && (world.crashes.len() as u64) < kills && world.trace.findings().is_empty() {
         nemesis.step(world, None).await;
         if Instant::now() >= check_at {
@@ -128,7 +133,8 @@ fn lagging(world: &World) -> Option<String> {
         let neighbour = nodes.iter().find(|other| other.region.id == node.region.id)?;
         // Version vectors must agree across all regions, Raft's applied index only within one.
         for (group, data) in node.data.iter() {
-            let (actual, wanted) = (data.machine.vectors(), first.data[group].machine.vectors());
+            let actual = data.machine.vectors();
+            let wanted = first.data[group].machine.vectors();
             if actual != wanted {
                 return Some(format!("{name} has {actual:?} of {group}, {} has {wanted:?}", first.local.name));
             }

@@ -61,7 +61,8 @@ pub(super) async fn start(
 /// Runs the workload under faults; with backups, restores the cluster and repeats that; then checks the stored state.
 /// Violations go to the trace. An error is one more finding, which ends the run.
 pub(super) async fn play(options: Options, world: &mut World, report: &mut Report) -> Result<(), String> {
-    let (mut nemesis, swarm) = (options.nemesis(), options.swarm());
+    let mut nemesis = options.nemesis();
+    let swarm = options.swarm();
     let restores = if swarm.has(Feature::Backups) { RESTORES } else { 0 };
     let erases = swarm.has(Feature::Erasures) || swarm.has(Feature::Leavers);
     let pause = Random::new(options.seed, 0x9ace).millis(40, 120);
@@ -94,7 +95,9 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
         }
     }
     let result = workload.report();
-    (report.operations, report.acknowledged, report.routes) = (result.requests, result.successes, result.routes);
+    report.operations = result.requests;
+    report.acknowledged = result.successes;
+    report.routes = result.routes;
     result.violations.into_iter().chain(world.fault()).for_each(|finding| world.trace.finding(finding));
     if !world.trace.findings().is_empty() {
         for node in world.nodes() {

@@ -61,7 +61,9 @@ pub(super) async fn play(
     monitor.traffic.lock().clear();
     tokio::time::sleep(MEASURED).await;
     let mut nodes: Vec<_> = monitor.traffic.lock().clone().into_iter().collect();
-    let (regions, count, groups) = (topology.cluster.regions.len(), topology.members.len(), topology.groups());
+    let regions = topology.cluster.regions.len();
+    let count = topology.members.len();
+    let groups = topology.groups();
     report.notes.push(format!(
         "{regions} regions, {count} nodes, {} tenants, {groups} groups, idle for {MEASURED:?}",
         count * TENANTS_PER_NODE
@@ -71,7 +73,8 @@ pub(super) async fn play(
         nodes.sort_by_key(|(_, traffic)| measure(traffic));
         for (which, found) in [("median", nodes.get(nodes.len() / 2)), ("busiest", nodes.last())] {
             let Some((id, traffic)) = found else { continue };
-            let (rate, name) = (measure(traffic) / MEASURED.as_secs(), topology.node_name(*id));
+            let rate = measure(traffic) / MEASURED.as_secs();
+            let name = topology.node_name(*id);
             report.notes.push(format!("{which} node ({name}): {rate} {unit} a second, sent and received"));
         }
     }
@@ -86,7 +89,8 @@ async fn add_tenants(world: &World) -> Result<(), String> {
     let create = |number: usize| {
         let node = std::sync::Arc::clone(&node);
         async move {
-            let (name, draft) = (format!("idle-{number}"), AuditDraft::new(audit::Action::TenantCreate));
+            let name = format!("idle-{number}");
+            let draft = AuditDraft::new(audit::Action::TenantCreate);
             node.propose_control(&ControlCommand::CreateTenant {
                 name,
                 allowed_regions: node.serving_regions(),

@@ -11,7 +11,8 @@ const REPAIR_WITHIN: Duration = Duration::from_secs(180);
 
 /// Waits until every node reports that its repair is done, and the files of recordings pass all checks.
 pub(super) async fn await_repair(world: &World, purged: &[String]) -> Result<(), String> {
-    let (until, mut pause) = (Instant::now() + REPAIR_WITHIN, Duration::from_millis(250));
+    let until = Instant::now() + REPAIR_WITHIN;
+    let mut pause = Duration::from_millis(250);
     loop {
         let why = match recordings::stored(world, purged) {
             None => recordings::unsettled(world).await,

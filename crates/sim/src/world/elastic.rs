@@ -54,7 +54,8 @@ impl World {
         let due = self.processes.values().filter(|process| process.is_due.load(Ordering::Relaxed));
         let due: Vec<Arc<Node>> = due.map(|process| Arc::clone(&process.node)).collect();
         for node in due {
-            let (id, known) = (node.local.id, node.known.clone());
+            let id = node.local.id;
+            let known = node.known.clone();
             self.trace.log(format!("{} destroys its key, and stops", node.local.name));
             self.destroy(id).await;
             let link = self.network.join(Peer { node: id, region: node.region.id, zone: node.local.zone.clone() });

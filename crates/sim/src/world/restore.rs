@@ -18,7 +18,8 @@ use storage::{Batch, Engine as _, Keyspace, MemoryEngine};
 
 impl World {
     fn source(&self, region: &Region, at_ms: Option<u64>) -> Source {
-        let (store, signer) = (Arc::new(self.vault.clone()), audit_key(self.seed).verifying_key());
+        let store = Arc::new(self.vault.clone());
+        let signer = audit_key(self.seed).verifying_key();
         let catalog = Catalog { store, cluster: self.cluster.name.clone(), region: region.name.clone(), signer };
         Source {
             catalog,
@@ -62,8 +63,9 @@ impl World {
     fn rebuild_some(&self, regions: &[Region], at_ms: Option<u64>) -> Result<Vec<(MemoryEngine, Restored)>, String> {
         let entropy = SeededEntropy::new(Random::new(self.seed, self.trace.now_us()));
         let rebuild = |of: &Region| {
-            let (source, engine, now_ms) =
-                (self.source(of, at_ms), MemoryEngine::auto_sync(), EPOCH_MS + self.trace.now_us() / 1_000);
+            let source = self.source(of, at_ms);
+            let engine = MemoryEngine::auto_sync();
+            let now_ms = EPOCH_MS + self.trace.now_us() / 1_000;
             let target = Target {
                 engine: &engine,
                 archive: None,
@@ -110,16 +112,20 @@ impl World {
         for id in self.all() {
             self.crash(id, 0).await;
             self.machine(id).lose_blobs();
-            (self.machine(id).disk, self.machine(id).incarnation, self.machine(id).known) = (None, 0, None);
+            self.machine(id).disk = None;
+            self.machine(id).incarnation = 0;
+            self.machine(id).known = None;
         }
-        let (regions, mut random) = (self.rebuild(at_ms)?, Random::new(self.seed, self.trace.now_us()));
+        let regions = self.rebuild(at_ms)?;
+        let mut random = Random::new(self.seed, self.trace.now_us());
         // One region starts the control group: a random one of those whose backups lack nothing that another's have.
         let may_start = |one: &Restored| {
             regions.iter().all(|(_, other)| !other.restore.knowledge.is_beyond(&one.restore.knowledge))
         };
         let first =
             (0..regions.len()).filter(|region| may_start(&regions[*region].1)).max_by_key(|_| random.below(1_000));
-        let (mut disks, cluster) = (Vec::new(), Arc::clone(&self.cluster));
+        let mut disks = Vec::new();
+        let cluster = Arc::clone(&self.cluster);
         for (index, rebuilt) in regions.into_iter().enumerate() {
             disks.extend(self.mount(&cluster.regions[index], rebuilt, at_ms, first == Some(index))?);
         }
@@ -163,22 +169,23 @@ impl World {
         at_ms: Option<u64>,
         starts: bool,
     ) -> Result<Vec<(model::NodeId, Disk)>, String> {
-        let (nodes, lost) =
-            (self.of_region(setup::position(of.id)), |restored| Disk::Lost(Box::new(|_| Ok(())), restored));
+        let nodes = self.of_region(setup::position(of.id));
+        let lost = |restored| Disk::Lost(Box::new(|_| Ok(())), restored);
         self.restore_blobs(of, at_ms, &engine, nodes[0]).map_err(|error| format!("backups: {error:#}"))?;
         let led = region::lead(&engine, restored.groups, nodes[0], starts);
         led.and_then(|()| if starts { Ok(()) } else { clear_control(&engine) })
             .map_err(|error| format!("backups: {error}"))?;
         engine.sync_at_once(false);
-        (self.machine(nodes[0]).disk, self.machine(nodes[0]).incarnation) =
-            (Some(engine.crash()), restored.incarnation);
+        self.machine(nodes[0]).disk = Some(engine.crash());
+        self.machine(nodes[0]).incarnation = restored.incarnation;
         let first = (nodes[0], if starts { Disk::Restored } else { lost(Some(Box::new(restored))) });
         Ok([first].into_iter().chain(nodes[1..].iter().map(|id| (*id, lost(None)))).collect())
     }
 }
 
 fn clear_control(engine: &MemoryEngine) -> std::io::Result<()> {
-    let (space, mut batch) = (engine.space("control", &KEYSPACES)?, Batch::default());
+    let space = engine.space("control", &KEYSPACES)?;
+    let mut batch = Batch::default();
     (0..).take(KEYSPACES.len()).for_each(|keyspace| batch.delete_range(Keyspace(keyspace), [0], [u8::MAX; 9]));
     space.write(batch).and_then(|()| space.flush())
 }

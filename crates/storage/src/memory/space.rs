@@ -69,7 +69,8 @@ impl StateStore for MemorySpace {
             }
             let range = rows.range::<[u8], _>((from, to));
             let rows: &mut dyn Iterator<Item = _> = if reverse { &mut range.rev() } else { &mut { range } };
-            let (mut found, mut size_bytes) = (Vec::new(), 0);
+            let mut found = Vec::new();
+            let mut size_bytes = 0;
             while found.len() < limit
                 && size_bytes < bytes_max
                 && let Some((key, stored)) = rows.next()
@@ -126,7 +127,8 @@ impl StateStore for MemorySpace {
 
     fn frozen(&self) -> io::Result<Arc<dyn StateStore>> {
         let copy = self.with(|space| {
-            let (keyspaces, visible) = (space.keyspaces.clone(), space.visible.clone());
+            let keyspaces = space.keyspaces.clone();
+            let visible = space.visible.clone();
             Ok(SpaceState { keyspaces, durable: visible.clone(), visible })
         })?;
         // The copy gets a disk of its own, on which every write fails.

@@ -48,7 +48,8 @@ fn a_crash_drops_what_no_sync_covered_and_calls_nobody() {
     let engine = MemoryEngine::new();
     let first = submit(&engine, 1, true);
     assert_eq!(engine.sync_some(1), 1);
-    let (unsynced, queued) = (submit(&engine, 2, false), submit(&engine, 3, true));
+    let unsynced = submit(&engine, 2, false);
+    let queued = submit(&engine, 3, true);
     assert_eq!((engine.sync_some(1), engine.pending()), (1, 1));
     assert!(first.recv().unwrap().is_ok() && unsynced.recv().unwrap().is_ok());
     assert_eq!(bounds(&engine), Some((1, 2)), "written, not yet durable");

@@ -19,7 +19,8 @@ impl RocksEngine {
     /// # Errors
     /// The compaction is incomplete or was cancelled by `should_continue`. Trying again later is safe.
     pub fn compact_spaces(&self, except: &[&str], should_continue: &dyn Fn() -> bool) -> io::Result<Vec<PathBuf>> {
-        let (spaces, mut outdated) = (self.spaces.lock().clone(), Vec::new());
+        let spaces = self.spaces.lock().clone();
+        let mut outdated = Vec::new();
         for (name, space) in spaces {
             // RocksDB writes a deleted row again as long as a snapshot can see it.
             space.readers().wait_until_closed(should_continue)?;
@@ -66,7 +67,8 @@ impl RocksEngine {
     /// # Errors
     /// The compaction is incomplete. Trying again later is safe.
     pub fn compact_log(&self) -> io::Result<Vec<PathBuf>> {
-        let (db, family) = (self.log.db(), DEFAULT_COLUMN_FAMILY_NAME);
+        let db = self.log.db();
+        let family = DEFAULT_COLUMN_FAMILY_NAME;
         db.flush().map_err(io_error)?;
         let before = tables(db, family)?;
         compact_range(db, family, None, None);

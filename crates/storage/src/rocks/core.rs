@@ -81,7 +81,8 @@ impl Scan<'_> {
         mut options: ReadOptions,
     ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let Self { from, to, reverse, limit, bytes_max } = self;
-        let (lower, upper) = (lower_bound(from), upper_bound(to));
+        let lower = lower_bound(from);
+        let upper = upper_bound(to);
         let mut found = Vec::new();
         if upper.as_ref().is_some_and(|upper| lower >= *upper) {
             return Ok(found);

@@ -206,7 +206,8 @@ impl Core {
 
     fn write(&self, submissions: &[Submission]) -> io::Result<()> {
         let mut batch = WriteBatch::with_capacity_bytes(submissions.iter().map(|one| one.size_bytes).sum());
-        let (mut entries, mut bytes) = (0, 0);
+        let mut entries = 0;
+        let mut bytes = 0;
         for write in submissions.iter().flat_map(|submission| &submission.writes) {
             add(&mut batch, write);
             if let LogWrite::Append { entries: added, .. } = write {
@@ -231,7 +232,8 @@ impl Core {
     fn free_purged(&self, submissions: &[Submission]) -> io::Result<()> {
         for write in submissions.iter().flat_map(|submission| &submission.writes) {
             if let LogWrite::PurgeUpto { group, upto } = write {
-                let (from, to) = (entry_key(*group, 0), entry_key(*group, *upto));
+                let from = entry_key(*group, 0);
+                let to = entry_key(*group, *upto);
                 self.db.delete_file_in_range(from, to).map_err(io_error)?;
             }
         }

@@ -33,7 +33,8 @@ impl RocksEngine {
                 tables.sort_by(|one, other| one.start_key.cmp(&other.start_key));
                 if let Some([first, last]) = first_run(&tables).filter(|_| tables.len() >= tables_min) {
                     // Not up to the last table's end: one with deletions may span the whole log.
-                    let (from, to) = (first.start_key.as_deref(), last.start_key.as_deref());
+                    let from = first.start_key.as_deref();
+                    let to = last.start_key.as_deref();
                     compact_range(&space.generation().db, family, from, to);
                     return Ok(true);
                 }
@@ -63,14 +64,16 @@ mod tests {
 
     #[test]
     fn small_tables_of_a_log_are_merged_and_keep_their_rows() {
-        let (folder, log) = (tempfile::tempdir().unwrap(), Keyspace(0));
+        let folder = tempfile::tempdir().unwrap();
+        let log = Keyspace(0);
         let engine = RocksEngine::open(folder.path(), Options::default()).unwrap();
         let space = engine.space("s", &["audit_leaf"]).unwrap();
         let count = || tables(&engine.spaces.lock()["s"].generation().db, "audit_leaf").unwrap().len();
         let mut rows = Vec::new();
         while count() < 2 * RUN_TABLES {
             assert!(rows.len() < 64 * RUN_TABLES, "RocksDB merges these tables itself");
-            let (mut batch, key) = (Batch::default(), rows.len().to_be_bytes());
+            let mut batch = Batch::default();
+            let key = rows.len().to_be_bytes();
             batch.put(log, key, [7]);
             space.write(batch).unwrap();
             space.flush().unwrap();

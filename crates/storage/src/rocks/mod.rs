@@ -87,7 +87,8 @@ impl RocksEngine {
 
     /// Returns the size of the tables of each keyspace in all open state stores, in bytes.
     pub fn keyspace_bytes(&self) -> BTreeMap<&'static str, u64> {
-        let (spaces, mut sizes) = (self.spaces.lock().clone(), BTreeMap::new());
+        let spaces = self.spaces.lock().clone();
+        let mut sizes = BTreeMap::new();
         for space in spaces.values() {
             let generation = space.generation();
             for name in space.keyspaces() {

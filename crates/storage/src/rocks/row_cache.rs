@@ -98,7 +98,8 @@ impl RowCache {
         if let Some(rows) = known {
             return Ok(rows);
         }
-        let (rows, mut all) = (read()?, self.ranges.lock());
+        let rows = read()?;
+        let mut all = self.ranges.lock();
         if all.0 != version || all.1.len() >= RANGES_MAX {
             *all = (version, BTreeMap::new());
         }

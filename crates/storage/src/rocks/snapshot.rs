@@ -77,7 +77,8 @@ impl RocksSnapshot {
 
     /// Returns the database, the name of a keyspace in it, and the options with which it is read.
     fn read_context(&self, keyspace: Keyspace) -> io::Result<(&Generation, &'static str, ReadOptions)> {
-        let ((snapshot, reader), mut options) = (&*self.0, ReadOptions::default());
+        let (snapshot, reader) = &*self.0;
+        let mut options = ReadOptions::default();
         options.set_snapshot(snapshot.borrow_dependent());
         Ok((snapshot.borrow_owner().as_ref(), reader.space.name_of(keyspace)?, options))
     }
@@ -98,7 +99,8 @@ impl Projections for RocksSnapshot {
 
 impl StateStore for RocksSnapshot {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let (generation, name) = (self.0.0.borrow_owner(), self.0.1.space.name_of(keyspace)?);
+        let generation = self.0.0.borrow_owner();
+        let name = self.0.1.space.name_of(keyspace)?;
         let latest =
             |(rows, version): (&RowCache, u64)| rows.while_at(version, || rows.get(key, || generation.get(name, key)));
         self.cache(name).and_then(latest).unwrap_or_else(|| self.get_uncached(keyspace, key))

@@ -147,7 +147,8 @@ impl StateStore for RocksSpace {
             let updates = batch.writes().filter(move |(keyspace, ..)| Some(usize::from(keyspace.0)) == cached);
             updates.map(|(_, key, update)| (key, update))
         });
-        let (rows, write) = (&generation.rows, || generation.db.write_opt(writes, &options));
+        let rows = &generation.rows;
+        let write = || generation.db.write_opt(writes, &options);
         let writing = generation.writing.lock();
         let written = rows[0].write(first.clone(), || {
             generation.ranges.evict(generation.owner, &first);

@@ -418,10 +418,13 @@ fn a_callback_may_submit_and_may_hold_the_last_handle() {
 
 #[test]
 fn the_space_of_a_large_deleted_range_is_reclaimed() {
-    let (bed, data) = (RocksBed::new(), crate::Keyspace(0));
+    let bed = RocksBed::new();
+    let data = crate::Keyspace(0);
     let space = bed.engine().space("data-1", &["data"]).unwrap();
-    let (mut rows, mut deletion) = (crate::Batch::default(), crate::Batch::default());
-    let (mut noise, mut value) = (blake3::Hasher::new().finalize_xof(), vec![0; 100_000]);
+    let mut rows = crate::Batch::default();
+    let mut deletion = crate::Batch::default();
+    let mut noise = blake3::Hasher::new().finalize_xof();
+    let mut value = vec![0; 100_000];
     for key in 0..200_u8 {
         noise.fill(&mut value);
         rows.put(data, [key], &value);

@@ -70,7 +70,8 @@ fn a_write_over_zeros_may_stop_within_its_header() {
 /// then has zeros ahead.
 fn check_lost_pages(before: usize, size: usize, key: Option<&[u8]>) {
     let (mut file, ends) = file_of(&[content(before, 1), content(size, 2)]);
-    let (keep, end) = (ends[0], ends[1]);
+    let keep = ends[0];
+    let end = ends[1];
     let room = BLOCK_BYTES - keep % BLOCK_BYTES;
     let begin = if room < HEADER_BYTES { keep + room } else { keep };
     let page_bytes = if key.is_some() { SECTOR_BYTES } else { PAGE_BYTES };
@@ -82,10 +83,12 @@ fn check_lost_pages(before: usize, size: usize, key: Option<&[u8]>) {
     }
     let pages = begin / page_bytes..end.div_ceil(page_bytes);
     for lost in 1..1_u32 << pages.len() {
-        let (mut bytes, mut stored) = (file.clone(), whole.clone());
+        let mut bytes = file.clone();
+        let mut stored = whole.clone();
         for page in pages.clone().filter(|page| (lost >> (page - pages.start)) & 1 == 1) {
             for at in (page * page_bytes).max(begin)..((page + 1) * page_bytes).min(end) {
-                (bytes[at], stored[at]) = (key.map_or(0, |key| key[at]), 0);
+                bytes[at] = key.map_or(0, |key| key[at]);
+                stored[at] = 0;
             }
         }
         let found = examine(&bytes, &stored, key.is_some());
@@ -182,7 +185,8 @@ proptest! {
         let mut first_lost = None;
         for page in keep / PAGE_BYTES..file.len().div_ceil(PAGE_BYTES) {
             if lost[page % lost.len()] {
-                let (from, to) = ((page * PAGE_BYTES).max(keep), ((page + 1) * PAGE_BYTES).min(file.len()));
+                let from = (page * PAGE_BYTES).max(keep);
+                let to = ((page + 1) * PAGE_BYTES).min(file.len());
                 // A short run of zeros cannot be distinguished from damage, so such cases are skipped.
                 prop_assume!(to - from >= ZEROS_MIN);
                 file[from..to].fill(0);

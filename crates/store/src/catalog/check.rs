@@ -94,7 +94,8 @@ impl Catalog {
         after: Schema,
         tests: Vec<Test>,
     ) -> ApiResult<TableCheck> {
-        let (gate, id) = (Gate::open(&self.node, who), before.table.id);
+        let gate = Gate::open(&self.node, who);
+        let id = before.table.id;
         let targets = self.readable(who, owner, id, &tests).await?;
         let is_permitted = |test: &Test| {
             let Some(target) = targets.get(&id) else { return false };
@@ -127,7 +128,8 @@ impl Catalog {
 
     /// Returns the table and those that the tests refer to, as far as the session may read them in this region.
     async fn readable(&self, who: &Who, owner: &Tenant, table: TableId, tests: &[Test]) -> ApiResult<Arc<Targets>> {
-        let (mut targets, capability) = (Targets::new(), self.node.capability(&who.session));
+        let mut targets = Targets::new();
+        let capability = self.node.capability(&who.session);
         let is_here = !tests.is_empty() && self.node.serves(owner.id) && self.node.resident(owner).is_ok();
         for known in &owner.tables {
             let is_read =
@@ -178,7 +180,8 @@ fn scan(
     mut survey: Survey,
     may_continue: impl Fn() -> bool,
 ) -> io::Result<TableCheck> {
-    let (target, mut after) = (&targets[&table], None);
+    let target = &targets[&table];
+    let mut after = None;
     let tenant = target.tenant.id;
     let exists = |table: TableId, key: &str| -> io::Result<bool> {
         Ok(reader.record(tenant, table, key)?.is_some_and(|(record, _)| {

@@ -72,7 +72,8 @@ async fn copy(node: &Node, data: &DataGroup, owner: &Tenant, table: &Table, from
         copy_batch(node, data, owner, table, from).await?;
     }
     // Gives the other regions time to acknowledge the copied records, then publishes the table in any case.
-    let (partition, others) = (node.partition_of(owner.id), node.other_regions(owner));
+    let partition = node.partition_of(owner.id);
+    let others = node.other_regions(owner);
     let written = data.machine.vector(partition);
     until(&data.machine, REPLICATION_WAIT, || {
         let progress = data.machine.progress();

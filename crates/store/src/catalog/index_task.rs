@@ -125,7 +125,8 @@ fn next(tenant: TenantId, table: TableId, derived: &Derived, details: &TableDeta
     let is_wanted = |state: &IndexState| details.indexes.iter().any(|index| index.id == state.index.id);
     let is_dropped = derived.indexes.iter().any(|state| state.phase == Phase::Dropped && is_wanted(state));
     if !is_dropped && !is_up_to_date(derived, details) {
-        let (indexes, evolved) = (details.indexes.clone(), details.evolved.clone());
+        let indexes = details.indexes.clone();
+        let evolved = details.evolved.clone();
         return Some(IndexCommand::Define { tenant, table, indexes, history_days: details.history_days, evolved });
     }
     let is_ready = derived.indexes.iter().all(|state| state.phase == Phase::Ready);
@@ -148,7 +149,8 @@ mod tests {
 
     #[test]
     fn an_index_that_was_dropped_by_mistake_is_built_anew() {
-        let (tenant, table) = (TenantId::new(1), TableId::new(2));
+        let tenant = TenantId::new(1);
+        let table = TableId::new(2);
         let index = Index { id: 1, fields: vec![FieldId::new(1).into()], unique: false };
         let details = TableDetails { indexes: vec![index.clone()], ..TableDetails::default() };
         let derived = |phase| {

@@ -44,7 +44,8 @@ pub(super) enum Test {
 impl Test {
     /// Returns the tests of a change.
     pub fn all(before: &Schema, after: &Schema, now_ms: u64) -> Vec<Self> {
-        let (mut tests, no_rule) = (Vec::new(), FieldRule::default());
+        let mut tests = Vec::new();
+        let no_rule = FieldRule::default();
         for field in &after.table.fields {
             let old = before.table.field_by_id(field.id);
             if old.is_some_and(|old| old.kind.parses_as(field.kind)) {
@@ -135,7 +136,8 @@ impl Survey {
         stored: &Record,
         exists: impl Fn(TableId, &str) -> io::Result<bool>,
     ) -> io::Result<()> {
-        let (record, mut first) = (seen(stored, &self.after.details.evolved), None);
+        let record = seen(stored, &self.after.details.evolved);
+        let mut first = None;
         // All tests run, because later records are compared with the unique values of this one.
         for test in &self.tests {
             let fault: Option<Fault> = match test {

@@ -53,9 +53,12 @@ impl<'a> TenantIn<'a> {
         draft: &AuditDraft,
     ) -> Result<bool, E> {
         let Self { node, data, tenant, .. } = *self;
-        let (space, mut from, mut has_any) = (data.machine.read_space(), Bound::Included(from), false);
+        let space = data.machine.read_space();
+        let mut from = Bound::Included(from);
+        let mut has_any = false;
         loop {
-            let (start, end) = (from.as_ref().map(Vec::as_slice), Bound::Excluded(to.as_slice()));
+            let start = from.as_ref().map(Vec::as_slice);
+            let end = Bound::Excluded(to.as_slice());
             let rows =
                 space.scan_within(keys::DATA, start, end, false, limit::TRANSACTION_OPERATIONS_MAX, ROWS_BYTES)?;
             self.confirm()?;

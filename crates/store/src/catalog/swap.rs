@@ -60,7 +60,8 @@ impl Catalog {
         if before.keys().is_subset(&after.keys()) {
             return Ok(());
         }
-        let (from, to) = (&from.name, &to.name);
+        let from = &from.name;
+        let to = &to.name;
         Err(Problem::conflict(format!(
             "{from} has restricted records, and {to} is no copy or restore of it: lift the restrictions first"
         )))
@@ -78,7 +79,8 @@ impl Catalog {
                 && keys_in(erasure, from).into_iter().any(|key| !erased.contains(key))
         };
         let Some((id, _)) = erasures().find(|(_, erasure)| is_open(erasure)) else { return Ok(()) };
-        let (from, to) = (&from.name, &to.name);
+        let from = &from.name;
+        let to = &to.name;
         Err(Problem::conflict(format!(
             "{to} may have records that erasure {id} removed from {from}: erase them there too, or swap with an \
              account that may read both tables"
@@ -114,7 +116,8 @@ impl Catalog {
                 let found = found.map_err(|error| internal("a record cannot be read", &error))?;
                 if found.records.iter().any(|(_, record)| record.exists() && record.written().wall_ms() < erasure.at_ms)
                 {
-                    let (from, to) = (&from.name, &to.name);
+                    let from = &from.name;
+                    let to = &to.name;
                     return Err(Problem::conflict(format!(
                         "{to} has records that erasure {id} removed from {from}: erase them there too"
                     )));

@@ -64,9 +64,11 @@ pub(super) fn etag(table: &Table) -> String {
 
 fn index_views(table: &Table, indexes: &[Index], is_ready: impl Fn(&Index) -> bool) -> Vec<IndexView> {
     let name = |column: &Column| table.field_by_id(column.field).map(|field| column.named(&field.name).to_string());
-    let (mut views, mut partial) = (Vec::new(), Vec::new());
+    let mut views = Vec::new();
+    let mut partial = Vec::new();
     for index in indexes {
-        let (fields, ready): (Vec<String>, bool) = (index.fields.iter().map_while(name).collect(), is_ready(index));
+        let fields: Vec<String> = index.fields.iter().map_while(name).collect();
+        let ready: bool = is_ready(index);
         if fields.len() == index.fields.len() {
             views.push(IndexView { fields, ready, unique: index.unique });
         } else if !fields.is_empty() && !index.is_multi_valued() {

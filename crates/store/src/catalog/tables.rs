@@ -71,7 +71,8 @@ impl Catalog {
         // fields, and its audit log entry names them as `fields`.
         let command = if let Some(source) = restored_from {
             let source = Source { table: TableId::new(source.table), moment_ms: source.moment_ms, is_restored: true };
-            let (draft, changes) = (change_draft(draft, resource, &changes), self.table_changes(&owner, changes)?);
+            let draft = change_draft(draft, resource, &changes);
+            let changes = self.table_changes(&owner, changes)?;
             ControlCommand::MakeRestored { tenant: owner.id, name, changes, source, draft }
         } else if has_plain_fields && fields_only {
             let fields = changes.add_fields.into_iter().map(|field| (field.name, field.kind, field.merge)).collect();
@@ -131,7 +132,9 @@ impl Catalog {
         // Planted bug: responds without raising the fence.
         let has_constraints = has_constraints && !self.node.home().machine.has(machine::defects::UNIQUE_EARLY);
         self.refuse_redefinition(&owner, existing, &changes)?;
-        let (id, version, changes) = (existing.id, existing.version, self.table_changes(&owner, changes)?);
+        let id = existing.id;
+        let version = existing.version;
+        let changes = self.table_changes(&owner, changes)?;
         let checked = self.check_change(who, &owner, existing, &changes, check).await?;
         if check == Check::DryRun {
             self.node.viewed(who, &format!("tenants/{tenant}/tables/{table}")).await?;
@@ -180,7 +183,8 @@ impl Catalog {
         self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
         let draft = self.node.draft(who, audit::Action::TableRestore);
         let draft = AuditDraft { resource: Some(resource), ..draft };
-        let (tenant, name) = (owner.id, table.to_owned());
+        let tenant = owner.id;
+        let name = table.to_owned();
         let command = match dropped_ms {
             None => ControlCommand::RestoreTable { tenant, name, draft },
             Some(dropped_ms) => ControlCommand::RestoreDropped { tenant, name, dropped_ms, draft },

@@ -118,7 +118,8 @@ pub(super) async fn run(node: &Node) {
 /// Returns the group to which a partition has to move. The route must have arrived first, so that the home group
 /// learns of every former group.
 fn destination(node: &Node, data: &DataGroup, partition: PartitionId) -> Option<GroupId> {
-    let (from, to) = (data.group.id(), node.known.with(|topology| topology.group_of(partition)));
+    let from = data.group.id();
+    let to = node.known.with(|topology| topology.group_of(partition));
     let is_routed = || {
         let route = node.home().machine.full_route(partition);
         (route.group, route.generation) == (from, data.machine.generation(partition))
@@ -129,7 +130,8 @@ fn destination(node: &Node, data: &DataGroup, partition: PartitionId) -> Option<
 /// Fails while another node sends a partition of the group. Only a leader begins to, so once none does, that holds for
 /// the rest of the term.
 async fn require_sole(node: &Node, data: &DataGroup, sole_terms: &mut BTreeMap<GroupId, u64>) -> Result<(), MoveError> {
-    let (request, term) = (IsExporting(data.group.id()), data.group.changes().borrow().term);
+    let request = IsExporting(data.group.id());
+    let term = data.group.changes().borrow().term;
     if sole_terms.get(&request.0) != Some(&term) {
         for voter in data.group.members().voters {
             if node.call(voter, &request).await.unwrap_or(false) {
@@ -160,7 +162,8 @@ async fn relocate(
     if node.confirmed_now().await.is_none() {
         return Err(MoveError::Later("the control group has not confirmed the topology"));
     }
-    let (epoch, generation) = (node.topology().epoch, data.machine.generation(partition));
+    let epoch = node.topology().epoch;
+    let generation = data.machine.generation(partition);
     // The topology or the leader may have changed during the waits above.
     if wanted() != Some(to) {
         return Ok(());
@@ -213,7 +216,9 @@ impl Drop for Mover<'_> {
 
 impl Mover<'_> {
     async fn run(self, resumes: bool) -> Result<(), MoveError> {
-        let (node, machine, attempt) = (self.node, &self.data.machine, self.attempt);
+        let node = self.node;
+        let machine = &self.data.machine;
+        let attempt = self.attempt;
         let mut export = self.read(move |machine| machine.begin_export(attempt)).await?;
         if resumes {
             export.resume();
@@ -233,7 +238,8 @@ impl Mover<'_> {
         }
         for requests in 0.. {
             // Only a leader delays writes, so a follower's backlog can be of any size, and must not wait for the seal.
-            let (has_led, mut catch_up) = (self.data.group.is_leader(), CatchUp::new());
+            let has_led = self.data.group.is_leader();
+            let mut catch_up = CatchUp::new();
             while machine.backlog_bytes(&export)?.is_some_and(|size_bytes| catch_up.goes_on(size_bytes)) {
                 self.check_wanted()?;
                 export = self.send(export).await?.0;
@@ -268,7 +274,8 @@ impl Mover<'_> {
     }
 
     fn check_wanted(&self) -> Result<(), MoveError> {
-        let (node, data) = (self.node, self.data);
+        let node = self.node;
+        let data = self.data;
         let may_lead = || {
             let topology = node.topology();
             topology.state_of(node.local.id) == Some(NodeState::Active)

@@ -30,7 +30,8 @@ pub(super) enum MoveError {
 pub(super) async fn commit(node: &Node, group: GroupId, command: MoveCommand) -> Result<MoveOutcome, MoveError> {
     // No later step reads the target's state on this node, and the seal must not wait for it.
     let is_awaited = !matches!(command, MoveCommand::Import { .. } | MoveCommand::Open(..));
-    let (command, mut tries) = (Command::Move(command), 1);
+    let command = Command::Move(command);
+    let mut tries = 1;
     loop {
         let outcome = match is_awaited {
             true => node.propose_and_apply(group, &command).await,
@@ -74,8 +75,10 @@ pub(super) async fn complete(node: &Node, attempt: Move) -> Result<(), MoveError
 /// Returns a future that ends once a group's ownerships or leader, a route or the topology have changed after this
 /// call.
 pub(super) fn next_change(node: &Node, data: &DataGroup) -> impl Future<Output = ()> + Send + use<> {
-    let (mut ownerships, mut routes) = (data.machine.ownership_changes(), node.home().machine.ownership_changes());
-    let (mut leader, mut topology) = (data.group.changes(), node.known.changes());
+    let mut ownerships = data.machine.ownership_changes();
+    let mut routes = node.home().machine.ownership_changes();
+    let mut leader = data.group.changes();
+    let mut topology = node.known.changes();
     async move {
         tokio::select! {
             biased;

@@ -9,7 +9,8 @@ use replica::{DataGroup, Node};
 /// Acts while this node leads the group, until the node stops.
 pub(super) async fn run(node: &Node, data: &DataGroup) {
     loop {
-        let (change, mut has_failed) = (next_change(node, data), false);
+        let change = next_change(node, data);
+        let mut has_failed = false;
         for partition in 0..node.shape.partitions {
             if data.group.is_leader()
                 && let Err(error) = recover(node, data, PartitionId::new(partition)).await
@@ -23,7 +24,8 @@ pub(super) async fn run(node: &Node, data: &DataGroup) {
 }
 
 async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Result<(), MoveError> {
-    let (group, ownership) = (data.group.id(), data.machine.ownership(partition));
+    let group = data.group.id();
+    let ownership = data.machine.ownership(partition);
     match ownership.stage {
         // This leader is not sending it: the mover has failed, or ran on an earlier leader.
         Stage::Sealed(attempt)

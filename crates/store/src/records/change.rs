@@ -89,7 +89,8 @@ impl Records {
             }
         }
         let patch = if let Some(Change::Patch(patch)) = change { Some(patch) } else { None };
-        let (is_insert, creates) = (matches!(change, Some(Change::Insert(_))), patch.is_some_and(|patch| patch.create));
+        let is_insert = matches!(change, Some(Change::Insert(_)));
+        let creates = patch.is_some_and(|patch| patch.create);
         let (base, text) = precondition.split();
         let text = text.or(patch.and_then(|patch| patch.condition.as_deref()));
         if is_insert {
@@ -116,7 +117,9 @@ impl Records {
 
     /// Returns whether a change fills a table for a restore, which must bring restricted records back too.
     fn restores(&self, who: &Who, target: &Target, change: Option<&Change>, precondition: &Precondition) -> bool {
-        let (control, tenant, table) = (self.node.control(), target.tenant.id, target.table.id);
+        let control = self.node.control();
+        let tenant = target.tenant.id;
+        let table = target.table.id;
         let has_filter = matches!(precondition, Precondition::If(..))
             || matches!(change, Some(Change::Patch(patch)) if patch.condition.is_some());
         control.is_staged(tenant, table)
@@ -161,7 +164,8 @@ impl Records {
     ) -> ApiResult<Converted> {
         let is_put = matches!(change, Some(Change::Put(_)));
         let at = if at.is_empty() { String::new() } else { format!("{at}.") };
-        let (violations, references) = (Vec::new(), Vec::new());
+        let violations = Vec::new();
+        let references = Vec::new();
         let mut parser = Parser { target, patterns: &self.patterns, at, violations, references };
         let change = match change {
             None => OperationChange::Check,
@@ -187,7 +191,9 @@ impl Records {
         }
         let condition = condition_of(precondition, is_put);
         let resource = target.resource(key);
-        let (seen, mut names, table) = (target.seen(), target.names(), target.table.id);
+        let seen = target.seen();
+        let mut names = target.names();
+        let table = target.table.id;
         let mut known = self.known_table(target);
         for (field, default) in hidden_needs(target, &capability) {
             known.requires_hidden |= default.is_none();
@@ -203,7 +209,8 @@ impl Records {
     /// Returns the ids of the fields that a mask leaves of another table of the target's tenant, or `None` for all.
     fn visible_in(&self, target: &Target, table: TableId, mask: FieldMask) -> Option<BTreeSet<FieldId>> {
         let found = target.tenant.tables.iter().find(|known| known.id == table && !mask.is_whole())?;
-        let (tenant, details) = (Arc::clone(&target.tenant), self.node.control().details(target.tenant.id, table));
+        let tenant = Arc::clone(&target.tenant);
+        let details = self.node.control().details(target.tenant.id, table);
         let table = mask.table(found).into_owned();
         visible_ids(&Target {
             tenant,
@@ -218,7 +225,9 @@ impl Records {
     /// Returns the constraints of a table, also those on fields that the session may not see. `floors` are the counters
     /// that must not fall below zero. Records expire after the table's retention period, unless a legal hold applies.
     fn known_table(&self, target: &Target) -> KnownTable {
-        let (tenant, table, control) = (target.tenant.id, target.table.id, self.node.control());
+        let tenant = target.tenant.id;
+        let table = target.table.id;
+        let control = self.node.control();
         let fields = target.tenant.tables.iter().filter(|known| known.id == table).flat_map(|known| &known.fields);
         let floors = fields.filter(|field| target.rule(field.id).is_some_and(|rule| rule.is_floor(field.merge)));
         let indexes = target.details.iter().flat_map(|details| &details.indexes);
@@ -347,7 +356,8 @@ impl Parser<'_> {
         if !patch.create {
             return OperationChange::Patch { set, increment };
         }
-        let (mut defaults, mut missing) = (Vec::new(), None);
+        let mut defaults = Vec::new();
+        let mut missing = None;
         for field in self.target.table.fields.iter().filter(|field| !patch.set.contains_key(&field.name)) {
             match self.target.rule(field.id) {
                 Some(FieldRule { default: Some(value), .. }) => defaults.push((field.id, field.merge, value.clone())),

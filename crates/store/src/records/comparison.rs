@@ -62,7 +62,8 @@ pub(super) fn of(
 ) -> Comparison {
     let mut comparison = Comparison::default();
     // A result that came from another region lacks the checks.
-    let (lacks_checks, mut results) = (done.operations.len() < operations.len(), done.operations.iter());
+    let lacks_checks = done.operations.len() < operations.len();
+    let mut results = done.operations.iter();
     for (index, operation) in operations.iter().enumerate() {
         let result = if lacks_checks && operation.change.is_none() { None } else { results.next() };
         let (Some(change), Some((existed, _))) = (&operation.change, result) else { continue };
@@ -97,8 +98,8 @@ pub(super) fn is_erased(control: &Control, owner: &Tenant, operation: &Operation
         Some(Change::Patch(patch)) => &patch.set,
         Some(Change::Delete) | None => return false,
     };
-    let (relatives, identifiers) =
-        (control.relatives(owner.id, table.id), Identifiers::of(control, owner.id, table.id));
+    let relatives = control.relatives(owner.id, table.id);
+    let identifiers = Identifiers::of(control, owner.id, table.id);
     let identifying = |(name, json): (&String, &serde_json::Value)| {
         Value::written(table.field(name)?.kind, json).ok().filter(|value| identifiers.has(name, value))
     };

@@ -55,7 +55,8 @@ impl Records {
         limit: usize,
         view: impl Fn(&Conflict) -> Option<ConflictView>,
     ) -> ApiResult<(Vec<ConflictView>, Option<Vec<u8>>)> {
-        let (mut found, mut size_bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut size_bytes = 0;
         for _ in 0..READS_MAX {
             let rows = self.node.data_of(tenant.id).machine.conflicts(tenant.id, after.as_deref(), CONFLICTS_AT_ONCE);
             let (rows, more) = rows.map_err(|error| internal("the conflict list cannot be read", &error))?;

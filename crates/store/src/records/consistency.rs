@@ -27,7 +27,8 @@ impl Records {
     /// Returns the version vector in a consistency token, or the join of those in several.
     pub(super) fn seen_by(&self, tenant: TenantId, token: &str) -> ApiResult<VersionVector> {
         let keys = self.node.session_keys().ok_or_else(starting)?;
-        let (mut seen, mut parts) = (VersionVector::new(), token.split(SEPARATOR));
+        let mut seen = VersionVector::new();
+        let mut parts = token.split(SEPARATOR);
         for signed in parts.next().into_iter().chain(parts.filter(|part| !part.contains('.'))) {
             let vector = VectorToken::verify(signed, &keys, &self.node.cluster().name, tenant);
             seen.join(&vector.map_err(|error| Problem::invalid("Holdfast-Session", error.to_string()))?);
@@ -39,7 +40,8 @@ impl Records {
     pub(super) async fn catch_up(&self, tenant: TenantId, token: Option<&str>) -> ApiResult<()> {
         let Some(token) = token else { return Ok(()) };
         let wanted = self.seen_by(tenant, token)?;
-        let (place, began) = (self.node.place(tenant), Instant::now());
+        let place = self.node.place(tenant);
+        let began = Instant::now();
         if self.node.has_seen(tenant, &wanted, SEEN_WAIT).await {
             return Ok(());
         }
@@ -108,8 +110,10 @@ impl Records {
                 1
             }
         };
-        let (data, deadline) = (self.node.data_of(tenant.id), Instant::now() + REMOTE_WAIT);
-        let (machine, partition) = (&data.machine, self.node.partition_of(tenant.id));
+        let data = self.node.data_of(tenant.id);
+        let deadline = Instant::now() + REMOTE_WAIT;
+        let machine = &data.machine;
+        let partition = self.node.partition_of(tenant.id);
         // The change may have been made in another region than this one.
         let others = || tenant.allowed_regions.iter().copied().filter(|region| *region != stamp.origin.region);
         let is_reached = || {

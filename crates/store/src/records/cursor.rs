@@ -118,7 +118,8 @@ impl Records {
         let proof = proof.or_else(|| self.proof_at(target, own, seen.get(own)));
         let token = self.sign(target.tenant.id, seen)?;
         let rest = partial.map(|(of, sequence, op)| format!(".{}.{}.{sequence}.{op}", of.region.get(), of.incarnation));
-        let (name, id) = (name_in_token(target), target.table.id.get());
+        let name = name_in_token(target);
+        let id = target.table.id.get();
         let proof = proof.map(|proof| format!("{SEPARATOR}{proof}")).unwrap_or_default();
         let visibility = visibility.map(|visibility| format!("{SEPARATOR}{visibility}{proof}")).unwrap_or_default();
         Ok(format!("{token}{SEPARATOR}{name}.{id}{}{visibility}", rest.unwrap_or_default()))
@@ -126,7 +127,8 @@ impl Records {
 
     /// Returns the proof of a change, or of the last one if this node has fewer; `None` if the change is purged.
     fn proof_at(&self, target: &Target, origin: Origin, sequence: u64) -> Option<Proof> {
-        let (data, partition) = (self.node.data_of(target.tenant.id), self.node.partition_of(target.tenant.id));
+        let data = self.node.data_of(target.tenant.id);
+        let partition = self.node.partition_of(target.tenant.id);
         Some(Proof::of(origin, data.machine.position_at(partition, origin, sequence).ok()??))
     }
 

@@ -31,7 +31,8 @@ impl Records {
     ) -> ApiResult<DuplicateList> {
         let Reading { who, target, .. } = reading;
         let gate = Gate::open(&self.node, who);
-        let (tenant, table) = (target.tenant.id, target.table.id);
+        let tenant = target.tenant.id;
+        let table = target.table.id;
         let fields: Vec<&str> = names.iter().map(|name| ColumnName::parse(name).field).collect();
         let bases = [Basis::table(target), fields_basis(target, &fields)];
         let fields: Vec<String> = fields.into_iter().map(str::to_owned).collect();
@@ -46,8 +47,11 @@ impl Records {
         self.audit_and_sync(tenant, draft).await?;
         let reader = self.reader(tenant)?;
         check_ready(reader.indexes(tenant, table), index)?;
-        let (clock, limit, of) = (Arc::clone(&self.node.world.clock), page.limit, index.clone());
-        let (until, after) = (clock.monotonic() + SEARCH_WAIT, after.unwrap_or_default());
+        let clock = Arc::clone(&self.node.world.clock);
+        let limit = page.limit;
+        let of = index.clone();
+        let until = clock.monotonic() + SEARCH_WAIT;
+        let after = after.unwrap_or_default();
         let found = aside(move || reader.duplicates(tenant, table, &of, &after, limit, || clock.monotonic() < until));
         let (mut found, next) = found.await?.map_err(|error| internal("duplicates cannot be read", &error))?;
         found.iter_mut().for_each(|same| same.keys.retain(|key| !target.restricted.has(key)));

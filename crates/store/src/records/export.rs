@@ -63,7 +63,8 @@ impl Records {
             None => Arc::new(self.begin_export(&reading, wanted.filter, options).await?),
         };
         self.check_export(pinned, &snapshot, &reading.target)?;
-        let (shared, limit) = (Arc::clone(&snapshot), wanted.limit);
+        let shared = Arc::clone(&snapshot);
+        let limit = wanted.limit;
         let (found, more) = self.in_background(move || shared.page(after, limit)).await??;
         reading.require_schema(&found).await?;
         let target = &reading.target;

@@ -71,8 +71,11 @@ impl Records {
         follow: &Follow,
         options: &ReadOptions,
     ) -> ApiResult<Read<ChangeList>> {
-        let (tenant, table) = (reading.target.tenant.id, reading.target.table.id);
-        let (data, partition, began) = (self.node.data_of(tenant), self.node.partition_of(tenant), Instant::now());
+        let tenant = reading.target.tenant.id;
+        let table = reading.target.table.id;
+        let data = self.node.data_of(tenant);
+        let partition = self.node.partition_of(tenant);
+        let began = Instant::now();
         let visibility = Visibility::of(&self.node, &reading.who, &reading.target);
         let mut at = match &options.token {
             Some(token) => self.position_in(&reading.target, token)?,
@@ -97,8 +100,10 @@ impl Records {
         if follow.wait.is_zero() {
             self.require_latest(tenant).await?;
         }
-        let (at_start, until) = (data.machine.vector(partition), began + follow.wait);
-        let (mut applied, mut schema) = (data.machine.changes(), self.node.control.machine.changes());
+        let at_start = data.machine.vector(partition);
+        let until = began + follow.wait;
+        let mut applied = data.machine.changes();
+        let mut schema = self.node.control.machine.changes();
         let mut looks_different = false;
         loop {
             applied.mark_unchanged();
@@ -239,7 +244,9 @@ impl Records {
         }
         let reader = self.reader(tenant)?;
         let found = self.changes_after(&reader, tenant, at, limit)?;
-        let (last_field, mut count, mut passed) = (last_field(consumer.target), 0, Passed::new(&at.seen));
+        let last_field = last_field(consumer.target);
+        let mut count = 0;
+        let mut passed = Passed::new(&at.seen);
         for change in &found {
             if consumer.ops(change).any(|(_, op)| has_new_field(op, last_field)) && !machine.has(defects::FEED_OUTDATED)
             {
@@ -277,10 +284,12 @@ impl Records {
         consumer: &Consumer<'_>,
         change: &Change,
     ) -> ApiResult<()> {
-        let (Consumer { target, requested, .. }, header) = (consumer, &change.header);
+        let Consumer { target, requested, .. } = consumer;
+        let header = &change.header;
         let partial =
             step.at.partial.take_if(|(origin, sequence, _)| (*origin, *sequence) == (header.origin, header.sequence));
-        let (first, full_bytes) = (partial.map_or(0, |(.., op)| op), step.size_bytes + TRANSACTION_BYTES);
+        let first = partial.map_or(0, |(.., op)| op);
+        let full_bytes = step.size_bytes + TRANSACTION_BYTES;
         for (at, op) in consumer.ops(change) {
             let Some(changed) = changed(target, requested, op) else { continue };
             if consumer.filter.is_some() {

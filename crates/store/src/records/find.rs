@@ -69,13 +69,15 @@ impl Finder<'_> {
     }
 
     pub fn search(&self, plan: Plan, after: Option<Vec<u8>>, limit: usize) -> Search {
-        let (filter, evolved) = (self.query.filter.clone(), self.target.evolved().clone());
+        let filter = self.query.filter.clone();
+        let evolved = self.target.evolved().clone();
         Search { plan, filter, evolved, after, limit: u32::try_from(limit).unwrap_or(u32::MAX) }
     }
 
     /// Returns the order of the query if it has texts, of which indexes hold only the beginning.
     pub fn text_order(&self, next: Option<&str>) -> Option<TextOrder> {
-        let (columns, table) = (self.planner().into_columns(), &self.target.table);
+        let columns = self.planner().into_columns();
+        let table = &self.target.table;
         let mut fields = columns.iter().filter_map(|column| table.field_by_id(column.field));
         let has_texts = fields.any(|field| matches!(field.kind, FieldKind::Text | FieldKind::Bytes));
         has_texts.then(|| TextOrder { columns, evolved: self.target.evolved().clone(), next: next.map(str::to_owned) })
@@ -85,7 +87,8 @@ impl Finder<'_> {
     pub fn start(&self, plan: &Plan) -> String {
         let ids: BTreeSet<u16> = plan.spans().iter().map(|span| span.index).collect();
         // The order of entries depends on the number of visible columns too.
-        let (planner, indexes) = (self.planner(), ids.iter().filter_map(|id| self.index(*id)));
+        let planner = self.planner();
+        let indexes = ids.iter().filter_map(|id| self.index(*id));
         let visible: Vec<usize> = indexes.map(|index| planner.usable(index).len()).collect();
         let ids: Vec<String> = ids.iter().map(u16::to_string).collect();
         format!("{PLAN_MARK}{},{} ", hash(&encode(&(plan, visible))), ids.join(","))
@@ -109,7 +112,8 @@ impl Finder<'_> {
 
     /// Returns the error for a query without a plan, or, unless it `may_sort`, without one that needs no sort.
     pub fn refusal(&self, may_sort: bool) -> Problem {
-        let (planner, Target { tenant, table, .. }) = (self.planner(), self.target);
+        let planner = self.planner();
+        let Target { tenant, table, .. } = self.target;
         let stored = self.states.iter().filter(|state| state.phase != Phase::Dropped).map(|state| &state.index);
         if planner.plans(&stored.collect::<Vec<_>>()).iter().any(|plan| may_sort || !plan.is_sort()) {
             return building();
@@ -121,8 +125,8 @@ impl Finder<'_> {
         };
         let name = |column: &Column| table.field_by_id(column.field).map(|field| column.named(&field.name).to_string());
         let names: Vec<Vec<String>> = missing.iter().map(|index| index.iter().filter_map(name).collect()).collect();
-        let (indexes, path) =
-            (serde_json::json!({"add_indexes": names}), format!("{}/tables/{}", tenant.name, table.name));
+        let indexes = serde_json::json!({"add_indexes": names});
+        let path = format!("{}/tables/{}", tenant.name, table.name);
         let why = if may_sort { "it would read the whole table" } else { "its records cannot be sorted without one" };
         let message = format!("no index serves this, and {why}; PATCH /v1/tenants/{path} with {indexes} adds one");
         Problem::invalid(at, message)
@@ -153,7 +157,8 @@ pub(crate) fn scan(
     after: Option<&[u8]>,
     limit: usize,
 ) -> ApiResult<(Vec<(String, Record)>, Option<Vec<u8>>)> {
-    let (tenant, table) = (target.tenant.id, target.table.id);
+    let tenant = target.tenant.id;
+    let table = target.table.id;
     let mut states = reader.indexes(tenant, table).map_err(|error| internal("the indexes cannot be read", &error))?;
     // Entries with hidden fields would have to be sorted again, which can fail.
     states.retain(|state| state.index.fields.iter().all(|column| target.table.field_by_id(column.field).is_some()));

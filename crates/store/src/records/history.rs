@@ -57,7 +57,8 @@ impl Records {
         options: &ReadOptions,
     ) -> ApiResult<Read<RecordCount>> {
         let Reading { who, target, .. } = reading;
-        let (id, table) = (target.tenant.id, target.table.id);
+        let id = target.tenant.id;
+        let table = target.table.id;
         let query = Asked::parse(range)?.resolve(target)?;
         self.catch_up(id, options.token.as_deref()).await?;
         // Checked before auditing, so that a refused count leaves no entry.
@@ -65,8 +66,10 @@ impl Records {
         let resource = format!("{}*", target.resource(""));
         let draft = self.read_draft(who, audit::Action::RecordQuery, resource, &[]);
         self.audit_and_sync(id, draft).await?;
-        let (reader, clock) = (self.reader(id)?, Arc::clone(&self.node.world.clock));
-        let ((found, fields), vector) = (range_of(target, reader.indexes(id, table), &query)?, reader.vector());
+        let reader = self.reader(id)?;
+        let clock = Arc::clone(&self.node.world.clock);
+        let (found, fields) = range_of(target, reader.indexes(id, table), &query)?;
+        let vector = reader.vector();
         let until = clock.monotonic() + COUNT_WAIT;
         let mut unrestricted = copy_target(target);
         let restricted = std::mem::take(&mut unrestricted.restricted);
@@ -135,13 +138,15 @@ impl Records {
         options: &ReadOptions,
     ) -> ApiResult<Read<VersionPage>> {
         let Reading { who, target, .. } = reading;
-        let (id, wanted) = (target.tenant.id, requested_fields(target, options)?);
+        let id = target.tenant.id;
+        let wanted = requested_fields(target, options)?;
         self.catch_up(id, options.token.as_deref()).await?;
         let draft = self.read_draft(who, audit::Action::RecordView, target.resource(key), &wanted);
         let entry = self.read_entry(who, target, draft);
         self.audit_and_sync(id, entry.for_command()).await?;
         let reader = self.reader(id)?;
-        let (found, vector) = (versions::page(&reader, target, key, until, limit), reader.vector());
+        let found = versions::page(&reader, target, key, until, limit);
+        let vector = reader.vector();
         drop(reader);
         let (found, next) = found.map_err(|error| internal("versions cannot be read", &error))?;
         reading.require_schema(&found).await?;

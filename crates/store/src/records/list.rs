@@ -78,7 +78,8 @@ impl Records {
         let entry = self.read_entry(who, target, self.read_draft(who, audit::Action::RecordQuery, resource, &wanted));
         let fields = visible_ids(target);
         let ((found, draft), start) = if range.filter.is_none() && range.order.is_none() {
-            let ((from, to), after) = (key_bounds(range), after.map(str::to_owned));
+            let (from, to) = key_bounds(range);
+            let after = after.map(str::to_owned);
             let select = with_mask(Select::Range { from, to, after, limit: limit_of(range) }, fields);
             (self.read_at_level(target, select, options, entry).await?, String::new())
         } else {
@@ -171,7 +172,8 @@ impl Records {
         };
         let may_sort = plans.is_empty();
         for mut plan in plans {
-            let (start, is_sort) = (finder.start(&plan), plan.is_sort());
+            let start = finder.start(&plan);
+            let is_sort = plan.is_sort();
             if let (Plan::Table { from, to, .. }, None) = (&mut plan, &request.range.filter) {
                 (*from, *to) = key_bounds(request.range);
             }

@@ -65,7 +65,8 @@ impl<T: Send + Sync + 'static> Pins<T> {
         }
         let now = Instant::now();
         pins.insert(id, Pin { tenant, value, began: now, used: now });
-        let (pins, mut timers) = (Arc::clone(&self.pins), self.timers.lock());
+        let pins = Arc::clone(&self.pins);
+        let mut timers = self.timers.lock();
         while timers.try_join_next().is_some() {}
         timers.spawn(async move {
             loop {
@@ -96,7 +97,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn pins_are_limited_in_number_and_time() {
-        let (pins, value, began) = (Pins::new(), Arc::new(()), Instant::now());
+        let pins = Pins::new();
+        let value = Arc::new(());
+        let began = Instant::now();
         let insert = |id, tenant| pins.insert(id, TenantId::new(tenant), Arc::clone(&value)).is_ok();
         assert_eq!([1, 2, 3, 4, 5].map(|id| insert(id, 1)), [true, true, true, true, false]);
         assert!(insert(6, 2));

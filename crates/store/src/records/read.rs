@@ -208,7 +208,8 @@ impl Records {
         options: &ReadOptions,
         entry: ReadEntry,
     ) -> ApiResult<Fetched> {
-        let (tenant, table) = (target.tenant.id, target.table.id);
+        let tenant = target.tenant.id;
+        let table = target.table.id;
         let command = || ReadCommand { tenant, table, select: select.clone(), draft: entry.for_command() };
         let logged = |found: Found| {
             let draft = entry.after_command().map(|draft| with_results(draft, target, &select, &found));
@@ -267,7 +268,8 @@ impl Records {
     /// the leader (empty). This node has then applied the entry, and its local state is recent enough to read.
     async fn read_through_log(&self, read: ReadCommand) -> ApiResult<Option<Found>> {
         let data = self.node.data_of(read.tenant);
-        let (tenant, command) = (read.tenant, encode(&Command::Read(read)));
+        let tenant = read.tenant;
+        let command = encode(&Command::Read(read));
         let done = data.proposer.propose(tenant, command.into()).await.map_err(failed)?;
         match decode(&done.result) {
             Ok(Outcome::Records(found)) => Ok(Some(found)),
@@ -302,7 +304,8 @@ fn with_results(mut draft: AuditDraft, target: &Target, select: &Select, found: 
         if target.details.as_ref().is_some_and(|details| details.combines_reads) {
             // Reads that differ only in their list of records share an audit entry, so everything else is made equal.
             seen.resize_with(1, || format!("{key}@none"));
-            (draft.action, draft.resource) = (audit::Action::RecordQuery, Some(target.resource("*")));
+            draft.action = audit::Action::RecordQuery;
+            draft.resource = Some(target.resource("*"));
             draft.request_id = None;
         }
     }
@@ -343,6 +346,7 @@ pub(super) fn view(
         .collect();
     let version = known.version();
     let unconverted = unconverted(record, &known, target.evolved()).filter_map(name).cloned().collect();
-    let (etag, updated_ms) = (etag::of(version), version.hlc.wall_ms());
+    let etag = etag::of(version);
+    let updated_ms = version.hlc.wall_ms();
     Some(RecordView { key: key.to_owned(), etag, updated_ms, fields, unconverted })
 }

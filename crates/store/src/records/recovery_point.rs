@@ -37,7 +37,8 @@ pub(super) struct Guard {
 
 /// Returns the delay of a write. It grows from nothing at half of the limit.
 fn delay(exposure_ms: u64, limit_ms: u64) -> Duration {
-    let (half_ms, most_ms) = (limit_ms.div_ceil(2), DELAY_MS_MAX.min(limit_ms / 4));
+    let half_ms = limit_ms.div_ceil(2);
+    let most_ms = DELAY_MS_MAX.min(limit_ms / 4);
     Duration::from_millis(most_ms.saturating_mul(exposure_ms.min(limit_ms).saturating_sub(half_ms)) / half_ms)
 }
 
@@ -54,7 +55,8 @@ impl Records {
     pub(super) async fn admit(&self, who: &Who, tenant: &Tenant, guard: Guard) -> ApiResult<()> {
         // With an RPO of 0 each write waits afterwards. Once one has waited in vain, further ones would only pile up.
         let limit_ms = if guard.limit_ms == 0 { REMOTE_WAIT_MS } else { guard.limit_ms };
-        let (machine, half_ms) = (&self.node.data_of(tenant.id).machine, limit_ms / 2);
+        let machine = &self.node.data_of(tenant.id).machine;
+        let half_ms = limit_ms / 2;
         let exposure_ms = || self.exposure_ms(tenant, self.last_change(tenant), half_ms);
         let Some(first_ms) = exposure_ms() else { return Err(self.refuse_exposed(who, tenant, ALONE).await) };
         if first_ms <= half_ms {
@@ -82,7 +84,8 @@ impl Records {
     /// Waits until the loss of this region would take less than the limit's worth of changes, up to a committed one.
     /// Returns `None` if the partition has left this node meanwhile.
     pub(super) async fn confirm_guarded(&self, tenant: &Tenant, stamp: Stamp, limit_ms: u64) -> Option<Durable> {
-        let (machine, group) = (&self.node.data_of(tenant.id).machine, self.node.group_of(tenant.id));
+        let machine = &self.node.data_of(tenant.id).machine;
+        let group = self.node.group_of(tenant.id);
         let has_left = || !self.node.serves(tenant.id) || self.node.group_of(tenant.id) != group;
         let is_within = || {
             self.last_change(tenant) >= stamp.sequence
@@ -108,8 +111,10 @@ impl Records {
     /// Returns the last change of this region that another region of the tenant has made durable, or `None` if none
     /// serves. Regions that get only headers, or are being filled, are not the tenant's; a fenced one counts as lost.
     fn durable_elsewhere(&self, tenant: &Tenant) -> Option<u64> {
-        let (topology, progress) = (self.node.topology(), self.node.data_of(tenant.id).machine.progress());
-        let (partition, origin) = (self.node.partition_of(tenant.id), self.node.region.origin());
+        let topology = self.node.topology();
+        let progress = self.node.data_of(tenant.id).machine.progress();
+        let partition = self.node.partition_of(tenant.id);
+        let origin = self.node.region.origin();
         let durable = |region: RegionId| {
             progress.get(&region).and_then(|partitions| partitions.get(&partition)).map_or(0, |acked| acked.get(origin))
         };
@@ -119,8 +124,10 @@ impl Records {
     /// Returns the exposure of the changes up to the sequence number `last`, or `None` if no other region serves the
     /// tenant. It is never too low. A result below `harmless_ms` may be the age of another tenant's change.
     fn exposure_ms(&self, tenant: &Tenant, last: u64, harmless_ms: u64) -> Option<u64> {
-        let (machine, partition) = (&self.node.data_of(tenant.id).machine, self.node.partition_of(tenant.id));
-        let (origin, durable) = (self.node.region.origin(), self.durable_elsewhere(tenant)?);
+        let machine = &self.node.data_of(tenant.id).machine;
+        let partition = self.node.partition_of(tenant.id);
+        let origin = self.node.region.origin();
+        let durable = self.durable_elsewhere(tenant)?;
         // The group's own time counts too, so that a node whose clock is behind does not take changes for younger.
         let now_ms = self.node.world.clock.wall_ms().max(machine.hlc().wall_ms());
         let known = self.recovery_points.skipped.lock().get(&tenant.id).cloned();
@@ -147,7 +154,8 @@ impl Records {
 
     async fn refuse_exposed(&self, who: &Who, tenant: &Tenant, why: &str) -> Problem {
         self.count_guarded("refused");
-        let (refused, resource) = (Some(why.to_owned()), Some(format!("tenants/{}", tenant.name)));
+        let refused = Some(why.to_owned());
+        let resource = Some(format!("tenants/{}", tenant.name));
         let draft = AuditDraft { refused, resource, ..self.node.draft(who, audit::Action::ReplicationGuard) };
         // An entry that fails is written later. Its error would tell the client that the outcome is unknown.
         let _ = self.node.record_refusal(tenant.id, who.caller.address, Some(who.session.user()), draft).await;

@@ -34,7 +34,8 @@ impl Records {
             draft: self.node.draft(who, audit::Action::RequestReplay),
             trace: None,
         };
-        let (tables, home) = (KnownTables::new(), self.node.region.id);
+        let tables = KnownTables::new();
+        let home = self.node.region.id;
         let command = Command::Write(Write { transact, tables, home, has_asked: false, view: None, residence: None });
         let outcome = self.node.propose(self.node.group_of(tenant), &command).await.map_err(failed)?;
         let Outcome::Written(mut done) = outcome else { return Err(problem) };

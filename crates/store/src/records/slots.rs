@@ -34,7 +34,8 @@ impl Default for Slots {
 
 impl Slots {
     pub(super) async fn take(&self, tenant: TenantId) -> ApiResult<Slot> {
-        let (own, node) = (self.of(tenant), Arc::clone(&self.node));
+        let own = self.of(tenant);
+        let node = Arc::clone(&self.node);
         // The tenant's permit comes first, so that its backlog is not in the queue of the node.
         let both = async { Some([own.acquire_owned().await.ok()?, node.acquire_owned().await.ok()?]) };
         let permits = tokio::time::timeout(WAIT, both).await.ok().flatten();
@@ -60,7 +61,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_busy_tenant_leaves_slots_to_others_and_the_node_has_a_limit() {
-        let (slots, mut taken) = (Slots::default(), Vec::new());
+        let slots = Slots::default();
+        let mut taken = Vec::new();
         for tenant in [1, 1, 1, 2, 3, 4] {
             taken.push(slots.take(TenantId::new(tenant)).await.ok());
         }

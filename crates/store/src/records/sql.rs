@@ -152,7 +152,8 @@ impl Records {
             return Err(Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER));
         };
         let slot = self.query_slots.take(tenant.id).await?;
-        let (spare, threads) = (Arc::clone(&self.spare_engine), self.node.world.background.clone());
+        let spare = Arc::clone(&self.spare_engine);
+        let threads = self.node.world.background.clone();
         let start = move || {
             let program = Program::start(&spare, &path, query, slot);
             threads.spawn_blocking(move || spare.refill(&path));

@@ -15,13 +15,15 @@ type Page = (Vec<Version>, Option<Hlc>);
 
 /// Returns a page of a record's versions up to `until`; without a `limit`, only the record's state at that time.
 pub(super) fn page(reader: &Reader, target: &Target, key: &str, until: Hlc, limit: Option<usize>) -> io::Result<Page> {
-    let (tenant, table) = (target.tenant.id, target.table.id);
+    let tenant = target.tenant.id;
+    let table = target.table.id;
     let oldest = if are_held(target) { reader.oldest_version(tenant, table, key)? } else { None };
     let Some(oldest) = oldest else {
         // A record that has not changed since history was enabled has only its current version.
         let Some((record, _)) = reader.record(tenant, table, key)? else { return Ok(Page::default()) };
         let visible = masked(target, key, &record);
-        let (began, exists) = (visible.version().hlc, visible.exists());
+        let began = visible.version().hlc;
+        let exists = visible.exists();
         return Ok((if exists && began <= until { vec![(began, record)] } else { Vec::new() }, None));
     };
     let (mut found, next) = match limit {
@@ -59,14 +61,16 @@ pub(super) fn is_erased(target: &Target, key: &str, until: Option<Hlc>, (began, 
 
 /// Returns a page of the versions that differ from their predecessors in the fields that the session may see.
 fn visible_changes(reader: &Reader, target: &Target, key: &str, until: Hlc, limit: usize) -> io::Result<Page> {
-    let (tenant, table) = (target.tenant.id, target.table.id);
+    let tenant = target.tenant.id;
+    let table = target.table.id;
     let (stored, more) = reader.versions(tenant, table, key, until, VERSIONS_MAX)?;
     let last = stored.last().filter(|_| more).map(|(began, _)| *began);
     let beyond = match last {
         Some(last) => reader.versions(tenant, table, key, Hlc::from_bits(last.bits().saturating_sub(1)), 1)?.0.pop(),
         None => None,
     };
-    let (mut found, mut before) = (Vec::new(), beyond.as_ref().map(|one| state(target, key, one)).unwrap_or_default());
+    let mut found = Vec::new();
+    let mut before = beyond.as_ref().map(|one| state(target, key, one)).unwrap_or_default();
     for version in stored.into_iter().rev() {
         let after = state(target, key, &version);
         if after != before {

@@ -26,7 +26,8 @@ pub(super) struct Visibility {
 impl Visibility {
     pub(super) fn of(node: &Node, who: &Who, target: &Target) -> Self {
         let last_field = target.table.fields.iter().map(|field| u64::from(field.id.get())).max().unwrap_or(0);
-        let (fields, records) = (fields_digest(target, last_field), records_digest(node, target));
+        let fields = fields_digest(target, last_field);
+        let records = records_digest(node, target);
         let restrictions_ms = target.restricted.changes().map(|(at_ms, _)| at_ms).max().unwrap_or(0);
         Self { user: who.session.user().get(), last_field, fields, records, restrictions_ms }
     }
@@ -67,7 +68,8 @@ fn fields_digest(target: &Target, last_field: u64) -> u64 {
 
 /// Includes lifted restrictions, since a page may have been read while they held.
 fn records_digest(node: &Node, target: &Target) -> u64 {
-    let (control, tenant) = (node.control(), &target.tenant);
+    let control = node.control();
+    let tenant = &target.tenant;
     let restrictions: Vec<u64> = target.restricted.changes().map(|(at_ms, _)| at_ms).collect();
     let begun_anew = control.incarnations.iter().filter(|(region, _)| tenant.allowed_regions.contains(region));
     let forgotten = control.topology.former_regions.values().filter(|region| region.cuts.is_some());

@@ -77,7 +77,8 @@ impl Records {
                 match self.convert(who, &target, &at.key, Some(&change), &precondition, "").await {
                     Ok(operation) => operations.push(operation),
                     Err(problem) => {
-                        let (by, count) = (who, operations.len() + 1);
+                        let by = who;
+                        let count = operations.len() + 1;
                         let done = Box::pin(self.replayed_or(problem, by, target.tenant.id, write, count)).await?;
                         break (target, None, (done, Vec::new(), Vec::new()));
                     }
@@ -87,7 +88,8 @@ impl Records {
                     false => None,
                 };
                 let report = readable.as_ref().map_or(Report::Nothing, |readable| {
-                    let (resource, fields) = (readable.resource(&at.key), &readable.table.fields);
+                    let resource = readable.resource(&at.key);
+                    let fields = &readable.table.fields;
                     Report::Records(Box::new(self.read_draft(who, audit::Action::RecordView, resource, fields)))
                 });
                 match self.commit(who, &target.tenant, operations, write, report).await? {
@@ -167,7 +169,8 @@ impl Records {
                         return Err(Problem::invalid(at, "this record already has an operation in the transaction"));
                     }
                     comparable.extend((mode != Mode::Plain).then(|| self.comparable(who, &target, request)));
-                    let (change, precondition) = (request.change.as_ref(), &request.precondition);
+                    let change = request.change.as_ref();
+                    let precondition = &request.precondition;
                     match self.convert(who, &target, &request.key, change, precondition, &at).await {
                         Ok(mut operation) => {
                             if let Some(written_ms) = request.written_ms {
@@ -182,7 +185,8 @@ impl Records {
                             let is_restricted =
                                 matches!(problem, Problem::NotInstructed { .. }) && target.restricted.has(&request.key);
                             let problem = problem.of_operation(is_restricted.then_some(index));
-                            let (by, count) = (who, requested.len());
+                            let by = who;
+                            let count = requested.len();
                             let done = Box::pin(self.replayed_or(problem, by, owner.id, write, count)).await?;
                             break 'attempts (owner, (done, Vec::new(), Vec::new()));
                         }
@@ -237,7 +241,8 @@ impl Records {
         report: Report,
     ) -> ApiResult<Option<Committed>> {
         self.check_durability(tenant, write.durability)?;
-        let (home, machine) = (home::of(&self.node, tenant), &self.node.data_of(tenant.id).machine);
+        let home = home::of(&self.node, tenant);
+        let machine = &self.node.data_of(tenant.id).machine;
         let is_strong = changes.iter().any(|change| change.is_strong) && !machine.has(defects::HOME_IGNORED);
         let Some(residence) = home::known_residence(&self.node, tenant, is_strong) else { return Ok(None) };
         let tables: KnownTables =
@@ -419,7 +424,8 @@ fn deferred(deferral: &Deferral) -> Problem {
 
 /// Appends an existence check for each referenced record, unless the transaction writes that record itself.
 fn with_references(tenant: &Tenant, changes: Vec<Converted>) -> (Vec<RecordOperation>, Vec<Reference>) {
-    let (mut operations, mut references): (Vec<RecordOperation>, Vec<Reference>) = (Vec::new(), Vec::new());
+    let mut operations: Vec<RecordOperation> = Vec::new();
+    let mut references: Vec<Reference> = Vec::new();
     for change in changes {
         operations.push(change.operation);
         references.extend(change.references);
@@ -472,7 +478,9 @@ fn refused(refusal: Refusal, operations: &[RecordOperation]) -> Problem {
         Refusal::IdempotencyReuse => Problem::IdempotencyReuse,
         Refusal::TooLarge => Problem::TooLarge { max_bytes: limit::TRANSACTION_BYTES_MAX as u64 },
         Refusal::OutOfRange(index, field) => {
-            let (at, least, most) = (path(index, field), i64::MIN, i64::MAX);
+            let at = path(index, field);
+            let least = i64::MIN;
+            let most = i64::MAX;
             Problem::invalid(at, format!("the counter would leave its range, {least} to {most}; nothing was changed"))
         }
         Refusal::BelowZero(index, field) => {

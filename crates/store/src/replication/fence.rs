@@ -48,8 +48,8 @@ pub async fn raise(node: &Node, owner: &Tenant, fence: Fence) -> Vec<RegionId> {
     let command = Command::Fence(owner.id, fence);
     let mut raised = send_to_all(node, &pending, &command, &VersionVector::new()).await;
     if raised.len() > 1 {
-        let (regions, mut before) =
-            (raised.iter().map(|(region, _)| *region).collect::<Vec<_>>(), VersionVector::new());
+        let regions = raised.iter().map(|(region, _)| *region).collect::<Vec<_>>();
+        let mut before = VersionVector::new();
         raised.iter().for_each(|(_, changes)| before.join(changes));
         raised = send_to_all(node, &regions, &command, &before).await;
     }

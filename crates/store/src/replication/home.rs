@@ -50,7 +50,9 @@ pub async fn retry_deferred(
     command: &mut Command,
     mut outcome: Outcome,
 ) -> Result<(Outcome, Option<RegionId>), ProposeFailed> {
-    let (deadline, mut pause, mut unresponsive) = (Instant::now() + DEFERRED_WAIT, PAUSE_FIRST, None);
+    let deadline = Instant::now() + DEFERRED_WAIT;
+    let mut pause = PAUSE_FIRST;
+    let mut unresponsive = None;
     let group = node.group_of(command.tenant());
     let is_moved = node.data[&group].machine.has(defects::TRANSACTION_MOVED);
     while Instant::now() < deadline {
@@ -86,7 +88,9 @@ async fn fetch_stock(node: &Node, write: &Write, wants: &[Want], deadline: Insta
         ..write.transact.draft.clone()
     };
     let regions = u16::try_from(others.len() + 1).unwrap_or(u16::MAX);
-    let (to, home, residence) = (node.region.id, write.home, write.residence.clone());
+    let to = node.region.id;
+    let home = write.home;
+    let residence = write.residence.clone();
     let handover = Handover { tenant, to, home, regions, wants: wants.to_vec(), evolved, draft, residence };
     let request = async |region: RegionId| {
         let result = forward(node, region, Command::Handover(handover.clone()), VersionVector::new()).await;
@@ -153,7 +157,8 @@ pub async fn forward(
 /// Serves a [`forward`] from another region. Returns `None` to refuse it.
 pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>> {
     let Request { command, seen } = decode(request).ok()?;
-    let (control, tenant) = (node.control(), command.tenant());
+    let control = node.control();
+    let tenant = command.tenant();
     let owner = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM && node.serves(tenant))?;
     let is_shared = owner.allows(node.region.id) && owner.allows(peer.region);
     let is_allowed = match &command {

@@ -54,7 +54,8 @@ pub fn register(calls: &mut Calls, node: &Arc<Node>) {
                 let theirs = origins.into_iter().filter(|(origin, _)| origin.region == peer.region);
                 heads.positions.extend(theirs.map(|(origin, position)| (partition, origin, position)));
             }
-            let (origin, progress) = (node.region.origin(), data.machine.progress().remove(&peer.region));
+            let origin = node.region.origin();
+            let progress = data.machine.progress().remove(&peer.region);
             let confirmed = progress.into_iter().flatten().filter(|(id, _)| wanted.contains(id));
             heads.confirmed.extend(confirmed.map(|(partition, vector)| (partition, origin, vector.get(origin))));
             if data.group.is_led() && data.group.has_caught_up() {
@@ -97,7 +98,8 @@ pub async fn confirm_later(node: &Node) -> Infallible {
 }
 
 async fn ask_regions(node: &Node) -> Vec<(RegionId, Heads)> {
-    let (topology, deadline) = (node.topology(), Instant::now() + START_WAIT);
+    let topology = node.topology();
+    let deadline = Instant::now() + START_WAIT;
     let regions = topology.cluster.regions.iter().map(|region| region.id);
     let others = regions.filter(|id| *id != node.region.id && topology.is_serving(*id));
     join_all(others.map(|region| ask_region(node, region, deadline))).await
@@ -120,7 +122,8 @@ async fn ask_region(node: &Node, region: RegionId, deadline: Instant) -> (Region
     };
     let nodes = node.topology().nodes_in(region);
     let mut calls: FuturesUnordered<_> = nodes.into_iter().map(|to| ask(to, Duration::ZERO)).collect();
-    let (mut all, mut open) = (Heads::default(), request.0.clone());
+    let mut all = Heads::default();
+    let mut open = request.0.clone();
     while !open.is_empty()
         && let Ok(Some((from, heads))) = timeout_at(deadline, calls.next()).await
     {

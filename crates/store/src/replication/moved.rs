@@ -71,9 +71,11 @@ mod tests {
     #[test]
     fn a_snapshot_counts_only_for_the_tenants_that_its_source_has() {
         let [left, here, other] = [1, 2, 3].map(RegionId::new);
-        let (id, allowed_regions) = (TenantId::new(7), vec![here, other]);
+        let id = TenantId::new(7);
+        let allowed_regions = vec![here, other];
         let tenant = Tenant { id, name: "acme".into(), allowed_regions, continuity_class: 0, tables: Vec::new() };
-        let (mut topology, tenants) = (Topology::default(), [&tenant]);
+        let mut topology = Topology::default();
+        let tenants = [&tenant];
         let earlier = begin(&topology, &tenants, VersionVector::new());
         assert!(earlier.known.is_empty() && is_current(&topology, &tenants, &earlier));
         topology.residences.insert(id, Residence { epoch: 5, ..Residence::default() });
@@ -81,7 +83,8 @@ mod tests {
 
         let at = |sequence| Positions::from([(Origin::new(left, 0), Position { sequence, ..Position::default() })]);
         let whole = |sequence| Transfer { positions: at(sequence), next: None, known: VersionVector::new() };
-        let (transfers, mut positions) = (BTreeMap::from([(left, whole(9)), (other, whole(4))]), at(9));
+        let transfers = BTreeMap::from([(left, whole(9)), (other, whole(4))]);
+        let mut positions = at(9);
         limit(&topology, &tenants, here, &transfers, &mut positions);
         assert_eq!(positions, at(4));
     }

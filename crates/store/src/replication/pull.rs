@@ -20,7 +20,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts the links to all other regions. The future owns them, and starts those of later regions and groups.
 pub fn run_all(node: Arc<Node>, links: Arc<Links>) -> impl Future<Output = ()> + Send {
-    let (mut tasks, mut started, mut epochs) = (JoinSet::new(), BTreeSet::new(), node.known.changes());
+    let mut tasks = JoinSet::new();
+    let mut started = BTreeSet::new();
+    let mut epochs = node.known.changes();
     async move {
         loop {
             let groups = node.data.count();
@@ -57,7 +59,8 @@ fn start_links(
 
 /// Runs a link until the node stops, or finds that the peer has left the cluster.
 async fn run(node: Arc<Node>, links: Arc<Links>, group: GroupId, peer: RegionId) {
-    let (mut status, mut epochs) = (node.data[&group].group.changes(), node.known.changes());
+    let mut status = node.data[&group].group.changes();
+    let mut epochs = node.known.changes();
     while node.cluster().region(peer).is_some() {
         let is_leader = node.data[&group].group.is_leader();
         let route = is_leader.then(|| Route::of(&node, group, peer)).flatten();
@@ -82,7 +85,8 @@ async fn lead(node: &Arc<Node>, links: &Arc<Links>, group: GroupId, peer: Region
     let pending = Pending::new(route.streams[0].partitions.clone().into());
     let mut pullers = Vec::new();
     for config in &route.streams {
-        let (node, links) = (Arc::clone(node), Arc::clone(links));
+        let node = Arc::clone(node);
+        let links = Arc::clone(links);
         pullers.push(Puller::new(node, links, (group, route.incarnation), config.clone(), Arc::clone(&pending)));
     }
     let mut leading = Vec::new();
@@ -120,7 +124,8 @@ impl Route {
         let absent: BTreeSet<RegionId> = known.copied().filter(|region| !topology.is_source(*region)).collect();
         let stream = |from: GroupId, partitions: BTreeSet<PartitionId>| {
             // The nodes are tried round robin. Leaders of different groups begin with different nodes.
-            let (mut nodes, voters) = (topology.candidates(peer, from, from.get().into()), topology.voters(peer, from));
+            let mut nodes = topology.candidates(peer, from, from.get().into());
+            let voters = topology.voters(peer, from);
             // Other nodes have the group only while it moves, and each refusal lengthens the pause.
             if topology.running.is_none() && !voters.is_empty() {
                 nodes.truncate(voters.len());
@@ -135,7 +140,8 @@ impl Route {
     }
 
     async fn outdated(&self, node: &Node, group: GroupId, peer: RegionId) {
-        let (mut epochs, mut applied) = (node.known.changes(), node.data[&group].machine.changes());
+        let mut epochs = node.known.changes();
+        let mut applied = node.data[&group].machine.changes();
         while Self::of(node, group, peer).as_ref() == Some(self) {
             tokio::select! {
                 biased;
@@ -168,8 +174,11 @@ mod tests {
 
     #[test]
     fn a_moving_partition_is_pulled_from_both_of_its_groups() {
-        let (mut topology, partition) = (Topology::default(), PartitionId::new(0));
-        let (from, to, owned) = (GroupId::new(0), GroupId::new(1), BTreeSet::from([partition]));
+        let mut topology = Topology::default();
+        let partition = PartitionId::new(0);
+        let from = GroupId::new(0);
+        let to = GroupId::new(1);
+        let owned = BTreeSet::from([partition]);
         assert!(elsewhere(&topology, from, &owned).is_empty());
         topology.layout.moved.insert(partition, to);
         topology.unsettled.insert(partition, [from].into());

@@ -86,7 +86,9 @@ impl Puller {
         config: Config,
         pending: Pending,
     ) -> Self {
-        let (peer, is_main, partitions) = (config.peer, config.group == group, config.partitions.clone());
+        let peer = config.peer;
+        let is_main = config.group == group;
+        let partitions = config.partitions.clone();
         let known = positions(&node, group, &partitions);
         let inbox =
             Inbox::new(config, known.iter().map(|((partition, origin), position)| (*partition, *origin, *position)));
@@ -123,7 +125,8 @@ impl Puller {
     /// Pulls until this node no longer leads the group, or the peer has a new incarnation.
     pub(super) async fn lead(&mut self) {
         let data = &self.node.data[&self.group];
-        let (mut status, mut applied) = (data.group.changes(), data.machine.changes());
+        let mut status = data.group.changes();
+        let mut applied = data.machine.changes();
         let mut receiver = self.receiver.take().expect("the receiver is taken once");
         self.step(Input::Tick);
         // The link's view must exist before any of its pullers proposes.
@@ -232,7 +235,9 @@ impl Puller {
         if !self.is_main {
             return;
         }
-        let (state, connected, behind) = (self.inbox.state(), self.inbox.is_connected(), self.inbox.lag());
+        let state = self.inbox.state();
+        let connected = self.inbox.is_connected();
+        let behind = self.inbox.lag();
         let mut links = self.links.views.lock();
         let before = links.get(&(self.group, self.peer)).copied();
         let since_ms = match before {
@@ -246,7 +251,8 @@ impl Puller {
 
     /// Returns whether the link has caught up in all its partitions, whichever of the peer's groups has served them.
     fn has_caught_up(&self) -> bool {
-        let (mut pending, is_level) = (self.pending.lock(), self.inbox.has_caught_up());
+        let mut pending = self.pending.lock();
+        let is_level = self.inbox.has_caught_up();
         if is_level && !pending.is_empty() {
             for partition in self.inbox.served() {
                 pending.remove(&partition);
@@ -286,7 +292,9 @@ impl Puller {
                 self.stream += 1;
                 self.requests = None;
                 self.streams.abort_all();
-                let (link, events, stream) = (Arc::clone(&self.node.world.link), self.events.clone(), self.stream);
+                let link = Arc::clone(&self.node.world.link);
+                let events = self.events.clone();
+                let stream = self.stream;
                 self.streams.spawn(async move {
                     let opened = link.open(to, Service::Pull).await;
                     let _ = events.send(Event::Opened { stream, opened }).await;
@@ -312,7 +320,10 @@ impl Puller {
     /// Gets a snapshot of a partition whose missing changes the other region no longer has.
     fn fetch(&mut self, partition: PartitionId) {
         self.step(Input::BootstrapBegan);
-        let (node, group, from, events) = (Arc::clone(&self.node), self.group, self.peer, self.events.clone());
+        let node = Arc::clone(&self.node);
+        let group = self.group;
+        let from = self.peer;
+        let events = self.events.clone();
         self.tasks.spawn(async move {
             let name = node.region_name(from);
             tracing::info!(%partition, from = name, "the missing changes were purged: fetching a snapshot");
@@ -328,7 +339,8 @@ impl Puller {
     }
 
     fn alarm(&mut self, alarm: Alarm) {
-        let (group, from) = (self.group.name(), self.node.region_name(self.peer));
+        let group = self.group.name();
+        let from = self.node.region_name(self.peer);
         let Some((action, origin, why)) = audit_fields(&alarm) else {
             tracing::debug!(group, from, ?alarm, "the stream restarts");
             return;
@@ -347,7 +359,8 @@ impl Puller {
             node: self.node.local.id,
             ..AuditDraft::new(action)
         };
-        let (node, group) = (Arc::clone(&self.node), self.group);
+        let node = Arc::clone(&self.node);
+        let group = self.group;
         self.tasks.spawn(async move {
             if let Err(failed) = node.propose(group, &Command::Audit(draft)).await {
                 let group = group.name();
@@ -357,10 +370,13 @@ impl Puller {
     }
 
     fn propose(&mut self, batch: u64, changes: Vec<Change>) {
-        let (control, from) = (self.node.control(), self.peer);
+        let control = self.node.control();
+        let from = self.peer;
         let traces: Vec<_> = changes.iter().filter_map(|change| change.body()?.trace).collect();
         let is_lagging = self.inbox.state() == State::Lagging;
-        let (node, group, events) = (Arc::clone(&self.node), self.group, self.events.clone());
+        let node = Arc::clone(&self.node);
+        let group = self.group;
+        let events = self.events.clone();
         self.tasks.spawn(async move {
             // The spans end when the changes are durable here.
             let _followed: Vec<tracing::Span> = traces
@@ -373,7 +389,8 @@ impl Puller {
             };
             let command = Command::Foreign { from, changes };
             // While catching up, pauses after a batch if clients were served meanwhile: the audit log has grown.
-            let (served, proposing) = (|| node.data[&group].machine.audit_head().0, node.propose(group, &command));
+            let served = || node.data[&group].machine.audit_head().0;
+            let proposing = node.propose(group, &command);
             if let Err(failed) =
                 if is_lagging { replica::wait::throttled(served, proposing).await } else { proposing.await }
             {
@@ -388,7 +405,8 @@ impl Puller {
         let (mut sink, source) = stream.split();
         let (requests, mut waiting) = mpsc::channel::<Ask>(REQUESTS_MAX);
         self.requests = Some(requests);
-        let (events, number) = (self.events.clone(), self.stream);
+        let events = self.events.clone();
+        let number = self.stream;
         self.streams.spawn(async move {
             let sending = async {
                 while let Some(request) = waiting.recv().await {

@@ -32,7 +32,8 @@ fn passes_over(node: &Node, control: &Control, changes: &[Change]) -> bool {
 }
 
 fn intake(node: &Node, control: &Control, change: &Change) -> Intake {
-    let (topology, here) = (&*control.topology, node.region.id);
+    let topology = &*control.topology;
+    let here = node.region.id;
     if node.home().machine.has(machine::defects::LEAVER_SUPPLIED) && residency::has_left(topology, change, here) {
         return Intake::Content;
     }

@@ -85,12 +85,15 @@ mod tests {
     const GONE: RegionId = RegionId::new(4);
 
     fn tenant(regions: &[RegionId]) -> Tenant {
-        let (id, allowed_regions) = (TenantId::new(7), regions.to_vec());
+        let id = TenantId::new(7);
+        let allowed_regions = regions.to_vec();
         Tenant { id, name: "acme".into(), allowed_regions, continuity_class: 0, tables: Vec::new() }
     }
 
     fn change(from: RegionId, sequence: u64) -> Change {
-        let (origin, deps, tenant) = (Origin::new(from, 0), VersionVector::new(), TenantId::new(7));
+        let origin = Origin::new(from, 0);
+        let deps = VersionVector::new();
+        let tenant = TenantId::new(7);
         let partition = PartitionId::new(0);
         let header = Header { origin, sequence, hlc: Hlc::ZERO, deps, tenant, partition, schema_version: 1 };
         Change::new(header, Body { request_id: None, trace: None, ops: Vec::new() }, Digest::ZERO)
@@ -98,8 +101,11 @@ mod tests {
 
     #[test]
     fn content_follows_a_tenant_from_one_region_to_another() {
-        let (mut topology, whole, bare) = (Topology::default(), change(EU, 1), change(EU, 1).withheld());
-        let (before, after) = (tenant(&[EU]), tenant(&[US]));
+        let mut topology = Topology::default();
+        let whole = change(EU, 1);
+        let bare = change(EU, 1).withheld();
+        let before = tenant(&[EU]);
+        let after = tenant(&[US]);
         assert_eq!(supply(&topology, &before, &whole, EU, US), Supply::Header);
         assert_eq!(intake(&topology, Some(&before), &whole, US), Intake::Dropped);
 
@@ -122,7 +128,8 @@ mod tests {
             let vector: VersionVector = [(Origin::new(GONE, 0), last)].into_iter().collect();
             BTreeMap::from([(PartitionId::new(0), vector)])
         };
-        let (mut topology, owner) = (Topology::default(), tenant(&[EU, US]));
+        let mut topology = Topology::default();
+        let owner = tenant(&[EU, US]);
         let cuts = Some(Cuts::from([(EU, cut(1)), (US, cut(2)), (AP, cut(3))]));
         topology.former_regions.insert(GONE, FormerRegion { name: "sa".into(), at_ms: 0, cuts });
         for (sequence, sent, taken) in [(2, Supply::Content, Intake::Content), (3, Supply::Header, Intake::Skipped)] {

@@ -79,8 +79,10 @@ impl Sending<'_> {
         mut source: Box<dyn FrameSource>,
         durable: Option<Vectors>,
     ) -> Option<()> {
-        let (node, group) = (self.node, self.group);
-        let (mut applied, mut control) = (node.data[&group].machine.changes(), node.control.machine.changes());
+        let node = self.node;
+        let group = self.group;
+        let mut applied = node.data[&group].machine.changes();
+        let mut control = node.control.machine.changes();
         let mut sent_heads: Option<Vectors> = None;
         // After `Truncated` the receiver fetches a snapshot. Nothing is sent until its next request.
         let mut is_truncated = false;
@@ -137,7 +139,8 @@ impl Sending<'_> {
     }
 
     fn is_current(&self) -> bool {
-        let (node, peer) = (self.node, self.serving.peer());
+        let node = self.node;
+        let peer = self.serving.peer();
         node.known.with(|topology| topology.is_source(peer) && topology.is_source(node.region.id))
             && node.holds(self.group)
             && served(node, self.group, &self.serving) == self.served
@@ -162,7 +165,9 @@ fn handle_request(serving: &mut Serve, frame: &[u8]) -> Option<Option<Vectors>> 
 fn next(node: &Node, group: GroupId, serving: &mut Serve, heads: &Vectors) -> Option<Next> {
     let machine = &node.data[&group].machine;
     let control = node.control();
-    let (unknown, topology, peer) = (Cell::new(false), &*control.topology, serving.peer());
+    let unknown = Cell::new(false);
+    let topology = &*control.topology;
+    let peer = serving.peer();
     // Works on a copy, which is discarded if it meets an unknown tenant.
     let mut attempt = serving.clone();
     let next = attempt.next(

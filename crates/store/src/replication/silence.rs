@@ -49,7 +49,8 @@ pub async fn run(node: Arc<Node>, links: Arc<Links>) {
 
 /// Returns the regions that are expected to have a link. A new one may not have been started yet.
 fn peers(node: &Node) -> Vec<RegionId> {
-    let (topology, here) = (node.topology(), node.region.id);
+    let topology = node.topology();
+    let here = node.region.id;
     let regions = topology.cluster.regions.iter().map(|region| region.id);
     regions.filter(|id| *id != here && topology.is_serving(*id) && topology.is_source(here)).collect()
 }

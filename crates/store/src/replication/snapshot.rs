@@ -99,7 +99,8 @@ pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]
     if let RequestOption::Ends(incarnation) = option {
         return inherit::serve_end(node, links, Origin::new(peer.region, incarnation), partition).await;
     }
-    let (control, group) = (node.control(), node.group_of_partition(partition));
+    let control = node.control();
+    let group = node.group_of_partition(partition);
     let epoch = if let RequestOption::Epoch(epoch) = option { epoch } else { 0 };
     let data = node.data.get(&group)?;
     let scope = scope(node, &control, group, partition, peer.region)?;
@@ -172,7 +173,8 @@ fn transfers(
     group: GroupId,
     partition: PartitionId,
 ) -> io::Result<BTreeMap<RegionId, Transfer>> {
-    let (mut all, tenants) = (node.data[&group].machine.transfers(partition)?, tenants_of(node, control, partition));
+    let mut all = node.data[&group].machine.transfers(partition)?;
+    let tenants = tenants_of(node, control, partition);
     all.retain(|_, transfer| moved::is_current(&control.topology, &tenants, transfer));
     Ok(all)
 }
@@ -189,7 +191,8 @@ pub async fn fetch(node: &Node, group: GroupId, from: RegionId, partition: Parti
 
 /// Joins the remaining pieces of a snapshot, or those of a new one.
 async fn transfer(node: &Node, group: GroupId, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
-    let (machine, mut control) = (&node.data[&group].machine, node.control());
+    let machine = &node.data[&group].machine;
+    let mut control = node.control();
     let stored = transfers(node, &control, group, partition)?.remove(&from).filter(|stored| stored.next.is_some());
     let begin = || moved::begin(&control.topology, &tenants_of(node, &control, partition), machine.vector(partition));
     let mut transfer = stored.unwrap_or_else(begin);
@@ -241,13 +244,16 @@ async fn join(
 /// to [`OTHERS_WAIT`] for the snapshots of other regions, and fetches one itself if their links make no progress.
 async fn adopt(node: &Node, group: GroupId, from: RegionId, partition: PartitionId) -> Result<(), SnapshotFailed> {
     let here = node.region.id;
-    let (machine, until) = (&node.data[&group].machine, Instant::now() + OTHERS_WAIT);
+    let machine = &node.data[&group].machine;
+    let until = Instant::now() + OTHERS_WAIT;
     // `before` is the last seen state of transfers and version vector, and `changed` the time at which it changed.
-    let (mut ends, mut before, mut changed) = (Ends::new(), (BTreeMap::new(), VersionVector::new()), Instant::now());
+    let mut ends = Ends::new();
+    let mut before = (BTreeMap::new(), VersionVector::new());
+    let mut changed = Instant::now();
     loop {
         let control = node.control();
-        let (tenants, transfers) =
-            (tenants_of(node, &control, partition), transfers(node, &control, group, partition)?);
+        let tenants = tenants_of(node, &control, partition);
+        let transfers = transfers(node, &control, group, partition)?;
         let known = machine.vector(partition);
         // The positions up to which every tenant's data is here. Past all ends, content may be lost: that is audited.
         let mut positions = adoptable(&transfers, &tenants, here, &known, &ends);
@@ -282,11 +288,12 @@ async fn adopt(node: &Node, group: GroupId, from: RegionId, partition: Partition
         // A region that has changes of this region's earlier incarnations which no complete transfer from it covers.
         let unjoined = ends.iter().find(|(id, end)| inherit::lacks(node, &covered(id), end)).map(|(id, _)| *id);
         // Or one that has a tenant which `from` has left. Its own link may never ask for a snapshot.
-        let (wanted, suppliers) =
-            (vector(&joined.positions), moved::suppliers(&control.topology, &tenants, here, from));
+        let wanted = vector(&joined.positions);
+        let suppliers = moved::suppliers(&control.topology, &tenants, here, from);
         let unjoined = unjoined.or_else(|| suppliers.into_iter().find(|region| !covered(region).covers(&wanted)));
         if (&transfers, &known) != (&before.0, &before.1) {
-            (before, changed) = ((transfers, known), Instant::now());
+            before = (transfers, known);
+            changed = Instant::now();
         } else if let Some(region) = unjoined.filter(|_| changed.elapsed() >= STALL_TIMEOUT) {
             transfer(node, group, region, partition).await?;
         }

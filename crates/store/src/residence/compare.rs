@@ -27,7 +27,9 @@ impl Call for Hash {
 }
 
 pub(super) async fn serve(node: Arc<Node>, peer: Peer, Hash(tenant, after): Hash) -> Option<Hashes> {
-    let (control, place, machine) = (node.control(), node.place(tenant), Arc::clone(&node.data_of(tenant).machine));
+    let control = node.control();
+    let place = node.place(tenant);
+    let machine = Arc::clone(&node.data_of(tenant).machine);
     let owner = control.tenants.get(&tenant).filter(|owner| control.topology.receives(owner, peer.region))?;
     let hashes = aside(move || machine.hashes(tenant, &after)).await.ok()?.ok()?;
     (node.serves(tenant) && node.place(tenant) == place && node.resident(owner).is_ok()).then_some(hashes)
@@ -35,13 +37,15 @@ pub(super) async fn serve(node: Arc<Node>, peer: Peer, Hash(tenant, after): Hash
 
 /// Compares all records, and counts them. The error completes a sentence about this region.
 pub async fn compare(node: &Node, tenant: TenantId, with: RegionId, count: &AtomicU64) -> Result<(), String> {
-    let (mut request, mut attempts) = (Hash(tenant, Vec::new()), 0);
+    let mut request = Hash(tenant, Vec::new());
+    let mut attempts = 0;
     loop {
         match compare_range(node, with, &request).await {
             Ok(hashes) => {
                 count.fetch_add(hashes.rows.len() as u64, Ordering::Relaxed);
                 let Some(next) = hashes.next else { return Ok(()) };
-                (request.1, attempts) = (next, 0);
+                request.1 = next;
+                attempts = 0;
             }
             Err(reason) if attempts == ATTEMPTS_MAX => return Err(reason),
             Err(_) => {
@@ -53,13 +57,15 @@ pub async fn compare(node: &Node, tenant: TenantId, with: RegionId, count: &Atom
 }
 
 async fn compare_range(node: &Node, with: RegionId, request: &Hash) -> Result<Hashes, String> {
-    let (tenant, other) = (request.0, node.region_name(with));
+    let tenant = request.0;
+    let other = node.region_name(with);
     let hashes = node.call_region(with, node.group_of(tenant), request).await;
     let hashes = hashes.ok_or_else(|| format!("gets no hashes from {other}"))?;
     if !node.has_seen(tenant, &hashes.seen, SEEN_WAIT).await {
         return Err("catches up with the changes".into());
     }
-    let (control, machine) = (node.control(), Arc::clone(&node.data_of(tenant).machine));
+    let control = node.control();
+    let machine = Arc::clone(&node.data_of(tenant).machine);
     let counts = move |table| !control.is_destroyed(Discarded::Table(tenant, table));
     match aside(move || machine.differs(&hashes, counts).map(|table| (table, hashes))).await {
         Ok(Ok((None, hashes))) => Ok(hashes),

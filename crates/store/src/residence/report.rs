@@ -106,13 +106,15 @@ fn report(node: &Node, tenant: TenantId, ordered: Option<Presence>) -> io::Resul
         Role::Erasing(_) | Role::Withholding(_) => State::Erasing,
         Role::Left => State::Left,
     };
-    let (epoch, barrier) = (presence.epoch, (presence.barrier, presence.cut));
+    let epoch = presence.epoch;
+    let barrier = (presence.barrier, presence.cut);
     Ok(Report { state, epoch, barrier, applied, has_indexes: has_indexes(node, tenant)? })
 }
 
 /// Returns whether this region keeps the versions and has built the indexes that the tenant's tables ask for.
 pub(super) fn has_indexes(node: &Node, tenant: TenantId) -> io::Result<bool> {
-    let (control, machine) = (node.control(), &node.data_of(tenant).machine);
+    let control = node.control();
+    let machine = &node.data_of(tenant).machine;
     let Some(owner) = control.tenants.get(&tenant).filter(|_| !control.is_deleted(tenant)) else { return Ok(true) };
     for table in &owner.tables {
         let Some(details) = control.details(tenant, table.id) else { continue };

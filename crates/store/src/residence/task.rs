@@ -39,7 +39,8 @@ type Next = Option<(u64, Step)>;
 pub async fn run(node: Arc<Node>) {
     let mut changes = node.control.machine.changes();
     loop {
-        let (control, mut has_progressed) = (node.control(), false);
+        let control = node.control();
+        let mut has_progressed = false;
         for (tenant, residence) in &control.topology.residences {
             let Some(owner) = control.tenants.get(tenant).filter(|_| leads(&node, *tenant)) else { continue };
             match next(&node, owner, residence).await {
@@ -63,13 +64,15 @@ fn leads(node: &Node, tenant: TenantId) -> bool {
 
 /// Commits an action, in at most a quarter of the group's time while clients use it. Returns whether it took effect.
 async fn take(node: &Node, tenant: TenantId, epoch: u64, action: Action) -> bool {
-    let (data, command) = (node.data_of(tenant), Command::Residence(ResidenceCommand { tenant, epoch, action }));
+    let data = node.data_of(tenant);
+    let command = Command::Residence(ResidenceCommand { tenant, epoch, action });
     let outcome = throttled(|| data.machine.audit_head().0, node.propose_and_apply(data.group.id(), &command)).await;
     matches!(outcome, Ok(Outcome::Residence(ResidenceOutcome::Done(_))))
 }
 
 async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<Next> {
-    let (here, machine) = (node.region.id, &node.data_of(owner.id).machine);
+    let here = node.region.id;
+    let machine = &node.data_of(owner.id).machine;
     let presence = machine.presence(owner.id)?;
     if owner.allows(here) {
         return next_of_member(node, owner, residence, presence).await;
@@ -147,9 +150,10 @@ async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
     if is_restored {
         return Some((epoch, Step::Commit(Action::Open)));
     }
-    let (topology, request) =
-        (node.topology(), Inspect { tenant: owner.id, wanted: VersionVector::new(), order: None });
-    let (group, mut have_all_responded) = (topology.group_of(node.partition_of(owner.id)), true);
+    let topology = node.topology();
+    let request = Inspect { tenant: owner.id, wanted: VersionVector::new(), order: None };
+    let group = topology.group_of(node.partition_of(owner.id));
+    let mut have_all_responded = true;
     for region in node.other_regions(owner) {
         if !topology.is_source(region) {
             continue;
@@ -159,7 +163,8 @@ async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
             // A region that was restored too has no role, and its gaps tell whether it has more than this one.
             Some(report) if report.state == State::Unmoved => {
                 node.confirmed_now().await?;
-                let (there, here) = (lacks(region), lacks(node.region.id));
+                let there = lacks(region);
+                let here = lacks(node.region.id);
                 if there.len() < here.len() && there.is_subset(&here) {
                     return Some((epoch, Step::Commit(Action::Begin)));
                 }

@@ -48,7 +48,9 @@ pub(super) async fn purge(
     ages: &mut Ages,
     lagging: &mut Lagging,
 ) -> Result<(), RetentionError> {
-    let (held, progress, mut upto) = (held(node), data.machine.progress(), Vec::new());
+    let held = held(node);
+    let progress = data.machine.progress();
+    let mut upto = Vec::new();
     let settled = Settled::of(node, data);
     let period = Duration::from_millis(node.control().retention.time_ms(Kept::MissingChanges));
     lagging.asked.clear();
@@ -63,7 +65,8 @@ pub(super) async fn purge(
                 let stamped = data.machine.last_before(partition, origin, position, cutoff(node, kept))?;
                 Ok(ages.last_expired((partition, origin, kept), position.sequence, time).max(stamped.unwrap_or(0)))
             };
-            let (past_feed, past_limit) = (last_expired(Kept::Changes)?, last_expired(Kept::MissingChanges)?);
+            let past_feed = last_expired(Kept::Changes)?;
+            let past_limit = last_expired(Kept::MissingChanges)?;
             if past_feed == 0 {
                 continue;
             }
@@ -112,7 +115,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn changes_are_over_after_their_time_here_whatever_their_stamps() {
-        let (mut ages, key) = (Ages::default(), (PartitionId::new(1), Origin::new(RegionId::new(1), 0), Kept::Changes));
+        let mut ages = Ages::default();
+        let key = (PartitionId::new(1), Origin::new(RegionId::new(1), 0), Kept::Changes);
         for (passed, head, time, expected) in
             [(0, 5, 10, 0), (10, 7, 10, 0), (1, 9, 10, 5), (1, 9, 60, 0), (10, 9, 10, 9)]
         {

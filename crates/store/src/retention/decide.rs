@@ -19,7 +19,8 @@ const FAILED_PAUSE_MS: u64 = MINUTE_MS;
 pub(super) type Postponed = BTreeMap<Discarded, u64>;
 
 pub(super) async fn destroy(topic: &Retention, postponed: &mut Postponed, now_ms: u64) -> Result<(), RetentionError> {
-    let (node, control) = (&*topic.node, topic.node.control());
+    let node = &*topic.node;
+    let control = topic.node.control();
     postponed.retain(|_, until_ms| *until_ms > now_ms);
     // Due: past the grace period, not under a legal hold, not being copied, and not marked yet.
     let due: Vec<Discarded> = control.discarded().filter(|data| control.is_due(*data, now_ms)).collect();

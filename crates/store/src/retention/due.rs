@@ -75,13 +75,15 @@ impl Expiring {
     }
 
     fn of(node: &Node, tenant: TenantId, id: TableId) -> Option<Self> {
-        let (control, data) = (node.control(), node.data_of(tenant));
+        let control = node.control();
+        let data = node.data_of(tenant);
         let owner = control.tenants.get(&tenant).filter(|owner| home::of(node, owner) == node.region.id)?;
         let is_kept = control.retention.holds.contains_key(&tenant) || control.is_deleted(tenant);
         if is_kept || !data.group.is_leader() || !Settled::of(node, data).has_tenant(tenant) {
             return None;
         }
-        let (table, details) = (owner.tables.iter().find(|table| table.id == id)?, control.details(tenant, id)?);
+        let table = owner.tables.iter().find(|table| table.id == id)?;
+        let details = control.details(tenant, id)?;
         Some(Self {
             owner: Arc::clone(owner),
             table: id,
@@ -94,8 +96,11 @@ impl Expiring {
 
     /// Deletes the records that are due now, for at most [`TIME_BUDGET`].
     async fn delete_due(&self, node: &Node) -> Result<(), RetentionError> {
-        let (tenant, before) = (self.owner.id, Hlc::new(node.world.clock.wall_ms(), 0));
-        let (until, mut fenced, mut after) = (Instant::now() + TIME_BUDGET, None, None);
+        let tenant = self.owner.id;
+        let before = Hlc::new(node.world.clock.wall_ms(), 0);
+        let until = Instant::now() + TIME_BUDGET;
+        let mut fenced = None;
+        let mut after = None;
         loop {
             let (keys, more) = self.page(node, before, after)?;
             if !keys.is_empty() {
@@ -118,7 +123,9 @@ impl Expiring {
 
     /// Returns the keys of records that are due, and the place in the index after which more may follow.
     fn page(&self, node: &Node, before: Hlc, after: Option<Vec<u8>>) -> io::Result<(Vec<String>, Option<Vec<u8>>)> {
-        let (time, mut from, mut to) = (Value::Time(before.wall_ms().cast_signed()), Vec::new(), Vec::new());
+        let time = Value::Time(before.wall_ms().cast_signed());
+        let mut from = Vec::new();
+        let mut to = Vec::new();
         append_kind(&mut from, &time);
         append(&mut to, &time);
         let limit = limit::TRANSACTION_OPERATIONS_MAX as u32;

@@ -49,8 +49,10 @@ pub(super) async fn purge_of_control(node: &Node, now_ms: u64) -> Result<(), Ret
 /// Returns the first unexpired entry, if at least a whole tile precedes it. A binary search is good enough, because
 /// entries are nearly in time order.
 fn first_kept(node: &Node, space: &dyn StateStore, size: u64, now_ms: u64) -> io::Result<Option<u64>> {
-    let (since_ms, first) = (cutoff_at(node, Kept::AuditLog, now_ms).wall_ms(), first_entry(space)?);
-    let (mut low, mut high) = (first, size.saturating_sub(1));
+    let since_ms = cutoff_at(node, Kept::AuditLog, now_ms).wall_ms();
+    let first = first_entry(space)?;
+    let mut low = first;
+    let mut high = size.saturating_sub(1);
     while low < high {
         let middle = low + (high - low) / 2;
         let leaf = space.get(keys::AUDIT_LEAF, &keys::number(middle))?;

@@ -21,7 +21,8 @@ pub(super) async fn purge(node: &Node, consumers: &dyn Consumers, data: &DataGro
     // An event stays if a node has yet to archive it (`needs`), a leased task has yet to read it, or it is unexpired.
     let needs = data.machine.needs()?;
     // A dead node would fill the others' disks. If it returns, its searches report the gap.
-    let (topology, nodes) = (node.topology(), node.region_nodes());
+    let topology = node.topology();
+    let nodes = node.region_nodes();
     let archived = nodes
         .iter()
         .filter(|member| !topology.is_evacuated(member.id))
@@ -38,8 +39,8 @@ pub(super) async fn purge(node: &Node, consumers: &dyn Consumers, data: &DataGro
 /// Returns the first unexpired event. A binary search is good enough: events are nearly in order of receipt.
 fn first_unexpired(node: &Node, consumers: &dyn Consumers, data: &DataGroup) -> io::Result<u64> {
     let since_ms = cutoff(node, Kept::Events).wall_ms();
-    let (mut low, mut high) =
-        (data.machine.events(0, 1)?.first().map_or(0, |(first, _)| *first), data.machine.event_next());
+    let mut low = data.machine.events(0, 1)?.first().map_or(0, |(first, _)| *first);
+    let mut high = data.machine.event_next();
     while low < high {
         let middle = low + (high - low) / 2;
         let received_ms = data.machine.events(middle, 1)?.pop().and_then(|(_, row)| consumers.received_ms(&row));

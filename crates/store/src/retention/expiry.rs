@@ -93,8 +93,8 @@ pub(super) fn deletable<'a>(
     table: TableId,
     keys: impl IntoIterator<Item = &'a String>,
 ) -> Vec<String> {
-    let (restricted, is_gone) =
-        (node.control().restrictions(tenant, table), is_destroyed(node, Discarded::Table(tenant, table)));
+    let restricted = node.control().restrictions(tenant, table);
+    let is_gone = is_destroyed(node, Discarded::Table(tenant, table));
     keys.into_iter().filter(|key| is_gone || !restricted.has(key)).cloned().collect()
 }
 

@@ -84,16 +84,19 @@ async fn purge_accesses(node: &Node, now_ms: u64) -> ApiResult<()> {
 
 /// Returns the number of records that stay.
 async fn purge_records(node: &Node, table: TableId, now_ms: u64) -> ApiResult<usize> {
-    let (mut after, mut kept) = (None, 0);
+    let mut after = None;
+    let mut kept = 0;
     loop {
         let select = Select::Range { from: String::new(), to: None, after, limit: TRANSACTION_OPERATIONS_MAX as u32 };
-        let (page, control) = (node.platform_records(table, &select)?, node.control());
+        let page = node.platform_records(table, &select)?;
+        let control = node.control();
         let judge = Judge::new(&control, table, now_ms);
         let over = page.records.iter().filter(|(key, record)| judge.is_over(key, record));
         let keys: Vec<String> = over.map(|(key, _)| key.clone()).collect();
         kept += page.records.len() - keys.len();
         if !keys.is_empty() {
-            let (tenant, before) = (TenantId::PLATFORM, Hlc::new(now_ms.saturating_sub(DAY_MS), 0));
+            let tenant = TenantId::PLATFORM;
+            let before = Hlc::new(now_ms.saturating_sub(DAY_MS), 0);
             let draft = draft(node, audit::Action::RecordExpire, tenant, format!("platform/{}", table.get()));
             let expired = Expired { tenant, table, schema_version: 1, keys, before, draft };
             node.propose(node.home_id(), &Command::Purge(PurgeCommand::Expire(expired))).await.map_err(failed)?;
@@ -107,7 +110,8 @@ async fn purge_records(node: &Node, table: TableId, now_ms: u64) -> ApiResult<us
 }
 
 fn draft(node: &Node, action: audit::Action, tenant: TenantId, resource: String) -> AuditDraft {
-    let (tenant, resource) = (node.tenant_name(tenant), Some(resource));
+    let tenant = node.tenant_name(tenant);
+    let resource = Some(resource);
     AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(action) }
 }
 
@@ -180,7 +184,8 @@ mod tests {
 
     #[test]
     fn a_record_goes_once_nothing_needs_it() {
-        let (mut control, owner) = (Control::default(), UserId::new(1));
+        let mut control = Control::default();
+        let owner = UserId::new(1);
         let mut program = ServiceAccount { owner, expires_ms: 9, networks: Vec::new(), secrets: Vec::new() };
         program.rotate(&Login::parse("billing").unwrap(), 0, &SystemEntropy);
         let secret = program.secrets[0].session().to_string();

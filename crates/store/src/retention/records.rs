@@ -49,7 +49,8 @@ pub(super) async fn sweep(
     now_ms: u64,
 ) -> Result<bool, RetentionError> {
     sweep.advance_stable(node, data);
-    let (until, mut expiry) = (Instant::now() + TIME_BUDGET, Expiry::new(node, data, now_ms));
+    let until = Instant::now() + TIME_BUDGET;
+    let mut expiry = Expiry::new(node, data, now_ms);
     let mut has_purged = false;
     loop {
         let rows = rows(data, keys::DATA, (&sweep.record, None))?;
@@ -86,7 +87,8 @@ impl Sweep {
     /// Advances `stable`, up to which tombstones may be purged: each region has the deletions, and all writes that are
     /// concurrent with them are here. The latter is known a round later.
     fn advance_stable(&mut self, node: &Node, data: &DataGroup) {
-        let (mut here, progress) = (Vectors::clone(&data.machine.vectors()), data.machine.progress());
+        let mut here = Vectors::clone(&data.machine.vectors());
+        let progress = data.machine.progress();
         here.retain(|partition, _| data.machine.owns(*partition));
         if data.machine.has(defects::DELETION_FORGOTTEN) {
             self.stable = here;
@@ -103,7 +105,8 @@ impl Sweep {
             self.stable.clone_from(everywhere);
         }
         // The next candidate: the minimum (`meet`) of all regions' vectors, and the maximum (`join`) of the others'.
-        let (mut everywhere, mut anywhere) = (here, Vectors::new());
+        let mut everywhere = here;
+        let mut anywhere = Vectors::new();
         for region in node.cluster().regions.iter().filter(|region| region.id != node.region.id) {
             let mut known = progress.get(&region.id).cloned().unwrap_or_default();
             known.retain(|partition, _| data.machine.owns(*partition));
@@ -125,8 +128,9 @@ impl Sweep {
         rows: &Rows,
         now_ms: u64,
     ) -> io::Result<(Vec<PurgeCommand>, Keys)> {
-        let (control, before, nothing) =
-            (node.control(), cutoff_at(node, Kept::Deletions, now_ms), VersionVector::new());
+        let control = node.control();
+        let before = cutoff_at(node, Kept::Deletions, now_ms);
+        let nothing = VersionVector::new();
         let before_in_buckets = Hlc::new(now_ms.saturating_sub(ORPHAN_MS), 0);
         let open: Vec<_> = control.erasures.values().filter(|erasure| erasure.ended_ms.is_none()).collect();
         // An open erasure keeps its tombstones: each has its record's last stamp, and older changes may arrive.
@@ -136,10 +140,13 @@ impl Sweep {
                 Subject::Tenant => false,
             })
         };
-        let (mut deletions, mut expired) = (BTreeMap::<PartitionId, Vec<Vec<u8>>>::new(), Keys::new());
-        let (mut totals, mut strays) = (BTreeMap::<PartitionId, Vec<Vec<u8>>>::new(), Keys::new());
+        let mut deletions = BTreeMap::<PartitionId, Vec<Vec<u8>>>::new();
+        let mut expired = Keys::new();
+        let mut totals = BTreeMap::<PartitionId, Vec<Vec<u8>>>::new();
+        let mut strays = Keys::new();
         for (row, value) in rows {
-            let ((tenant, table, key), record) = (keys::parse_record(row), decode_record(value)?);
+            let (tenant, table, key) = keys::parse_record(row);
+            let record = decode_record(value)?;
             let partition = node.partition_of(tenant);
             if !settled.has(partition) {
                 continue;

@@ -16,7 +16,8 @@ const TIME_BUDGET: Duration = Duration::from_secs(2);
 
 /// Returns whether the time ran out while there was something to purge.
 pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sweep) -> Result<bool, RetentionError> {
-    let (now_ms, until) = (node.world.clock.wall_ms(), Instant::now() + TIME_BUDGET);
+    let now_ms = node.world.clock.wall_ms();
+    let until = Instant::now() + TIME_BUDGET;
     let mut has_purged = false;
     loop {
         let (mut requests, next) = data.machine.outdated_requests(&sweep.request, now_ms, ROWS)?;
@@ -39,7 +40,8 @@ pub(super) async fn purge_requests(node: &Node, data: &DataGroup, sweep: &mut Sw
 }
 
 pub(super) async fn purge_conflicts(node: &Node, data: &DataGroup, now_ms: u64) -> Result<(), RetentionError> {
-    let (control, before) = (node.control(), cutoff_at(node, Kept::Conflicts, now_ms));
+    let control = node.control();
+    let before = cutoff_at(node, Kept::Conflicts, now_ms);
     let settled = Settled::of(node, data);
     let may_purge = |tenant| settled.has_tenant(tenant) && !control.retention.holds.contains_key(&tenant);
     for tenant in control.tenants.keys().copied().filter(|tenant| may_purge(*tenant)) {

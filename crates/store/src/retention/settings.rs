@@ -58,7 +58,8 @@ impl Retention {
         });
         let table = |tenant: &model::Tenant, table: &Table| {
             let ms = control.imposed_ms(tenant.id, table.id)?;
-            let (days, seconds) = (Some(ms.div_ceil(DAY_MS)), (ms % DAY_MS > 0).then_some(ms / 1_000));
+            let days = Some(ms.div_ceil(DAY_MS));
+            let seconds = (ms % DAY_MS > 0).then_some(ms / 1_000);
             Some(TableView {
                 tenant: tenant.name.clone(),
                 table: table.name.clone(),
@@ -85,7 +86,8 @@ impl Retention {
     /// Converts the requested changes. The error lists all violations.
     fn retention_changes(&self, request: RetentionChanges) -> ApiResult<Vec<RetentionChange>> {
         let control = self.node.control();
-        let (mut changes, mut violations) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut violations = Vec::new();
         let mut add = |at: String, change: Result<RetentionChange, String>| match change {
             Ok(change) => changes.push(change),
             Err(message) => violations.push(Violation { at, message }),
@@ -94,7 +96,8 @@ impl Retention {
             let kept = Kept::ALL.into_iter().find(|kept| kept.name() == name);
             let names = || Kept::ALL.map(Kept::name).join(", ");
             let change = kept.ok_or_else(|| format!("unknown; there are {}", names())).and_then(|kept| {
-                let (least, most) = (self.least_ms(kept) / 1_000, DAYS_MAX * DAY_MS / 1_000);
+                let least = self.least_ms(kept) / 1_000;
+                let most = DAYS_MAX * DAY_MS / 1_000;
                 let is_in_range = (least..=most).contains(&seconds);
                 is_in_range
                     .then(|| RetentionChange::Time(kept, seconds * 1_000))

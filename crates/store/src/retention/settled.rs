@@ -15,7 +15,8 @@ pub(super) struct Settled {
 
 impl Settled {
     pub(super) fn of(node: &Node, data: &DataGroup) -> Self {
-        let (topology, partitions) = (node.topology(), node.shape.partitions);
+        let topology = node.topology();
+        let partitions = node.shape.partitions;
         let filling = topology.residences.iter().filter(|(_, residence)| !residence.filling.is_empty());
         let mut copied = data.machine.moving();
         copied.extend(filling.map(|(tenant, _)| node.partition_of(*tenant)));

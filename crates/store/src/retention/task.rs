@@ -49,12 +49,15 @@ pub async fn run(topic: Arc<Retention>) {
 }
 
 async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
-    let (node, consumers) = (&*topic.node, &*topic.consumers);
+    let node = &*topic.node;
+    let consumers = &*topic.consumers;
     let mut sweeps: BTreeMap<GroupId, Sweep> = BTreeMap::new();
     let mut postponed = decide::Postponed::new();
-    let (mut changes, mut pause_max) = (node.control.machine.changes(), ROUND_MAX);
+    let mut changes = node.control.machine.changes();
+    let mut pause_max = ROUND_MAX;
     loop {
-        let (ended, longest) = (Instant::now(), std::mem::replace(&mut pause_max, ROUND_MAX));
+        let ended = Instant::now();
+        let longest = std::mem::replace(&mut pause_max, ROUND_MAX);
         // An administrator may shorten a period meanwhile, and with it the pause.
         loop {
             if due::is_needed(&node.control()) {

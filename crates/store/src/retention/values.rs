@@ -39,8 +39,10 @@ pub(super) async fn sweep(
     passes: &mut Passes,
     now_ms: u64,
 ) -> Result<bool, RetentionError> {
-    let (control, until) = (node.control(), Instant::now() + TIME_BUDGET);
-    let (holds, mut due) = (&control.retention.holds, BTreeMap::<u64, BTreeSet<TenantId>>::new());
+    let control = node.control();
+    let until = Instant::now() + TIME_BUDGET;
+    let holds = &control.retention.holds;
+    let mut due = BTreeMap::<u64, BTreeSet<TenantId>>::new();
     for tenant in control.tenants.keys().filter(|id| **id != TenantId::PLATFORM && !holds.contains_key(id)) {
         let period_ms = control.audit_values_ms(*tenant);
         if period_ms < control.retention.time_ms(Kept::AuditLog) || !holds.is_empty() {
@@ -75,10 +77,12 @@ type Rows = Vec<(u8, Vec<u8>)>;
 impl Pass {
     /// Returns the next rows of values from before a time, and the entry to continue with.
     fn expired(&mut self, control: &Control, data: &DataGroup, before_ms: u64, now_ms: u64) -> io::Result<(Rows, u64)> {
-        let (space, from) = (data.machine.read_space(), keys::number(self.next));
+        let space = data.machine.read_space();
+        let from = keys::number(self.next);
         let rows =
             space.scan_within(keys::AUDIT_DETAIL, Bound::Included(&from), Bound::Unbounded, false, ROWS, BYTES)?;
-        let (mut found, mut next) = (Vec::new(), self.next);
+        let mut found = Vec::new();
+        let mut next = self.next;
         for (number, values) in rows {
             let Some(leaf) = space.get(keys::AUDIT_LEAF, &number)? else { break };
             let event = AuditEvent::decode(&leaf).map_err(io::Error::other)?;

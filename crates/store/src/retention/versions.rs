@@ -24,9 +24,11 @@ pub(super) struct Pass {
 
 /// Returns whether the time ran out while there was something to purge.
 pub(super) async fn sweep(node: &Node, data: &DataGroup, pass: &mut Pass, now_ms: u64) -> Result<bool, RetentionError> {
-    let (until, mut has_purged) = (Instant::now() + TIME_BUDGET, false);
+    let until = Instant::now() + TIME_BUDGET;
+    let mut has_purged = false;
     loop {
-        let (control, settled) = (node.control(), Settled::of(node, data));
+        let control = node.control();
+        let settled = Settled::of(node, data);
         // A table that the control plane has decided to destroy keeps versions for 0 days.
         let days = |tenant, table, key: &str| {
             let is_kept = !is_destroyed(node, Discarded::Table(tenant, table));

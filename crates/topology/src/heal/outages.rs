@@ -54,8 +54,10 @@ pub(crate) fn plan(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
         // Its cancellation must not bring the dead node's votes back.
         running.before.replicas.clone_from(&next.layout.replicas);
         running.before.control.clone_from(&next.layout.control);
-        let (title, now_ms) = (format!("{} (as a part of change {})", plan.title, running.id), facts.now_ms);
-        let (id, by) = (next.epoch, HEALER.into());
+        let title = format!("{} (as a part of change {})", plan.title, running.id);
+        let now_ms = facts.now_ms;
+        let id = next.epoch;
+        let by = HEALER.into();
         record(next, Finished { id, title, by, began_ms: now_ms, ended_ms: now_ms, is_cancelled: false });
     }
     Ok(plan)

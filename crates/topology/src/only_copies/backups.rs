@@ -17,7 +17,8 @@ impl Inquiry<'_> {
         if self.first_backed_up(leaving).await.is_none() || self.has(crate::defects::MOVED_WITHOUT_BACKUP) {
             return;
         }
-        let (mut heirs, name) = (to.to_vec(), format!("the backups of tenant {}", owner.name));
+        let mut heirs = to.to_vec();
+        let name = format!("the backups of tenant {}", owner.name);
         heirs.sort_by_key(|region| owner.allows(*region));
         let Some(heir) = self.first_backed_up(&heirs).await else {
             return self.answer.loses(name, "none of its coming regions has a section [backup]".into());
@@ -44,10 +45,11 @@ impl Inquiry<'_> {
     /// Has the regions of a move backed up, and returns those that are at it. A failure shows in the
     /// status, and leaves a gap.
     pub async fn close_gaps(&self, tenant: TenantId, regions: Vec<RegionId>) -> Vec<String> {
-        let (topology, mut waiting) = (self.facts.topology, Vec::new());
+        let topology = self.facts.topology;
+        let mut waiting = Vec::new();
         for region in regions.into_iter().filter(|_| !self.has(crate::defects::MOVED_WITHOUT_BACKUP)) {
-            let (request, members) =
-                (BackUp { epoch: topology.epoch, tenant }, Vec::from_iter(self.facts.reachable(region)));
+            let request = BackUp { epoch: topology.epoch, tenant };
+            let members = Vec::from_iter(self.facts.reachable(region));
             // Without a majority no node can take the backups over.
             let is_led = self.facts.survey.leader(topology, region, self.node.home_id()).is_some();
             if is_led && request.is_pending(self.node, &members).await {
@@ -68,7 +70,8 @@ impl Inquiry<'_> {
 
     /// Has a region backed up, once nothing else is awaited: an earlier backup would lack that.
     async fn back_up(&mut self, region: RegionId, name: String, tenant: TenantId, absent_files: u64) {
-        let (topology, region_name) = (self.facts.topology, self.facts.topology.region_name(region));
+        let topology = self.facts.topology;
+        let region_name = self.facts.topology.region_name(region);
         let is_given_up = topology.running.as_ref().is_some_and(|running| is_accepted(&running.title, &name));
         if !self.is_for_step || is_given_up || !self.answer.waits(topology).is_empty() {
             return;

@@ -16,7 +16,8 @@ const NAMED_MAX: usize = 5;
 impl Inquiry<'_> {
     /// A node that runs hands its files over, and the region makes up for those of one that does not.
     pub(super) async fn files_of_node(&mut self, node: NodeId, region: RegionId) {
-        let (facts, mut sum) = (self.facts, Arrears::default());
+        let facts = self.facts;
+        let mut sum = Arrears::default();
         if backlog::tenants(facts.control, region).is_empty() || self.has(defects::LAST_FILES_REMOVED) {
             return;
         }
@@ -44,7 +45,8 @@ impl Inquiry<'_> {
         is_left: bool,
     ) -> u64 {
         // Before the move, only the present regions know its files.
-        let (facts, mut most) = (self.facts, 0);
+        let facts = self.facts;
+        let mut most = 0;
         let regions = if facts.topology.running.is_some() { to } else { &owner.allowed_regions };
         for region in regions {
             let mut all = arrears(self.node, facts, *region, Scope::Tenant(owner.id, changes.clone())).await;

@@ -59,7 +59,8 @@ impl Inquiry<'_> {
         if self.has(crate::defects::BUFFERS_IGNORED) {
             return None;
         }
-        let (name, answer) = (self.facts.topology.node_name(node), &mut self.answer);
+        let name = self.facts.topology.node_name(node);
+        let answer = &mut self.answer;
         let holdings = match self.node.call(node, &ListHoldings(true)).await {
             Ok(Ok(holdings)) => holdings,
             Ok(Err(reason)) => {

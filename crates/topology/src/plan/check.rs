@@ -10,12 +10,15 @@ const FILL_PERCENT: u64 = 80;
 
 /// Refuses an impossible plan, and adds its moves, its bytes and the failures that the cluster survives afterwards.
 pub(crate) fn review(facts: Facts<'_>, plan: &mut Plan) -> Result<(), Refusal> {
-    let (before, next) = (facts.topology, &plan.update.topology);
-    let (mut steps, mut incoming) = (Vec::new(), BTreeMap::<NodeId, u64>::new());
+    let before = facts.topology;
+    let next = &plan.update.topology;
+    let mut steps = Vec::new();
+    let mut incoming = BTreeMap::<NodeId, u64>::new();
     let control = (RegionId::default(), GroupId::CONTROL);
     for (region, group) in next.layout.replicas.keys().copied().chain([control]) {
         let set = |topology: &Topology| topology.voters(region, group).iter().copied().collect::<BTreeSet<_>>();
-        let (old, new) = (set(before), set(next));
+        let old = set(before);
+        let new = set(next);
         if old == new {
             continue;
         }
@@ -24,7 +27,8 @@ pub(crate) fn review(facts: Facts<'_>, plan: &mut Plan) -> Result<(), Refusal> {
         let size_bytes = facts.survey.group_bytes(before, region, group);
         let copies = new.difference(&old).filter(|node| !holds(facts, **node, group));
         copies.for_each(|node| *incoming.entry(*node).or_default() += size_bytes);
-        let (gained, lost) = (names(next, new.difference(&old)), names(before, old.difference(&new)));
+        let gained = names(next, new.difference(&old));
+        let lost = names(before, old.difference(&new));
         steps.push(match (gained.is_empty(), lost.is_empty()) {
             (false, true) => format!("{name}: add {gained} as voter"),
             (true, false) => format!("{name}: remove {lost} as voter"),
@@ -81,7 +85,8 @@ fn partition_moves(facts: Facts<'_>, next: &Topology, incoming: &mut BTreeMap<No
     let before = facts.topology;
     let mut moves = BTreeMap::<(GroupId, GroupId), Vec<PartitionId>>::new();
     for partition in (0..before.cluster.partitions).map(PartitionId::new) {
-        let (from, to) = (before.group_of(partition), next.group_of(partition));
+        let from = before.group_of(partition);
+        let to = next.group_of(partition);
         if from != to {
             moves.entry((from, to)).or_default().push(partition);
         }

@@ -13,7 +13,8 @@ pub(super) fn group_name(topology: &Topology, region: RegionId, group: GroupId) 
 
 /// Returns the differences in one group.
 pub(crate) fn group_waits(facts: Facts<'_>, region: RegionId, group: GroupId) -> Vec<String> {
-    let (topology, name) = (facts.topology, group_name(facts.topology, region, group));
+    let topology = facts.topology;
+    let name = group_name(facts.topology, region, group);
     let Some((_, led)) = facts.survey.leader(topology, region, group) else {
         return vec![format!("{name} has no leader with a majority")];
     };

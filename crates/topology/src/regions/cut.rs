@@ -134,7 +134,8 @@ impl Cut {
     pub async fn take(manager: &Manager, facts: Facts<'_>, region: RegionId, survivors: &[RegionId]) -> Awaited<Self> {
         positions::require(roster::unaware(facts, region))?;
         let cuts = cuts(manager, facts, region, survivors).await?;
-        let (wanted, mut tails) = (tails(&cuts), Vec::new());
+        let wanted = tails(&cuts);
+        let mut tails = Vec::new();
         for some in wanted.chunks(CALLS_AT_ONCE) {
             let mut asked = Vec::new();
             for (holder, tail) in some {

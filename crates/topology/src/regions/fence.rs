@@ -22,7 +22,8 @@ fn fenced(facts: Facts<'_>, region: RegionId, at_ms: u64) -> Topology {
 }
 
 pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> {
-    let (topology, name) = (facts.topology, name_of(facts.topology, region)?);
+    let topology = facts.topology;
+    let name = name_of(facts.topology, region)?;
     let at_ms = match topology.regions.get(&region) {
         None => facts.now_ms,
         Some(RegionState::Fenced { at_ms, cuts }) if cuts.is_empty() => *at_ms,
@@ -36,7 +37,8 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> 
     let mut plan = Plan::new(format!("fence region {name}"), fenced(facts, region, at_ms));
     plan.steps.push(format!("all other regions stop taking changes from {name}, and sending theirs"));
     plan.steps.push(format!("they pass its changes on to each other, and record the cut of {name}"));
-    let ((only, homed), warnings) = (dependants(facts.control, region), &mut plan.warnings);
+    let (only, homed) = dependants(facts.control, region);
+    let warnings = &mut plan.warnings;
     warnings.extend(names(&only).map(|all| format!("these tenants have their only copy in {name}: {all}")));
     warnings.extend(names(&homed).map(|all| {
         format!("these tenants have their home in {name}, so their strong tables cannot be written elsewhere: {all}")
@@ -51,7 +53,8 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> 
 }
 
 pub(super) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running, region: RegionId) -> Awaited<Step> {
-    let (topology, is_patient) = (facts.topology, facts.now_ms < running.began_ms + PATIENCE_MS);
+    let topology = facts.topology;
+    let is_patient = facts.now_ms < running.began_ms + PATIENCE_MS;
     require(group_waits(facts, region, GroupId::CONTROL))?;
     let mut survivors = others(topology, region);
     survivors.retain(|other| is_patient || responding(facts, *other).is_some());
@@ -59,7 +62,8 @@ pub(super) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running,
     if is_patient {
         require(lagging(topology, region, &cut.cuts, |survivor| cut.reachable(facts, survivor)))?;
     }
-    let (mut next, at_ms) = (topology.next(), fence_of(topology, region).map_or(facts.now_ms, |(at_ms, _)| at_ms));
+    let mut next = topology.next();
+    let at_ms = fence_of(topology, region).map_or(facts.now_ms, |(at_ms, _)| at_ms);
     next.losses.insert(region, cut.losses(facts, region, at_ms));
     next.regions.insert(region, RegionState::Fenced { at_ms, cuts: cut.cuts });
     Ok(Step::finish(next))
@@ -76,7 +80,8 @@ pub(super) fn cancel(facts: Facts<'_>, running: &Running, region: RegionId) -> T
 }
 
 pub(super) fn plan_return(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> {
-    let (topology, name) = (facts.topology, name_of(facts.topology, region)?);
+    let topology = facts.topology;
+    let name = name_of(facts.topology, region)?;
     let (at_ms, _) = fence_of(topology, region).ok_or(format!("region {name} is not fenced"))?;
     // It may have content that the others have passed over for good, and would differ from them.
     if let Some(former) = topology.former_regions.values().find(|one| one.cuts.is_some() && one.at_ms >= at_ms) {
@@ -97,7 +102,8 @@ pub(super) async fn step_return(
     running: &Running,
     region: RegionId,
 ) -> Awaited<Step> {
-    let (topology, name) = (facts.topology, facts.topology.region_name(region));
+    let topology = facts.topology;
+    let name = facts.topology.region_name(region);
     if running.stage == 0 {
         let own = made_by(&positions::of_region(manager, facts, region, None).await?, region);
         let late = fence_of(topology, region).map_or(0, |(_, cuts)| behind(&furthest(cuts.values()), &own));
@@ -107,7 +113,8 @@ pub(super) async fn step_return(
         refill_control(&mut next, facts.survey, None);
         return Ok(Step::next_stage(next, format!("region {name} returns with {late} changes beyond its cut")));
     }
-    let (mut waiting, mut peers) = (group_waits(facts, region, GroupId::CONTROL), others(topology, region));
+    let mut waiting = group_waits(facts, region, GroupId::CONTROL);
+    let mut peers = others(topology, region);
     // A link may never catch up while it relays the changes of another fenced region.
     peers.retain(|peer| responding(facts, *peer).is_some() && other_fenced(topology, region).is_empty());
     for peer in peers {
@@ -115,8 +122,9 @@ pub(super) async fn step_return(
             let groups = positions::of_groups(manager, facts, to, None).await?;
             let changes = made_by(&furthest(groups.values().map(|group| &group.vectors)), from);
             if !groups.values().all(|group| group.caught_up.contains(&from)) {
-                let (to, from, has) =
-                    (topology.region_name(to), topology.region_name(from), behind(&Vectors::new(), &changes));
+                let to = topology.region_name(to);
+                let from = topology.region_name(from);
+                let has = behind(&Vectors::new(), &changes);
                 waiting.push(format!("region {to} catches up with {from} (it has {has} of its changes)"));
             }
         }

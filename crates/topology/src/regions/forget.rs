@@ -12,7 +12,8 @@ use model::RegionId;
 use model::topology::{Change, Running};
 
 pub(super) fn plan(facts: Facts<'_>, region: RegionId, accepts_loss: bool) -> Result<Plan, Refusal> {
-    let (topology, name) = (facts.topology, name_of(facts.topology, region)?);
+    let topology = facts.topology;
+    let name = name_of(facts.topology, region)?;
     if fence_of(topology, region).is_none_or(|(_, cuts)| cuts.is_empty()) {
         return Err(format!("region {name} has no cut: fence it first"));
     }
@@ -53,7 +54,8 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId, accepts_loss: bool) -> Re
 
 /// Stage 0 forgets the region, and stage 1 waits until the others are level.
 pub(super) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running, region: RegionId) -> Awaited<Step> {
-    let (topology, survivors) = (facts.topology, others(facts.topology, region));
+    let topology = facts.topology;
+    let survivors = others(facts.topology, region);
     if running.stage > 0 {
         let cuts = cut::cuts(manager, facts, region, &survivors).await?;
         require(lagging(topology, region, &cuts, |_| furthest(cuts.values())))?;

@@ -46,8 +46,10 @@ async fn list_losses(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<R
 
 /// Adds the recordings whose rows have arrived in another region, and whose bytes have not.
 async fn add_recordings(node: &Node, losses: &mut LossList) {
-    let (control, request) = (node.control(), Backlog { epoch: 0, scope: Scope::All });
-    let (topology, mut absent) = (&control.topology, BTreeMap::<(RegionId, TenantId), u64>::new());
+    let control = node.control();
+    let request = Backlog { epoch: 0, scope: Scope::All };
+    let topology = &control.topology;
+    let mut absent = BTreeMap::<(RegionId, TenantId), u64>::new();
     for survivor in &topology.cluster.regions {
         if !topology.is_source(survivor.id) || backlog::buckets(&control, survivor.id).is_empty() {
             continue;
@@ -61,7 +63,8 @@ async fn add_recordings(node: &Node, losses: &mut LossList) {
         }
     }
     for ((region, tenant), recordings) in absent.into_iter().filter(|((region, _), _)| !topology.is_source(*region)) {
-        let (name, tenant) = (topology.region_name(region), node.tenant_name(tenant).unwrap_or_default());
+        let name = topology.region_name(region);
+        let tenant = node.tenant_name(tenant).unwrap_or_default();
         if let Some(loss) = losses.regions.iter_mut().find(|loss| loss.region == name) {
             loss.recordings.push(RecordingLoss { tenant, recordings });
         }
@@ -78,7 +81,8 @@ pub(super) fn list(control: &Control) -> LossList {
 
 fn of_region(control: &Control, region: RegionId) -> RegionLoss {
     let topology = &control.topology;
-    let (fence, former) = (fence_of(topology, region), topology.former_regions.get(&region));
+    let fence = fence_of(topology, region);
+    let former = topology.former_regions.get(&region);
     let fenced_ms = fence.map(|(at_ms, _)| at_ms).or(former.map(|former| former.at_ms)).unwrap_or(0);
     let unknown = || Losses { fenced_ms, ..Losses::default() };
     let mut losses = topology.losses.get(&region).cloned().unwrap_or_else(unknown);

@@ -63,13 +63,15 @@ pub(crate) fn cancel(facts: Facts<'_>, running: &Running) -> Result<Update, Refu
 /// Returns what a new region has to do before it serves. Its goal is what each other region had when their link began,
 /// so it gets there under any load.
 pub(crate) async fn lacking(manager: &Manager, facts: Facts<'_>, region: RegionId) -> Vec<String> {
-    let (topology, name) = (facts.topology, facts.topology.region_name(region));
+    let topology = facts.topology;
+    let name = facts.topology.region_name(region);
     let groups = match positions::of_groups(manager, facts, region, None).await {
         Ok(groups) => groups,
         Err(waiting) => return waiting,
     };
     // A node that does not know the region would purge tombstones that it has not seen.
-    let (sources, mut waiting) = (roster::others(topology, region), roster::unaware(facts, region));
+    let sources = roster::others(topology, region);
+    let mut waiting = roster::unaware(facts, region);
     let is_in_place =
         |one: &PartitionId| groups.get(&topology.group_of(*one)).is_some_and(|group| group.vectors.contains_key(one));
     let misplaced = (0..topology.cluster.partitions).map(PartitionId::new).filter(|one| !is_in_place(one)).count();

@@ -45,7 +45,8 @@ pub(super) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 }
 
 async fn answer(manager: Arc<Manager>, _: Peer, request: Inquire) -> Option<Positions> {
-    let (node, Inquire { group, epoch, fenced }) = (&manager.node, request);
+    let node = &manager.node;
+    let Inquire { group, epoch, fenced } = request;
     let data = node.data.get(&group).filter(|data| data.group.is_leader() && node.topology().epoch >= epoch)?;
     if let Some(region) = fenced {
         let is_pulling = manager.links.views.lock().contains_key(&(group, region));
@@ -93,7 +94,9 @@ pub(super) async fn of_groups(
     for group in 0..facts.topology.groups() {
         asked.push(of_group(manager, facts, region, Inquire { group: GroupId::new(group), epoch, fenced }));
     }
-    let (responses, mut groups, mut waiting) = (join_all(asked).await, BTreeMap::new(), Vec::new());
+    let responses = join_all(asked).await;
+    let mut groups = BTreeMap::new();
+    let mut waiting = Vec::new();
     for (group, response) in (0..).map(GroupId::new).zip(responses) {
         match response {
             Ok(positions) => drop(groups.insert(group, positions)),
@@ -129,7 +132,9 @@ pub(super) async fn of_regions(
     for region in regions {
         asked.push(of_region(manager, facts, *region, fenced));
     }
-    let (responses, mut all, mut waiting) = (join_all(asked).await, Cuts::new(), Vec::new());
+    let responses = join_all(asked).await;
+    let mut all = Cuts::new();
+    let mut waiting = Vec::new();
     for (region, response) in regions.iter().zip(responses) {
         match response {
             Ok(vectors) => drop(all.insert(*region, vectors)),

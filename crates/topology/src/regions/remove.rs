@@ -70,7 +70,8 @@ fn require_no_tenant(facts: Facts<'_>, region: RegionId) -> Result<(), Refusal> 
 }
 
 pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> {
-    let (topology, name) = (facts.topology, name_of(facts.topology, region)?);
+    let topology = facts.topology;
+    let name = name_of(facts.topology, region)?;
     let mut plan = Plan::new(format!("remove region {name}"), topology.next());
     if !topology.is_source(region) {
         return Err(format!("region {name} is fenced: unfence it first, or forget it"));
@@ -146,7 +147,8 @@ pub(super) async fn step(manager: &Manager, facts: Facts<'_>, region: RegionId) 
 }
 
 async fn flush_all(node: &Node, topology: &Topology, region: RegionId) -> Awaited<()> {
-    let (nodes, mut asked) = (topology.nodes_in(region), Vec::new());
+    let nodes = topology.nodes_in(region);
+    let mut asked = Vec::new();
     for id in &nodes {
         asked.push(node.call(*id, &Flush));
     }
@@ -159,7 +161,8 @@ async fn flush_all(node: &Node, topology: &Topology, region: RegionId) -> Awaite
 async fn hand_over(manager: &Manager, facts: Facts<'_>, region: RegionId) -> Awaited<()> {
     let topology = facts.topology;
     flush_all(&manager.node, topology, region).await?;
-    let (goal, heirs) = (positions::of_region(manager, facts, region, None).await?, others(topology, region));
+    let goal = positions::of_region(manager, facts, region, None).await?;
+    let heirs = others(topology, region);
     let mut waiting = Vec::new();
     for _ in 0..CHECKS {
         let has = positions::of_regions(manager, facts, &heirs, None).await?;

@@ -53,7 +53,8 @@ pub(super) fn require_all_nodes(facts: Facts<'_>, region: RegionId) -> Result<()
 
 /// Returns the nodes of other regions that respond and do not know the running change yet, in words.
 pub(super) fn unaware(facts: Facts<'_>, region: RegionId) -> Vec<String> {
-    let (topology, epoch) = (facts.topology, facts.topology.running.as_ref().map_or(0, |running| running.id));
+    let topology = facts.topology;
+    let epoch = facts.topology.running.as_ref().map_or(0, |running| running.id);
     let late = facts.survey.0.iter().filter(|(id, one)| one.epoch < epoch && topology.region_of(**id) != Some(region));
     late.map(|(node, _)| format!("{} has not learnt of the change yet", topology.node_name(*node))).collect()
 }
@@ -78,7 +79,8 @@ pub(super) fn dependants(control: &Control, region: RegionId) -> (Vec<&Tenant>, 
 
 /// Returns a warning about the tenants that enforce their recovery point, and keep only one region without this one.
 pub(super) fn stopped_writes(facts: Facts<'_>, region: RegionId) -> Option<String> {
-    let (survivors, mut tenants) = (others(facts.topology, region), residents(facts.control, region));
+    let survivors = others(facts.topology, region);
+    let mut tenants = residents(facts.control, region);
     tenants.retain(|tenant| {
         facts.control.safeguard(tenant.id, model::register::safeguard::RECOVERY_POINT).is_some()
             && survivors.iter().filter(|other| tenant.allows(**other)).count() == 1
@@ -100,7 +102,8 @@ pub(super) fn names(tenants: &[&Tenant]) -> Option<String> {
 
 /// Takes a region out of the cluster and of all tenants, and keeps its record. It has cuts if it is forgotten.
 pub(super) fn strike_region(facts: Facts<'_>, region: RegionId, cuts: Option<Cuts>) -> Update {
-    let (mut next, name) = (facts.topology.next(), facts.topology.region_name(region));
+    let mut next = facts.topology.next();
+    let name = facts.topology.region_name(region);
     for node in facts.topology.nodes_in(region) {
         strike_off(&mut next, node, facts.now_ms);
     }

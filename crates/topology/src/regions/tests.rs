@@ -25,17 +25,23 @@ struct Setting {
 
 impl Setting {
     fn new(regions: &[&str], tenants: &[(&str, &[RegionId])]) -> Self {
-        let (mut cluster, mut control, mut survey) =
-            (Topology::default().cluster, Control::default(), Survey::default());
+        let mut cluster = Topology::default().cluster;
+        let mut control = Control::default();
+        let mut survey = Survey::default();
         for (number, name) in (1_u16..).zip(regions) {
             let address = |port: u16| Address::try_from(format!("{name}.example:{port}")).unwrap();
-            let (id, link, api, metrics) = (NodeId::new(number.into()), address(1), address(2), address(3));
+            let id = NodeId::new(number.into());
+            let link = address(1);
+            let api = address(2);
+            let metrics = address(3);
             let nodes = vec![Node { id, name: format!("{name}-1"), zone: "protected".into(), link, api, metrics }];
             cluster.regions.push(Region { id: RegionId::new(number), name: (*name).into(), incarnation: 0, nodes });
             survey.0.insert(id, Report::default());
         }
         for (number, (name, regions)) in (1..).zip(tenants) {
-            let (id, name, allowed_regions) = (TenantId::new(number), (*name).to_owned(), regions.to_vec());
+            let id = TenantId::new(number);
+            let name = (*name).to_owned();
+            let allowed_regions = regions.to_vec();
             let tenant = Tenant { id, name, allowed_regions, continuity_class: 0, tables: Vec::new() };
             control.tenants.insert(id, Arc::new(tenant));
         }
@@ -142,7 +148,8 @@ fn a_removal_needs_an_empty_region_and_is_cancelled_until_keys_are_destroyed() {
     it.control.drill_tenant = Some(TenantId::new(1));
     assert!(it.plan(Change::RemoveRegion(EU)).is_ok());
     it.control.probe_tenant = it.control.drill_tenant.take();
-    let (change, before) = (Change::RemoveRegion(EU), it.control.topology.layout.clone());
+    let change = Change::RemoveRegion(EU);
+    let before = it.control.topology.layout.clone();
     let Plan { title, update, .. } = it.plan(change.clone()).unwrap();
     let running = Running { id: 2, change, title, by: "ann".into(), began_ms: 0, stage: 0, before };
     *it.topology() = update.topology;

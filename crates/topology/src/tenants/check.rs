@@ -21,7 +21,8 @@ pub(crate) fn plan(facts: Facts<'_>, tenant: TenantId, to: &[RegionId]) -> Resul
     let topology = facts.topology;
     let owner = facts.control.tenants.get(&tenant).ok_or("there is no such tenant")?;
     check(facts, owner, to)?;
-    let (new, leaving) = (without(to, &owner.allowed_regions), without(&owner.allowed_regions, to));
+    let new = without(to, &owner.allowed_regions);
+    let leaving = without(&owner.allowed_regions, to);
     let mut plan = Plan::new(format!("move tenant {} to {}", owner.name, names(topology, to)), topology.next());
     if owner.allowed_regions.is_empty() {
         plan.steps.push(format!("the tenant is served in {} at once", names(topology, to)));
@@ -87,7 +88,8 @@ fn check(facts: Facts<'_>, owner: &Tenant, to: &[RegionId]) -> Result<(), Refusa
 
 /// Returns a reason against a move that can also arise while it runs.
 pub(super) fn obstacle(facts: Facts<'_>, owner: &Tenant, to: &[RegionId]) -> Option<Refusal> {
-    let (control, topology) = (facts.control, facts.topology);
+    let control = facts.control;
+    let topology = facts.topology;
     if let Some(agreement) = control.agreement(owner.id).filter(|agreement| agreement.is_open()) {
         let mut new = without(to, &owner.allowed_regions).into_iter().map(|region| topology.region_name(region));
         if let Some(name) = new.find(|name| agreement.list("regions").all(|named| named != name.as_str())) {

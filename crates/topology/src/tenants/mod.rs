@@ -28,7 +28,8 @@ pub(crate) async fn leave_step(
     tenant: TenantId,
     region: RegionId,
 ) -> Option<Step> {
-    let (topology, owner) = (facts.topology, facts.control.tenants.get(&tenant)?);
+    let topology = facts.topology;
+    let owner = facts.control.tenants.get(&tenant)?;
     let is_leaving = topology.residences.get(&tenant).is_some_and(|residence| residence.leaving.contains(&region));
     if !owner.allows(region) && !is_leaving {
         return None;
@@ -64,6 +65,7 @@ pub(crate) fn abandon(next: &mut Topology) {
         let filled = std::mem::take(&mut residence.filling);
         residence.leaving.extend(&filled);
         residence.former.extend(filled);
-        (residence.epoch, residence.moving) = (next.epoch, None);
+        residence.epoch = next.epoch;
+        residence.moving = None;
     }
 }

@@ -75,12 +75,14 @@ impl Mover<'_> {
 
     /// Decides on the barrier once it is likely to be short: the copies are complete, and no region lags.
     async fn await_copies(&self, moving: &Move) -> Waited<Step> {
-        let (old, nothing) = (&self.owner.allowed_regions, VersionVector::new());
+        let old = &self.owner.allowed_regions;
+        let nothing = VersionVector::new();
         let reports = self.ask(&[old.clone(), without(&moving.to, old)].concat(), &nothing, None).await?;
         if let Some(step) = self.slow_down(moving, &reports).await {
             return Ok(step);
         }
-        let (mut waiting, mut written) = (Vec::new(), VersionVector::new());
+        let mut waiting = Vec::new();
+        let mut written = VersionVector::new();
         for (region, report) in &reports {
             waiting.extend(self.lack(*region, report));
             if old.contains(region) {
@@ -106,7 +108,8 @@ impl Mover<'_> {
         let copied = |report: &Report| {
             if let State::Filling { copied_bytes } = report.state { Some(copied_bytes) } else { None }
         };
-        let (copied_bytes, at_ms) = (reports.iter().filter_map(|(_, report)| copied(report)).min()?, self.facts.now_ms);
+        let copied_bytes = reports.iter().filter_map(|(_, report)| copied(report)).min()?;
+        let at_ms = self.facts.now_ms;
         let last = self.manager.fill.lock().filter(|last| last.move_id == moving.id);
         if last.is_some_and(|last| at_ms.abs_diff(last.at_ms) < SAMPLE_MS) {
             return None;
@@ -118,7 +121,8 @@ impl Mover<'_> {
         let gained = copied_bytes.checked_sub(last?.copied_bytes).filter(|bytes| *bytes > 0)?;
         let before_ms = self.facts.topology.write_delay_ms(self.owner.id).unwrap_or(1);
         (2 * size_bytes.saturating_sub(last?.size_bytes) > gained && before_ms < DELAY_MS_MAX).then(|| {
-            let (mut next, delay_ms) = (self.facts.topology.next(), DELAY_MS_MAX.min(3 * before_ms));
+            let mut next = self.facts.topology.next();
+            let delay_ms = DELAY_MS_MAX.min(3 * before_ms);
             next.extension.slowed = Some((self.owner.id, delay_ms));
             self.advance(next.into(), &format!("outgrows its copy: each write waits {delay_ms} ms"))
         })
@@ -126,8 +130,11 @@ impl Mover<'_> {
 
     /// Raises the barrier, waits until the new regions have everything before it, and commits the new list.
     async fn hand_over(&self, moving: &Move, barrier: Barrier) -> Waited<Step> {
-        let (old, to, nothing) = (&self.owner.allowed_regions, &moving.to, VersionVector::new());
-        let (leaving, new) = (without(old, to), without(to, old));
+        let old = &self.owner.allowed_regions;
+        let to = &moving.to;
+        let nothing = VersionVector::new();
+        let leaving = without(old, to);
+        let new = without(to, old);
         let staying = without(old, &leaving);
         let bar = |leaves: bool| Some((barrier.epoch, Order::Bar { leaves }));
         let (closed, barred) =
@@ -177,7 +184,8 @@ impl Mover<'_> {
             residence.added.append(&mut residence.filling);
             residence.added.retain(|region| to.contains(region));
             residence.cut.join(cut);
-            (residence.epoch, residence.moving) = (epoch, None);
+            residence.epoch = epoch;
+            residence.moving = None;
         });
         update.tenants.insert(self.owner.id, to.to_vec());
         self.advance(update, &format!("is in {}", names(self.facts.topology, to)))
@@ -225,7 +233,8 @@ impl Mover<'_> {
         changes: &VersionVector,
         order: Option<(u64, Order)>,
     ) -> Waited<Vec<(RegionId, Report)>> {
-        let (topology, leaving) = (self.facts.topology, without(&self.owner.allowed_regions, to));
+        let topology = self.facts.topology;
+        let leaving = without(&self.owner.allowed_regions, to);
         let headers: VersionVector = changes.iter().filter(|(origin, _)| leaving.contains(&origin.region)).collect();
         let pulls = |id: &RegionId| {
             topology.is_source(*id) && !matches!(topology.regions.get(id), Some(RegionState::Joining { .. }))
@@ -233,7 +242,8 @@ impl Mover<'_> {
         let all: Vec<RegionId> = topology.cluster.regions.iter().map(|region| region.id).filter(pulls).collect();
         let others = if headers.is_empty() { Vec::new() } else { without(&all, to) };
         let (members, others) = futures::join!(self.ask(to, changes, order), self.ask(&others, &headers, None));
-        let (members, mut waiting) = (members?, Vec::new());
+        let members = members?;
+        let mut waiting = Vec::new();
         for (reports, wanted) in [(&members, changes), (&others?, &headers)] {
             let behind = reports.iter().filter(|(_, report)| !report.applied.covers(wanted));
             waiting
@@ -262,7 +272,8 @@ impl Mover<'_> {
 
     /// Returns the reason why an old or a new region does not have all of the tenant.
     fn lack(&self, region: RegionId, report: &Report) -> Option<String> {
-        let (name, is_old) = (self.name(region), self.owner.allows(region));
+        let name = self.name(region);
+        let is_old = self.owner.allows(region);
 
         match report.state {
             State::Filling { copied_bytes } => Some(format!("region {name} has copied {}", size(copied_bytes))),
@@ -298,7 +309,8 @@ impl Mover<'_> {
         let request = Inspect { tenant: self.owner.id, wanted: wanted.clone(), order };
         let asked: Vec<_> = regions.iter().map(|region| self.inspect(*region, &request)).collect();
         let responses = join_all(asked).await;
-        let (mut reports, mut waiting) = (Vec::new(), Vec::new());
+        let mut reports = Vec::new();
+        let mut waiting = Vec::new();
         for (region, response) in regions.iter().zip(responses) {
             match response {
                 Some(report) => reports.push((*region, report)),
@@ -310,7 +322,8 @@ impl Mover<'_> {
 
     /// Asks the leader of the tenant's group, which has just responded to the survey, so that no dead node costs time.
     async fn inspect<C: Call>(&self, region: RegionId, request: &C) -> Option<C::Response> {
-        let (node, topology) = (&self.manager.node, self.facts.topology);
+        let node = &self.manager.node;
+        let topology = self.facts.topology;
         let group = topology.group_of(node.partition_of(self.owner.id));
         let leader = self.facts.survey.leader(topology, region, group)?.0;
         node.call(leader, request).await.ok()

@@ -47,9 +47,12 @@ fn add(manager: &Manager, next: &mut Topology, held: HeldCertificates) -> ApiRes
     };
     let created = created.map_err(|error| internal("an authority could not be created", &error))?;
     let root: Root = transport::certificate::roots(created.certificate_pem()).pop().ok_or(Problem::Internal)?;
-    let (trust, key) = (&mut next.trust, root.key);
+    let trust = &mut next.trust;
+    let key = root.key;
     if trust.online.is_empty() {
-        (trust.offline, trust.link_issuer, trust.api_issuer) = (held.roots, key, key);
+        trust.offline = held.roots;
+        trust.link_issuer = key;
+        trust.api_issuer = key;
     }
     trust.online.push(root);
     Ok((key, Hidden(created.key_pem())))
@@ -79,7 +82,8 @@ impl Manager {
 
 /// Begins a rotation. It takes over one that runs, whose authority may have been stolen meanwhile.
 pub(super) async fn rotate(manager: &Manager, who: &Who, request: &NewAuthority) -> ApiResult<()> {
-    let (node, hours) = (&manager.node, request.api_after_hours);
+    let node = &manager.node;
+    let hours = request.api_after_hours;
     if hours > API_AFTER_HOURS_MAX {
         return Err(Problem::invalid("api_after_hours", format!("at most {API_AFTER_HOURS_MAX}")));
     }
@@ -132,7 +136,8 @@ fn waits_for_clients(trust: &Trust, now_ms: u64) -> bool {
 
 /// Takes the next step of a rotation, and returns its description.
 fn step(trust: &mut Trust) -> Option<&'static str> {
-    let (rotation, newest) = (trust.rotation?, trust.online.last()?.key);
+    let rotation = trust.rotation?;
+    let newest = trust.online.last()?.key;
     if trust.link_issuer != newest {
         trust.link_issuer = newest;
         return Some("the new authority issues the certificates of links");
@@ -152,7 +157,8 @@ fn step(trust: &mut Trust) -> Option<&'static str> {
 
 /// Commits the next step of a rotation, if it waits for nothing.
 pub(super) async fn advance(manager: &Manager) -> ApiResult<()> {
-    let (topology, now_ms) = (manager.node.topology(), manager.node.world.clock.wall_ms());
+    let topology = manager.node.topology();
+    let now_ms = manager.node.world.clock.wall_ms();
     if topology.trust.rotation.is_none() || waits_for_clients(&topology.trust, now_ms) {
         return Ok(());
     }
@@ -174,7 +180,8 @@ mod tests {
     #[test]
     fn a_rotation_waits_for_every_node_that_is_not_revoked_and_for_the_clients() {
         let [offline, old, new] = [1, 2, 3].map(|byte| Root { key: [byte; 32], certificate: String::new() });
-        let (one, revoked) = (NodeId::new(1), NodeId::new(2));
+        let one = NodeId::new(1);
+        let revoked = NodeId::new(2);
         let trust = Trust {
             offline: vec![offline.clone()],
             online: vec![old.clone(), new.clone()],
@@ -193,7 +200,8 @@ mod tests {
             let reports: Reports = [(one, Report { held, newest: Some(newest.key) })].into();
             waiting(&topology, &reports, now_ms).is_empty() && step(&mut topology.trust).is_some()
         };
-        let (by_old, by_new) = (SignedBy::Online(old.key), SignedBy::Online(new.key));
+        let by_old = SignedBy::Online(old.key);
+        let by_new = SignedBy::Online(new.key);
         assert!(!steps(&old, by_old, by_old, 0) && steps(&new, by_old, by_old, 0), "links");
         assert!(!steps(&new, by_new, by_old, 9) && steps(&new, by_new, by_old, 10), "the API");
         assert!(!steps(&new, by_new, by_old, 10) && !steps(&new, SignedBy::Offline, by_new, 10));

@@ -21,7 +21,8 @@ pub(crate) fn forget_node(next: &mut Topology, node: NodeId) {
 
 /// Pins this node's key, if it was down at the adoption or has got a new one from the offline authority.
 pub(super) async fn pin_own(manager: &Manager) -> ApiResult<()> {
-    let (node, own) = (&manager.node, manager.node.local.id);
+    let node = &manager.node;
+    let own = manager.node.local.id;
     let Some(link) = report::held(manager).map(|held| held.link) else { return Ok(()) };
     let is_due = |topology: &Topology| {
         topology.is_adopted()
@@ -47,7 +48,8 @@ pub(super) async fn pin_own(manager: &Manager) -> ApiResult<()> {
 /// Revokes a node, unless a group would be left without a majority.
 fn revoke_in(next: &mut Topology, request: &NewRevocation) -> ApiResult<()> {
     let (_, node) = next.cluster.node_named(&request.node).ok_or(Problem::not_found("node"))?;
-    let (id, name) = (node.id, &request.node);
+    let id = node.id;
+    let name = &request.node;
     if !next.trust.revoked.insert(id) {
         return Err(Problem::conflict(format!("{name} is revoked already")));
     }

@@ -62,7 +62,8 @@ fn signers(control: &Control) -> impl Iterator<Item = &Root> {
 
 pub(super) async fn requests(node: &Node) -> ApiResult<SigningRequests> {
     let control = current(node).await?;
-    let (cluster, trust) = (&control.topology.cluster, &control.topology.trust);
+    let cluster = &control.topology.cluster;
+    let trust = &control.topology.trust;
     let mut asked = Vec::new();
     for (_, one) in cluster.nodes() {
         if !trust.revoked.contains(&one.id) {
@@ -76,7 +77,8 @@ pub(super) async fn requests(node: &Node) -> ApiResult<SigningRequests> {
         silent: Vec::new(),
     };
     for (one, response) in futures::future::join_all(asked).await {
-        let (node, host) = (one.name.clone(), one.api.host.to_string());
+        let node = one.name.clone();
+        let host = one.api.host.to_string();
         match response {
             Ok(Some(certificate)) => requests.nodes.push(SigningRequest { node, host, certificate }),
             Ok(None) => {}
@@ -106,7 +108,8 @@ fn is_sound(node: &Node, control: &Control, signed: &Root) -> bool {
 /// Nobody has to approve that: the holder of the authority's key could give clients any certificate anyway.
 pub async fn store(manager: &Manager, certificates: &[String], draft: AuditDraft) -> ApiResult<()> {
     let node = &manager.node;
-    let (control, now_ms) = (current(node).await?, node.world.clock.wall_ms());
+    let control = current(node).await?;
+    let now_ms = node.world.clock.wall_ms();
     let trust = &control.topology.trust;
     let count_max = trust.online.len() + control.topology.members.len();
     if certificates.len() > count_max {

@@ -59,7 +59,8 @@ pub(super) async fn rotate_session_key(manager: &Manager, who: &Who, request: &N
 
 /// Lets an announced session key sign, and ends older keys, when the time has come.
 pub(super) async fn advance(manager: &Manager) -> ApiResult<()> {
-    let (control, now_ms) = (manager.node.control(), manager.node.world.clock.wall_ms());
+    let control = manager.node.control();
+    let now_ms = manager.node.world.clock.wall_ms();
     let (change, text) = match (&control.secrets.announced, control.keys.as_slice()) {
         (Some((key, at_ms)), _) if now_ms >= at_ms + ANNOUNCED_MS => {
             (SecretChange::UseSessionKey(key.id), format!("key {} signs", key.id.get()))
@@ -74,7 +75,8 @@ pub(super) async fn advance(manager: &Manager) -> ApiResult<()> {
 }
 
 pub(super) async fn rotate_audit_key(manager: &Manager, who: &Who, request: &NewAuditKey) -> ApiResult<()> {
-    let (node, name) = (&manager.node, &request.region);
+    let node = &manager.node;
+    let name = &request.region;
     let region = node.cluster().region_named(name).map(|region| region.id).ok_or(Problem::not_found("region"))?;
     let salt = Hidden(hex::encode(Secret::generate(&*node.world.entropy).as_bytes()));
     let silent = || Problem::unavailable(Unavailable::Timeout, format!("no node of {name} responds"), RETRY_AFTER);

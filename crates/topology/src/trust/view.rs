@@ -20,8 +20,10 @@ fn certificate(held: HeldCertificate) -> CertificateView {
 
 pub(super) async fn view(manager: &Manager) -> TrustView {
     let reports = report::collect(&manager.node, &manager.node.topology()).await;
-    let (control, topology) = (manager.node.control(), manager.node.topology());
-    let (trust, now_ms) = (&topology.trust, manager.node.world.clock.wall_ms());
+    let control = manager.node.control();
+    let topology = manager.node.topology();
+    let trust = &topology.trust;
+    let now_ms = manager.node.world.clock.wall_ms();
     let root = |root: &Root| {
         let uses = [("link", CertificateUse::Link), ("api", CertificateUse::Api)].into_iter();
         AuthorityView {

@@ -228,7 +228,8 @@ impl World {
 
     /// Returns when the connection between two nodes will break if nothing changes, or `None` if it is intact.
     pub(super) fn breaks_at(&self, one: &Process, other: &Process) -> Option<Instant> {
-        let (a, b) = (one.host(), other.host());
+        let a = one.host();
+        let b = other.host();
         let cuts = {
             let state = self.state();
             [state.cuts.get(&(a, b)).copied(), state.cuts.get(&(b, a)).copied()]

@@ -27,7 +27,9 @@ pub(super) async fn exchange(
     request: Bytes,
     (mut end, silence): (Instant, Duration),
 ) -> Result<Bytes, LinkError> {
-    let (to, size_bytes, mut decoder) = (slot.node(), request.len(), Decoder::default());
+    let to = slot.node();
+    let size_bytes = request.len();
+    let mut decoder = Decoder::default();
     let acknowledged = (size_bytes > SMALL_BYTES_MAX).then(|| send.stopped());
     // If this future is dropped midway, the other side sees a reset instead of a truncated request.
     let mut send = SendHalf::new(send);

@@ -160,7 +160,8 @@ mod tests {
     #[test]
     fn a_name_of_both_families_is_dialled_where_earlier_versions_listen() {
         let socket = |text: &str| text.parse::<SocketAddr>().unwrap();
-        let (v6, v4) = (socket("[::1]:7400"), socket("127.0.0.1:7400"));
+        let v6 = socket("[::1]:7400");
+        let v4 = socket("127.0.0.1:7400");
         assert_eq!(choose([v6, v4].into_iter(), socket("[::]:1")), Some(v4));
         assert_eq!(choose([v6, v4].into_iter(), socket("[::1]:1")), Some(v6));
         assert_eq!(choose([v6].into_iter(), socket("[::]:1")), Some(v6));

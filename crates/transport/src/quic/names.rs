@@ -50,7 +50,9 @@ impl Names {
     pub(super) async fn find(&self, name: &str) -> Found {
         let state = self.known.lock().expect("no holder panics").entry(name.to_owned()).or_default().clone();
         if state.send_if_modified(|one| !std::mem::replace(&mut one.is_pending, true)) {
-            let (resolver, name, state) = (Arc::clone(&self.resolver), name.to_owned(), state.clone());
+            let resolver = Arc::clone(&self.resolver);
+            let name = name.to_owned();
+            let state = state.clone();
             tokio::task::spawn_blocking(move || {
                 let answer = resolver(&name);
                 state.send_modify(|one| {

@@ -40,7 +40,8 @@ fn forms() -> impl Iterator<Item = (&'static str, Vec<u8>, Vec<u8>)> {
 
 /// Returns the feature version that a node names with its clock. The first two releases name none.
 pub(super) async fn feature_version(slot: &Arc<Slot>, connection: &Connection) -> Result<Option<u8>, LinkError> {
-    let (began, lost) = (Instant::now(), LinkError::Closed(slot.node()));
+    let began = Instant::now();
+    let lost = LinkError::Closed(slot.node());
     while began.elapsed() < STARTING_WAIT {
         let (send, receive) = connection.open_bi().await.map_err(|_| lost.clone())?;
         let opened = Opened { slot: Arc::clone(slot), connection: connection.clone(), send, receive };

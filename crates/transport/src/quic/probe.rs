@@ -20,7 +20,8 @@ pub(super) async fn is_connected(slot: Arc<Slot>, boot: u64, from: SocketAddr) -
     };
     let probe = async {
         let (send, receive) = connection.open_bi().await.ok()?;
-        let (opened, limit) = (Opened { slot, connection, send, receive }, Instant::now() + PROBE_TIMEOUT);
+        let opened = Opened { slot, connection, send, receive };
+        let limit = Instant::now() + PROBE_TIMEOUT;
         // Every release refuses a call without a name.
         Some(exchange(opened, Service::Call, Bytes::from_static(&[0]), (limit, PROBE_TIMEOUT)).await)
     };

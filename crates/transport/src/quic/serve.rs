@@ -57,8 +57,8 @@ pub(super) async fn accept(shared: Arc<Shared>) {
                 let _ = incoming.retry();
             }
             Ok(permit) => {
-                let (threads, shared) =
-                    (shared.threads(incoming.orig_dst_cid().len() == BULK_ID_BYTES), shared.clone());
+                let threads = shared.threads(incoming.orig_dst_cid().len() == BULK_ID_BYTES);
+                let shared = shared.clone();
                 let serving = async move {
                     let welcomed = timeout(HANDSHAKE_TIMEOUT, welcome(&shared, incoming)).await;
                     drop(permit);
@@ -124,7 +124,8 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Iden
     }
     // A node that names no feature version would take one for a malformed welcome.
     hello::write(send, welcome_encode(shared.boot), feature_version.and(Some(shared.feature_version))).await?;
-    let (slot, dialler) = (shared.slot_or_new(identity.node).select(hello.is_bulk), identity.node);
+    let slot = shared.slot_or_new(identity.node).select(hello.is_bulk);
+    let dialler = identity.node;
     Some((slot, identity, Established { connection, boot: hello.boot, dialler, feature_version }))
 }
 
@@ -152,7 +153,9 @@ pub(super) async fn serve_connection(shared: Arc<Shared>, slot: Arc<Slot>, peer:
         };
         match stream {
             Ok((send, receive)) => {
-                let (shared, slot, peer) = (shared.clone(), slot.clone(), peer.clone());
+                let shared = shared.clone();
+                let slot = slot.clone();
+                let peer = peer.clone();
                 tasks.spawn(async move { serve_stream(&shared, slot, &peer, send, receive).await });
             }
             Err(error) => break error,

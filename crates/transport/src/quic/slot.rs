@@ -175,7 +175,8 @@ impl Slot {
         let mut state = self.state.lock().expect("no holder panics");
         self.connects.fetch_add(1, Ordering::Relaxed);
         state.failed = 0;
-        (state.error, state.mismatch) = (None, None);
+        state.error = None;
+        state.mismatch = None;
         let keeps_old = match &state.phase {
             Phase::Up(old) if old.connection.close_reason().is_none() => {
                 let same_process = old.boot == new.boot;

@@ -107,7 +107,8 @@ pub(super) fn dialling(
     roots_pem: &str,
     clock: Arc<dyn Clock>,
 ) -> Result<QuicClientConfig, QuicError> {
-    let (provider, roots) = (Arc::new(aws_lc_rs::default_provider()), Arc::new(read_roots(roots_pem)?));
+    let provider = Arc::new(aws_lc_rs::default_provider());
+    let roots = Arc::new(read_roots(roots_pem)?);
     let builder = rustls::ClientConfig::builder_with_details(provider.clone(), Arc::new(Time(clock)))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()

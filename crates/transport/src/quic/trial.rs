@@ -42,7 +42,9 @@ impl QuicLink {
         roots_pem: &str,
         clock: &Arc<dyn Clock>,
     ) -> Result<[(&'static str, QuicClientConfig, Side); 3], Box<dyn std::error::Error + Send + Sync>> {
-        let (identity, entropy, now_ms) = (&self.shared.identity, &*self.shared.entropy, clock.wall_ms());
+        let identity = &self.shared.identity;
+        let entropy = &*self.shared.entropy;
+        let now_ms = clock.wall_ms();
         let authority = Authority::create(&identity.cluster, now_ms, entropy)?;
         let issued = authority.issue_node(identity, now_ms, entropy)?;
         let foreign = tls::Credentials::new(tls::read_credentials(&issued.certificate_pem, &issued.key_pem)?.0);

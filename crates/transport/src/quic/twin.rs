@@ -38,7 +38,8 @@ impl QuicLink {
                 choose(shared.names.find(name).await.addresses.into_iter(), shared.endpoint.local_addr().ok()?)?.ip()
             }
         };
-        let (client, to) = (quinn::ClientConfig::clone(&shared.client.load()), SocketAddr::new(ip, address.port));
+        let client = quinn::ClientConfig::clone(&shared.client.load());
+        let to = SocketAddr::new(ip, address.port);
         let connection = shared.endpoint.connect_with(client, to, SERVER_NAME).ok()?.await.ok()?;
         let identity = shared.authenticate(&connection);
         connection.close(Code::Closing.into(), b"looking for a second process of this node");

@@ -57,8 +57,11 @@ async fn connect(mesh: &Mesh, one: &QuicLink, issued: &Issued) -> Result<QuicLin
 
 #[tokio::test]
 async fn the_online_authority_admits_only_the_pinned_key_and_the_offline_one_any() {
-    let (mesh, online) = (Mesh::new(), online());
-    let (one, pinned, other) = (mesh.server(1, &[]), joined(&online), joined(&online));
+    let mesh = Mesh::new();
+    let online = online();
+    let one = mesh.server(1, &[]);
+    let pinned = joined(&online);
+    let other = joined(&online);
     assert!(connect(&mesh, &one, &pinned).await.is_err(), "the authority is not trusted yet");
     let admission = pinning(&mesh, &online, &pinned);
     one.admit(admission.clone()).expect("has roots");
@@ -77,15 +80,18 @@ async fn the_online_authority_admits_only_the_pinned_key_and_the_offline_one_any
 
 #[tokio::test]
 async fn a_cross_certificate_admits_nobody() {
-    let (mesh, online) = (Mesh::new(), online());
+    let mesh = Mesh::new();
+    let online = online();
     let cross = mesh.authority.cross_sign(online.certificate_pem(), NOW_MS, &Random).expect("signs");
-    let (pinned, mut other) = (joined(&online), joined(&online));
+    let pinned = joined(&online);
+    let mut other = joined(&online);
     other.certificate_pem.push_str(&cross);
     let two = QuicLink::bind(mesh.options(other.clone(), &[])).expect("binds");
     two.serve(Arc::new(Echo::default()));
     // A node has no rules yet after a restore, or with a new disk.
     for admission in [None, Some(pinning(&mesh, &online, &pinned))] {
-        let (one, dialler) = (mesh.server(1, &[]), mesh.node(3, &[(2, address(&two))]));
+        let one = mesh.server(1, &[]);
+        let dialler = mesh.node(3, &[(2, address(&two))]);
         for link in [&one, &dialler] {
             admission.iter().for_each(|rules| link.admit(rules.clone()).expect("has roots"));
         }
@@ -97,8 +103,10 @@ async fn a_cross_certificate_admits_nobody() {
 
 #[tokio::test]
 async fn a_revocation_closes_the_connection_and_refuses_every_certificate() {
-    let (mesh, online) = (Mesh::new(), online());
-    let (one, pinned) = (mesh.server(1, &[]), joined(&online));
+    let mesh = Mesh::new();
+    let online = online();
+    let one = mesh.server(1, &[]);
+    let pinned = joined(&online);
     let admission = pinning(&mesh, &online, &pinned);
     one.admit(admission.clone()).expect("has roots");
     let two = connect(&mesh, &one, &pinned).await.expect("admitted");
@@ -111,8 +119,11 @@ async fn a_revocation_closes_the_connection_and_refuses_every_certificate() {
 
 #[tokio::test]
 async fn a_dropped_authority_admits_no_new_connection_and_ends_none_of_a_pinned_key() {
-    let (mesh, old, new) = (Mesh::new(), online(), online());
-    let (one, before) = (mesh.server(1, &[]), joined(&old));
+    let mesh = Mesh::new();
+    let old = online();
+    let new = online();
+    let one = mesh.server(1, &[]);
+    let before = joined(&old);
     one.admit(pinning(&mesh, &old, &before)).expect("has roots");
     let two = connect(&mesh, &one, &before).await.expect("admitted");
     one.admit(pinning(&mesh, &new, &before)).expect("has roots");
@@ -125,8 +136,11 @@ async fn a_dropped_authority_admits_no_new_connection_and_ends_none_of_a_pinned_
 
 #[tokio::test]
 async fn an_expired_certificate_is_refused_and_can_be_extended() {
-    let (mesh, online, later_ms) = (Mesh::new(), online(), NOW_MS + YEAR_MS / 12 + 1_000);
-    let (one, expired) = (mesh.server(1, &[]), joined(&online));
+    let mesh = Mesh::new();
+    let online = online();
+    let later_ms = NOW_MS + YEAR_MS / 12 + 1_000;
+    let one = mesh.server(1, &[]);
+    let expired = joined(&online);
     one.admit(pinning(&mesh, &online, &expired)).expect("has roots");
     mesh.wall.0.store(later_ms, Ordering::SeqCst);
     assert!(connect(&mesh, &one, &expired).await.is_err());

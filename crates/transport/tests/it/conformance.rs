@@ -79,7 +79,8 @@ pub async fn suite(a: Arc<dyn Link>, b: Arc<dyn Link>, echo: Arc<Echo>) {
 }
 
 async fn calls(a: &dyn Link, b: &dyn Link) {
-    let (one, two) = (NodeId::new(1), NodeId::new(2));
+    let one = NodeId::new(1);
+    let two = NodeId::new(2);
     for size in [0, 1, 1_000, 3_000_000] {
         assert_eq!(a.call(two, Service::Raft, body(size), DEADLINE).await, Ok(body(size)), "{size}");
     }

@@ -13,14 +13,16 @@ const TWO: NodeId = NodeId::new(2);
 
 fn two_nodes(seed: u64) -> (MemoryNetwork, Arc<MemoryLink>, Arc<MemoryLink>) {
     let network = MemoryNetwork::new(seed);
-    let (a, b) = (network.join(peer(1)), network.join(peer(2)));
+    let a = network.join(peer(1));
+    let b = network.join(peer(2));
     a.serve(Arc::new(Echo::default()));
     b.serve(Arc::new(Echo::default()));
     (network, a, b)
 }
 
 fn slow(delay_ms: u64, jitter_ms: u64, loss_ppm: u32) -> impl Fn(NodeId, NodeId) -> Leg + Send + Sync + 'static {
-    let (delay, jitter) = (Duration::from_millis(delay_ms), Duration::from_millis(jitter_ms));
+    let delay = Duration::from_millis(delay_ms);
+    let jitter = Duration::from_millis(jitter_ms);
     move |_, _| Leg { delay, jitter, loss_ppm }
 }
 
@@ -133,7 +135,8 @@ async fn history(seed: u64) -> Vec<(usize, bool, Duration)> {
     let (events, mut seen) = tokio::sync::mpsc::unbounded_channel();
     let mut tasks = tokio::task::JoinSet::new();
     for index in 0..100 {
-        let (a, events) = (a.clone(), events.clone());
+        let a = a.clone();
+        let events = events.clone();
         tasks.spawn(async move {
             let answer = a.call(TWO, Service::Raft, Bytes::new(), Duration::from_millis(500)).await;
             events.send((index, answer.is_ok(), start.elapsed())).expect("the receiver is there");

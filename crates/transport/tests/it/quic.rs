@@ -19,7 +19,8 @@ async fn conforms_and_uses_one_connection_both_ways() {
     let b = mesh.node(2, &[]);
     let a = mesh.node(1, &[(2, address(&b))]);
     suite(a.clone(), b.clone(), Arc::default()).await;
-    let (from_a, from_b) = (a.status(), b.status());
+    let from_a = a.status();
+    let from_b = b.status();
     assert_eq!((from_a.accepted, from_b.accepted), (0, 1));
     assert_eq!((from_a.peers[&TWO].connects, from_b.peers[&ONE].connects), (1, 1));
     assert_eq!((from_b.refused, from_b.overloaded), (0, 0));
@@ -52,7 +53,8 @@ async fn a_small_call_takes_one_packet_each_way() {
 async fn both_may_dial_at_once() {
     let mesh = Mesh::new();
     for _ in 0..10 {
-        let (a, b) = (mesh.server(1, &[]), mesh.server(2, &[]));
+        let a = mesh.server(1, &[]);
+        let b = mesh.server(2, &[]);
         a.set_peer(TWO, address(&b));
         b.set_peer(ONE, address(&a));
         let (to_b, to_a) =
@@ -130,7 +132,8 @@ async fn a_certificate_is_replaced_while_running() {
     mesh.wall.0.fetch_add(YEAR_MS, Ordering::SeqCst);
     mesh.wall.0.fetch_add(1_000, Ordering::SeqCst);
     assert_eq!(a.call(TWO, Service::Raft, body(2), DEADLINE).await, Ok(body(2)), "what is connected stays");
-    let (a_new, b_new) = (mesh.issue(1), mesh.issue(2));
+    let a_new = mesh.issue(1);
+    let b_new = mesh.issue(2);
     let late = mesh.node(1, &[(2, address(&b))]);
     assert_eq!(late.call(TWO, Service::Raft, body(3), DEADLINE).await, Err(LinkError::Unreachable(TWO)));
     let error = late.status().peers[&TWO].error.clone().expect("says why");

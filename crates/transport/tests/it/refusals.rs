@@ -71,7 +71,8 @@ async fn another_region_is_refused() {
 #[tokio::test]
 async fn the_handler_learns_the_zone_and_the_address_of_a_refused_peer() {
     let mesh = Mesh::new();
-    let (good, echo) = (mesh.node(1, &[]), Arc::new(Echo::default()));
+    let good = mesh.node(1, &[]);
+    let echo = Arc::new(Echo::default());
     good.serve(echo.clone());
     let stranger = changed(&mesh, |identity| identity.zone = "edge".into());
     let bad = QuicLink::bind(mesh.options(stranger, &[(1, address(&good))])).expect("binds");

@@ -12,7 +12,8 @@ async fn a_link_refuses_all_strangers_of_its_trials_and_counts_none_as_an_intrud
 
 #[tokio::test]
 async fn a_trial_that_does_not_reach_the_check_of_clients_has_no_result() {
-    let (mesh, other) = (Mesh::new(), Mesh::new());
+    let mesh = Mesh::new();
+    let other = Mesh::new();
     let link = mesh.server(1, &[]);
     assert!(link.try_strangers(other.authority.certificate_pem(), mesh.wall.clone()).await.is_err());
 }

@@ -97,7 +97,8 @@ impl Native {
         let text = |at: usize| command[at].as_str().unwrap();
         let fields = |record: Option<Record>| json!(record.map(|record| record.fields));
         let keys = |records: Vec<Record>| records.into_iter().map(|record| record.key).collect::<Value>();
-        let (table, visit) = (self.table.clone(), Update::new().add("visits", 1));
+        let table = self.table.clone();
+        let visit = Update::new().add("visits", 1);
         match text(0) {
             "get" => table.get(text(1)).await.map(fields),
             "get_elsewhere" => self.cluster.table(text(1), text(2)).get("c").await.map(fields),
@@ -129,7 +130,8 @@ impl Native {
 
     fn follow(&mut self, position: &str) {
         self.followed = Arc::default();
-        let (mut changes, followed) = (self.table.follow(position), Arc::clone(&self.followed));
+        let mut changes = self.table.follow(position);
+        let followed = Arc::clone(&self.followed);
         self.followers.spawn(async move {
             loop {
                 let change = changes.next().await.expect("the feed goes on");

@@ -32,8 +32,11 @@ impl Relay {
         let node = node.trim_start_matches("https://").to_owned();
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let url = format!("https://{}", listener.local_addr().unwrap());
-        let (faults, connections) = (Arc::new(Faults::default()), Arc::new(Mutex::new(JoinSet::new())));
-        let (shared, open, mut listening) = (Arc::clone(&faults), Arc::clone(&connections), JoinSet::new());
+        let faults = Arc::new(Faults::default());
+        let connections = Arc::new(Mutex::new(JoinSet::new()));
+        let shared = Arc::clone(&faults);
+        let open = Arc::clone(&connections);
+        let mut listening = JoinSet::new();
         listening.spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 open.lock().unwrap().spawn(carry(client, node.clone(), Arc::clone(&shared)));
@@ -74,7 +77,9 @@ async fn carry(mut client: TcpStream, address: String, faults: Arc<Faults>) -> i
     };
     client.set_nodelay(true)?;
     node.set_nodelay(true)?;
-    let (mut up, mut down, mut sent) = (vec![0; 4 * LARGE_BYTES], vec![0; 4 * LARGE_BYTES], 0);
+    let mut up = vec![0; 4 * LARGE_BYTES];
+    let mut down = vec![0; 4 * LARGE_BYTES];
+    let mut sent = 0;
     loop {
         tokio::select! {
             biased;

@@ -28,7 +28,8 @@ async fn group_of_tenant(operator: &Operator) -> u16 {
 
 /// Returns the head of each stream of each shard, or `None` while a shard does not run.
 async fn heads(node: &Client) -> Option<BTreeMap<String, u64>> {
-    let (status, mut heads) = (node.get("/v1/detection").await.is(200).json(), BTreeMap::new());
+    let status = node.get("/v1/detection").await.is(200).json();
+    let mut heads = BTreeMap::new();
     for shard in items(&status["shards"]) {
         shard["node"].as_str()?;
         for stream in items(&shard["streams"]) {
@@ -39,12 +40,14 @@ async fn heads(node: &Client) -> Option<BTreeMap<String, u64>> {
 }
 
 pub async fn node_without_the_group(operator: &mut Operator) {
-    let (group, nodes) = (json!(group_of_tenant(operator).await), operator.nodes("eu").await);
+    let group = json!(group_of_tenant(operator).await);
+    let nodes = operator.nodes("eu").await;
     let find = |holds: bool| {
         let node = nodes.iter().find(|node| items(&node["holds"]).contains(&group) == holds);
         node.and_then(|node| node["name"].as_str()).unwrap_or_else(|| panic!("group {group}: {nodes:#?}"))
     };
-    let (holder, other) = (find(true), find(false));
+    let holder = find(true);
+    let other = find(false);
 
     let agent = operator.client(other).with(operator.load.token());
     for level in ["", "?level=local"] {
@@ -61,7 +64,8 @@ pub async fn node_without_the_group(operator: &mut Operator) {
     let has_entries = |log: &Value| log["log"] == *format!("eu-{group}") && log["entries"].as_u64() > Some(0);
     assert!(verified["verified"] == true && logs.iter().any(has_entries), "{verified:#}");
 
-    let (holder, other) = (operator.client(holder), operator.client(other));
+    let holder = operator.client(holder);
+    let other = operator.client(other);
     let known = until("all shards of detection run", async || heads(&holder).await).await;
     assert!(known.values().any(|head| *head > 0), "{known:?}");
     until(&format!("the other node knows these streams too: {known:?}"), async || {
@@ -74,7 +78,8 @@ pub async fn node_without_the_group(operator: &mut Operator) {
 /// Backs up the region that gets the commands, and rebuilds it from its backups.
 pub async fn backup(operator: &mut Operator) {
     operator.done("backups create").await;
-    let (config, identity) = (operator.bed.config(operator.via), operator.bed.path("backup.key"));
+    let config = operator.bed.config(operator.via);
+    let identity = operator.bed.path("backup.key");
     done(&run(&["backups", "verify", "--config", &config, "--identity", &identity]).await);
 }
 

@@ -23,12 +23,16 @@ async fn a_partition_moves_under_a_flood_of_large_writes_and_none_fails() {
     };
     move_to(1);
     site.write("eu-1", "first").await;
-    let (ends, body) = (Arc::new(AtomicBool::new(false)), json!({"fields": {"name": "x".repeat(VALUE_BYTES)}}));
+    let ends = Arc::new(AtomicBool::new(false));
+    let body = json!({"fields": {"name": "x".repeat(VALUE_BYTES)}});
     for key in 0..100 {
         site.app("eu-1").put(&record("acme", &key.to_string()), body.clone()).await.is(201);
     }
     let write = |writer| {
-        let (app, ends, body, mut paths) = (site.app("eu-1"), Arc::clone(&ends), body.clone(), Vec::new());
+        let app = site.app("eu-1");
+        let ends = Arc::clone(&ends);
+        let body = body.clone();
+        let mut paths = Vec::new();
         tokio::spawn(async move {
             while !ends.load(Relaxed) {
                 let path = record("acme", &format!("{writer}-{}", paths.len()));
@@ -62,13 +66,15 @@ async fn a_copy_of_a_partition_outlasts_an_election() {
     move_to(source);
     site.finish();
     site.write("eu-1", "first").await;
-    let (app, body) = (site.app("eu-1"), json!({"fields": {"name": "x".repeat(VALUE_BYTES)}}));
+    let app = site.app("eu-1");
+    let body = json!({"fields": {"name": "x".repeat(VALUE_BYTES)}});
     let paths: Vec<String> = (0..800).map(|key| record("acme", &key.to_string())).collect();
     for path in &paths {
         app.put(path, body.clone()).await.is(201);
     }
     let elected = format!(r#"leads the group","group":"{source}""#);
-    let (elections, moves) = (total(&elected), total("a partition has moved"));
+    let elections = total(&elected);
+    let moves = total("a partition has moved");
     move_to(target);
     let sender = until("a copy", async || NODES.into_iter().find(|node| count(node, COPYING) > 0)).await;
     site.bed.signal(sender, "STOP");

@@ -96,7 +96,8 @@ fn incompressible(seed: &str) -> String {
 
 /// Waits until so many nodes are active, with three copies of each group and like shares of records and leaders.
 async fn settle(operator: &mut Operator, count: usize) {
-    let (home, mut ticks) = (operator.bed.cluster.home().get(), tokio::time::interval(Duration::from_secs(1)));
+    let home = operator.bed.cluster.home().get();
+    let mut ticks = tokio::time::interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
@@ -153,7 +154,8 @@ async fn searches(operator: &mut Operator) {
 
 async fn backups(operator: &mut Operator, at: &str) {
     super::checks::backup(operator).await;
-    let (config, identity) = (operator.bed.config("eu-1"), operator.bed.path("backup.key"));
+    let config = operator.bed.config("eu-1");
+    let identity = operator.bed.path("backup.key");
     let listed = done(&run(&["backups", "list", "--config", &config]).await);
     assert!(!listed.contains("gap"), "{listed}");
     done(&run(&["backups", "verify", "--config", &config, "--identity", &identity, "--at", at]).await);

@@ -62,7 +62,8 @@ impl Writer {
     }
 
     async fn run(self: Arc<Self>, ends: Arc<AtomicBool>) {
-        let (mut ticks, mut number) = (tokio::time::interval(INTERVAL), 0);
+        let mut ticks = tokio::time::interval(INTERVAL);
+        let mut number = 0;
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !ends.load(Ordering::Relaxed) {
             ticks.tick().await;
@@ -145,7 +146,8 @@ impl Load {
         connect().table(TENANT, CONTACTS).create(EARLY, json!({"name": EARLY, "visits": 0})).await.unwrap();
         let writers = [Work::Create(CONTACTS), Work::Create(ORDERS), Work::Count]
             .map(|work| Arc::new(Writer { work, cluster: connect(), results: Mutex::default() }));
-        let (mut tasks, ends) = (JoinSet::new(), Arc::new(AtomicBool::new(false)));
+        let mut tasks = JoinSet::new();
+        let ends = Arc::new(AtomicBool::new(false));
         for writer in &writers {
             tasks.spawn(Arc::clone(writer).run(Arc::clone(&ends)));
         }
@@ -171,7 +173,9 @@ impl Load {
 
     /// Describes the writes so far, and the slowest one since the last call.
     pub fn progress(&self) -> String {
-        let (mut written, mut failed, mut slowest) = (0, 0, Duration::ZERO);
+        let mut written = 0;
+        let mut failed = 0;
+        let mut slowest = Duration::ZERO;
         for writer in &self.writers {
             let mut results = writer.results();
             written += results.acknowledged.len();

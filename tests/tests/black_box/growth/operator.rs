@@ -75,7 +75,8 @@ impl Operator {
     /// Takes a step whose failure counts at the end, so that one run shows all of them. The load must go on after it.
     pub async fn check(&mut self, name: &'static str, step: impl AsyncFnOnce(&mut Self)) {
         eprintln!("=== {name}");
-        let (began, this) = (Instant::now(), &mut *self);
+        let began = Instant::now();
+        let this = &mut *self;
         let running = Box::pin(async move {
             step(&mut *this).await;
             this.load.goes_on().await;
@@ -102,7 +103,8 @@ impl Operator {
 
     /// Prints the end of each log, and the cluster as the first node that responds sees it.
     async fn report(&mut self) {
-        let (names, mut running) = (self.names(), Vec::<&String>::new());
+        let names = self.names();
+        let mut running = Vec::<&String>::new();
         for name in &names {
             let status = self.bed.ended(name);
             running.extend(status.is_none().then_some(name));
@@ -157,7 +159,8 @@ impl Operator {
     /// Runs a command that must succeed at a node, and returns its standard output.
     async fn done_at(&self, node: &str, line: &str) -> String {
         let output = self.output(node, line).await;
-        let (status, reason) = (output.status, String::from_utf8_lossy(&output.stderr));
+        let status = output.status;
+        let reason = String::from_utf8_lossy(&output.stderr);
         assert!(status.success(), "holdfast {line}, at {node}, {status}: {reason}{}", said(&output));
         String::from_utf8(output.stdout).unwrap()
     }
@@ -195,12 +198,14 @@ impl Operator {
     /// Issues a token, joins a node with it, and starts that. Returns the token.
     pub async fn add_node(&mut self, name: &str, options: &str) -> String {
         let invitation = self.json(&format!("cluster add-node {name} {options}")).await;
-        let (token, folder) = (invitation["token"].as_str().unwrap(), self.bed.path(&format!("nodes/{name}")));
+        let token = invitation["token"].as_str().unwrap();
+        let folder = self.bed.path(&format!("nodes/{name}"));
         done(&run(&["join", token, "--folder", &folder, "--like", &self.bed.config("eu-1")]).await);
         // All nodes share this machine, so a source of the pipeline needs a port of its own.
         let pipeline = format!("{folder}/pipeline.toml");
         if let Ok(text) = fs::read_to_string(&pipeline) {
-            let (address, free) = (Regex::new(r"127\.0\.0\.1:\d+").unwrap(), free_addresses().api.to_string());
+            let address = Regex::new(r"127\.0\.0\.1:\d+").unwrap();
+            let free = free_addresses().api.to_string();
             fs::write(&pipeline, address.replace(&text, free.as_str()).as_bytes()).unwrap();
         }
         self.bed.cluster = Cluster::parse(&fs::read_to_string(format!("{folder}/cluster.toml")).unwrap()).unwrap();

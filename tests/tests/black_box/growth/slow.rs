@@ -18,7 +18,8 @@ async fn a_cluster_that_nobody_has_changed_is_adopted_and_healed() {
     }
     until("eu-2 has a recording", async || site.recordings("eu-2").pop()).await;
     assert!(done(&site.run("cluster nodes")).contains("not adopted"));
-    let (killed, mut ticks) = (Instant::now(), tokio::time::interval(Duration::from_secs(5)));
+    let killed = Instant::now();
+    let mut ticks = tokio::time::interval(Duration::from_secs(5));
     site.bed.kill("eu-2");
     while !site.admin.get("/v1/topology").await.json()["finished"].to_string().contains("which does not respond") {
         assert!(killed.elapsed() < DEAD_AFTER * 5 / 4, "{}", done(&site.run("cluster nodes")));

@@ -33,7 +33,8 @@ impl Drop for Trial {
 
 #[test]
 fn boto3_and_rclone_work_with_their_defaults() {
-    let (home, mut dev) = (TempDir::new().unwrap(), Command::new(program()));
+    let home = TempDir::new().unwrap();
+    let mut dev = Command::new(program());
     dev.args(["dev", "--port", "0", "--keep"]).arg(home.path().join("cluster"));
     let mut trial = Trial(dev.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
     let mut lines = BufReader::new(trial.0.stdout.take().unwrap()).lines().map(Result::unwrap);

@@ -51,7 +51,8 @@ impl S3 {
     /// Signs a request. The path must need no escaping.
     pub fn ask(&self, method: Method, path: &str) -> Ask {
         let date = Command::new("date").args(["-u", "+%Y%m%dT%H%M%SZ"]).output().unwrap();
-        let (time, host) = (str::from_utf8(&date.stdout).unwrap().trim(), &self.client.base()["https://".len()..]);
+        let time = str::from_utf8(&date.stdout).unwrap().trim();
+        let host = &self.client.base()["https://".len()..];
         let headers = format!("host:{host}\nx-amz-content-sha256:{PAYLOAD}\nx-amz-date:{time}\n");
         let request = hex(&Sha256::digest(format!("{method}\n{path}\n\n{headers}\n{SIGNED}\n{PAYLOAD}")));
         let scope = format!("{}/{}/s3/aws4_request", &time[..8], self.text("region"));
@@ -87,7 +88,8 @@ pub fn refused(answer: Answer, status: u16, code: &str) {
 
 /// Creates the bucket `recordings`. It has versions, so that an upload responds with the id of its file.
 pub async fn create_bucket(admin: &Client, tenant: &str) {
-    let (path, new) = (format!("/v1/tenants/{tenant}/buckets"), json!({"name": "recordings", "versioning": "enabled"}));
+    let path = format!("/v1/tenants/{tenant}/buckets");
+    let new = json!({"name": "recordings", "versioning": "enabled"});
     admin.post(&path, new).await.is(201);
 }
 

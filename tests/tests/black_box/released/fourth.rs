@@ -40,7 +40,8 @@ struct Lost {
 }
 
 pub async fn opens_whole_and_comes_back() {
-    let (mut bed, mut expected) = (start(RELEASE, Age::Fresh).await, expected());
+    let mut bed = start(RELEASE, Age::Fresh).await;
+    let mut expected = expected();
     let tokens = is_whole(&bed, &mut expected).await;
     changes::exceed_baseline(&bed, &tokens).await;
     changes::make(&bed, &mut expected, &tokens).await;
@@ -68,7 +69,8 @@ pub async fn is_restored() {
     let by_handover = |bed: &mut Bed| {
         restore_all(bed, &["--identity", &bed.path("once.key"), "--handover", &bed.path("us.handover")]);
     };
-    let (bed, mut expected) = (start_with(RELEASE, by_handover).await, expected());
+    let bed = start_with(RELEASE, by_handover).await;
+    let mut expected = expected();
     expected.reads.retain(|read| !read.not_restored);
     let tokens = is_whole(&bed, &mut expected).await;
     changes::make(&bed, &mut expected, &tokens).await;

@@ -20,7 +20,8 @@ struct Typed {
 
 /// Runs commands in a folder that looks like a built checkout. Returns `None` if a node found its port taken.
 fn type_in(commands: &str) -> Option<Typed> {
-    let (checkout, program) = (TempDir::new().unwrap(), program().canonicalize().unwrap());
+    let checkout = TempDir::new().unwrap();
+    let program = program().canonicalize().unwrap();
     let inside = |path: &str| checkout.path().join(path);
     symlink(Path::new("../cluster").canonicalize().unwrap(), inside("cluster")).unwrap();
     symlink(program.parent().unwrap(), inside("release")).unwrap();
@@ -32,7 +33,8 @@ fn type_in(commands: &str) -> Option<Typed> {
     let path = format!("{}:{}", inside("release").display(), std::env::var("PATH").unwrap());
     let output = bash.env("CARGO_TARGET_DIR", checkout.path()).env("PATH", path).output();
     let output = output.expect("faketime is installed, as by ./dev test");
-    let (text, log) = (said(&output), std::fs::read_to_string(inside("try/log")).unwrap_or_default());
+    let text = said(&output);
+    let log = std::fs::read_to_string(inside("try/log")).unwrap_or_default();
     if !output.status.success() && (text.contains("in use") || log.contains("in use")) {
         return None;
     }
@@ -63,7 +65,8 @@ impl Typed {
 #[test]
 fn the_first_release_s_readme_works() {
     let attempt = |_| {
-        let (mut commands, mut edits) = (stored("259cb90", "readme.sh"), String::new());
+        let mut commands = stored("259cb90", "readme.sh");
+        let mut edits = String::new();
         // The fourth port is that of S3, which that release did not have.
         let files = ["try/cluster.toml", "try/cluster.toml", "try/cluster.toml", "try/nodes/eu-1/node.toml"];
         for ((port, file), address) in (7_400..).zip(files).zip(free_addresses()) {
@@ -148,7 +151,8 @@ fn the_install_page_works() {
         + "holdfast login ada --api https://$(address api) --ca try/ca.pem\n\
            shows acme-app holdfast alerts list\nholdfast alerts list\n";
     let typed = (0..ATTEMPTS).find_map(|_| type_in(&commands)).expect("a node has started");
-    let (waits, approved) = ("`holdfast proposals approve ", " is approved: acme-ann");
+    let waits = "`holdfast proposals approve ";
+    let approved = " is approved: acme-ann";
     for shown in ["acme/prometheus.yml", "as acme-ann until", waits, approved, "c-1   Bern   Grace", "Logged out."] {
         assert!(typed.text.contains(shown), "{shown} is not in:\n{}", typed.text);
     }

@@ -51,7 +51,8 @@ async fn is_whole(bed: &Bed, age: Age, has_archive: bool) {
     expected.reads.retain(|read| has_archive || !read.path.contains("dead-letters"));
     let tokens = expected.accounts.tokens(bed, &expected.reads).await;
     compare(bed, &expected.reads, &tokens, age).await;
-    let (ann, sam) = (clients(bed, &tokens["ann"]), clients(bed, &tokens["sam"]));
+    let ann = clients(bed, &tokens["ann"]);
+    let sam = clients(bed, &tokens["sam"]);
     for (region, (ann, sam)) in REGIONS.into_iter().zip(ann.iter().zip(&sam)) {
         had_contacts(ann, &expected.moment, &expected.contacts_at_moment).await;
         let job = archived_events(sam).await;

@@ -66,7 +66,8 @@ bed.spawn(&name, &[]);
 }
 
 pub async fn opens_whole_and_comes_back() {
-    let (mut bed, mut expected) = (start(RELEASE, Age::Fresh).await, expected());
+    let mut bed = start(RELEASE, Age::Fresh).await;
+    let mut expected = expected();
     let tokens = is_whole(&bed, &mut expected).await;
     changes::make(&bed, &mut expected, &tokens).await;
     converge(&bed, &tokens["ada"]).await;
@@ -91,7 +92,9 @@ pub async fn opens_whole_and_comes_back() {
 /// Restores the backups as that release left them, and those of us by its handover.
 pub async fn is_restored() {
     let by_handover = |bed: &Bed| {
-        let (config, key, handover) = (bed.config("us-1"), bed.path("once.key"), bed.path("us.handover"));
+        let config = bed.config("us-1");
+        let key = bed.path("once.key");
+        let handover = bed.path("us.handover");
         done(&holdfast(&["restore", "region", "--config", &config, "--identity", &key, "--handover", &handover]))
     };
     is_whole_after_restore(&start_with(RELEASE, |bed| restore_all(bed, by_handover)).await, expected()).await;

@@ -38,7 +38,9 @@ fn describe(Listens { versions }: Listens) -> String {
         let bytes = one.via.as_ref().map(|_| one.bytes);
         cells![id, one.account, one.address, one.via, one.region, time(one.first_ms), time(one.last_ms), bytes]
     };
-    let (mut rows, mut unreachable, mut incomplete) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut rows = Vec::new();
+    let mut unreachable = BTreeSet::new();
+    let mut incomplete = BTreeSet::new();
     for version in &versions {
         rows.extend(version.listens.iter().map(|one| row(&version.id, one)));
         unreachable.extend(version.unreachable_regions.iter().cloned());

@@ -70,7 +70,8 @@ pub async fn preview(client: &Client, tenant: &str, subjects: &[String]) -> Resu
     let BucketList { buckets, .. } = client.read(&format!("/v1/tenants/{}/buckets", encode(tenant))).await?;
     let search =
         Search { versions: true, subjects: subjects.to_vec(), limit: PREVIEW_VERSIONS_MAX, ..Search::default() };
-    let (deadline, mut preview) = (Instant::now() + PREVIEW_LIMIT, Preview::default());
+    let deadline = Instant::now() + PREVIEW_LIMIT;
+    let mut preview = Preview::default();
     for bucket in buckets {
         let name: BucketName = format!("{tenant}/{}", bucket.name).parse()?;
         let mut found = Vec::new();

@@ -140,7 +140,8 @@ impl Evidence {
         if row.is_open || !row.has_end || row.cells.len() != names.len() {
             return false;
         }
-        let (key, is_verbatim) = (&row.cells[0], row.quoted[0]);
+        let key = &row.cells[0];
+        let is_verbatim = row.quoted[0];
         let is_plain = row.cells.iter().all(|cell| is_normal(cell));
         let has_key = export.writes(key, is_verbatim, FieldKind::Text) && !(row.is_last && is_total(key))
             || is_verbatim && (is_total(key) || !is_plain);
@@ -150,7 +151,8 @@ impl Evidence {
         }
         self.add_text(row, 0, export);
         for (at, field) in (1..).zip(fields) {
-            let (text, is_quoted) = (&row.cells[at], row.quoted[at]);
+            let text = &row.cells[at];
+            let is_quoted = row.quoted[at];
             if !export.writes(text, is_quoted, field.kind) {
                 return false;
             }
@@ -168,7 +170,8 @@ impl Evidence {
     }
 
     fn add_text(&mut self, row: &Row, at: usize, export: OldExport) {
-        let (text, is_quoted) = (row.cells[at].as_str(), row.quoted[at]);
+        let text = row.cells[at].as_str();
+        let is_quoted = row.quoted[at];
         if export.is_guarded {
             self.note(row, guarded(&unguarded(text)) != text, is_misread(text));
         }

@@ -99,7 +99,8 @@ pub struct Import {
 
 impl Import {
     pub async fn run(&self, client: &Client, as_json: bool) -> Result<()> {
-        let (file, table) = (self.file.as_path(), client.read::<TableView>(&self.table.path()).await?);
+        let file = self.file.as_path();
+        let table = client.read::<TableView>(&self.table.path()).await?;
         // A pipe is copied to a temporary file, because it is read several times. Its progress is not saved.
         let spooled = if file.is_file() && !is_standard_input(file) { None } else { Some(spool(file)?) };
         let input = spooled.as_ref().map_or(file, |spooled| spooled.path());
@@ -133,8 +134,10 @@ impl Import {
             )?;
         }
 
-        let (mut report, sender) = (Report::open(self.refused.as_deref(), &mut progress)?, sender(self.dry_run));
-        let (bar, before) = (bar("writing", scan.count)?, progress.written + progress.refused);
+        let mut report = Report::open(self.refused.as_deref(), &mut progress)?;
+        let sender = sender(self.dry_run);
+        let bar = bar("writing", scan.count)?;
+        let before = progress.written + progress.refused;
         let mut written = pin!(send(&sender, &reader, &scan, progress.next_line, report_from)?);
         while let Some(done) = written.next().await {
             // Refused rows are reported before the progress moves on. An error saves the progress, and ends the import.
@@ -160,7 +163,8 @@ impl Import {
         if as_json {
             let Progress { written, refused, counts, shown, .. } = &progress;
             let counts = sender.compares.get().then_some(counts);
-            let (dry_run, reasons) = (self.dry_run, shown);
+            let dry_run = self.dry_run;
+            let reasons = shown;
             let report = json!({"dry_run": dry_run, "written": written, "counts": counts, "refused": refused, "reasons": reasons});
             println!("{report:#}");
         } else {
@@ -187,7 +191,8 @@ impl Import {
         let input = Input::new(file, &self.key, self.encoding, self.sheet.as_deref());
         // The error may have names from the file.
         let input = input.map_err(|error| anyhow::Error::msg(plain(&format!("{error:#}"))))?;
-        let (skips_unknown, is_list) = (self.skip_unknown, self.no_header);
+        let skips_unknown = self.skip_unknown;
+        let is_list = self.no_header;
         let layout = Layout { key: &self.key, fields, skips_unknown, is_list, names: &self.columns, old_export: None };
         let reader = RowReader::new(input, layout, &self.cells, self.mode(), &bar);
         bar.finish_and_clear();
@@ -217,7 +222,8 @@ impl Import {
 
     /// Warns of the parts of the file that have had no effect.
     fn warn_of_ignored(&self, progress: &Progress, scan: &Scan<'_>, reader: &RowReader<'_>) {
-        let (kept, has_met_records) = (scan.partly_empty().join(", "), progress.counts.new < progress.written);
+        let kept = scan.partly_empty().join(", ");
+        let has_met_records = progress.counts.new < progress.written;
         if self.mode() == Mode::Merge && !kept.is_empty() && has_met_records {
             eprintln!("warning: empty cells leave the stored values of {kept}; --clear-empty removes those");
         }
@@ -246,7 +252,9 @@ impl Import {
 
 /// Finds by a dry run which values the import removes.
 async fn loss(sender: &Sender<'_>, reader: &RowReader<'_>, scan: &Scan<'_>, from_line: u64) -> Result<Option<String>> {
-    let (bar, mut counts, mut written) = (bar("comparing", scan.count)?, Counts::default(), 0);
+    let bar = bar("comparing", scan.count)?;
+    let mut counts = Counts::default();
+    let mut written = 0;
     let mut batches = pin!(send(sender, reader, scan, from_line, from_line)?);
     while let Some(batch) = batches.next().await.transpose()? {
         counts.add(&batch.counts);

@@ -162,7 +162,8 @@ impl<'a> Layout<'a> {
                 Ok(Lines { style: Style::Typed, left_out: Vec::new(), columns: Vec::new(), rows: Box::new(rows) })
             }
             Ok(sheet::File::Sheet(sheet)) => {
-                let (style, (columns, left_out)) = (Style::Delimited(sheet.delimiter()), self.columns(sheet.names())?);
+                let style = Style::Delimited(sheet.delimiter());
+                let (columns, left_out) = self.columns(sheet.names())?;
                 let is_field = |name: &String| self.fields.iter().any(|field| field.name == *name);
                 let has_nulls = |(at, name)| sheet.is_quoted(at) && is_field(name) || self.has_old_nulls(columns[at]);
                 let nulls: Vec<bool> = sheet.names().iter().enumerate().map(has_nulls).collect();
@@ -177,7 +178,8 @@ impl<'a> Layout<'a> {
     }
 
     fn parquet(self, table: Table, bar: ProgressBar) -> Result<Lines<'a>> {
-        let ((columns, left_out), kinds) = (self.columns(&table.names())?, table.kinds());
+        let (columns, left_out) = self.columns(&table.names())?;
+        let kinds = table.kinds();
         bar.set_length(table.row_count());
         let named = fields_of(&columns);
         let has_nulls =
@@ -190,7 +192,8 @@ impl<'a> Layout<'a> {
             bar.set_position(row.number);
             let mut line = Line { number: row.number, is_whole: true, ..Line::default() };
             for (place, (at, text)) in chosen.iter().zip(row.cells).enumerate() {
-                let (column, kind) = (columns[*at], self.kind(columns[*at]));
+                let column = columns[*at];
+                let kind = self.kind(columns[*at]);
                 let cell = match (text, kinds[*at]) {
                     (None, _) if nulls[*at] && column != Column::Key => Cell::Json(Json::Null),
                     (None, _) => Cell::Empty,
@@ -246,7 +249,8 @@ impl<'a> Layout<'a> {
         if key.is_none() && !self.generates_keys() {
             return Err(self.no_key(names));
         }
-        let (mut columns, mut left_out) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut left_out = Vec::new();
         for (at, name) in names.iter().enumerate() {
             let snake = name.to_lowercase().replace(' ', "_");
             let has_name = |field: &Field| field.name.eq_ignore_ascii_case(name) || field.name == snake;

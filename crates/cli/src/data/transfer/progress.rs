@@ -74,7 +74,11 @@ impl Subject {
 
 impl Progress {
     pub(super) fn new(subject: Subject, next_line: u64) -> Self {
-        let (written, refused, shown, reasons, refused_bytes) = (0, 0, Vec::new(), 0, 0);
+        let written = 0;
+        let refused = 0;
+        let shown = Vec::new();
+        let reasons = 0;
+        let refused_bytes = 0;
         Self {
             version: VERSION,
             subject,

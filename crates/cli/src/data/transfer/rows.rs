@@ -63,7 +63,8 @@ impl<'a> RowReader<'a> {
         if !line.refused.is_empty() {
             return Err(line.refused);
         }
-        let (cells, mut fields) = (std::mem::take(&mut line.cells), Map::new());
+        let cells = std::mem::take(&mut line.cells);
+        let mut fields = Map::new();
         let names: Vec<&String> = cells.iter().map(|(at, _)| &self.layout.fields[*at].name).collect();
         let is_bare = self.survey.is_bare() && !line.outline.is_short;
         for (at, cell) in cells {

@@ -33,8 +33,10 @@ impl<'a> Scan<'a> {
         bar: &ProgressBar,
     ) -> Result<Self> {
         let fields = reader.layout.fields;
-        let (mut keys, mut values) = (Keys::new()?, (!unique.is_empty()).then(Keys::new).transpose()?);
-        let (mut count, mut gaps) = (0, vec![(false, false); fields.len()]);
+        let mut keys = Keys::new()?;
+        let mut values = (!unique.is_empty()).then(Keys::new).transpose()?;
+        let mut count = 0;
+        let mut gaps = vec![(false, false); fields.len()];
         for row in reader.open(bar)? {
             let row = row?;
             count += u64::from(row.as_ref().map_or_else(|refused| refused[0].line, |row| row.line) >= from_line);
@@ -52,7 +54,8 @@ impl<'a> Scan<'a> {
                 *is_null |= row.fields.get(&field.name).is_some_and(Json::is_null);
             }
         }
-        let (keys, values) = (keys.repeated()?, values.map(Keys::repeated).transpose()?.unwrap_or_default());
+        let keys = keys.repeated()?;
+        let values = values.map(Keys::repeated).transpose()?.unwrap_or_default();
         Ok(Self { reader, count, keys, values, unique, gaps })
     }
 
@@ -74,7 +77,8 @@ impl<'a> Scan<'a> {
 
     /// Returns the fields whose stored value some row removes or resets. Nothing removes that of a `max` or `min`.
     pub(super) fn at_risk(&self) -> Vec<&'a str> {
-        let (fields, replaces) = (self.reader.layout.fields.iter().zip(&self.gaps), self.reader.mode == Mode::Replace);
+        let fields = self.reader.layout.fields.iter().zip(&self.gaps);
+        let replaces = self.reader.mode == Mode::Replace;
         let at_risk = fields.filter(|(field, (is_absent, is_null))| {
             matches!(field.merge, Merge::Lww | Merge::Counter) && (*is_null || *is_absent && replaces)
         });

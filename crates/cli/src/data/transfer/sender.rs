@@ -68,7 +68,8 @@ impl<'a> Sender<'a> {
     /// finds the transaction too large, writes it in parts.
     pub(super) async fn send(&self, batch: Result<Batch>) -> Result<Batch> {
         let mut batch = batch?;
-        let (mut done, mut count) = (0, batch.rows.len());
+        let mut done = 0;
+        let mut count = batch.rows.len();
         while done < batch.rows.len() {
             let rows = &batch.rows[done..batch.rows.len().min(done + count)];
             let is_compared = self.compares.get();
@@ -155,7 +156,9 @@ impl<'a> Sender<'a> {
     }
 
     fn operation(&self, row: &ValidRow) -> Value {
-        let (table, key, mut fields) = (&self.table.table, &row.key, row.fields.clone());
+        let table = &self.table.table;
+        let key = &row.key;
+        let mut fields = row.fields.clone();
         for link in self.links() {
             // A dry run has not stored the earlier row. A reference of a record to itself holds as well.
             let is_pending = |value: &&mut Value| value.as_str().is_some_and(|to| self.created.borrow().contains(to));

@@ -50,8 +50,11 @@ impl Survey {
             ensure!(is_known, "--decimal names '{name}', but the table has no such field");
         }
         let mut columns: Vec<Option<Seen>> = vec![None; fields.len()];
-        let (mut surplus, mut has_idle_quotes, mut widths) = (usize::MAX, false, Widths::default());
-        let (mut keys, mut key_remarks) = (Floats::default(), Remarks::default());
+        let mut surplus = usize::MAX;
+        let mut has_idle_quotes = false;
+        let mut widths = Widths::default();
+        let mut keys = Floats::default();
+        let mut key_remarks = Remarks::default();
         let mut remarks = vec![Remarks::default(); fields.len()];
         let doubted = |cell: &Cell| !options.keep_texts && !options.is_null(cell);
         for line in lines.rows {

@@ -41,7 +41,8 @@ fn fields(kinds: &[(&str, Kind)]) -> Vec<Field> {
 }
 
 fn import(file: &[u8], layout: Layout<'_>, cells: &Cells, sheet: Option<&str>) -> Result<Vec<Checked>> {
-    let (saved, bar) = (tempfile::NamedTempFile::new()?, ProgressBar::hidden());
+    let saved = tempfile::NamedTempFile::new()?;
+    let bar = ProgressBar::hidden();
     std::fs::write(&saved, file)?;
     let reader =
         RowReader::new(Input::new(saved.path(), layout.key, None, sheet)?, layout, cells, Mode::Replace, &bar)?;
@@ -86,7 +87,8 @@ fn decimal(choices: &[&str]) -> Cells {
 
 /// Returns the warnings about a file, and the fields of its rows.
 fn read_in(mode: Mode, file: impl AsRef<[u8]>, fields: &[Field], cells: &Cells) -> (Vec<String>, Json) {
-    let (saved, bar) = (tempfile::NamedTempFile::new().unwrap(), ProgressBar::hidden());
+    let saved = tempfile::NamedTempFile::new().unwrap();
+    let bar = ProgressBar::hidden();
     std::fs::write(&saved, file).unwrap();
     let layout = Layout { key: "key", fields, ..Layout::default() };
     let input = Input::new(saved.path(), "key", None, None).unwrap();
@@ -124,7 +126,8 @@ fn parquet(name: &str, kind: Kind, values: &[Json]) -> Vec<u8> {
 
 #[test]
 fn csv_and_json_give_the_same_records_and_name_what_is_wrong() {
-    let (none, ann) = (Cells::default(), r#"7 calls="40" first_name="Ann""#);
+    let none = Cells::default();
+    let ann = r#"7 calls="40" first_name="Ann""#;
     let sheet = "KEY;First Name;CALLS;\n7;Ann;40;\n8;Bob;old;\n;Eve;1;\n";
     check(sheet, &none, &[ann, "line 3, calls…whole number", "line 4, key…1 to 512"]);
     let objects = "{\"key\":7,\"first_name\":\"Ann\",\"calls\":\"40\"}\n{\"x\":1}\nno\n{\"key\":1,\"key\":2}\n";
@@ -165,7 +168,8 @@ fn the_whole_column_decides_its_numbers_and_dates() {
 
 #[test]
 fn other_columns_make_no_thousands_and_an_assumed_mark_is_told() {
-    let (none, mixed) = (Cells::default(), "key;ratio;price\n1;1,50;47.376\n");
+    let none = Cells::default();
+    let mixed = "key;ratio;price\n1;1,50;47.376\n";
     check(mixed, &none, &["line 2, price…--decimal"]);
     check(mixed, &decimal(&["price=point", "comma"]), &[r#"1 price="47.376"…ratio="#]);
     check("key,price\n1,\"1,234\"\n", &none, &["line 2, price…--decimal"]);
@@ -179,7 +183,8 @@ fn other_columns_make_no_thousands_and_an_assumed_mark_is_told() {
 
 #[test]
 fn a_short_row_is_read_only_if_its_last_cells_are_left_out() {
-    let (none, start) = (Cells::default(), "key,name,city,first_name\n1,Ann,Bern,4411\n");
+    let none = Cells::default();
+    let start = "key,name,city,first_name\n1,Ann,Bern,4411\n";
     let ann = r#"1 name="Ann" city="Bern" first_name="4411""#;
     check(format!("{start}2,Bob,Lyon\n"), &none, &[ann, r#"2 name="Bob" city="Lyon""#]);
     check(format!("{start}2,Lyon\n"), &none, &[ann, r#"2 name="Lyon""#]);
@@ -232,7 +237,8 @@ fn texts_that_a_program_changed_are_restored_or_refused() {
     check(floats, &none, &[r#"4411349 name="441134960001""#, r#"2 name="112""#]);
     check("key,name\n250.0,1.0\n250.1,12.0\n", &none, &[r#"250.0 name="1.0""#, r#"250.1 name="12.0""#]);
     for cell in ["\"4,41135E+11\"", "8.944100030123457e+19", "9944100030123456.0", "1067.0", "#NAME?", "nan"] {
-        let (file, text) = (format!("key,name\n1,{cell}\n{cell},a\n"), cell.trim_matches('"'));
+        let file = format!("key,name\n1,{cell}\n{cell},a\n");
+        let text = cell.trim_matches('"');
         check(&file, &none, &["line 2, name…--keep-texts", "line 3, key…--keep-texts"]);
         let kept = Cells { keep_texts: true, ..Cells::default() };
         check(&file, &kept, &[&format!("1 name=\"{text}\""), &format!("{text} name=\"a\"")]);
@@ -241,7 +247,8 @@ fn texts_that_a_program_changed_are_restored_or_refused() {
 
 #[test]
 fn an_empty_cell_removes_a_value_in_a_merge_only_on_request() {
-    let (fields, cells) = (fields(&FIELDS), Cells { null: vec!["\\N".into()], ..Cells::default() });
+    let fields = fields(&FIELDS);
+    let cells = Cells { null: vec!["\\N".into()], ..Cells::default() };
     let file = "key,name,calls\n1,Ann,\n2,\\N,\\N\n";
     assert_eq!(read_in(Mode::Merge, file, &fields, &cells), (Vec::new(), json!([{"name": "Ann"}, {}])));
     let cleared = json!([{"name": "Ann", "calls": null}, {"name": null, "calls": null}]);
@@ -311,7 +318,8 @@ fn a_file_that_may_be_an_earlier_export_gets_a_warning() {
         let stated = Cells { old_export: Some(true), ..Cells::default() };
         assert_eq!(read_in(Mode::Replace, file, &fields, &stated).1[0], old);
     }
-    let (fields, values) = (&fields[..1], Map::from_iter([("note".to_owned(), json!("a;-b"))]));
+    let fields = &fields[..1];
+    let values = Map::from_iter([("note".to_owned(), json!("a;-b"))]);
     let exported = export(Format::Csv, fields, &[("1".to_owned(), values.clone())], true);
     assert_eq!(read_in(Mode::Replace, exported, fields, &Cells::default()), (Vec::new(), json!([values])));
 }
@@ -332,7 +340,8 @@ fn cells_of_other_locales_are_read() {
 
 #[test]
 fn a_column_that_looks_like_thousands_needs_its_mark() {
-    let (none, file) = (Cells::default(), "key,price\n1,15.000\n2,1.125\n");
+    let none = Cells::default();
+    let file = "key,price\n1,15.000\n2,1.125\n";
     check(file, &none, &["line 2, price…--decimal", "line 3, price…--decimal"]);
     check(file, &decimal(&["comma"]), &[r#"1 price="15000""#, r#"2 price="1125""#]);
     let records = [("1".to_owned(), Map::from_iter([("price".to_owned(), json!("15.000"))]))];
@@ -343,7 +352,8 @@ fn a_column_that_looks_like_thousands_needs_its_mark() {
 
 #[test]
 fn durations_in_lists_need_their_unit() {
-    let (file, unit) = (fixture("waits.parquet"), |durations| Cells { durations, ..Cells::default() });
+    let file = fixture("waits.parquet");
+    let unit = |durations| Cells { durations, ..Cells::default() };
     check(&file, &unit(None), &["line 1, tags…--durations"]);
     check(&file, &unit(Some(Length::Seconds)), &["line 1, tags…--durations milliseconds"]);
     check(&file, &unit(Some(Length::Milliseconds)), &[r#"a tags=[{"wait":95000}]"#]);
@@ -372,7 +382,8 @@ fn no_formula_follows_a_semicolon() {
 
 #[test]
 fn the_column_decides_for_milliseconds_and_a_duration_needs_a_unit() {
-    let (none, first) = (Cells::default(), r#"1 at="2026-12-18T01:00:00.000Z""#);
+    let none = Cells::default();
+    let first = r#"1 at="2026-12-18T01:00:00.000Z""#;
     let early = [first, r#"2 at="1970-01-01T00:00:00.000Z""#, r#"3 at="1970-01-02T00:00:00.000Z""#];
     check(r#"[{"key":1,"at":1797555600000},{"key":2,"at":0},{"key":3,"at":86400000}]"#, &none, &early);
     check("key,at\n1,1797555600000\n2,1797555600\n", &none, &[first, "line 3, at…--times"]);
@@ -388,14 +399,16 @@ fn merged_cells_and_formulas_that_were_never_calculated_are_refused() {
 
 #[test]
 fn times_are_not_guessed() {
-    let (utc, london) = (in_zone("UTC"), in_zone("Europe/London"));
+    let utc = in_zone("UTC");
+    let london = in_zone("Europe/London");
     for (number, unit, time) in [
         ("1797555600", Unit::Seconds, "01:00"),
         ("1797555600000000", Unit::Microseconds, "01:00"),
         ("46374.5", Unit::Spreadsheet, "12:00"),
         ("20261218134500", Unit::Digits, "13:45"),
     ] {
-        let (file, expected) = (format!("key,at\n1,{number}\n"), format!("1 at=\"2026-12-18T{time}:00.000Z\""));
+        let file = format!("key,at\n1,{number}\n");
+        let expected = format!("1 at=\"2026-12-18T{time}:00.000Z\"");
         check(&file, &utc, &["line 2, at…--times"]);
         check(&file, &Cells { times: Some(unit), ..utc.clone() }, &[expected.as_str()]);
     }
@@ -424,7 +437,8 @@ fn a_footer_that_counts_no_rows_hides_none() {
 
 #[test]
 fn workbooks_and_packed_files_are_known_by_their_content() {
-    let (utc, book) = (in_zone("UTC"), fixture("contacts.xlsx"));
+    let utc = in_zone("UTC");
+    let book = fixture("contacts.xlsx");
     let expected = [
         r#"441134960000 price="0.3" at="2026-12-18T12:00:00.000Z" name="Zoë" city="01067""#,
         "line 4, key…lost digits",
@@ -446,7 +460,8 @@ fn tables_of_other_programs_give_the_same_records_as_their_csv() {
         ("polars.parquet", "polars.csv"),
         ("spark-times.parquet", "polars.csv"),
     ] {
-        let (typed, plain) = (records(table), records(sheet));
+        let typed = records(table);
+        let plain = records(sheet);
         assert_eq!(typed[0], format!(r#"{} tags=["a","b\""]"#, plain[0]), "{table}");
         assert_eq!((plain[0].matches('=').count(), &typed[2]), (11, &plain[2]), "{table}");
         assert!(typed[1].contains(", huge: ") && plain[1].contains(", huge: "), "{table}");
@@ -549,7 +564,8 @@ fn a_file_without_a_header_gets_its_columns_by_name_and_the_same_keys_when_it_ha
         rows.into_iter().map(|row| row.map(|row| (row.key, Json::from(row.fields)))).collect::<Vec<_>>()
     };
     let first = "\"\",\"\"\"Ann; B\"\" <030>\",7\n";
-    let (short, grown) = (read(first, "-,name,calls"), read(&format!("{first}x,Bo,8\n"), "-,name,calls"));
+    let short = read(first, "-,name,calls");
+    let grown = read(&format!("{first}x,Bo,8\n"), "-,name,calls");
     assert_eq!(short[0].as_ref().unwrap().1, json!({"name": "\"Ann; B\" <030>", "calls": "7"}));
     assert_eq!(short[0], grown[0]);
     assert_ne!(grown[0].as_ref().unwrap().0, grown[1].as_ref().unwrap().0);

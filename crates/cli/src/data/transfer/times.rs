@@ -52,7 +52,8 @@ pub(super) struct Counts {
 impl Counts {
     pub(super) fn add(&mut self, text: &str) {
         let Ok(number) = text.parse::<Decimal>().map(Decimal::sortable) else { return };
-        let (whole, is_doubtful) = (number / ONE, is_doubtful(text));
+        let whole = number / ONE;
+        let is_doubtful = is_doubtful(text);
         // Such small numbers are neither days of spreadsheets nor seconds of the years 1989 to 2103.
         let is_early = number % ONE == 0
             && whole.abs() < 10_000_000_000

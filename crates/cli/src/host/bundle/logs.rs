@@ -22,7 +22,8 @@ pub(super) fn read(path: &Path) -> Result<String> {
 }
 
 fn tail(path: &Path) -> std::io::Result<Vec<u8>> {
-    let (mut file, mut bytes) = (std::fs::File::open(path)?, Vec::new());
+    let mut file = std::fs::File::open(path)?;
+    let mut bytes = Vec::new();
     // A pipe has no size, and cannot seek.
     if let Some(start) = file.metadata()?.len().checked_sub(TAIL_BYTES_MAX) {
         file.seek(SeekFrom::Start(start))?;

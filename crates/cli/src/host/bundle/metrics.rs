@@ -48,10 +48,13 @@ fn filter(text: &str) -> String {
 
 /// Returns a line with the allowed values of labels, or `None` if it is malformed.
 fn sample<'a>(line: &'a str, numbers: &mut BTreeMap<&'a str, usize>) -> Option<String> {
-    let (mut kept, mut rest) = (String::new(), line);
+    let mut kept = String::new();
+    let mut rest = line;
     while let Some((head, quoted)) = rest.split_once("=\"") {
-        let (label, end) = (head.rsplit(['{', ',']).next()?, closing_quote(quoted)?);
-        let (value, next) = (&quoted[..end], numbers.len() + 1);
+        let label = head.rsplit(['{', ',']).next()?;
+        let end = closing_quote(quoted)?;
+        let value = &quoted[..end];
+        let next = numbers.len() + 1;
         let is_allowed = LABELS.split(' ').any(|allowed| allowed == label);
         let value = if is_allowed { value.to_owned() } else { numbers.entry(value).or_insert(next).to_string() };
         kept += &format!("{head}=\"{value}\"");

@@ -20,7 +20,9 @@ pub(super) fn measure(data: &Path) -> Result<Value> {
 }
 
 fn total(folder: &Path) -> Value {
-    let (mut files, mut bytes, mut folders) = (0_u64, 0_u64, vec![folder.to_owned()]);
+    let mut files = 0_u64;
+    let mut bytes = 0_u64;
+    let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
         // A running node removes files and folders meanwhile.
         for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {

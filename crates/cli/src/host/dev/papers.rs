@@ -28,7 +28,8 @@ impl Shell<'_> {
         command.args(line.split(' ')).current_dir(self.folder).stdin(Stdio::null()).kill_on_drop(true).env_clear();
         // The shell's own settings must not choose another cluster, but a preloaded clock must hold.
         command.envs(std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("HOLDFAST_")));
-        let (api, token) = (self.session.api(), self.session.token());
+        let api = self.session.api();
+        let token = self.session.token();
         let done = command.envs([("HOLDFAST_API", api), ("HOLDFAST_CA", "ca.pem"), ("HOLDFAST_TOKEN", token)]);
         let done = done.output().await.context("holdfast cannot be started")?;
         ensure!(done.status.success(), "holdfast {line}: {}", String::from_utf8_lossy(&done.stderr).trim());

@@ -52,7 +52,9 @@ pub(super) async fn change_password(
 
 pub(super) fn new_user(login: &str, person: &str, tenant: Option<&str>, roles: &str) -> NewUser {
     let grants = roles.split(' ').map(|role| grant(role.into(), &[])).collect();
-    let (login, person, tenant) = (login.into(), person.into(), tenant.map(Into::into));
+    let login = login.into();
+    let person = person.into();
+    let tenant = tenant.map(Into::into);
     NewUser { login, person, tenant, password: FIRST_PASSWORD.into(), grants, change: None }
 }
 

@@ -21,6 +21,7 @@ pub(super) fn url(listen: SocketAddr, tenant: &str, (user, secret): (&str, &str)
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._/".contains(&byte);
         text.bytes().map(|byte| if is_plain(byte) { char::from(byte).into() } else { format!("%{byte:02X}") }).collect()
     };
-    let (secret, ca) = (escape(secret).replace('/', "%2F"), escape(&ca.to_string_lossy()));
+    let secret = escape(secret).replace('/', "%2F");
+    let ca = escape(&ca.to_string_lossy());
     format!("postgresql://{user}:{secret}@127.0.0.1:{}/{tenant}?sslmode=verify-full&sslrootcert={ca}", listen.port())
 }

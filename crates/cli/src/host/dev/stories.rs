@@ -23,7 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Writes the exception. One person creates all accounts, and later renews the recorder's secret, which is an
 /// incident in any other cluster.
 pub(super) fn except_setup(folder: &Path, now_ms: u64) -> Result<()> {
-    let (rules, until_ms, recorder) = (folder.join(RULES), now_ms + SETUP_MS, recorder::NAME);
+    let rules = folder.join(RULES);
+    let until_ms = now_ms + SETUP_MS;
+    let recorder = recorder::NAME;
     let filter = format!(
         "title: The setup of holdfast dev\n\
          logsource: {{product: holdfast, service: audit}}\n\

@@ -42,7 +42,8 @@ pub(super) fn write(
     authority: Authority,
     safe: Option<&Safe>,
 ) -> anyhow::Result<()> {
-    let (folder, cluster) = (&init.folder, &plan.cluster);
+    let folder = &init.folder;
+    let cluster = &plan.cluster;
     let now_ms = SystemClock::new().wall_ms();
     let metrics_token = (init.strict && init.machines.is_some()).then(|| Secret::generate(&SystemEntropy));
     let writer = Writer { init, safe, cluster, authority, metrics_token, now_ms };
@@ -63,7 +64,8 @@ pub(super) fn write(
     let secrets = toml::to_string(bootstrap)?;
     write_secret(&folder.join("bootstrap.toml"), &secrets)?;
     // The members are in the order of the description's nodes.
-    let (mut members, mut signers) = (plan.members.iter(), String::new());
+    let mut members = plan.members.iter();
+    let mut signers = String::new();
     for region in &cluster.regions {
         let audit_key = SigningKey::generate(&SystemEntropy);
         let _ =
@@ -130,7 +132,8 @@ impl Writer<'_> {
         std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
         let identity = Identity::described(self.cluster, node.id).context("the node was just described")?;
         let link = self.authority.issue_node(&identity, self.now_ms, &SystemEntropy)?;
-        let (mut names, mut addresses): (Vec<&str>, Vec<IpAddr>) = (Vec::new(), Vec::new());
+        let mut names: Vec<&str> = Vec::new();
+        let mut addresses: Vec<IpAddr> = Vec::new();
         for host in &member.names {
             match host {
                 Host::Ip(ip) => addresses.push(*ip),

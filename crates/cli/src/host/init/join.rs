@@ -86,7 +86,8 @@ pub struct Join {
 
 impl Join {
     pub async fn run(&self) -> Result<()> {
-        let (token, folder) = (self.read_token()?, &self.folder);
+        let token = self.read_token()?;
+        let folder = &self.folder;
         let hash = hex::encode(audit::sha256_of(token.to_string().as_bytes())?);
         let begun = std::fs::read_to_string(folder.join(TOKEN_HASH)).ok();
         // The configuration is written last.
@@ -151,7 +152,9 @@ impl Join {
             }
             Ok(address)
         };
-        let (link, api, metrics) = (address(&self.link, 0)?, address(&self.api, 1)?, address(&self.metrics, 2)?);
+        let link = address(&self.link, 0)?;
+        let api = address(&self.api, 1)?;
+        let metrics = address(&self.metrics, 2)?;
         let s3_port = match base {
             0 => ports[usize::from(PORTS)],
             _ => link.port.max(api.port).max(metrics.port).checked_add(1).context("no port is left for S3")?,
@@ -169,7 +172,8 @@ impl Join {
     }
 
     fn write(&self, response: JoinResponse, endpoints: Endpoints, s3_port: u16, like: Option<Like>) -> Result<()> {
-        let (folder, cluster) = (&self.folder, Cluster::parse(&response.cluster)?);
+        let folder = &self.folder;
+        let cluster = Cluster::parse(&response.cluster)?;
         write_text(&folder.join("cluster.toml"), &response.cluster)?;
         write_text(&folder.join("ca.pem"), &response.authorities.concat())?;
         write_text(&folder.join("node.pem"), &response.link_certificate)?;
@@ -195,8 +199,8 @@ impl Join {
         let metrics = folder.join(&token).exists().then(|| format!("\n[metrics]\ntoken = \"{token}\"\n"));
         let sections =
             like.map_or_else(|| Ok(metrics.unwrap_or_default() + &response.archive), |like| like.copy_to(folder))?;
-        let (path, text) =
-            (folder.join(CONFIG), files::config("join", &member, ("", &root_key), has_pack, &s3, &sections));
+        let path = folder.join(CONFIG);
+        let text = files::config("join", &member, ("", &root_key), has_pack, &s3, &sections);
         replace_secret(&path, text).with_context(|| path.display().to_string())
     }
 
@@ -205,7 +209,8 @@ impl Join {
         let path = self.folder.join(CONFIG);
         let (config, cluster) = Config::load(&path)?;
         let (region, node) = cluster.node_named(&config.node).context("the configuration was checked")?;
-        let (name, shown) = (&node.name, path.display());
+        let name = &node.name;
+        let shown = path.display();
         if self.json {
             let joined = serde_json::json!({
                 "config": path, "node": name, "region": region.name, "link": node.link, "api": node.api,

@@ -54,7 +54,8 @@ fn carry_over(key: &str, value: &mut Value, from: &Path, to: &Path) -> Result<()
         Value::String(text) if !text.is_empty() && !text.contains("://") => text,
         _ => return Ok(()),
     };
-    let (source, target) = (from.join(text.as_str()), to.join(text.as_str()));
+    let source = from.join(text.as_str());
+    let target = to.join(text.as_str());
     let is_inside = Path::new(text.as_str()).components().all(|part| matches!(part, Component::Normal(_)));
     // A followed file is written by others, and all nodes of a region share the destination of backups.
     if is_inside && source.is_file() && key != "file" {
@@ -79,7 +80,8 @@ mod tests {
 
     #[test]
     fn shared_settings_are_taken_with_their_files_and_those_of_the_node_are_not() {
-        let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let from = tempfile::tempdir().unwrap();
+        let to = tempfile::tempdir().unwrap();
         let text = "node = 'a'\ncluster = 'c'\ndata = 'd'\nrule_pack = true\nkeys = { audit = 'audit.key' }\n\
             tls = { authority = 'a', certificate = 'a', key = 'a', api_certificate = 'a', api_key = 'a' }\n\
             s3 = { listen = '10.1.0.11:7403', url = 'https://a', link_minutes = 5 }\n\

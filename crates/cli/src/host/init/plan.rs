@@ -34,7 +34,8 @@ pub(super) fn plan(init: &Init) -> anyhow::Result<Plan> {
         None => on_this_machine(init)?,
     };
     let mut id = 0;
-    let (mut regions, mut members) = (Vec::new(), Vec::new());
+    let mut regions = Vec::new();
+    let mut members = Vec::new();
     for (index, (name, of_region)) in (1u16..).zip(described) {
         let mut nodes = Vec::new();
         for member in of_region {

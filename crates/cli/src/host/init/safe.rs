@@ -75,7 +75,8 @@ impl Safe {
     }
 
     pub fn settings(&self) -> Result<Files> {
-        let (Self { bucket, public_key, .. }, to) = (self, Value::from(self.to.as_str()));
+        let Self { bucket, public_key, .. } = self;
+        let to = Value::from(self.to.as_str());
         let zone = Identities::parse(&self.private_key)?.signing_key().verifying_key().to_base64();
         let text = format!(
             "log = \"info\"\n\n[backup]\nto = {to}\n{bucket}recipients = [\"{public_key}\"]\nzone = \"{zone}\"\n\
@@ -86,7 +87,8 @@ impl Safe {
 
     /// Returns the configuration of the backup zone. `signers` has a line for each region.
     pub fn zone(&self, signers: &str) -> String {
-        let (from, bucket) = (Value::from(self.to.as_str()), &self.bucket);
+        let from = Value::from(self.to.as_str());
+        let bucket = &self.bucket;
         format!(
             "zone = \"backup\"\nsite = \"vault\"\nidentity = \"backup.key\"\ndata = \"data\"\n\
              from = {from}\n{bucket}\n[regions]\n{signers}"

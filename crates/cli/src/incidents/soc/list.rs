@@ -95,7 +95,8 @@ fn columns(list: &[IncidentSummary], width: u16, now_ms: u64) -> Vec<(&'static C
     for (column, width) in &mut wanted {
         let minimum = column.width.min(*width);
         let more = spare.min(*width - minimum);
-        (*width, spare) = (minimum + more, spare - more);
+        *width = minimum + more;
+        spare = spare - more;
     }
     let position = |title: &str| COLUMNS.iter().position(|column| column.title == title);
     wanted.sort_by_key(|(column, _)| position(column.title));

@@ -191,7 +191,8 @@ fn entities(graph: &EntityGraph) -> Vec<Line<'static>> {
 }
 
 fn facts(incident: &IncidentView, now_ms: u64) -> Vec<Line<'static>> {
-    let (attack, risk) = (&incident.attack, &incident.risk_parts);
+    let attack = &incident.attack;
+    let risk = &incident.risk_parts;
     let title = |name: &'static str| Line::from(name).bold();
     let item = |text: &str| Line::from(format!("  {}", plain(text)));
     let tactics = format!("version {}  {}", attack.version, attack.tactics.join(", "));

@@ -155,7 +155,8 @@ impl State {
 
     /// Returns the path and query of the list.
     pub fn list_path(&self) -> String {
-        let (status, sort) = (STATUSES[self.status], SORTS[self.sort]);
+        let status = STATUSES[self.status];
+        let sort = SORTS[self.sort];
         let path = format!("/v1/incidents?limit={SHOWN_MAX}&alike=true&status={status}&sort={sort}");
         query(&path, [("text", Some(self.filter.clone()).filter(|filter| !filter.is_empty()))])
     }
@@ -256,10 +257,12 @@ impl State {
             KeyCode::Char('h') => return self.set_status(IncidentStatus::OnHold),
             KeyCode::Char('d') => return self.set_status(IncidentStatus::Resolved),
             KeyCode::Char('l') if self.open.is_some() => {
-                (self.tab, self.scroll) = (Tab::Facts, 0);
+                self.tab = Tab::Facts;
+                self.scroll = 0;
             }
             KeyCode::Char('e') if self.open.is_some() => {
-                (self.tab, self.scroll) = (Tab::Events, 0);
+                self.tab = Tab::Events;
+                self.scroll = 0;
                 return Effect::Read;
             }
             KeyCode::Tab | KeyCode::Right => self.switch_tab(true),
@@ -300,7 +303,8 @@ impl State {
             let etag = open.incident.as_ref().map(|incident| text(&incident.etag));
             return Some(Subject { id: open.id.clone(), etag, alike: Vec::new() });
         }
-        let (id, row) = (self.selected.clone()?, &self.list[self.row()?]);
+        let id = self.selected.clone()?;
+        let row = &self.list[self.row()?];
         let all = ids(row).cloned();
         let alike = all.filter(|other| *other != id).collect();
         Some(Subject { id, etag: None, alike })

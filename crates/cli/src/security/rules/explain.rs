@@ -75,8 +75,8 @@ fn mark(holds: bool) -> &'static str {
 fn print(out: &mut impl Write, explanation: &Explanation) -> Result<()> {
     let verdict = if explanation.matches { "matches" } else { "does not match" };
     writeln!(out, "\n{} ({}) {verdict}", explanation.title, explanation.rule)?;
-    let (wanted, source) =
-        (serde_json::to_string(&explanation.wanted_source)?, serde_json::to_string(&explanation.source)?);
+    let wanted = serde_json::to_string(&explanation.wanted_source)?;
+    let source = serde_json::to_string(&explanation.source)?;
     writeln!(out, "  {} log source: wants {wanted}, the event is {source}", mark(explanation.source_fits))?;
     for condition in &explanation.conditions {
         let alone = if condition.holds == condition.holds_alone { "" } else { " (but for what was added to it)" };
@@ -113,7 +113,8 @@ fn print_part(out: &mut impl Write, part: &Part, depth: usize) -> Result<()> {
             let is = if values.is_empty() { "is not there".to_owned() } else { format!("is {}", values.join(", ")) };
             let written =
                 if written.is_empty() { String::new() } else { format!(" (the rule's {})", written.join(", ")) };
-            let (met, unmet) = (met.join(", "), unmet.join(", "));
+            let met = met.join(", ");
+            let unmet = unmet.join(", ");
             writeln!(out, "{indent}{} {field}{written} {is}; met: [{met}], unmet: [{unmet}]", mark(*holds))?;
             Ok(())
         }

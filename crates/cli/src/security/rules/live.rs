@@ -40,7 +40,8 @@ pub async fn run(command: &Command) -> anyhow::Result<()> {
             remote.print(&remote.connect().await?.get(&format!("{PATH}/{}", encode(rule))).await?, describe)
         }
         Command::Promote { rule, reason, remote } => {
-            let (path, body) = (format!("{PATH}/{}/charge", encode(rule)), ChargeRule { why: reason.clone() });
+            let path = format!("{PATH}/{}/charge", encode(rule));
+            let body = ChargeRule { why: reason.clone() };
             remote.print(&remote.connect().await?.post(&path, &body).await?, promoted)
         }
     }
@@ -95,8 +96,8 @@ fn describe(detail: RuleDetail) -> String {
 
 fn table(found: RuleList) -> String {
     let row = |one: &RuleView| {
-        let (owner, output) =
-            (one.tenant.as_ref().unwrap_or(&one.audience), if one.alerts { "alerts" } else { "feeds others" });
+        let owner = one.tenant.as_ref().unwrap_or(&one.audience);
+        let output = if one.alerts { "alerts" } else { "feeds others" };
         cells![name(one), one.title, one.level, one.kind, owner, output, status(one)]
     };
     let header = ["rule", "title", "level", "kind", "owner", "output", "status"];

@@ -107,7 +107,8 @@ fn row(columns: &[Column], read: &sheet::Row, order: Option<DateOrder>) -> Resul
     if read.cells.iter().enumerate().any(is_stray) {
         return Err("a value has no column: put quotes around values that contain the delimiter".into());
     }
-    let (mut row, mut own) = (Row::default(), RegisterEvidenceInput::default());
+    let mut row = Row::default();
+    let mut own = RegisterEvidenceInput::default();
     for (place, column) in columns.iter().enumerate() {
         let cell = sheet::cell::unguarded(read.cells.get(place).map_or("", String::as_str));
         let cell = cell.trim();
@@ -121,7 +122,8 @@ fn row(columns: &[Column], read: &sheet::Row, order: Option<DateOrder>) -> Resul
             Column::Closed => row.is_closed = given.is_some() && is_set("closed", cell)?,
             Column::Field(name) => drop(row.fields.insert(name.clone(), cell.to_owned())),
             Column::Attested(topic) if given.is_some() => {
-                let (topic, passed) = (topic.clone(), Some(is_set(topic, cell)?));
+                let passed = Some(is_set(topic, cell)?);
+                let topic = topic.clone();
                 row.evidence.push(RegisterEvidenceInput { topic, passed, ..RegisterEvidenceInput::default() });
             }
             Column::Topic => own.topic = cell.to_owned(),
@@ -166,7 +168,9 @@ mod tests {
     fn an_inventory_is_read_as_a_spreadsheet_saved_it() {
         let file =
             "\u{feff}Inventory\r\nID;User;Malware Protection;Date;# Room\r\nlt-1;Ann;FALSE;18.12.2026;4\r\n;;;;\r\n";
-        let (topic, passed, dated_ms) = ("malware-protection".into(), Some(false), Some(1_797_552_000_000));
+        let topic = "malware-protection".into();
+        let passed = Some(false);
+        let dated_ms = Some(1_797_552_000_000);
         let evidence = vec![RegisterEvidenceInput { topic, passed, dated_ms, ..Default::default() }];
         let fields = [("user".to_owned(), "Ann".to_owned())].into();
         let expected = Row { id: "lt-1".into(), is_entry: true, fields, evidence, ..Row::default() };

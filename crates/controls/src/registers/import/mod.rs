@@ -49,7 +49,8 @@ pub fn plan(
 ) -> Result<(Vec<RegisterChange>, RegisterImported), Vec<Violation>> {
     let (mut rows, scan) = read(ctx, kind, file, options).map_err(|violation| vec![violation])?;
     rows.sort_by_key(|(line, _)| *line);
-    let (mut plan, mut faults) = (Plan::default(), Vec::new());
+    let mut plan = Plan::default();
+    let mut faults = Vec::new();
     for (line, row) in rows {
         let row = row.map(|row| Row { is_sample: options.is_sample.then_some(true).or(row.is_sample), ..row });
         let row = row.map(|mut row| {
@@ -106,7 +107,8 @@ fn read(
     if report.is_full() {
         return Err(too_long());
     }
-    let (server, dated_ms) = (options.server.as_deref(), report.dated_ms.or(options.dated_ms));
+    let server = options.server.as_deref();
+    let dated_ms = report.dated_ms.or(options.dated_ms);
     if server.is_some() && !report.is_scan && report.findings.iter().all(|(_, finding)| finding.is_ok()) {
         return Err(wrong("server", "a list of advisories shows no scan: import the report of a scanner"));
     }
@@ -146,7 +148,8 @@ fn scanned(
 impl Plan {
     fn add(&mut self, ctx: &Context<'_>, kind: &Kind, line: u64, row: Row) -> Result<(), Violation> {
         let id = content::stored_id(kind, &row.id);
-        let (stored, key) = (ctx.stored(&kind.name, &id), (kind.name.clone(), id.clone()));
+        let stored = ctx.stored(&kind.name, &id);
+        let key = (kind.name.clone(), id.clone());
         if (row.is_entry || row.is_closed)
             && let Some(first) = self.lines.insert(id.clone(), line)
         {

@@ -61,7 +61,8 @@ fn document<'a>(report: &mut Report<'a>, part: &'a RawValue) {
 
 /// Returns one row for each advisory and component, with the highest severity that is reported for them.
 pub fn rows(findings: Vec<Line<Finding>>, server: Option<&str>) -> Vec<Line<Row>> {
-    let (mut rows, mut distinct) = (Vec::new(), BTreeMap::<String, (u64, Finding)>::new());
+    let mut rows = Vec::new();
+    let mut distinct = BTreeMap::<String, (u64, Finding)>::new();
     for (line, finding) in findings {
         let mut finding = match finding {
             Ok(finding) => finding,
@@ -146,7 +147,8 @@ mod tests {
         let vector = json!([{"type": "CVSS_V3", "score": "CVSS:3.1/AV:N/AC:L/PR:N/UI:R/S:C/C:L/I:L/A:N"}]);
         let first = json!({"id": "A-1", "severity": vector, "affected": [{"package": package}]});
         let second = json!({"id": "B-2", "database_specific": {"severity": "LOW"}, "affected": [{"package": package}]});
-        let (unrated, withdrawn) = (json!({"id": "C-3"}), json!({"id": "D-4", "withdrawn": "2026-01-01T00:00:00Z"}));
+        let unrated = json!({"id": "C-3"});
+        let withdrawn = json!({"id": "D-4", "withdrawn": "2026-01-01T00:00:00Z"});
         assert_eq!(summary(&format!("{first}\n{withdrawn}")), ["medium A-1 npm/a"]);
         assert_eq!(summary(&json!([second, unrated]).to_string()), ["high C-3 ", "low B-2 npm/a"]);
         let groups = json!([{"ids": ["A-1", "B-2"], "max_severity": "7.5"}]);

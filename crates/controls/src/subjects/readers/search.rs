@@ -61,8 +61,8 @@ async fn serve(searcher: Arc<Searcher>, peer: Peer, search: Search) -> Option<Fo
     let node = &searcher.node;
     // The readers go only where the tenant's data may be.
     let tenant = node.control().tenant(&search.sought.tenant).filter(|tenant| tenant.allows(peer.region))?.id;
-    let (data, partition) =
-        (node.data.get(&search.group).filter(|_| node.holds(search.group))?, node.partition_of(tenant));
+    let data = node.data.get(&search.group).filter(|_| node.holds(search.group))?;
+    let partition = node.partition_of(tenant);
     settle(node, TIME_MAX / 2).await;
     let log = GroupLog::open(node, search.group, Freshness::Committed).await.ok()?;
     if log.is_local() && !data.machine.owns(partition) && data.machine.generation(partition) == 0 {
@@ -77,8 +77,10 @@ async fn serve(searcher: Arc<Searcher>, peer: Peer, search: Search) -> Option<Fo
 
 impl Search {
     async fn run(&self, node: &Node, log: &GroupLog) -> io::Result<Found> {
-        let (size, deadline) = (log.head.size, node.world.clock.monotonic() + TIME_MAX);
-        let (mut found, mut next) = (Found::default(), self.next);
+        let size = log.head.size;
+        let deadline = node.world.clock.monotonic() + TIME_MAX;
+        let mut found = Found::default();
+        let mut next = self.next;
         let decode = |leaf: &[u8]| AuditEvent::decode(leaf).map_err(io::Error::other);
         let control = node.control();
         let start = format!("tenants/{}/tables/", self.sought.tenant);

@@ -20,7 +20,8 @@ impl Slots {
             return None;
         }
         let (start, is_ascii) = self.lowered();
-        let (line, lowered) = (&self.arena.as_bytes()[..self.line_end], &self.arena[start..start + self.line_end]);
+        let line = &self.arena.as_bytes()[..self.line_end];
+        let lowered = &self.arena[start..start + self.line_end];
         let holds = |text: &str| memchr::memmem::find(line, text.as_bytes()).is_some();
         (is_ascii || !FOLDED_TO_ASCII.into_iter().any(holds)).then_some(lowered)
     }
@@ -122,7 +123,8 @@ impl Slots {
     /// Returns whether an item's text is already its JSON form, apart from case: it is a word (number, flag or null),
     /// or lies in the line and has no `\u` or `\/` escape.
     fn is_json_form(&self, item: Item) -> bool {
-        let (start, end) = (item.start as usize, item.end as usize);
+        let start = item.start as usize;
+        let end = item.end as usize;
         let is_usual = || self.escapes == Escapes::default() || !is_unusual(&self.arena.as_bytes()[start..end]);
         item.kind.is_word() || end <= self.line_end && (item.kind != Kind::Escaped || is_usual())
     }
@@ -132,7 +134,8 @@ impl Slots {
         if item.kind.is_word() {
             return Some(Span { start: item.start, end: item.end });
         }
-        let (start, end) = (item.start as usize, item.end as usize);
+        let start = item.start as usize;
+        let end = item.end as usize;
         if end > self.line_end {
             return None;
         }

@@ -54,7 +54,8 @@ pub struct Net {
 }
 
 pub fn feed(detector: &mut Detector, events: impl IntoIterator<Item = Event>) -> Net {
-    let (mut net, mut effects) = (Net::default(), Vec::new());
+    let mut net = Net::default();
+    let mut effects = Vec::new();
     for event in events {
         detector.step(NOW_MS, Input::Event(event), &mut effects);
     }
@@ -126,7 +127,8 @@ struct Step {
 
 impl Case {
     pub fn events(&self) -> Vec<Event> {
-        let (mut events, mut at_ms) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut at_ms = 0;
         // A long case begins earlier, because the time of an event from the future is not believed.
         let length_s =
             self.events.iter().map(|step| step.after_s + step.count.unwrap_or(1) * step.every_s.unwrap_or(1));

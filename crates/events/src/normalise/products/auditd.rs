@@ -171,8 +171,10 @@ fn login(kind: &str, draft: &mut Draft) {
     }
     // Unknown values are `?`, or a remark such as `(invalid user)`.
     let known = |name: &str| draft.get(name).filter(|value| !value.starts_with(['?', '('])).map(str::to_owned);
-    let (user, id) = (known("acct").or_else(|| known("ID")), known("id"));
-    let (origin, result) = (known("addr").or_else(|| known("hostname")), known("res"));
+    let user = known("acct").or_else(|| known("ID"));
+    let id = known("id");
+    let origin = known("addr").or_else(|| known("hostname"));
+    let result = known("res");
     let program = known("exe").unwrap_or_else(|| "auditd".to_owned());
     let program = program.rsplit('/').next().unwrap_or_default();
     let activity_id = match kind {

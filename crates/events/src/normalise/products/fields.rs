@@ -70,7 +70,9 @@ pub(super) fn outcome_of(word: &str) -> Option<bool> {
 
 /// Splits a line of CSV, in which a quotation mark inside a value is doubled.
 pub(super) fn csv_columns(line: &str, count_max: usize) -> Option<Vec<String>> {
-    let (mut columns, mut column, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut columns = Vec::new();
+    let mut column = String::new();
+    let mut is_quoted = false;
     let mut characters = line.chars().peekable();
     while let Some(character) = characters.next() {
         match character {

@@ -86,10 +86,14 @@ fn own(message: &str, draft: &mut Draft) -> Option<()> {
     let [user, domain, method, call_id, agent, from, to, account, sent, peer, by] =
         ["user", "domain", "method", "call_id", "agent", "from", "to", "account", "sent", "peer", "by"]
             .map(|key| percent_decoded(pairs.get(key)));
-    let (user, address) = (user.as_str(), pairs.get("ip"));
+    let user = user.as_str();
+    let address = pairs.get("ip");
     match kind {
         "auth" => {
-            let (domain, method, call_id, agent) = (&*domain, &*method, &*call_id, &*agent);
+            let domain = &*domain;
+            let method = &*method;
+            let call_id = &*call_id;
+            let agent = &*agent;
             let request = Request { user, domain, address, method, call_id, agent, ..Request::default() };
             request.write(PRODUCT, verdict(pairs.get("code"))?, draft);
         }

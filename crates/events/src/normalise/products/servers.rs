@@ -14,7 +14,8 @@ use std::net::IpAddr;
 const WRONG_SECRETS: [&str; 3] = ["invalid_user_credentials", "user_not_found", "invalid_client_credentials"];
 
 pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
-    let (message, program) = (line.message.as_str(), line.base_program());
+    let message = line.message.as_str();
+    let program = line.base_program();
     let is_dated = matches!(message.as_bytes(), [b'2', b'0', _, _, b'-', ..]);
     let is_keycloak = is_dated || matches!(message.as_bytes(), [_, _, b':', ..] | [b'W' | b'I' | b'D', ..]);
     let is_known = (is_keycloak || is_keycloak_event(message)) && keycloak(message, draft).is_some()
@@ -60,7 +61,8 @@ fn keycloak(message: &str, draft: &mut Draft) -> Option<()> {
     };
     let fields = values.contains(", realmId=").then(|| pairs(values, '='))?;
     let text = |name: &str| fields.get(name)?.as_str().filter(|text| *text != "null").map(str::to_owned);
-    let (kind, error) = (text("type").or_else(|| text("operationType"))?, text("error"));
+    let kind = text("type").or_else(|| text("operationType"))?;
+    let error = text("error");
     let is_attempt = error.as_deref().is_none_or(|error| WRONG_SECRETS.contains(&error));
     let action = Action {
         user: text("username").or_else(|| text("userId")).or_else(|| text("clientId")),
@@ -112,11 +114,14 @@ fn postgres(message: &str, address: Option<String>, draft: &mut Draft) -> Option
     let mut action = Action { address, has_succeeded: Some(false), ..Action::default() };
     let mut is_attempt = true;
     if let Some(rest) = message.strip_prefix("connection authorized: user=") {
-        (action.user, action.has_succeeded) = (rest.split(' ').next().map(str::to_owned), Some(true));
+        action.user = rest.split(' ').next().map(str::to_owned);
+        action.has_succeeded = Some(true);
     } else if let Some(rest) = message.strip_prefix("no pg_hba.conf entry for host \"") {
         let (host, rest) = rest.split_once("\", user \"")?;
-        (action.address, action.user) = (Some(host.to_owned()), rest.split('"').next().map(str::to_owned));
-        (action.detail, is_attempt) = (Some("no pg_hba.conf entry".into()), false);
+        action.address = Some(host.to_owned());
+        action.user = rest.split('"').next().map(str::to_owned);
+        action.detail = Some("no pg_hba.conf entry".into());
+        is_attempt = false;
     } else {
         let (method, user) = message.split_once(" authentication failed for user \"")?;
         (!method.contains(' ')).then_some(())?;

@@ -5,7 +5,9 @@
 /// An address ends as early as it can and all else as late, so that a client's text cannot imitate an address after it.
 pub(super) fn read<'a>(format: &str, message: &'a str) -> Option<(&'a str, &'a str)> {
     let mut parts = format.split('%');
-    let (mut rest, mut user, mut address) = (message.strip_prefix(parts.next()?)?, "", "");
+    let mut rest = message.strip_prefix(parts.next()?)?;
+    let mut user = "";
+    let mut address = "";
     for part in parts {
         match part.split_at_checked(1)? {
             ("a", "") => address = rest,

@@ -6,7 +6,8 @@ use crate::source::time::ANY_MS;
 /// A row is `MESSAGE => ACTIVITY STATUS USER ADDRESS`, or `# HEADER` for the messages that follow.
 #[test]
 fn each_refusal_has_its_outcome_user_and_address() {
-    let (mut header, mut wrong) = ("", Vec::new());
+    let mut header = "";
+    let mut wrong = Vec::new();
     for row in include_str!("refusals.txt").lines() {
         let Some((message, expected)) = row.split_once(" => ") else {
             header = row.strip_prefix("# ").unwrap();

@@ -71,7 +71,8 @@ fn unescaped(text: &str) -> Cow<'_, str> {
     if !text.contains('\\') {
         return text.into();
     }
-    let (mut plain, mut rest) = (String::new(), text);
+    let mut plain = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once('\\') {
         let coded = after.strip_prefix('x').and_then(|digits| u8::from_str_radix(digits.get(..2)?, 16).ok());
         let (byte, size) = match (coded.filter(u8::is_ascii_graphic), after.bytes().next()) {
@@ -96,10 +97,12 @@ pub(super) fn read_object(draft: &mut Draft) -> bool {
     let number = |names: &[&str]| {
         names.iter().filter_map(first).find_map(|value| value.as_u64().or_else(|| value.as_str()?.parse().ok()))
     };
-    let (address, line) = (text(&ADDRESSES), text(&["request"]));
+    let address = text(&ADDRESSES);
+    let line = text(&["request"]);
     let method = text(&["request.method", "request_method", "method"]);
     let target = text(&["request.uri", "request_uri"]);
-    let (path, query) = (text(&["uri", "path"]), text(&["args", "query_string"]));
+    let path = text(&["uri", "path"]);
+    let query = text(&["args", "query_string"]);
     let Some(status) = number(&["status", "response_status", "response"]) else { return false };
     if address.is_empty() || !draft.fields.contains_key("request") && target.is_empty() && path.is_empty() {
         return false;

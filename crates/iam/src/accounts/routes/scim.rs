@@ -51,7 +51,8 @@ async fn dispatch(topic: &Accounts, who: Who, path: &str, request: Request) -> A
     let host =
         request.uri().authority().map(|host| host.as_str()).or_else(|| request.headers().get(HOST)?.to_str().ok());
     let base = host.map(|host| format!("https://{host}")).unwrap_or_default() + "/scim/v2";
-    let (method, search) = (request.method().clone(), Search::of_query(request.uri().query().unwrap_or_default())?);
+    let method = request.method().clone();
+    let search = Search::of_query(request.uri().query().unwrap_or_default())?;
     let found = match (method.as_str(), path, path.strip_prefix("Users/")) {
         ("GET", "Users", _) => search.page(&topic.scim_users(&who).await?, &base)?,
         ("POST", "Users/.search" | ".search", _) => {

@@ -11,7 +11,8 @@ use toml::Spanned;
 
 impl Reader<'_> {
     pub(super) fn schedule(&mut self, raw: Spanned<RawSchedule>) {
-        let (at, raw) = (raw.span(), raw.into_inner());
+        let at = raw.span();
+        let raw = raw.into_inner();
         let Some(zone) = zone(raw.time_zone.get_ref()) else {
             return self.error(raw.time_zone.span(), Reason::BadZone { name: shown(raw.time_zone.get_ref()) });
         };
@@ -47,7 +48,8 @@ impl Reader<'_> {
         let hours = match raw.hours.as_ref().map(|hours| (hours.span(), hours.get_ref().as_slice())) {
             None => None,
             Some((_, [from, to])) => {
-                let (from, to) = (self.time(from)?, self.time(to)?);
+                let from = self.time(from)?;
+                let to = self.time(to)?;
                 (from != to).then_some((from, to))
             }
             Some((at, _)) => {
@@ -79,7 +81,8 @@ impl Reader<'_> {
             }
             found
         };
-        let (from_ms, to_ms) = (at(&raw.from)?, at(&raw.to)?);
+        let from_ms = at(&raw.from)?;
+        let to_ms = at(&raw.to)?;
         if to_ms <= from_ms {
             self.error(raw.to.span(), Reason::Backwards);
         }

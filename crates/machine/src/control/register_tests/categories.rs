@@ -18,7 +18,8 @@ impl Acme {
     }
 
     fn alter(&mut self, change: TableChange) {
-        let (table, version) = (self.calls(), self.control().tenants[&ACME].tables[0].version);
+        let table = self.calls();
+        let version = self.control().tenants[&ACME].tables[0].version;
         self.run(ControlCommand::ChangeTable { tenant: ACME, table, version, changes: vec![change], draft: system() });
     }
 
@@ -55,7 +56,8 @@ fn an_entry_that_a_rename_has_overtaken_is_refused() {
 
 #[test]
 fn a_new_table_has_categories_only_for_the_fields_of_the_dropped_one_of_its_name() {
-    let (mut acme, fields) = (Acme::classified(Edition::NEWEST), ["number", "card", "pan"]);
+    let mut acme = Acme::classified(Edition::NEWEST);
+    let fields = ["number", "card", "pan"];
     acme.replace(&fields);
     assert_eq!(fields.map(|field| category(&acme.control(), "calls", field)), ["traffic", "payment", "unclassified"]);
 }

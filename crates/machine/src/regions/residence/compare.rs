@@ -31,13 +31,16 @@ fn hash(row: &[u8], record: &Record) -> [u8; 32] {
 impl DataMachine {
     /// Returns the hashes of a tenant's next records after a key.
     pub fn hashes(&self, tenant: TenantId, after: &[u8]) -> io::Result<Hashes> {
-        let (reader, (_, first, end)) = (self.reader(tenant.partition(self.partitions))?, Stage::Records.range(tenant));
-        let (from, to) = (Bound::Excluded(after.clamp(&first, &end)), Bound::Excluded(&end[..]));
+        let reader = self.reader(tenant.partition(self.partitions))?;
+        let (_, first, end) = Stage::Records.range(tenant);
+        let from = Bound::Excluded(after.clamp(&first, &end));
+        let to = Bound::Excluded(&end[..]);
         let found = reader.space.scan_within(keys::DATA, from, to, false, RANGE_ROWS, RANGE_BYTES)?;
         let last = found.last().map_or(&first, |(key, _)| key).clone();
         let has_more =
             !found.is_empty() && !reader.space.scan(keys::DATA, Bound::Excluded(&last), to, false, 1)?.is_empty();
-        let (next, mut rows) = (has_more.then_some(last), Vec::new());
+        let next = has_more.then_some(last);
+        let mut rows = Vec::new();
         for (key, row) in found {
             let record: Record = stored(&row)?;
             rows.extend(record.exists().then(|| hash(&key, &record)).map(|hash| (key, hash)));
@@ -52,8 +55,8 @@ impl DataMachine {
             let record: Record =
                 self.space.get(keys::DATA, key)?.as_deref().map(stored).transpose()?.unwrap_or_default();
             let mut stamps = record.fields.values().map(|state| state.stamp()).chain(record.tombstone);
-            let (is_later, table) =
-                (stamps.any(|one| one.sequence > hashes.seen.get(one.origin)), keys::parse_record(key).1);
+            let is_later = stamps.any(|one| one.sequence > hashes.seen.get(one.origin));
+            let table = keys::parse_record(key).1;
             if !is_later && hash(key, &record) != *expected && counts(table) {
                 return Ok(Some(table));
             }

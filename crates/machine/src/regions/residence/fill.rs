@@ -130,7 +130,8 @@ impl Step<'_> {
         fill.next = piece.next(tenant);
         // The changes so far may have left wrong versions and conflicts, which only a source that has them replaces.
         if piece.at.stage == Stage::Records && fill.next.as_ref().is_some_and(|next| next.stage != Stage::Records) {
-            (fill.floor, presence.copied) = (applied.clone(), applied);
+            fill.floor = applied.clone();
+            presence.copied = applied;
         }
         Ok(Some(Presence { role: Role::Filling(fill), ..presence }))
     }
@@ -138,15 +139,19 @@ impl Step<'_> {
     /// Returns the tenant's changes after `seen`, each origin's in their order. Returns `None` if the change log lacks
     /// one or its content, or if there are too many.
     fn missed(&self, tenant: TenantId, seen: &VersionVector) -> io::Result<Option<Vec<Change>>> {
-        let (partition, applied) = (tenant.partition(self.machine.partitions), self.applied_of(tenant));
-        let (mut missed, mut size_bytes) = (Vec::new(), 0);
+        let partition = tenant.partition(self.machine.partitions);
+        let applied = self.applied_of(tenant);
+        let mut missed = Vec::new();
+        let mut size_bytes = 0;
         for (origin, last) in applied.iter().filter(|(origin, last)| *last > seen.get(*origin)) {
-            let (from, to) = (keys::change(partition, origin, seen.get(origin)), keys::change(partition, origin, last));
+            let from = keys::change(partition, origin, seen.get(origin));
+            let to = keys::change(partition, origin, last);
             let mut count = 0;
             for row in self.view.rows(keys::CHANGE, Bound::Excluded(&from), Bound::Included(&to), PIECE_ROWS) {
                 let (_, row) = row?;
                 let change: Change = stored(&row)?;
-                (count, size_bytes) = (count + 1, size_bytes + row.len());
+                count = count + 1;
+                size_bytes = size_bytes + row.len();
                 let is_own = change.header.tenant == tenant;
                 if size_bytes > MISSED_BYTES_MAX || is_own && change.body().is_none() {
                     return Ok(None);
@@ -166,7 +171,8 @@ impl Step<'_> {
         let (keyspace, ..) = piece.at.stage.range(tenant);
         let chosen = self.view.get(keys::META, keys::META_FILLING)?;
         let (end, limit) = chosen.as_ref().map_or((&piece.end, LOCAL_ROWS_MAX + 1), |end| (end, usize::MAX));
-        let (from, to) = (Bound::Included(piece.at.key.as_slice()), Bound::Excluded(end.as_slice()));
+        let from = Bound::Included(piece.at.key.as_slice());
+        let to = Bound::Excluded(end.as_slice());
         let mut local = (self.view.rows(keyspace, from, to, PIECE_ROWS).take(limit))
             .map(|row| row.map(|(key, _)| key))
             .collect::<io::Result<BTreeSet<Vec<u8>>>>()?;

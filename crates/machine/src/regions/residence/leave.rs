@@ -80,7 +80,8 @@ impl Step<'_> {
 
     /// Returns the rows of a range for one step, and the key at which to go on if there may be more.
     fn next_rows(&self, keyspace: Keyspace, from: &[u8], end: &[u8]) -> io::Result<(Rows, Option<Vec<u8>>)> {
-        let (mut rows, mut size_bytes) = (Rows::new(), 0);
+        let mut rows = Rows::new();
+        let mut size_bytes = 0;
         for row in self.view.rows(keyspace, Bound::Included(from), Bound::Excluded(end), PIECE_ROWS) {
             let (key, row) = row?;
             size_bytes += row.len();

@@ -17,7 +17,9 @@ const RESPONSE_PIECES_MAX: usize = 16;
 impl DataMachine {
     /// Reads consecutive pieces of one stage, so that a round trip between regions brings more than one commit takes.
     pub fn tenant_pieces(&self, tenant: TenantId, at: Cursor) -> io::Result<Vec<Piece>> {
-        let (mut pieces, mut size_bytes, mut next) = (Vec::new(), 0, Some(at));
+        let mut pieces = Vec::new();
+        let mut size_bytes = 0;
+        let mut next = Some(at);
         while let Some(at) = next.filter(|_| size_bytes < RESPONSE_SIZE * self.sizes.piece_bytes)
             && pieces.len() < RESPONSE_PIECES_MAX
             && let Some(piece) = self.tenant_piece(tenant, &at)?
@@ -39,7 +41,8 @@ impl DataMachine {
     /// exactly the effects of the applied changes.
     pub fn tenant_piece(&self, tenant: TenantId, at: &Cursor) -> io::Result<Option<Piece>> {
         let reader = self.reader(tenant.partition(self.partitions))?;
-        let (seen, (keyspace, first, last)) = (reader.vector(), at.stage.range(tenant));
+        let seen = reader.vector();
+        let (keyspace, first, last) = at.stage.range(tenant);
         let presence: Option<Presence> =
             reader.space.get(keys::DUTY, &keys::presence(tenant))?.as_deref().map(stored).transpose()?;
         let joined: Option<VersionVector> =
@@ -49,7 +52,8 @@ impl DataMachine {
             return Ok(None);
         }
         let (mut rows, mut end) = self.rows_of_piece(&reader, keyspace, &at.key, last)?;
-        let (piece_bytes, mut last_field) = (self.sizes.piece_bytes, ALL_FIELDS.1);
+        let piece_bytes = self.sizes.piece_bytes;
+        let mut last_field = ALL_FIELDS.1;
         let is_large = rows.first().is_some_and(|(_, row)| row.len() > piece_bytes);
         // A large record is sent alone, a range of its fields at a time. It may have become small since, or be gone.
         if matches!(at.stage, Stage::Records | Stage::Versions) && (is_large || at.field > ALL_FIELDS.0) {

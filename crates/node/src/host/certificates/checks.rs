@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn a_certificate_is_signed_by_its_own_authority_only() {
-        let (entropy, now_ms) = (SystemEntropy, 400 * DAY_MS);
+        let entropy = SystemEntropy;
+        let now_ms = 400 * DAY_MS;
         let [own, same_name, other] =
             ["mesh", "mesh", "other"].map(|cluster| Authority::create(cluster, now_ms, &entropy).unwrap());
         let name = "spiffe://mesh/env/qa/region/1-eu/node/1-eu-1/zone/protected".parse().unwrap();
@@ -103,10 +104,12 @@ mod tests {
 
     #[test]
     fn a_node_can_be_verified_only_under_its_name_and_until_a_certificate_expires() {
-        let (folder, now_ms) = (tempfile::tempdir().unwrap(), 400 * DAY_MS);
+        let folder = tempfile::tempdir().unwrap();
+        let now_ms = 400 * DAY_MS;
         let [own, other] = [(); 2].map(|()| Authority::create("mesh", now_ms, &SystemEntropy).unwrap());
         let files = Files::written(folder.path(), &own, now_ms);
-        let (api, trust) = (ApiCertificate::of(&files).unwrap(), Trust::default());
+        let api = ApiCertificate::of(&files).unwrap();
+        let trust = Trust::default();
         let find =
             |host: &str, days: u64| judge(&files, &trust, &api, &Host::Name(host.into()), now_ms + days * DAY_MS);
         assert!(find("eu-1.example", 0).is_ok());

@@ -57,7 +57,8 @@ pub(super) struct Expiry {
 pub(super) fn expiries(files: &Files, trust: &Trust, is_cross_signed: bool) -> [Expiry; 3] {
     let configured = files.configured_roots();
     let own = |of| {
-        let (pem, path) = (files.certificate(of).unwrap_or_default(), files.configured(of).0);
+        let pem = files.certificate(of).unwrap_or_default();
+        let path = files.configured(of).0;
         let expiry = Expiry::of_other(name(of), path, &pem);
         let (renewer, next) = match signed_by(&pem, of, &configured, trust) {
             SignedBy::Foreign => return expiry,
@@ -67,7 +68,8 @@ pub(super) fn expiries(files: &Files, trust: &Trust, is_cross_signed: bool) -> [
         };
         Expiry { renewer, next: next.into(), ..expiry }
     };
-    let (trusted, path) = (files.trusted(trust).unwrap_or_default(), &files.tls.authority);
+    let trusted = files.trusted(trust).unwrap_or_default();
+    let path = &files.tls.authority;
     let first = roots(&trusted).into_iter().min_by_key(|root| transport::expires_ms(root.certificate.as_bytes()));
     let mut authority = Expiry::of_other("authority", path, &trusted).needing_restart();
     if first.is_some_and(|root| cluster_of(&root.certificate).is_some()) {
@@ -78,7 +80,8 @@ pub(super) fn expiries(files: &Files, trust: &Trust, is_cross_signed: bool) -> [
 
 /// Returns the finding about a certificate of the API that does not name `host`, unless the node mends that itself.
 pub(super) fn unnamed(files: &Files, trust: &Trust, host: &Host) -> Option<Concern> {
-    let (of, pem) = (CertificateUse::Api, files.certificate(CertificateUse::Api).ok()?);
+    let of = CertificateUse::Api;
+    let pem = files.certificate(CertificateUse::Api).ok()?;
     let next = match signed_by(&pem, of, &files.configured_roots(), trust) {
         SignedBy::Online(_) => return None,
         SignedBy::Offline if trust.online.is_empty() => format!("holdfast cluster adopt, and then {SIGN}"),
@@ -177,11 +180,14 @@ impl Unsigned {
         signatures: &BTreeMap<Fingerprint, String>,
         is_named: bool,
     ) -> Option<Self> {
-        let (of, configured) = (CertificateUse::Api, files.configured_roots());
+        let of = CertificateUse::Api;
+        let configured = files.configured_roots();
         let is_ours = |root: &&Root| cluster_of(&root.certificate).is_some();
         let offline: String = trust.offline.iter().filter(is_ours).map(|root| root.certificate.as_str()).collect();
-        let (newest, pem) = (trust.online.last()?, files.certificate(of).ok()?);
-        let (own, signer) = (Summary::of(&pem)?, signed_by(&pem, of, &configured, trust));
+        let newest = trust.online.last()?;
+        let pem = files.certificate(of).ok()?;
+        let own = Summary::of(&pem)?;
+        let signer = signed_by(&pem, of, &configured, trust);
         let is_wanted = !offline.is_empty() && trust.rotation.is_none_or(|rotation| !rotation.drops_offline);
         if !is_wanted || signer == SignedBy::Foreign || signatures.contains_key(&newest.key) {
             return None;
@@ -204,7 +210,8 @@ impl Unsigned {
     /// Returns what keeps the alerts about an expiry true after the node has left the offline authority.
     pub(super) fn expiry(self, files: &Files, now_ms: u64) -> Option<Expiry> {
         let Self::Since(expires_ms) = self else { return None };
-        let (path, expires_ms) = (files.configured(CertificateUse::Api).0.into(), Some(expires_ms.min(now_ms)));
+        let path = files.configured(CertificateUse::Api).0.into();
+        let expires_ms = Some(expires_ms.min(now_ms));
         Some(Expiry { purpose: "offline api".into(), path, expires_ms, renewer: Renewer::Operator, next: SIGN.into() })
     }
 
@@ -236,7 +243,8 @@ mod tests {
     }
 
     fn adopted(offline: &Authority, online: &Authority) -> Trust {
-        let (offline, online) = (roots(offline.certificate_pem()), roots(online.certificate_pem()));
+        let offline = roots(offline.certificate_pem());
+        let online = roots(online.certificate_pem());
         Trust { api_issuer: online[0].key, offline, online, ..Trust::default() }
     }
 
@@ -248,7 +256,8 @@ mod tests {
         let asked = |trust: &Trust, is_cross_signed, number| {
             expiries(&files, trust, is_cross_signed).map(|one| one.concern(day(number)).map(|(.., next)| next))
         };
-        let (plain, adopted) = (Trust::default(), adopted(&offline, &online));
+        let plain = Trust::default();
+        let adopted = adopted(&offline, &online);
         assert_eq!(asked(&plain, false, 305), [None, None, None]);
         assert_eq!(asked(&plain, false, 306), [Some(RENEW.into()), Some(RENEW.into()), None]);
         assert_eq!(asked(&adopted, false, 306), [None, Some(SIGN.into()), None]);
@@ -269,11 +278,14 @@ mod tests {
 
     #[test]
     fn the_request_for_a_signature_outlasts_the_switch_to_the_online_authority() {
-        let (folder, of) = (tempfile::tempdir().unwrap(), CertificateUse::Api);
+        let folder = tempfile::tempdir().unwrap();
+        let of = CertificateUse::Api;
         let offline = Authority::create("mesh", NOW_MS, &SystemEntropy).unwrap();
         let [online, next] = [(); 2].map(|()| Authority::create_online("mesh", NOW_MS, &SystemEntropy).unwrap());
-        let (files, mut trust) = (Files::written(folder.path(), &offline, NOW_MS), adopted(&offline, &online));
-        let (first, host) = (files.certificate(of).unwrap(), Host::Name("a".into()));
+        let files = Files::written(folder.path(), &offline, NOW_MS);
+        let mut trust = adopted(&offline, &online);
+        let first = files.certificate(of).unwrap();
+        let host = Host::Name("a".into());
         let mut signatures = BTreeMap::new();
         assert_eq!(Unsigned::find(&files, &Trust::default(), &signatures, true), None);
         assert_eq!(Unsigned::find(&files, &trust, &signatures, true), Some(Unsigned::Until(day(365))));

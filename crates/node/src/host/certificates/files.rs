@@ -131,10 +131,13 @@ mod tests {
 
     #[test]
     fn a_renewed_certificate_is_used_until_the_operator_brings_another() {
-        let (folder, now_ms, of) = (tempfile::tempdir().unwrap(), 400 * DAY_MS, CertificateUse::Api);
+        let folder = tempfile::tempdir().unwrap();
+        let now_ms = 400 * DAY_MS;
+        let of = CertificateUse::Api;
         let [offline, online] = [(); 2].map(|()| Authority::create("mesh", now_ms, &SystemEntropy).unwrap());
         let files = Files::written(folder.path(), &offline, now_ms);
-        let (first, host) = (files.certificate(of).unwrap(), Host::Name("moved.example".into()));
+        let first = files.certificate(of).unwrap();
+        let host = Host::Name("moved.example".into());
         let extended = |at_ms| online.extend(&first, &host, at_ms, &SystemEntropy).unwrap();
         files.keep(of, &extended(now_ms - DAY_MS)).unwrap();
         assert_eq!(files.certificate(of).unwrap(), first, "the configured one is later");

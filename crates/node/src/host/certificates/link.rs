@@ -27,7 +27,9 @@ pub(crate) fn bind_link(
     address: SocketAddr,
     clock: &Arc<dyn Clock>,
 ) -> anyhow::Result<Arc<QuicLink>> {
-    let (topology, current, is_trial) = (known.get(), known.clone(), config.is_trial());
+    let topology = known.get();
+    let current = known.clone();
+    let is_trial = config.is_trial();
     let (certificate_pem, key_pem, roots_pem) = link_files(config, &topology)?;
     let link = QuicLink::bind(QuicOptions {
         address,
@@ -51,7 +53,8 @@ pub(crate) fn bind_link(
 
 /// Applies each new topology to the link, until the node stops.
 pub(crate) async fn follow(link: Arc<QuicLink>, known: KnownTopology, config: Config) {
-    let (configured, mut changes) = (Files::of(&config).configured_roots(), known.changes());
+    let configured = Files::of(&config).configured_roots();
+    let mut changes = known.changes();
     if config.is_trial() {
         return;
     }

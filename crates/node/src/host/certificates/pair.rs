@@ -58,7 +58,8 @@ mod tests {
     #[test]
     fn a_pair_is_used_once_both_files_fit_and_a_bad_one_is_tried_once() {
         let folder = tempfile::tempdir().unwrap();
-        let (certificate, key) = (folder.path().join("api.pem"), folder.path().join("api.key"));
+        let certificate = folder.path().join("api.pem");
+        let key = folder.path().join("api.key");
         let write = |path: &Path, text: &str| std::fs::write(path, text).unwrap();
         write(&certificate, "1");
         write(&key, "1");

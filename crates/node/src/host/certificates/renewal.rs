@@ -74,7 +74,8 @@ impl Renewal {
         files: Files,
     ) -> anyhow::Result<Self> {
         let pairs = USES.map(|of| (of, Pair::of(files.configured(of)))).into();
-        let (link_in_use, api_in_use) = (files.read(CertificateUse::Link)?, files.read(CertificateUse::Api)?);
+        let link_in_use = files.read(CertificateUse::Link)?;
+        let api_in_use = files.read(CertificateUse::Api)?;
         let roots = files.configured_roots();
         let renewal = Self { manager, link, api, files, pairs, roots, link_in_use, api_in_use };
         renewal.publish()?;
@@ -83,7 +84,8 @@ impl Renewal {
 
     /// Loads changed files and renews what is due. Returns whether a certificate may have been replaced.
     pub(super) fn round(&mut self, renewals: &mut Vec<AuditDraft>) -> bool {
-        let (mut is_replaced, mut pairs) = (false, std::mem::take(&mut self.pairs));
+        let mut is_replaced = false;
+        let mut pairs = std::mem::take(&mut self.pairs);
         for (of, pair) in &mut pairs {
             is_replaced |= pair.reload_if_changed(|| self.reload(*of));
             match self.renew(*of) {
@@ -121,7 +123,8 @@ impl Renewal {
             let (summary, signed_by) = self.inspect(of, &self.in_use(of).certificate_pem, &known.trust)?;
             anyhow::Ok(HeldCertificate { key: summary.key, signed_by, expires_ms: summary.until_ms })
         };
-        let (link, api) = (held(CertificateUse::Link)?, held(CertificateUse::Api)?);
+        let link = held(CertificateUse::Link)?;
+        let api = held(CertificateUse::Api)?;
         let held = HeldCertificates { link, api, roots: self.roots.clone() };
         topology::trust::hold(&self.manager, held, self.api_in_use.certificate_pem.clone());
         Ok(())
@@ -143,7 +146,8 @@ impl Renewal {
 
     /// Uses the operator's new files, unless they would shut this node out of an adopted cluster.
     fn reload(&mut self, of: CertificateUse) -> anyhow::Result<()> {
-        let (issued, known) = (self.files.read(of)?, self.manager.node.topology());
+        let issued = self.files.read(of)?;
+        let known = self.manager.node.topology();
         if of == CertificateUse::Link && !known.trust.online.is_empty() {
             let (summary, signed_by) = self.inspect(of, &issued.certificate_pem, &known.trust)?;
             let is_pinned = known.trust.keys.get(&self.manager.node.local.id) == Some(&summary.key);
@@ -161,8 +165,11 @@ impl Renewal {
     /// Renews a certificate if it is due, and returns whether it did.
     fn renew(&mut self, of: CertificateUse) -> anyhow::Result<bool> {
         let node = Arc::clone(&self.manager.node);
-        let (known, control, now_ms) = (node.topology(), node.control(), node.world.clock.wall_ms());
-        let (trust, old) = (&known.trust, self.in_use(of));
+        let known = node.topology();
+        let control = node.control();
+        let now_ms = node.world.clock.wall_ms();
+        let trust = &known.trust;
+        let old = self.in_use(of);
         let Some((_, own)) = known.cluster.node(node.local.id) else { return Ok(false) };
         if trust.online.is_empty() || trust.revoked.contains(&own.id) {
             return Ok(false);
@@ -206,7 +213,8 @@ impl Renewal {
         host: &Host,
         now_ms: u64,
     ) -> Option<&'a str> {
-        let (of, pem) = (CertificateUse::Api, control.signatures.get(&in_use.key)?);
+        let of = CertificateUse::Api;
+        let pem = control.signatures.get(&in_use.key)?;
         let validity = Summary::of(pem).filter(|one| one.from_ms <= now_ms)?;
         let is_cross_signed = topology::trust::cross_certificate(trust, control).is_some();
         let is_better = match signer {
@@ -239,7 +247,8 @@ mod tests {
 
     #[test]
     fn a_certificate_is_renewed_at_half_and_after_its_expiry_but_never_that_of_another_authority() {
-        let (trust, online) = (Trust::default(), SignedBy::Online([0; 32]));
+        let trust = Trust::default();
+        let online = SignedBy::Online([0; 32]);
         let validity = Summary { key: [0; 32], from_ms: 10 * DAY_MS, until_ms: 100 * DAY_MS };
         let due = |of, signed_by, days: [u64; 2]| {
             days.map(|day| is_due(&trust, of, signed_by, false, validity, day * DAY_MS))

@@ -56,14 +56,19 @@ impl Certificates {
         api: &Arc<ApiCertificate>,
         config: &Config,
     ) -> anyhow::Result<Arc<Self>> {
-        let (manager, api) = (Arc::clone(&topics.topology), Arc::clone(api));
+        let manager = Arc::clone(&topics.topology);
+        let api = Arc::clone(api);
         let renewal = Renewal::new(Arc::clone(&manager), Arc::clone(link), Arc::clone(&api), Files::of(config))?;
         let (reported, renewals, warnings) = Default::default();
         let state = Mutex::new(State { renewal, checked_ms: 0, warned_ms: 0, reported, renewals, warnings });
-        let (files, pipeline, round_ms) = (Files::of(config), OnceLock::new(), AtomicU64::new(0));
+        let files = Files::of(config);
+        let pipeline = OnceLock::new();
+        let round_ms = AtomicU64::new(0);
         let this = Arc::new(Self { manager, api, files, pipeline, round_ms, state });
         this.round();
-        let (for_clients, for_status, api) = (Arc::downgrade(&this), Arc::downgrade(&this), Arc::downgrade(&this.api));
+        let for_clients = Arc::downgrade(&this);
+        let for_status = Arc::downgrade(&this);
+        let api = Arc::downgrade(&this.api);
         this.api.catch_up.get_or_init(|| Box::new(move || for_clients.upgrade().iter().for_each(|one| one.catch_up())));
         topics.status.certificates.get_or_init(|| Box::new(move || Some(for_status.upgrade()?.concerns())));
         pipeline::tls::SUCCESSOR.get_or_init(|| Box::new(move |certificate| api.upgrade()?.successor(certificate)));
@@ -118,7 +123,8 @@ impl Certificates {
 
     /// Updates the metrics, and warns of the certificates that expire soon.
     fn check(&self, state: &mut State, is_replaced: bool, now_ms: u64) {
-        let (node, (mut all, unsigned)) = (self.node(), self.expiries());
+        let node = self.node();
+        let (mut all, unsigned) = self.expiries();
         all.extend(unsigned.and_then(|one| one.expiry(&self.files, now_ms)));
         for Expiry { purpose, expires_ms, .. } in &all {
             let seconds = expires_ms.map_or(0, |ms| i64::try_from(ms / 1_000).unwrap_or(i64::MAX));
@@ -130,18 +136,23 @@ impl Certificates {
         let reported = Vec::from_iter(all.iter().map(|one| (one.purpose.clone(), one.warning(now_ms).is_some())));
         if is_replaced || reported != state.reported || now_ms.abs_diff(state.warned_ms) >= WARN_INTERVAL_MS {
             let warn = |expiry: &Expiry| {
-                let (why, Expiry { purpose, path, next, .. }) = (expiry.warning(now_ms)?, expiry);
+                let why = expiry.warning(now_ms)?;
+                let Expiry { purpose, path, next, .. } = expiry;
                 tracing::warn!(purpose, path = %path.display(), next, "the certificate {why}");
                 let refused = Some(format!("{why}: {next}"));
                 Some(AuditDraft { refused, ..draft(node, audit::Action::CertificateExpiring, purpose) })
             };
-            (state.warnings, state.warned_ms) = (all.iter().filter_map(warn).collect(), now_ms);
+            state.warnings = all.iter().filter_map(warn).collect();
+            state.warned_ms = now_ms;
         }
-        (state.reported, state.checked_ms) = (reported, now_ms);
+        state.reported = reported;
+        state.checked_ms = now_ms;
     }
 
     fn expiries(&self) -> (Vec<Expiry>, Option<Unsigned>) {
-        let (node, known, control) = (self.node(), self.node().topology(), self.node().control());
+        let node = self.node();
+        let known = self.node().topology();
+        let control = self.node().control();
         let is_cross_signed = topology::trust::cross_certificate(&known.trust, &control).is_some();
         let mut all = Vec::from(expiry::expiries(&self.files, &known.trust, is_cross_signed));
         if let Some(pipeline) = self.pipeline.get() {
@@ -154,8 +165,10 @@ impl Certificates {
     fn concerns(&self) -> Vec<Concern> {
         // The status must not ask for what has just been done.
         self.round();
-        let ((all, unsigned), now_ms) = (self.expiries(), self.node().world.clock.wall_ms());
-        let (host, known) = (&self.node().local.api.host, self.node().topology());
+        let (all, unsigned) = self.expiries();
+        let now_ms = self.node().world.clock.wall_ms();
+        let host = &self.node().local.api.host;
+        let known = self.node().topology();
         let unnamed = (!self.api.names(host)).then(|| expiry::unnamed(&self.files, &known.trust, host)).flatten();
         let ending = all.iter().filter_map(|one| one.concern(now_ms));
         ending.chain(unsigned.map(|one| one.concern(now_ms))).chain(unnamed).collect()

@@ -34,7 +34,8 @@ async fn the_quota_counts_stored_running_and_unannounced_bytes_until_they_are_go
     let running = begin(0, Some(4_000)).await.unwrap();
     assert_eq!(begin(0, Some(4_000)).await.err(), Some(Error::OverQuota));
     drop(running);
-    let (mut one, mut other) = (begin(0, None).await.unwrap(), begin(0, None).await.unwrap());
+    let mut one = begin(0, None).await.unwrap();
+    let mut other = begin(0, None).await.unwrap();
     one.write(&[2; 4_000]).await.unwrap();
     assert_eq!(other.write(&[2; 4_000]).await, Err(Error::OverQuota));
     drop((one, other));
@@ -53,7 +54,8 @@ async fn the_quota_counts_stored_running_and_unannounced_bytes_until_they_are_go
 #[tokio::test(start_paused = true)]
 async fn a_subject_that_was_added_in_place_or_by_a_copy_erases_the_first_upload() {
     let pbx = Exchange::start(2, lockable()).await;
-    let (from, to) = (pbx.open(0, Action::RecordRead).await, pbx.open(0, Action::RecordWrite).await);
+    let from = pbx.open(0, Action::RecordRead).await;
+    let to = pbx.open(0, Action::RecordWrite).await;
     for (source, name) in [("call", "call"), ("greeting", "greeting-for-c-9")] {
         let incoming = pbx.send(&to, b"one").await;
         let incoming = incoming.copy_of(&from, &pbx.put(named(source), b"one").await);
@@ -121,13 +123,16 @@ async fn after_a_rotation_no_row_needs_the_old_key() {
     for number in 0..70 {
         pbx.put(pbx.locked(&number.to_string(), MINUTE), &[number]).await;
     }
-    let (topic, who, bucket) = (pbx.topic(0), &pbx.agents[0], pbx.open(0, Action::RecordWrite).await);
+    let topic = pbx.topic(0);
+    let who = &pbx.agents[0];
+    let bucket = pbx.open(0, Action::RecordWrite).await;
     let upload = topic.begin_upload(who, &bucket, named("parts")).await.unwrap();
     let part = topic.put_part(who, &bucket, (&upload, 1), None, pbx.send(&bucket, b"part").await).await.unwrap();
     let all = topic.assemble(&bucket, "parts", &upload.id.to_string(), &[(1, hex::encode(part.md5))]).await.unwrap();
     topic.complete(who, &bucket, all, None, &Precondition::Nothing).await.unwrap();
     assert!(topic.rotate_key(who, None).await.is_err());
-    let (admin, mut position) = (pbx.administrator("tom", pbx.tenant, Role::TenantAdmin).await, None);
+    let admin = pbx.administrator("tom", pbx.tenant, Role::TenantAdmin).await;
+    let mut position = None;
     while let Some(next) = topic.rotate_key(&admin, position.as_deref()).await.unwrap() {
         position = Some(next);
     }

@@ -57,7 +57,8 @@ impl Tier for Store {
 
 #[tokio::test(start_paused = true)]
 async fn objects_follow_recipients_restrictions_erasures_holds_and_retention() {
-    let (pbx, store) = (Exchange::start(2, lockable()).await, Arc::new(Store::default()));
+    let pbx = Exchange::start(2, lockable()).await;
+    let store = Arc::new(Store::default());
     let objects = || store.0.lock().len();
     let register = async |change| {
         pbx.control(ControlCommand::Register { tenant: TenantId::PLATFORM, changes: vec![change], draft: draft() })

@@ -29,9 +29,12 @@ impl Exchange {
     }
 
     async fn move_in_parts(&self, source: &Version, new: NewObject) -> Version {
-        let (topic, who, bucket) = (self.topic(0), &self.agents[0], self.open(0, Action::RecordWrite).await);
+        let topic = self.topic(0);
+        let who = &self.agents[0];
+        let bucket = self.open(0, Action::RecordWrite).await;
         let upload = topic.begin_upload(who, &bucket, new).await.unwrap();
-        let (id, incoming) = (upload.id.to_string(), self.send(&bucket, b"one").await.copy_of(&bucket, source));
+        let id = upload.id.to_string();
+        let incoming = self.send(&bucket, b"one").await.copy_of(&bucket, source);
         let part = topic.put_part(who, &bucket, (&upload, 1), None, incoming).await.unwrap();
         let open = topic.upload(&bucket, &upload.name, &id).await.unwrap().metadata;
         assert!(source.content().unwrap().metadata.subjects().all(|one| open.subjects().any(|own| own == one)));
@@ -48,7 +51,9 @@ async fn a_restricted_recording_is_neither_overwritten_nor_deleted_nor_described
         let mut new = of_subject("c-9", named("call"));
         new.metadata.user.insert("caller".into(), "Ann".into());
         pbx.put(new, b"one").await;
-        let (admin, topic, who) = (pbx.request_for("call").await, pbx.topic(0), &pbx.agents[0]);
+        let admin = pbx.request_for("call").await;
+        let topic = pbx.topic(0);
+        let who = &pbx.agents[0];
         pbx.take_step(&admin, json!({"step": "restrict"})).await;
         assert_restricted(pbx.overwrite(0, "call").await);
         assert_restricted(topic.delete(who, &pbx.open(0, Action::RecordDelete).await, "call").await);
@@ -96,7 +101,8 @@ async fn a_download_ends_at_a_restriction_and_at_an_erasure() {
     for step in ["restrict", "erase"] {
         let pbx = Exchange::start(1, BucketSettings::default()).await;
         let version = pbx.put(named("call"), &vec![7; 4 << 20]).await;
-        let (admin, bucket) = (pbx.request_for("call").await, pbx.open(0, Action::RecordRead).await);
+        let admin = pbx.request_for("call").await;
+        let bucket = pbx.open(0, Action::RecordRead).await;
         let mut download = pbx.topic(0).listen(&pbx.agents[0], &bucket, &version, 0..4 << 20, "api").await.unwrap();
         download.try_next().await.unwrap();
         pbx.take_step(&admin, json!({"step": step})).await;
@@ -125,10 +131,13 @@ async fn subjects_readers_and_restrictions_follow_a_recording_that_is_moved() {
 async fn a_restricted_upload_is_neither_completed_nor_aborted() {
     let pbx = Exchange::start(1, BucketSettings::default()).await;
     pbx.put(named("call"), b"one").await;
-    let (topic, who, bucket) = (pbx.topic(0), &pbx.agents[0], pbx.open(0, Action::RecordWrite).await);
+    let topic = pbx.topic(0);
+    let who = &pbx.agents[0];
+    let bucket = pbx.open(0, Action::RecordWrite).await;
     let upload = topic.begin_upload(who, &bucket, of_subject("ann@example.com", named("open"))).await.unwrap();
     let part = topic.put_part(who, &bucket, (&upload, 1), None, pbx.send(&bucket, b"two").await).await.unwrap();
-    let (admin, id) = (pbx.request_for("call").await, upload.id.to_string());
+    let admin = pbx.request_for("call").await;
+    let id = upload.id.to_string();
     pbx.take_step(who, json!({"step": "find", "values": ["ann@example.com"]})).await;
     pbx.take_step(&admin, json!({"step": "restrict"})).await;
     let complete = async || {

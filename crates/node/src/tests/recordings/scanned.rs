@@ -18,7 +18,8 @@ fn start_daemon(folder: &std::path::Path, limits: &str) -> tokio::process::Child
 
 #[tokio::test]
 async fn a_scanner_that_passes_large_files_unread_fails_its_test() {
-    let (folder, pbx) = (tempfile::tempdir().unwrap(), Exchange::start(1, BucketSettings::default()).await);
+    let folder = tempfile::tempdir().unwrap();
+    let pbx = Exchange::start(1, BucketSettings::default()).await;
     pbx.topic(0).scanner.set(folder.path().join("clamd")).unwrap();
     for (limits, finding) in [
         ("MaxFileSize 25M", "26 MiB pass unread"),
@@ -40,9 +41,12 @@ async fn a_scanner_that_passes_large_files_unread_fails_its_test() {
 #[tokio::test]
 async fn only_uploads_that_the_scanner_has_cleared_become_versions() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut daemon, socket) = (start_daemon(folder.path(), "StreamMaxLength 6M"), folder.path().join("clamd"));
+    let mut daemon = start_daemon(folder.path(), "StreamMaxLength 6M");
+    let socket = folder.path().join("clamd");
     let pbx = Exchange::start(1, BucketSettings::default()).await;
-    let (topic, who, bucket) = (pbx.topic(0), &pbx.agents[0], pbx.open(0, Action::RecordWrite).await);
+    let topic = pbx.topic(0);
+    let who = &pbx.agents[0];
+    let bucket = pbx.open(0, Action::RecordWrite).await;
     assert!(topic.test_scanner().await.is_err());
     topic.scanner.set(socket).unwrap();
     until("the scanner finds the test file", async || topic.test_scanner().await.ok()).await;
@@ -57,7 +61,8 @@ async fn only_uploads_that_the_scanner_has_cleared_become_versions() {
     assert!(refusal(b"a forbidden tune").await.contains("found Made.Up"));
     assert!(refusal(&vec![1; 8 << 20]).await.contains("StreamMaxLength"));
 
-    let (upload, mut listed) = (topic.begin_upload(who, &bucket, named("call")).await.unwrap(), Vec::new());
+    let upload = topic.begin_upload(who, &bucket, named("call")).await.unwrap();
+    let mut listed = Vec::new();
     for (number, bytes) in [(1, [&vec![1; 5 << 20], &b"forbidden"[..]].concat()), (2, b" tune".to_vec())] {
         let part = topic.put_part(who, &bucket, (&upload, number), None, pbx.send(&bucket, &bytes).await).await;
         listed.push((number, hex::encode(part.unwrap().md5)));

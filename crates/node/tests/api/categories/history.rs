@@ -43,7 +43,8 @@ pub fn is_hidden(field: &Field) -> bool {
 impl History {
     /// Starts a tenant whose agreement hides `payment` from bob, the auditor ivy, the recipient and the platform.
     pub async fn begin(seed: u64) -> Self {
-        let (network, mut random) = (MemoryNetwork::new(seed), Random(seed));
+        let network = MemoryNetwork::new(seed);
+        let mut random = Random(seed);
         let regions = Client::start_regions(&network, ["eu", "us"]).await;
         let alice = &regions[0];
         for (auditor, tenant) in [("ivy", "acme"), ("ida", "acme"), ("aud", "platform")] {
@@ -104,7 +105,8 @@ impl History {
     async fn try_change(&mut self) -> Option<()> {
         let live = tables(&self.regions[0]);
         let free = self.one(TABLES.into_iter().filter(|name| live.iter().all(|table| table.name != *name)));
-        let (table, other) = (self.one(&live), self.one(&live));
+        let table = self.one(&live);
+        let other = self.one(&live);
         match self.random.below(16) {
             0 => self.create(free?).await,
             1 | 2 => self.copy(&table?.name, free?).await,
@@ -118,7 +120,9 @@ impl History {
     }
 
     async fn change_fields(&mut self, table: &Table) -> Option<()> {
-        let (name, from, to) = (&table.name, &self.one(&table.fields)?.name, self.random.pick(&FIELDS));
+        let name = &table.name;
+        let from = &self.one(&table.fields)?.name;
+        let to = self.random.pick(&FIELDS);
         match (self.random.below(3), table.field(to)) {
             (0, None) => self.alter(name, json!({"rename_fields": {from: to}})).await,
             (0, Some(_)) if from != to => self.alter(name, json!({"rename_fields": {from: to, to: from}})).await,
@@ -182,7 +186,8 @@ impl History {
 
     /// Edits a table's categories: gives the chosen fields theirs, and removes the names that it has no more.
     async fn classify(&mut self, name: &str, is_chosen: impl Fn(&Field) -> bool) {
-        let (table, mut entry) = (self.table(name).unwrap(), self.categories(name).await);
+        let table = self.table(name).unwrap();
+        let mut entry = self.categories(name).await;
         entry.retain(|name, _| name == "*" || table.field(name).is_some());
         if table.fields.iter().all(&is_chosen) {
             let others = self.random.pick(&[Some("traffic"), Some("traffic"), Some("payment"), None]);
@@ -235,7 +240,8 @@ impl History {
                 let fields: Value = table.fields.iter().map(|field| (&field.name, value(field))).collect();
                 let put =
                     |key| json!({"op": "put", "table": table.name, "key": key, "fields": fields, "overwrite": true});
-                let (record, any) = (format!("{path}/records/l"), [("if-match", "*")]);
+                let record = format!("{path}/records/l");
+                let any = [("if-match", "*")];
                 match random.below(8) {
                     0 => alice.send("DELETE", &record, &any, "").await,
                     1 => alice.json("PUT", &record, &any, json!({"fields": fields})).await,

@@ -29,7 +29,8 @@ pub async fn glance(history: &mut History) -> Result<(), String> {
 
 /// Tries all routes in a cluster without faults, and returns those that show the marker to the purpose `billing`.
 pub async fn search(history: &mut History) -> Result<BTreeSet<&'static str>, String> {
-    let (alice, mut shown) = (history.regions[0].clone(), BTreeSet::new());
+    let alice = history.regions[0].clone();
+    let mut shown = BTreeSet::new();
     for client in &history.regions {
         hides_entries(client).await?;
     }
@@ -100,13 +101,15 @@ async fn shows_the_rest(alice: &Client, table: &Table) -> Result<(), String> {
 }
 
 async fn ask(history: &History, client: &Client, headers: &[(&str, &str)], table: &Table, route: &str) -> Answer {
-    let (path, mut headers) = (format!("{ACME}/tables/{}", table.name), headers.to_vec());
+    let path = format!("{ACME}/tables/{}", table.name);
+    let mut headers = headers.to_vec();
     let field = |hidden| &table.fields.iter().find(|one| is_hidden(one) == hidden).unwrap_or(&table.fields[0]).name;
     let (method, path, body) = match route {
         "sql" => ("POST", format!("{ACME}/sql"), Some(json!({"sql": format!("SELECT * FROM \"{}\"", table.name)}))),
         "port" => {
             headers.push(("holdfast-internal", "1"));
-            let (sql, time_zone) = (format!("SELECT * FROM \"{}\"", table.name), "UTC".into());
+            let sql = format!("SELECT * FROM \"{}\"", table.name);
+            let time_zone = "UTC".into();
             let statement = Statement { sql, time_zone, timeout_ms: 20_000, ..Statement::default() };
             ("POST", format!("{ACME}/sql/port"), Some(json!(statement)))
         }

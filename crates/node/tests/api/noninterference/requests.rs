@@ -76,9 +76,11 @@ impl Store {
     /// Returns a request to a route that reads data.
     pub fn read(&self, route: &str, random: &mut Random) -> Request {
         let table = format!("/v1/tenants/acme/tables/{}", if random.below(8) == 0 { "calls" } else { "people" });
-        let (key, limit) = (random.pick(&KEYS), 1 + random.below(3));
+        let key = random.pick(&KEYS);
+        let limit = 1 + random.below(3);
         let level = random.pick(&["local", "linearizable", "home"]);
-        let (filter, order) = (encoded(random.pick(&FILTERS)), encoded(random.pick(&ORDERS)));
+        let filter = encoded(random.pick(&FILTERS));
+        let order = encoded(random.pick(&ORDERS));
         let at_ms = self.began_ms + random.below(2 * STEPS) * SLOT_MS + SLOT_MS - 1;
         let mut one_of = |queries: &[String]| queries[random.below(queries.len() as u64) as usize].clone();
         Request::to(match route {
@@ -102,7 +104,8 @@ impl Store {
                 format!("{table}/duplicates?limit={limit}&fields={}", one_of(&["name".into(), "salary".into()]))
             }
             "/tables/{table}/records" => {
-                let (filter, order) = (format!("&filter={filter}"), format!("&order={order}"));
+                let filter = format!("&filter={filter}");
+                let order = format!("&order={order}");
                 let query = one_of(&[String::new(), format!("&from={key}"), format!("{filter}{order}"), filter, order]);
                 format!("{table}/records?limit={limit}&level={level}{query}")
             }
@@ -118,7 +121,8 @@ impl Store {
     /// taken, so they avoid the keys that may have records of hidden fields.
     pub fn change(&self, method: &str, route: &str, round: usize, random: &mut Random) -> Request {
         let keys: Vec<&str> = self.visible.iter().copied().chain(["new", "newer"]).collect();
-        let (key, any_key) = (random.pick(&keys), random.pick(&KEYS));
+        let key = random.pick(&keys);
+        let any_key = random.pick(&KEYS);
         let fields = if random.below(6) == 0 { json!({"salary": 1}) } else { random.fields() };
         let record = |body: Value, condition: Option<&'static str>| Request {
             headers: condition
@@ -128,11 +132,13 @@ impl Store {
                 .collect(),
             ..Request::with(format!("{PEOPLE}/records/{key}"), body)
         };
-        let (filter, is_plain) = (random.pick(&FILTERS), round % 3 < 2);
+        let filter = random.pick(&FILTERS);
+        let is_plain = round % 3 < 2;
         let guarded = |key: &str| format!("{PEOPLE}/records/{key}?if={}", encoded(filter));
         match (method, route) {
             ("POST", "/sql") if round >= QUERIES.len() => {
-                let (sql, time_zone) = (PORT_QUERIES[round - QUERIES.len()].into(), "UTC".into());
+                let sql = PORT_QUERIES[round - QUERIES.len()].into();
+                let time_zone = "UTC".into();
                 let statement = Statement { sql, time_zone, timeout_ms: 20_000, ..Statement::default() };
                 let request = Request::with("/v1/tenants/acme/sql/port", json!(statement));
                 Request { headers: vec![("holdfast-internal", "1")], ..request }

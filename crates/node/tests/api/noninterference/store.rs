@@ -34,7 +34,8 @@ impl Random {
     /// Returns visible fields of a record, with few different values so that many are equal.
     pub fn fields(&mut self) -> Value {
         let name = self.pick(&[Some("ann"), Some("Änn"), Some("eva"), Some("Eva Anna"), None]);
-        let (city, phones) = (self.pick(&[Some("Bern"), Some("Chur"), None]), ["+41", "+4144", "+49"]);
+        let city = self.pick(&[Some("Bern"), Some("Chur"), None]);
+        let phones = ["+41", "+4144", "+49"];
         match self.below(3) {
             0 => json!({"name": name}),
             1 => json!({"name": name, "city": "Bern", "phones": phones[self.below(3) as usize..]}),
@@ -136,7 +137,8 @@ impl Store {
     }
 
     async fn change_hidden(&self, random: &mut Random) {
-        let (key, number) = (random.pick(&KEYS), random.below(1_000));
+        let key = random.pick(&KEYS);
+        let number = random.below(1_000);
         let (login, tenant, operation) = match random.below(10) {
             // A record of hidden fields that expires at once.
             9 => ("paula", "acme", overwrite("people", &format!("{key}{number}"), json!({"until": BEGIN_MS}))),
@@ -160,8 +162,10 @@ impl Store {
 
     /// Sends a request, and those for its further pages. A change feed counts as one page.
     pub async fn pages(&self, client: &Client, method: &str, request: &Request) -> Vec<Value> {
-        let (mut pages, mut changes) = (Vec::new(), Vec::new());
-        let (mut path, mut token) = (request.path.clone(), self.token.clone());
+        let mut pages = Vec::new();
+        let mut changes = Vec::new();
+        let mut path = request.path.clone();
+        let mut token = self.token.clone();
         let needs_token = path.contains("/changes") || path.ends_with("/durability");
         for _ in 0..PAGES_MAX {
             let mut headers: Vec<(&str, &str)> = request.headers.clone();

@@ -113,7 +113,8 @@ impl Credentials {
             let own = with_bearer(client, &token);
             let me = accepted(&own.get("/v1/me").await);
             if me["must_change_password"] == true {
-                let (new, code) = (new_password(), self.code(client).await);
+                let new = new_password();
+                let code = self.code(client).await;
                 let body = json!({"current": self.password, "new": new, "totp": code});
                 accepted(&send(&own, "PUT /v1/me/password", &body).await);
                 self.password = Some(new);

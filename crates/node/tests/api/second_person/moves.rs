@@ -69,7 +69,9 @@ impl Draw {
 
     /// Draws a request and its body for the account `login`.
     pub fn request(&mut self, node: &Node, login: &str, known: Vec<String>) -> (String, Value) {
-        (self.control, self.now_ms, self.known) = (node.control(), node.now_ms(), known);
+        self.control = node.control();
+        self.now_ms = node.now_ms();
+        self.known = known;
         self.is_of_platform = self.control.user(login).is_some_and(|account| account.tenant == TenantId::PLATFORM);
         let tickets: Vec<_> = MOVES.iter().flat_map(|one| std::iter::repeat_n(*one, one.1)).collect();
         let (route, _, arguments) = self.one(&tickets);
@@ -147,7 +149,8 @@ impl Draw {
     }
 
     fn new_user(&mut self) -> Arguments {
-        let (name, tenant) = (self.one(&["nia", "noa", "ned"]), self.tenant());
+        let name = self.one(&["nia", "noa", "ned"]);
+        let tenant = self.tenant();
         (String::new(), new_user(&format!("{name}-{tenant}"), tenant, self.grants(tenant)))
     }
 
@@ -174,8 +177,11 @@ impl Draw {
     }
 
     fn new_program(&mut self) -> Arguments {
-        let (name, tenant) = (self.one(&["export", "report"]), self.tenant());
-        let (name, grants, networks) = (format!("{name}-{tenant}"), self.grants(tenant), self.networks());
+        let name = self.one(&["export", "report"]);
+        let tenant = self.tenant();
+        let name = format!("{name}-{tenant}");
+        let grants = self.grants(tenant);
+        let networks = self.networks();
         let owner = if self.percent(50) { Some(self.person()) } else { None };
         (String::new(), json!({"name": name, "tenant": tenant, "owner": owner, "grants": grants, "networks": networks}))
     }
@@ -211,7 +217,8 @@ impl Draw {
         let current = self.control.access.concept(self.control.tenant_ids["globex"]);
         let mut policy: Value = serde_json::from_str(&current.document).unwrap();
         policy["version"] = json!(current.version);
-        let (group, own) = (self.one(&GROUPS), self.own_account());
+        let group = self.one(&GROUPS);
+        let own = self.own_account();
         match self.below(10) {
             0..=2 => policy["groups"][group]["automatic"] = json!(true),
             3 | 4 => policy["groups"][group]["roles"] = json!([{"role": self.one(&["reader", "agent", "auditor"])}]),
@@ -225,9 +232,11 @@ impl Draw {
     }
 
     fn access_request(&mut self) -> Arguments {
-        let (group, until_ms) = (self.one(&GROUPS), self.now_ms + DAY_MS);
+        let group = self.one(&GROUPS);
+        let until_ms = self.now_ms + DAY_MS;
         // No group can be taken in an emergency, so these are refused.
-        let (emergency, draft) = (self.percent(5), self.percent(5));
+        let emergency = self.percent(5);
+        let draft = self.percent(5);
         let body = json!({"group": group, "purpose": "work", "why": "I join", "until_ms": until_ms,
             "emergency": emergency, "draft": draft});
         (self.number(self.control.access.accesses.len()).to_string(), body)

@@ -52,8 +52,10 @@ async fn only_the_approved_evidence_of_a_destruction_is_recorded() {
     let globex = Globex::start().await;
     put(&globex, "carol", "safeguard/changes", json!({})).await;
     globex.client.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
-    let (node, gone) = (&globex.client.node, NodeId::new(9));
-    let (mut next, region) = (node.topology().next(), node.region.name.clone());
+    let node = &globex.client.node;
+    let gone = NodeId::new(9);
+    let mut next = node.topology().next();
+    let region = node.region.name.clone();
     next.former_nodes.insert(gone, FormerNode { name: "gone".into(), region, removed_ms: 0, destruction: None });
     let draft = machine::draft::AuditDraft::new(audit::Action::TopologyFinish);
     node.propose_control(&ControlCommand::Topology { update: Box::new(next.into()), draft }).await.unwrap();
@@ -72,8 +74,8 @@ async fn only_the_approved_settings_are_stored_and_no_plan_covers_them() {
     let globex = Globex::start().await;
     put(&globex, "carol", "safeguard/changes", json!({})).await;
     globex.client.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
-    let (request, settings) =
-        ("PATCH /v1/settings", |level| json!({"files": {"settings.toml": format!("log = '{level}'")}}));
+    let request = "PATCH /v1/settings";
+    let settings = |level| json!({"files": {"settings.toml": format!("log = '{level}'")}});
     assert_refused(&globex.send("ada", request, settings("warn")).await, 403, "forbidden");
     let proposal = globex.propose("carol", request, settings("warn")).await;
     accepted(&globex.vote("paula", proposal, true).await);

@@ -99,7 +99,8 @@ impl BucketConfig {
         };
         // Requests go through the sinks' own client, which has their TLS settings and leaves retries to the pipeline.
         let client = http::client(&self.tls, self.timeout_seconds)?;
-        let (url, region) = (self.url.trim_end_matches('/').to_owned(), self.region.clone());
+        let url = self.url.trim_end_matches('/').to_owned();
+        let region = self.region.clone();
         Ok(Store::Bucket(Box::new(Bucket { url, region, credentials, client, no_checksum: AtomicBool::new(false) })))
     }
 

@@ -223,7 +223,8 @@ fn within_limit(key: String) -> String {
 /// Returns the key of a page's step. PagerDuty wakes nobody for a key that is open, so only the very first step has
 /// the key of its incident.
 fn step_key(page: &Value) -> Option<String> {
-    let (incident, cause) = (page["incident"].as_str()?, &page["cause"]);
+    let incident = page["incident"].as_str()?;
+    let cause = &page["cause"];
     let alarm = cause["severity"].as_str().or(cause["change"].as_str());
     Some(match (alarm, page["round"].as_u64()?, page["step"].as_u64()?) {
         (None, 1, 1) => format!("incident/{incident}"),
@@ -310,7 +311,8 @@ mod tests {
         let events = json!([{"data": {"text": "drop.txt:1: is no list"}}]);
         let body = json!({"observables": [tenant("bolt"), tenant("core")], "unmapped": {"events": events}});
         let incident = notice(Topic::Incident, "incident/7/a", "Refused", &body);
-        let (blocks, payload) = (slack(&incident)["blocks"].clone(), pagerduty(&incident, "R")["payload"].clone());
+        let blocks = slack(&incident)["blocks"].clone();
+        let payload = pagerduty(&incident, "R")["payload"].clone();
         assert!(blocks[1]["text"]["text"].as_str().unwrap().starts_with("high incident · tenant bolt, core · "));
         assert_eq!(blocks[3]["text"]["text"], "drop.txt:1: is no list");
         assert_eq!([&payload["group"], &payload["summary"]], ["bolt, core", "Refused: drop.txt:1: is no list"]);

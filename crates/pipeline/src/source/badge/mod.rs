@@ -95,7 +95,9 @@ pub(super) fn fuzz(file: &[u8]) {
         })
     });
     for parser in PARSERS.iter() {
-        let (mut rest, header, framing) = (file, parser.locate(file), Framing::Csv { delimiter: b',' });
+        let mut rest = file;
+        let header = parser.locate(file);
+        let framing = Framing::Csv { delimiter: b',' };
         for number in 1.. {
             let Some(end) = framing.end(rest) else { break };
             let row;

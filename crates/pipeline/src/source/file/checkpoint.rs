@@ -143,7 +143,8 @@ mod tests {
         #[test]
         fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
             let folder = tempfile::tempdir().unwrap();
-            let (path, files) = (folder.path().join("c"), Files::plain());
+            let path = folder.path().join("c");
+            let files = Files::plain();
             std::fs::write(&path, &bytes).unwrap();
             let _ = Checkpoint::load(&path, &files, 8);
         }

@@ -60,7 +60,8 @@ pub(super) struct Closed {
 impl Closed {
     /// Finds the segments of a checkpoint. Those beside a new one are of an earlier one, and are deleted.
     pub(super) fn open(checkpoint: &Path, files: Files, is_new: bool) -> io::Result<Self> {
-        let (folder, mut unloaded) = (checkpoint.with_extension("closed"), BTreeSet::new());
+        let folder = checkpoint.with_extension("closed");
+        let mut unloaded = BTreeSet::new();
         if is_new && folder.exists() {
             std::fs::remove_dir_all(&folder)?;
         }
@@ -104,7 +105,8 @@ impl Closed {
         if self.known.len() >= CLOSED_MAX {
             return Err(io::Error::other(format!("more than {CLOSED_MAX} files match: remove old ones")));
         }
-        let (number, segment) = (self.uses.last_key_value().map_or(0, |(last, _)| last + 1), Segment::First(files));
+        let number = self.uses.last_key_value().map_or(0, |(last, _)| last + 1);
+        let segment = Segment::First(files);
         replace(&self.path(number), &self.files.seal(encode(&segment)))?;
         let Segment::First(files) = segment;
         self.note(number, &files);
@@ -129,7 +131,8 @@ impl Closed {
 
     fn read(&self, segment: u32) -> io::Result<Vec<ClosedFile>> {
         let stored = std::fs::read(self.path(segment))?;
-        let (stored_bytes, bytes) = (stored.len(), self.files.unseal(stored)?);
+        let stored_bytes = stored.len();
+        let bytes = self.files.unseal(stored)?;
         let Segment::First(files) = decode(&bytes).map_err(io::Error::other)?;
         // The segment is from before the node had a key. After a failure, the next start tries again.
         if self.files.key().is_some() && bytes.len() == stored_bytes {

@@ -41,7 +41,8 @@ impl Framing {
         };
         // A quote is special only at the beginning of a field. Inside a quoted field, a doubled quote closes and
         // reopens it.
-        let (mut quoted, mut at_field_start) = (false, true);
+        let mut quoted = false;
+        let mut at_field_start = true;
         for (offset, &byte) in bytes.iter().enumerate() {
             match byte {
                 b'"' if quoted => (quoted, at_field_start) = (false, true),

@@ -61,7 +61,8 @@ impl Walk {
     fn visit(&mut self, Place { path, parts, at, entries }: Place) -> io::Result<Step> {
         let Some(part) = parts.get(at) else { return Ok(Step::of(path, true)) };
         let mut push = |path, at, entries| self.stack.push(Place { path, parts: Arc::clone(&parts), at, entries });
-        let (is_deep, wants_all) = (part.as_str() == "**", self.with_neighbours && at + 1 == parts.len());
+        let is_deep = part.as_str() == "**";
+        let wants_all = self.with_neighbours && at + 1 == parts.len();
         let Some(mut entries) = entries else {
             let is_wild = |part: &Pattern| part.as_str().contains(['*', '?', '[']);
             // A file may come later, but a missing folder is mostly a typo.

@@ -62,12 +62,14 @@ impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Source for Follow<T> {
             let mut pending: VecDeque<Pending> = VecDeque::new();
             // `unstored` counts the batches acknowledged since the last forced store of the checkpoint. `must_pause`
             // skips one round of reading after a lost batch.
-            let (mut unstored, mut must_pause) = (0, false);
+            let mut unstored = 0;
+            let mut must_pause = false;
             loop {
                 let pending_bytes: usize = pending.iter().map(|pending| pending.size_bytes).sum();
                 let may_read = !must_pause && pending_bytes <= ROUND_BYTES_MAX;
                 let batches_max = if may_read { ROUND_MAX.min(PENDING_MAX - pending.len()) } else { 0 };
-                let (now, must_store) = ((clock.monotonic(), clock.wall_ms()), unstored >= STORE_AFTER_BATCHES);
+                let now = (clock.monotonic(), clock.wall_ms());
+                let must_store = unstored >= STORE_AFTER_BATCHES;
                 let read = tokio::task::spawn_blocking(move || read_round(tail, now, batches_max, must_store));
                 let chunks;
                 (tail, chunks) = read.await.map_err(io::Error::other)?;
@@ -80,7 +82,9 @@ impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Source for Follow<T> {
                 let pause = if chunks.is_empty() && !tail.is_hurried() { poll } else { Duration::ZERO };
                 for chunk in chunks {
                     let (done, durable) = oneshot::channel();
-                    let (file, end, size_bytes) = (chunk.file, chunk.end.clone(), chunk.size_bytes);
+                    let file = chunk.file;
+                    let end = chunk.end.clone();
+                    let size_bytes = chunk.size_bytes;
                     pending.push_back(Pending { file, end, size_bytes, durable });
                     let mut batch = convert(chunk, clock.wall_ms());
                     if batch.events.is_empty() && batch.rejects.is_empty() {
@@ -128,7 +132,8 @@ fn read_round(
     must_store: bool,
 ) -> (Tail, Vec<Chunk>) {
     tail.scan(now, wall_ms);
-    let (mut chunks, mut bytes) = (Vec::new(), 0);
+    let mut chunks = Vec::new();
+    let mut bytes = 0;
     let mut failed = None;
     while chunks.len() < batches_max && bytes < ROUND_BYTES_MAX && failed.is_none() {
         match tail.next() {

@@ -42,7 +42,8 @@ pub(super) struct OpenFile {
 impl OpenFile {
     /// Continues a file at a position. Returns `None` if the file is not the one that the position belongs to.
     pub(super) fn at(file: File, cursor: Cursor) -> io::Result<Option<Self>> {
-        let (head, tail) = (cursor.head.size as usize, cursor.tail.size as usize);
+        let head = cursor.head.size as usize;
+        let tail = cursor.tail.size as usize;
         if head > HEAD_SIZE_BYTES || tail > TAIL_SIZE_BYTES || tail as u64 > cursor.offset {
             return Ok(None);
         }
@@ -51,7 +52,8 @@ impl OpenFile {
         if file.metadata()?.len() < cursor.offset || !(is_match(&head, &cursor.head) && is_match(&tail, &cursor.tail)) {
             return Ok(None);
         }
-        let (beginning, stable) = (Bytes::new(), (0, Duration::ZERO));
+        let beginning = Bytes::new();
+        let stable = (0, Duration::ZERO);
         Ok(Some(Self {
             file,
             cursor,

@@ -36,7 +36,8 @@ pub(super) struct Splitter {
 
 impl Default for Splitter {
     fn default() -> Self {
-        let (encoding, prefix) = (Encoding::Bytes, Bytes::new());
+        let encoding = Encoding::Bytes;
+        let prefix = Bytes::new();
         Self { encoding, at: 0, consumed: 0, lines: 0, skips: false, prefix, records: Vec::new(), held: 0 }
     }
 }
@@ -52,7 +53,8 @@ impl Splitter {
         let too_large = RejectReason::TooLarge { limit_bytes: max as u64 };
         while self.records.len() < RECORDS_MAX && self.at < bytes.len() {
             let rest = &bytes[self.at..];
-            let (offset, line) = (from.offset + self.consumed as u64, from.lines + self.lines + 1);
+            let offset = from.offset + self.consumed as u64;
+            let line = from.lines + self.lines + 1;
             let newline = memchr::memchr(b'\n', rest).map(|end| end + 1);
             if self.skips {
                 self.consume(&rest[..newline.unwrap_or(rest.len())]);

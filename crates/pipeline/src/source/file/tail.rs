@@ -197,7 +197,8 @@ impl Tail {
                 Some(Step::Failed(path, error)) => pass.failed += self.note_failure(&path, &error),
                 Some(Step::Nothing) => {}
                 None => {
-                    (self.pass, self.passes) = (pass, self.passes + 1);
+                    self.pass = pass;
+                    self.passes = self.passes + 1;
                     return self.closed.sweep(now);
                 }
             }
@@ -208,18 +209,23 @@ impl Tail {
     /// Opens a file that is new, or has changed since it was closed.
     fn admit(&mut self, path: &Path, is_match: bool, now: Duration) -> io::Result<()> {
         let file = File::open(path)?;
-        let (metadata, path) = (file.metadata()?, path.to_owned());
+        let metadata = file.metadata()?;
+        let path = path.to_owned();
         let (device, inode) = key(&metadata);
         self.unreadable.remove(&path);
         if self.state.files.values().any(|entry| entry.key() == (device, inode)) {
             return Ok(());
         }
-        let (is_crowded, mut number) = (!self.closed.is_empty(), self.state.next);
+        let is_crowded = !self.closed.is_empty();
+        let mut number = self.state.next;
         if let Some(closed) = self.closed.get(&path, &metadata)? {
             match OpenFile::at(file.try_clone()?, closed.place.clone())? {
                 Some(open) => {
-                    let (path, place, ends) = (path.clone(), closed.place, BTreeSet::new());
-                    (number, self.is_changed) = (closed.number, true);
+                    let path = path.clone();
+                    let place = closed.place;
+                    let ends = BTreeSet::new();
+                    number = closed.number;
+                    self.is_changed = true;
                     self.state.files.insert(number, FileEntry { device, inode, path, size: 0, place, ends });
                     self.files.insert(number, open);
                 }
@@ -309,10 +315,12 @@ impl Tail {
     fn end_joined(&mut self, now: Duration) {
         for (number, open) in &mut self.files {
             let Some(entry) = self.state.files.get_mut(number) else { continue };
-            let (is_due, size) = (open.is_flush_due(now), open.stable.0);
+            let is_due = open.is_flush_due(now);
+            let size = open.stable.0;
             entry.ends.retain(|end| (entry.place.offset + 1..=size).contains(end));
             if is_due && open.next_end(&entry.ends).is_none() && entry.ends.insert(size) {
-                (self.is_changed, self.must_store) = (true, true);
+                self.is_changed = true;
+                self.must_store = true;
             }
         }
     }
@@ -419,7 +427,8 @@ impl Tail {
         let entry = FileEntry { device, inode, path, size: cursor.offset, place: cursor, ends: BTreeSet::new() };
         self.state.files.insert(number, entry);
         self.files.insert(number, open);
-        (self.is_changed, self.must_store) = (true, true);
+        self.is_changed = true;
+        self.must_store = true;
     }
 
     /// Returns records of the next file that has some; `None` if all are read. First stores the numbers of new files.
@@ -449,14 +458,17 @@ impl Tail {
     /// Reads the next records of a file. Reads again with a larger buffer until a record ends or its limit is reached.
     fn read(&mut self, number: u64) -> io::Result<Option<Chunk>> {
         let Some(open) = self.files.get_mut(&number) else { return Ok(None) };
-        let (framing, size) = (self.settings.framing, open.file.metadata()?.len());
+        let framing = self.settings.framing;
+        let size = open.file.metadata()?.len();
         let join = self.settings.join.as_ref();
         let stored_end = self.state.files.get(&number).and_then(|entry| open.next_end(&entry.ends));
         let flush = stored_end.is_some() || open.flush && join.is_none();
         let left = usize::try_from(stored_end.unwrap_or(size).saturating_sub(open.cursor.offset)).unwrap_or(usize::MAX);
         let mut held = open.held.clone();
         let max = left.min(framing.size_bytes_max() + CHUNK_SIZE_BYTES);
-        let (mut bytes, mut split, mut wanted) = (Bytes::new(), Splitter::default(), CHUNK_SIZE_BYTES.min(max));
+        let mut bytes = Bytes::new();
+        let mut split = Splitter::default();
+        let mut wanted = CHUNK_SIZE_BYTES.min(max);
         // Skipped if the file has not grown and no flush is due: the record that was incomplete still is.
         while flush || open.stalled_at != Some(size) {
             bytes = read_at(&open.file, open.cursor.offset, wanted)?.into();
@@ -488,7 +500,9 @@ impl Tail {
         }
         open.stalled_at = None;
         open.advance(&bytes[..split.consumed], split.lines, split.skips);
-        let (records, size_bytes, end) = (split.records, split.consumed, open.cursor.clone());
+        let records = split.records;
+        let size_bytes = split.consumed;
+        let end = open.cursor.clone();
         Ok(Some(Chunk { file: number, stream: self.stream(number), beginning, records, size_bytes, end }))
     }
 
@@ -505,11 +519,13 @@ impl Tail {
             return None;
         }
         self.lost += u64::from(open.cursor.offset + (open.held.len() as u64) < entry.size);
-        let (text, size_bytes) = (open.encoding(&open.held).decode(open.held.clone()), open.held.len());
+        let text = open.encoding(&open.held).decode(open.held.clone());
+        let size_bytes = open.held.len();
         self.track(open.file, entry.path.clone(), entry.key(), false);
         let bytes = (!text.trim_ascii().is_empty()).then(|| text.slice_ref(trimmed(&text)))?;
         let records = vec![Record { offset: open.cursor.offset, line: open.cursor.lines + 1, bytes: Ok(bytes) }];
-        let (stream, beginning) = (self.stream(number), Bytes::new());
+        let stream = self.stream(number);
+        let beginning = Bytes::new();
         Some(Chunk { file: number, stream, beginning, records, size_bytes, end: open.cursor })
     }
 
@@ -552,7 +568,8 @@ impl Tail {
     pub(crate) fn store(&mut self) -> io::Result<()> {
         if self.is_changed {
             self.state.store(&self.settings.checkpoint, &self.settings.files)?;
-            (self.is_changed, self.must_store) = (false, false);
+            self.is_changed = false;
+            self.must_store = false;
         }
         Ok(())
     }

@@ -133,7 +133,8 @@ pub fn is_bulk(body: &[u8]) -> bool {
 
 pub(super) async fn respond(intake: &Intake, peer: Peer, route: Route, request: Request<Incoming>) -> Response<Body> {
     let mut response = handle(intake, peer, route, request).await.unwrap_or_else(|refusal| {
-        let (status, cause) = (refusal.status(), Cause { kind: "request_exception", reason: refusal.to_string() });
+        let status = refusal.status();
+        let cause = Cause { kind: "request_exception", reason: refusal.to_string() };
         intake.refuse(status, "Basic realm=\"holdfast\"", &json!({ "error": cause, "status": status.as_u16() }))
     });
     // Elastic's clients refuse a server without it.
@@ -196,7 +197,8 @@ fn next_item<'a>(
         Action::Delete(_) => line,
         _ => lines.next().ok_or_else(|| malformed("the action has no document in the next line"))?.1,
     };
-    let (index, id) = (action.inner().index.as_deref().or(index), action.inner().id.clone());
+    let index = action.inner().index.as_deref().or(index);
+    let id = action.inner().id.clone();
     let (frame, error) = if matches!(action, Action::Index(_) | Action::Create(_)) {
         let envelope = [("_index".to_owned(), json!(index)), ("_id".to_owned(), json!(id))];
         let frame = with_envelope(document, &Map::from_iter(envelope));

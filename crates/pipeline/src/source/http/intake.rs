@@ -132,7 +132,8 @@ impl Intake {
         posted: &Posted,
         frames: impl Iterator<Item = Result<Framed, Refusal>>,
     ) -> Result<Vec<Framed>, Refusal> {
-        let (mut all, mut size) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut size = 0;
         for frame in frames {
             let frame = frame?;
             size += frame.as_ref().map_or(0, Bytes::len);

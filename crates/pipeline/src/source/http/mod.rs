@@ -107,14 +107,16 @@ impl HttpConfig {
 
     /// Reads the secret and binds the address.
     pub(super) async fn open(&self, name: &str, ctx: &Context) -> Result<Box<dyn Source>, OpenError> {
-        let (clock, counters) = (Arc::clone(&ctx.clock), Arc::clone(&ctx.counters));
+        let clock = Arc::clone(&ctx.clock);
+        let counters = Arc::clone(&ctx.counters);
         let protocols: &[&[u8]] = &[b"h2", b"http/1.1"];
         let token = self.token()?;
         let bound = Listener::bind(self.address, self.tls.as_ref(), protocols, Arc::clone(&clock), counters.clone());
         let mut listener = bound.await?;
         listener.peer_connections_max(self.peer_connections_max);
         let is_by_content = self.retries != Some(Retries::ByKey);
-        let (name, limit) = (name.to_owned(), self.body_size_bytes_max);
+        let name = name.to_owned();
+        let limit = self.body_size_bytes_max;
         Ok(Box::new(Http { name, listener, token, limit, is_by_content, clock, counters }))
     }
 }

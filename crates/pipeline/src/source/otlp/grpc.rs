@@ -82,7 +82,8 @@ impl UnaryService<Bytes> for Export {
     type Future = BoxFuture<'static, Result<tonic::Response<ExportLogsServiceResponse>, Status>>;
 
     fn call(&mut self, request: tonic::Request<Bytes>) -> Self::Future {
-        let (intake, reservation) = (self.intake.clone(), Arc::clone(&self.reservation));
+        let intake = self.intake.clone();
+        let reservation = Arc::clone(&self.reservation);
         Box::pin(async move {
             let response = intake.take(Format::Protobuf, request.into_inner(), &reservation).await?;
             Ok(tonic::Response::new(response))

@@ -92,7 +92,8 @@ fn message(kind: Kind, mut bytes: &[u8], depth: usize, sum: &mut usize) -> Optio
                 match kind.field(number) {
                     Some(element) => {
                         // The first element of a list allocates the initial capacity.
-                        let (bytes, list) = (kind.element_bytes(element), 1 << element as u16);
+                        let bytes = kind.element_bytes(element);
+                        let list = 1 << element as u16;
                         let initial = if seen_lists & list == 0 { CAPACITY_MIN } else { 0 };
                         seen_lists |= list;
                         *sum = sum.saturating_add(bytes * (GROWTH + initial));
@@ -110,7 +111,9 @@ fn message(kind: Kind, mut bytes: &[u8], depth: usize, sum: &mut usize) -> Optio
 
 /// Estimates the memory of a JSON request after decoding, in bytes. Does not check whether the request is valid.
 pub(super) fn json(bytes: &[u8]) -> usize {
-    let (mut is_text, mut is_escaped, mut sum) = (false, false, bytes.len());
+    let mut is_text = false;
+    let mut is_escaped = false;
+    let mut sum = bytes.len();
     for byte in bytes {
         match byte {
             _ if is_escaped => is_escaped = false,
@@ -150,7 +153,8 @@ mod tests {
 
     #[test]
     fn two_bytes_weigh_as_much_as_the_record_that_they_become() {
-        let (count, record) = (100_000, size_of::<LogRecord>());
+        let count = 100_000;
+        let record = size_of::<LogRecord>();
         let bomb = request(vec![LogRecord::default(); count]).encode_to_vec();
         assert!(bomb.len() < 2 * count + 32);
         assert!(protobuf(&bomb).unwrap() >= count * record);
@@ -176,7 +180,8 @@ mod tests {
         let attributes = vec![attribute(text("GET /index.html")); 6];
         let body = Some(text("10.0.0.1 - - [24/Nov/2026] GET /index.html HTTP/1.1 200 4711"));
         let bytes = request(vec![LogRecord { body, attributes, ..LogRecord::default() }; 1_000]).encode_to_vec();
-        let (memory, size) = (protobuf(&bytes).unwrap(), bytes.len());
+        let memory = protobuf(&bytes).unwrap();
+        let size = bytes.len();
         assert!(memory < 16 * size, "{memory} for {size} bytes: what is let in is sixteen times a body");
         let line =
             r#"{"body":{"stringValue":"x"},"attributes":[{"key":"http.method","value":{"stringValue":"GET"}}]},"#;

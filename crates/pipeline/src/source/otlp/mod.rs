@@ -86,7 +86,8 @@ impl OtlpConfig {
         let bind = async |address: Option<SocketAddr>, protocols| match address {
             None => Ok::<_, OpenError>(None),
             Some(address) => {
-                let (clock, counters) = (Arc::clone(&ctx.clock), Arc::clone(&counters));
+                let clock = Arc::clone(&ctx.clock);
+                let counters = Arc::clone(&counters);
                 let mut listener = Listener::bind(address, self.tls.as_ref(), protocols, clock, counters).await?;
                 listener.peer_connections_max(self.peer_connections_max);
                 Ok(Some(listener))
@@ -126,7 +127,8 @@ impl Source for Otlp {
             let batcher = Batcher::new(SourceKind::Otlp, &name, clock, counters, out.clone());
             let budget = Budget::new((IN_FLIGHT_MAX * body_size_bytes_max).max(IN_FLIGHT_BYTES));
             let intake = Intake { batcher, body_size_bytes_max, budget };
-            let (grpc, http) = (intake.clone(), intake);
+            let grpc = intake.clone();
+            let http = intake;
             let until = || async { out.closed().await };
             let grpc = async {
                 let Some(listener) = grpc_listener else { return };

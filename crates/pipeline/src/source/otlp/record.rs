@@ -12,7 +12,8 @@ use serde_json::{Map, Value};
 
 /// Returns the lines of a request's records. Rejects those that exceed a total of `size_bytes_max`.
 pub(super) fn lines(request: &ExportLogsServiceRequest, size_bytes_max: usize) -> Vec<Framed> {
-    let (mut lines, mut remaining) = (Vec::new(), size_bytes_max);
+    let mut lines = Vec::new();
+    let mut remaining = size_bytes_max;
     for group in &request.resource_logs {
         let resource = group.resource.as_ref().map(|resource| to_map(&resource.attributes)).unwrap_or_default();
         for scope in &group.scope_logs {

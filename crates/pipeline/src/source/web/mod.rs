@@ -65,7 +65,8 @@ where
     let activity = Arc::new(Activity::new());
     let tracked = Arc::clone(&activity);
     let service = service_fn(move |request| {
-        let (in_flight, response) = (InFlight::new(&tracked), service.call(request));
+        let in_flight = InFlight::new(&tracked);
+        let response = service.call(request);
         async move {
             let _in_flight = in_flight;
             response.await

@@ -133,7 +133,8 @@ impl ListFile {
 
     /// Reads the file if it has changed, and not since the last call, so that its writer is likely to be done.
     pub fn poll(&self) {
-        let (now, mut state) = (stamp(&self.path), self.state.lock());
+        let now = stamp(&self.path);
+        let mut state = self.state.lock();
         let is_due = std::mem::replace(&mut state.seen, now) == now && state.read != now;
         drop(state);
         if is_due {
@@ -161,7 +162,8 @@ impl ListFile {
             }),
         };
         let mut state = self.state.lock();
-        (state.seen, state.read) = (before, before);
+        state.seen = before;
+        state.read = before;
         state.verdict = Verdict { version, fault: result.as_ref().err().map(ToString::to_string) };
         result
     }

@@ -80,7 +80,9 @@ pub(super) struct Builder<'a> {
 impl<'a> Builder<'a> {
     pub(super) fn new(shape: &'a Shape) -> Self {
         let index = Index { matches: shape.matches, ..Index::default() };
-        let (ranges, known, evidence) = (Vec::new(), HashMap::new(), BTreeMap::new());
+        let ranges = Vec::new();
+        let known = HashMap::new();
+        let evidence = BTreeMap::new();
         Self { shape, index, ranges, known, evidence, prefix_count: 0, has_values: false, has_semicolons: false }
     }
 
@@ -96,7 +98,8 @@ impl<'a> Builder<'a> {
         if self.index.count == ROWS_MAX {
             return Err(format!("more than {ROWS_MAX} rows"));
         }
-        let (row, place) = (self.row(line, cells)?, self.index.count);
+        let row = self.row(line, cells)?;
+        let place = self.index.count;
         self.index.count += 1;
         let text = match self.shape.matches {
             Matches::Same => fold(key),
@@ -139,7 +142,8 @@ impl<'a> Builder<'a> {
             return Ok(*row);
         }
         cells.iter().try_for_each(|(column, value)| self.check(line, column, value))?;
-        let (json, row): (Arc<str>, u32) = (json.into(), self.index.rows.len() as u32);
+        let json: Arc<str> = json.into();
+        let row: u32 = self.index.rows.len() as u32;
         self.index.rows.push(Arc::clone(&json));
         self.known.insert(json, row);
         Ok(row)

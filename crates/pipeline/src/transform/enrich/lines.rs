@@ -33,7 +33,8 @@ impl<'a> Cursor<'a> {
     /// Returns the next row that is not empty and begins with none of `skipped`, with its line.
     fn next_row(&mut self, delimiter: Option<u8>, skipped: &[&str]) -> Option<(u64, &'a [u8])> {
         while !self.rest.is_empty() {
-            let (all, line) = (self.rest, self.line);
+            let all = self.rest;
+            let line = self.line;
             let line_end = memchr::memchr(b'\n', all).map_or(all.len(), |at| at + 1);
             let start = all[..line_end].trim_ascii();
             let is_skipped = start.is_empty() || skipped.iter().any(|mark| start.starts_with(mark.as_bytes()));
@@ -42,7 +43,8 @@ impl<'a> Cursor<'a> {
                 None => line_end,
             };
             let (row, rest) = all.split_at(end);
-            (self.rest, self.line) = (rest, line + newlines(row));
+            self.rest = rest;
+            self.line = line + newlines(row);
             if !is_skipped {
                 return Some((line, row));
             }
@@ -79,7 +81,8 @@ pub(super) fn read(text: &[u8], shape: &Shape) -> Result<Index, BadLine> {
     }
     let mut builder = Builder::new(shape);
     builder.has_semicolons = layout.delimiter == Some(b';');
-    let (mut rows, mut is_first) = (layout.rows, true);
+    let mut rows = layout.rows;
+    let mut is_first = true;
     while let Some((line, row)) = rows.next_row(layout.delimiter, layout.skipped) {
         let cells = layout.cells(row, shape);
         if cells.iter().all(String::is_empty) {
@@ -151,7 +154,8 @@ fn with_header<'a>(text: &'a [u8], shape: &Shape) -> Option<Layout<'a>> {
 
 /// Derives the layout from the settings, the comments and the first row.
 fn without_header<'a>(text: &'a [u8], shape: &Shape) -> Result<Layout<'a>, BadLine> {
-    let (rows, skipped) = (Cursor { rest: text, line: 1 }, if shape.is_text() { COMMENTS } else { SKIPPED });
+    let rows = Cursor { rest: text, line: 1 };
+    let skipped = if shape.is_text() { COMMENTS } else { SKIPPED };
     let mut after = rows;
     let first = after.next_row(None, skipped).map_or(&[][..], |(_, row)| row);
     // A value that is a text may contain delimiters, as URLs do.

@@ -58,7 +58,8 @@ impl List {
 
     /// Checks that this is not what a failed download has left of the list `before`.
     pub(super) fn check_follows(&self, before: &Self) -> Result<(), String> {
-        let (now, then) = (self.count(), before.count());
+        let now = self.count();
+        let then = before.count();
         if (now == 0 && then > 0) || (then >= STEADY_ROWS_MIN && now < then / 2) {
             let advice = "if that is meant, give the file another name, or set may_shrink in its transform";
             return Err(format!("has {now} rows after {then}, as if it were cut off: {advice}"));

@@ -31,7 +31,8 @@ impl Database {
             .networks(WithinOptions::default().include_networks_without_data())
             .map_err(damaged)?
             .take(SOUGHT_NETWORKS_MAX);
-        let (mut seen, mut offsets) = (BTreeSet::<String>::new(), HashSet::new());
+        let mut seen = BTreeSet::<String>::new();
+        let mut offsets = HashSet::new();
         while let Some(missing) = columns.iter().find(|column| *column != LISTED && !seen.contains(*column)) {
             let Some(found) = networks.next().transpose().map_err(damaged)? else {
                 let names: Vec<String> = seen.iter().take(NAMED_COLUMNS_MAX).map(|name| quoted(name)).collect();

@@ -69,7 +69,8 @@ impl Column {
         if PLACEHOLDERS.iter().any(|placeholder| text.eq_ignore_ascii_case(placeholder)) {
             return;
         }
-        let (point, comma) = (Mark::Point.read(text), Mark::Comma.read(text));
+        let point = Mark::Point.read(text);
+        let comma = Mark::Comma.read(text);
         if point.is_some() && comma.is_some() && text.contains(',') {
             self.doubtful.get_or_insert_with(|| (line, quoted(text)));
         }

@@ -58,7 +58,8 @@ pub(super) fn between(first: &str, last: &str) -> Option<Bounds> {
     } else if let (Ok(first), Ok(last)) = (first.parse::<u128>(), last.parse::<u128>()) {
         (first, last)
     } else {
-        let (first, last) = (padded::<IpAddr>(first)?, padded::<IpAddr>(last)?);
+        let first = padded::<IpAddr>(first)?;
+        let last = padded::<IpAddr>(last)?;
         (first.is_ipv4() == last.is_ipv4()).then_some((bits(first), bits(last)))?
     };
     (first <= last).then_some((first, last))
@@ -85,7 +86,8 @@ impl Ranges {
         ranges.sort_unstable_by_key(|range| (range.bounds.0, Reverse(range.bounds.1), range.place));
         ranges.dedup_by_key(|range| range.bounds);
         // `open` has the last address and the row of each range that has begun, the innermost last.
-        let (mut index, mut open) = (Self::default(), Vec::new());
+        let mut index = Self::default();
+        let mut open = Vec::new();
         for Range { bounds: (first, last), row, .. } in ranges {
             index.close_before(first, &mut open);
             index.cut(first, row);

@@ -137,10 +137,12 @@ impl Calls {
             }
             channel.end_ms = channel.end_ms.max(end_ms);
         }
-        let (is_answered, own) = (text(fields, "call.outcome") == "answered", self.channels.at(ids.own));
+        let is_answered = text(fields, "call.outcome") == "answered";
+        let own = self.channels.at(ids.own);
         if !ids.is_second {
-            (own.is_known, own.is_answered, own.parent) =
-                (true, own.is_answered || is_answered, own.parent.or(ids.parent));
+            own.is_known = true;
+            own.is_answered = own.is_answered || is_answered;
+            own.parent = own.parent.or(ids.parent);
             own.start_ms = own.start_ms.into_iter().chain((start_ms > 0).then_some(start_ms)).min();
             let [user, to, by, peer] =
                 ["user.name", "call.to", "call.forwarded_by", "call.peer"].map(|name| text(fields, name));
@@ -212,7 +214,8 @@ impl Calls {
                 return news;
             }
         }
-        let (own, is_answered) = (self.channels.at(ids.own), text(fields, "call.outcome") == "answered");
+        let own = self.channels.at(ids.own);
+        let is_answered = text(fields, "call.outcome") == "answered";
         let is_new =
             is_answered == own.is_answered && own.told.is_none_or(|(seconds, _)| seconds.is_none() && is_answered);
         if is_new
@@ -230,7 +233,8 @@ impl Calls {
 
     /// Returns what rules do not know yet about a channel, if it is an outbound call.
     fn outbound(&mut self, id: u64) -> Option<Fields> {
-        let (mut news, mut top) = (self.channels.at(id).dialled.clone()?, id);
+        let mut news = self.channels.at(id).dialled.clone()?;
+        let mut top = id;
         let caller = self.channels.at(id).parent.unwrap_or(id);
         let is_known = self.channels.at(caller).is_known;
         // Forwards follow each other, and ids that a sender has made up may form a circle.
@@ -243,7 +247,8 @@ impl Calls {
             }
             top = channel.parent.unwrap_or(top);
         }
-        let (has_user, talk_ms) = (news.contains_key("user.name"), self.channels.at(id).talk_ms);
+        let has_user = news.contains_key("user.name");
+        let talk_ms = self.channels.at(id).talk_ms;
         if !has_user && (talk_ms.is_some() || self.channels.at(top).waiting.is_none()) {
             self.channels.at(top).waiting = Some(id);
         }

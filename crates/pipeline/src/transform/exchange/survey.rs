@@ -38,7 +38,8 @@ pub fn read(lines: &str, topology: Option<&str>, now_ms: u64) -> Result<Vec<Fiel
             .clone();
         table.remove("inputs");
         let config: TransformConfig = table.try_into().map_err(|error| format!("{error}"))?;
-        let (exchange, mut out) = (config.open(".".as_ref()).map_err(|error| error.to_string())?, Outputs::default());
+        let exchange = config.open(".".as_ref()).map_err(|error| error.to_string())?;
+        let mut out = Outputs::default();
         for batch in records.chunks_mut(1_024) {
             batch.iter_mut().for_each(|record| exchange.preview(record));
             batch.iter().for_each(|record| exchange.apply(record.clone(), &mut out));

@@ -83,7 +83,8 @@ fn a_device_is_an_extension_only_of_its_own_customer() {
 
 #[test]
 fn a_line_in_the_hour_that_repeats_gets_the_time_nearest_to_its_receipt() {
-    let (first_ms, second_ms) = (1_761_438_600_000_u64, 1_761_442_200_000);
+    let first_ms = 1_761_438_600_000_u64;
+    let second_ms = 1_761_442_200_000;
     for (zone, received_ms, time_ms) in
         [("", first_ms, first_ms), ("", second_ms, second_ms), ("+0200", second_ms, first_ms)]
     {

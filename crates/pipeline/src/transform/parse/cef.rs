@@ -65,7 +65,8 @@ fn extension(text: &str, fields: &mut Fields) -> Result<(), Refusal> {
 /// Returns the end of a value, which is before the next key. If the word before an unescaped equals sign is not a key,
 /// as in a URL, both belong to the value.
 fn value_end(text: &str) -> usize {
-    let (mut word_start, mut escaped) = (None, false);
+    let mut word_start = None;
+    let mut escaped = false;
     for (offset, character) in text.char_indices() {
         match (character, word_start) {
             _ if escaped => escaped = false,

@@ -23,7 +23,8 @@ pub(super) fn parse(text: &str) -> Result<Fields, Refusal> {
     if fields["leef.version"].as_str().is_some_and(|version| version.starts_with('2'))
         && let Some((field, after)) = rest.split_once('|').filter(|(field, _)| !field.contains('='))
     {
-        (separator, rest) = (delimiter(field).unwrap_or(separator), after);
+        separator = delimiter(field).unwrap_or(separator);
+        rest = after;
     }
     for pair in rest.split(separator) {
         let Some((key, value)) = pair.split_once('=') else { continue };

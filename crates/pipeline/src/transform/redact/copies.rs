@@ -53,9 +53,11 @@ fn replace_word(text: &mut String, word: &str, by: &str) {
     let is_edge = |outside: Option<char>, inside: Option<char>| {
         !(outside.is_some_and(char::is_alphanumeric) && inside.is_some_and(char::is_alphanumeric))
     };
-    let (mut replaced, mut copied) = (String::new(), 0);
+    let mut replaced = String::new();
+    let mut copied = 0;
     for (at, _) in text.match_indices(word) {
-        let (before, after) = (&text[..at], &text[at + word.len()..]);
+        let before = &text[..at];
+        let after = &text[at + word.len()..];
         if is_edge(before.chars().next_back(), word.chars().next())
             && is_edge(after.chars().next(), word.chars().next_back())
         {

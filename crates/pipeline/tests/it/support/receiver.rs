@@ -42,13 +42,16 @@ impl Receiver {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let requests: Arc<Mutex<Vec<Request>>> = Arc::default();
-        let (acceptor, seen) = (authority.acceptor(), Arc::clone(&requests));
+        let acceptor = authority.acceptor();
+        let seen = Arc::clone(&requests);
         let deeds = Arc::new(Mutex::new(VecDeque::from(deeds)));
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((tcp, _)) = listener.accept().await {
-                let (acceptor, seen, deeds) = (acceptor.clone(), Arc::clone(&seen), Arc::clone(&deeds));
+                let acceptor = acceptor.clone();
+                let seen = Arc::clone(&seen);
+                let deeds = Arc::clone(&deeds);
                 connections.spawn(async move {
                     if let Ok(stream) = acceptor.accept(tcp).await {
                         serve(stream, &seen, &deeds).await;

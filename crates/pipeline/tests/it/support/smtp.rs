@@ -32,13 +32,16 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mails: Arc<Mutex<Vec<Mail>>> = Arc::default();
-        let (acceptor, taken) = (authority.acceptor(), Arc::clone(&mails));
+        let acceptor = authority.acceptor();
+        let taken = Arc::clone(&mails);
         let ends: Ends = Arc::new(Mutex::new(ends.into_iter().rev().collect()));
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((tcp, _)) = listener.accept().await {
-                let (acceptor, taken, ends) = (acceptor.clone(), Arc::clone(&taken), Arc::clone(&ends));
+                let acceptor = acceptor.clone();
+                let taken = Arc::clone(&taken);
+                let ends = Arc::clone(&ends);
                 connections.spawn(async move {
                     if starttls {
                         plain(tcp, acceptor, &taken, &ends).await
@@ -82,7 +85,9 @@ async fn talk<S: AsyncRead + AsyncWrite + Unpin>(
     taken: &Mutex<Vec<Mail>>,
     ends: &Ends,
 ) -> Option<()> {
-    let (mut mail, mut login, mut hello) = (Mail::default(), None, String::new());
+    let mut mail = Mail::default();
+    let mut login = None;
+    let mut hello = String::new();
     loop {
         let mut line = String::new();
         stream.read_line(&mut line).await.ok().filter(|size| *size > 0)?;

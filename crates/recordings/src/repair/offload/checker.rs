@@ -34,7 +34,8 @@ struct Listing<'a> {
 
 impl Listing<'_> {
     async fn of_slot(&mut self, slot: u8) -> io::Result<BTreeMap<BlobName, Entry>> {
-        let (mut objects, mut after) = (BTreeMap::new(), format!("{slot:02x}"));
+        let mut objects = BTreeMap::new();
+        let mut after = format!("{slot:02x}");
         loop {
             while let Some(object) = self.page.pop_front_if(|object| object.name.slot() <= slot) {
                 if object.name.slot() == slot {
@@ -68,7 +69,8 @@ impl Offload {
     /// Returns whether all objects could be judged.
     async fn check(&self, storage: &ObjectStorage) -> io::Result<bool> {
         let mut listing = Listing { storage, page: VecDeque::new(), has_ended: false };
-        let (mut count, mut is_done) = (0, true);
+        let mut count = 0;
+        let mut is_done = true;
         for slot in (0..=u8::MAX).filter(|slot| self.holder.is_holder(*slot)) {
             let mut objects = listing.of_slot(slot).await?;
             count += objects.len() as u64;
@@ -96,8 +98,11 @@ impl Offload {
         own: &BTreeMap<BlobName, Entry>,
     ) -> io::Result<bool> {
         let mut fates = fate::ask(&self.node, &Vec::from_iter(objects.iter().map(|object| object.name))).await;
-        let (control, now_ms) = (self.node.control(), self.node.world.clock.wall_ms());
-        let (is_judged, mut unneeded, mut returned) = (fates.len() == objects.len(), Vec::new(), Vec::new());
+        let control = self.node.control();
+        let now_ms = self.node.world.clock.wall_ms();
+        let is_judged = fates.len() == objects.len();
+        let mut unneeded = Vec::new();
+        let mut returned = Vec::new();
         for Entry { name, size, written_ms, .. } in objects.iter().copied() {
             match fates.remove(&name) {
                 Some(Fate::Deleted) => unneeded.push(name),

@@ -82,7 +82,9 @@ impl Offload {
     /// Returns the blobs that are old enough and may go, each with the time since which it is.
     async fn due(&self, storage: &ObjectStorage, names: Vec<BlobName>, pass: &mut Pass) -> Vec<(Need, u64)> {
         let uploads = fate::ask_uploads(&self.node, &names).await;
-        let (control, now_ms, mut due) = (self.node.control(), self.node.world.clock.wall_ms(), Vec::new());
+        let control = self.node.control();
+        let now_ms = self.node.world.clock.wall_ms();
+        let mut due = Vec::new();
         for (name, (blob, created_ms, owner)) in uploads {
             let due_ms = storage.policy.age_ms(&control, name.tenant, name.bucket).map(|age_ms| created_ms + age_ms);
             let Some(due_ms) = due_ms.filter(|due_ms| *due_ms <= now_ms) else { continue };
@@ -100,7 +102,8 @@ impl Offload {
 
     async fn move_out(&self, storage: &ObjectStorage, due: Vec<(Need, u64)>, pass: &mut Pass) {
         let (needs, since): (Vec<Need>, Vec<u64>) = due.into_iter().unzip();
-        let (mut secured, remote) = (Vec::new(), self.mender.are_remote(&needs).await);
+        let mut secured = Vec::new();
+        let remote = self.mender.are_remote(&needs).await;
         for ((need, due_ms), is_remote) in needs.into_iter().zip(since).zip(remote) {
             if is_remote || self.is_backed_up(need.name).await {
                 secured.push(need);
@@ -125,7 +128,8 @@ impl Offload {
         }
         let Some(slot) = verified.first().map(BlobName::slot) else { return };
         pass.has_moved = true;
-        let (request, holders) = (MovedOut(verified), self.holders(slot));
+        let request = MovedOut(verified);
+        let holders = self.holders(slot);
         join_all(Vec::from_iter(holders.iter().map(|holder| self.node.call(*holder, &request)))).await;
         // The object of a blob that was deleted meanwhile has no stub by which it would go.
         if self.node.call(self.node.local.id, &HasStubs(request.0)).await.is_ok_and(|has| has.contains(&false)) {
@@ -148,7 +152,8 @@ impl Offload {
         }
         let frames = self.holder.copies.sealed(*name, blob).map(|frame| frame.map_err(io::Error::other));
         storage.put(*name, blob, frames.boxed()).await?;
-        let (way, bytes) = (format!("object-storage/{}", self.node.region.name), sealed_size(blob.size));
+        let way = format!("object-storage/{}", self.node.region.name);
+        let bytes = sealed_size(blob.size);
         let amount = Amount { records: 1, bytes, ..Amount::default() };
         self.node.count_delivery(name.tenant, &way, storage.policy.recipient.as_deref(), amount);
         if self.node.home().machine.has(defects::OBJECT_UNREAD) || storage.verify(*name, blob).await? {
@@ -177,7 +182,8 @@ impl Offload {
     async fn bring_back(&self, storage: &ObjectStorage, names: Vec<BlobName>, pass: &mut Pass) {
         // A node that has rejoined passes through earlier states of the control plane.
         let Some(_) = self.node.confirmed_now().await else { return };
-        let (fates, control) = (fate::ask(&self.node, &names).await, self.node.control());
+        let fates = fate::ask(&self.node, &names).await;
+        let control = self.node.control();
         let blobs = fates.into_iter().filter_map(|(name, fate)| match fate {
             Fate::Live(blob) if storage.policy.age_ms(&control, name.tenant, name.bucket).is_none() => {
                 Some((name, blob))

@@ -88,7 +88,8 @@ async fn turn(run: &Run, node: Node, rule: Rule) {
 
 /// Sends a change, and again after the approval that it asks for. In strict mode, one that `is_guarded` must use one.
 async fn submit(run: &Run, node: Node, call: Call, is_guarded: bool) -> Outcome {
-    let (tenant, request) = (&run.protected, format!("{} {}", call.request.path, json!(call.request.body)));
+    let tenant = &run.protected;
+    let request = format!("{} {}", call.request.path, json!(call.request.body));
     let call = call.bearer(&tenant.admin);
     let mut outcome = run.send(node, &call).await;
     if let Outcome::Refused(response) = &outcome
@@ -116,7 +117,8 @@ async fn submit(run: &Run, node: Node, call: Call, is_guarded: bool) -> Outcome 
 
 /// Swaps the tables as the step of a plan, whose approval must count only once.
 async fn swap_by_plan(run: &Run, node: Node) {
-    let (tenant, body) = (&run.protected, json!({"swap_with": TABLES[1]}));
+    let tenant = &run.protected;
+    let body = json!({"swap_with": TABLES[1]});
     let step =
         json!({"method": "PATCH", "path": format!("/v1/tenants/{PROTECTED}/tables/{}", TABLES[0]), "body": body});
     let plan = Route::ProposePlan.call(&[]).bearer(&tenant.admin).json(json!({"tenant": PROTECTED, "steps": [step]}));

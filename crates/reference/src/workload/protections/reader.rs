@@ -14,7 +14,8 @@ const ROUTES: [Route; 7] =
 /// Reads and writes until the run is over.
 pub async fn read(run: Arc<Run>, mut random: Random) {
     while !run.is_over() {
-        let ((node, table, key), route) = (draw(&run, &mut random), ROUTES[random.index(ROUTES.len())]);
+        let (node, table, key) = draw(&run, &mut random);
+        let route = ROUTES[random.index(ROUTES.len())];
         let mut before = run.protected.model.lock().clone();
         for (rule, is_on) in look(&run, node, route, table, key).await {
             if !run.protected.model.lock().of(rule).observe(node, before.of(rule).known_to(node), is_on) {
@@ -55,7 +56,8 @@ fn wrong(run: &Run, node: Node, (route, table): (Route, &str), (rule, is_on): (R
 
 /// Sends a request, and returns the protections that its response shows as on or off.
 async fn look(run: &Run, node: Node, route: Route, table: &str, key: &'static str) -> Vec<(Rule, bool)> {
-    let (call, set) = (route.call(&[PROTECTED, table, key]), json!({"topic": format!("{:?}", run.now())}));
+    let call = route.call(&[PROTECTED, table, key]);
+    let set = json!({"topic": format!("{:?}", run.now())});
     let call = match route {
         Route::Patch => call.header("if-match", "*").json(json!({"set": set})),
         Route::Transact => {

@@ -17,7 +17,8 @@ pub async fn import(run: &Run) -> Result<(), String> {
 
 pub async fn change(run: Arc<Run>, mut random: Random) {
     while !run.is_over() {
-        let (nodes, path) = (run.nodes(run.serving()), format!("rules/{}.md", random.next_u64()));
+        let nodes = run.nodes(run.serving());
+        let path = format!("rules/{}.md", random.next_u64());
         let call = Route::ChangeSettings.call(&[]).bearer(&run.admin).json(json!({"files": {&path: "runbook"}}));
         let node = nodes[random.index(nodes.len())];
         match run.send(node, &call).await {

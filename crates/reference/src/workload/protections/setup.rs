@@ -51,7 +51,8 @@ async fn fill(run: &Run, node: Node) -> Result<(), String> {
 
 /// Creates the service account as soon as the copy is there, and returns its secret.
 async fn program(run: &Run, node: Node) -> Result<String, String> {
-    let (name, admin) = (format!("{PROTECTED}-desk"), &run.protected.admin);
+    let name = format!("{PROTECTED}-desk");
+    let admin = &run.protected.admin;
     let grants = json!([{"role": "agent", "tables": {TABLES[0]: null, TABLES[1]: null}}]);
     let body = json!({"name": name, "tenant": PROTECTED, "grants": grants, "networks": NETWORKS});
     let created = run.must_send(node, &Route::CreateProgram.call(&[]).bearer(admin).json(body)).await?;

@@ -47,9 +47,11 @@ impl Client {
 
     /// Returns the number of the upload if it is acknowledged.
     pub(super) async fn upload(&mut self, bucket: Bucket, name: Option<usize>, lock: Option<Lock>) -> Option<usize> {
-        let (size, asked) = (self.size(), self.ask());
-        let (region, sent, locks) =
-            (asked.node.region, asked.sent, lock.map(|lock| (lock, None)).into_iter().collect());
+        let size = self.size();
+        let asked = self.ask();
+        let region = asked.node.region;
+        let sent = asked.sent;
+        let locks = lock.map(|lock| (lock, None)).into_iter().collect();
         let (name, number) = {
             let mut model = self.model();
             let all = &mut model.recordings;
@@ -67,7 +69,8 @@ impl Client {
         let call = Route::Upload.call(&[self.tenant().name, bucket.name]).bearer(&self.tenant().agent).json(body);
         let response = self.succeed(asked, &call).await?;
         self.judge_view(asked, &response.body)?;
-        let (mut model, now) = (self.model(), self.run.now());
+        let mut model = self.model();
+        let now = self.run.now();
         let replaces = !bucket.is_versioned && asked.is_certain(&model);
         let versions = &mut model.recordings.versions;
         versions[number].is_remote = bucket.is_remote;
@@ -80,14 +83,16 @@ impl Client {
 
     /// Deletes the current version of an upload's name.
     pub(super) async fn delete_name(&mut self, number: usize) {
-        let (version, asked) = (self.version(number), self.ask());
+        let version = self.version(number);
+        let asked = self.ask();
         self.model().recordings.close(version.name, !version.bucket.is_versioned);
         let call = self.by_name(Route::DeleteRecording, &version).bearer(&self.tenant().agent);
         self.exchange(asked, &call).await;
     }
 
     pub(super) async fn purge_any(&mut self, number: usize) {
-        let (is_custodian, bypasses) = (self.random.percent(30), self.random.percent(50));
+        let is_custodian = self.random.percent(30);
+        let bypasses = self.random.percent(50);
         self.purge(number, is_custodian, bypasses).await;
     }
 
@@ -115,7 +120,8 @@ impl Client {
         let version = self.version(number);
         let Some(call) = self.by_id(Route::Lock, &version).filter(|_| version.bucket.has_lock) else { return };
         // An agent's attempt must change nothing.
-        let (is_custodian, asked) = (self.random.percent(70), self.ask());
+        let is_custodian = self.random.percent(70);
+        let asked = self.ask();
         self.model().recordings.versions[number].lifted.extend(is_custodian.then_some(Lock::Hold));
         let token = if is_custodian { &self.programs().custodian } else { &self.tenant().agent };
         self.exchange(asked, &call.bearer(token).json(json!({"hold": false}))).await;
@@ -135,8 +141,8 @@ impl Client {
     pub(super) async fn exceed_lock(&mut self, number: usize) {
         let body =
             json!({"retention": {"mode": "compliance", "until_ms": self.run.cluster.unix_ms() + 400 * RETENTION_MS}});
-        let (node, call) =
-            (self.node(), self.by_name(Route::Lock, &self.version(number)).bearer(&self.tenant().agent).json(body));
+        let node = self.node();
+        let call = self.by_name(Route::Lock, &self.version(number)).bearer(&self.tenant().agent).json(body);
         if let Outcome::Done(response) = self.run.send(node, &call).await {
             self.run.unexpected(node, &call, &response);
         }
@@ -169,8 +175,9 @@ impl Client {
 
     /// Rotates the tenant's key, as far as it gets. That changes nothing which a client sees.
     pub(super) async fn rotate_key(&mut self) {
-        let (call, asked, mut position) =
-            (self.as_admin(Route::RotateRecordingKey.call(&[self.tenant().name])), self.ask(), json!({}));
+        let call = self.as_admin(Route::RotateRecordingKey.call(&[self.tenant().name]));
+        let asked = self.ask();
+        let mut position = json!({});
         while let Some(next) = self.succeed(asked, &call.clone().json(position)).await
             && next.body["resume"].is_string()
         {
@@ -196,7 +203,8 @@ impl Client {
 
     /// Erases the versions of an upload's name, by that name or by their subject.
     pub(super) async fn erase_name(&mut self, number: usize) {
-        let (Version { bucket, name, .. }, asked) = (self.version(number), self.ask());
+        let Version { bucket, name, .. } = self.version(number);
+        let asked = self.ask();
         let body = match self.random.percent(70) {
             true => json!({"subjects": [self.subject_of(name)]}),
             false => json!({"records": {bucket.name: [self.name_of(name)]}}),

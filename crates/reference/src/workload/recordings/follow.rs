@@ -20,19 +20,22 @@ struct Followed {
 impl Client {
     /// Follows the bucket with this number until the run is over.
     pub async fn follow_bucket(mut self, bucket: usize) {
-        let (bucket, mut followed) = (self.model().recordings.buckets[bucket], None::<Followed>);
+        let bucket = self.model().recordings.buckets[bucket];
+        let mut followed = None::<Followed>;
         while self.pause(100, 1_500).await {
             if self.random.percent(20) {
                 self.switch_region();
             }
-            let (asked, wait) = (self.ask(), self.random.below(2));
+            let asked = self.ask();
+            let wait = self.random.below(2);
             followed.take_if(|followed| !followed.first.is_certain(&self.model()));
             let call = Route::BucketChanges.call(&[self.tenant().name, bucket.name]).bearer(&self.tenant().agent);
             let call = call.query("wait", wait).query("limit", self.random.between(2, 20));
             let call = followed.iter().fold(call, |call, followed| call.header("holdfast-session", &followed.token));
             match (self.run.send(asked.node, &call).await, &mut followed) {
                 (Outcome::Done(response), None) => {
-                    let (since, uploads) = (self.run.now(), BTreeSet::new());
+                    let since = self.run.now();
+                    let uploads = BTreeSet::new();
                     followed = response.session.map(|token| Followed { token, first: asked, since, uploads });
                 }
                 (Outcome::Done(response), Some(followed)) => {

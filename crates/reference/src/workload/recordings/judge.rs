@@ -10,7 +10,8 @@ use std::time::Duration;
 
 impl Client {
     fn accuse(&self, check: Check, asked: Asked, number: usize, why: &str) {
-        let (node, tag) = (self.run.name(asked.node), self.tag_of(number));
+        let node = self.run.name(asked.node);
+        let tag = self.tag_of(number);
         self.run.violation(check, &format!("{node}: {tag} {why}"));
     }
 
@@ -68,7 +69,9 @@ impl Client {
     /// Checks that a region may show a version.
     // Invariant (recordings): A removed recording does not return.
     pub(super) fn judge_shown(&self, asked: Asked, number: usize) {
-        let (mut model, region, now) = (self.model(), asked.node.region, self.run.now());
+        let mut model = self.model();
+        let region = asked.node.region;
+        let now = self.run.now();
         let is_certain = asked.is_certain(&model);
         let version = &mut model.recordings.versions[number];
         version.stored.get_or_insert(now);
@@ -83,7 +86,8 @@ impl Client {
 
     /// Checks that a region may lack a version.
     pub(super) fn judge_missing(&self, asked: Asked, number: usize) {
-        let (mut model, region) = (self.model(), asked.node.region);
+        let mut model = self.model();
+        let region = asked.node.region;
         let is_certain = asked.is_certain(&model);
         let version = &mut model.recordings.versions[number];
         if !is_certain || !version.was_shown(region, asked.sent) {
@@ -119,7 +123,8 @@ impl Client {
         bytes: &[u8],
     ) -> Option<usize> {
         let mut model = self.model();
-        let (all, versions) = (model.recordings.named(name), &model.recordings.versions);
+        let all = model.recordings.named(name);
+        let versions = &model.recordings.versions;
         let known = all.iter().copied().find(|number| versions[*number].id.as_deref() == Some(id));
         // An upload without a response has no known id.
         let may_be_it = |number: &usize| known.map_or(versions[*number].id.is_none(), |known| known == *number);
@@ -143,8 +148,10 @@ impl Client {
     /// Returns whether it does.
     // Invariant (recordings): An acknowledged hold or retention prevents every purge and erasure.
     pub(super) fn judge_removed(&self, asked: Asked, number: usize, by: usize) -> bool {
-        let (mut model, now) = (self.model(), self.run.now());
-        let (is_certain, is_held) = (asked.is_certain(&model), model.is_held(asked.sent, now) && !model.may_be_held);
+        let mut model = self.model();
+        let now = self.run.now();
+        let is_certain = asked.is_certain(&model);
+        let is_held = model.is_held(asked.sent, now) && !model.may_be_held;
         let version = &mut model.recordings.versions[number];
         if !is_certain || !version.was_shown(by, asked.sent) {
             return false;
@@ -163,7 +170,8 @@ impl Client {
     /// Enters an acknowledged lock. It proves that the version has existed until then.
     pub(super) fn judge_locked(&self, asked: Asked, number: usize, lock: Lock) {
         let mut model = self.model();
-        let (is_lossless, is_certain) = (model.losses == asked.losses, asked.is_certain(&model));
+        let is_lossless = model.losses == asked.losses;
+        let is_certain = asked.is_certain(&model);
         let version = &mut model.recordings.versions[number];
         version.locks.extend(is_lossless.then_some((lock, Some(self.run.now()))));
         if is_certain && version.is_locked() && version.removed.is_some() {

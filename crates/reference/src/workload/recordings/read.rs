@@ -20,7 +20,8 @@ impl Client {
 
     /// Reads a version or a range of it, or the current version of its name.
     pub(super) async fn listen(&mut self, number: usize) {
-        let (size, is_by_id) = (self.version(number).size, self.random.percent(75));
+        let size = self.version(number).size;
+        let is_by_id = self.random.percent(75);
         let range = self.range(size).filter(|_| self.random.percent(70));
         let _ = self.read_content(number, is_by_id, range).await;
     }
@@ -32,9 +33,11 @@ impl Client {
         is_by_id: bool,
         range: Option<Range<usize>>,
     ) -> Result<(), String> {
-        let (version, asked) = (self.version(number), self.ask());
+        let version = self.version(number);
+        let asked = self.ask();
         let exact = self.by_id(Route::Content, &version).filter(|_| is_by_id);
-        let (is_by_id, range) = (exact.is_some(), range.filter(|_| exact.is_some()));
+        let is_by_id = exact.is_some();
+        let range = range.filter(|_| exact.is_some());
         let call = exact.unwrap_or_else(|| self.by_name(Route::Content, &version)).bearer(&self.tenant().agent);
         let call =
             range.iter().fold(call, |call, range| call.query("offset", range.start).query("length", range.len()));
@@ -52,7 +55,8 @@ impl Client {
             Some(response) if is_absent(&response) && is_by_id => self.judge_missing(asked, number),
             Some(response) if is_absent(&response) => self.judge_current(asked, version.name, None),
             other => {
-                let (node, status) = (self.run.name(asked.node), other.map(|response| response.status));
+                let node = self.run.name(asked.node);
+                let status = other.map(|response| response.status);
                 return Err(format!("{node} does not serve {} ({status:?})", self.tag_of(number)));
             }
         }
@@ -61,11 +65,13 @@ impl Client {
 
     /// Reads a range of a version through a link, as a media player does.
     pub(super) async fn play(&mut self, number: usize) {
-        let (version, asked) = (self.version(number), self.ask());
+        let version = self.version(number);
+        let asked = self.ask();
         let Some((call, id)) = self.by_id(Route::Link, &version).zip(version.id.as_deref()) else { return };
         let Some(link) = self.succeed(asked, &call.bearer(&self.tenant().agent)).await else { return };
         let ticket = link.body["url"].as_str().and_then(|url| url.rsplit('/').next()).unwrap_or_default();
-        let (range, asked) = (self.range(version.size), self.ask());
+        let range = self.range(version.size);
+        let asked = self.ask();
         let call = range.iter().fold(Route::Play.call(&[ticket]), |call, range| {
             call.header("range", format!("bytes={}-{}", range.start, range.end - 1))
         });
@@ -77,7 +83,8 @@ impl Client {
 
     /// Reads the description of the current version of an upload's name.
     pub(super) async fn show(&mut self, number: usize) {
-        let (version, asked) = (self.version(number), self.ask());
+        let version = self.version(number);
+        let asked = self.ask();
         let call = self.by_name(Route::Recording, &version).bearer(&self.tenant().agent);
         match self.exchange(asked, &call).await {
             Some(response) if response.status < 300 => {
@@ -90,7 +97,9 @@ impl Client {
 
     /// Lists the versions in an upload's folder, in short pages.
     pub(super) async fn list_some(&mut self, number: usize) {
-        let (version, asked, limit) = (self.version(number), self.ask(), self.random.between(2, 12));
+        let version = self.version(number);
+        let asked = self.ask();
+        let limit = self.random.between(2, 12);
         self.list_versions(asked, version.bucket, &self.folder(version.name), limit).await;
     }
 
@@ -98,7 +107,8 @@ impl Client {
     pub(super) async fn list_versions(&self, asked: Asked, bucket: Bucket, prefix: &str, limit: u64) -> Option<()> {
         let call = Route::Recordings.call(&[self.tenant().name, bucket.name]).bearer(&self.tenant().agent);
         let call = call.query("prefix", prefix).query("versions", true).query("limit", limit);
-        let (mut token, mut listed) = (None, BTreeSet::new());
+        let mut token = None;
+        let mut listed = BTreeSet::new();
         loop {
             let page = self.succeed(asked, &call.clone().page(token.as_deref())).await?;
             listed.extend(items(&page, "recordings").iter().filter_map(|view| self.judge_view(asked, view)));
@@ -119,9 +129,12 @@ impl Client {
 
     /// Sends a request as an account without a grant for the bucket, or as one of the other tenant. That must fail.
     pub(super) async fn trespass(&mut self, number: usize) {
-        let (version, node, kind) = (self.version(number), self.node(), self.random.below(5));
+        let version = self.version(number);
+        let node = self.node();
+        let kind = self.random.below(5);
         let is_of_tenant = self.random.percent(50);
-        let (tenant, path) = (self.tenant(), [self.tenant().name, version.bucket.name]);
+        let tenant = self.tenant();
+        let path = [self.tenant().name, version.bucket.name];
         let call = match kind {
             0 => Route::Recordings.call(&path),
             1 => Route::Upload.call(&path).json(json!({"name": "intruder", "content": ""})),
@@ -134,7 +147,8 @@ impl Client {
             if is_of_tenant { (&self.programs().stranger, tenant.name) } else { (&other.agent, other.name) };
         let call = call.bearer(token);
         if let Outcome::Done(_) = self.run.send(node, &call).await {
-            let (node, request) = (self.run.name(node), &call.request);
+            let node = self.run.name(node);
+            let request = &call.request;
             let why = format!("{node} grants {} {} to a stranger from {by}", request.method, request.path);
             self.run.violation(Check::Access, &why);
         }

@@ -82,7 +82,8 @@ impl Client {
 
     /// Notes the state before a request to any node of the client's region.
     pub(super) fn ask(&mut self) -> Asked {
-        let (node, home) = (self.node(), self.tenant().home());
+        let node = self.node();
+        let home = self.tenant().home();
         let model = self.model();
         Asked { node, sent: self.run.now(), home, losses: model.losses, epoch: model.recordings.epoch }
     }

@@ -14,8 +14,10 @@ const REMOTE: Bucket = Bucket { name: "mirrored", is_remote: true, ..VERSIONED }
 impl Client {
     /// Creates the buckets, and waits until every node of the tenant lists them.
     pub async fn create_buckets(&self) -> Result<(), String> {
-        let (run, tenant) = (&self.run, self.tenant());
-        let (first, mut buckets) = (run.first_node(tenant.home()), vec![PLAIN, VERSIONED]);
+        let run = &self.run;
+        let tenant = self.tenant();
+        let first = run.first_node(tenant.home());
+        let mut buckets = vec![PLAIN, VERSIONED];
         // A lock would keep a deleted tenant from being erased.
         buckets.extend((!self.may_leave() || !self.has(Feature::Leavers)).then_some(LOCKED));
         buckets.extend((self.has(Feature::Durability) && tenant.regions().len() > 1).then_some(REMOTE));

@@ -13,7 +13,8 @@ const LAST_PURGES: usize = 3;
 impl Client {
     /// All regions must have caught up, and all erasures must have ended.
     pub async fn verify_recordings(&mut self) -> Result<(), (Check, String)> {
-        let (regions, buckets) = (self.tenant().regions(), self.model().recordings.buckets.clone());
+        let regions = self.tenant().regions();
+        let buckets = self.model().recordings.buckets.clone();
         self.model().recordings.spread(&regions, self.run.now());
         for (region, bucket) in regions.iter().flat_map(|region| buckets.iter().map(move |bucket| (*region, *bucket))) {
             self.region = region;
@@ -59,7 +60,8 @@ impl Client {
     /// Checks that each region has an entry for every response with bytes, and that a version's listens show them.
     // Invariant (recordings): Every response with bytes of a recording has its entry in the audit log.
     async fn listens_are_recorded(&self) -> Result<(), String> {
-        let (regions, mut listens) = (self.tenant().regions(), self.model().recordings.listens.clone());
+        let regions = self.tenant().regions();
+        let mut listens = self.model().recordings.listens.clone();
         // A region that the tenant has left may have erased its past.
         listens.retain(|(region, _), _| regions.contains(region) && !self.model().left.contains(region));
         for region in &regions {
@@ -98,7 +100,9 @@ impl Client {
     async fn listen_entries(&self, region: usize) -> Result<BTreeMap<String, u64>, String> {
         let call = Route::AuditEntries.call(&[]).bearer(&self.tenant().auditor);
         let call = call.query("action", "recording.listen").query("limit", 500);
-        let (node, mut token, mut found) = (self.run.first_node(region), None, BTreeMap::new());
+        let node = self.run.first_node(region);
+        let mut token = None;
+        let mut found = BTreeMap::new();
         loop {
             let page = self.run.attempt(node, &call.clone().page(token.as_deref())).await?;
             for entry in items(&page, "entries") {

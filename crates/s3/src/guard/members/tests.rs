@@ -89,7 +89,8 @@ impl Model {
 #[test]
 fn every_member_of_every_operation_has_a_class() {
     let [operations, documents, types] = ["ops", "xml", "dto"].map(|part| source(&format!("{part}/generated.rs")));
-    let (model, mut all) = (Model { operations, documents, types }, Vec::new());
+    let model = Model { operations, documents, types };
+    let mut all = Vec::new();
     for operation in crate::operations::names().into_iter().map(Operation::new) {
         let members = model.members(&operation).into_iter();
         all.extend(members.map(|(member, has_class)| (format!("{} {member}", operation.name), has_class)));

@@ -92,7 +92,8 @@ impl Binder<'_> {
     /// Returns whether all columns of a call, in its subqueries too, are those of enclosing queries. PostgreSQL
     /// then groups the rows of such a query.
     fn is_outer<'e>(&'e self, mut exprs: Vec<&'e Expr>) -> Result<bool> {
-        let (mut has_outer, mut names) = (false, Vec::new());
+        let mut has_outer = false;
+        let mut names = Vec::new();
         while let Some(expr) = exprs.pop() {
             has_outer |= expr.contains_outer();
             for column in expr.column_refs() {
@@ -167,7 +168,8 @@ impl Binder<'_> {
 
     pub(super) fn float(&self, call: &Call<'_>, value: &Term) -> Result<Term> {
         if !value.kind.is_number() && value.kind != Kind::Unknown {
-            let (name, kind) = (call.name, value.kind.name());
+            let name = call.name;
+            let kind = value.kind.name();
             refuse!("{name} takes numbers, not {kind}: write CAST(x AS NUMERIC), or extract(epoch FROM x) for times");
         }
         self.scalars.cast(value.clone(), Kind::Float)

@@ -44,11 +44,13 @@ pub(super) fn concatenate(scalars: Scalars, kind: Kind, both: [&Term; 2]) -> Res
         Kind::Unknown => cast_to_array(scalars, one.clone(), &|element| scalars.cast(element, kind)),
         _ => array(scalars, vec![one.clone()]),
     });
-    let (a, b) = (a?, b?);
+    let a = a?;
+    let b = b?;
     if a.element() != b.element() && !(is_whole(a.element()) && is_whole(b.element())) {
         refuse!("the elements of these arrays do not go together: cast them to one type");
     }
-    let (kind, either) = (a.element().max(b.element()), coalesce(a.expr.clone(), b.expr.clone()));
+    let kind = a.element().max(b.element());
+    let either = coalesce(a.expr.clone(), b.expr.clone());
     Ok(Term::new(coalesce(scalars.postgresql().call("||", [a, b])?.expr, either), Kind::Array).with_elements(kind))
 }
 

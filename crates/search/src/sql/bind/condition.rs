@@ -39,11 +39,13 @@ impl Binder<'_> {
                 (*negated, self.comparison(expr, Operator::LtEq, high).map(|to| from.and(to)))
             }
             Sql::InList { expr, list, negated } => {
-                let (left, list) = (self.row(expr)?, list.iter().map(|one| self.row(one)).collect::<Result<_>>()?);
+                let left = self.row(expr)?;
+                let list = list.iter().map(|one| self.row(one)).collect::<Result<_>>()?;
                 (*negated, self.any_value(&left, Operator::Eq, list))
             }
             Sql::InSubquery { expr, subquery, negated } => {
-                let (left, right) = (self.row(expr)?, self.subquery(subquery)?);
+                let left = self.row(expr)?;
+                let right = self.subquery(subquery)?;
                 (*negated, self.any_row(&left, Operator::Eq, right))
             }
             Sql::AnyOp { left, compare_op, right, is_some: _ } => {
@@ -117,7 +119,8 @@ impl Binder<'_> {
     }
 
     pub(super) fn comparison(&mut self, left: &Sql, op: Operator, right: &Sql) -> Result<Expr> {
-        let (left, right) = (self.row(left)?, self.row(right)?);
+        let left = self.row(left)?;
+        let right = self.row(right)?;
         self.compare_rows(&left, op, &right)
     }
 
@@ -139,7 +142,8 @@ impl Binder<'_> {
 
     pub(super) fn compare(&self, left: &Term, op: Operator, right: &Term) -> Result<Expr> {
         let mut both = self.keys(vec![left.clone(), right.clone()])?;
-        let (right, left) = (both.remove(1), both.remove(0));
+        let right = both.remove(1);
+        let left = both.remove(0);
         Ok(match op {
             Operator::IsNotDistinctFrom => same(left.expr, right.expr, &left.kind.data_type()),
             Operator::Eq | Operator::NotEq => binary_expr(left.expr, op, right.expr),

@@ -122,7 +122,8 @@ impl Binder<'_> {
         arguments: impl IntoIterator<Item = &'s Sql>,
         alias: Option<&TableAlias>,
     ) -> Result<Relation> {
-        let (mut stage, name) = (Stage::new(plan::one_row()?), self.names.fresh(""));
+        let mut stage = Stage::new(plan::one_row()?);
+        let name = self.names.fresh("");
         let value = self.scoped(Vec::new(), |binder| {
             let value = binder.exprs(arguments).and_then(|arguments| binder.scalar(function, arguments))?;
             Ok(value.with(binder.provide(&mut stage, value.expr.clone())?))
@@ -155,7 +156,8 @@ impl Binder<'_> {
             JoinConstraint::Natural => names[0].iter().copied().filter(|name| names[1].contains(name)).collect(),
             JoinConstraint::On(_) | JoinConstraint::None => Vec::new(),
         };
-        let (mut merged, mut definitions) = (Vec::new(), Vec::new());
+        let mut merged = Vec::new();
+        let mut definitions = Vec::new();
         for name in &shared {
             let (Some(a), Some(b)) = (find(sides[0], None, name)?, find(sides[1], None, name)?) else {
                 refuse!("USING needs the column '{name}' on both sides: join with ON")
@@ -221,7 +223,8 @@ pub(super) fn aliased(mut relation: Relation, alias: &TableAlias) -> Result<Rela
         let ast::TableAliasColumnDef { name, data_type: None } = column else {
             return Err(unsupported(column, "give the name without a type"));
         };
-        (attribute.name, attribute.text) = (name.value.clone(), None);
+        attribute.name = name.value.clone();
+        attribute.text = None;
     }
     relation.attributes.iter_mut().for_each(|one| (one.table, one.origin) = (Some(name.value.clone()), None));
     Ok(relation)

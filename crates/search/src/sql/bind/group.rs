@@ -125,7 +125,8 @@ impl Binder<'_> {
 
     /// Each row is repeated for each set, with nulls for the keys that the set lacks.
     pub(super) fn group(&self, mut stage: Stage, Grouping { keys, sets }: &Grouping) -> Result<Stage> {
-        let (mut totals, mut results) = (Vec::new(), Vec::new());
+        let mut totals = Vec::new();
+        let mut results = Vec::new();
         for (name, pending) in &self.scope.pending {
             if let Pending::Aggregate(total) = pending {
                 totals.push(self.provide(&mut stage, total.clone())?.alias(name));
@@ -149,7 +150,8 @@ impl Binder<'_> {
             (0_i64..).zip(sets).filter(|(_, set)| is_wanted(set)).map(|(number, _)| lit(number)).collect()
         };
         let has_key = |set: Expr, key: usize| set.in_list(numbers(&|set| set.contains(&key)), false);
-        let (mut branches, filled) = (Vec::new(), numbers(&|set| !set.is_empty()));
+        let mut branches = Vec::new();
+        let filled = numbers(&|set| !set.is_empty());
         if let [only] = filled.as_slice() {
             let (plan, keys) = self.distinct(stage.plan.clone(), values, totals.clone())?;
             branches.push(output(plan, [keys, vec![only.clone()]].concat())?);
@@ -191,7 +193,9 @@ impl Binder<'_> {
         keys: Vec<Term>,
         mut totals: Vec<Expr>,
     ) -> Result<(LogicalPlan, Vec<Expr>)> {
-        let (mut definitions, mut groups, mut columns) = (Vec::new(), Vec::new(), Vec::new());
+        let mut definitions = Vec::new();
+        let mut groups = Vec::new();
+        let mut columns = Vec::new();
         for key in keys {
             let mut column = self.scalars.key(key.clone())?.expr;
             let is_own_key = column == key.expr;

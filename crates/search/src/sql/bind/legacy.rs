@@ -81,7 +81,8 @@ pub(super) fn cast(
                 Some(3) => scalars.call("date_trunc", [Term::quoted("millisecond"), moment])?,
                 _ => moment,
             };
-            (moment.style.has_nanos, moment.style.is_bare) = (!matches!(digits, Some(0 | 3)), true);
+            moment.style.has_nanos = !matches!(digits, Some(0 | 3));
+            moment.style.is_bare = true;
             moment
         }
         _ => return Ok(None),

@@ -30,7 +30,8 @@ impl Binder<'_> {
         if let Some(operator) = pipe_operators.first() {
             return Err(unsupported(operator, SEE_MANUAL));
         }
-        let (tail, before) = (self.tail(order_by.as_ref(), limit_clause.as_ref(), fetch.as_ref())?, self.defined.len());
+        let tail = self.tail(order_by.as_ref(), limit_clause.as_ref(), fetch.as_ref())?;
+        let before = self.defined.len();
         with.iter().try_for_each(|with| self.define(with))?;
         let relation = self.deeper(|binder| binder.body(body, &tail));
         self.defined.truncate(before);
@@ -120,7 +121,8 @@ impl Binder<'_> {
                 rows.collect::<Result<_>>().and_then(|rows| self.append(rows))?
             }
             SetExpr::SetOperation { op: SetOperator::Union, set_quantifier: SetQuantifier::All, left: _, right: _ } => {
-                let (mut first, mut others) = (body, Vec::new());
+                let mut first = body;
+                let mut others = Vec::new();
                 while let SetExpr::SetOperation {
                     left,
                     op: SetOperator::Union,
@@ -142,7 +144,8 @@ impl Binder<'_> {
             _ => return Err(unsupported(body, SEE_MANUAL)),
         };
         self.scoped(attributes.clone(), |binder| {
-            let (mut stage, mut order) = (Stage::new(plan), binder.order_by(tail, &attributes)?);
+            let mut stage = Stage::new(plan);
+            let mut order = binder.order_by(tail, &attributes)?;
             for key in &mut order {
                 key.expr = binder.provide(&mut stage, key.expr.clone())?;
             }
@@ -152,7 +155,8 @@ impl Binder<'_> {
 
     fn values(&mut self, row: &Parens<Vec<ast::Expr>>) -> Result<Relation> {
         let Parens { opening_token: _, content, closing_token: _ } = row;
-        let (mut stage, mut attributes) = (Stage::new(plan::one_row()?), Vec::new());
+        let mut stage = Stage::new(plan::one_row()?);
+        let mut attributes = Vec::new();
         for (term, number) in self.exprs(content)?.into_iter().zip(1..) {
             let term = term.with(self.provide(&mut stage, term.expr.clone())?);
             attributes.push(Attribute::new(&format!("column{number}"), term));
@@ -168,7 +172,8 @@ impl Binder<'_> {
 
     /// Gives the columns of all parts the same names and types.
     fn unify(&self, parts: Vec<Relation>) -> Result<(Vec<LogicalPlan>, Vec<Attribute>)> {
-        let (mut attributes, mut rows) = (parts[0].attributes.clone(), vec![Vec::new(); parts.len()]);
+        let mut attributes = parts[0].attributes.clone();
+        let mut rows = vec![Vec::new(); parts.len()];
         if parts.iter().any(|part| part.attributes.len() != attributes.len()) {
             refuse!("all parts of UNION, INTERSECT, EXCEPT and VALUES need the same number of columns");
         }
@@ -196,8 +201,8 @@ impl Binder<'_> {
             left.plan = self.without_duplicates(left.plan, &mut left.attributes, &mut [])?;
         }
         let Some(right) = right else { return Ok(left) };
-        let ((kept, keys), (other, other_keys)) =
-            (self.keyed(&left, keeps_duplicates)?, self.keyed(&right, keeps_duplicates)?);
+        let (kept, keys) = self.keyed(&left, keeps_duplicates)?;
+        let (other, other_keys) = self.keyed(&right, keeps_duplicates)?;
         let equal = keys.into_iter().zip(other_keys).map(|(a, b)| same(a.expr, b.expr, &a.kind.data_type()));
         let kind = if op == SetOperator::Intersect { JoinType::LeftSemi } else { JoinType::LeftAnti };
         Ok(Relation { plan: plan::join(kept, kind, other, equal)?, attributes: left.attributes })

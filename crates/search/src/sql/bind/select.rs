@@ -43,8 +43,8 @@ impl Binder<'_> {
         let items = if select.flavor == ast::SelectFlavor::FromFirstNoSelect { &all[..] } else { &select.projection };
         let mut items = items.iter().map(|item| self.items(item)).collect::<Result<Vec<_>>>()?.concat();
         self.scope.aliases.clone_from(&items);
-        let (having, qualify) =
-            (self.row_condition(select.having.as_ref())?, self.row_condition(select.qualify.as_ref())?);
+        let having = self.row_condition(select.having.as_ref())?;
+        let qualify = self.row_condition(select.qualify.as_ref())?;
         if let Some(grouping) = self.grouping(&select.group_by, &items, having.is_some())? {
             self.scope.shadowing = items.iter().filter(|one| self.drops(&grouping, &one.name)).cloned().collect();
         }

@@ -96,7 +96,8 @@ impl Binder<'_> {
             Pending::Single(subquery, column) => {
                 let (subquery, keys) = decorrelate(subquery, &stage.base, &self.names)?;
                 let is_key = |one: &Expr| keys.iter().any(|key| key.exists(|part| Ok(part == one)).unwrap_or(false));
-                let (groups, rows) = (plan::columns(&subquery).into_iter().filter(is_key), self.names.fresh(""));
+                let groups = plan::columns(&subquery).into_iter().filter(is_key);
+                let rows = self.names.fresh("");
                 let totals = vec![min(column).alias(name), count(lit(1)).alias(&rows)];
                 let values = plan::aggregate(subquery, groups.collect(), totals)?;
                 stage.plan = plan::join(values, JoinType::Right, take(&mut stage.plan), keys)?;
@@ -122,7 +123,8 @@ impl Binder<'_> {
         });
         let calls = calls.collect::<Result<_>>()?;
         stage.lists = lists;
-        (stage.plan, stage.allows_windows) = (plan::window(take(&mut stage.plan), calls, &self.names)?, true);
+        stage.plan = plan::window(take(&mut stage.plan), calls, &self.names)?;
+        stage.allows_windows = true;
         Ok(())
     }
 

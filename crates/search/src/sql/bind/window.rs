@@ -21,7 +21,8 @@ use datafusion::sql::sqlparser::ast::{
 impl Binder<'_> {
     /// Returns `None` for other functions, aggregates too.
     pub(super) fn window_function(&mut self, call: &Call<'_>) -> Result<Option<Term>> {
-        let (name, scalars) = (call.name, self.scalars);
+        let name = call.name;
+        let scalars = self.scalars;
         let function = all_default_window_functions().into_iter().find(|one| one.name() == name);
         let (function, over) = match (function, call.over) {
             (Some(function), Some(over)) if call.filter.is_none() && call.order.is_empty() && !call.is_distinct => {
@@ -49,8 +50,10 @@ impl Binder<'_> {
             }
             ("lag" | "lead", [value, rows]) => value.with(column(vec![value.expr.clone(), constant(rows, i32::MIN)?])?),
             ("lag" | "lead", [value, rows, default]) => {
-                let (both, rows) = (scalars.alike(vec![value.clone(), default.clone()])?, constant(rows, i32::MIN)?);
-                let (value, default) = (both[0].expr.clone(), both[1].expr.clone());
+                let both = scalars.alike(vec![value.clone(), default.clone()])?;
+                let rows = constant(rows, i32::MIN)?;
+                let value = both[0].expr.clone();
+                let default = both[1].expr.clone();
                 both[0].with(if default.as_literal().is_some() {
                     column(vec![value, rows, default])?
                 } else if call.nulls == Some(NullTreatment::IgnoreNulls) {
@@ -77,7 +80,9 @@ impl Binder<'_> {
         let partition_by = partition.collect::<Result<_>>()?;
         let mut order_by = self.order(&window.order_by)?;
         let window_frame = self.frame(&window, &mut order_by)?;
-        let (filter, null_treatment, distinct) = (None, call.nulls, call.is_distinct);
+        let filter = None;
+        let null_treatment = call.nulls;
+        let distinct = call.is_distinct;
         let params =
             WindowFunctionParams { args, partition_by, order_by, window_frame, filter, null_treatment, distinct };
         Ok(self.defer(Pending::Window(WindowFunction { fun, params }.into())))

@@ -97,7 +97,8 @@ impl Span {
     /// Scales each part. Fractions of months become days, and those of days become time.
     fn scaled(self, scale: impl Fn(f64) -> f64) -> Self {
         let six_digits = |number: f64| (number * 1e6).round_ties_even() / 1e6;
-        let (months, days) = (scale(self.months as f64), scale(self.days as f64));
+        let months = scale(self.months as f64);
+        let days = scale(self.days as f64);
         let more_days = six_digits(months.fract() * 30.0);
         let seconds = six_digits((days.fract() + more_days - more_days.trunc()) * 86_400.0);
         Self {
@@ -131,7 +132,8 @@ impl Span {
     fn parse(text: &str) -> Option<Self> {
         let text = text.replace("- ", "-").replace("+ ", "+");
         let (text, is_past) = text.trim().strip_suffix(" ago").map_or((text.trim(), false), |text| (text, true));
-        let (mut rest, mut sum) = (text, Self::default());
+        let mut rest = text;
+        let mut sum = Self::default();
         loop {
             let (number, after) =
                 rest.split_at(rest.find(|c: char| c.is_alphabetic() || c == ' ').unwrap_or(rest.len()));
@@ -166,7 +168,8 @@ impl Span {
     }
 
     fn text(self) -> String {
-        let (mut parts, mut follows_minus) = (Vec::new(), false);
+        let mut parts = Vec::new();
+        let mut follows_minus = false;
         for (count, name) in [(self.months / 12, "year"), (self.months % 12, "mon"), (self.days, "day")] {
             if count != 0 {
                 let plus = if follows_minus && count > 0 { "+" } else { "" };
@@ -225,7 +228,8 @@ pub(super) fn micros_of(unit: &str) -> Option<i64> {
 pub(super) fn parse_clock(text: &str) -> Option<i64> {
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |text| (-1, text));
     let mut parts = text.splitn(3, ':');
-    let (hours, minutes): (u32, u8) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let hours: u32 = parts.next()?.parse().ok()?;
+    let minutes: u8 = parts.next()?.parse().ok()?;
     let seconds: f64 = parts.next().unwrap_or("0").parse().ok()?;
     let rest = (minutes < 60 && (0.0..=60.0).contains(&seconds))
         .then(|| i64::from(minutes) * MINUTE + (seconds * 1e6).round_ties_even() as i64)?;
@@ -233,7 +237,9 @@ pub(super) fn parse_clock(text: &str) -> Option<i64> {
 }
 
 pub(super) fn clock_text(micros: i64) -> String {
-    let (hours, minutes, seconds) = (micros / HOUR, micros % HOUR / MINUTE, micros % MINUTE / SECOND);
+    let hours = micros / HOUR;
+    let minutes = micros % HOUR / MINUTE;
+    let seconds = micros % MINUTE / SECOND;
     let text = format!("{hours:02}:{minutes:02}:{seconds:02}.{:06}", micros % SECOND);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }

@@ -69,7 +69,9 @@ fn length_of(unit: &str) -> Outcome<i64> {
 }
 
 fn duration_text(micros: i64, digits: usize) -> String {
-    let (days, hours, minutes) = (micros / DAY, micros % DAY / HOUR, micros % HOUR / MINUTE);
+    let days = micros / DAY;
+    let hours = micros % DAY / HOUR;
+    let minutes = micros % HOUR / MINUTE;
     format!("{days} days {hours} hours {minutes} mins {:.digits$} secs", (micros % MINUTE) as f64 / 1e6)
 }
 
@@ -86,7 +88,9 @@ fn replace(text: &str, pattern: &str, new: &str, flags: &str) -> Outcome<String>
 }
 
 fn replace_all(text: &str, pattern: &str, new: &str, flags: &str) -> Outcome<String> {
-    let (regex, mut result, mut copied) = (native(pattern, &flags.replace('g', ""))?, String::new(), 0);
+    let regex = native(pattern, &flags.replace('g', ""))?;
+    let mut result = String::new();
+    let mut copied = 0;
     for groups in regex.first.captures_iter(text).take(if flags.contains('g') { usize::MAX } else { 1 }) {
         let found = groups.get_match().expect("the iterator yields only matches");
         result.push_str(&text[copied..found.start()]);

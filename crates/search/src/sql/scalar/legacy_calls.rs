@@ -59,7 +59,9 @@ impl Scalars {
             refuse!("name a time zone by a constant, such as 'Europe/Berlin' or '+01:00'")
         };
         let mut moment = Self { zone, ..self }.cast(time.clone(), Kind::Instant)?;
-        (moment.style.zone, moment.style.is_bare, moment.style.has_nanos) = (Some(zone), false, true);
+        moment.style.zone = Some(zone);
+        moment.style.is_bare = false;
+        moment.style.has_nanos = true;
         Ok(moment)
     }
 

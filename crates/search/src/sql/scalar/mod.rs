@@ -97,7 +97,8 @@ impl Scalars {
 
     fn apply(self, overload: &'static Overload, arguments: Vec<Term>, given: &[Kind]) -> Term {
         let is_small = overload.result == Kind::BigInt && given.iter().all(|kind| *kind <= Kind::Int);
-        let (kind, style) = (if is_small { Kind::Int } else { overload.result }, style_of(overload, &arguments));
+        let kind = if is_small { Kind::Int } else { overload.result };
+        let style = style_of(overload, &arguments);
         Term { expr: self.kernel(overload).call(arguments.into_iter().map(|one| one.expr).collect()), kind, style }
     }
 

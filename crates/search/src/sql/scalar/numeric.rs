@@ -138,7 +138,8 @@ impl Exact {
         // The library would round by way of the decimal digits, which is slow.
         let (tenths, _) = number.with_scale(i64::from(SCALE) + 1).into_bigint_and_exponent();
         let units: BigInt = (&tenths + if tenths.sign() == Sign::Minus { -5 } else { 5 }) / 10;
-        let (short, mut bytes) = (units.to_signed_bytes_le(), [if units.sign() == Sign::Minus { 0xff } else { 0 }; 32]);
+        let short = units.to_signed_bytes_le();
+        let mut bytes = [if units.sign() == Sign::Minus { 0xff } else { 0 }; 32];
         bytes.get_mut(..short.len()).ok_or(OUT_OF_RANGE)?.copy_from_slice(&short);
         Ok(Self(i256::from_le_bytes(bytes)))
     }
@@ -213,7 +214,8 @@ impl Exact {
             let groups = TENS[1..].partition_point(|power| *power <= size) / 4;
             (groups as i64, size / TENS[4 * groups])
         };
-        let ((groups, first), (by_groups, by_first)) = (describe(self), describe(by));
+        let (groups, first) = describe(self);
+        let (by_groups, by_first) = describe(by);
         let weight = groups - by_groups - i64::from(first <= by_first);
         let mut scales = (16 - 4 * weight).max(0)..SCALE.into();
         let (scale, a, b) = scales.find_map(|scale| Some((scale, self.units(scale)?, by.units(scale)?))).unwrap_or((
@@ -239,7 +241,8 @@ impl Exact {
     }
 
     fn power(self, exponent: Self) -> Outcome<Self> {
-        let (times, (units, scale)) = (exponent.float(), self.big().into_bigint_and_exponent());
+        let times = exponent.float();
+        let (units, scale) = self.big().into_bigint_and_exponent();
         if times.fract() == 0.0 && (0.0..=1_000.0).contains(&times) {
             return Self::of(&BigDecimal::new(units.pow(times as u32), scale * times as i64));
         }
@@ -301,7 +304,8 @@ fn percentile(all: &ArrayRef, fraction: f64) -> Outcome<Option<f64>> {
     all.sort_unstable_by(f64::total_cmp);
     Ok(all.len().checked_sub(1).map(|last| {
         let place = fraction * last as f64;
-        let (low, high) = (all[place.floor() as usize], all[place.ceil() as usize]);
+        let low = all[place.floor() as usize];
+        let high = all[place.ceil() as usize];
         low + (high - low) * place.fract()
     }))
 }

@@ -39,7 +39,9 @@ fn count(text: &str, regex: &Regex, from: i64) -> Outcome<i64> {
 }
 
 fn replace(text: &str, pattern: &str, new: &str, flags: &str) -> Outcome<String> {
-    let (regex, mut result, mut copied) = (regex(pattern, flags)?, String::new(), 0);
+    let regex = regex(pattern, flags)?;
+    let mut result = String::new();
+    let mut copied = 0;
     for range in matches(text, &regex, 0).take(if flags.contains('g') { usize::MAX } else { 1 }) {
         result.push_str(&text[copied..range.start]);
         copied = range.end;
@@ -57,7 +59,8 @@ fn replace(text: &str, pattern: &str, new: &str, flags: &str) -> Outcome<String>
 
 /// Rewrites a pattern of `LIKE` so that the backslash is its escape character.
 pub(super) fn like_pattern(pattern: &str, escape: Option<char>) -> Outcome<String> {
-    let (mut result, mut letters) = (String::new(), pattern.chars());
+    let mut result = String::new();
+    let mut letters = pattern.chars();
     while let Some(first) = letters.next() {
         let is_escaped = Some(first) == escape;
         let letter = if is_escaped { letters.next().ok_or(LONE_ESCAPE)? } else { first };
@@ -71,7 +74,9 @@ pub(super) fn like_pattern(pattern: &str, escape: Option<char>) -> Outcome<Strin
 
 /// Rewrites a pattern of `SIMILAR TO` as a regular expression.
 fn similar_pattern(pattern: &str, escape: Option<char>) -> Outcome<String> {
-    let (mut result, mut letters, mut brackets) = (String::new(), pattern.chars(), 0_usize);
+    let mut result = String::new();
+    let mut letters = pattern.chars();
+    let mut brackets = 0_usize;
     while let Some(letter) = letters.next() {
         match letter {
             _ if Some(letter) == escape => match letters.next().ok_or(LONE_ESCAPE)? {

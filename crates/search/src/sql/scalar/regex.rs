@@ -84,7 +84,8 @@ impl Regex {
     fn new(pattern: &str, flags: &str) -> Outcome<Self> {
         let embedded = pattern.strip_prefix("(?").and_then(|rest| rest.split_once(')'));
         let embedded = embedded.filter(|(flags, _)| flags.chars().all(|flag| "icsmnx".contains(flag)));
-        let ((more_flags, pattern), mut syntax) = (embedded.unwrap_or(("", pattern)), syntax::Config::new());
+        let (more_flags, pattern) = embedded.unwrap_or(("", pattern));
+        let mut syntax = syntax::Config::new();
         for flag in std::iter::once('s').chain(flags.chars()).chain(more_flags.chars()) {
             syntax = match flag {
                 'i' | 'c' => syntax.case_insensitive(flag == 'i'),
@@ -188,7 +189,8 @@ impl<'r> Division<'r, '_> {
                 let sources = [left, right].map(|side| self.regex.source(side));
                 let middle = self.split(sources, left.iter().find_map(is_lazy), range.clone(), range.start)?;
                 self.divide(&left[0], range.start..middle)?;
-                (parts, range.start) = (right, middle);
+                parts = right;
+                range.start = middle;
             }
         }
         Ok(())
@@ -204,7 +206,8 @@ impl<'r> Division<'r, '_> {
             RepetitionKind::Range(RepetitionRange::AtLeast(least)) => (least, None),
             RepetitionKind::Range(RepetitionRange::Bounded(least, most)) => (least, Some(most)),
         };
-        let (body, source) = (&*repetition.ast, self.source(&repetition.ast));
+        let body = &*repetition.ast;
+        let source = self.source(&repetition.ast);
         let others = |done: u32| {
             let most = most.map(|most| most.saturating_sub(done).to_string()).unwrap_or_default();
             format!("(?:{source}){{{},{most}}}", least.saturating_sub(done))
@@ -288,7 +291,8 @@ fn has_flags(part: &Ast) -> bool {
 
 /// Rewrites a pattern in the library's syntax.
 fn translate(pattern: &str, syntax: syntax::Config) -> Outcome<String> {
-    let (mut result, mut letters) = (String::new(), pattern.chars());
+    let mut result = String::new();
+    let mut letters = pattern.chars();
     while let Some(letter) = letters.next() {
         match letter {
             '\\' => result.push_str(&escape(&mut letters)?),

@@ -149,7 +149,8 @@ fn instant(local: i64, zone: Tz) -> Outcome<i64> {
 }
 
 fn add_months(local: i64, months: i64) -> Outcome<i64> {
-    let (time, count) = (civil(local)?, Months::new(months.unsigned_abs() as u32));
+    let time = civil(local)?;
+    let count = Months::new(months.unsigned_abs() as u32);
     let moved = if months < 0 { time.checked_sub_months(count) } else { time.checked_add_months(count) };
     checked(micros(moved.ok_or(OUT_OF_RANGE)?))
 }
@@ -231,7 +232,8 @@ fn extract_clock(unit: &str, time: i64) -> Outcome<Exact> {
 }
 
 fn truncate(unit: &str, local: i64) -> Outcome<i64> {
-    let (time, midnight) = (civil(local)?, local - local.rem_euclid(DAY));
+    let time = civil(local)?;
+    let midnight = local - local.rem_euclid(DAY);
     let first_of = |month: u32| make_date(time.year().into(), month.into(), 1);
     match unit {
         "year" => first_of(1),
@@ -250,7 +252,8 @@ fn truncate_in(unit: &str, time: i64, zone: Tz) -> Outcome<i64> {
 }
 
 pub(super) fn bin(stride: Span, time: i64, origin: i64) -> Outcome<i64> {
-    let (at, from) = (civil(time)?, civil(origin)?);
+    let at = civil(time)?;
+    let from = civil(origin)?;
     match stride {
         Span { months: 0, .. } if stride.length() > 0 => checked(time - (time - origin).rem_euclid(stride.length())),
         Span { months: step @ 1.., days: 0, micros: 0 } => {
@@ -357,7 +360,8 @@ fn format_interval(Span { months, days, micros }: Span, pattern: &str) -> Outcom
 }
 
 fn scan(text: &str, pattern: &str) -> Outcome<Written> {
-    let (mut parsed, mismatch) = (Parsed::new(), |_| "a text does not match the pattern of its date or time");
+    let mut parsed = Parsed::new();
+    let mismatch = |_| "a text does not match the pattern of its date or time";
     let pattern = if is_strftime(pattern) { pattern.to_owned() } else { time_pattern::to_strftime(pattern)? };
     chrono::format::parse(&mut parsed, text, StrftimeItems::new(&pattern)).map_err(mismatch)?;
     let (time, zone) = match parsed.to_datetime() {
@@ -379,6 +383,7 @@ pub(super) fn local_text(local: i64) -> Outcome<String> {
 
 pub(super) fn instant_text(time: i64, zone: Tz) -> Outcome<String> {
     let offset = offset(time, zone)?;
-    let (sign, length) = (if offset < 0 { '-' } else { '+' }, clock_text(offset.abs()));
+    let sign = if offset < 0 { '-' } else { '+' };
+    let length = clock_text(offset.abs());
     Ok(format!("{}{sign}{}", local_text(time + offset)?, length.trim_end_matches(":00")))
 }

@@ -44,7 +44,8 @@ impl Part {
         let Difference { ids, before: was, now, meanings, raises } = difference;
         let mut rollout = Rollout::new(was, limits.clone());
         rollout.step(now_ms, Input::Propose { set: now, refused: 0 }, &mut Vec::new());
-        let (before, failure) = (Arc::clone(before), None);
+        let before = Arc::clone(before);
+        let failure = None;
         Self {
             ids,
             raises,
@@ -79,7 +80,8 @@ impl Part {
 
     /// Ends the trial of a part that has failed under an earlier leaseholder.
     pub(super) fn fail_again(&mut self, failure: String) {
-        (self.rollout, self.failure) = (Rollout::new(self.was, self.limits.clone()), Some(failure));
+        self.rollout = Rollout::new(self.was, self.limits.clone());
+        self.failure = Some(failure);
     }
 
     pub(super) fn watched(&self) -> Watched {

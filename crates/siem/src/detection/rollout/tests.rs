@@ -57,7 +57,8 @@ impl Shard {
     }
 
     fn knock(&mut self, now_ms: u64, door: u64) -> Vec<Effect> {
-        let (mut effects, raw) = (Vec::new(), knock_at(self.number, door));
+        let mut effects = Vec::new();
+        let raw = knock_at(self.number, door);
         self.number += 1;
         self.detector.raw(now_ms, &raw, &mut effects).unwrap();
         self.rollouts.process(now_ms, &raw, detection::Owner::Itself);
@@ -93,7 +94,8 @@ fn limits(shadow_ms: u64) -> RolloutLimits {
 
 #[test]
 fn new_rules_run_in_shadow_and_then_are_in_charge() {
-    let (old, new) = (rules(3), rules(4));
+    let old = rules(3);
+    let new = rules(4);
     let mut shard = Shard::new(Arc::clone(&old), limits(10_000));
     shard.propose(0, &old);
     assert_eq!(shard.settle(), Vec::<String>::new(), "the same rules are nothing new");
@@ -184,7 +186,8 @@ fn a_rule_that_is_taken_away_is_gone_at_once() {
 
 #[test]
 fn rules_that_would_raise_too_much_never_come_into_charge_and_are_not_tried_again() {
-    let (old, new) = (rules(3), rules(1));
+    let old = rules(3);
+    let new = rules(1);
     let mut shard = Shard::new(Arc::clone(&old), limits(10_000));
     shard.propose(0, &new);
     shard.settle();
@@ -207,7 +210,8 @@ fn rules_that_would_raise_too_much_never_come_into_charge_and_are_not_tried_agai
 
 #[test]
 fn what_is_raised_in_no_rules_name_says_nothing_about_rules_that_are_watched() {
-    let (old, new) = (rules(3), rules(4));
+    let old = rules(3);
+    let new = rules(4);
     let mut shard = Shard::new(old, limits(10_000));
     shard.propose(0, &new);
     shard.settle();
@@ -223,7 +227,8 @@ fn what_is_raised_in_no_rules_name_says_nothing_about_rules_that_are_watched() {
 #[test]
 fn what_a_backtest_saw_may_be_raised_and_until_it_is_known_rules_stay_in_shadow() {
     for (expected, change) in [(24_000, "in charge"), (0, "discarded")] {
-        let (old, new) = (rules(3), rules(1));
+        let old = rules(3);
+        let new = rules(1);
         let mut shard = Shard::new(Arc::clone(&old), limits(10_000));
         shard.propose_early(0, &new);
         shard.settle();
@@ -241,7 +246,8 @@ fn what_a_backtest_saw_may_be_raised_and_until_it_is_known_rules_stay_in_shadow(
 
 #[test]
 fn rules_in_charge_that_raise_too_much_are_rolled_back() {
-    let (old, new) = (rules(3), rules(1));
+    let old = rules(3);
+    let new = rules(1);
     let mut shard = Shard::new(Arc::clone(&old), limits(0));
     shard.propose(0, &new);
     shard.settle();
@@ -272,7 +278,8 @@ fn rules_may_change_again_while_those_before_are_watched() {
 
 #[test]
 fn a_change_that_is_taken_back_is_over_in_shadow_and_in_charge() {
-    let (old, new) = (rules(3), rules(4));
+    let old = rules(3);
+    let new = rules(4);
     let mut shard = Shard::new(Arc::clone(&old), limits(10_000));
     shard.propose(0, &new);
     shard.settle();
@@ -296,7 +303,8 @@ fn a_change_that_is_taken_back_is_over_in_shadow_and_in_charge() {
 
 #[test]
 fn rules_that_mean_the_same_take_their_place_at_once() {
-    let (old, new) = (rules(2), rules_of(2, "high", ""));
+    let old = rules(2);
+    let new = rules_of(2, "high", "");
     let mut shard = Shard::new(Arc::clone(&old), limits(10_000));
     shard.knock(0, 7);
     shard.propose(0, &new);
@@ -308,7 +316,8 @@ fn rules_that_mean_the_same_take_their_place_at_once() {
 
 #[test]
 fn what_began_under_one_set_goes_on_under_the_next_and_back_again() {
-    let (old, new) = (rules(3), rules(4));
+    let old = rules(3);
+    let new = rules(4);
     let mut shard = Shard::new(Arc::clone(&old), limits(10_000));
     shard.propose(0, &new);
     shard.settle();
@@ -357,7 +366,8 @@ proptest! {
             rules_of(1, "low", "shadow: true\n"),
         ];
         let mut shard = Shard::new(Arc::clone(&sets[1]), limits(10_000));
-        let (mut now_ms, mut asked) = (0, Arc::clone(&sets[1]));
+        let mut now_ms = 0;
+        let mut asked = Arc::clone(&sets[1]);
         for happening in happenings {
             match happening {
                 Happening::Propose(place) => {
@@ -399,7 +409,8 @@ proptest! {
 
 #[test]
 fn only_the_first_stored_rules_need_no_trial() {
-    let (mut shard, first) = (Shard::new(Arc::default(), limits(600_000)), rules(3));
+    let mut shard = Shard::new(Arc::default(), limits(600_000));
+    let first = rules(3);
     for new in [&first, &rules(2)] {
         shard.rollouts.begin_with(new);
         shard.propose(1_000, new);

@@ -25,7 +25,8 @@ impl Runner {
     /// Reads one batch of every stream, and passes its events to the detectors.
     pub(super) fn read(&mut self, effects: &mut Vec<Effect>) -> Round {
         let now_ms = self.lease.node.world.clock.wall_ms();
-        let (mut round, mut read_ms) = (Round::default(), now_ms);
+        let mut round = Round::default();
+        let mut read_ms = now_ms;
         let names = streams::detected(&self.lease.node);
         self.gauges.keep(&names);
         for stream in names {
@@ -65,7 +66,8 @@ impl Runner {
     /// Returns the next batch of a stream, and the position at which it should begin. Lowers `read_ms` to the time from
     /// which the stream may have entries that are unknown here.
     fn next_batch(&mut self, stream: &str, read_ms: &mut u64) -> Option<(u64, Turn)> {
-        let (node, addresses) = (&*self.lease.node, self.addresses.as_deref());
+        let node = &*self.lease.node;
+        let addresses = self.addresses.as_deref();
         let position = self.cursor.next.get(stream).copied().unwrap_or(0);
         if let Some(Followed { batch, read_ms: known_ms, overdue_ms }) = self.follower.take(addresses, stream, position)
         {
@@ -99,7 +101,8 @@ impl Runner {
     }
 
     fn process(&mut self, event: &Taken, effects: &mut Vec<Effect>) {
-        let (raw, owner) = (&event.raw, event.owner());
+        let raw = &event.raw;
+        let owner = event.owner();
         let now_ms = self.lease.node.world.clock.wall_ms();
         if let Err(reject) = self.detector.gather(now_ms, raw, owner, effects) {
             self.gauges.rejected(reject.reason.label());

@@ -30,10 +30,11 @@ impl Runner {
         snapshot: &RuleSnapshot,
     ) -> Result<(Self, Arc<RuleSet>), LeaseLost> {
         let has_match_records = streams::has_match_records(&lease.node);
-        let (all, share) = (&*snapshot.rules, |rules: &RuleSet| shard.own(rules, has_match_records));
+        let all = &*snapshot.rules;
+        let share = |rules: &RuleSet| shard.own(rules, has_match_records);
         let memo: Option<Memo> = lease.stored(MEMO).await.pop().and_then(|(_, row)| decode(&row).ok());
-        let (own, earlier) =
-            (share(all), if let Some(memo) = &memo { memo.active(snapshot, share).await } else { None });
+        let own = share(all);
+        let earlier = if let Some(memo) = &memo { memo.active(snapshot, share).await } else { None };
         let mut rollouts = Rollouts::new(earlier.unwrap_or_else(|| Arc::clone(&own)), snapshot.limits.clone());
         rollouts.version = memo.as_ref().map_or(0, |memo| memo.version);
         let watched: Vec<Watched> =
@@ -93,7 +94,8 @@ impl Runner {
     async fn record_upgrade(&self, all: &RuleSet) {
         let before = self.lease.stored(STATUS).await.pop().and_then(|(_, row)| Status::read(&row));
         let Some(before) = before.filter(|before| before.known != Some(self.known)) else { return };
-        let (node, now) = (&self.lease.node, Status::default().with_counts(&self.detector));
+        let node = &self.lease.node;
+        let now = Status::default().with_counts(&self.detector);
         let describe =
             |of: &Status| Some(serde_json::json!({"rules": of.rules, "correlations": of.correlations}).to_string());
         let draft = draft(node, audit::Action::ConfigUpdate, format!("rules/{}", self.lease.task()));

@@ -29,11 +29,14 @@ impl Runner {
 
     /// Returns the row of the memo if that has changed.
     pub(super) fn take_memo(&mut self) -> Option<Row> {
-        let (version, held, known) = (self.rollouts.version, self.rollouts.held_back(), self.known);
+        let version = self.rollouts.version;
+        let held = self.rollouts.held_back();
+        let known = self.known;
         if self.memo.as_ref().is_some_and(|old| (old.version, &old.held, old.known) == (version, &held, known)) {
             return None;
         }
-        let (detecting, disabled) = (self.rollouts.active().detecting(), self.rollouts.active().disabled());
+        let detecting = self.rollouts.active().detecting();
+        let disabled = self.rollouts.active().disabled();
         let assignments = self.rollouts.active().assignments();
         let memo = self.memo.insert(Memo { version, held, known, detecting, disabled, assignments });
         Some((MEMO.to_vec(), Some(encode(memo))))
@@ -56,7 +59,8 @@ impl Runner {
     pub(super) async fn change_rules(&mut self, now_ms: u64, effects: &mut Vec<Effect>) -> Result<(), LeaseLost> {
         let changes = self.rollouts.changes();
         if !changes.is_empty() {
-            let (before, now) = (self.detector.rules(), self.rollouts.active());
+            let before = self.detector.rules();
+            let now = self.rollouts.active();
             self.record_disabled_for(&before.disabled(), &before.assignments(), now).await;
         }
         for change in changes {

@@ -67,7 +67,8 @@ impl LeasedTask for Escalation {
 
     async fn work(&self, mut lease: LeaseHandle) -> LeaseLost {
         let mut planner = Planner::default();
-        let (mut tickets_due_ms, mut unreached) = (0u64, Vec::new());
+        let mut tickets_due_ms = 0u64;
+        let mut unreached = Vec::new();
         let _gauges = Gauges(Arc::clone(&lease.node.metrics));
         loop {
             let Ok(wait) = planner.run_due(self, &mut lease).await else { return LeaseLost };
@@ -159,7 +160,8 @@ impl Planner {
                         store_reminders(lease, reminders).await?;
                     }
                     // If a step was not stored, everything is planned again from the current state.
-                    (self.read_at, self.next_ms) = (Some(vector).filter(|_| all_stored), next_ms);
+                    self.read_at = Some(vector).filter(|_| all_stored);
+                    self.next_ms = next_ms;
                 }
                 Err(problem) => {
                     tracing::error!(%problem, "nobody can be paged: the incidents cannot be read");
@@ -179,7 +181,8 @@ impl Planner {
         now_ms: u64,
     ) -> ApiResult<(Vec<PlannedStep>, Vec<Vec<Notification>>, u64)> {
         let config = self.policy(node)?;
-        let (mutes, weights) = (active_mutes(node)?, config.has_conditions().then(|| weights(config)));
+        let mutes = active_mutes(node)?;
+        let weights = config.has_conditions().then(|| weights(config));
         let runs = node.json_records::<Run>(platform::ESCALATIONS, "")?;
         let runs: BTreeMap<IncidentId, Run> = runs.into_iter().map(|(_, _, run)| (run.incident, run)).collect();
         // Collect the reminders, and the incidents that may need a step: those that nobody has acknowledged, ended or
@@ -191,7 +194,8 @@ impl Planner {
             let candidates = all.filter(|item| item.state.stop.is_none() || is_running(item.state.incident));
             let reminded = engine.iter().filter(|incident| incident.merged_into.is_none());
             let reminded = reminded.map(|incident| (incident, wait_ms(node, opened_in(incident))));
-            let (mut reminders, mut next) = (Vec::new(), u64::MAX);
+            let mut reminders = Vec::new();
+            let mut next = u64::MAX;
             for (incident, wait_ms) in reminded {
                 let (due, next_ms) = remind(config, incident, now_ms.saturating_sub(wait_ms));
                 reminders.push(due.iter().map(|one| reminder(incident, one)).collect::<Vec<Notification>>());
@@ -339,7 +343,8 @@ async fn store(cache: &Cache, lease: &mut LeaseHandle, (step, pages): PlannedSte
 
 /// Updates metrics and writes logs after a step was stored.
 fn count(node: &Node, step: &Step) {
-    let (pages, id) = (&node.metrics.pages, step.run.incident);
+    let pages = &node.metrics.pages;
+    let id = step.run.incident;
     pages.with_label_values(&["queued"]).inc_by(step.notifications.len() as u64);
     pages.with_label_values(&["untold"]).inc_by(step.missed.len() as u64);
     for target in &step.missed {
@@ -381,8 +386,8 @@ async fn store_reminders(lease: &mut LeaseHandle, reminders: Vec<Notification>) 
         let put =
             |one: &Notification| put(platform::NOTICES, one.key.clone(), Condition::BeAbsent, one, one.key.clone());
         let operations: Vec<_> = some.iter().filter_map(|one| put(one).ok()).collect();
-        let (count, draft) =
-            (operations.len() as u64, draft(&node, audit::Action::EscalationStep, "escalations/reminders".to_owned()));
+        let count = operations.len() as u64;
+        let draft = draft(&node, audit::Action::EscalationStep, "escalations/reminders".to_owned());
         lease.report(Vec::new(), vec![transact(operations, draft)]).await?;
         node.metrics.pages.with_label_values(&["reminded"]).inc_by(count);
     }
@@ -462,7 +467,8 @@ fn page_notification(candidate: &Candidate, one: &DuePage, together: usize) -> N
 
 /// Updates the metrics of incidents and reporting deadlines.
 fn observe<'a>(node: &Node, config: &EscalationConfig, incidents: impl Iterator<Item = &'a Incident>, now_ms: u64) {
-    let (incident_gauge, clock_gauge) = (&node.metrics.incidents, &node.metrics.clocks);
+    let incident_gauge = &node.metrics.incidents;
+    let clock_gauge = &node.metrics.clocks;
     incident_gauge.reset();
     for state in ["running", "overdue", "nobody_reminded"] {
         clock_gauge.with_label_values(&[state]).set(0);

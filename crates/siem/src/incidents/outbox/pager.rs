@@ -64,7 +64,8 @@ fn of_ended_deadline(engine: &IncidentEngine, incident: &Incident, entry: &Entry
     };
     let last = incident.clocks.iter().rfind(|one| one.kind == *clock && one.subject == *subject);
     let Some(ended) = last.filter(|one| !one.is_open()) else { return Vec::new() };
-    let (mut keys, mut waiting) = (Vec::new(), vec![incident]);
+    let mut keys = Vec::new();
+    let mut waiting = vec![incident];
     while let Some(one) = waiting.pop() {
         keys.extend(reminders(one.id, ended));
         waiting.extend(one.absorbed.iter().filter_map(|id| engine.get(*id)));

@@ -192,7 +192,8 @@ impl Queue {
 
     /// Ends the sink's pause, since it has accepted something.
     pub(super) const fn reset_backoff(&mut self) {
-        (self.failures, self.retry_ms) = (0, 0);
+        self.failures = 0;
+        self.retry_ms = 0;
     }
 
     /// Postpones a notification that the sink has rejected, if the rejection could not be stored.
@@ -362,7 +363,8 @@ mod tests {
         fn nothing_is_lost_and_nothing_is_told_twice(responses in proptest::collection::vec(any::<bool>(), 0..60)) {
             let mut queue = Queue::new(Lane::Pages);
             (0..20).for_each(|number| queue.push(item(&number.to_string(), 0)));
-            let (mut told, mut now_ms) = (Vec::new(), 0);
+            let mut told = Vec::new();
+            let mut now_ms = 0;
             let mut responses = responses.into_iter();
             while let Some(next_ms) = queue.next_ms() {
                 now_ms = next_ms.max(now_ms);

@@ -84,7 +84,8 @@ async fn from_json(cache: &Cache, source: &Source, json: &str) -> ApiResult<Vec<
             let Ok(change) = Change::decode(json.as_bytes()).inspect_err(|error| unreadable(error)) else {
                 return Ok(Vec::new());
             };
-            let (mut state, id) = (cache.state.lock().await, change.id());
+            let mut state = cache.state.lock().await;
+            let id = change.id();
             let engine = &*state.refresh_with(node, change.incident)?;
             let Some(incident) = engine.get(change.incident) else { return Ok(Vec::new()) };
             let Some(entry) = incident.history.iter().find(|entry| entry.id == id) else { return Ok(Vec::new()) };

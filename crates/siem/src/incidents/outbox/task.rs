@@ -203,7 +203,8 @@ impl<'a> NotificationSender<'a> {
         }
         let read = change_log::after(&node, self.position);
         let (entries, end) = read.map_err(|error| internal("the change log cannot be read", &error))?;
-        let (mut items, outbox) = (Vec::new(), self.outbox);
+        let mut items = Vec::new();
+        let outbox = self.outbox;
         // All pages are in the table of notifications, so their lane skips the other tables.
         let may_be_of_lane = |one: &&ChangeLogEntry| self.outbox.lane == Lane::Other || one.table == platform::NOTICES;
         for one in entries.iter().filter(may_be_of_lane).filter(|one| one.at_ms >= self.since_ms) {
@@ -420,10 +421,12 @@ impl<'a> NotificationSender<'a> {
         }
         if self.queue.is_drained() {
             self.rows.insert(POSITION.to_vec(), Some(encode(&self.position)));
-            (self.stored, self.has_queued) = (self.position, false);
+            self.stored = self.position;
+            self.has_queued = false;
         }
         let rows: Vec<Row> = std::mem::take(&mut self.rows).into_iter().collect();
-        let (writes, inputs) = (std::mem::take(&mut self.writes), std::mem::take(&mut self.inputs));
+        let writes = std::mem::take(&mut self.writes);
+        let inputs = std::mem::take(&mut self.inputs);
         if inputs.is_empty() {
             return self.lease.report(rows, writes).await;
         }

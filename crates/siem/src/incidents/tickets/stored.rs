@@ -152,7 +152,9 @@ fn fit_to_field(notification: Notification, mut view: TicketView) -> ApiResult<N
             return Ok(notification);
         }
         if view.comments.is_empty() {
-            (view.description, view.fields, view.links) = (String::new(), BTreeMap::new(), Vec::new());
+            view.description = String::new();
+            view.fields = BTreeMap::new();
+            view.links = Vec::new();
             has_details = false;
         } else {
             view.comments.remove(0);

@@ -29,7 +29,8 @@ fn or_restart<T>(read: io::Result<T>) -> Result<T, LeaseLost> {
 
 impl Writer<'_> {
     pub(super) async fn maintain(&mut self, survey: &Survey) -> Result<(), LeaseLost> {
-        let (node, archive) = (self.node, &self.worker.catalog.archive);
+        let node = self.node;
+        let archive = &self.worker.catalog.archive;
         let reports = || survey.iter().filter_map(|(id, report)| Some((*id, report.as_ref().ok()?)));
         // One clock that is ahead must not expire the events of the whole region.
         let now_ms = reports().map(|(_, report)| report.now_ms).fold(node.now_ms(), u64::min);
@@ -117,7 +118,9 @@ impl Writer<'_> {
         &self,
         picked: Vec<Arc<FileEntry>>,
     ) -> io::Result<Option<(Vec<rows::FileRow>, Vec<Arc<FileEntry>>)>> {
-        let (catalog, mut old, mut loaded) = (&self.worker.catalog, Vec::new(), Vec::new());
+        let catalog = &self.worker.catalog;
+        let mut old = Vec::new();
+        let mut loaded = Vec::new();
         for file in picked {
             if let Ok(Some(bytes)) = catalog.load(&file).await {
                 loaded.push(bytes);

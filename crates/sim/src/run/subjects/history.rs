@@ -68,7 +68,8 @@ pub(super) async fn begin(desk: &Desk) -> Result<(), String> {
         desk.must(0, "PUT", &format!("/v1/registers/identifiers/{name}"), entry).await?;
     }
     for Person { name, marker, email, .. } in [ANN, BOB] {
-        let (contact, audio) = (format!("{name}-contacts-0"), format!("{marker}0.wav"));
+        let contact = format!("{name}-contacts-0");
+        let audio = format!("{marker}0.wav");
         desk.must(0, "POST", "buckets/voicemail/recordings", recording(&audio, &json!({}))).await?;
         let fields = json!({"note": marker, "email": email});
         desk.must(0, "PUT", &format!("tables/contacts/records/{contact}"), json!({"fields": fields})).await?;
@@ -110,7 +111,8 @@ impl Client<'_> {
     }
 
     async fn write(&mut self, person: &Person) -> bool {
-        let (base, suffix) = (self.pick(TABLES), self.pick(["", "", "", "2"]));
+        let base = self.pick(TABLES);
+        let suffix = self.pick(["", "", "", "2"]);
         let path = format!("tables/{base}{suffix}/records/{}-{base}-{}", person.name, self.random.below(3));
         let (field, value) = match self.random.below(7) {
             0 => ("email", json!(person.email.to_uppercase())),
@@ -133,8 +135,10 @@ impl Client<'_> {
 
     async fn change_table(&mut self) -> bool {
         let base = self.pick(TABLES);
-        let (copy, name) = (format!("{base}2"), format!("{base}{}", self.pick(["", "2"])));
-        let (path, first) = (format!("tables/{name}"), format!("tables/{base}"));
+        let copy = format!("{base}2");
+        let name = format!("{base}{}", self.pick(["", "2"]));
+        let path = format!("tables/{name}");
+        let first = format!("tables/{base}");
         match self.random.below(10) {
             0..3 => self.send("POST", &format!("{first}/copy"), json!({"name": copy})).await,
             3 | 4 => self.send("PATCH", &first, json!({"swap_with": copy})).await,
@@ -147,7 +151,8 @@ impl Client<'_> {
             8 => self.send("PATCH", &path, json!({"retire_fields": ["others"]})).await,
             _ => {
                 // A restore creates its table in this way, and fills it by ordinary writes.
-                let (source, mut new) = (self.desk.send(self.region, "GET", &first, Null).await, table(&name));
+                let source = self.desk.send(self.region, "GET", &first, Null).await;
+                let mut new = table(&name);
                 let source = source.and_then(|source| source.body["id"].as_u64());
                 new["restored_from"] =
                     json!(source.map(|id| json!({"table": id, "moment_ms": self.desk.api.unix_ms() - 1_000})));
@@ -161,8 +166,9 @@ impl Client<'_> {
     }
 
     async fn change_recording(&mut self, person: &Person) -> bool {
-        let (bucket, name, subject) =
-            (self.pick(BUCKETS), self.recording_name(person), format!("{}-contacts-0", person.name));
+        let bucket = self.pick(BUCKETS);
+        let name = self.recording_name(person);
+        let subject = format!("{}-contacts-0", person.name);
         let mut body = match self.random.below(7) {
             0 => {
                 // The delete marker of a name that nobody has used would be nobody's.
@@ -195,7 +201,8 @@ impl Client<'_> {
         let mut handle = self.desk.handles.lock().values().find(|one| one.topics.node.region.id == region)?.clone();
         let work = async {
             let caller = Caller { bearer: Some(self.desk.token.clone()), ..Caller::new(setup::address(), None) };
-            let (topic, who) = (&handle.topics.recordings, &handle.topics.node.authenticate(caller).await.ok()?);
+            let topic = &handle.topics.recordings;
+            let who = &handle.topics.node.authenticate(caller).await.ok()?;
             let from = topic.bucket(who, Action::RecordRead, self.pick(BUCKETS)).await.ok()?;
             let to = topic.bucket(who, Action::RecordWrite, self.pick(BUCKETS)).await.ok()?;
             let source = topic.find(who, &from, &self.recording_name(person), None).await.ok()?;

@@ -54,7 +54,8 @@ pub(super) fn shape(options: &Options) -> Shape {
 }
 
 pub(super) async fn play(options: Options, world: &mut World, report: &mut Report) -> Result<(), String> {
-    let (mut nemesis, mut random) = (options.nemesis(), Random::new(options.seed, 0x5b1e));
+    let mut nemesis = options.nemesis();
+    let mut random = Random::new(options.seed, 0x5b1e);
     let mut paula = Desk::create(world, "paula", "platform", &[Role::PlatformAdmin]).await?;
     let regions: Vec<String> = paula.api.regions().into_iter().map(|(name, _)| name).collect();
     paula.must(0, "POST", "/v1/tenants", json!({"name": "acme", "allowed_regions": regions})).await?;
@@ -66,13 +67,14 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     for (name, text) in [(HER_SEARCH, ANN.phones[2]), (BOB.marker, BOB.email)] {
         rita.must(0, "POST", "/v1/events/searches", json!({"name": name, "language": "words", "text": text})).await?;
     }
-    let (mut points, mut is_misdated) = (Vec::new(), false);
+    let mut points = Vec::new();
+    let mut is_misdated = false;
     for _ in 0..2 {
         let [one, other] =
             [0, 1].map(|region| Client { desk: &dana, region, random: Random::new(random.next_u64(), 0) });
         let (one, other, ()) = tokio::join!(one.run(OPERATIONS), other.run(OPERATIONS), disturb(world, &mut nemesis));
-        (report.operations, report.acknowledged) =
-            (report.operations + 2 * OPERATIONS, report.acknowledged + one + other);
+        report.operations = report.operations + 2 * OPERATIONS;
+        report.acknowledged = report.acknowledged + one + other;
         settle(world, Instant::now() + HEAL_WITHIN, || unsettled(world)).await?;
         if has_moves(&options) {
             relocate(&paula, &regions, &mut random).await?;
@@ -151,7 +153,8 @@ async fn disturb(world: &mut World, nemesis: &mut Nemesis) {
 /// Returns the reason why the tenant's data may still change.
 fn unsettled(world: &World) -> Option<String> {
     let state = |node: &replica::Node| {
-        let (control, tenant) = (node.control(), node.control().tenant("acme")?.id);
+        let control = node.control();
+        let tenant = node.control().tenant("acme")?.id;
         control.copies(tenant).next().is_none().then(|| node.data_of(tenant).machine.vector(node.partition_of(tenant)))
     };
     let all: Vec<_> = world.nodes().map(|node| state(&node)).collect();

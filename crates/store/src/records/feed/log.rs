@@ -34,8 +34,10 @@ impl Records {
         (wait, limit): (Duration, usize),
         select: impl Fn(&Header, &[&Op]) -> Option<T> + Send,
     ) -> ApiResult<Read<News<T>>> {
-        let (tenant, began) = (target.tenant.id, Instant::now());
-        let (machine, partition) = (&self.node.data_of(tenant).machine, self.node.partition_of(tenant));
+        let tenant = target.tenant.id;
+        let began = Instant::now();
+        let machine = &self.node.data_of(tenant).machine;
+        let partition = self.node.partition_of(tenant);
         let visibility = Visibility::of(&self.node, who, target);
         let respond = |changes, restrictions, has_more, at| {
             Ok(Read { value: News { changes, restrictions, has_more }, token: self.sign_position(target, at)? })
@@ -59,7 +61,9 @@ impl Records {
         if wait.is_zero() {
             self.require_latest(tenant).await?;
         }
-        let (at_start, mut applied, mut found) = (machine.vector(partition), machine.changes(), Vec::new());
+        let at_start = machine.vector(partition);
+        let mut applied = machine.changes();
+        let mut found = Vec::new();
         loop {
             applied.mark_unchanged();
             let changes = self.changes_after(&self.reader(tenant)?, tenant, &at, limit)?;

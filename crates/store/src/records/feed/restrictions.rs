@@ -70,7 +70,8 @@ impl Records {
 
     fn restriction_view(&self, consumer: &Consumer<'_>, at_ms: u64, key: &str, record: &Record) -> ChangeView {
         let Consumer { target, requested, options, filter, .. } = consumer;
-        let (shown, is_restricted) = (view(target, requested, options.values, key, record), target.restricted.has(key));
+        let shown = view(target, requested, options.values, key, record);
+        let is_restricted = target.restricted.has(key);
         let digest = blake3::hash(key.as_bytes()).to_hex();
         ChangeView {
             id: format!("{}-{at_ms}-{}", if is_restricted { "restricted" } else { "lifted" }, &digest[..16]),

@@ -128,7 +128,8 @@ impl<'a> Parser<'a> {
     }
 
     fn column(&mut self) -> Result<ColumnName<'a>, String> {
-        let (text, word) = (self.rest, self.word());
+        let text = self.rest;
+        let word = self.word();
         if word.is_empty() {
             return Err(self.expected("the name of a field"));
         }
@@ -309,7 +310,8 @@ mod tests {
 
     #[test]
     fn what_cannot_be_read_is_named() {
-        let (long, deep) = (vec!["a=1"; VALUES_MAX + 1].join(" AND "), "NOT (".repeat(9_999));
+        let long = vec!["a=1"; VALUES_MAX + 1].join(" AND ");
+        let deep = "NOT (".repeat(9_999);
         let wrong = [
             ("", "expected the name"),
             ("city", "needs one of"),

@@ -53,7 +53,8 @@ fn ranges<'a>(column: Column, tests: &[&'a Test]) -> Vec<&'a Test> {
 /// Returns index keys `from..to` that include all matching records, and maybe others; `None` is unbounded. In a
 /// multi-valued index, `of_overflow` selects between the records that have [`OVERFLOW_TAG`] and all others.
 pub(super) fn bounds(columns: &[Column], tests: &[&Test], of_overflow: bool) -> (Vec<u8>, Option<Vec<u8>>) {
-    let (mut start, equal) = (Vec::new(), equal_prefix(columns, tests));
+    let mut start = Vec::new();
+    let equal = equal_prefix(columns, tests);
     let overflows = |column: &Column| of_overflow && column.form.is_multi_valued();
     for (column, test) in columns.iter().zip(&equal) {
         match overflows(column) {
@@ -63,7 +64,8 @@ pub(super) fn bounds(columns: &[Column], tests: &[&Test], of_overflow: bool) -> 
     }
     let next = columns.get(equal.len());
     start.extend(next.is_some_and(overflows).then_some(OVERFLOW_TAG));
-    let (mut from, mut to) = (start.clone(), after_all(start.clone()));
+    let mut from = start.clone();
+    let mut to = after_all(start.clone());
     let Some(next) = next.filter(|next| !overflows(next)) else { return (from, to) };
     for test in ranges(*next, tests) {
         let [low, high] = ends(*next, test).map(|end| [start.as_slice(), end.as_slice()].concat());
@@ -79,7 +81,8 @@ pub(super) fn bounds(columns: &[Column], tests: &[&Test], of_overflow: bool) -> 
 /// Returns the beginnings of the first and of the last value in a column that may fulfil a comparison.
 fn ends(column: Column, test: &Test) -> [Vec<u8>; 2] {
     // `kind` is the prefix of all values of this type. It bounds the open side of a comparison.
-    let (mut kind, mut value) = (Vec::new(), Vec::new());
+    let mut kind = Vec::new();
+    let mut value = Vec::new();
     append_kind(&mut kind, &test.value);
     match (test.compare, &test.value) {
         (Compare::Prefix, Value::Text(text)) => append_prefix(&mut value, text),

@@ -10,7 +10,9 @@ type Range = (String, Option<String>);
 pub(super) fn range(filter: &Filter) -> Range {
     match filter {
         Filter::Key(compare, text) => {
-            let (all, same, next) = (String::new(), text.clone(), format!("{text}\0"));
+            let all = String::new();
+            let same = text.clone();
+            let next = format!("{text}\0");
             match compare {
                 Compare::Equal => (same, Some(next)),
                 Compare::NotEqual => (all, None),

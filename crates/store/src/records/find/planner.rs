@@ -66,7 +66,8 @@ impl<'a> Planner<'a> {
     /// Returns the plans that these indexes allow, the best one first. Fewer indexes give the same plan, as long as
     /// they include its own, so that a list can continue.
     pub fn plans(&self, indexes: &[&Index]) -> Vec<Plan> {
-        let (preferred, has_columns) = (self.is_backwards(), !self.order.columns.is_empty());
+        let preferred = self.is_backwards();
+        let has_columns = !self.order.columns.is_empty();
         let directions = if has_columns && self.order.key.is_none() { 2 } else { 1 };
         let merges = |may_scan: bool| -> Vec<Plan> {
             let merge = |backwards: bool| {
@@ -76,7 +77,8 @@ impl<'a> Planner<'a> {
         };
         let mut plans = merges(false);
         if has_columns || self.order.key.is_some() {
-            let (order, backwards) = (self.need(preferred, false).columns, preferred);
+            let order = self.need(preferred, false).columns;
+            let backwards = preferred;
             plans.extend(self.spans(indexes, &Need::default()).map(|spans| Plan::Sort { spans, order, backwards }));
         }
         // Only equalities leave the entries of an index in the order of their keys.
@@ -154,7 +156,8 @@ impl<'a> Planner<'a> {
     /// Returns the index that fits a branch best, with the number of its columns that the span shares.
     fn best<'i>(&self, indexes: &[&'i Index], branch: &[&Test], need: &Need) -> Option<(&'i Index, usize)> {
         let candidates = indexes.iter().filter_map(|index| {
-            let (index, columns) = (*index, self.usable(index));
+            let columns = self.usable(index);
+            let index = *index;
             let (fit, shared_count) = serve(columns, branch, need)?;
             // Entries with hidden fields have to be sorted again.
             Some(((fit, columns.len() == index.fields.len(), index.id), (index, shared_count)))

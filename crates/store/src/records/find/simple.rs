@@ -74,8 +74,10 @@ mod tests {
         let [name, city, age] = [1, 2, 3].map(|id| Column::from(FieldId::new(id)));
         let is = |column: Column, compare, value| Test { field: column.field, form: column.form, compare, value };
         let basel = is(city, Compare::Equal, Value::Text("Basel".into()));
-        let (old, named) = (is(age, Compare::Greater, Value::Int(60)), is(name, Compare::NotEqual, Value::Null));
-        let (both, some) = ([&basel, &old], |equal_count, has_range| Some(Fit { equal_count, has_range }));
+        let old = is(age, Compare::Greater, Value::Int(60));
+        let named = is(name, Compare::NotEqual, Value::Null);
+        let both = [&basel, &old];
+        let some = |equal_count, has_range| Some(Fit { equal_count, has_range });
         assert_eq!(fit(&[city, age], &both, None), some(1, true));
         assert_eq!(fit(&[city], &both, None), some(1, false));
         assert_eq!(fit(&[age, city], &both, None), some(0, true));

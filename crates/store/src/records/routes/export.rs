@@ -68,7 +68,8 @@ async fn export_records(
     let options = read_options(None, query.fields.as_deref(), query.values, head.token)?;
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), query.filter.as_deref(), query.fields.as_deref()];
     let seal = Seal::new(topic.node.page_secrets(), &who.session, "export", &parameters);
-    let (after, limit) = (seal.open(query.page_token.as_deref())?, page_limit(query.limit.or(Some(PAGE_RECORDS_MAX)))?);
+    let after = seal.open(query.page_token.as_deref())?;
+    let limit = page_limit(query.limit.or(Some(PAGE_RECORDS_MAX)))?;
     if query.end == Some(true) {
         topic.end_export(after.as_deref())?;
         return page(&RecordList { records: Vec::new(), next_page_token: None });

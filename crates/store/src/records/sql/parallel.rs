@@ -123,7 +123,8 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
                 }
             };
             records += part.records;
-            (self.current, self.next_row) = (part, 0);
+            self.current = part;
+            self.next_row = 0;
             if let Some(rest) = rest {
                 let thread = self.spawn(rest)?;
                 self.pending.push_front(thread);
@@ -159,7 +160,9 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
     }
 
     fn spawn(&self, keys: Keys) -> ApiResult<Pending<'scope>> {
-        let (reader, source, scan) = (self.reader, Arc::clone(&self.source), Arc::clone(&self.first));
+        let reader = self.reader;
+        let source = Arc::clone(&self.source);
+        let scan = Arc::clone(&self.first);
         let projection = self.projection;
         let builder = thread::Builder::new().name("scan".into());
         let thread = builder.spawn_scoped(self.scope, move || read_part(reader, &source, &scan, &projection, keys));

@@ -46,7 +46,8 @@ impl Records {
     /// The rest of a result is sent only while it stays the same.
     pub async fn port_tag(&self, who: &Who, tenant: &str) -> ApiResult<String> {
         let tenant = self.node.own_tenant(who, tenant).await?;
-        let (control, capability) = (self.node.control(), self.node.capability(&who.session));
+        let control = self.node.control();
+        let capability = self.node.capability(&who.session);
         let facts = tenant.tables.iter().filter(|table| !table.is_bucket()).filter_map(|table| {
             let mask = capability.allows(Action::RecordRead, table.id).ok()?;
             let fields = Vec::from_iter(mask.table(table).fields.iter().map(|field| field.id));

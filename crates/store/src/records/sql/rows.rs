@@ -106,7 +106,8 @@ impl Source {
     /// Reads in the order of keys. A position is the last key.
     fn by_key(&self, reader: &Reader, scan: &Scan, rows: &mut Rows) -> ApiResult<Option<Vec<u8>>> {
         let (from, end) = remaining_keys(scan);
-        let (mut looked, mut more) = (0, None);
+        let mut looked = 0;
+        let mut more = None;
         self.visit(reader, (&from, end.as_deref()), None, rows, |key, rows| {
             looked += 1;
             if is_full(rows, scan) || looked == BATCH_RECORDS_MAX {
@@ -129,7 +130,8 @@ impl Source {
         mut each: impl FnMut(&str, &Rows) -> ControlFlow<()>,
     ) -> ApiResult<()> {
         let target = &self.target;
-        let (is_plain, restricted) = (keeps_values(target), target.restricted.keys());
+        let is_plain = keeps_values(target);
+        let restricted = target.restricted.keys();
         let mut decoded = Ok(());
         let visited = reader.visit((target.tenant.id, target.table.id), range, |key, stored| {
             if until.is_some_and(|until| key >= until) {
@@ -147,7 +149,8 @@ impl Source {
     }
 
     fn by_index(&self, reader: &Reader, filter: &Filter, scan: &Scan, rows: &mut Rows) -> ApiResult<Option<Vec<u8>>> {
-        let (target, mut after) = (&self.target, scan.after.clone());
+        let target = &self.target;
+        let mut after = scan.after.clone();
         let is_plain = keeps_values(target) && target.restricted.keys().is_empty();
         if let Some(range) = find::plain_range(reader, target, filter).filter(|_| is_plain) {
             let range = IndexRange { after, limit: scan.rows_max.clamp(1, BATCH_RECORDS_MAX) as u32, ..range };
@@ -215,7 +218,8 @@ pub(super) fn remaining_keys(scan: &Scan) -> (String, Option<String>) {
 
 /// Returns the first key that can fulfil the conditions, and one after all that can.
 fn key_range(conditions: &[Condition]) -> (String, Option<String>) {
-    let (mut first, mut ends) = (String::new(), Vec::new());
+    let mut first = String::new();
+    let mut ends = Vec::new();
     for condition in conditions.iter().filter(|condition| condition.column == 0) {
         let keys =
             condition.values.iter().filter_map(|value| if let Value::Text(key) = value { Some(key) } else { None });

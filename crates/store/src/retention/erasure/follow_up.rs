@@ -46,7 +46,8 @@ pub fn covering<'a>(
 /// Runs until the node stops.
 pub async fn run(topic: Arc<Retention>) {
     let node = &*topic.node;
-    let (mut changes, mut pauses) = (node.control.machine.changes(), BTreeMap::<u64, Instant>::new());
+    let mut changes = node.control.machine.changes();
+    let mut pauses = BTreeMap::<u64, Instant>::new();
     loop {
         let control = node.control();
         pauses.retain(|_, until| *until > Instant::now());
@@ -86,7 +87,8 @@ fn names(erasure: &Erasure, table: TableId, key: &str) -> bool {
 
 impl Work<'_> {
     fn is_turn(&self) -> bool {
-        let (node, tenant) = (&self.topic.node, self.owner.id);
+        let node = &self.topic.node;
+        let tenant = self.owner.id;
         let is_over = |last: &Verification| last.is_final && last.waiting.is_empty() && last.unsearched.is_empty();
         !self.follow_up.verification.as_ref().is_some_and(is_over)
             && !self.control.is_deleted(tenant)
@@ -105,7 +107,9 @@ impl Work<'_> {
 
     /// Searches if that is due. Returns whether to pause, because the rest depends on more than the control plane.
     async fn advance(&self) -> ApiResult<bool> {
-        let (node, family, last) = (&*self.topic.node, self.family(), self.follow_up.verification.as_ref());
+        let node = &*self.topic.node;
+        let family = self.family();
+        let last = self.follow_up.verification.as_ref();
         let has_ended = family.iter().all(|(_, erasure)| erasure.ended_ms.is_some());
         // While only nodes are missing, another search would find nothing new.
         if let Some(last) = last.filter(|last| last.is_final || !has_ended)
@@ -119,7 +123,8 @@ impl Work<'_> {
             let draft = draft(node, self.id, self.owner.id, audit::Action::RecordErase);
             self.topic.consumers.erase_searches(self.owner, person, *searched_ms, draft).await?;
         }
-        let (at_ms, known) = (node.world.clock.wall_ms(), self.known(&family));
+        let at_ms = node.world.clock.wall_ms();
+        let known = self.known(&family);
         let mut found = self.search(known.clone()).await;
         let mut due = self.sort(&mut found, &family, &known);
         let mut result =
@@ -217,7 +222,8 @@ impl Work<'_> {
 
     /// Returns those of these records and recordings that a restriction or a lock keeps.
     async fn obstacles(&self, keys: &Keys) -> ApiResult<Vec<(TableId, String, Remains)>> {
-        let (mut kept, own) = (Vec::new(), self.follow_up.request.as_deref());
+        let mut kept = Vec::new();
+        let own = self.follow_up.request.as_deref();
         for (table, keys) in keys {
             let mut free = Wanted::default();
             for key in keys {

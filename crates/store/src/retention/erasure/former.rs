@@ -53,7 +53,8 @@ async fn answer(node: Arc<Node>, _: Peer, request: PurgeValues) -> Option<Option
 impl Work<'_> {
     /// Removes the values from all former groups of the tenant's partition. Returns how many there were.
     pub(super) async fn purge_former_values(&self) -> Result<u64, ErasureError> {
-        let (node, mut count) = (self.node, 0);
+        let node = self.node;
+        let mut count = 0;
         let mut groups = node.home().machine.former_groups(node.partition_of(self.owner.id));
         // The platform's group has the entries of a tenant's blocks and saved searches.
         groups.extend((self.erasure.subject == Subject::Tenant).then(|| node.home_id()));
@@ -63,7 +64,8 @@ impl Work<'_> {
             while let Some(next) = position {
                 let response = node.call_holder(group, &PurgeValues { erasure: self.id, group, next }).await;
                 let purged = response.ok().flatten().ok_or(ErasureError::Former(group))?;
-                (count, position) = (count + purged.count, purged.next);
+                count = count + purged.count;
+                position = purged.next;
             }
         }
         Ok(count)
@@ -72,13 +74,16 @@ impl Work<'_> {
 
 async fn step(node: &Node, request: PurgeValues) -> Option<Purged> {
     let PurgeValues { erasure: id, group, mut next } = request;
-    let (control, data) = (node.control(), node.data.get(&group).filter(|_| node.holds(group))?);
+    let control = node.control();
+    let data = node.data.get(&group).filter(|_| node.holds(group))?;
     let erasure = control.erasures.get(&id).filter(|_| !control.is_held(id))?;
     let matcher = Matcher::of(&control, id, erasure, control.tenants.get(&erasure.tenant)?);
     // A replica that lags or is deleted meanwhile would miss entries.
     let deletions = data.group.deletions();
     data.group.wait_applied(data.group.commit_index().await?).await.ok()?;
-    let (space, size, until) = (data.machine.read_space(), data.machine.audit_head().0, Instant::now() + STEP_TIME);
+    let space = data.machine.read_space();
+    let size = data.machine.audit_head().0;
+    let until = Instant::now() + STEP_TIME;
     let mut count = 0;
     for _ in 0..STEP_BATCHES {
         if next >= size || Instant::now() >= until {

@@ -55,7 +55,8 @@ impl Order {
 
 /// Returns the hashes of the names and subjects, by which the recordings are found again after a restore.
 fn fingerprints(node: &replica::Node, wanted: &BTreeMap<TableId, Wanted>) -> Fingerprints {
-    let (person, mut hashes) = (terms::generate(&*node.world.entropy), BTreeSet::new());
+    let person = terms::generate(&*node.world.entropy);
+    let mut hashes = BTreeSet::new();
     for (bucket, wanted) in wanted {
         hashes.extend(wanted.names.iter().map(|name| terms::name(&person, *bucket, name)));
         hashes.extend(wanted.subjects.iter().map(|subject| terms::subject(&person, subject)));
@@ -88,8 +89,9 @@ impl Parser {
 /// Converts names of tables and buckets to ids. The error lists all violations.
 pub(super) fn parse(node: &replica::Node, owner: &Tenant, request: NewErasure) -> ApiResult<Order> {
     let control = &*node.control();
-    let (mut parser, mut records, mut wanted) =
-        (Parser::default(), BTreeMap::new(), BTreeMap::<TableId, Wanted>::new());
+    let mut parser = Parser::default();
+    let mut records = BTreeMap::new();
+    let mut wanted = BTreeMap::<TableId, Wanted>::new();
     for (name, keys) in request.records {
         let at = format!("records.{name}");
         if let Some(bucket) = owner.bucket(&name) {
@@ -129,7 +131,8 @@ pub(super) fn parse(node: &replica::Node, owner: &Tenant, request: NewErasure) -
             wanted.entry(bucket.id).or_default().subjects.clone_from(&subjects);
         }
     }
-    let (person, searched_ms) = (fingerprints(node, &wanted), node.world.clock.wall_ms());
+    let person = fingerprints(node, &wanted);
+    let searched_ms = node.world.clock.wall_ms();
     let follow_up = FollowUp { person, searched_ms, ..FollowUp::default() };
     Ok(Order { records, recordings: (!wanted.is_empty() || !subjects.is_empty()).then_some(wanted), follow_up })
 }

@@ -59,9 +59,11 @@ impl Retention {
     ) -> ApiResult<ErasedRecordings> {
         self.node.resident(owner)?;
         wanted.keys().try_for_each(|bucket| self.node.require_data(Action::RecordDelete, owner, *bucket))?;
-        let (action, fields) = (audit::Action::RecordingPurge, vec![bucket::field().name]);
+        let action = audit::Action::RecordingPurge;
+        let fields = vec![bucket::field().name];
         let draft = AuditDraft { action, fields, ..draft.clone() };
-        let (wanted, mut results) = (Vec::from_iter(wanted), Vec::new());
+        let wanted = Vec::from_iter(wanted);
+        let mut results = Vec::new();
         for some in wanted.chunks(BUCKETS_AT_ONCE) {
             let mut calls = Vec::with_capacity(some.len());
             for (id, one) in some {
@@ -69,14 +71,16 @@ impl Retention {
             }
             results.extend(try_join_all(calls).await?);
         }
-        let (mut all, mut count) = (ErasedRecordings::default(), 0);
+        let mut all = ErasedRecordings::default();
+        let mut count = 0;
         for ((table, _), done) in wanted.iter().zip(results) {
             all.retained_count += done.retained_count;
             all.retained.extend(done.retained.into_iter().map(|(id, reason)| (*table, id, reason)));
             all.unreached.extend(done.unreached);
             all.has_more |= done.has_more || count >= KEYS_MAX && !done.keys.is_empty();
             if count < KEYS_MAX && !done.keys.is_empty() {
-                (count, all.versions) = (count + done.keys.len(), all.versions + done.versions);
+                count = count + done.keys.len();
+                all.versions = all.versions + done.versions;
                 records.insert(*table, done.keys);
             }
         }

@@ -42,7 +42,8 @@ impl Work<'_> {
     /// Reads the next rows; none at the end.
     async fn next_rows(&self, range: &mut Range) -> io::Result<Rows> {
         tokio::task::yield_now().await;
-        let (from, to) = (range.from.as_ref().map(Vec::as_slice), Bound::Excluded(range.to.as_slice()));
+        let from = range.from.as_ref().map(Vec::as_slice);
+        let to = Bound::Excluded(range.to.as_slice());
         let rows = self.data.machine.read_space().scan_within(range.keyspace, from, to, false, ROWS, ROWS_BYTES)?;
         if let Some((last, _)) = rows.last() {
             range.from = Bound::Excluded(last.clone());
@@ -58,7 +59,8 @@ impl Work<'_> {
 
     /// Removes the rows of a tenant's deleted records. Returns `true` if there were none.
     pub(super) async fn purge_remains(&self) -> Result<bool, ErasureError> {
-        let (mut range, mut is_empty) = (self.tenant_range(keys::DATA), true);
+        let mut range = self.tenant_range(keys::DATA);
+        let mut is_empty = true;
         loop {
             let rows = self.next_rows(&mut range).await?;
             if rows.is_empty() {

@@ -40,7 +40,8 @@ impl Retention {
             self.node.control().tenant(name).filter(|tenant| tenant.id != TenantId::PLATFORM).map(|tenant| tenant.id);
         let tenant = found.ok_or(Problem::not_found("tenant"))?;
         let draft = self.node.draft(who, audit::Action::TenantDelete);
-        let (draft, control) = (AuditDraft { resource: Some(resource), ..draft }, self.node.control());
+        let draft = AuditDraft { resource: Some(resource), ..draft };
+        let control = self.node.control();
         if let Some(bucket) = buckets::find_locked(&*self.buckets, &control, Discarded::Tenant(tenant)).await? {
             let reason = format!("the bucket {bucket} has a recording under a retention or a legal hold");
             return Err(self.refuse(draft, reason).await);
@@ -76,7 +77,9 @@ impl Retention {
 
     /// Returns the keys under which this region has neither a record nor its deletion, as far as it can tell.
     pub async fn absent(&self, owner: &Tenant, records: &Keys) -> Keys {
-        let (node, data, mut absent) = (&self.node, self.node.data_of(owner.id), Keys::new());
+        let node = &self.node;
+        let data = self.node.data_of(owner.id);
+        let mut absent = Keys::new();
         if node.serves(owner.id)
             && node.resident(owner).is_ok()
             && let Some(index) = data.group.read_index().await
@@ -109,14 +112,16 @@ impl Retention {
     pub async fn carry_out(&self, owner: &Arc<Tenant>, order: Order, draft: AuditDraft) -> ApiResult<ErasureView> {
         // A node that lags would miss a restriction.
         let now_ms = self.catch_up().await?;
-        let (control, resource) = (self.node.control(), format!("tenants/{}/erasures", owner.name));
+        let control = self.node.control();
+        let resource = format!("tenants/{}/erasures", owner.name);
         // The entry has only counts: the audit log would keep the keys longer than anything else.
         let counts = order.records.iter().map(|(table, keys)| (table_name(&control, owner.id, *table), keys.len()));
         let mut values = serde_json::json!(counts.collect::<BTreeMap<_, _>>());
         if let Some(reason) = obstacle(&control, owner, &order) {
             return Err(self.refuse(described(draft, resource, &values), reason).await);
         }
-        let (Order { mut records, recordings, mut follow_up }, mut found) = (order, None);
+        let Order { mut records, recordings, mut follow_up } = order;
+        let mut found = None;
         // The clock of the node that has searched may be ahead.
         follow_up.searched_ms = follow_up.searched_ms.min(now_ms);
         if let Some(wanted) = recordings {
@@ -179,7 +184,8 @@ impl Retention {
         regions.retain(|region| !removed.contains(region));
         regions.extend(&removed);
         let region = |region: RegionId| {
-            let (erased, keys_destroyed_ms) = (erasure.regions.get(&region), keys_destroyed_ms(&control, id, region));
+            let erased = erasure.regions.get(&region);
+            let keys_destroyed_ms = keys_destroyed_ms(&control, id, region);
             // Nothing is readable in a removed region whose keys are destroyed.
             let unreadable_ms = keys_destroyed_ms.filter(|_| removed.contains(&region));
             ErasedRegion {
@@ -192,7 +198,8 @@ impl Retention {
         };
         let nothing = BTreeMap::new();
         let records = if let Subject::Records(records) = &erasure.subject { records } else { &nothing };
-        let (mut keys, mut tables) = (BTreeMap::<_, Vec<String>>::new(), Vec::new());
+        let mut keys = BTreeMap::<_, Vec<String>>::new();
+        let mut tables = Vec::new();
         for table in control.all_tables(erasure.tenant).filter(|table| with_keys && records.contains_key(&table.id)) {
             keys.entry(table.name.clone()).or_default().extend(records[&table.id].iter().cloned());
             let ids = control.restored_from(erasure.tenant, table.id).map(TableId::get).collect();
@@ -300,7 +307,8 @@ fn copies(control: &Control, erasure: &Erasure, table: TableId) -> Vec<String> {
     if erasure.follow_up.as_ref().is_some_and(|follow_up| follow_up.request.is_some() && follow_up.person.has_values) {
         return Vec::new();
     }
-    let (tenant, relatives) = (erasure.tenant, control.relatives(erasure.tenant, table));
+    let tenant = erasure.tenant;
+    let relatives = control.relatives(erasure.tenant, table);
     let keys_in = |of: &Erasure, table| match &of.subject {
         Subject::Records(records) if of.tenant == tenant => records.get(&table).cloned().unwrap_or_default(),
         _ => BTreeSet::new(),
@@ -339,7 +347,8 @@ fn unreadable_since_ms(former: &FormerNode) -> Option<u64> {
 /// Returns the time at which all nodes of a region had destroyed their old keys, in the key rotation for an erasure or
 /// at their removal.
 fn keys_destroyed_ms(control: &Control, erasure: u64, region: RegionId) -> Option<u64> {
-    let (topology, rotation) = (&control.topology, control.destruction_of(erasure));
+    let topology = &control.topology;
+    let rotation = control.destruction_of(erasure);
     let rotated_ms = |node: NodeId| rotation.and_then(|rotation| rotation.destroyed_ms(node));
     let name = topology.region_name(region);
     let present = topology.nodes_in(region).into_iter().map(rotated_ms);
@@ -353,7 +362,8 @@ fn keys_destroyed_ms(control: &Control, erasure: u64, region: RegionId) -> Optio
 
 /// Returns the names of the removed nodes whose disks may still have the data of an erasure, with a key that opens it.
 fn undestroyed_nodes(control: &Control, id: u64, erasure: &Erasure) -> Vec<String> {
-    let (topology, rotation) = (&control.topology, control.destruction_of(id));
+    let topology = &control.topology;
+    let rotation = control.destruction_of(id);
     let allowed = control.tenants.get(&erasure.tenant).into_iter().flat_map(|owner| &owner.allowed_regions);
     let earlier = topology.residences.get(&erasure.tenant).into_iter().flat_map(|residence| &residence.former);
     let regions: Vec<String> = allowed.chain(earlier).map(|region| topology.region_name(*region)).collect();
@@ -376,7 +386,8 @@ mod tests {
 
     #[test]
     fn an_earlier_erasure_is_open_while_it_retains_recordings_and_after_a_restore() {
-        let (bucket, mut control) = (TableId::new(1), Control::default());
+        let bucket = TableId::new(1);
+        let mut control = Control::default();
         let retained = vec![(bucket, "v1".to_owned(), "a lock".to_owned())];
         let earlier = Erasure {
             tenant: TenantId::new(1),

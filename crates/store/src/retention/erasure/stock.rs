@@ -22,7 +22,8 @@ impl Work<'_> {
     /// Sets negative stock under the erased keys to zero, once all fences have arrived. Until then, one may mend it.
     /// Returns whether the keys of tables with stock are known to have no record.
     pub(super) async fn write_off_stock(&self) -> Result<bool, ErasureError> {
-        let (control, tenant) = (self.node.control(), self.owner.id);
+        let control = self.node.control();
+        let tenant = self.owner.id;
         let Subject::Records(records) = &self.erasure.subject else { return Ok(true) };
         let has_fences = self.erasure.deleted.as_ref().is_some_and(|deleted| self.vector().covers(deleted));
         if !has_fences {

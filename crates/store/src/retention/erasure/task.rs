@@ -204,7 +204,8 @@ pub(super) struct Work<'a> {
 impl Work<'_> {
     /// Takes the steps that are possible now, and returns early at the first one that has to wait.
     async fn advance(&self, progress: &mut Progress) -> Result<(), ErasureError> {
-        let (is_leader, place) = (self.is_leader(), self.place());
+        let is_leader = self.is_leader();
+        let place = self.place();
         if progress.place != place {
             *progress = Progress { place, ..Progress::default() };
         }
@@ -262,7 +263,8 @@ impl Work<'_> {
     /// Deletes the named records that a forgotten region has written to, in place of the fence that it never raised.
     /// Returns whether there were any.
     async fn delete_unfenced(&self) -> Result<bool, ErasureError> {
-        let (control, mut had_any) = (self.node.control(), false);
+        let control = self.node.control();
+        let mut had_any = false;
         let Subject::Records(records) = &self.erasure.subject else { return Ok(false) };
         let first = control.cuts.get(&self.id);
         let is_unfenced = |region: RegionId| {
@@ -291,7 +293,9 @@ impl Work<'_> {
 
     /// Adds the changes of regions that have left the tenant to the reported deletions.
     fn with_departed(&self, deleted: &VersionVector) -> VersionVector {
-        let (control, topology, mut erased) = (self.node.control(), self.node.topology(), deleted.clone());
+        let control = self.node.control();
+        let topology = self.node.topology();
+        let mut erased = deleted.clone();
         if let Some(residence) = topology.residences.get(&self.owner.id) {
             let fence_of = |region: RegionId| control.reported_fence(self.id, region);
             let is_gone = |region: RegionId| topology.former_regions.contains_key(&region);

@@ -47,7 +47,8 @@ impl Matcher {
             let users = users.map(|account| format!("users/{}", account.login)).collect();
             return Self { tenant, records: None, users, ..Self::default() };
         };
-        let (mut named, mut listed) = (BTreeSet::new(), Vec::new());
+        let mut named = BTreeSet::new();
+        let mut listed = Vec::new();
         let mut add = |table: &str, key: &str| {
             let location = format!("tenants/{tenant}/tables/{table}");
             named.insert(format!("{location}/records/{key}"));
@@ -70,7 +71,8 @@ impl Matcher {
 
     /// Returns what is left of the values of a matching entry: the other records of a list.
     fn rest(&self, event: &AuditEvent, values: &[u8]) -> Option<Vec<u8>> {
-        let (records, resource) = (self.records.as_ref()?, event.resource.as_deref()?);
+        let records = self.records.as_ref()?;
+        let resource = event.resource.as_deref()?;
         let table = resource.split('/').take(4).collect::<Vec<_>>().join("/");
         let is_erased = |key: &str| records.contains(&format!("{table}/records/{key}"));
         let rest = Detail::decode(values).ok()?.shortened(self.shortens?, is_erased)?.encode();
@@ -112,8 +114,11 @@ impl Work<'_> {
 
     /// Removes the values from the log of the tenant's group. Returns how many there were.
     pub(super) async fn purge_values(&self) -> Result<u64, ErasureError> {
-        let (space, matcher) = (self.data.machine.read_space(), self.matcher());
-        let (size, mut next, mut count) = (self.data.machine.audit_head().0, 0, 0);
+        let space = self.data.machine.read_space();
+        let matcher = self.matcher();
+        let size = self.data.machine.audit_head().0;
+        let mut next = 0;
+        let mut count = 0;
         while next < size {
             let found = find(&*space, &matcher, &mut next, size)?;
             if !found.is_empty() {
@@ -130,8 +135,10 @@ impl Work<'_> {
     /// Removes the values from the control plane's audit log, whose entries describe tables and accounts.
     pub(super) async fn purge_values_of_control(&self) -> Result<(), ErasureError> {
         let machine = &self.node.control.machine;
-        let (space, matcher) = (machine.read_space(), self.matcher());
-        let (size, mut next) = (machine.audit_head().0, 0);
+        let space = machine.read_space();
+        let matcher = self.matcher();
+        let size = machine.audit_head().0;
+        let mut next = 0;
         loop {
             let found = find(&*space, &matcher, &mut next, size)?;
             let is_end = next >= size;
@@ -153,7 +160,8 @@ impl Work<'_> {
 
 /// Returns the commands that remove the values of these entries.
 pub(super) fn removal(entries: Removals) -> Vec<EraseCommand> {
-    let (mut rows, mut lists) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut lists = Vec::new();
     for (index, rest) in entries {
         match rest {
             Some(list) => lists.push((index, list)),
@@ -166,10 +174,13 @@ pub(super) fn removal(entries: Removals) -> Vec<EraseCommand> {
 
 /// Scans one batch of entries from `next`, which it advances. Returns those with values to erase.
 pub(super) fn find(space: &dyn StateStore, matcher: &Matcher, next: &mut u64, size: u64) -> io::Result<Removals> {
-    let (from, to) = (keys::number(*next), keys::number(size));
+    let from = keys::number(*next);
+    let to = keys::number(size);
     let range = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
     let leaves = space.scan(keys::AUDIT_LEAF, range.0, range.1, false, ENTRIES)?;
-    let (mut found, mut last, mut size_bytes) = (Vec::new(), size, 0);
+    let mut found = Vec::new();
+    let mut last = size;
+    let mut size_bytes = 0;
     for (key, leaf) in leaves {
         let detail = || space.get(keys::AUDIT_DETAIL, &key);
         let event = AuditEvent::decode(&leaf).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
@@ -215,7 +226,8 @@ mod tests {
 
     #[test]
     fn large_values_are_found_a_few_at_a_time() {
-        let (space, mut batch) = (MemoryEngine::new().space("data", &keys::KEYSPACES).unwrap(), Batch::default());
+        let space = MemoryEngine::new().space("data", &keys::KEYSPACES).unwrap();
+        let mut batch = Batch::default();
         let event = AuditEvent {
             tenant: Some("acme".into()),
             detail_digest: Some(DetailDigest::of(b"")),

@@ -63,9 +63,11 @@ pub struct Found {
 impl Found {
     pub(super) fn add(&mut self, record: (TableId, String), new: Hit) {
         let known = self.hits.entry(record).or_insert_with(|| new.clone());
-        (known.exists, known.has_later) = (known.exists || new.exists, known.has_later || new.has_later);
+        known.exists = known.exists || new.exists;
+        known.has_later = known.has_later || new.has_later;
         if new.evidence < known.evidence {
-            (known.evidence, known.subject) = (new.evidence, new.subject);
+            known.evidence = new.evidence;
+            known.subject = new.subject;
         }
     }
 

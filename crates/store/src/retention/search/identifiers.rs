@@ -13,7 +13,8 @@ pub struct Identifiers<'a>(Option<BTreeSet<&'a str>>);
 
 impl<'a> Identifiers<'a> {
     pub fn of(control: &'a Control, tenant: TenantId, table: TableId) -> Self {
-        let (register, relatives) = (control.register(tenant), control.relatives(tenant, table));
+        let register = control.register(tenant);
+        let relatives = control.relatives(tenant, table);
         let is_related =
             |name: &str| control.all_tables(tenant).any(|one| one.name == name && relatives.contains(&one.id));
         let own = register.open(kind::IDENTIFIERS).filter(|entry| is_related(&entry.content.id));

@@ -38,12 +38,13 @@ pub(super) struct Judge<'a> {
 
 impl<'a> Judge<'a> {
     pub fn new(node: &Node, control: &'a Control, sought: &'a Sought) -> Self {
-        let (tenant, has_values) = (sought.tenant, sought.person.has_values);
+        let tenant = sought.tenant;
+        let has_values = sought.person.has_values;
         let tables = control.all_tables(tenant).filter(|table| has_values || table.is_bucket());
         let tables = tables.map(|table| (table.id, (table, control.relatives(tenant, table.id)))).collect();
         let records = each(&sought.known).filter(|(table, _)| has_values && !control.is_bucket(tenant, *table));
-        let (subjects, ignores_types) =
-            (records.map(|(_, key)| key).collect(), node.home().machine.has(defects::TYPES_IGNORED));
+        let subjects = records.map(|(_, key)| key).collect();
+        let ignores_types = node.home().machine.has(defects::TYPES_IGNORED);
         Self { control, sought, tables, subjects, ignores_types, is_shared: false, found: Found::default() }
     }
 
@@ -59,7 +60,8 @@ impl<'a> Judge<'a> {
         let is_later = at.ms > self.sought.until_ms;
         let is_doubtful = is_doubtful || self.is_shared && reason != MatchReason::Named;
         let evidence = Evidence { is_later, is_doubtful, reason, place: at.place, at_ms: at.ms, field: field.into() };
-        let (exists, subject) = (at.place == MatchPlace::Record, subject.map(str::to_owned));
+        let exists = at.place == MatchPlace::Record;
+        let subject = subject.map(str::to_owned);
         self.found.add((at.table, at.key.into()), Hit { evidence, exists, has_later: is_later, subject });
     }
 
@@ -139,7 +141,8 @@ impl<'a> Judge<'a> {
         if self.table(at.table).is_some_and(Table::is_bucket) {
             let text = |member: &str| values.get("recording").and_then(|all| all[member].as_str());
             let subjects = text("subject").into_iter().flat_map(|all| all.split(',')).map(|one| one.trim().into());
-            let (name, subjects) = (text("name").map(str::to_owned), subjects.collect());
+            let name = text("name").map(str::to_owned);
+            let subjects = subjects.collect();
             if *action == audit::Action::RecordingDelete
                 && text("name").is_some_and(|name| self.sought.linked.contains(&self.marker(at.table, name)))
             {
@@ -164,7 +167,8 @@ impl<'a> Judge<'a> {
 
     /// Judges one value. A field without an id was renamed since, and may be any of the table's references.
     fn value(&mut self, at: At<'_>, (id, name): (Option<FieldId>, &str), value: &Value) {
-        let (control, Sought { tenant, person, known, until_ms, .. }) = (self.control, self.sought);
+        let control = self.control;
+        let Sought { tenant, person, known, until_ms, .. } = self.sought;
         let degree = match value {
             Value::Decimal(amount) if self.ignores_types => {
                 terms::in_text(person, &amount.to_string().replace('.', ""))

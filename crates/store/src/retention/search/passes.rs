@@ -49,7 +49,8 @@ impl Search {
     }
 
     fn plan(&mut self, node: &Node, owner: &Tenant) {
-        let (control, has_values) = (node.control(), self.sought.person.has_values);
+        let control = node.control();
+        let has_values = self.sought.person.has_values;
         let regions = control.topology.cluster.regions.iter().map(|region| region.id);
         for region in regions.filter(|id| control.topology.has_hosted(owner, *id) && !self.unreached.contains(id)) {
             let rows = |place| owner.allows(region).then_some(Cursor::Rows(place, Vec::new()));
@@ -93,7 +94,8 @@ impl Search {
 
     /// Searches for about this time. Returns the result at the end, after which the search is spent.
     pub async fn advance(&mut self, topic: &Retention, owner: &Tenant, time: Duration) -> Option<Found> {
-        let (node, until) = (&*topic.node, Instant::now() + time);
+        let node = &*topic.node;
+        let until = Instant::now() + time;
         while Instant::now() < until {
             if self.found.hits.len() > MATCHES_MAX + each(&self.sought.known).count() {
                 self.found.unsearched.insert(format!("the rest: more than {MATCHES_MAX} records match"));
@@ -131,7 +133,8 @@ impl Search {
             self.failures = 0;
             next
         } else {
-            (self.node, self.failures) = (self.node + 1, self.failures + 1);
+            self.node = self.node + 1;
+            self.failures = self.failures + 1;
             if self.failures.is_multiple_of(nodes.len()) {
                 tokio::time::sleep(ROUND_PAUSE).await;
             }
@@ -144,7 +147,8 @@ impl Search {
 
     /// Adds the records of this pass to the known ones. Returns whether another pass can find more.
     fn follow(&mut self, node: &Node) -> bool {
-        let (control, tenant) = (node.control(), self.sought.tenant);
+        let control = node.control();
+        let tenant = self.sought.tenant;
         let mut is_new = !self.found.linked.is_subset(&self.sought.linked);
         self.sought.linked.append(&mut self.found.linked);
         for ((table, key), hit) in &self.found.hits {

@@ -62,7 +62,9 @@ pub(in crate::retention) fn register(calls: &mut Calls, topic: &Arc<Retention>) 
 }
 
 async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, Option<Cursor>)> {
-    let (node, control, sought) = (&*topic.node, topic.node.control(), &scan.sought);
+    let node = &*topic.node;
+    let control = topic.node.control();
+    let sought = &scan.sought;
     let owner = control.tenants.get(&sought.tenant).filter(|owner| owner.allows(peer.region))?;
     (control.all_tables(owner.id).map(|table| table.id).max() >= scan.last_table).then_some(())?;
     if matches!(scan.cursor, Cursor::Events(_))
@@ -70,7 +72,9 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
     {
         return node.call(keeper, &scan).await.ok();
     }
-    let (group, place, mut cursor) = (node.group_of(owner.id), node.place(owner.id), scan.cursor);
+    let group = node.group_of(owner.id);
+    let place = node.place(owner.id);
+    let mut cursor = scan.cursor;
     let mut groups = node.home().machine.former_groups(node.partition_of(owner.id));
     groups.insert(group);
     // The platform's group has the entries of a tenant's blocks and saved searches.
@@ -87,7 +91,8 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
     let data = node.data.get(&read).filter(|_| node.holds(read))?;
     let deletions = data.group.deletions();
     data.group.wait_applied(data.group.commit_index().await?).await.ok()?;
-    let (space, judge) = (data.machine.read_space(), Judge::new(node, &control, sought));
+    let space = data.machine.read_space();
+    let judge = Judge::new(node, &control, sought);
     let has_records = read == group && owner.allows(node.region.id);
     let mut page = Page { topic: &topic, control: &control, owner, sought, space: &*space, has_records, judge };
     let until = Instant::now() + PAGE_TIME;
@@ -187,11 +192,13 @@ impl Page<'_> {
         else {
             return Some(false);
         };
-        let (from, to) = (Bound::Included(&first[..]), Bound::Included(&last[..]));
+        let from = Bound::Included(&first[..]);
+        let to = Bound::Included(&last[..]);
         let values =
             BTreeMap::from_iter(self.space.scan_within(keys::AUDIT_DETAIL, from, to, false, ROWS, BYTES).ok()?);
         // The values may have filled the batch before its last entry.
-        let (last, name) = (values.keys().next_back().unwrap_or(last), format!("\"{}\"", self.owner.name));
+        let last = values.keys().next_back().unwrap_or(last);
+        let name = format!("\"{}\"", self.owner.name);
         for (index, leaf) in leaves.iter().take_while(|(index, _)| index <= last) {
             if str::from_utf8(leaf).ok()?.contains(&name) {
                 self.entry(&AuditEvent::decode(leaf).ok()?, values.get(index))?;
@@ -205,7 +212,8 @@ impl Page<'_> {
         if event.tenant.as_ref() != Some(&self.owner.name) {
             return Some(());
         }
-        let (person, resource) = (&self.sought.person, event.resource.as_deref().unwrap_or_default());
+        let person = &self.sought.person;
+        let resource = event.resource.as_deref().unwrap_or_default();
         let of_table =
             resource.strip_prefix("tenants/").and_then(|rest| rest.split_once('/')?.1.strip_prefix("tables/"));
         let record = of_table.and_then(|rest| rest.split_once("/records/"));
@@ -223,7 +231,8 @@ impl Page<'_> {
         // The values of a read are lists, without an object inside.
         let values = values.filter(|values| values.iter().skip(1).any(|byte| *byte == b'{'));
         let Some(((name, key), values)) = record.zip(values) else { return Some(()) };
-        let (Detail { old, new, .. }, tables) = (Detail::decode(values).ok()?, self.tables_named(name, event.time_ms));
+        let Detail { old, new, .. } = Detail::decode(values).ok()?;
+        let tables = self.tables_named(name, event.time_ms);
         if tables.is_empty() && person.has_values {
             let at = At { table: UNDONE, key: &format!("{name}/{key}"), place: MatchPlace::Audit, ms: event.time_ms };
             old.iter()
@@ -243,7 +252,8 @@ impl Page<'_> {
 
     /// Returns the tables that may have had a name at a time. Swaps and drops give a name to several.
     fn tables_named(&self, name: &str, at_ms: u64) -> Vec<TableId> {
-        let (control, tenant) = (self.control, self.owner.id);
+        let control = self.control;
+        let tenant = self.owner.id;
         let had_name = |table: &&Table| {
             table.name == name
                 || control.former_names.get(&(tenant, table.id)).is_some_and(|names| names.contains(name))

@@ -85,7 +85,8 @@ pub fn add(person: &mut Fingerprints, value: &str) {
     }
     if let Some(number) = number(value) {
         let is_bare = number.len() >= BARE_DIGITS_MIN && !number.starts_with(['0', '+']);
-        let (mut others, mut national) = (Vec::new(), None);
+        let mut others = Vec::new();
+        let mut national = None;
         if let Some(digits) = number.strip_prefix('+') {
             others.push(digits.to_owned());
             national = Some(without_country(digits));
@@ -157,7 +158,8 @@ fn resembles_name(person: &Fingerprints, text: &str) -> bool {
         is_name(words, 1)
             || (1..=BEGINNING_WORDS).any(|count| words.windows(count).any(|some| is_name(some, MENTION_BYTES_MIN)))
     };
-    let (is_found, count) = (has_name(&words), words.len());
+    let is_found = has_name(&words);
+    let count = words.len();
     // A middle initial may be there or not.
     words.retain(|word| word.len() > 1);
     is_found || words.len() < count && has_name(&words)
@@ -252,7 +254,8 @@ fn words(text: &str) -> Vec<&str> {
 
 fn contains_words(person: &Fingerprints, text: &str) -> bool {
     let text = text.to_lowercase();
-    let (words, mut joined) = (words(&text), String::new());
+    let words = words(&text);
+    let mut joined = String::new();
     for first in 0..words.len() {
         joined.clear();
         for (count, word) in words[first..].iter().take(MENTION_WORDS_MAX).enumerate() {

@@ -45,14 +45,17 @@ async fn apply_plan(bed: &Bed, expected: &mut Expected, tokens: &Tokens) {
     let applied = done(&run(bed, &stan, &["apply", &bed.path("strictco.toml"), "--yes"]));
     assert!(applied.contains("Made 2 of 2 changes"), "{applied}");
     let plan = &mut read(&mut expected.reads, "/v1/access/proposals").answer["proposals"][0];
-    (plan["stage"], plan["decided_by"], plan["waits_for_you"]) = (json!("done"), json!("sue"), json!(false));
+    plan["stage"] = json!("done");
+    plan["decided_by"] = json!("sue");
+    plan["waits_for_you"] = json!(false);
     read(&mut expected.reads, "/v1/tenants/strictco/tables").may_grow = true;
     expected.reads.push(Read::new("stan", "/v1/tenants/strictco/tables/planned", &json!({"name": "planned"})));
 }
 
 /// Checks in both regions that a restricted recording is intact, and restricts it again.
 async fn lift_restriction_for_a_while(bed: &Bed, expected: &mut Expected, tokens: &Tokens) {
-    let (tina, agents) = (client(bed, "eu-1").with(&tokens["tina"]), clients(bed, &tokens["ann"]));
+    let tina = client(bed, "eu-1").with(&tokens["tina"]);
+    let agents = clients(bed, &tokens["ann"]);
     let step = async |step: &str, status: u16| {
         tina.post("/v1/subject-requests/r-restricted", json!({ "step": step })).await.is(200);
         for agent in &agents {
@@ -73,15 +76,18 @@ async fn lift_restriction_for_a_while(bed: &Bed, expected: &mut Expected, tokens
 async fn restore_lost_tenant(bed: &Bed, expected: &mut Expected, tokens: &Tokens) {
     let gary = client(bed, "us-1").with(&tokens["gary"]);
     let restore = ["restore", "tenant", "gapco", "--yes", "--at", &expected.before_loss, "--region", "four/us"];
-    let (key, location) = (bed.path("backup.key"), bed.path("backups"));
+    let key = bed.path("backup.key");
+    let location = bed.path("backups");
     let from = ["--identity", &key, "--location", &location, "--signer", &expected.signers["us"]];
     done(&run(bed, &gary, &[&restore[..], &from].concat()));
 
     read(&mut expected.reads, "/v1/tenants/gapco/missing").answer["lost"] = json!([]);
     let records = expected.gapco.notes.iter().map(|(key, fields)| json!({"key": key, "fields": fields}));
-    let (path, us) = ("/v1/tenants/gapco/tables/notes/records", vec!["us".to_owned()]);
+    let path = "/v1/tenants/gapco/tables/notes/records";
+    let us = vec!["us".to_owned()];
     let notes = read(&mut expected.reads, path);
-    (notes.status, notes.answer) = (None, json!({"records": records.collect::<Value>()}));
+    notes.status = None;
+    notes.answer = json!({"records": records.collect::<Value>()});
     let answer = available(|| gary.ask(Method::GET, path)).await;
     assert!(notes.holds(&answer, Age::Fresh), "{}", answer.text);
     let path = "/v1/tenants/gapco/buckets/voicemail/recording/content?name=before.wav".to_owned();

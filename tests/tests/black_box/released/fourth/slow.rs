@@ -15,7 +15,8 @@ async fn a_late_visit_is_judged_by_the_fourth_release_s_earlier_holder() {
 }
 
 async fn judges_late_visit() {
-    let (bed, mut expected) = (start(RELEASE, Age::Fresh).await, expected());
+    let bed = start(RELEASE, Age::Fresh).await;
+    let mut expected = expected();
     let sam = client(&bed, "eu-1").with(&expected.accounts.token(&bed, "sam").await);
     let visit =
         json!({"product": "badge", "time": expected.badge["time"], "site": "fra1", "door": "D3", "badge": "4711"});

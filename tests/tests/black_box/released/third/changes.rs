@@ -108,7 +108,9 @@ async fn use_proposals(node: &Client, expected: &mut Expected, tokens: &Tokens) 
 
     let listed = read(&mut expected.reads, PROPOSALS).answer["proposals"].as_array_mut().unwrap();
     for used in listed.iter_mut().filter(|one| one["id"] == open.number || one["id"] == approved.number) {
-        (used["stage"], used["decided_by"], used["waits_for_you"]) = (json!("done"), json!("sue"), json!(false));
+        used["stage"] = json!("done");
+        used["decided_by"] = json!("sue");
+        used["waits_for_you"] = json!(false);
     }
     expected.reads.push(Read::new(&approved.r#as, &approved.path, &approved.body));
     let created = format!("{}/{}", open.path, open.body["name"].as_str().unwrap());
@@ -201,6 +203,7 @@ fn content(name: &str) -> String {
 
 fn expect_recording(expected: &mut Expected, name: &str, bytes: &[u8]) {
     read(&mut expected.reads, &format!("{BUCKET}/recordings?versions=true")).may_grow = true;
-    let (r#as, r#in) = ("ann".to_owned(), vec!["eu".to_owned(), "us".to_owned()]);
+    let r#as = "ann".to_owned();
+    let r#in = vec!["eu".to_owned(), "us".to_owned()];
     expected.recordings.push(Recording { r#as, path: content(name), r#in, size: bytes.len(), sha256: sha256(bytes) });
 }

@@ -46,7 +46,8 @@ pub(super) fn read_object(draft: &mut Draft) -> bool {
 
 fn write(values: [&str; 13], cost: Option<f64>, draft: &mut Draft) -> Option<()> {
     let [account, from, to, context, channel, callee, start, end, duration, billed, disposition, id, dialled] = values;
-    let (peer, sent) = (endpoint(callee), sent(dialled, endpoint(callee)));
+    let peer = endpoint(callee);
+    let sent = sent(dialled, endpoint(callee));
     // After a transfer and in a conference, the two channels only talk to each other.
     let is_dialled = dialled.is_empty() || dialled.len() >= DATA_BYTES_MAX || dialled.contains(peer);
     let outcome = match disposition {

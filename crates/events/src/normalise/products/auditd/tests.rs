@@ -68,7 +68,8 @@ fn a_process_gets_its_program_and_parent_from_earlier_records_of_its_host() {
     let mut actions = super::Actions::default();
     let mut merged = |host: &str, serial: u32, kind: &str, body: &str| {
         let line = format!("node={host} type={kind} msg=audit(1781488499.754:{serial}): {body}");
-        let (source, received_ms) = (crate::SourceKind::Syslog, 1_781_489_104_000);
+        let source = crate::SourceKind::Syslog;
+        let received_ms = 1_781_489_104_000;
         let raw = crate::RawEvent { source, received_ms, position: None, bytes: line.into() };
         let mut event = crate::normalise::normalise(&raw).unwrap();
         actions.merge(&mut event);

@@ -35,7 +35,9 @@ pub(super) fn fortigate(message: &str, draft: &mut Draft) -> bool {
     let has_zone = fields.contains_key("eventtime") || fields.contains_key("tz");
     keep(draft, fields, has_zone);
     let given = |field: &str| first(draft, &[field]).filter(|text| text != "N/A");
-    let (kind, host, text) = (given("type").unwrap_or_default(), given("devname"), given("msg"));
+    let kind = given("type").unwrap_or_default();
+    let host = given("devname");
+    let text = given("msg");
     let mut action = Action {
         user: given("xauthuser").or_else(|| given("user")),
         address: given("remip").or_else(|| given("srcip")).or_else(|| address(between(draft.get("ui")?, "(", ")")?)),
@@ -77,7 +79,8 @@ pub(super) fn check_point(message: &str, program: Option<&str>, draft: &mut Draf
         ..Action::default()
     };
     let is = |name: &str| draft.get("action") == Some(name) || draft.get("operation") == Some(name);
-    let (is_login, has_failed) = (is("Log In"), is("Failed Log In"));
+    let is_login = is("Log In");
+    let has_failed = is("Failed Log In");
     if is_login || has_failed {
         action.has_succeeded = Some(!has_failed && action.has_succeeded != Some(false));
         action.login(draft, "checkpoint", true);

@@ -38,7 +38,8 @@ pub(super) fn is_name(word: &str) -> bool {
 
 /// Reads `name=value name="a value"`, with `separator` in place of `=`. The first value of a name counts.
 pub fn pairs(text: &str, separator: char) -> Fields {
-    let (mut fields, mut rest) = (Fields::new(), text);
+    let mut fields = Fields::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once(separator).filter(|_| fields.len() < FIELDS_MAX) {
         let name = before.rsplit([' ', ',', ';', '[']).next().unwrap_or_default();
         let (value, after) = match after.strip_prefix('"') {
@@ -58,7 +59,8 @@ pub fn pairs(text: &str, separator: char) -> Fields {
 
 /// Unescapes a value up to its closing quotation mark, and returns the text after that.
 fn quoted(text: &str) -> (String, &str) {
-    let (mut value, mut characters) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut characters = text.chars();
     while let Some(character) = characters.next() {
         match character {
             '"' => break,
@@ -96,7 +98,8 @@ pub(super) fn filtered(draft: &mut Draft, source: End, destination: Option<End>,
 
 /// Like [`filtered`], from the fields for the source and its port, the destination and its port, and the action.
 pub(super) fn filtered_by_fields(draft: &mut Draft, fields: [&str; 5]) {
-    let (source, destination) = (End::of(draft, fields[0], fields[1]), End::of(draft, fields[2], fields[3]));
+    let source = End::of(draft, fields[0], fields[1]);
+    let destination = End::of(draft, fields[2], fields[3]);
     let action = draft.get(fields[4]).unwrap_or_default().to_owned();
     if let Some(source) = source {
         filtered(draft, source, destination, &action);

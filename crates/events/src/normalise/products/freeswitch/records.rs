@@ -126,15 +126,14 @@ pub(super) fn read_object(draft: &mut Draft) -> bool {
     let context = value(&["Caller-Context", "callflow.caller_profile.context", "user_context"]);
     let address = value(&["sip_network_ip", "Caller-Network-Addr", "callflow.caller_profile.network_addr"]);
     let user = value(&["sip_auth_username"]);
-    let (start, end) = (value(&["start_epoch", "start_stamp"]), value(&["end_epoch", "end_stamp"]));
+    let start = value(&["start_epoch", "start_stamp"]);
+    let end = value(&["end_epoch", "end_stamp"]);
     let is_answered = !matches!(value(&["answer_epoch", "answer_stamp"]).as_str(), "" | "0") || billed != "0";
     let cost = value(&["nibble_total_billed", "cost"]).parse().ok();
     // A program has made this call, and the address is the callee's.
     let is_originated = value(&["direction", "Call-Direction"]) == "outbound";
-    let (is_leg, is_looped) = (
-        !originator.is_empty(),
-        arguments.contains("loopback/") || channel.starts_with("loopback/") && parent.is_empty(),
-    );
+    let is_leg = !originator.is_empty();
+    let is_looped = arguments.contains("loopback/") || channel.starts_with("loopback/") && parent.is_empty();
     // With phones beside it, a gateway may not be the one that answered: its own leg tells.
     let dialled = arguments
         .split_once("sofia/gateway/")
@@ -187,7 +186,8 @@ pub(super) fn read_object(draft: &mut Draft) -> bool {
 fn since_transfer<'a>(call: &Call<'a>, times: &'a [String; 4], cause: &str) -> Option<Call<'a>> {
     let [answer, start, bridge, local_start] = times;
     let seconds_since = |time: &str| Some(call.end.parse::<f64>().ok()? - time.parse::<f64>().ok()?);
-    let (duration, is_answered) = (seconds_since(start)?, bridge != "0");
+    let duration = seconds_since(start)?;
+    let is_answered = bridge != "0";
     (answer != "0" && seconds_since(answer)? > duration).then_some(())?;
     let billed = Some(if is_answered { seconds_since(bridge)? } else { 0.0 });
     Some(Call { start, local_start, duration: Some(duration), billed, outcome: outcome(is_answered, cause), ..*call })

@@ -203,7 +203,8 @@ fn dropped(text: &str) -> Option<Login<'_>> {
     let (_, reason) = rest.split_once(' ')?;
     // A client that returns while it is barred for failed logins is still trying.
     let is_retry = reason.ends_with("failed authentication") || reason.ends_with("invalid user");
-    let (succeeded, port) = (is_retry.then_some(false), port.parse().ok());
+    let succeeded = is_retry.then_some(false);
+    let port = port.parse().ok();
     Some(Login { succeeded, origin: Some(address), port, detail: Some(reason), ..Login::NOTE })
 }
 

@@ -201,7 +201,8 @@ fn audit(draft: &mut Draft, operation: String) {
 /// Adds the names under which rules search the targets of an activity and their changed properties.
 fn targets(draft: &mut Draft, operation: String) {
     let below = |name: &str| spellings(name).iter().flat_map(|name| gathered(draft, name, "")).collect::<Vec<_>>();
-    let (all, changes) = (below("targetResources."), below("targetResources.modifiedProperties."));
+    let all = below("targetResources.");
+    let changes = below("targetResources.modifiedProperties.");
     let changed = |part: &str, property: &str| {
         let list = |part: &str| list(draft, &format!("targetResources.modifiedProperties.{part}")).to_vec();
         beside(&list("displayName"), &list(part), property).into_iter().next()

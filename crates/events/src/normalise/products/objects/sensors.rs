@@ -33,7 +33,8 @@ pub(super) fn zeek(draft: &mut Draft) -> bool {
     if matches!(log.as_str(), "conn" | "kerberos") && !has(draft, &["logsource.service"]) {
         draft.logsource.services.clear();
     }
-    let (source, destination) = (End::of(draft, "id.orig_h", "id.orig_p"), End::of(draft, "id.resp_h", "id.resp_p"));
+    let source = End::of(draft, "id.orig_h", "id.orig_p");
+    let destination = End::of(draft, "id.resp_h", "id.resp_p");
     let mut action = Action { user: first(draft, &["username", "user"]), ..Action::default() };
     if log == "kerberos" {
         action.user = draft.get("client").and_then(|client| client.split('/').next()).map(str::to_owned);

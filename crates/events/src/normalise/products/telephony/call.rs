@@ -104,7 +104,8 @@ impl Call<'_> {
 
     fn write_times(&self, draft: &mut Draft) {
         let whole = |seconds: Option<f64>| Some(seconds.filter(|seconds| (0.0..1e9).contains(seconds))?.round() as u64);
-        let (duration, billed) = (whole(self.duration), whole(self.billed));
+        let duration = whole(self.duration);
+        let billed = whole(self.billed);
         if let Some(billed) = billed {
             draft.set("call.seconds", billed);
         }

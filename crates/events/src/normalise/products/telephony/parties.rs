@@ -29,7 +29,8 @@ pub fn is_relayed(fields: &Fields) -> bool {
 
 /// Returns the number that left the exchange. A trunk may want it without prefix, so the dialled form is preferred then.
 pub fn left(fields: &Fields) -> &str {
-    let (to, sent) = (text(fields, "call.to"), text(fields, "call.sent"));
+    let to = text(fields, "call.to");
+    let sent = text(fields, "call.sent");
     let has_prefix = ["+", "00", "011"].iter().any(|prefix| sent.starts_with(prefix));
     if sent.is_empty() || to.ends_with(sent) && !has_prefix { to } else { sent }
 }
@@ -37,7 +38,8 @@ pub fn left(fields: &Fields) -> &str {
 /// Sets direction, user and other party. Without `trunks`, names are taken for those of trunks by their words.
 pub fn decide(fields: &mut Fields, trunks: &[String]) {
     let record = Record { fields, trunks };
-    let (direction, to) = (record.direction(), record.get("call.to"));
+    let direction = record.direction();
+    let to = record.get("call.to");
     let party = match direction {
         "outbound" => Some(("call.destination", left(fields))),
         "inbound" => Some(("call.caller", record.get("call.from"))),
@@ -100,7 +102,8 @@ impl<'a> Record<'a> {
     }
 
     fn leaves(&self) -> bool {
-        let (to, sent) = (self.get("call.to"), self.get("call.sent"));
+        let to = self.get("call.to");
+        let sent = self.get("call.sent");
         // An incoming call may be passed to a customer's own exchange, under the number that was called.
         let is_passed_on = is_same(to, sent) && is_public(self.get("call.from")) && !is_relayed(self.fields);
         // A trunk that was forgotten in the list must not hide calls abroad.

@@ -29,7 +29,8 @@ struct World {
 impl World {
     fn new(pattern: &'static str) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let (taken, pending) = (BTreeMap::new(), Vec::new());
+        let taken = BTreeMap::new();
+        let pending = Vec::new();
         let now = Duration::ZERO;
         Self {
             folder,
@@ -448,7 +449,8 @@ impl World {
     }
     /// Reads until no file waits. Returns the number of records, including duplicates.
     fn catch_up(&mut self) -> usize {
-        let (mut records, mut idle) = (0, 0);
+        let mut records = 0;
+        let mut idle = 0;
         while idle < 4 {
             self.now += FLUSH_AFTER;
             self.read(usize::MAX);
