@@ -14,7 +14,7 @@ use crate::verdict::{self, Promise, Verdict};
 use crate::workload::{Load, Prefixes, Settings, fields, prefixes, prepare};
 use crate::{access::Pass, probe};
 use anyhow::{Context as _, Result};
-use audit::bia::{Bia, Target};
+use bia::{Bia, Target};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -29,4 +29,4 @@ pub mod upgrade;
 pub mod verdict;
 pub mod workload;
 
-pub use audit::recovery::{history, measure, phase};
+pub use bia::recovery::{history, measure, phase};

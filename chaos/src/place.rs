@@ -35,8 +35,8 @@ pub fn scratch(kind: &str) -> Result<PathBuf> {
 }
 
 /// Reads the business impact analysis with the recovery targets.
-pub fn analysis() -> Result<audit::bia::Bia> {
+pub fn analysis() -> Result<bia::Bia> {
     let path = data("cluster/bia.toml")?;
     let text = std::fs::read_to_string(&path).with_context(|| format!("{}: cannot be read", path.display()))?;
-    audit::bia::Bia::parse(&text).map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))
+    bia::Bia::parse(&text).map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))
 }

@@ -3,7 +3,7 @@
 
 use crate::fault::Fault;
 use anyhow::{Context as _, Result, bail};
-use audit::bia::Disruption;
+use bia::Disruption;
 use serde::{Deserialize, Serialize};
 
 /// The scenarios that are part of the program.

@@ -1,10 +1,10 @@
 //! The targets of the scenarios, and the verdicts on them.
 
 use anyhow::{Context as _, Result};
-use audit::bia::{Bia, Disruption, Target};
+use bia::{Bia, Disruption, Target};
 use serde::Serialize;
 
-pub use audit::recovery::verdict::{Verdict, confidence, recovery_point, recovery_time, worst};
+pub use bia::recovery::verdict::{Verdict, confidence, recovery_point, recovery_time, worst};
 
 /// A recovery target of the business impact analysis.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -1,7 +1,7 @@
 //! Files that operators write: cluster descriptions, impact analyses, access policies.
 #![no_main]
 
-use audit::bia::Bia;
+use bia::Bia;
 use identity::policy::check_policy_text;
 use libfuzzer_sys::fuzz_target;
 use model::cluster::Cluster;

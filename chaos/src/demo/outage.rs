@@ -13,7 +13,7 @@ use crate::verdict::{promise, recovery_point, recovery_time, worst};
 use crate::workload::{Load, Settings, prefixes, prepare};
 use crate::{check, probe};
 use anyhow::{Context as _, Result};
-use audit::bia::Disruption;
+use bia::Disruption;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};

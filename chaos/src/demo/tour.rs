@@ -41,7 +41,7 @@ pub(super) struct Outage {
 pub(super) struct Tour {
     pub(super) lab: Lab,
     pub(super) site: Site,
-    pub(super) bia: audit::bia::Bia,
+    pub(super) bia: bia::Bia,
     pub(super) rate: u32,
     /// The Raft group with the tenant's data.
     pub(super) group: String,

@@ -1,4 +1,4 @@
-//! A tamper-evident audit log as a Merkle tree that anyone can verify, and the business impact analysis.
+//! A tamper-evident audit log as a Merkle tree that anyone can verify.
 //!
 //! Read [`AuditEvent`] first, one entry of the log. [`Frontier`] appends entries to the tree, a [`Checkpoint`] signs its
 //! root, and [`verify`] checks a whole log.
@@ -9,17 +9,13 @@
 //! Sources: RFC 6962 (hashing), RFC 9162 (proofs), C2SP tlog-tiles, tlog-checkpoint, tlog-cosignature and signed-note
 //! (formats).
 
-pub mod event;
-pub mod recovery;
-
 pub mod checkpoint;
+pub mod event;
 pub mod evidence;
 pub mod merkle;
 pub mod proof;
 pub mod tile;
 pub mod verify;
-
-pub mod bia;
 
 pub use checkpoint::Checkpoint;
 pub use event::{Action, AuditEvent, Detail, Outcome};

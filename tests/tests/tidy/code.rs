@@ -7,12 +7,13 @@ use crate::{clean, finds};
 const LINES_MAX: usize = 800;
 
 /// Folders of code that does no I/O, each with the words it must not contain.
-const PURE: [(&str, &[&str]); 9] = [
+const PURE: [(&str, &[&str]); 10] = [
     ("crates/model/src/", WORLD),
     ("crates/keyring/src/", WORLD),
     ("crates/replication/src/", WORLD),
     ("crates/identity/src/", WORLD),
     ("crates/audit/src/", WORLD),
+    ("crates/bia/src/", WORLD),
     ("crates/events/src/", WORLD),
     ("crates/detection/src/", WORLD),
     ("crates/incidents/src/", WORLD),

@@ -3,7 +3,7 @@
 use crate::store::Lock;
 use crate::{Access, Catalog, Credentials, Encrypt, Recipients, Store};
 use anyhow::{Context as _, bail};
-use audit::bia::Bia;
+use bia::Bia;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::future::join;

@@ -4,7 +4,7 @@
 //! because change control covers that setting, whereas one administrator applies an analysis.
 
 use super::destination::{CONTINUITY, Destination};
-use audit::bia::{Bia, Class, Disruption};
+use bia::{Bia, Class, Disruption};
 use model::Tenant;
 use std::sync::{Arc, LazyLock};
 use store::records::recovery_point::Analysis;

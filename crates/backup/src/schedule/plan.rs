@@ -1,7 +1,7 @@
 //! The interval of a region's backups, which follows from the strictest recovery point objective (RPO) of its tenants.
 
 use super::objectives::Objectives;
-use audit::bia::{Class, Disruption};
+use bia::{Class, Disruption};
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId};
 use replica::Node;
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
     use crate::cipher::Identities;
     use crate::schedule::destination::{CONTINUITY, Destination};
-    use audit::bia::Bia;
+    use bia::Bia;
     use model::cluster::Environment;
     use std::sync::Arc;
     use store::records::recovery_point::Analysis;

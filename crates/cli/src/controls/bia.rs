@@ -3,7 +3,7 @@
 use crate::connection::{Client, Remote, Response, kind};
 use crate::terminal::show::{self, cells, list, plain, span, time, when};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use audit::bia::{Asset, Bia, DerivedMeasure, Flow, Threat};
+use bia::{Asset, Bia, DerivedMeasure, Flow, Threat};
 use clap::Subcommand;
 use controls::continuity;
 use controls::types::{BiaDiff, BiaFirewalls, BiaInUse, BiaView, DrillList, DrillView, NewBia, NewDrills};
@@ -177,7 +177,7 @@ fn lint(remote: &Remote, file: Option<&Path>) -> Result<()> {
 fn firewalls(cluster: &Path, bia: &Path) -> Result<BiaFirewalls> {
     let bia = complete(bia, &read(bia)?)?;
     let cluster = Cluster::parse(&read(cluster)?).with_context(|| cluster.display().to_string())?;
-    let nodes = cluster.nodes().map(|(_, node)| (node.name.clone(), audit::bia::firewall(&bia, &cluster, node)));
+    let nodes = cluster.nodes().map(|(_, node)| (node.name.clone(), bia::firewall(&bia, &cluster, node)));
     Ok(BiaFirewalls { nodes: nodes.collect() })
 }
 

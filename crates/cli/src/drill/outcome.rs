@@ -1,10 +1,10 @@
 //! The measurements of a drill, and the verdict on them. Does no I/O.
 
-use audit::bia::Target;
-use audit::recovery::history::Operation;
-use audit::recovery::measure::{self, Baseline, Loss, Recovery, SECOND_US};
-use audit::recovery::phase::Clients;
-use audit::recovery::verdict::{Verdict, recovery_point, recovery_time, worst};
+use bia::Target;
+use bia::recovery::history::Operation;
+use bia::recovery::measure::{self, Baseline, Loss, Recovery, SECOND_US};
+use bia::recovery::phase::Clients;
+use bia::recovery::verdict::{Verdict, recovery_point, recovery_time, worst};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -99,7 +99,7 @@ fn seconds(history: &[Operation]) -> Vec<Second> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use audit::recovery::history::{Outcome as End, made::create};
+    use bia::recovery::history::{Outcome as End, made::create};
 
     /// Judges writes that end after 1, 2, 3 and 4 s, and a fault after 5 s. The third write was never acknowledged.
     fn judged(lost: &str, rpo_ms: u64, did_bite: bool) -> Outcome {

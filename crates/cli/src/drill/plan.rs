@@ -1,7 +1,7 @@
 //! The plan of drills, as the operator writes it.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use audit::bia::Disruption;
+use bia::Disruption;
 use model::duration::{self, MINUTE_MS};
 use serde::Deserialize;
 use std::collections::BTreeSet;

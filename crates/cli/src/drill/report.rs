@@ -6,7 +6,7 @@ use super::plot;
 use super::stage::Stage;
 use crate::terminal::show::{list, now_ms, plain, time};
 use anyhow::{Context as _, Result};
-use audit::recovery::measure::{Loss, Recovery};
+use bia::recovery::measure::{Loss, Recovery};
 use node::types::ClusterStatus;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};

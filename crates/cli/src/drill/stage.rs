@@ -3,7 +3,7 @@
 use super::plan::{Drill, Pace};
 use crate::connection::{Client, query};
 use anyhow::{Context as _, Result, bail, ensure};
-use audit::bia::{Disruption, Target};
+use bia::{Disruption, Target};
 use controls::types::DrillAccess;
 use holdfast_client::{Method, Request};
 use node::types::ClusterStatus;

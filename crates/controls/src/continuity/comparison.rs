@@ -3,7 +3,7 @@
 use super::stored::{self, Applied, NodeReport};
 use crate::types::BiaInUse;
 use api::ApiResult;
-use audit::bia::{Bia, Difference, Inventory, Subject};
+use bia::{Bia, Difference, Inventory, Subject};
 use machine::control::platform::CONTINUITY;
 use replica::Node;
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ pub(super) fn differences(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<
             None => silent.push(Difference { subject: Subject::Node, name, detail: SILENT.to_owned() }),
         }
     }
-    let mut found = audit::bia::diff(bia, &real);
+    let mut found = bia::diff(bia, &real);
     // Without any report, every listener would seem to be missing.
     found.retain(|one| !real.listeners.is_empty() || matches!(one.subject, Subject::Node | Subject::Table));
     // A copy or a restore of a table belongs to the asset of its source.

@@ -5,7 +5,7 @@ use crate::condition::{Condition, Facts, Finding, Test};
 use crate::signed_report;
 use crate::types::DrillReport;
 use api::ApiResult;
-use audit::bia::{Bia, Disruption, FlowKind, Status, Subject};
+use bia::{Bia, Disruption, FlowKind, Status, Subject};
 use model::TenantId;
 use model::cluster::{Environment, PROTECTED_ZONE};
 use model::duration::DAY_MS;

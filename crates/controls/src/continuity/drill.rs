@@ -1,7 +1,7 @@
 //! Reads the JSON report of a drill, and puts it beside the targets of an analysis.
 
 use crate::types::{DrillReport, DrillView};
-use audit::bia::{Bia, Disruption};
+use bia::{Bia, Disruption};
 use serde::Deserialize;
 
 /// The maximum length of a name or version in a report, in bytes.

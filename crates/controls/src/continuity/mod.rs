@@ -1,6 +1,6 @@
 //! Continuity: the cluster's business impact analysis, its comparison with what runs, the plan, and the drills.
 //!
-//! The rules of an analysis are in `audit::bia`. The applied one limits the writes of tenants that have chosen that
+//! The rules of an analysis are in the crate `bia`. The applied one limits the writes of tenants that have chosen that
 //! (`store::records::recovery_point`). Backups follow it too (`backup::schedule::objectives`), and each node reports
 //! here what its configuration adds.
 

@@ -7,7 +7,7 @@ use crate::types::{BiaDiff, BiaDifference, BiaFirewalls, BiaView, DrillList, Dri
 use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::Who;
-use audit::bia::{Bia, BiaError, Difference, Disruption};
+use bia::{Bia, BiaError, Difference, Disruption};
 use identity::Action;
 use machine::command::Condition;
 use machine::control::platform::CONTINUITY;
@@ -60,7 +60,7 @@ impl Continuity {
     pub(super) async fn firewalls(&self, who: &Who) -> ApiResult<BiaFirewalls> {
         let (_, bia) = self.read(who, "bia/firewalls").await?.ok_or(Problem::not_found("analysis"))?;
         let cluster = &self.node.cluster();
-        let nodes = cluster.nodes().map(|(_, node)| (node.name.clone(), audit::bia::firewall(&bia, cluster, node)));
+        let nodes = cluster.nodes().map(|(_, node)| (node.name.clone(), bia::firewall(&bia, cluster, node)));
         Ok(BiaFirewalls { nodes: nodes.collect() })
     }
 

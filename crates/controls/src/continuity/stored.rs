@@ -5,8 +5,8 @@ use crate::condition::established_nodes;
 use crate::types::DrillReport;
 use api::ApiResult;
 use api::problem::Problem;
-use audit::bia::{Bia, BiaError, Class, Disruption, Listener};
 use backup::schedule::objectives::Objectives;
+use bia::{Bia, BiaError, Class, Disruption, Listener};
 use machine::command::Condition;
 use machine::control::platform::CONTINUITY;
 use machine::draft::AuditDraft;
@@ -55,7 +55,7 @@ pub(super) struct NodeReport {
 /// # Errors
 /// All faults, by line.
 pub fn lint(text: &str) -> Result<Bia, Vec<BiaError>> {
-    audit::bia::lint(text, |id| catalogue::measure(id).is_some())
+    bia::lint(text, |id| catalogue::measure(id).is_some())
 }
 
 pub(super) fn applied(node: &Node) -> ApiResult<Option<(Applied, Bia)>> {

@@ -5,7 +5,7 @@ use super::reading::Reading;
 use super::recordings::Backlogs;
 use super::report::Probe;
 use crate::types::RegionLink;
-use audit::bia::Disruption;
+use bia::Disruption;
 use model::cluster::Region;
 use model::{NodeId, TenantId};
 use replication::inbox::State;

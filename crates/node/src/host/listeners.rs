@@ -3,7 +3,7 @@
 //! The sockets are read from the kernel, so a port that a library has opened is found too.
 
 use crate::config::Sockets;
-use audit::bia::{Listener, Port, Protocol};
+use bia::{Listener, Port, Protocol};
 use controls::continuity;
 use model::TenantId;
 use pipeline::resource::Resource;

@@ -2,7 +2,7 @@
 
 use crate::config::{Config, RootKeyLocation};
 use anyhow::Context as _;
-use audit::bia::CLOSED_PORT;
+use bia::CLOSED_PORT;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -178,7 +178,7 @@ mod tests {
         let peer = Ipv4Addr::LOCALHOST.into();
         run("ip link set lo up");
         let _open = ["127.0.0.1:25", "0.0.0.0:23"].map(|address| std::net::TcpListener::bind(address).unwrap());
-        let telnet = audit::bia::Port { protocol: audit::bia::Protocol::Tcp, number: 23 };
+        let telnet = bia::Port { protocol: bia::Protocol::Tcp, number: 23 };
         assert!(ports(&[]).unwrap().is_err() && ports(&[telnet]).unwrap().is_ok());
         assert!(firewall(peer).await.unwrap().is_err());
         drop_in("input");

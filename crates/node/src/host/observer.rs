@@ -174,7 +174,7 @@ impl Observer {
             Check::Sensors => blocking(|| machine::sensors("/sys/class/hwmon".as_ref())).await?,
             Check::Ports => {
                 let Some(bia) = controls::continuity::analysis(&self.node) else { return Ok(false) };
-                let allowed = audit::bia::open_ports(&bia, &self.node.local);
+                let allowed = bia::open_ports(&bia, &self.node.local);
                 blocking(move || listeners::of_machine(&allowed)).await??
             }
             Check::Firewall => return self.next_firewall().await.map(|()| true),

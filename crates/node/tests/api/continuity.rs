@@ -2,7 +2,7 @@
 
 use crate::fixture::{Client, until};
 use crate::globex::{accepted, assert_refused};
-use audit::bia::{Disruption, Listener};
+use bia::{Disruption, Listener};
 use machine::command::Condition;
 use machine::control::platform::CONTINUITY;
 use machine::draft::AuditDraft;

@@ -1,6 +1,6 @@
 //! The state with which a node follows recovery points: the applied analysis, and the changes passed over.
 
-use audit::bia::{Bia, Disruption};
+use bia::{Bia, Disruption};
 use machine::control::platform::CONTINUITY;
 use model::{Tenant, TenantId};
 use parking_lot::Mutex;

@@ -3,7 +3,7 @@
 //!
 //! A [`Bia`] can only be created by [`Bia::parse`], so it is always consistent; [`lint()`] also demands that it is
 //! complete. [`diff()`] compares it with a cluster, and [`firewall()`] turns its flows into rules. The terms are those
-//! of ISO 22301 and ISO/TS 22317.
+//! of ISO 22301 and ISO/TS 22317. [`recovery`] measures a drill against the targets.
 
 mod analysis;
 mod diff;
@@ -12,6 +12,7 @@ mod error;
 mod firewall;
 mod lint;
 mod parse;
+pub mod recovery;
 mod references;
 mod terms;
 #[cfg(test)]

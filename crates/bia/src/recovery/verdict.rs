@@ -1,6 +1,6 @@
 //! Compares measured recovery with its targets.
 
-use crate::bia::Target;
+use crate::Target;
 use crate::recovery::measure::{Loss, Recovery};
 use serde::{Deserialize, Serialize};
 

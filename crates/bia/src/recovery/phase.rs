@@ -2,7 +2,7 @@
 //!
 //! A phase of fixed length would call a recovery unproven for which the target still allows time.
 
-use crate::bia::Target;
+use crate::Target;
 use crate::recovery::history::Operation;
 use crate::recovery::measure::{self, Baseline, Recovery, Window};
 use crate::recovery::verdict::{Verdict, recovery_time};

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use model::cluster::Cluster;
 
-const REAL: &str = include_str!("../../../../cluster/bia.toml");
+const REAL: &str = include_str!("../../../cluster/bia.toml");
 
 fn target(rto_ms: u64, rpo_ms: u64, rpo_remote_ms: u64) -> Target {
     Target { rto_ms, rpo_ms, rpo_remote_ms }
