@@ -15,7 +15,6 @@ mod report;
 mod stage;
 
 use crate::connection::{Client, Remote};
-use crate::controls::bia;
 use crate::terminal::show::{list, plain};
 use anyhow::{Context as _, Result, ensure};
 use bia::recovery::verdict::Verdict;
@@ -61,7 +60,7 @@ pub async fn run(options: &Options) -> Result<()> {
     let admin = options.remote.connect().await?.discover().await;
     let status: ClusterStatus = admin.read(stage::STATUS).await?;
     check_cluster(&plan, &status)?;
-    let bia = bia::applied(&admin).await?;
+    let bia = crate::controls::bia::applied(&admin).await?;
     let assets = drills.iter().map(|drill| asset(&bia, drill)).collect::<Result<Vec<_>>>()?;
     if options.dry_run {
         return show(&admin, &status, &drills).await;
@@ -84,7 +83,7 @@ pub async fn run(options: &Options) -> Result<()> {
         stored.with_context(|| format!("not stored: run `holdfast bia drills import {}`", file.display()))?;
         unmet.extend((outcome.verdict != Verdict::Met).then(|| format!("{} is {}", drill.name, outcome.verdict)));
     }
-    options.remote.print(&admin.get(DRILLS).await?, |all: DrillList| bia::drills(all))?;
+    options.remote.print(&admin.get(DRILLS).await?, |all: DrillList| crate::controls::bia::drills(all))?;
     ensure!(unmet.is_empty(), "{}", list(&unmet));
     Ok(())
 }

@@ -64,7 +64,7 @@ test("a cell is read as meant, or refused with its line", () => {
 });
 
 test("formulas are guarded as by the command line", () => {
-  for (const [text, cell] of JSON.parse(readFileSync("../pipeline/src/sheet/guarded.json", "utf8")))
+  for (const [text, cell] of JSON.parse(readFileSync("../sheets/src/guarded.json", "utf8")))
     expect([guarded(text), unguarded(cell)]).toEqual([cell, text]);
 });
 

@@ -9,8 +9,8 @@ use controls::registers::values;
 use controls::types::RegisterEvidenceInput;
 use holdfast_client::encode;
 use iam::types::{AccessPersonChanges, Attestation, AttestedDocument};
-use pipeline::sheet::{self, File};
 use serde_json::{Value, json};
+use sheets::File;
 use std::path::{Path, PathBuf};
 
 const COLUMNS: [&str; 9] = ["kind", "id", "topic", "passed", "dated", "text", "file", "sha256", "until"];
@@ -107,7 +107,7 @@ fn read(path: &Path) -> Result<Vec<Statement>> {
     Ok(statements)
 }
 
-fn statements_of(path: &Path, names: &[String], row: &sheet::Row) -> Result<Vec<Statement>> {
+fn statements_of(path: &Path, names: &[String], row: &sheets::Row) -> Result<Vec<Statement>> {
     ensure!(!row.is_open, "a quote is never closed");
     let is_stray = row.cells.iter().skip(names.len()).any(|cell| !cell.trim().is_empty());
     ensure!(!is_stray, "a value has no column: put quotes around values that contain the delimiter");

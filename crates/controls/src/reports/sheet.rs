@@ -1,7 +1,7 @@
 //! Writes CSV (RFC 4180) for spreadsheet programs. No cell may ever be run as a formula.
 
 use super::words::SAMPLE;
-use pipeline::sheet::cell::{guarded, quoted};
+use sheets::cell::{guarded, quoted};
 
 /// Returns the file. The rows of a sample company get a column that says so.
 pub(super) fn write(columns: &[&str], rows: Vec<Vec<String>>, is_sample: bool) -> String {

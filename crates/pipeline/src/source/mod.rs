@@ -22,7 +22,6 @@ pub use closing::Closing;
 pub(crate) use closing::Parked;
 pub use config::SourceConfig;
 pub use counters::{Counters, GAUGES};
-pub(crate) use file::{DELIMITERS, Framing, line_count};
 pub(crate) use handover::sender;
 pub use net::{CONNECTIONS_MAX, HANDSHAKE_TIME_MAX, PEER_CONNECTIONS_MAX};
 pub use web::{BODY_SIZE_BYTES, BODY_SIZE_BYTES_MAX};

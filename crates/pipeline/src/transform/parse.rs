@@ -9,13 +9,13 @@ mod pairs;
 use super::refusal::Refusal;
 use super::{BadTransform, Outputs, Transform, regex};
 use crate::record::Record;
-use crate::table;
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields, RAW_SIZE_BYTES_MAX};
 use events::source::text;
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
+use sheets::header;
 use std::borrow::Cow;
 
 #[derive(Clone, Debug, Deserialize)]
@@ -207,7 +207,7 @@ fn below<'a>(name: &'a str, object: &str) -> Option<&'a str> {
 }
 
 fn csv(text: &str, columns: &[String], delimiter: u8) -> Result<Fields, Refusal> {
-    let row = table::cells(text.as_bytes(), delimiter);
+    let row = header::cells(text.as_bytes(), delimiter);
     if row.is_empty() {
         return Err(RejectReason::Empty.into());
     }

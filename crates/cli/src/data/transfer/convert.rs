@@ -7,8 +7,8 @@ use super::times::{self, Counts, Length, Repeated, Unit};
 use jiff::tz::TimeZone;
 use model::value::check_float;
 use model::{FieldKind, Value};
-use pipeline::sheet::cell::{constant, guarded, quoted, unguarded};
 use serde_json::Value as Json;
+use sheets::cell::{constant, guarded, quoted, unguarded};
 use store::types::FieldSpec as Field;
 
 /// The column with the keys in an export.

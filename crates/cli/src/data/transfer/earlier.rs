@@ -8,9 +8,9 @@ use super::texts::{Floats, is_suspect, restored};
 use anyhow::Result;
 use indicatif::ProgressBar;
 use model::{FieldKind, Value};
-use pipeline::sheet::cell::{guarded, unguarded};
-use pipeline::sheet::{self, Row, is_normal, repeats_header};
 use serde_json::Value as Json;
+use sheets::cell::{guarded, unguarded};
+use sheets::{Row, is_normal, repeats_header};
 use store::types::FieldSpec as Field;
 
 const FORMULAS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
@@ -115,8 +115,8 @@ pub(super) fn is_misread(cell: &str) -> bool {
 /// Reads a file until it differs from such an export. Also returns whether it has all fields that the table had then.
 fn examine(input: &Input, fields: &[Field], export: OldExport) -> Result<Option<(Evidence, bool)>> {
     let Opened::Text(text) = input.open(&ProgressBar::hidden())? else { return Ok(None) };
-    let opened = sheet::File::open(text, KEY);
-    let Ok(sheet::File::Sheet(sheet)) = opened else { return Ok(None) };
+    let opened = sheets::File::open(text, KEY);
+    let Ok(sheets::File::Sheet(sheet)) = opened else { return Ok(None) };
     let names = sheet.names().to_vec();
     let columns: Option<Vec<&Field>> =
         names[1..].iter().map(|name| fields.iter().find(|field| field.name == *name)).collect();

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use archive::table::Table;
 use indicatif::ProgressBar;
-use pipeline::sheet::{self, Encoding, workbook};
+use sheets::{Encoding, workbook};
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Write as _};
 use std::path::{Path, PathBuf};
@@ -116,7 +116,7 @@ impl Input {
 }
 
 fn unpacked(from: impl Read + Send + 'static, is_packed: bool) -> Box<dyn Read + Send> {
-    if is_packed { sheet::gunzip(from) } else { Box::new(from) }
+    if is_packed { sheets::gunzip(from) } else { Box::new(from) }
 }
 
 fn beginning(from: impl Read) -> Result<Vec<u8>> {

@@ -11,12 +11,12 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use archive::table::{Kind, Table};
 use indicatif::ProgressBar;
 use model::FieldKind;
-use pipeline::sheet::workbook::{self, Shown};
-use pipeline::sheet::{self, OpenError};
 use serde::Deserializer as _;
 use serde::de::{MapAccess, Visitor};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
+use sheets::OpenError;
+use sheets::workbook::{self, Shown};
 use store::types::FieldSpec as Field;
 
 /// The beginning of the names of columns that pandas adds for its row numbers.
@@ -138,7 +138,7 @@ impl<'a> Layout<'a> {
                 let named = fields_of(&columns);
                 let data = move |row: Result<workbook::Row>| {
                     let row = row?;
-                    anyhow::Ok((!sheet::repeats_header(&names, &row.names(), row.line)?).then_some(row))
+                    anyhow::Ok((!sheets::repeats_header(&names, &row.names(), row.line)?).then_some(row))
                 };
                 let mut rows = rows.map(data).filter_map(Result::transpose).peekable();
                 let rows = std::iter::from_fn(move || {
@@ -152,16 +152,16 @@ impl<'a> Layout<'a> {
 
     fn text(self, text: Box<dyn std::io::Read + Send>) -> Result<Lines<'a>> {
         let opened = match self.names {
-            _ if self.is_list => sheet::File::open_list(text, self.key),
-            [] => sheet::File::open(text, self.key),
-            names => sheet::File::open_with(text, names),
+            _ if self.is_list => sheets::File::open_list(text, self.key),
+            [] => sheets::File::open(text, self.key),
+            names => sheets::File::open_with(text, names),
         };
         match opened {
-            Ok(sheet::File::Objects(objects)) => {
+            Ok(sheets::File::Objects(objects)) => {
                 let rows = objects.map(move |object| anyhow::Ok(object.map(|(at, text)| self.json_line(at, &text))?));
                 Ok(Lines { style: Style::Typed, left_out: Vec::new(), columns: Vec::new(), rows: Box::new(rows) })
             }
-            Ok(sheet::File::Sheet(sheet)) => {
+            Ok(sheets::File::Sheet(sheet)) => {
                 let style = Style::Delimited(sheet.delimiter());
                 let (columns, left_out) = self.columns(sheet.names())?;
                 let is_field = |name: &String| self.fields.iter().any(|field| field.name == *name);
@@ -278,7 +278,7 @@ impl<'a> Layout<'a> {
     }
 
     /// `nulls` says of each column whether its empty cells are nulls.
-    fn csv_line(self, row: sheet::Row, columns: &[Column], nulls: &[bool]) -> Line {
+    fn csv_line(self, row: sheets::Row, columns: &[Column], nulls: &[bool]) -> Line {
         let mut line = Line { number: row.line, is_last: row.is_last, ..Line::default() };
         if row.is_open {
             let reason = format!(

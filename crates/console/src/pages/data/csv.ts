@@ -12,7 +12,7 @@ export interface CsvRow {
   cells: Cell[];
 }
 
-// The rules of `pipeline::sheet::cell`, whose `guarded.json` tests both.
+// The rules of `sheets::cell`, whose `guarded.json` tests both.
 const FORMULA = /(?=['\-=+@＝＋－＠])(?<=(?:^|[;\t\r\n])[\p{White_Space}"]*)'*[-=+@＝＋－＠]/gu;
 const CONSTANT = /^\s*="((?:[^"]|"")*)"\s*$/;
 /** A long number as a spreadsheet shortens it. */

@@ -5,7 +5,7 @@ use crate::registers::dates;
 use crate::registers::kinds::{Kind, fold};
 use crate::registers::values::{flag, quoted};
 use crate::types::{DateOrder, RegisterEvidenceInput};
-use pipeline::sheet::{self, Encoding, File};
+use sheets::{Encoding, File};
 use std::io::Cursor;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -97,7 +97,7 @@ fn unknown(kind: &Kind, name: &str, is_evidence: bool) -> String {
     format!("the column {} is not one of {}: rename it, or put # before its name", quoted(name), known.join(", "))
 }
 
-fn row(columns: &[Column], read: &sheet::Row, order: Option<DateOrder>) -> Result<Row, String> {
+fn row(columns: &[Column], read: &sheets::Row, order: Option<DateOrder>) -> Result<Row, String> {
     if read.is_open {
         return Err("a quote is never closed".into());
     }
@@ -110,7 +110,7 @@ fn row(columns: &[Column], read: &sheet::Row, order: Option<DateOrder>) -> Resul
     let mut row = Row::default();
     let mut own = RegisterEvidenceInput::default();
     for (place, column) in columns.iter().enumerate() {
-        let cell = sheet::cell::unguarded(read.cells.get(place).map_or("", String::as_str));
+        let cell = sheets::cell::unguarded(read.cells.get(place).map_or("", String::as_str));
         let cell = cell.trim();
         let given = Some(cell).filter(|cell| !cell.is_empty());
         match column {

@@ -8,12 +8,13 @@ mod row;
 pub use row::{BadgeConfig, Column};
 
 use super::counters::add;
-use super::file::{self, Chunk, Follow, Framing};
+use super::file::{self, Chunk, Follow};
 use super::{Batch, Context, Source};
 use crate::moment::TimeParser;
 use crate::resource::{Invalid, OpenError};
 use events::{Position, RawEvent, Reject, RejectReason, SourceKind};
 use row::{Header, RowParser};
+use sheets::framing::Framing;
 use std::sync::Arc;
 use std::time::Duration;
 

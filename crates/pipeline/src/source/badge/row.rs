@@ -5,10 +5,10 @@
 
 use crate::moment::TimeParser;
 use crate::source::file;
-use crate::table;
 use events::RejectReason;
 use events::source::badge::{BadgeUse, Direction, Outcome};
 use serde::{Deserialize, Serialize};
+use sheets::header;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -52,7 +52,7 @@ impl RowParser {
     /// # Errors
     /// The column that the first row lacks, if no row contains all of them.
     pub(super) fn locate(&self, beginning: &[u8]) -> Result<Header, RejectReason> {
-        let found = table::find(beginning, self.delimiter, |row, delimiter, line| self.header(row, delimiter, line));
+        let found = header::find(beginning, self.delimiter, |row, delimiter, line| self.header(row, delimiter, line));
         found.map(|(header, _)| header).map_err(|first| first.unwrap_or(RejectReason::Empty))
     }
 
@@ -141,7 +141,7 @@ impl RowParser {
 }
 
 fn row(bytes: &[u8], delimiter: u8, line: u64) -> Result<csv::StringRecord, RejectReason> {
-    let row = table::cells(bytes, delimiter);
+    let row = header::cells(bytes, delimiter);
     let is_valid = (1..=COLUMNS_MAX).contains(&row.len());
     if is_valid { Ok(row) } else { Err(RejectReason::BadRow { line, column: "all".to_owned() }) }
 }

@@ -2,10 +2,10 @@
 //!
 //! Pure. The end of a record depends only on the bytes from its beginning, so it is the same however they are read.
 
-use super::cut::{Framing, trimmed};
 use crate::resource::Invalid;
 use regex::bytes::Regex;
 use serde::{Deserialize, Serialize};
+use sheets::framing::{Framing, trimmed};
 
 /// The maximum number of lines of a record. Further lines begin another record, as they do at the limit of its size.
 const LINES_MAX: usize = 1_000;

@@ -7,7 +7,6 @@
 
 mod checkpoint;
 mod closed;
-mod cut;
 mod find;
 mod follow;
 mod join;
@@ -15,9 +14,9 @@ mod open;
 mod split;
 mod tail;
 
-pub(crate) use cut::{DELIMITERS, Framing, line_count};
 pub(super) use follow::Follow;
 pub use join::Join;
+use sheets::framing::Framing;
 use split::Record;
 pub(super) use tail::{Chunk, Settings};
 

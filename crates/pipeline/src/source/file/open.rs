@@ -1,9 +1,9 @@
 //! One open file: its read position, and the bytes that identify it.
 
 use super::checkpoint::{Cursor, Digest};
-use super::cut::Framing;
 use bytes::Bytes;
 use events::source::text::Encoding;
+use sheets::framing::Framing;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;

@@ -1,11 +1,11 @@
 //! The records in the bytes of one read, with their positions. Pure.
 
 use super::checkpoint::Cursor;
-use super::cut::{Framing, line_count, trimmed};
 use super::join::Joiner;
 use bytes::Bytes;
 use events::RejectReason;
 use events::source::text::Encoding;
+use sheets::framing::{Framing, line_count, trimmed};
 
 /// The maximum number of records returned at once.
 const RECORDS_MAX: usize = super::super::BATCH_EVENTS_MAX;

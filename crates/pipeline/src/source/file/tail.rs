@@ -17,13 +17,13 @@
 
 use super::checkpoint::{Checkpoint, Cursor, Digest, FileEntry};
 use super::closed::{Closed, ClosedFile};
-use super::cut::{Framing, trimmed};
 use super::find::{self, FILES_MAX, Step, Walk};
 use super::join::Joiner;
 use super::open::{HEAD_SIZE_BYTES, OpenFile, TAIL_SIZE_BYTES, read_at};
 use super::split::{Record, Splitter};
 use bytes::Bytes;
 use encryption::Files;
+use sheets::framing::{Framing, trimmed};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Metadata};
 use std::io;

@@ -4,10 +4,10 @@
 use super::index::{Builder, Index};
 use super::ranges;
 use super::shape::{BadLine, COUNTRY, LISTED, Matches, Shape, no_column};
-use crate::source::{DELIMITERS, Framing};
-use crate::table;
 use events::source::text;
 use serde_json::Value;
+use sheets::framing::{DELIMITERS, Framing};
+use sheets::header;
 use std::net::IpAddr;
 
 const COMMENTS: &[&str] = &["#", ";", "//"];
@@ -141,7 +141,7 @@ impl Layout<'_> {
 /// Finds the header, which is the first row with the name of the key's column.
 fn with_header<'a>(text: &'a [u8], shape: &Shape) -> Option<Layout<'a>> {
     let name = shape.key_name().filter(|_| shape.header.is_empty())?;
-    let found = table::find(text, b',', |row, delimiter, _| {
+    let found = header::find(text, b',', |row, delimiter, _| {
         let names = if row.starts_with(b"#") { Vec::new() } else { names_in(row, delimiter, shape) };
         names.iter().position(|own| own == name).map(|key| (names, key, delimiter)).ok_or(())
     });
@@ -244,7 +244,7 @@ fn newlines(text: &[u8]) -> u64 {
 }
 
 fn split(row: &[u8], delimiter: u8) -> Vec<String> {
-    table::cells(row, delimiter).iter().map(|cell| cell.trim().to_owned()).collect()
+    header::cells(row, delimiter).iter().map(|cell| cell.trim().to_owned()).collect()
 }
 
 fn names_in(row: &[u8], delimiter: u8, shape: &Shape) -> Vec<String> {

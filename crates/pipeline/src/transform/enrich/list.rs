@@ -4,10 +4,10 @@ use super::index::{Builder, Index, Row};
 use super::lines;
 use super::mmdb::Database;
 use super::shape::{BadLine, Shape, no_column, quoted};
-use crate::sheet::Encoding;
 use bytes::Bytes;
 use events::source::text;
 use serde_json::{Map, Value};
+use sheets::Encoding;
 use std::io::Read as _;
 
 /// The maximum size of a list, packed and unpacked, in bytes.

@@ -6,11 +6,11 @@
 use events::source::ndjson::first_value;
 
 /// The delimiters that are always recognised in tables, whatever the settings say.
-pub(crate) const DELIMITERS: [u8; 4] = *b",;\t|";
+pub const DELIMITERS: [u8; 4] = *b",;\t|";
 
 /// The format of a file's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Framing {
+pub enum Framing {
     /// Every line is a record.
     Lines,
     /// A record is a line or an object over several lines.
@@ -25,7 +25,7 @@ pub(crate) enum Framing {
 impl Framing {
     /// Returns the maximum size of a record, in bytes. JSON has a higher limit, because cloud services write all events
     /// of a file into one line.
-    pub(crate) fn size_bytes_max(self) -> usize {
+    pub fn size_bytes_max(self) -> usize {
         match self {
             Self::Json => 16 * 1024 * 1024,
             Self::Lines | Self::Csv { .. } => 64 * 1024,
@@ -33,7 +33,7 @@ impl Framing {
     }
 
     /// Returns the length of the first record including its newline, or `None` if its end is missing.
-    pub(crate) fn end(self, bytes: &[u8]) -> Option<usize> {
+    pub fn end(self, bytes: &[u8]) -> Option<usize> {
         let delimiter = match self {
             Self::Lines => return line_end(bytes),
             Self::Json => return object_end(bytes),
@@ -86,12 +86,12 @@ fn is_unfinished(object: &[u8]) -> bool {
 }
 
 /// Returns the number of line ends in a record.
-pub(crate) fn line_count(record: &[u8]) -> u64 {
+pub fn line_count(record: &[u8]) -> u64 {
     memchr::memchr_iter(b'\n', record).count() as u64 + u64::from(record.ends_with(b"\r"))
 }
 
 /// Returns a record without its newline.
-pub(crate) fn trimmed(record: &[u8]) -> &[u8] {
+pub fn trimmed(record: &[u8]) -> &[u8] {
     let record = record.strip_suffix(b"\n").unwrap_or(record);
     record.strip_suffix(b"\r").unwrap_or(record)
 }

@@ -4,6 +4,8 @@
 
 pub mod cell;
 mod encoding;
+pub mod framing;
+pub mod header;
 mod hidden;
 mod shown;
 mod split;
@@ -11,8 +13,7 @@ mod text;
 mod western;
 pub mod workbook;
 
-use crate::source::DELIMITERS;
-use crate::table;
+use crate::framing::DELIMITERS;
 use events::source::text::line;
 use split::{Cell, Split, split};
 use std::io::{self, Read};
@@ -146,8 +147,8 @@ impl File {
 impl Sheet {
     fn read(mut text: Text, column: &str) -> Result<Self, OpenError> {
         // Tries the first rows with each common delimiter until one is accepted. `at` is the offset after that row.
-        let found = table::find(text.buffered(), b',', |row, delimiter, _| {
-            let cells = table::cells(row, delimiter);
+        let found = header::find(text.buffered(), b',', |row, delimiter, _| {
+            let cells = header::cells(row, delimiter);
             let is_spaced = cells.len() > 1 && cells.iter().skip(1).all(|name| name.starts_with(' '));
             let names: Vec<String> = cells.iter().map(|name| name.trim().to_owned()).collect();
             if !names.iter().any(|name| name.eq_ignore_ascii_case(column)) {

@@ -1,6 +1,6 @@
 //! Streams a file of any size for the readers of CSV rows and JSON objects, decoded to UTF-8 without a byte-order mark.
 
-use crate::source::{Framing, line_count};
+use crate::framing::{Framing, line_count};
 use bytes::{Bytes, BytesMut};
 use events::source::text::Encoding;
 use serde::de::IgnoredAny;

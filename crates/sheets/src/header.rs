@@ -3,7 +3,7 @@
 //!
 //! Pure.
 
-use crate::source::{DELIMITERS, Framing, line_count};
+use crate::framing::{DELIMITERS, Framing, line_count};
 use csv_core::ReadRecordResult;
 use events::source::text;
 use std::cell::RefCell;
@@ -16,7 +16,7 @@ const PREAMBLE_ROWS_MAX: usize = 20;
 ///
 /// # Errors
 /// The error of `read` for the first row, if no row is a header.
-pub(crate) fn find<T, E>(
+pub fn find<T, E>(
     text: &[u8],
     delimiter: u8,
     mut read: impl FnMut(&[u8], u8, u64) -> Result<T, E>,
@@ -49,7 +49,7 @@ thread_local! {
 }
 
 /// Returns the cells of a row; none if it is empty.
-pub(crate) fn cells(row: &[u8], delimiter: u8) -> csv::StringRecord {
+pub fn cells(row: &[u8], delimiter: u8) -> csv::StringRecord {
     let text = text::line(row);
     PARSER.with_borrow_mut(|(cached, parser)| {
         if *cached != delimiter {
