@@ -1,6 +1,7 @@
 //! An S3 bucket as the destination of backups.
 //!
-//! An object lock keeps every version of a file but does not prevent newer ones, so earlier versions are readable too.
+//! An object lock protects every version of a file, but does not prevent newer versions. So this store can read earlier
+//! versions too.
 
 mod access;
 mod client;

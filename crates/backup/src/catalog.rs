@@ -1,6 +1,9 @@
 //! The backups of a region in a store: finding and listing them.
 //!
 //! A store can have millions of files. Backups are numbered without gaps, so one is found with a few requests.
+//!
+//! Invariant: every manifest that is returned is signed by the region's key, or by a former key that a rotation vouches
+//! for.
 
 use crate::manifest::{ENDING, Manifest, ManifestError};
 use crate::store::{Page, Store, parallel_map};
@@ -16,7 +19,7 @@ const STEP: u64 = 256;
 /// The number of keys that are tried for a manifest. Backups of earlier ones count as not signed.
 const SIGNERS_MAX: usize = 16;
 
-/// A way to list a folder after a name.
+/// A function that lists a folder after a name.
 type List = fn(&dyn Store, &str, &str) -> io::Result<Page>;
 
 #[derive(Clone)]
@@ -33,7 +36,7 @@ impl Catalog {
         format!("{}/{}", self.cluster, self.region)
     }
 
-    /// Returns the beginning of the names of a backup's files.
+    /// Returns the common prefix of a backup's file names.
     pub(crate) fn prefix(&self, number: u64) -> String {
         format!("{}/{number:010}", self.folder())
     }

@@ -1,4 +1,7 @@
-//! The chain that restores a point in time: a full backup, and later ones up to the first that covers it.
+//! The chain that restores a point in time: a full backup, and its successors up to the first that covers that time.
+//!
+//! Invariant: in a chain, each manifest after the first contains the digest of its predecessor, so no backup is missing
+//! or from another history.
 
 use crate::catalog::Catalog;
 use crate::manifest::{Manifest, ManifestError};
@@ -10,17 +13,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The time by which a restored change may be later than the requested point in time.
 pub(crate) const PRECISION_MS: u64 = 1_000;
 
-/// The backups that lead to a point in time. A week has over 100,000, so only the last manifest is kept whole.
+/// The backups that lead to a point in time. A week has over 100,000, so most manifests are reduced to links.
 #[derive(Debug)]
 pub struct Chain {
-    /// The backups in order. A restore reads the whole state from the first one, and the increments from the others.
+    /// The backups in order. A restore reads the full state from the first one, and the increments from the others.
     pub links: Vec<Link>,
     pub last: Manifest,
-    /// The places of partitions in the first one, as in [`Manifest::moved`].
+    /// The groups of moved partitions in the first backup, as in [`Manifest::moved`].
     pub moved: BTreeMap<u16, u16>,
-    /// The last ones, from that which [bridges](Manifest::bridges) a move on. They have partitions in other places.
+    /// The backups from the first one that [bridges](Manifest::bridges) a move. Their partitions may be in other
+    /// groups.
     pub(crate) bridged: Vec<Manifest>,
-    /// The tenants that were copied to the region during those. The chain lacks their records.
+    /// The tenants that were copied to the region during the bridged backups. The chain lacks their records.
     pub(crate) copied: BTreeSet<TenantId>,
     /// The archive of events in the first one.
     pub archive: Option<Segment>,
@@ -28,6 +32,7 @@ pub struct Chain {
     taken_ms: u64,
 }
 
+/// One backup of a chain, reduced to what a restore needs.
 #[derive(Debug)]
 pub struct Link {
     pub number: u64,
@@ -68,8 +73,8 @@ impl<T: Into<ManifestError>> From<T> for Broken {
 }
 
 impl Chain {
-    /// Fails if the full state can have changes from well after a point in time, because only increments can be cut.
-    /// The backup's own time stands for the backup as it is.
+    /// Fails if the full state may contain changes from well after `at_ms`, because only increments can be cut. The
+    /// backup's exact timestamp is always accepted, and selects the backup as it is.
     pub(crate) fn refuse_later_changes(self, at_ms: u64) -> Result<Self, Broken> {
         self.refuse_between(at_ms, self.taken_ms, self.taken_ms)?;
         Ok(self)
@@ -93,7 +98,7 @@ impl Chain {
         let from = time(moment_ms);
         let to = time(restorable_ms);
         Err(ManifestError::Nothing(format!(
-            "the full backup {number} was being taken then: choose a moment before {from}, or from {to} on"
+            "the full backup {number} was being taken then: choose a time before {from}, or from {to} on"
         )))
     }
 
@@ -134,7 +139,7 @@ impl Catalog {
         match self.last_before(&numbers, at_ms)? {
             Some(before) if before.number == *numbers.end() => {
                 let last = time(before.moment_ms);
-                Err(nothing(format!(" that reaches this moment yet: the last one is of {last}; leave --at out for it"))
+                Err(nothing(format!(" that reaches this time yet: the last one is of {last}; leave --at out for it"))
                     .into())
             }
             Some(before) => {
@@ -152,15 +157,15 @@ impl Catalog {
             None => match self.manifest(*numbers.start())? {
                 first if first.moment_ms == at_ms => self.chain_to(first.number, at_ms),
                 first => {
-                    Err(nothing(format!(" from before this moment: the first one is of {}", time(first.moment_ms)))
+                    Err(nothing(format!(" from before this time: the first one is of {}", time(first.moment_ms)))
                         .into())
                 }
             },
         }
     }
 
-    /// Fails if the region began anew before anybody had confirmed the past that a backup continues. It was then
-    /// probably rolled back, and the backup lacks its changes since the snapshot.
+    /// Fails if the region started a new incarnation before another region had confirmed the history that a backup
+    /// continues. It was then probably rolled back, and the backup lacks its changes since the snapshot.
     fn refuse_unconfirmed(&self, backup: &Manifest) -> Result<(), ManifestError> {
         let first = backup.unconfirmed_from;
         if first == 0 {
@@ -174,7 +179,7 @@ impl Catalog {
         let before = self.manifest(first - 1).map(|before| format!("up to {}, or ", time(before.moment_ms)));
         Err(ManifestError::Nothing(format!(
             "region {} made the backups {first} to {} while it was cut off after a start, and then began anew, so they \
-             may continue a snapshot: choose a moment {}from {} on, or the exact time of one of them",
+             may continue a snapshot: choose a time {}from {} on, or the exact time of one of them",
             self.region,
             end.number,
             before.unwrap_or_default(),
@@ -182,8 +187,9 @@ impl Catalog {
         )))
     }
 
-    /// Returns the previous chain with the increments of a full backup and of its successor, which can both be cut at a
-    /// time during that full backup. There is none after a gap, or once the previous chain has expired.
+    /// Returns the previous chain, extended by the increments of a full backup and of its successor. Unlike the full
+    /// state, these can be cut at a time during that full backup. Returns `None` after a gap, or once the previous
+    /// chain has expired.
     fn chain_across(&self, full: &Manifest) -> Result<Option<Chain>, Broken> {
         if !full.is_full() || !full.continues || self.numbers(0)?.is_none_or(|all| *all.start() >= full.number) {
             return Ok(None);
@@ -196,7 +202,7 @@ impl Catalog {
     pub fn chain_to(&self, number: u64, at_ms: u64) -> Result<Chain, Broken> {
         let read = |number| self.manifest(number).map_err(|cause| self.broken(number, cause));
         let last = read(number)?;
-        // A full backup has its whole state only as of its own time. An earlier point in time needs the previous chain,
+        // A full backup has its full state only as of its own time. An earlier point in time needs the previous chain,
         // followed by the increment that the full backup also carries.
         let base = match last.is_full() && last.moment_ms > at_ms {
             true if !last.continues => return Err(self.uncovered_error(&last).into()),
@@ -240,7 +246,7 @@ impl Catalog {
         let before = self.manifest(after.number - 1).map(|before| format!("up to {}, or ", time(before.moment_ms)));
         ManifestError::Nothing(format!(
             "what happened between the backups {} and {} is in neither, since the region was restored, began anew, joined \
-             a snapshot, got or left a tenant, or had purged those changes: choose a moment {}from {} on",
+             a snapshot, got or left a tenant, or had purged those changes: choose a time {}from {} on",
             after.number - 1,
             after.number,
             before.unwrap_or_default(),
@@ -258,8 +264,8 @@ impl Catalog {
     fn advice(&self, damaged: u64) -> String {
         let Ok(Some(before)) = self.last_readable(1..=damaged.saturating_sub(1)) else { return String::new() };
         format!(
-            "; the last moment before this damage is that of backup {}: --at {}. If the region runs, `holdfast backups create \
-             --full` begins a new chain",
+            "; the last point in time before this damage is that of backup {}: --at {}. If the region runs, \
+             `holdfast backups create --full` begins a new chain",
             before.number,
             time(before.moment_ms)
         )
@@ -306,8 +312,8 @@ mod tests {
         assert_eq!(chain(Some(50)).unwrap(), [5]);
         assert_eq!(chain(Some(25)).unwrap(), [1, 2, 3]);
         assert_eq!(chain(Some(10)).unwrap(), [1]);
-        assert!(chain(Some(9)).unwrap_err().contains("before this moment"));
-        assert!(chain(Some(71)).unwrap_err().contains("reaches this moment"));
+        assert!(chain(Some(9)).unwrap_err().contains("before this time"));
+        assert!(chain(Some(71)).unwrap_err().contains("reaches this time"));
     }
 
     #[test]
@@ -428,6 +434,6 @@ mod tests {
         assert!(matches!(cause(&catalog), ManifestError::Malformed(_)), "a copy under another name");
         std::fs::remove_file(path(5)).and_then(|()| std::fs::remove_file(path(2))).unwrap();
         Manifest { moment_ms: 21, ..second }.store(&*catalog.store, &key(1)).unwrap();
-        assert!(matches!(cause(&catalog), ManifestError::Gap(_)), "another one in its place");
+        assert!(matches!(cause(&catalog), ManifestError::Gap(_)), "a replaced manifest");
     }
 }

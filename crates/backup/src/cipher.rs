@@ -2,6 +2,9 @@
 //!
 //! Each file has a key of its own. So the backup zone can hand over the keys of the files that one restore reads, and
 //! keep the private key that opens all.
+//!
+//! Invariant: a handover contains only the keys of files that were opened before it was exported, and never an
+//! identity.
 
 use crate::invalid;
 use crate::store::{Download, Upload};
@@ -32,7 +35,7 @@ pub trait Decrypt: Send + Sync {
     fn decrypt(&self, from: Download) -> io::Result<Download>;
 }
 
-/// The text is no key of this kind. It must never be shown, since it may be another secret.
+/// The text is not a key of this kind. Errors never show the text, since it may be another secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoAgeKey {
     #[error("not a recipient: `age-keygen -y FILE` prints one, which begins with age1")]
@@ -47,7 +50,7 @@ pub struct Recipients(Vec<Box<dyn age::Recipient + Send + Sync>>);
 impl Recipients {
     /// Parses keys such as `age1…`; at least one.
     pub fn parse(texts: &[String]) -> Result<Self, NoAgeKey> {
-        #[allow(deprecated, reason = "this is the kind that `age-keygen` of Debian 12 draws")]
+        #[allow(deprecated, reason = "`age-keygen` of Debian 12 generates X25519 keys")]
         let parse = |text: &String| Some(Box::new(text.trim().parse::<age::x25519::Recipient>().ok()?) as _);
         let all: Option<Vec<_>> = texts.iter().map(parse).collect();
         all.filter(|all| !all.is_empty()).map(Self).ok_or(NoAgeKey::Recipient)
@@ -125,7 +128,7 @@ impl Identities {
         let mut content = Zeroizing::new(Vec::new());
         self.decrypt(Box::new(io::Cursor::new(handover)))?.read_to_end(&mut content)?;
         let mut parts = content.strip_prefix(HANDOVER).unwrap_or_default().splitn(2, |byte| *byte == b'\n');
-        let (line, keys) = parts.next().zip(parts.next()).ok_or_else(|| invalid("it is no handover"))?;
+        let (line, keys) = parts.next().zip(parts.next()).ok_or_else(|| invalid("not a handover file"))?;
         for pair in keys.chunks_exact(TAG_BYTES + FILE_KEY_BYTES) {
             let (tag, key) = pair.split_first_chunk().expect("a pair begins with its tag");
             self.files.lock().insert(*tag, FileKey::init_with_mut(|new| new.copy_from_slice(key)));
@@ -185,7 +188,7 @@ pub(crate) mod tests {
 
     // Invariant (backups): A handover opens the files of one restore and no others.
     #[test]
-    #[allow(deprecated, reason = "this is the kind that backups have")]
+    #[allow(deprecated, reason = "backups use X25519 keys")]
     fn a_handover_opens_the_files_that_the_zone_has_opened_and_no_others() {
         let zone = Identities::parse(IDENTITY).unwrap();
         let node = age::x25519::Identity::generate();

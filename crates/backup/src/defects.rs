@@ -2,11 +2,11 @@
 
 use model::Defect;
 
-/// A restore takes a region to know all tables, although its chain begins anew before it has learned of them.
+/// A restore assumes that a region knows all tables, although its chain restarted before it learned of them.
 pub const BREAK_IGNORED: Defect = Defect::named("break-ignored");
 /// A restore keeps objects of the control plane that were deleted after the full backup.
 pub const DELETION_NOT_RESTORED: Defect = Defect::named("deletion-not-restored");
-/// A backup keeps asking a holder that has no destination.
+/// A backup keeps using a holder that has no destination.
 pub const HOLDER_KEPT: Defect = Defect::named("holder-kept");
 /// A restore stops at a gap in the data, and so lacks changes of the control plane that its region learnt of late.
 pub const LATE_CHANGES_LOST: Defect = Defect::named("late-changes-lost");

@@ -1,7 +1,10 @@
-//! Finds a point in time among backups of which a wrong clock has dated some.
+//! Finds a point in time among backups, some of which may be dated by a wrong clock.
 //!
-//! A backup has the time of its region's clock. If that is before the time of the backup before, one of the two is
-//! wrong, and a full backup begins a new *era*. Times ascend within an era, but eras overlap.
+//! A backup is dated by its region's clock. If that time is before the previous backup's, one of the two is wrong, and
+//! a full backup starts a new *era*. Timestamps ascend within an era, but eras overlap.
+//!
+//! Invariant: a point in time that overlapping eras make ambiguous is rejected, but the exact timestamp of a backup
+//! always resolves.
 
 use crate::{Catalog, ManifestError, time};
 use std::ops::RangeInclusive;
@@ -37,8 +40,7 @@ impl Catalog {
 
     /// Returns the backups among which a point in time is to be found, or `None` if there are none at all.
     ///
-    /// # Errors
-    /// Is [`ManifestError::Misdated`] if the times of the backups do not tell. The time of a backup always does.
+    /// [`ManifestError::Misdated`] if the time is ambiguous. The exact timestamp of a backup never is.
     pub(crate) fn numbers_at(&self, at_ms: u64) -> Result<Option<RangeInclusive<u64>>, ManifestError> {
         let eras = self.eras()?;
         let mut doubt = None;
@@ -64,8 +66,8 @@ impl Catalog {
         }
     }
 
-    /// Returns whether no other era disputes the time between two consecutive backups of one. An era disputes what it
-    /// overlaps, unless its clock has jumped over all of this era up to there.
+    /// Returns whether the interval between two consecutive backups of the era `index` is unambiguous. Another era
+    /// makes it ambiguous by overlapping it, unless that era's clock jumped over all of this era up to the interval.
     fn is_undisputed(&self, eras: &[Era], index: usize, (from_ms, to_ms): (u64, u64)) -> Result<bool, ManifestError> {
         let has_backup = |other: &Era, first_ms: u64, last_ms: u64| {
             let last = self.last_before(&other.numbers, last_ms.saturating_add(1))?;
@@ -86,7 +88,7 @@ impl Catalog {
     }
 }
 
-/// Returns the refusal of a point in time between the times of two backups.
+/// Returns the error for an ambiguous point in time between two backups.
 pub(crate) fn misdated((before_ms, after_ms): (u64, u64)) -> ManifestError {
     ManifestError::Misdated(time(before_ms), time(after_ms))
 }

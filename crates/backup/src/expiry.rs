@@ -1,28 +1,31 @@
-//! Decides which backups have expired, and removes them. A clock that jumps must not expire any.
+//! Decides which backups have expired, and removes them.
 //!
-//! A running region makes a backup at least every hour. A longer pause between two is an outage or a jump of the
-//! clock, which look alike, so it counts only once the region has run for a while since.
+//! A running region makes a backup at least every hour. A longer pause between two is an outage or a jump of the clock.
+//! The two look alike.
+//!
+//! Invariant: a pause counts towards expiry only once the region has run for the probation period after it, so a clock
+//! that jumps ahead and is corrected in time expires no backup.
 
 use crate::eras::Era;
 use crate::manifest::ENDING;
 use crate::{Catalog, ManifestError};
 use model::duration::{DAY_MS, HOUR_MS};
 
-/// The longest time between two backups that is no pause.
+/// The longest gap between two backups that does not count as a pause.
 const PAUSE_MS: u64 = 3 * HOUR_MS;
 /// The time in which a wrong clock is expected to be corrected.
 const PROBATION_MS: u64 = 7 * DAY_MS;
 
-/// The result of walking back from the last backup.
+/// The region's uptime, measured backwards from the last backup.
 struct Walk {
     /// The time for which the region has run.
     run_ms: u64,
-    /// The earliest time at which a pause has begun.
+    /// The start of the earliest pause that was found; `u64::MAX` if there was none.
     paused_ms: u64,
 }
 
 impl Catalog {
-    /// Returns the first backup that is needed to restore any time of the last days.
+    /// Returns the first backup that is needed to restore any time in the last `keep_days`.
     pub fn first_kept(&self, now_ms: u64, keep_days: u32) -> Result<u64, ManifestError> {
         let eras = self.eras()?;
         let period_ms = u64::from(keep_days) * DAY_MS;
@@ -41,7 +44,7 @@ impl Catalog {
         Ok(0)
     }
 
-    /// Walks back until the region has run for `enough_ms`. Each pause counts for `credit_ms` at most.
+    /// Sums the uptime backwards until it reaches `enough_ms`. Each pause counts for `credit_ms` at most.
     fn walk(&self, eras: &[Era], enough_ms: u64, credit_ms: u64) -> Result<Walk, ManifestError> {
         let mut walk = Walk { run_ms: 0, paused_ms: u64::MAX };
         for era in eras.iter().rev() {

@@ -1,5 +1,7 @@
 //! The note that a region leaves at a destination which it no longer writes to. A node that has lost its disk may know
-//! only that one, and would restore outdated backups from it.
+//! only the old destination, and would otherwise restore outdated backups from it.
+//!
+//! Invariant: a note counts only if the region has signed it and no later backup is at that destination.
 
 use crate::{Catalog, signed};
 use keyring::SigningKey;
@@ -8,7 +10,7 @@ use std::io;
 const PURPOSE: &[u8] = b"holdfast backups moved 1\n";
 
 impl Catalog {
-    /// The note is named after the last backup, so one that is written here later makes it void.
+    /// Returns the note's file name. It contains the number of the last backup, so a later backup voids the note.
     fn forwarding(&self) -> io::Result<String> {
         let last = self.numbers(0).map_err(io::Error::other)?.map_or(0, |numbers| *numbers.end());
         Ok(format!("{}/{}.moved/after-{last}", self.cluster, self.region))

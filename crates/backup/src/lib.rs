@@ -1,9 +1,9 @@
 //! Backups of a region: their formats, their [`schedule`] on a running node, and [`restore`]s.
 //!
-//! A backup is a signed [`Manifest`] and the segments that it names. A [`segment`] has rows of one group's state,
-//! compressed and encrypted for the recipients, whose private keys no node has. A [`Store`] keeps the files, a
-//! [`Catalog`] finds a region's backups there, and a [`Chain`] lists those that restore a point in time.
-//! The bytes of recordings are beside the backups, in one file for each [`blob`].
+//! A backup is a signed [`Manifest`] and the segments that it lists. A [`segment`] has rows of one group's state,
+//! compressed and encrypted for the recipients, whose private keys no node has. A [`BackupStore`] holds the files, a
+//! [`Catalog`] finds a region's backups there, and a [`Chain`] lists those that restore a point in time. The bytes of
+//! recordings are stored beside the backups, in one file for each [`blob`].
 
 pub mod blob;
 pub mod bucket;

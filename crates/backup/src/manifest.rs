@@ -1,7 +1,10 @@
-//! Manifests: what a backup consists of, and the hashes of the state that it restores.
+//! Manifests: the segments of a backup, and the hashes of the state that it restores.
 //!
-//! A manifest is a line of JSON and a line with its signature. The backup exists once it is stored. Each names the
-//! digest of the one before it, so that a missing or replaced backup is noticed.
+//! A manifest is a line of JSON and a line with its signature. Each contains the digest of its predecessor, so that a
+//! missing or replaced backup is detected.
+//!
+//! Invariant: a backup exists exactly when its manifest is stored. A manifest is accepted only under its own name, and
+//! only if it encodes to the same JSON again, so its digest is stable.
 
 use crate::segment::Segment;
 use crate::signed::{self, Refused};
@@ -14,7 +17,7 @@ use std::io;
 
 /// The version of the format.
 pub const VERSION: u32 = 1;
-/// The ending of a manifest's name.
+/// The suffix of a manifest's file name.
 pub(crate) const ENDING: &str = ".manifest";
 /// Signed before the JSON, so that the signature is valid for nothing else.
 const PURPOSE: &[u8] = b"holdfast backup manifest\n";
@@ -37,8 +40,8 @@ pub struct Manifest {
     pub previous: Option<String>,
     /// Whether it has all changes since the previous backup. Only a full backup can lack them.
     pub continues: bool,
-    /// The point in time of the stored state, in milliseconds since 1970.
-    /// Only that of a full backup can be before that of the previous one, after a wrong clock.
+    /// The time of the stored state, in milliseconds since 1970. It can be before that of the previous backup only in a
+    /// full backup, after a wrong clock.
     pub moment_ms: u64,
     /// The node that wrote it.
     pub node: String,
@@ -56,8 +59,8 @@ pub struct Manifest {
     /// The group of each partition that is not in the group `partition mod groups`. Only a full backup changes it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub moved: BTreeMap<u16, u16>,
-    /// The [tag](crate::blob::file::Tag) of the recipients, if there are buckets. Programs that would restore their
-    /// rows without their bytes do not know this member, and so refuse the manifest.
+    /// The [tag](crate::blob::file::RecipientsTag) of the recipients, if there are buckets. Older releases, which would
+    /// restore their rows without their bytes, do not know this member, and so reject the manifest.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recipients: Option<u32>,
     /// Whether this full backup continues the one before although data has moved. Its increments then have each
@@ -67,8 +70,8 @@ pub struct Manifest {
     /// The time by which a full backup had taken all its states. They can have changes up to then.
     #[serde(default, skip_serializing_if = "is_default")]
     pub taken_ms: u64,
-    /// The first of the backups up to this one that were made before another region had confirmed the region's past;
-    /// 0 if one had. They continue a wrong past if the region was rolled back.
+    /// The first of the backups up to this one that were made before another region had confirmed this region's
+    /// history; 0 if it is confirmed. They continue a wrong history if the region was rolled back.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unconfirmed_from: u64,
 }
@@ -77,16 +80,16 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// The state of a group, and the segments that lead to it.
+/// One group's share of a backup: its segments, and the summary of the state that they lead to.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Part {
-    /// The segment with the whole state, in a full backup.
+    /// The segment with the full state, in a full backup.
     #[serde(rename = "whole")]
     pub full_state: Option<Segment>,
     /// The increment: the changes since the previous backup, if any. A full backup has them too if it `continues`.
     #[serde(rename = "news")]
     pub increment: Option<Segment>,
-    /// The state at the time of this backup.
+    /// The summary of the group's state at the time of this backup.
     pub state: State,
     #[serde(default, skip_serializing_if = "is_default")]
     pub blobs: Lists,
@@ -107,7 +110,7 @@ impl Lists {
     }
 }
 
-/// The hashes of a group's state. They are compared with what comes out of a restore.
+/// The positions and hashes of a group's state. A restore compares its result with them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// The partitions that have changes, by number.
@@ -133,7 +136,7 @@ impl State {
     /// Returns a digest that is equal for equal states.
     pub fn digest(&self) -> [u8; 32] {
         let rows = Self { copies: BTreeMap::new(), ..self.clone() };
-        blake3::hash(&serde_json::to_vec(&rows).expect("a state has only types that JSON has")).into()
+        blake3::hash(&serde_json::to_vec(&rows).expect("a summary serializes to JSON")).into()
     }
 }
 
@@ -158,9 +161,9 @@ pub enum ManifestError {
         "{0}: the backup before it is missing or was replaced; restore that one to its folder, or use another backup"
     )]
     Gap(String),
-    /// A point in time cannot be told, with the times of the backups around it.
+    /// The point in time is ambiguous. Contains the times of the backups around it.
     #[error(
-        "a clock was wrong, so the backups do not tell which changes were made before this moment: give --at the time of \
+        "a clock was wrong, so the backups do not tell which changes were made before this time: give --at the time of \
          a backup in `holdfast backups list`, such as {0} or {1}"
     )]
     Misdated(String, String),
@@ -180,7 +183,7 @@ impl ManifestError {
 }
 
 impl Manifest {
-    /// Returns the beginning of the names of a backup's files.
+    /// Returns the common prefix of the backup's file names.
     pub fn prefix(&self) -> String {
         format!("{}/{}/{:010}", self.cluster, self.region, self.number)
     }
@@ -206,7 +209,7 @@ impl Manifest {
         later.flat_map(|now| &now.copies).all(|(tenant, now)| now.iter().any(|state| self.has_copy(*tenant, state)))
     }
 
-    /// Returns the tenants whose copy has become whole since the backup before. No increment has their records.
+    /// Returns the tenants whose copy to this region has completed since `before`. No increment has their records.
     pub(crate) fn copied_since(&self, before: &Self) -> impl Iterator<Item = TenantId> {
         let copies = self.parts.values().flat_map(|part| &part.state.copies);
         copies
@@ -220,15 +223,15 @@ impl Manifest {
     }
 
     fn json(&self) -> String {
-        serde_json::to_string(self).expect("a manifest has only types that JSON has")
+        serde_json::to_string(self).expect("a manifest serializes to JSON")
     }
 
-    /// Returns the digest, which the next manifest and the audit log name.
+    /// Returns the digest that the next manifest and the audit log contain.
     pub fn digest(&self) -> String {
         blake3::hash(self.json().as_bytes()).to_hex().to_string()
     }
 
-    /// Signs and stores the manifest. With it the backup exists.
+    /// Signs and stores the manifest, which commits the backup.
     ///
     /// # Errors
     /// Has the kind `AlreadyExists` if there is a backup of this number.

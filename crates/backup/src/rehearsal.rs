@@ -2,6 +2,8 @@
 //!
 //! They are stored beside the backups, where the region finds them, so the zone needs neither a connection to the
 //! cluster nor an account there. They are signed, because others can write to that store too.
+//!
+//! Invariant: a report counts only if the zone has signed it and its content matches its file name.
 
 use crate::signed::{self, Refused};
 use crate::store::Store;
@@ -87,7 +89,7 @@ impl Rehearsal {
     }
 }
 
-/// The names of regions have no dots, so this is no region's folder.
+/// Returns the folder of a region's reports. Region names have no dots, so it cannot collide with a region's folder.
 fn folder(cluster: &str, region: &str) -> String {
     format!("{cluster}/{region}.rehearsals")
 }

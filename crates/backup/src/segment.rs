@@ -1,6 +1,8 @@
 //! Segments: rows of one group's state in the order in which they are restored, compressed with zstd and encrypted as
 //! an age file. `age -d -i KEY FILE | zstd -d` shows the content: a line with the version, then batches of writes, each
 //! after its length (4 bytes, little-endian).
+//!
+//! Invariant: a reader reports the end of a segment only if the whole file has the size and hash in its manifest.
 
 use crate::cipher::{Decrypt, Encrypt};
 use crate::invalid;
@@ -39,7 +41,7 @@ pub struct Segment {
 /// The running hash and size of an encrypted file.
 type Hasher = Arc<Mutex<blake3::Hasher>>;
 
-/// Hashes what passes through.
+/// A reader or writer that hashes the bytes that pass through it.
 struct Hashing<T>(T, Hasher);
 
 impl<T: Write> Write for Hashing<T> {
@@ -153,7 +155,7 @@ impl SegmentReader {
         self.from.read_exact(&mut length[read..])?;
         let length = u64::from(u32::from_le_bytes(length));
         let mut bytes = Vec::new();
-        // The memory grows with what is there, not with what the length says.
+        // The length is not trusted yet, so the buffer grows only with the bytes that arrive.
         if self.from.by_ref().take(length).read_to_end(&mut bytes)? as u64 != length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -166,10 +168,10 @@ impl SegmentReader {
 impl Segment {
     fn compare(&self, file: &blake3::Hasher) -> io::Result<()> {
         if file.count() < self.size_bytes {
-            return Err(invalid(format!("it has {} bytes instead of {}", file.count(), self.size_bytes)));
+            return Err(invalid(format!("file has {} bytes instead of {}", file.count(), self.size_bytes)));
         }
         let is_same = file.finalize().to_hex().as_str() == self.blake3;
-        if is_same { Ok(()) } else { Err(invalid("it is damaged: its hash is another than in its manifest")) }
+        if is_same { Ok(()) } else { Err(invalid("file is damaged: its hash differs from its manifest")) }
     }
 
     /// Reads the file into `to`, and compares it with its manifest.

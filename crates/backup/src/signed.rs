@@ -1,4 +1,7 @@
 //! Signed files: a line of JSON, and a line with its signature.
+//!
+//! Invariant: JSON is parsed only after its signature was verified with the caller's key. The key in the file is never
+//! trusted.
 
 use crate::store::Store;
 use keyring::{Signature, SigningKey, VerifyingKey};
@@ -14,7 +17,7 @@ struct Signed {
     signature: Signature,
 }
 
-/// The reason why a file does not count.
+/// The reason why a signed file is rejected.
 pub(crate) enum Refused {
     Io(io::Error),
     Malformed,

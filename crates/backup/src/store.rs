@@ -1,4 +1,6 @@
 //! The storage of backups: the [`Store`] trait, and its implementation for a folder.
+//!
+//! Invariant: a file is visible completely or not at all, and a commit never replaces an existing file.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -11,7 +13,7 @@ const FOLDER_READS: usize = 8;
 /// A file that is being read.
 pub type Download = Box<dyn Read + Send>;
 
-/// Keeps files under names with `/`. A file is there whole or not at all, and is never changed through this interface.
+/// Stores immutable files under names with `/`.
 pub trait Store: Send + Sync {
     /// Returns the first names in a folder that come after `after`, in order; none if there is no such folder.
     fn list(&self, folder: &str, after: &str) -> io::Result<Page>;
@@ -96,7 +98,7 @@ impl Folder {
     pub fn open(path: &Path) -> io::Result<Self> {
         match fs::metadata(path) {
             Ok(found) if found.is_dir() => Ok(Self(path.to_owned())),
-            Ok(_) => Err(annotate(path, io::Error::new(io::ErrorKind::NotADirectory, "it is no folder"))),
+            Ok(_) => Err(annotate(path, io::Error::new(io::ErrorKind::NotADirectory, "not a folder"))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let reason = "the folder for backups is not there: mount its disk, or create it";
                 Err(annotate(path, io::Error::new(io::ErrorKind::NotFound, reason)))

@@ -1,5 +1,7 @@
-//! The note with which a new signing key vouches for the backups that the former key has signed. Readers then need
-//! only the new key, and a thief of the former one cannot add backups.
+//! Rotation of the signing key: a file in which the new key vouches for the backups that the former key has signed.
+//! Readers then need only the new key.
+//!
+//! Invariant: the former key is valid only up to the backup `through`, so a thief of that key cannot add backups.
 
 use crate::Catalog;
 use crate::signed::{self, Refused};
@@ -22,7 +24,7 @@ impl Catalog {
         format!("{}.signers/{}", self.folder(), hex::encode(signer.as_bytes()))
     }
 
-    /// Returns the note of a key, if it has replaced another.
+    /// Returns the rotation to a key, if that key has replaced another.
     pub(crate) fn succession(&self, signer: &VerifyingKey) -> io::Result<Option<Succession>> {
         let parse = |json: &str| serde_json::from_str(json).ok();
         match signed::read(&*self.store, &self.succession_name(signer), (PURPOSE, signer), parse) {
@@ -31,7 +33,7 @@ impl Catalog {
         }
     }
 
-    /// Stores the note of a key. It is no error if another node was first.
+    /// Signs and stores a rotation. It is no error if another node was first.
     pub(crate) fn succeed(&self, note: &Succession, key: &SigningKey) -> io::Result<()> {
         match signed::write(
             &*self.store,

@@ -1,7 +1,9 @@
-//! The file of a blob: its ciphertext as nodes store it, inside an age file.
+//! The backup file of a blob: its ciphertext as nodes store it, inside an age file.
 //!
-//! Its name ends with a tag of the recipients. A node cannot open a file, and so could not tell otherwise that it has
-//! to write a blob again for new ones.
+//! The file name ends with a tag of the recipients. Nodes cannot decrypt these files, so only the tag tells them that a
+//! blob must be written again for new recipients.
+//!
+//! Invariant: a file is committed only if its content has the size and hash in the blob's row.
 
 use crate::catalog::Catalog;
 use crate::cipher::{Decrypt, Encrypt};
@@ -34,11 +36,11 @@ impl Entry {
         if found.count() == sealed_size(self.size) && *found.finalize().as_bytes() == self.hash {
             return Ok(());
         }
-        Err(invalid("it is damaged: its size or hash is another than in its row"))
+        Err(invalid("blob is damaged: its size or hash differs from its row"))
     }
 }
 
-/// Returns the blob of a row, unless it is being erased: such a one enters no backup, and leaves none.
+/// Returns the blob of a row, unless it is being erased: such a blob is neither backed up nor restored.
 pub(crate) fn kept_blob(row: &Row) -> Option<(blobs::Id, &Blob)> {
     row.blob().filter(|_| !matches!(row, Row::Erasing(..)))
 }
@@ -83,7 +85,7 @@ impl Listing {
 pub struct Folder<'a>(pub &'a Catalog);
 
 impl Folder<'_> {
-    /// The names of regions have no dots, so this is no region's folder.
+    /// Returns the folder's path. Region names have no dots, so it cannot collide with a region's folder.
     fn path(self) -> String {
         format!("{}/{}.recordings", self.0.cluster, self.0.region)
     }
@@ -159,7 +161,7 @@ impl Folder<'_> {
         }
     }
 
-    /// Passes the ciphertext in a version of a file to `take`, in frames. They must not be trusted unless it succeeds.
+    /// Passes the ciphertext in a version of a file to `on_frame`. The frames must not be trusted unless this succeeds.
     ///
     /// # Errors
     /// A file for other recipients counts as [damage](crate::segment::is_damage).
@@ -174,6 +176,7 @@ impl Folder<'_> {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => return Err(invalid(error)),
             content => content?,
         };
+        // One extra byte, so that a file that is too long fails the comparison.
         let mut content = content.take(sealed_size(entry.size) + 1);
         let mut hasher = blake3::Hasher::new();
         let mut frame = Vec::new();

@@ -1,6 +1,8 @@
-//! Compares the blobs that backups name with the files in the store: finds the absent ones, and removes the others.
+//! Compares the blobs that backups reference with the files in the store: finds missing files, and removes unreferenced
+//! ones. Neither set has to fit into memory: the work is done in passes, each for a range of slots.
 //!
-//! Neither may fit into memory, so the work is done in passes, each for some slots.
+//! Invariant: the last file of a blob is never removed while a retained backup references it, and a damaged manifest or
+//! list stops the removal.
 
 use super::file::{Entry, Folder, Tag};
 use super::list;
@@ -13,7 +15,7 @@ use recordings::archive::Label;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-/// The number of blobs in a pass, as far as the last full backup tells.
+/// The number of blobs in a pass, estimated from the last full backup.
 const PASS_BLOBS: u64 = 500_000;
 /// The number of lists that are fetched together, and of files that are removed together.
 const AT_ONCE: usize = 256;
@@ -47,7 +49,7 @@ impl Walk {
     }
 }
 
-/// Passes the blobs that backups name to `each`, some of them repeatedly. Leaves whole states out if
+/// Calls `visit` for each blob that these backups reference, possibly more than once. Skips the lists of full states if
 /// `is_increments_only`.
 pub fn walk(
     catalog: &Catalog,
@@ -85,7 +87,8 @@ pub fn passes(full: &Manifest) -> Vec<RangeInclusive<u8>> {
     slots.chunks(width).map(|slots| slots[0]..=slots[slots.len() - 1]).collect()
 }
 
-/// Returns the blobs of some slots that backups name, and that have no file for `tag`, or without one for anybody.
+/// Returns the blobs in `slots` that these backups reference and that have no file for `tag`. Without a tag, any file
+/// counts.
 pub fn absent(
     catalog: &Catalog,
     numbers: RangeInclusive<u64>,
@@ -103,8 +106,8 @@ pub fn absent(
     Ok((absent, walk))
 }
 
-/// Returns the files of the archive in some slots that a full backup names, and that have no file for `tag`. Its
-/// manifest need not be stored yet.
+/// Returns the archive files in `slots` that a full backup references and that have no file for `tag`. The manifest
+/// need not be stored yet.
 pub fn absent_events(
     catalog: &Catalog,
     full: &Manifest,
@@ -124,7 +127,7 @@ pub fn absent_events(
     Ok(named)
 }
 
-/// Returns the number of blobs that a full backup and those after it name, and that have no file.
+/// Returns the number of blobs that a full backup and its successors reference, and that have no file.
 pub fn count_absent(catalog: &Catalog, numbers: RangeInclusive<u64>) -> Result<usize, ManifestError> {
     let mut count = 0;
     for slots in passes(&catalog.manifest(*numbers.start())?) {
@@ -134,21 +137,21 @@ pub fn count_absent(catalog: &Catalog, numbers: RangeInclusive<u64>) -> Result<u
     Ok(count)
 }
 
-/// Removes the files that no backup from `first` on needs, and returns their number. `own` are this node's recipients.
+/// Removes the files that no backup from `first` on needs, and returns their number. `current_tag` stands for the
+/// recipients in this node's configuration.
 ///
-/// # Errors
-/// One of these backups is damaged. Nothing is removed then, because any file might be one that it names.
+/// One of these backups is damaged. Nothing is removed then, because it might reference any file.
 pub fn remove_unneeded(catalog: &Catalog, first: u64, own: Tag) -> Result<usize, ManifestError> {
     let folder = Folder(catalog);
     let Some(numbers) = catalog.numbers(first)? else { return Ok(0) };
     let full = catalog.manifest(catalog.manifest(*numbers.end())?.full)?;
     let mut count = 0;
-    // Files of the archive are written before their manifest. The next one names none that is older than the last full
-    // backup, and is not in that.
+    // Archive files are copied before their manifest is stored, so recent ones are spared. An older one that the last
+    // full backup does not reference will not be in the next one either.
     let may_be_named = |name: &BlobName| name.is_archive() && Label(name.id).written_ms() + HOUR_MS > full.moment_ms;
     for slots in passes(&full) {
-        // A file is written after a manifest that names it. So the manifests are looked for after the files, and none
-        // is taken for unneeded that this or another node has just copied.
+        // A file is written after a manifest that references it. Listing the files before the manifests thus ensures
+        // that a file which some node has just copied does not look unreferenced.
         let stored = folder.list(slots)?;
         let Some(numbers) = catalog.numbers(first)? else { break };
         let mut unnamed: BTreeSet<BlobName> =
@@ -157,7 +160,7 @@ pub fn remove_unneeded(catalog: &Catalog, first: u64, own: Tag) -> Result<usize,
             walk(catalog, first..=*numbers.end(), false, |one| _ = unnamed.remove(&one.name))?;
         damage.map_or(Ok(()), Err)?;
         tags.insert(own);
-        // The file for former recipients stays until their backups have expired, and it has a successor.
+        // A file for former recipients stays until their backups have expired and the blob has a newer file.
         let is_replaced =
             |name: BlobName, tag: Tag| !tags.contains(&tag) && stored.tags(name).any(|other| tags.contains(&other));
         let unneeded = stored.0.iter().filter(|(name, tag)| unnamed.contains(name) || is_replaced(*name, *tag));

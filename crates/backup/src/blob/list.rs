@@ -1,6 +1,7 @@
-//! The lists of a backup's blobs: segments that are not encrypted, because nodes read them again.
+//! The lists of a backup's blobs. They are segments without encryption, because nodes have to read them.
 //!
-//! So a list must never have more than an [`Entry`]: a row's key is the blob's name, and its value the size and hash.
+//! Invariant: a list reveals no more than a [`BlobEntry`]: each row's key is the blob's name, and its value is the size
+//! and hash.
 
 use super::file::{Entry, kept_blob};
 use crate::cipher::{Decrypt, Encrypt};
@@ -32,7 +33,7 @@ impl Decrypt for Plain {
     }
 }
 
-/// Writes a list. Its file is begun with the first entry, so that a part without blobs has none.
+/// Writes a list. The file is created with the first entry, so that a part without blobs has none.
 pub(crate) struct ListWriter<'a> {
     store: &'a dyn Store,
     name: &'a dyn Fn() -> String,
@@ -50,7 +51,7 @@ impl<'a> ListWriter<'a> {
         }
         let key = entry.name.to_string();
         let value = encode(&(entry.size, entry.hash));
-        self.out.as_mut().expect("it was begun").push((keys::DATA, key.as_bytes(), Update::Put(&value)))
+        self.out.as_mut().expect("the writer was just created").push((keys::DATA, key.as_bytes(), Update::Put(&value)))
     }
 
     /// Adds the blobs in a row of a data group's segment: that of a record or of a file of the archive, or those that a
@@ -95,14 +96,14 @@ fn blob_name(control: &Control, tenant: TenantId, table: TableId, key: &str) -> 
     known.is_none_or(model::Table::is_bucket).then_some(BlobName { id, tenant, bucket: table })
 }
 
-/// Passes the entries of a list to `each`. They must not be trusted unless it succeeds.
+/// Calls `visit` for each entry of a list. The entries must not be trusted unless this succeeds.
 pub(super) fn read(file: Download, list: &Segment, each: &mut impl FnMut(Entry)) -> io::Result<()> {
     let mut reader = SegmentReader::open(file, list, &Plain)?;
     while let Some(batch) = reader.next_batch()? {
         for (_, key, value) in batch.writes() {
             let name = str::from_utf8(key).ok().and_then(BlobName::parse);
             let found = name.zip(value.value().and_then(|value| decode::<(u64, [u8; 32])>(value).ok()));
-            let (name, (size, hash)) = found.ok_or_else(|| invalid(format!("{}: it is no list", list.file)))?;
+            let (name, (size, hash)) = found.ok_or_else(|| invalid(format!("{}: not a blob list", list.file)))?;
             each(Entry { name, size, hash });
         }
     }

@@ -9,7 +9,7 @@ use object_store::client::{
 use object_store::{BackoffConfig, Certificate, ClientOptions, RetryConfig};
 use std::time::Duration;
 
-/// The time that the server may be silent.
+/// The time for which the server may send nothing.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The speed below which an upload counts as stuck, in bytes a second.
 const UPLOAD_BYTES_MIN: usize = 20_000;

@@ -35,7 +35,7 @@ pub(super) struct OwnRuntime(pub(super) Option<Runtime>);
 
 impl OwnRuntime {
     pub(super) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
-        self.0.as_ref().expect("only the drop takes it").block_on(work)
+        self.0.as_ref().expect("the runtime is present until drop").block_on(work)
     }
 }
 
@@ -67,10 +67,10 @@ impl Shared {
         let cause = causes.last().map(ToString::to_string).unwrap_or_default();
         match error {
             NotFound { .. } if !message.contains("NoSuchBucket") => {
-                self.error(name, ErrorKind::NotFound, "there is no such file")
+                self.error(name, ErrorKind::NotFound, "no such file")
             }
             AlreadyExists { .. } | Precondition { .. } => {
-                self.error(name, ErrorKind::AlreadyExists, "there is such a file already")
+                self.error(name, ErrorKind::AlreadyExists, "file already exists")
             }
             _ => self.explain(name, &cause),
         }
@@ -100,10 +100,10 @@ impl Shared {
                  is locked",
             ),
             () if has(&["InternalError"]) => {
-                (ErrorKind::Other, "the server fails: see its log, and whether the bucket is full")
+                (ErrorKind::Other, "internal server error: see its log, and whether the bucket is full")
             }
-            () if has(&["501 Not Implemented"]) => (ErrorKind::Unsupported, "the bucket refuses"),
-            () if has(&["status code", "<Code>"]) => (ErrorKind::Other, "the bucket refuses"),
+            () if has(&["501 Not Implemented"]) => (ErrorKind::Unsupported, "the server does not support the request"),
+            () if has(&["status code", "<Code>"]) => (ErrorKind::Other, "the server rejected the request"),
             () if has(&["certificate"]) => {
                 (ErrorKind::InvalidInput, "the server's certificate is not trusted: name the authority that signed it")
             }

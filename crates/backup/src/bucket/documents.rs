@@ -109,7 +109,7 @@ impl Shared {
         }))
     }
 
-    /// Extends the lock of a file, unless it is long and strict enough.
+    /// Extends the object lock of a file, unless it is already long and strict enough.
     pub(super) fn retain(&self, name: &str, until_ms: u64, lock: Lock) -> io::Result<()> {
         let path: String =
             format!("{}{name}", self.prefix).split('/').map(|part| format!("/{}", encoded(part))).collect();
@@ -127,7 +127,7 @@ impl Shared {
             return Ok(());
         }
         let mode = if is_compliance || lock.is_compliance { "COMPLIANCE" } else { "GOVERNANCE" };
-        // Servers keep whole seconds.
+        // Servers store whole seconds, so round up.
         let until = crate::time(until_ms.max(locked_ms).next_multiple_of(1_000));
         let body = format!(
             "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{mode}</Mode>\

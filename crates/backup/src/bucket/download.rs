@@ -68,7 +68,7 @@ impl Read for BucketDownload {
                 }
                 _ if self.received_bytes >= self.size_bytes => return Ok(0),
                 // A stream ends after its error, and a second read must not take that for the end of the file.
-                Ok(None) => return Err(self.shared.explain(&self.name, "the download broke off")),
+                Ok(None) => return Err(self.shared.explain(&self.name, "download ended early")),
                 Err(error) if self.has_advanced => self.resume().map_err(|_| error)?,
                 Err(error) => return Err(error),
             }

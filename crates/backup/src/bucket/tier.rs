@@ -1,7 +1,8 @@
 //! An S3 bucket as a region's object storage for old recordings, and its settings.
 //!
-//! Uploads block, and share their code with those of backups. All else runs on the caller's runtime, so that a silent
-//! bucket holds no thread for each listener. A connection belongs to one runtime, so each way has its own client.
+//! Uploads block, and share their code with those of backups. All other requests run on the caller's runtime, so that
+//! an unresponsive bucket does not tie up a thread for each download. A connection belongs to one runtime, so uploads
+//! and other requests have separate clients.
 
 use super::upload::BucketUpload;
 use super::{Access, BucketStore};

@@ -53,13 +53,14 @@ impl BucketUpload {
         })
     }
 
-    /// Lets the upload take the place of a file of its name.
+    /// Lets the upload overwrite an existing file.
     pub(super) const fn replacing(mut self) -> Self {
         self.replaces = true;
         self
     }
 
-    /// Sends a request with the client `checked`. Falls back to no checksums, from then on, if the server rejects them.
+    /// Sends a request with the client `with_checksums`. If the server rejects checksums, this and all later requests
+    /// go without them.
     fn send<T>(&self, checked: &AmazonS3, send: impl AsyncFn(&AmazonS3) -> object_store::Result<T>) -> io::Result<T> {
         let shared = &self.shared;
         if !shared.refuses_checksums.load(Relaxed) {
@@ -89,7 +90,7 @@ impl BucketUpload {
             return Ok(());
         }
         match self.shared.run(&self.name, self.shared.s3.head(&self.path)) {
-            Ok(_) => Err(self.shared.error(&self.name, ErrorKind::AlreadyExists, "there is such a file already")),
+            Ok(_) => Err(self.shared.error(&self.name, ErrorKind::AlreadyExists, "file already exists")),
             Err(error) if error.kind() == ErrorKind::TimedOut => Err(error),
             // The response to HEAD has no body, so other errors are left to the upload, whose response explains them.
             Err(_) => Ok(()),

@@ -2,15 +2,17 @@
 //!
 //! The rows say which blobs are needed and have their hashes, so no list is read. A blob that is missing or damaged
 //! does not fail the restore: other regions may have it, and the records must not wait.
+//!
+//! Invariant: a blob is committed to the node's disk only if it has the size and hash in its restored row.
 
 use super::offload::{Needed, Offload};
-use super::{Progress, Source, invalid};
-use crate::Chain;
+use super::{Progress, Source};
 use crate::blob::file::{Entry, Folder, Listing, Tag, kept_blob};
 use crate::blob::inventory;
 use crate::schedule::part::{CONTROL, part_name};
 use crate::segment::is_damage;
 use crate::store::parallel_map;
+use crate::{Chain, invalid};
 use anyhow::Context as _;
 use blobs::files::Files;
 use blobs::format::{self, SEALED_CHUNK_BYTES, sealed_size};
@@ -34,7 +36,7 @@ use storage::{Engine, StateStore};
 /// The number of rows that are read at once, and their size in bytes.
 const PAGE_ROWS: usize = 256;
 const PAGE_BYTES: usize = 4 << 20;
-/// The number of missing and of damaged blobs that are named.
+/// The number of missing, and of damaged, blobs that a message lists.
 const NAMED_MAX: usize = 10;
 
 /// The outcome for the blobs of a restore.
@@ -63,7 +65,7 @@ impl Faults {
         self.first.extend((self.first.len() < NAMED_MAX).then_some(fault));
     }
 
-    /// Returns a sentence for people, if there are any.
+    /// Returns a sentence for the operator, if there are any failures.
     fn note(&self, what: &str) -> Option<String> {
         let more = if self.count > self.first.len() as u64 { "; …" } else { "" };
         let kind = match self.of_events {
@@ -124,7 +126,7 @@ impl<'a> Buckets<'a> {
         self.all.iter().any(|bucket| (bucket.tenant, bucket.table) != ARCHIVE)
     }
 
-    /// Lets the blobs that are due go to the region's object storage.
+    /// Sends blobs that are old enough to the region's object storage, instead of the disk.
     #[must_use]
     pub fn with(self, offload: Option<Offload<'a>>) -> Self {
         Self { offload, ..self }
@@ -240,7 +242,7 @@ impl Bucket {
         let chunk = &frame[..frame.len().min(SEALED_CHUNK_BYTES)];
         match secret.is_some_and(|secret| format::open(&ChunkKey::new(&secret), 0, blob.size, chunk.into()).is_ok()) {
             true => Ok(()),
-            false => Err(invalid("the restored keys of its tenant do not open it".into())),
+            false => Err(invalid("the tenant's restored keys cannot decrypt the blob")),
         }
     }
 }
@@ -249,7 +251,7 @@ impl Bucket {
 pub(super) struct Reader<'a> {
     source: &'a Source,
     stored: Listing,
-    /// The recipients of the last backup. A bucket may have versions of a file for them that a delete marker hides.
+    /// The recipients of the last backup. Their file is tried even if it is not listed: a delete marker may hide it.
     last: Option<Tag>,
     files: Option<&'a dyn Files>,
 }
@@ -272,7 +274,7 @@ impl Reader<'_> {
                 frame.chunks(SEALED_CHUNK_BYTES).try_for_each(|chunk| {
                     let number = ((out.len() - start) / format::CHUNK_BYTES) as u64;
                     let opened = format::open(&key, number, needed.blob.size, chunk.into());
-                    opened.map(|bytes| out.extend_from_slice(&bytes)).map_err(|_| invalid("it is damaged".into()))
+                    opened.map(|bytes| out.extend_from_slice(&bytes)).map_err(|_| invalid("blob is damaged"))
                 })
             })
         };
@@ -285,7 +287,7 @@ impl Reader<'_> {
         name: BlobName,
         mut read: impl FnMut((&str, Option<&str>)) -> io::Result<()>,
     ) -> io::Result<()> {
-        // Only a change of recipients makes the listing worth its time.
+        // Listing is slow and helps only after a change of recipients, so the first attempt does without it.
         let reader = |stored| Reader { source, stored, last, files: None };
         let slot = name.slot();
         let first = reader(Listing::default()).try_each(name, &mut read);
@@ -346,7 +348,7 @@ impl Source {
     }
 
     fn event_file(&self, file: &LostEventFile, last: Option<Tag>) -> anyhow::Result<Option<Vec<u8>>> {
-        let name = BlobName::in_archive(Id::parse(&file.id).context("this is no id of a file")?);
+        let name = BlobName::in_archive(Id::parse(&file.id).context("invalid file id")?);
         let entry = Entry { name, size: file.size_bytes, hash: blake3::Hash::from_hex(&file.hash)?.into() };
         let mut bytes = Vec::new();
         let read = Reader::try_single(self, last, name, |from| {
@@ -355,12 +357,12 @@ impl Source {
         });
         match read {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            read => read.map(|()| Some(bytes)).context("its file in the backups"),
+            read => read.map(|()| Some(bytes)).context("cannot read the file from the backups"),
         }
     }
 }
 
-/// Keeps an error of the node's own disk from being taken for damage of the backups.
+/// Wraps an error of the node's own disk, so that it is not mistaken for damage of the backups.
 fn local(error: io::Error) -> io::Error {
     io::Error::other(format!("the recordings cannot be written: {error}; correct that, and run this again"))
 }

@@ -3,12 +3,14 @@
 //! A backup has the objects (tenants, tables, accounts) as of its own time, and an undo log of their earlier values.
 //! So the chain is replayed to its end, and then undone back to the requested point in time. Each link of the chain is
 //! one backup; one that `has_objects` contains all objects, which replace the previous ones.
+//!
+//! Invariant: the replayed state is compared with the summary in a manifest before any change is undone.
 
-use super::{Progress, Source, invalid};
+use super::{Progress, Source};
 use crate::chain::Link;
 use crate::manifest::State;
 use crate::schedule::part::{CONTROL, state_of};
-use crate::{Chain, Manifest, defects};
+use crate::{Chain, Manifest, defects, invalid};
 use anyhow::Context as _;
 use audit::AuditEvent;
 use machine::backups::dump::Summary;
@@ -27,6 +29,7 @@ use storage::{Batch, StateStore};
 /// The retention of earlier versions of records, in days, by table.
 pub(super) type History = BTreeMap<(TenantId, TableId), u16>;
 
+/// The control plane at the point in time, and what the data groups need from it.
 pub(super) struct Plane {
     /// The description of the cluster in the backups.
     pub(super) cluster: Arc<Cluster>,
@@ -36,11 +39,12 @@ pub(super) struct Plane {
     pub(super) tables: Tables,
     /// The tenants that have left the region between the point in time and the end of the chain.
     pub(super) left: BTreeSet<TenantId>,
-    /// The size of the audit log at which damage or a rollback has kept the objects from reaching the point in time.
+    /// The size of the audit log at which the replay stopped short of the point in time, because of damage or a
+    /// rollback.
     pub(super) stopped_at: Option<u64>,
     /// The number of entries that the audit log has up to the point in time. A region that was cut off has fewer.
     pub(super) entries_until: u64,
-    /// The changes of that retention, by the index of the first link of the chain that they apply to.
+    /// The changes of [`HistoryDays`], by the index of the first link of the chain that they apply to.
     pub(super) history: BTreeMap<usize, History>,
 }
 
@@ -56,7 +60,7 @@ impl Histories {
     fn observe(&mut self, index: usize, space: &dyn StateStore) -> io::Result<()> {
         for (table, days) in Control::history_days(space)? {
             if self.known.insert(table, days).unwrap_or(0) != days {
-                // Link 0 is a whole state and has no changes to apply the setting to.
+                // Link 0 is a full state and has no changes to apply the setting to.
                 let from = if days > 0 { index.max(1) } else { index + 1 };
                 self.changes.entry(from).or_default().insert(table, days);
             }
@@ -132,7 +136,7 @@ impl Source {
             Arc::new(if control.topology.is_adopted() { control.topology.cluster.clone() } else { described });
         let here = cluster.region_named(&self.catalog.region).map(|region| region.id);
         let here =
-            here.with_context(|| format!("region {} was not in the cluster at that moment", self.catalog.region))?;
+            here.with_context(|| format!("region {} was not in the cluster at that time", self.catalog.region))?;
         let mut tables = at_end.tables_in(here);
         let has_left = |owner: &&Arc<Tenant>| {
             let is_gone = at_end.tenants.get(&owner.id).is_some_and(|later| !later.allows(here));
@@ -184,7 +188,7 @@ impl Source {
                 is_broken &= !self.defect.has(defects::BREAK_IGNORED);
                 break;
             }
-            // Read whole before any row is stored, so that damage leaves the state of the backup before.
+            // Buffer the increment before any row is stored, so that damage leaves the previous backup's state.
             let part = &next.parts[CONTROL];
             let mut increment = Batch::default();
             let read = part
@@ -233,8 +237,8 @@ fn description(space: &dyn StateStore) -> anyhow::Result<Cluster> {
 
 fn verify(space: &dyn StateStore, expected: [u8; 32]) -> io::Result<()> {
     let found = State { objects: hex::encode(objects(space, |_| Ok(()))?), ..state_of(&Summary::of(space)?) };
-    let reason = "the control plane that comes out is not the one that was backed up";
-    if found.digest() == expected { Ok(()) } else { Err(invalid(reason.into())) }
+    let reason = "the restored control plane differs from the one that was backed up";
+    if found.digest() == expected { Ok(()) } else { Err(invalid(reason)) }
 }
 
 /// Returns the time of an entry of the audit log, if it has that entry.

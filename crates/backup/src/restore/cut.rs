@@ -1,7 +1,11 @@
-//! Decides which changes of a chain's last backups were made up to the point in time, or refuses it.
+//! Decides which changes in a chain's last backups were made up to the point in time, or rejects that time as
+//! ambiguous.
 //!
-//! Stamps alone do not tell: a clock may have been wrong, and later changes of a record inherit a stamp from the future.
-//! Such a change is placed by the backup that has it, and by the changes before and after it.
+//! Stamps alone are not enough: a clock may have been wrong, and later changes of a record inherit a stamp from the
+//! future. Such a change is placed by the backup that contains it, and by the changes before and after it.
+//!
+//! Invariant: the cut of each partition is causally closed: with a change, it includes all changes that this one
+//! depends on.
 
 use super::Source;
 use crate::chain::{Broken, Link, PRECISION_MS};
@@ -23,20 +27,20 @@ use storage::batch::Write;
 
 /// The time within which a backup has taken its states. A stamp further outside of its period is wrong.
 const SLACK_MS: u64 = MINUTE_MS;
-/// The number of later backups among which one with a repeated time is looked for, and of those that are opened.
+/// The number of later backups that are searched for a repeated timestamp, and the number of matches that are opened.
 const LOOK_AHEAD: u64 = 1_024;
 const OPENED_MAX: usize = 16;
-/// Stands for the control group, whose entries are in one sequence.
+/// A dummy origin for the control group, whose entries form one sequence.
 const ENTRIES: Origin = Origin::new(RegionId::new(0), 0);
 
 impl Link {
-    /// Returns the latest stamp that a right clock can have given to a change in this backup.
+    /// Returns the latest stamp that a correct clock can have given to a change in this backup.
     pub(super) fn latest_ms(&self) -> u64 {
         self.moment_ms.max(self.taken_ms) + SLACK_MS
     }
 }
 
-/// The times that are known of a change.
+/// The evidence about when a change was made.
 #[derive(Clone, Copy)]
 struct Times {
     stamp_ms: u64,
@@ -52,7 +56,7 @@ struct Order {
     earlier: VersionVector,
     /// The first later change of each origin.
     later: BTreeMap<Origin, u64>,
-    /// The changes that only one after them can prove to be earlier.
+    /// The changes with an implausible stamp. Only a successor from before the point in time proves them to be earlier.
     doubtful: VersionVector,
     is_contradictory: bool,
 }
@@ -246,7 +250,7 @@ impl Source {
     }
 }
 
-/// Returns the refusal of a point in time between the last two backups of a chain.
+/// Returns the error for an ambiguous point in time between the last two backups of a chain.
 fn refusal(chain: &Chain) -> Broken {
     let before = &chain.links[chain.links.len().saturating_sub(2)];
     misdated((before.moment_ms, chain.last.moment_ms)).into()

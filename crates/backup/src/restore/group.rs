@@ -1,10 +1,13 @@
-//! Rebuilds the state of a data group from its segments. An interrupted attempt is resumed from its last [`Mark`].
+//! Rebuilds the state of a data group from its segments. An interrupted attempt resumes from its last [`ResumePoint`].
+//!
+//! Invariant: after each link that is not cut, the state matches the summary in that link's manifest. A resumed attempt
+//! continues only if it reads the same rows as the interrupted one.
 
 use super::control::Plane;
 use super::cut::Cut;
-use super::{Progress, Source, invalid};
+use super::{Progress, Source};
 use crate::schedule::part::{part_name, state_of};
-use crate::{Chain, Manifest, defects};
+use crate::{Chain, Manifest, defects, invalid};
 use anyhow::Context as _;
 use machine::backups::rebuild::Rebuild;
 use machine::state::log_writer::AuditLogWriter;
@@ -15,13 +18,13 @@ use std::io;
 use std::sync::Arc;
 use storage::{Batch, StateStore};
 
-/// The size of a chunk: the rows that are applied between two marks. Smaller in tests.
+/// The size of a chunk: the rows that are applied between two resume points. Smaller in tests.
 const CHUNK_BYTES: usize = if cfg!(test) { 1 } else { 16 << 20 };
 /// No region has this origin, so all changes count as changes of other regions.
 const NO_ORIGIN: Origin = Origin::new(RegionId::new(u16::MAX), u16::MAX);
-const REPLACED: &str = "it was replaced since the restore began: empty the data folder, and restore again";
+const REPLACED: &str = "the file was replaced since the restore began: empty the data folder, and restore again";
 
-/// The stored progress. `segment` is an index into the chain's links; earlier links are applied and verified.
+/// The stored progress. `link_index` is an index into the chain's links; earlier links are applied and verified.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 struct Mark {
     segment: usize,
@@ -35,9 +38,9 @@ struct Mark {
 /// Applies the rows of a segment in chunks, and skips those that an earlier attempt has applied.
 struct Loader<'a> {
     rebuild: &'a mut Rebuild,
-    /// Whether the segment has a whole state instead of an increment.
+    /// Whether the segment has a full state instead of an increment.
     is_full_state: bool,
-    /// The mark of an earlier attempt. Its hash is cleared once it has been compared.
+    /// The progress of an earlier attempt. Its hash is cleared once it has been compared.
     resume: Mark,
     cut: Option<&'a Cut>,
     count: u64,
@@ -68,7 +71,7 @@ impl<'a> Loader<'a> {
         if self.resume.hash.take().is_some_and(|before| Some(before) != hash) {
             return Err(io::Error::other(REPLACED));
         }
-        // The mark precedes the chunk, so that a crash in the middle of it resumes here.
+        // The resume point is stored before the chunk, so that a crash in the middle of the chunk resumes here.
         self.rebuild.mark(&encode(&Mark { pieces, hash, ..self.resume }))?;
         chunk.writes().try_for_each(|row| {
             if self.is_full_state { self.rebuild.put_full_state(row) } else { self.rebuild.put_increment(row) }
@@ -87,7 +90,7 @@ impl<'a> Loader<'a> {
 
 impl Source {
     /// Rebuilds a data group's state in a store that is empty, or has an interrupted attempt with the same backups.
-    /// With `only`, other tenants may lack changes that a wrong clock has stamped.
+    /// With `only_tenant`, other tenants may lack changes that a wrong clock has stamped.
     pub(super) fn data(
         &self,
         (chain, plane): (&Chain, &Plane),
@@ -115,7 +118,7 @@ impl Source {
         let done = chain.links.iter().take(mark.segment).filter_map(|link| link.steps.get(&name)?.segment.as_ref());
         progress(done.map(|segment| segment.size_bytes).sum());
         self.steps(chain, (&name, mark.segment), |index, step, file| {
-            assert_eq!(index, mark.segment, "links are applied in order, and a mark resumes only its own");
+            assert_eq!(index, mark.segment, "the resume point belongs to the link being applied");
             // Apply this link's changes of how long tables keep earlier versions, for the tenants of this group.
             let history = plane.history.get(&index).filter(|_| !self.defect.has(defects::VERSIONS_NOT_RESTORED));
             for ((tenant, table), days) in history.into_iter().flatten() {
@@ -142,7 +145,7 @@ impl Source {
             // A link that is cut off cannot match its manifest, whose hashes include the later changes.
             if cut.is_none() && state_of(rebuild.reached()?).digest() != step.state {
                 return Err(invalid(format!(
-                    "group {}: the state that comes out is not the one that was backed up",
+                    "group {}: the restored state differs from the one that was backed up",
                     group.name()
                 )));
             }
@@ -150,7 +153,7 @@ impl Source {
                 chain.refuse_later_stamp(at_ms, rebuild.machine().hlc().wall_ms()).map_err(io::Error::other)?;
             }
             mark = Mark { segment: index + 1, ..Mark::default() };
-            // A link without rows needs no stored mark: repeating it changes nothing.
+            // A link without rows needs no stored resume point: repeating it changes nothing.
             if step.segment.is_some() || bridged.is_some() { rebuild.mark(&encode(&mark)) } else { Ok(()) }
         })?;
         Ok(rebuild)
@@ -186,7 +189,7 @@ mod tests {
     use model::cluster::Cluster;
     use storage::{Engine as _, MemoryEngine};
 
-    /// Takes a segment with a row for each key, to its end or not, from the last mark on.
+    /// Loads a segment with one row for each key, from the last resume point on. Stops early unless it `finishes`.
     fn attempt(space: &Arc<dyn StateStore>, keys: &[u8], ends: bool) -> io::Result<()> {
         let group = GroupId::new(0);
         let origin = Origin::new(RegionId::new(1), 1);

@@ -1,4 +1,6 @@
 //! Finds the newest control plane that can be read. Its erasures and legal holds also apply to earlier points in time.
+//!
+//! Invariant: a control plane is returned only if the digest of its objects matches its manifest.
 
 use super::Source;
 use crate::Manifest;

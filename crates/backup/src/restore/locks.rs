@@ -1,4 +1,8 @@
-//! Finds the locks that recordings got after the restored point in time. A restored region repeats them at its start.
+//! Finds the locks that recordings got after the restored point in time. A restored region reapplies them when it
+//! starts.
+//!
+//! Invariant: only locks that are stricter than the restored ones are returned, and `is_partial` is set if a later
+//! backup's segments cannot be read.
 
 use super::Source;
 use super::control::Plane;
@@ -20,7 +24,7 @@ use std::io;
 use storage::batch::Write;
 use storage::{Batch, Engine, StateStore};
 
-/// The later locks of versions, as far as they are tighter.
+/// The later locks of recordings' versions, where they are stricter than the restored ones.
 #[derive(Default)]
 pub struct Locks {
     pub versions: BTreeMap<BlobName, Lock>,
@@ -147,7 +151,7 @@ fn row_of(record: &[u8]) -> Option<Row> {
     Row::of_record(&decode(record).ok().filter(Record::exists)?).ok()
 }
 
-/// Passes the rows of these buckets in a row of a backup to `each`; `None` for a deletion.
+/// Calls `visit` for each row of these buckets that a row of a segment contains; with `None` for a deletion.
 fn versions(
     buckets: &Tables,
     (keyspace, key, value): Write<'_>,

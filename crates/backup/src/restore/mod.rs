@@ -2,8 +2,9 @@
 //! or a tenant into a temporary folder, to read its records ([`scratch`]). The bytes of recordings follow their rows
 //! ([`buckets`]).
 //!
-//! Everything is compared with the hashes that were noted when the backup was written. Needs the private key of a
-//! recipient, which no node has, or the keys of single files that its holder has handed over.
+//! A restore needs the private key of a recipient, which no node has, or a handover with the keys of single files.
+//!
+//! Invariant: reading a segment succeeds only if the whole file matches the size and hash in its signed manifest.
 
 pub mod buckets;
 mod control;
@@ -60,7 +61,7 @@ impl Source {
         }
     }
 
-    /// Fails if the region has served at the point in time, but its backups have only the states before and after it.
+    /// Fails if the region was serving at the point in time, but its backups have only the states before and after it.
     pub fn refuse_gap(&self) -> anyhow::Result<()> {
         let Some((numbers, at_ms)) = self.numbers_at()? else { return Ok(()) };
         if let Some(last) = self.catalog.last_before(&numbers, at_ms.saturating_add(1))?
@@ -85,7 +86,7 @@ impl Source {
         self.at_ms.filter(|_| chain.links.len() > 1 || Some(chain.last.moment_ms) < self.at_ms)
     }
 
-    /// Passes the rows of a segment to `take`.
+    /// Passes the rows of a segment to `on_batch`. They must not be trusted unless this succeeds.
     fn read(
         &self,
         (segment, file): (&Segment, io::Result<Download>),
@@ -138,8 +139,4 @@ pub fn check(catalog: &Catalog, chain: &Chain, progress: Progress<'_>) -> anyhow
         progress(segments[at].size_bytes);
     }
     Ok(())
-}
-
-fn invalid(reason: String) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, reason)
 }

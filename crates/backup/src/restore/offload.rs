@@ -1,4 +1,6 @@
-//! Keeps the old blobs of a restore off the node's disk, which may be far too small for them.
+//! Restores old blobs to object storage instead of the node's disk, which may be far too small for them.
+//!
+//! Invariant: a blob gets a stub only after its object was read from the store and matched its hash.
 
 use crate::Store;
 use blobs::BlobName;
@@ -30,7 +32,8 @@ pub struct Offload<'a> {
     store: &'a dyn Store,
     policy: Policy,
     now_ms: u64,
-    /// A store that has failed is left alone, since records must not wait for it. The node moves the files later.
+    /// Set after an error. The store is then skipped, since records must not wait for it; the node moves the files
+    /// later.
     has_failed: AtomicBool,
 }
 
@@ -39,7 +42,8 @@ impl<'a> Offload<'a> {
         Self { store, policy, now_ms, has_failed: AtomicBool::new(false) }
     }
 
-    /// Gives a blob that is due a stub if its object is intact. Otherwise lets `write` restore its file, and moves that.
+    /// Restores a blob. One that is due for object storage gets only a stub if its object is intact; otherwise `write`
+    /// restores its file, which is then uploaded.
     pub(super) fn restore(
         &self,
         control: &Control,
@@ -66,7 +70,7 @@ impl<'a> Offload<'a> {
 
     fn attempt(&self, work: impl FnOnce() -> io::Result<bool>) -> bool {
         let fail = |error| {
-            tracing::warn!(%error, "the object store fails, so old recordings are restored to the disk");
+            tracing::warn!(%error, "object store failed; restoring old recordings to the disk");
             self.has_failed.store(true, Ordering::Relaxed);
             false
         };

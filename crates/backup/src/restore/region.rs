@@ -2,6 +2,9 @@
 //!
 //! Each region is restored from its own backups. One node starts as if only it had kept its disk, and its control plane
 //! begins a new timeline (the history from this restore on). Other regions' restored nodes rejoin with their data.
+//!
+//! Invariant: the new incarnation is higher than any that the restored chain or the latest readable control plane
+//! knows, so new changes cannot be confused with old ones.
 
 use super::buckets::BlobCounts;
 use super::control::Plane;
@@ -52,7 +55,7 @@ pub struct Restored {
     pub restore: Restore,
     /// The tables whose data was restored; `None` after a restore by an earlier release.
     pub tables: Option<Tables>,
-    /// The things that are missing or need attention, for people.
+    /// Notes for the operator about what is missing or needs attention.
     pub notes: Vec<String>,
     /// Whether the private key of the backups was on the node, instead of a handover.
     pub had_private_key: bool,
@@ -63,14 +66,14 @@ pub struct Restored {
 
 /// The storage that a region is restored into.
 pub struct Target<'a> {
-    /// The storage: empty, or with the data groups of an attempt with the same backups that was cut off.
+    /// The storage: empty, or with the data groups of an interrupted attempt with the same backups.
     pub engine: &'a dyn Engine,
     /// The place for an archive of events that the region had not taken over.
     pub archive: Option<Arc<LocalArchive>>,
     /// The description of the cluster; none for that in the backups.
     pub cluster: Option<&'a Cluster>,
     pub entropy: &'a dyn Entropy,
-    /// The present time, in milliseconds since 1970.
+    /// The current time, in milliseconds since 1970.
     pub now_ms: u64,
     /// Whether the region will run as a copy that reaches no other.
     pub is_trial: bool,
@@ -84,8 +87,8 @@ pub fn rebuild(
     progress: Progress<'_>,
 ) -> anyhow::Result<Restored> {
     let space = target.engine.space(CONTROL, &KEYSPACES)?;
-    // `plane` is the control plane at the point in time; `latest` is the newest one, whose erasures and holds still
-    // apply.
+    // `restored_control` is the control plane at the point in time; `latest` is the newest one, whose erasures and
+    // holds still apply.
     let plane = source.control(chain, &space, progress)?;
     let cluster = target.cluster.unwrap_or(&plane.cluster);
     let region = same_region(cluster, &plane.cluster, &source.catalog.region)?;
@@ -198,12 +201,12 @@ fn fill_archive(
     let read = source.read(source.open(segment), progress, |batch| {
         let mut chunks = batch.writes().filter_map(|(.., chunk)| chunk.value());
         chunks.try_for_each(|chunk| match last.replace(chunk.to_vec()).map(|before| import.take(&before)) {
-            Some(Ok(true)) => Err(crate::restore::invalid("it goes on after its end".into())),
+            Some(Ok(true)) => Err(crate::invalid("unexpected data after the end of the archive")),
             taken => taken.transpose().map(drop),
         })
     });
     read.map_err(|error| source.catalog.broken(chain.links[0].number, error.into()))?;
-    ensure!(import.take(&last.unwrap_or_default())?, "{}: the archive has no end", segment.file);
+    ensure!(import.take(&last.unwrap_or_default())?, "{}: the archive is truncated", segment.file);
     Ok(())
 }
 
@@ -283,8 +286,8 @@ fn topology_notes(before: &Topology, cluster: &Cluster) -> Vec<String> {
     notes
 }
 
-/// Makes a node the only member of the rebuilt data groups, and of the control group if it `starts` the cluster. The
-/// log must be empty.
+/// Makes a node the only member of the rebuilt data groups, and of the control group if it `starts_cluster`. The log
+/// must be empty.
 pub fn lead(engine: &dyn Engine, groups: u16, node: NodeId, starts: bool) -> io::Result<()> {
     let data = (0..groups).map(GroupId::new).map(|group| (group, part_name(group)));
     for (group, name) in data.chain(starts.then(|| (GroupId::CONTROL, CONTROL.to_owned()))) {

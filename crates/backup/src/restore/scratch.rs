@@ -1,5 +1,6 @@
-//! Restores into a temporary folder: a tenant, to read its records, or a region, for a test. The folder is encrypted
-//! with a key that only this process has, so that nothing readable is left on the disk.
+//! Restores into a temporary folder: a tenant, to read its records, or a region, for a test restore.
+//!
+//! Invariant: the folder is encrypted with a key that only this process has, so nothing readable is left on the disk.
 
 use super::buckets::Buckets;
 use super::buckets::Reader;
@@ -61,8 +62,8 @@ impl Temporary {
     }
 }
 
-/// Restores a region below a folder and removes it again. Without `cluster`, the description in the backups counts.
-/// The bytes of recordings are checked as they are read, and need no room.
+/// Restores a region into a temporary folder, and removes it again. Without `cluster`, the description in the backups
+/// is used. The bytes of recordings are verified as they are read, and need no disk space.
 pub fn rehearse(
     source: &Source,
     chain: &Chain,
@@ -87,7 +88,7 @@ pub fn rehearse(
     Ok(restored)
 }
 
-/// Returns the description of the cluster at the point in time. The control plane is restored below a folder for that.
+/// Returns the description of the cluster at the point in time. Restores the control plane temporarily for that.
 pub fn description(source: &Source, below: &Path) -> anyhow::Result<Cluster> {
     let chain = source.region_chain()?;
     let temporary = Temporary::new(below)?;
@@ -97,7 +98,7 @@ pub fn description(source: &Source, below: &Path) -> anyhow::Result<Cluster> {
 
 /// Returns a tenant of which the backups have all tables.
 fn find(source: &Source, plane: &Plane, name: &str) -> anyhow::Result<Arc<Tenant>> {
-    let tenant = plane.control.tenant(name).with_context(|| format!("there was no tenant '{name}' at that moment"))?;
+    let tenant = plane.control.tenant(name).with_context(|| format!("there was no tenant '{name}' at that time"))?;
     let Some(table) = tenant.tables.iter().find(|table| !plane.tables.contains(&(tenant.id, table.id))) else {
         return Ok(Arc::clone(tenant));
     };
@@ -106,7 +107,7 @@ fn find(source: &Source, plane: &Plane, name: &str) -> anyhow::Result<Arc<Tenant
     let regions = regions.map(|one| one.name.clone()).collect::<Vec<_>>();
     if regions.contains(region) {
         bail!(
-            "the backups of region {region} lack {name}/{} at that moment: give an earlier --at, to a handover too",
+            "the backups of region {region} lack {name}/{} at that time: give an earlier --at, to a handover too",
             table.name
         );
     }
@@ -128,8 +129,8 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// Restores a tenant below a folder, which needs room for the data of all tenants in the same group. Without a
-    /// point in time, it is as in the last backup that has it.
+    /// Restores a tenant under `parent_folder`, which needs space for all tenants in the same group. Without a point in
+    /// time, the last backup that has the tenant is used.
     pub fn restore(source: &Source, tenant: &str, below: &Path, progress: Progress<'_>) -> anyhow::Result<Self> {
         let mut chain = source.region_chain()?;
         let temporary = Temporary::new(below)?;
@@ -204,7 +205,7 @@ impl Scratch {
         self.latest.retention.tables.get(&(self.tenant.id, bucket.id)).copied()
     }
 
-    /// Gives a version the lock that it got later, as far as that is tighter.
+    /// Gives a version the lock that it got later, where that is stricter.
     pub fn tighten(&self, bucket: &Table, version: &mut recordings::row::Version) {
         let later = self.locks.versions.get(&BlobName { id: version.id, tenant: self.tenant.id, bucket: bucket.id });
         for change in later.map(|later| relock::missing(version.lock, *later)).unwrap_or_default() {
@@ -235,12 +236,12 @@ impl Scratch {
         let name = BlobName { id, tenant: self.tenant.id, bucket: bucket.id };
         let key =
             TenantKey::of_record(&blob.tenant_key.to_string(), &self.record(recordings::keys::TABLE, blob.tenant_key)?);
-        let secret = key.and_then(|key| key.open(name, blob)).context("the keys of its tenant do not open it")?;
+        let secret = key.and_then(|key| key.open(name, blob)).context("the tenant's keys cannot decrypt the blob")?;
         let needed = Needed { name, blob: blob.clone(), created_ms: 0, owner: name.tenant };
-        Reader::decrypt(source, self.recipients, &needed, &secret, out).context("its file in the backups")
+        Reader::decrypt(source, self.recipients, &needed, &secret, out).context("cannot read the blob from the backups")
     }
 
-    /// Returns the next records of a table after a key, and the key to go on with.
+    /// Returns the next page of a table's records after a key, and the key to continue with.
     pub fn records(
         &self,
         table: &Table,

@@ -1,4 +1,7 @@
-//! The work of a backup zone: checks every file that is needed, restores the last backup for a test, and reports it.
+//! The work of a backup zone: verifies the files of all retained backups, runs a test restore of the last backup, and
+//! reports the outcome.
+//!
+//! Invariant: success is reported only if the last backup was restored and no new damage was found.
 
 use super::{Source, scratch};
 use crate::rehearsal::{Outcome, Place, Rehearsal};
@@ -12,7 +15,7 @@ use std::path::Path;
 
 /// The number of backups whose files are checked at once.
 const AT_ONCE: usize = 128;
-/// The time after its upload from which a recording without a file is a failure, and no longer on its way.
+/// The time after its upload within which a recording must be copied. Later, a missing file is a failure.
 const COPY_MS_MAX: u64 = DAY_MS;
 
 /// Runs one test restore in a temporary folder under `below`, and stores the report beside the backups.
@@ -70,9 +73,9 @@ fn failures(catalog: &Catalog, key: &SigningKey) -> anyhow::Result<String> {
 #[derive(Default)]
 struct Scrub {
     files: u64,
-    /// The first fault of each chain.
+    /// The first damage in each chain.
     damage: Vec<String>,
-    /// Whether the current chain has a fault already.
+    /// Whether damage was already found in the current chain.
     is_broken: bool,
     /// The backups whose segments are not checked yet.
     unchecked: Vec<Manifest>,

@@ -24,5 +24,5 @@ pub async fn record(
     refused: Option<String>,
 ) -> io::Result<()> {
     let recorded = node.record(TenantId::PLATFORM, AuditDraft { refused, ..draft(node, action, new) }).await;
-    recorded.map_err(|problem| io::Error::other(format!("it cannot be recorded: {problem}")))
+    recorded.map_err(|problem| io::Error::other(format!("cannot write the audit log entry: {problem}")))
 }

@@ -1,4 +1,7 @@
 //! Lists the chains of backups at a destination. It reads only the ends of each; the inspection looks at the files.
+//!
+//! Invariant: a chain is marked as broken if its first or last manifest cannot be read, or if the next full backup has
+//! no link to it.
 
 use crate::types::BackupChain;
 use crate::{Catalog, ManifestError};

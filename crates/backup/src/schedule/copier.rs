@@ -1,8 +1,12 @@
-//! Copies the blobs that backups name into the destination. It runs beside the backups, which wait only for the archive.
+//! Copies the blobs that backups reference to the destination. It runs beside the backups, which wait only for the
+//! files of the archive.
 //!
-//! One loop follows the increments. Another compares the chain with the store, regularly, under a new lease and after each
-//! full or requested backup, and tries the missing blobs again. So nothing but a [`BlobStatus`] is remembered, and a
-//! file that was lost or is for former recipients is written again. Two nodes that copy the same blob do no harm.
+//! One loop follows the increments. Another compares the chain with the store and retries missing blobs: periodically,
+//! under a new lease, and after each full or requested backup. So only a [`BlobStatus`] is persisted, and a file that
+//! was lost or is for former recipients is written again. Two nodes that copy the same blob do no harm.
+//!
+//! Invariant: [`BlobStatus::through`] never decreases, and reaches the latest full backup only after that chain was
+//! compared with the store.
 
 use super::demand::Span;
 use super::destination::Destination;
@@ -36,12 +40,12 @@ use tokio::time::Instant;
 const BLOBS_AT_ONCE: usize = 8;
 /// The number of increments whose lists are read together.
 const BACKUPS_AT_ONCE: u64 = 64;
-/// The number of missing blobs that are remembered; another comparison finds the others. Purged ones count up to it.
+/// The number of missing blobs, and of purged ones, that are tracked. Another comparison finds further missing ones.
 const REMEMBERED_MAX: usize = 100_000;
-/// The pause between two comparisons: this many times as long as the last one took, within these bounds.
+/// The interval between two comparisons: this many times the duration of the last one, within these bounds.
 const COMPARE_FACTOR: u32 = 100;
 const COMPARE_INTERVAL: RangeInclusive<Duration> = Duration::from_secs(120)..=Duration::from_secs(3_600);
-/// The bounds of the pause between two attempts, which doubles.
+/// The bounds of the exponential backoff between two attempts.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
@@ -56,6 +60,7 @@ struct State {
     /// The highest [`BlobStatus::through`] so far.
     through: u64,
     missing: BTreeMap<BlobName, Entry>,
+    /// Whether `missing` is incomplete, because it overflowed or a comparison failed.
     has_forgotten: bool,
     purged: BTreeSet<BlobName>,
     /// The last error, until nothing is left to do; and damage in the lists of this chain.
@@ -68,7 +73,8 @@ impl State {
         self.compared.full == self.chain.full && !self.has_forgotten
     }
 
-    /// Later chains need not be compared yet: full backups may follow each other faster than that.
+    /// Returns whether a copy of each blob of these backups was attempted. Later chains need not be compared yet: full
+    /// backups may follow each other faster than comparisons.
     const fn has_tried_all_of(&self, backups: Span) -> bool {
         self.followed >= backups.last && self.compared.full >= backups.full && !self.has_forgotten
     }
@@ -86,7 +92,7 @@ pub(super) struct Copier<'a> {
     state: Mutex<State>,
     backed_up: Notify,
     unsettled: Notify,
-    /// Ends the pause between two attempts: a blob that stays missing must not delay a comparison that a move awaits.
+    /// Ends the backoff early: a blob that stays missing must not delay a comparison that a move awaits.
     outdated: Notify,
 }
 
@@ -163,7 +169,7 @@ impl<'a> Copier<'a> {
             .map_or(BackupState::Running, BackupState::Failed)
     }
 
-    /// Has the chain compared with the store again, which may have lost files.
+    /// Requests another comparison of the chain with the store, which may have lost files.
     pub(super) fn compare_again(&self) {
         self.state.lock().compared = Span::default();
         self.outdated.notify_one();
@@ -242,7 +248,7 @@ impl<'a> Copier<'a> {
         let read = move |all: Catalog| all.manifest(chain.full).map_err(io::Error::other);
         let passes = inventory::passes(&self.to.with(self.node, read).await?);
         let tag = Some(self.tag);
-        // The backups up to `copied` had all their files, but for the `known` ones.
+        // The backups up to `copied_through` had all their files, except for the `known_missing` ones.
         let (copied, known, mut lost) = {
             let mut state = self.state.lock();
             let copied = if state.whole == chain.full && !state.has_forgotten { state.followed } else { 0 };
@@ -277,7 +283,7 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Returns how many of the absent blobs these backups name, which had them before.
+    /// Returns how many of the absent blobs are referenced by these backups, whose files were complete before.
     async fn count_lost(
         &self,
         absent: &BTreeMap<BlobName, Entry>,
@@ -292,8 +298,8 @@ impl<'a> Copier<'a> {
         Ok(self.to.with(self.node, find).await?.0.keys().filter(|name| !known.contains(name)).count())
     }
 
-    /// Copies the files of the archive that a full backup names, before it counts: merges soon replace them, and no
-    /// increment names their successors. Those of which no copy can be read are left to the comparison.
+    /// Copies the archive files that a full backup references, before its manifest is stored: merges soon replace them,
+    /// and no increment references their successors. Files without a readable copy are left to the comparison.
     pub(super) async fn copy_events(&self, full: &Manifest) -> io::Result<()> {
         for slots in inventory::passes(full) {
             let full = full.clone();

@@ -1,6 +1,9 @@
-//! The backup that a change of the topology waits for before it deletes another copy.
+//! Demands for a backup: a change of the topology waits for one before it deletes another copy of a tenant's data.
 //!
-//! The demand is in the memory of the node with the lease. The change keeps asking, so the next such node learns of it.
+//! Demands are only in the memory of the node with the lease. The change keeps polling, so the next such node learns of
+//! them.
+//!
+//! Invariant: only a backup that started after a demand was received satisfies it.
 
 use crate::manifest::Manifest;
 use model::TenantId;
@@ -24,14 +27,14 @@ impl Span {
     }
 }
 
-/// `None` while this node does not have the lease.
+/// The demands by tenant; `None` while this node does not have the lease.
 pub(super) type Slot = Mutex<Option<BTreeMap<TenantId, Demand>>>;
 
 /// The time after which a demand that nobody repeats is dropped.
 const EXPIRES_AFTER: Duration = Duration::from_secs(600);
 
 pub(super) struct Demand {
-    /// The epoch of the topology that has asked last.
+    /// The epoch of the topology in the latest request.
     epoch: u64,
     asked: Instant,
     /// The chain up to the first backup that began after its first request.
@@ -53,7 +56,7 @@ pub(super) fn answer(slot: &Slot, task: &Notify, BackUp { epoch, tenant }: BackU
     Some(demand.state.clone())
 }
 
-/// The backup task's side. Demands are taken while it exists.
+/// The backup task's handle on the demands. They are accepted only while it exists.
 pub(super) struct Demands<'a>(&'a Slot);
 
 impl<'a> Demands<'a> {
@@ -69,7 +72,7 @@ impl<'a> Demands<'a> {
         open.map(|(tenant, demand)| (*tenant, demand.epoch)).collect()
     }
 
-    /// Notes a backup that began when these demands were open.
+    /// Records a backup that started while these demands were pending.
     pub(super) fn note_backup(&self, open: &[(TenantId, u64)], chain: Span) {
         for (tenant, demand) in self.0.lock().iter_mut().flatten() {
             if open.contains(&(*tenant, demand.epoch)) {

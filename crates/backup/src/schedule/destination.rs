@@ -1,4 +1,6 @@
 //! The destination of a region's backups, and the keys that they are encrypted for.
+//!
+//! Invariant: in strict mode, [`Destination::with_catalog`] sends nothing to another machine without TLS.
 
 use crate::store::Lock;
 use crate::{Access, Catalog, Credentials, Encrypt, Recipients, Store};
@@ -51,10 +53,10 @@ pub struct BackupConfig {
     /// A business impact analysis whose classes the schedule follows where they are stricter than the applied ones.
     pub continuity: Option<PathBuf>,
     /// The number of days between two full backups.
-    #[serde(default = "full_every_days")]
+    #[serde(default = "default_full_every_days")]
     pub full_every_days: u32,
     /// The number of days that can be restored.
-    #[serde(default = "keep_days")]
+    #[serde(default = "default_keep_days")]
     pub keep_days: u32,
     /// The number of the last backup that may expire although it has an audit log that the region has lost; none by
     /// default.
@@ -68,7 +70,7 @@ pub struct BucketConfig {
     /// The URL of the S3 server.
     pub endpoint: String,
     /// The region that requests are signed for.
-    #[serde(default = "region")]
+    #[serde(default = "default_region")]
     pub region: String,
     /// Whether the bucket's name is part of the host name. By default it is part of the path.
     #[serde(default)]
@@ -84,7 +86,7 @@ pub struct BucketConfig {
     pub authority: Option<PathBuf>,
 }
 
-fn region() -> String {
+fn default_region() -> String {
     "us-east-1".into()
 }
 
@@ -187,11 +189,11 @@ impl BackupConfig {
     }
 }
 
-const fn full_every_days() -> u32 {
+const fn default_full_every_days() -> u32 {
     7
 }
 
-const fn keep_days() -> u32 {
+const fn default_keep_days() -> u32 {
     35
 }
 
@@ -200,9 +202,9 @@ fn read_key(path: &Path) -> anyhow::Result<SigningKey> {
     read().with_context(|| format!("backup.signing_key: {}", path.display()))
 }
 
-/// A checked configuration.
+/// A validated backup configuration, with its keys and connections.
 pub struct Destination {
-    /// The version of the stored settings that has brought it; 0 for the node's own file.
+    /// The version of the stored settings that it comes from; 0 for the node's own file.
     pub revision: u64,
     pub config: BackupConfig,
     /// The encryption for the recipients.
@@ -265,7 +267,7 @@ impl Destination {
         }
         let cipher = Arc::new(Recipients::parse(&config.recipients).context("backup.recipients")?);
         if config.full_every_days == 0 || config.keep_days == 0 {
-            bail!("backup.full_every_days and backup.keep_days: at least 1");
+            bail!("backup.full_every_days and backup.keep_days: must be at least 1");
         }
         if config.bucket.as_ref().is_some_and(|bucket| bucket.credentials.is_some() == bucket.role) {
             bail!("backup.bucket: give either credentials = \"FILE\" or role = true");
@@ -301,7 +303,7 @@ impl Destination {
     /// Returns the destination of a simulated node.
     pub fn simulated(store: Arc<dyn Store>, cipher: Arc<dyn Encrypt>) -> Self {
         let config = toml::from_str("to = 'memory'\nrecipients = []").expect("the other keys have defaults");
-        let bia = Bia::parse(CONTINUITY).expect("a test reads this analysis");
+        let bia = Bia::parse(CONTINUITY).expect("the built-in analysis is valid");
         Self {
             revision: 0,
             config,

@@ -1,5 +1,8 @@
-//! Tells whether the region still has the past that a backup has. Counters cannot: after a rollback to a snapshot of
-//! its disks, a region uses the same numbers for other changes.
+//! Checks whether the region still has the history that a backup contains. Counters cannot show that: after a rollback
+//! to a snapshot of its disks, a region uses the same numbers for other changes. So audit logs are compared.
+//!
+//! Invariant: the last backup is declared forked only after this node has caught up with the group, so lag is not
+//! mistaken for a rollback.
 
 use super::Scheduler;
 use super::part::{delayed, part_name};
@@ -25,7 +28,7 @@ const SCAN_BYTES: usize = 1 << 20;
 const START_WAIT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The error for a backup of another past, with its number.
+/// The backup with this number is from another history.
 #[derive(Debug, thiserror::Error)]
 #[error("backup {0} has changes that the region lacks, so it was rolled back to a snapshot, or runs twice")]
 pub(super) struct Forked(pub(super) u64);
@@ -38,7 +41,7 @@ pub(super) fn logs(node: &Node) -> Logs {
     held.map(|(group, data)| (part_name(*group), data.machine.read_space())).collect()
 }
 
-/// Returns whether the region has neither been restored nor begun anew since a backup.
+/// Returns whether the region still has the incarnation and timeline of a backup.
 pub(super) fn can_continue(node: &Node, last: &Manifest) -> bool {
     (last.incarnation, last.timeline) == (node.region.incarnation, node.control().timeline.id())
 }
@@ -62,8 +65,8 @@ pub(super) async fn has_made(node: &Node, backup: &Manifest) -> io::Result<bool>
 }
 
 impl Scheduler {
-    /// Returns the number of the last backup if it has a past that the region lacks. Waits for a quorum where this node
-    /// may only lag. A destination that does not respond in time tells nothing.
+    /// Returns the number of the last backup if it has a history that the region lacks. Waits for a quorum if this node
+    /// may only be lagging. Returns `None` if the destination does not respond in time.
     pub async fn foreign_backup(&self) -> Option<u64> {
         let node = &*self.node;
         let to = self.holder.to.lock().clone()?;
@@ -92,7 +95,7 @@ impl Scheduler {
     }
 }
 
-/// The past of a region, as one of its nodes knows it.
+/// The history of a region, as one of its nodes knows it.
 pub(super) struct Past {
     logs: Logs,
     home: String,
@@ -118,7 +121,7 @@ impl Past {
     fn lacks(&self, backup: &Manifest) -> io::Result<bool> {
         for (name, space) in &self.logs {
             let Some(part) = backup.parts.get(name) else { continue };
-            // Another replica than the home group's may be on its way to or from this node.
+            // A short log counts only in the home group: other replicas may be moving to or from this node.
             if !has_log_of(&**space, &part.state)?.unwrap_or(*name != self.home) {
                 return Ok(true);
             }

@@ -1,7 +1,11 @@
-//! Writes a group's part of a backup for the node that has the lease, and does not hold the group.
+//! Writes a group's part of a backup on behalf of the node that has the lease but does not hold the group. `remote` is
+//! the other side.
 //!
-//! That node first has the state taken ([`Take`]), and asks for the files ([`Write`]) once the states of all groups fit
-//! together. A state that nobody asks for is released.
+//! That node first requests a snapshot ([`TakeSnapshot`]), and then the files ([`WritePart`]) once the snapshots of all
+//! groups are consistent. A snapshot whose files are not requested in time is released.
+//!
+//! Invariant: there is at most one job for each sender and group, and it writes only for the attempt that took its
+//! snapshot.
 
 use super::destination::Destination;
 use super::part::{PartOptions, PartWriter, Segments, Source};
@@ -21,12 +25,13 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use transport::Peer;
 
-/// The time for which a state waits to be written. Then it is released, because it keeps deleted data on the disk.
+/// The time for which a snapshot waits for its [`WritePart`]. Then it is released, because it pins deleted data on
+/// disk.
 const ORDER_WAIT: Duration = Duration::from_secs(60);
 /// The time for which one [`Write`] waits for the files.
 const WRITE_WAIT: Duration = Duration::from_secs(2);
 
-/// The member that the JSON of a taken state has if the group lacks the past of the last backup. The previous release
+/// The member that the JSON of a summary has if the group lacks the history of the last backup. The previous release
 /// ignores it.
 pub(super) const FORKED: &str = "forked";
 
@@ -65,13 +70,14 @@ impl Call for CatchUp {
     type Response = bool;
 }
 
-/// Asks a node to take a group's state, in place of the one that it has taken for the sender before.
+/// Asks a node to take a snapshot of a group, which replaces the one that it has taken for the sender before.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Take {
     pub(super) group: GroupId,
     /// The random number of the attempt.
     pub(super) ticket: u64,
-    /// The state in the last backup as JSON, since a manifest's types omit members.
+    /// The summary in the last backup. It is JSON because a manifest's types omit members, which postcard cannot
+    /// decode.
     pub(super) before: String,
     pub(super) is_full: bool,
 }
@@ -79,11 +85,11 @@ pub(super) struct Take {
 impl Call for Take {
     const NAME: &'static str = "backup.take";
     const TIMEOUT: Duration = Duration::from_secs(20);
-    /// The state as JSON, and the partitions that the group serves in it.
+    /// The snapshot's summary as JSON, and the partitions that the group serves in it.
     type Response = Result<(String, BTreeSet<PartitionId>), Failure>;
 }
 
-/// Asks for the files of a state that was taken. It is repeated until there is a result.
+/// Asks a node to write the files of a snapshot. The sender repeats it until there is a result.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Write {
     pub(super) group: GroupId,
@@ -149,7 +155,7 @@ impl Failure {
     }
 }
 
-/// A state that was taken, with the task that has it.
+/// The task that owns a snapshot, and the channels to it.
 struct Job {
     ticket: u64,
     options: Option<oneshot::Sender<PartOptions>>,
@@ -213,7 +219,7 @@ impl Holder {
             write_on_order(Arc::clone(&self.node), to, source, sent_options, done),
             &self.node.world.background,
         );
-        // Replacing the sender's earlier job ends its task, and so releases the state that it had taken.
+        // Replacing the sender's earlier job ends its task, and so releases its snapshot.
         self.jobs.lock().insert((sender, group), Job { ticket, options: Some(options), written, _task: task });
         Ok(taken)
     }
@@ -224,7 +230,8 @@ impl Holder {
         (!is_gone).then(|| written.borrow().clone())
     }
 
-    /// Orders a job to write, unless it was ordered to. Returns its result, or `None` if there is no such job.
+    /// Tells a job to write, on the first request only. Returns the receiver of its outcome, or `None` if there is no
+    /// such job.
     fn pass_on(&self, sender: NodeId, request: Write) -> Option<watch::Receiver<Option<Written>>> {
         let mut jobs = self.jobs.lock();
         let job = jobs.get_mut(&(sender, request.group)).filter(|job| job.ticket == request.ticket)?;

@@ -1,5 +1,7 @@
-//! Compares the present chain of backups with the listing of the destination. Increments on a chain that lacks a file,
-//! that somebody else has continued, or that mixes two pasts, restore nothing.
+//! Compares the current chain of backups with the listing of the destination. Further increments are useless if the
+//! chain lacks a file, was continued by somebody else, or mixes two histories.
+//!
+//! Invariant: a chain is marked as broken, which forces a full backup, only after the damage is in the audit log.
 
 use super::audit_log::record;
 use super::destination::Destination;
@@ -17,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The pause between two inspections: a base, and more for each file, since a week can have half a million.
+/// The interval between two inspections: a base, and more for each file, since a week can have half a million.
 const PAUSE: Duration = Duration::from_secs(30);
 const PAUSE_PER_FILE: Duration = Duration::from_millis(10);
 
@@ -45,7 +47,8 @@ struct Expected {
     read: Option<(u64, String)>,
     /// The number of each file's backup, by the hash of its name.
     files: BTreeMap<[u8; 16], u64>,
-    /// The groups whose past the manifests must have, and the size of each audit log in the last one that was compared.
+    /// The groups whose history the manifests must match, and the size of each audit log in the last one that was
+    /// compared.
     logs: Logs,
     sizes: BTreeMap<String, u64>,
     /// The number of the last backup whose content was read.
@@ -241,7 +244,8 @@ impl Expected {
         Ok(())
     }
 
-    /// Earlier releases have continued chains after a rollback, so any backup of a chain may be of another past.
+    /// Fails if a backup is from another history. Earlier releases continued chains after a rollback, so any backup of
+    /// a chain may be.
     fn compare_past(&mut self, manifest: &Manifest) -> Result<(), ManifestError> {
         for (name, space) in &self.logs {
             let Some(state) = manifest.parts.get(name).map(|part| &part.state) else { continue };
@@ -256,7 +260,7 @@ impl Expected {
     }
 }
 
-/// Fails if the newest backup after one of this region's `own` is of another history, such as that of a restored copy.
+/// Fails if the newest backup after `own_backup` is from another history, such as that of a restored copy.
 pub(super) fn check_successors(all: &Catalog, own: &Manifest) -> Result<(), ManifestError> {
     let Some(later) = all.numbers(own.number + 1)? else { return Ok(()) };
     let newest = all.manifest(*later.end())?;

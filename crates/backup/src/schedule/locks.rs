@@ -1,5 +1,8 @@
 //! Extends the object lock of each file for as long as a backup needs it. A bucket's default lock counts from the
 //! upload, but the file of a recording is written once, and serves all later backups.
+//!
+//! Invariant: no lock is extended beyond `full_every_days` plus `keep_days` from now, even for a backup that is dated
+//! in the future.
 
 use super::destination::BackupConfig;
 use crate::blob::file::Folder;
@@ -65,7 +68,8 @@ impl Extended {
     }
 }
 
-/// Calls `retain` for each file of the chain that ends with a backup. The inspection reports those that are damaged.
+/// Calls `lock_file` for each file of the chain that ends with a backup. Skips damaged manifests, which the inspection
+/// reports.
 fn lock_chain(
     all: &Catalog,
     last: &Manifest,

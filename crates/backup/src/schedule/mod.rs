@@ -95,6 +95,6 @@ impl recordings::repair::Backups for SecondCopy {
     }
 }
 
-/// Returns this node's own archive of events if a full backup needs it, because the region has not taken one over.
-/// Fails with `WouldBlock` while the events are on other nodes only.
+/// Exports this node's local archive of events if a full backup needs it, because the region has no shared one. Fails
+/// with `WouldBlock` while the events are only on other nodes.
 pub type Events = Arc<dyn Fn() -> std::io::Result<Option<archive::transfer::Export>> + Send + Sync>;

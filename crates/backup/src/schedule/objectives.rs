@@ -9,9 +9,9 @@ use model::Tenant;
 use std::sync::{Arc, LazyLock};
 use store::records::recovery_point::Analysis;
 
-static BUILT_IN: LazyLock<Bia> = LazyLock::new(|| Bia::parse(CONTINUITY).expect("a test reads this analysis"));
+static BUILT_IN: LazyLock<Bia> = LazyLock::new(|| Bia::parse(CONTINUITY).expect("the built-in analysis is valid"));
 
-/// The analyses of a node at one time.
+/// The business impact analyses that a node currently follows.
 pub struct Objectives {
     applied: Option<Arc<Analysis>>,
     to: Option<Arc<Destination>>,
@@ -40,7 +40,7 @@ impl Objectives {
 
     pub(super) fn class_rpo_ms(&self, class: Class, disruption: Disruption) -> u64 {
         let all = self.applied().into_iter().chain(self.own());
-        all.map(|bia| bia.target(class, disruption).rpo_ms).min().expect("one of the analyses counts")
+        all.map(|bia| bia.target(class, disruption).rpo_ms).min().expect("at least one analysis applies")
     }
 
     pub(super) fn class_name(&self, class: Class) -> &str {

@@ -3,10 +3,12 @@
 //! A full backup has both, because its state is only that of its own time: the points in time since the previous backup
 //! are restored from the increment.
 //!
-//! A [`Summary`] is a group's log positions and hashes, and a [`State`] is its form in a manifest. An increment is
-//! everything between two of them. The control plane's objects are its tenants, tables and accounts.
+//! A [`Summary`] is a group's log positions and hashes, and a [`GroupSummary`] is its form in a manifest. An increment
+//! is everything between two of them. The control plane's objects are its tenants, tables and accounts. The code
+//! blocks, so it runs on a thread for blocking work.
 //!
-//! A group that this node does not hold has an empty state, which is never written. Runs on a thread for blocking work.
+//! Invariant: a part is returned only if this node held the same replica from the snapshot to the last row. A group
+//! that it does not hold reads as an empty state, which must never pass for a backup.
 
 use super::destination::Destination;
 use super::prefix::has_log_of;
@@ -42,16 +44,16 @@ pub(super) fn delayed(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::WouldBlock, reason.into())
 }
 
-/// A group's state as it is backed up.
+/// The state of a group at the time of a backup.
 pub(super) struct Source {
     pub(super) group: GroupId,
     space: Arc<dyn StateStore>,
-    /// The state in the last backup, and in this one.
+    /// The summary in the last backup, and in this one.
     before: State,
     pub(super) now: State,
     /// The partitions that the group serves; none until the cluster is adopted.
     pub(super) owned: BTreeSet<PartitionId>,
-    /// Whether the group lacks the past that it had in the last backup.
+    /// Whether the group lacks the history that it had in the last backup.
     pub(super) is_forked: bool,
     /// The number of times that this node had deleted its replica.
     deletions: u64,
@@ -106,7 +108,7 @@ impl Source {
     }
 }
 
-/// Fails unless this node holds a group, and still has the replica that it had after so many deletions.
+/// Fails unless this node holds a group, and has not deleted its replica since it counted `deletions`.
 fn check_held(node: &Node, group: GroupId, deletions: u64) -> io::Result<()> {
     if node.holds(group) && node.data.get(&group).is_none_or(|data| data.group.deletions() == deletions) {
         return Ok(());
@@ -117,7 +119,7 @@ fn check_held(node: &Node, group: GroupId, deletions: u64) -> io::Result<()> {
 /// The members of a manifest that decide how its parts are written.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct PartOptions {
-    /// The beginning of the names of the files.
+    /// The common prefix of the file names.
     pub(super) prefix: String,
     pub(super) is_full: bool,
     /// Whether the state follows from that in the last backup, so that an increment can lead from there to here.
@@ -131,7 +133,7 @@ pub(super) struct Segments {
     pub(super) increment: Option<Segment>,
     /// False if an increment was wanted, but its rows are not kept any more. It clears the manifest's `continues`.
     pub(super) is_gapless: bool,
-    /// The lists travel apart, and only if there are any, because nodes of earlier versions do not know them.
+    /// The lists are sent separately, and only if there are any, because nodes of earlier versions do not know them.
     #[serde(skip)]
     pub(super) blobs: Lists,
 }
@@ -189,14 +191,14 @@ impl PartWriter<'_> {
     }
 
     fn file(&self, name: &str, ending: &str) -> String {
-        // Two nodes may write a backup of the same number for a moment. Only one manifest is stored, and it names the
-        // files of its own attempt.
+        // Two nodes may briefly write a backup of the same number. Only one manifest is stored, and the random tag
+        // ensures that it lists the files of its own attempt.
         let mut tag = [0; 4];
         self.node.world.entropy.fill(&mut tag);
         format!("{}-{name}-{}.{ending}", self.options.prefix, hex::encode(tag))
     }
 
-    /// Writes the rows that `read` emits to `out`. Returns the list of the blobs in those of some keyspaces.
+    /// Writes the rows that `read` emits to `out`. Returns the list of the blobs in the rows of `listed_keyspaces`.
     fn with_list(
         &self,
         source: &Source,
@@ -271,7 +273,7 @@ impl PartWriter<'_> {
     }
 }
 
-/// Describes a summary for a manifest.
+/// Converts a summary to its form in a manifest.
 pub(crate) fn state_of(summary: &Summary) -> State {
     let partition = |(id, (vector, hash)): (&PartitionId, &(VersionVector, [u8; 32]))| {
         let vector = vector.iter().map(|(origin, last)| (origin.region.get(), origin.incarnation, last)).collect();

@@ -1,4 +1,7 @@
 //! The interval of a region's backups, which follows from the strictest recovery point objective (RPO) of its tenants.
+//!
+//! Invariant: the interval is half of that RPO, within fixed bounds, and a timestamp in the future never delays the
+//! next backup.
 
 use super::objectives::Objectives;
 use bia::{Class, Disruption};
@@ -24,7 +27,8 @@ impl Plan {
     /// Derives the schedule from the tenants that this region may hold.
     pub fn of(node: &Node, objectives: &Objectives) -> Self {
         let control = node.control();
-        let here = control.tenants.values().filter(|t| t.id != TenantId::PLATFORM && t.allows(node.region.id));
+        let here =
+            control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM && tenant.allows(node.region.id));
         Self::for_tenants(objectives, &here.map(|tenant| &**tenant).collect::<Vec<_>>())
     }
 

@@ -1,5 +1,8 @@
 //! Compares a group's audit log with that in a backup. The log is a Merkle tree of what has happened to the group, and
 //! each manifest has the tree's size and root.
+//!
+//! Invariant: a log counts as a continuation only if its root at the backup's size is the backup's root; being longer
+//! is not enough.
 
 use crate::manifest::State;
 use audit::merkle::Hash;
@@ -9,7 +12,7 @@ use std::io;
 use std::ops::Bound;
 use storage::StateStore;
 
-/// Returns whether a group's audit log begins with that of a backup; `None` if it is shorter.
+/// Returns whether the audit log of a backup is a prefix of the group's; `None` if the group's is shorter.
 pub(super) fn has_log_of(space: &dyn StateStore, state: &State) -> io::Result<Option<bool>> {
     let read = |Span { level, first, count }| {
         let [from, to] = [first, first + u64::from(count)].map(|index| audit::Node { level, index }.to_key());

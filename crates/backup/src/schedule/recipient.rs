@@ -1,7 +1,7 @@
 //! The recipient of a region's backups: whether it may have them, and the log of what it got.
 //!
-//! A backup has all tenants, and the recipient cannot decrypt it. So only the platform's safeguard `recipients` stops
-//! backups. An agreement that does not allow the recipient raises an alert, and costs no other tenant its backup.
+//! Invariant: only the platform's safeguard `recipients` stops backups, because a backup has all tenants and the
+//! recipient cannot decrypt it. A tenant's agreement that does not allow the recipient only raises an alert.
 
 use super::destination::BackupConfig;
 use machine::control::Control;
@@ -16,7 +16,7 @@ const PERIOD: &str = "backup-period";
 const FINDING: &str = "the backups go to ";
 const UNNAMED: &str = "the backups name no recipient: set backup.recipient";
 
-/// Fails if the platform demands registered recipients, and that of the backups is none.
+/// Fails if the platform requires registered recipients, and the recipient of the backups is not one.
 pub(super) fn require(node: &Node, config: &BackupConfig) -> io::Result<()> {
     let control = node.control();
     match control.safeguard(TenantId::PLATFORM, safeguard::RECIPIENTS) {

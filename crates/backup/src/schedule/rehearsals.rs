@@ -1,4 +1,8 @@
-//! Brings the reports of the backup zone into the audit log and the metrics, and reports when they stop arriving.
+//! Copies the backup zone's reports of test restores into the audit log and the metrics, and raises an alert when they
+//! stop arriving.
+//!
+//! Invariant: a report is marked as recorded only after its audit log entry is written, so a takeover may record it
+//! twice but does not lose it.
 
 use super::audit_log::{draft, record};
 use super::destination::Destination;

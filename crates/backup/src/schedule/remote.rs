@@ -1,4 +1,6 @@
-//! Has other nodes of the region back up the groups that this node does not hold. `holder` is the other side.
+//! Asks other nodes of the region to back up the groups that this node does not hold. `holder` is the other side.
+//!
+//! Invariant: the snapshot and the files of a group are requested from the same holder with the same attempt id.
 
 use super::holder::{CatchUp, FORKED, Failure, Take, Write};
 use super::part::{PartOptions, Segments, delayed};
@@ -12,7 +14,7 @@ use std::io;
 use std::time::Duration;
 use transport::LinkError;
 
-/// The number of requests in a row that a node may miss while it writes, and the pause after each.
+/// The number of consecutive requests that may fail while a node writes, and the interval between them.
 const MISSES_MAX: u32 = 3;
 const MISS_PAUSE: Duration = Duration::from_secs(1);
 
@@ -45,7 +47,7 @@ impl Remote {
         Ok(Self { group, holder, ticket: u64::from_le_bytes(ticket) })
     }
 
-    /// Returns the same holder with another ticket, for a second attempt.
+    /// Returns the same holder with a new attempt id.
     pub(super) const fn again(self) -> Self {
         Self { ticket: self.ticket.wrapping_add(1), ..self }
     }
@@ -75,8 +77,8 @@ impl Remote {
         }
     }
 
-    /// Has the holder take the state. Returns it with the partitions that the group serves, and whether the group lacks
-    /// the past of `before`.
+    /// Asks the holder to take a snapshot. Returns its summary, the partitions that the group serves, and whether the
+    /// group lacks the history of `previous`.
     pub(super) async fn take(
         self,
         node: &Node,
@@ -90,7 +92,7 @@ impl Remote {
         Ok((serde_json::from_str(&state)?, owned, is_forked))
     }
 
-    /// Has the holder write the state that it has taken. Waits for as long as it responds.
+    /// Asks the holder to write its snapshot. Waits for as long as it responds.
     pub(super) async fn write(self, node: &Node, options: PartOptions) -> io::Result<Segments> {
         let request = Write { group: self.group, ticket: self.ticket, options };
         let mut misses = 0;

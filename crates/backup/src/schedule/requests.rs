@@ -1,4 +1,4 @@
-//! The state of backups, and requests for one.
+//! Handles API requests: returns the status of backups, and requests a new one.
 
 use super::plan::Plan;
 use super::status::{BlobStatus, Requested, Status};
@@ -54,7 +54,7 @@ impl Scheduler {
         let test_restores = to.zone.map(|_| rehearsals::last_success(&self.node)).transpose().map_err(unreadable)?;
         let lock_concern = lock.clone().and_then(|lock| match lock {
             Ok(lock) => upkeep::lock_concern(&self.node, config, lock),
-            Err(why) => Some(format!("the object lock cannot be read: {why}")),
+            Err(reason) => Some(format!("the object lock cannot be read: {reason}")),
         });
         Ok(Backups {
             region,

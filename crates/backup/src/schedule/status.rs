@@ -18,7 +18,7 @@ use std::time::Duration;
 pub(super) const ROW: &[u8] = b"s";
 /// The row with the [`BlobStatus`].
 pub(super) const BLOBS_ROW: &[u8] = b"b";
-/// The row with the [`Succession`] of the present signing key.
+/// The row with the [`KeyRotation`] of the current signing key.
 pub(super) const SUCCESSION_ROW: &[u8] = b"k";
 
 pub(super) fn succession(node: &Node) -> Option<Succession> {

@@ -1,7 +1,9 @@
-//! Backs the region up. One node of the region does this at a time.
+//! The leased task that backs the region up. One node of the region runs it at a time.
 //!
-//! The destination says what the last backup was, so a node that takes over continues after it. Two nodes that both
-//! believe they have the lease do no harm: only one manifest of each number is stored.
+//! The last backup is read from the destination, so a node that takes over continues after it.
+//!
+//! Invariant: a backup's digest is in the audit log before its manifest is stored. Only one manifest of each number is
+//! stored, so two nodes that both believe they have the lease do no harm.
 
 use super::audit_log::{RECORD_ATTEMPTS, record};
 use super::copier::Copier;
@@ -38,7 +40,7 @@ const DEMAND_INTERVAL: Duration = Duration::from_millis(100);
 /// The time within which all groups should have caught up, in milliseconds, and the number of attempts at that.
 const CATCH_UP_MS_MAX: u64 = 50;
 const CATCH_UP_ATTEMPTS: u32 = 3;
-/// The pause after a failed backup, and the time for which one may wait before it counts as failed.
+/// The backoff after a failed backup, and the time for which a backup may be delayed before it counts as failed.
 const RETRY_AFTER_MS: u64 = 30_000;
 /// The longest time for which new entries of audit logs wait, if nothing else is new.
 const AUDIT_EVERY_MS: u64 = 3_600_000;
@@ -74,7 +76,7 @@ struct Companions<'a> {
     demands: Demands<'a>,
 }
 
-/// The progress of this node's lease.
+/// The state of the task under this node's lease.
 #[derive(Default)]
 struct Progress {
     /// The number of the last backup, and its manifest if it can be continued; `None` until the destination was read.
@@ -90,7 +92,8 @@ struct Progress {
     overdue_recorded_ms: u64,
     recipient_checked_ms: u64,
     status: Status,
-    /// The region remembers it, so that a lost note is written again with the same limit.
+    /// The last rotation of the signing key. The region stores it too, so that a lost file is written again with the
+    /// same limit.
     succession: Option<Succession>,
 }
 
@@ -204,7 +207,7 @@ impl BackupTask {
                     progress.status.failed = None;
                 }
                 Err(error) => {
-                    tracing::error!(%error, "the region was not backed up");
+                    tracing::error!(%error, "backup failed");
                     node.metrics.backup_failures.inc();
                     // The destination may have changed meanwhile.
                     progress.last = None;
@@ -352,7 +355,8 @@ impl BackupTask {
         if known > 0 && found.as_ref().is_none_or(|found| !super::history::can_continue(node, found)) {
             self.explain_end(node, inspector, known).await?;
         }
-        // The region does not remember this backup: its node has stopped just after making it, or it is of another past.
+        // The region does not remember this backup: its node stopped just after making it, or it is from another
+        // history.
         if let Some(other) =
             found.as_ref().filter(|found| found.number > known && super::history::can_continue(node, found))
             && !history::has_made(node, other).await?
@@ -397,7 +401,7 @@ impl BackupTask {
         let new =
             serde_json::json!({"number": number, "full": full, "bytes": bytes, "manifest_blake3": manifest.digest()});
         let mut attempts = 1;
-        // A change of leaders or a moment of overload must not waste what was written.
+        // A change of leaders or a brief overload must not waste what was written.
         while let Err(error) = record(node, audit::Action::BackupCreate, Some(new.to_string()), None).await {
             attempts += 1;
             if attempts > RECORD_ATTEMPTS {
@@ -449,8 +453,8 @@ fn read_last(all: &Catalog, known: u64) -> Result<(u64, Option<Manifest>), Manif
     }
 }
 
-/// Returns the note of the present key, and stores it unless it is there. It follows the key that was `noted` last, or
-/// else the `first` one, and vouches for the backups that the region remembers.
+/// Returns the rotation to the current key, and stores it if the destination lacks it. The former key is that of
+/// `stored_rotation`, or else `initial_key`; it stays valid for the backups that the region remembers.
 fn succeed(
     all: &Catalog,
     key: &SigningKey,

@@ -1,4 +1,8 @@
-//! Removes expired backups, and checks and extends object locks. Both can take long, so they run separately.
+//! Removes expired backups, and checks and extends object locks. Both can take long, so they run in a task of their
+//! own.
+//!
+//! Invariant: no backup expires while it may be the last copy of a tenant's data, or of an audit log that the region
+//! has lost and the operator has not released.
 
 use super::destination::{BackupConfig, Destination};
 use super::history::Past;
@@ -92,7 +96,7 @@ impl LeasedTask for Upkeep {
             let is_new = std::mem::replace(&mut last_round, round) != round;
             if is_new || node.is_observed() && now_ms.abs_diff(checked_ms) >= LOCK_EVERY_MS {
                 checked_ms = now_ms;
-                let found = self.0.with(&node, |catalog| catalog.store.lock()).await.map_err(|error| error.to_string());
+                let found = self.0.with(&node, |all| all.store.lock()).await.map_err(|error| error.to_string());
                 let is_known = lock(&node).as_ref() == Some(&found);
                 let checked: Checked = found.map(|lock| lock.map(|lock| (lock.days, lock.is_compliance)));
                 if !is_known && lease.report(vec![(ROW.to_vec(), Some(encode(&checked)))], Vec::new()).await.is_err() {
@@ -103,8 +107,8 @@ impl LeasedTask for Upkeep {
                 continue;
             }
             let keep_ms = plan::keep_ms(status.moment_ms, now_ms, self.0.config.keep_days);
-            // All chains only once a day, because it reads every manifest. One that has just ended at once, or a full
-            // backup would hide the damage that it follows.
+            // Inspecting reads every manifest, so all chains are inspected only once a day. A chain that has just ended
+            // is inspected at once, or the new full backup would hide its damage.
             let (day, full_ms) = std::mem::replace(&mut inspected, (now_ms / DAY_MS, status.full_ms));
             if (day, full_ms) != inspected {
                 let since_ms = if day == inspected.0 { full_ms.max(keep_ms) } else { keep_ms };
@@ -160,7 +164,7 @@ impl Upkeep {
         let first = self.0.with(node, move |all| all.first_kept(now_ms, keep_days).map_err(io::Error::other)).await?;
         let end = held.map_or(first, |held| held.full.min(first));
         let removed = self.0.with(node, move |all| all.expire(end).map_err(io::Error::other)).await;
-        // Also if they were not: the credentials may permit the removal of recordings alone.
+        // Continue even if that failed: the credentials may permit only the removal of recordings.
         let tag = Tag::of(&self.0.config.recipients);
         let before = *cleared;
         match self.0.with(node, move |all| remove_blobs(&all, first, before, tag).map_err(io::Error::other)).await {
@@ -213,8 +217,8 @@ fn has_last_copy(node: &Node) -> bool {
     })
 }
 
-/// Removes the blobs that only backups before `first` name, and returns that number. Reading all lists takes
-/// long, so nothing is done while that is the one for which the store was `cleared` before.
+/// Removes the blobs that only backups before `first` reference, and returns the new `cleared_before`. Reading all
+/// lists takes long, so nothing is done until `first` changes.
 fn remove_blobs(catalog: &Catalog, first: u64, cleared: u64, tag: Tag) -> Result<u64, ManifestError> {
     if Folder(catalog).is_empty()? {
         return Ok(cleared);

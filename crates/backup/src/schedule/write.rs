@@ -1,8 +1,11 @@
-//! Writes one backup: reads each group of the region as it is at one point in time, and stores what is new, or
+//! Writes one backup: takes a snapshot of each group of the region, and stores the changes since the last backup, or
 //! everything.
 //!
-//! Each group is a `part` of the manifest, which this node writes, or a `remote` one that holds the group. All states
-//! are taken first, so that they are as close together as possible, and are written only if they fit together.
+//! Each group is a `part` of the manifest, written by this node or by a `remote` holder. All snapshots are taken first,
+//! so that they are as close together as possible.
+//!
+//! Invariant: segments are written only if no partition was moving between the snapshots and, in a continued chain,
+//! every snapshot has all that the last backup had.
 
 use super::Events;
 use super::destination::Destination;
@@ -74,7 +77,7 @@ impl Delta {
     }
 }
 
-/// Returns the state of a group in the last backup.
+/// Returns the summary of a group in the last backup.
 fn state_in(last: Option<&Manifest>, group: GroupId) -> State {
     last.and_then(|last| last.parts.get(&part_name(group))).map(|part| part.state.clone()).unwrap_or_default()
 }
@@ -93,10 +96,10 @@ pub(super) struct BackupWriter {
     pub(super) remote: Vec<Remote>,
 }
 
-/// The state of each group in this backup, with the partitions that it serves.
+/// The summary of each group in this backup, with the partitions that it serves.
 type States = BTreeMap<GroupId, (State, BTreeSet<PartitionId>)>;
 
-/// The states that this node writes itself.
+/// The snapshots that this node writes itself.
 struct Local {
     sources: Vec<Source>,
     archive: Option<Export>,
@@ -106,8 +109,7 @@ impl BackupWriter {
     /// Writes the segments, and returns the manifest that is still to be stored. If rows that an increment needs have
     /// been purged, or a partition has moved, the backup is a full one.
     ///
-    /// # Errors
-    /// Contains [`Forked`] if a group lacks the past of the last backup.
+    /// Contains [`ForkedError`] if a group lacks the history of the last backup.
     pub async fn run(self) -> io::Result<Manifest> {
         let first = Arc::new(self);
         match Arc::clone(&first).attempt().await {
@@ -121,7 +123,7 @@ impl BackupWriter {
     }
 
     async fn attempt(self: Arc<Self>) -> io::Result<Manifest> {
-        // Two rounds: all nodes take their states, and write only after `check` has found that these fit together.
+        // Two rounds: all nodes take their snapshots, and write only after `check_consistency` has passed.
         let mut manifest = self.manifest();
         let mut states = States::new();
         let mut taking = Vec::new();
@@ -168,7 +170,8 @@ impl BackupWriter {
         Ok(Manifest { archive, recipients, ..manifest })
     }
 
-    /// Returns the state from which a group's increment begins. It may have any partition by now.
+    /// Returns the summary from which a group's increment starts. In a full backup it has all partitions, since any may
+    /// have moved to the group.
     fn before(&self, group: GroupId) -> State {
         let mut state = state_in(self.last.as_ref(), group);
         if self.is_full {
@@ -216,7 +219,7 @@ impl BackupWriter {
         }
     }
 
-    /// Takes the states that this node holds, after the other nodes have taken theirs.
+    /// Takes the snapshots of the groups that this node holds, after the other nodes have taken theirs.
     fn take(&self, has_archive: bool) -> io::Result<Local> {
         let node = &*self.node;
         let last = self.last.as_ref();
@@ -237,7 +240,8 @@ impl BackupWriter {
         Ok(Local { sources, archive })
     }
 
-    /// Fails unless the states fit each other and the last backup. Notes the places of partitions in the manifest.
+    /// Fails unless the snapshots are consistent with each other and with the last backup. Records moved partitions in
+    /// the manifest.
     fn check(&self, manifest: &mut Manifest, states: &States) -> io::Result<()> {
         let last = self.last.as_ref();
         if self.node.is_adopted() {
@@ -302,7 +306,7 @@ impl BackupWriter {
             && state_in(last, GroupId::CONTROL).audit_size < source.now.audit_size
     }
 
-    /// Has another node write a part, and makes sure that its files are where the manifest will be.
+    /// Asks another node to write a part, and checks that its files are where the manifest will be.
     async fn write_remote(&self, remote: Remote, options: PartOptions) -> io::Result<(GroupId, Segments)> {
         let segments = remote.write(&self.node, options).await?;
         let files: Vec<String> =
@@ -317,8 +321,8 @@ impl BackupWriter {
     }
 }
 
-/// Returns the partitions that are not in their first group. Fails unless exactly one group serves each partition,
-/// which is not so if the states were taken during a move.
+/// Returns the partitions that are not in their initial group. Fails unless exactly one group serves each partition,
+/// which is not so if the snapshots were taken during a move.
 fn moved(shape: Shape, states: &States) -> io::Result<BTreeMap<u16, u16>> {
     let mut moved = BTreeMap::new();
     for partition in (0..shape.partitions).map(PartitionId::new) {

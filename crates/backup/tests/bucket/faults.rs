@@ -1,4 +1,4 @@
-//! Faults of a bucket: those that pass are survived, and those that last are explained.
+//! Faults of a bucket: transient ones are retried, and permanent ones produce an error with advice.
 
 use crate::proxy::Fault::{self, Cut, Lose, Refuse};
 use crate::server::SERVER;
@@ -95,7 +95,7 @@ fn a_file_that_appears_during_an_upload_is_not_overwritten() {
     let (store, proxy) = bucket("raced", None);
     write(&store, "file", b"first").unwrap();
     let second = proxy.with(&[(("HEAD", ""), Refuse(404, "NoSuchKey"))], || write(&store, "file", b"second"));
-    says(&second.unwrap_err(), ErrorKind::AlreadyExists, "there is such a file already");
+    says(&second.unwrap_err(), ErrorKind::AlreadyExists, "file already exists");
     assert!(holds(&store, "file", b"first"));
 }
 
@@ -135,7 +135,7 @@ fn a_cut_download_goes_on_where_it_was_as_long_as_it_advances() {
     let (store, proxy) = bucket("cut", None);
     let content = noise(1 << 20);
     write(&store, "file", &content).unwrap();
-    // More than the library repeats one request.
+    // More interruptions than `object_store` retries by itself.
     let cuts = [(("GET", ""), Cut); 6];
     assert!(proxy.with(&cuts, || holds(&store, "file", &content)));
     let ranges: Vec<bool> = proxy.seen(("GET", "")).iter().map(|get| get.header("range").is_some()).collect();

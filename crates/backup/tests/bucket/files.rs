@@ -1,4 +1,4 @@
-//! Files in a bucket that works: uploads, listings, removal, locks and credentials.
+//! Files in a healthy bucket: uploads, listings, removal, locks and credentials.
 
 use crate::server::{PAGE, SERVER};
 use crate::{COMPLIANCE, LARGE_BYTES, bucket, holds, lines, noise, open, open_uploads, read, write};

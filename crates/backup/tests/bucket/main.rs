@@ -38,7 +38,7 @@ fn open(proxy: &Proxy, bucket: &str, credentials: &str, profile: Option<&str>) -
     BucketStore::open(&format!("s3://{bucket}/of/main"), &access)
 }
 
-/// Returns a key as a file of credentials has it.
+/// Formats a key as in `~/.aws/credentials`.
 fn lines(key: &AwsCredential) -> String {
     let token = key.token.as_ref().map(|token| format!("aws_session_token = {token}\n")).unwrap_or_default();
     format!("aws_access_key_id = {}\naws_secret_access_key = {}\n{token}", key.key_id, key.secret_key)

@@ -50,7 +50,7 @@ impl Proxy {
         proxy
     }
 
-    /// Runs `work` while each fault waits for one request that fits it. All of them must happen.
+    /// Runs `work`, and injects each fault into one matching request. Panics if a fault is not used.
     pub fn with<T>(&self, faults: &[(Pattern, Fault)], work: impl FnOnce() -> T) -> T {
         self.state.lock().faults = faults.to_vec();
         let result = work();
@@ -59,7 +59,7 @@ impl Proxy {
         result
     }
 
-    /// Runs `work` while all requests that fit have a fault.
+    /// Runs `work`, and injects the fault into all matching requests.
     pub fn always<T>(&self, pattern: Pattern, fault: Fault, work: impl FnOnce() -> T) -> T {
         self.state.lock().faults = vec![(pattern, fault); 100];
         let result = work();
@@ -67,7 +67,7 @@ impl Proxy {
         result
     }
 
-    /// Returns the requests so far that fit.
+    /// Returns the matching requests so far.
     pub fn seen(&self, pattern: Pattern) -> Vec<Message> {
         self.state.lock().seen.iter().filter(|request| fits(request, pattern)).cloned().collect()
     }

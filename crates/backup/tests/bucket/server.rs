@@ -86,7 +86,7 @@ impl Server {
         response
     }
 
-    /// Does something in a bucket as another program would, and not through the proxy.
+    /// Sends a signed S3 request directly to the server, as another client would.
     pub fn s3(&self, line: &str, body: &[u8]) -> Message {
         self.done(&self.signed("s3", line, &[("x-amz-sdk-checksum-algorithm", "SHA256")], body))
     }
