@@ -1,4 +1,6 @@
-//! Adoption: the control plane takes the topology over from the descriptions of the nodes. There is no way back.
+//! Adoption: the control plane takes the topology over from the nodes' `cluster.toml`. It cannot be undone.
+//!
+//! Invariant: adoption moves no data, and is refused if a responding node has a different `cluster.toml`.
 
 use crate::manager::{Manager, RESOURCE};
 use crate::survey::{Survey, description};
@@ -10,11 +12,11 @@ use machine::draft::AuditDraft;
 pub(crate) const WARNING: &str =
     "this adopts the cluster: from then on the control plane has the nodes, and cluster.toml is only a seed";
 
-/// The words that a second person approves, also if the adoption is only the first step of another request.
+/// The text that a second person approves, even if the adoption is only the first step of another request.
 const EFFECT: &str = "adopt the cluster for good, and create an online authority that signs the certificates of nodes";
 
 impl Manager {
-    /// Commits the present nodes as epoch 1, unless that was done. No data moves.
+    /// Commits the current nodes as epoch 1, unless the cluster is already adopted.
     pub(crate) async fn adopt(&self, who: &Who) -> ApiResult<()> {
         self.adopt_as(self.node.draft(who, audit::Action::TopologyAdopt)).await
     }

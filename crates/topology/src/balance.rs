@@ -1,7 +1,10 @@
-//! Evens out the bytes of the nodes, then their leaders, by moving replicas and partitions.
+//! Plans a rebalance: evens out the bytes of the nodes by moving replicas and partitions, and then spreads the leaders.
 //!
 //! It is a local search on the sum of the squared loads: each round makes the move that lowers it most. It stops once
 //! no node is much above the mean, so a second plan has nothing to do.
+//!
+//! Invariant: the platform's partition never leaves the home group, and a replica that moves for load never ends up
+//! with more voters in its rack than before.
 
 use crate::place::{GROUP_BYTES_MIN, active_nodes, rack_mates, refill};
 use crate::plan::{Facts, Plan, Refusal, unsettle};
@@ -26,7 +29,7 @@ pub(crate) fn plan(facts: Facts<'_>) -> Plan {
     let mut next = facts.topology.next();
     let mut sizes = Sizes::new();
     let regions: Vec<RegionId> =
-        next.cluster.regions.iter().map(|one| one.id).filter(|id| next.is_serving(*id)).collect();
+        next.cluster.regions.iter().map(|region| region.id).filter(|id| next.is_serving(*id)).collect();
     for region in &regions {
         refill(&mut next, facts.survey, *region, None);
         if active_nodes(&next, *region).len() > COPIES {
@@ -95,7 +98,7 @@ fn assign(next: &mut Topology, partition: PartitionId, to: GroupId) {
     }
 }
 
-/// Returns the groups that only their voters store.
+/// Returns the groups other than the home group. Only their voters store them.
 fn spread_groups(topology: &Topology) -> Vec<GroupId> {
     topology.group_ids().filter(|group| *group != topology.cluster.home()).collect()
 }
@@ -174,6 +177,8 @@ fn move_replica(
             for to in active.iter().filter(|to| !voters.contains(to) && room.fits(**to, size_bytes)) {
                 let gap = loads[from] - loads[to] - weight;
                 let keeps_racks = rack_mates(next, *to, &others) <= rack_mates(next, *from, &others);
+                // The move lowers the sum of the squared loads by `2 * gap * weight`. A small gap is not worth the
+                // copy.
                 if keeps_racks && gap > weight / 4 && best.is_none_or(|(gain, ..)| gap * weight > gain) {
                     best = Some((gap * weight, group, at, *to));
                 }
@@ -268,7 +273,8 @@ fn move_partition(next: &mut Topology, room: &mut Room, sizes: &Sizes) -> bool {
     true
 }
 
-/// Puts the voter that leads the fewest groups first in each. Returns the number of groups with a new first voter.
+/// Puts the voter that leads the fewest groups first in each group, which makes it the preferred leader. Returns the
+/// number of groups with a new first voter.
 fn spread_leaders(next: &mut Topology, region: RegionId) -> usize {
     let active = active_nodes(next, region);
     let mut led = BTreeMap::<NodeId, usize>::new();

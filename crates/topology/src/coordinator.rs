@@ -1,7 +1,9 @@
 //! Takes the running change from stage to stage, and admits nodes that have joined, one at a time.
 //!
-//! Only the leader of the control group acts. It keeps only what it waits for, and since when: each step
-//! follows from the topology and a survey, and is committed only if the topology is still the same.
+//! Only the leader of the control group acts. Its memory has only the reasons to wait, and since when it waits.
+//!
+//! Invariant: each step follows from the topology and a survey, and is committed only if the topology has not changed
+//! since.
 
 use crate::copied::Copied;
 use crate::manager::{Manager, Progress};
@@ -27,7 +29,7 @@ use transport::Peer;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The pause while only nodes that have not started yet are waited for.
+/// The interval while it only waits for joined nodes to start.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A change has stalled after this long without progress. It is reported again after each such period.
@@ -44,7 +46,7 @@ impl Call for Waiting {
     type Response = Progress;
 }
 
-/// Asks the leader of the control group for the things without another copy that hold this change up.
+/// Asks the leader of the control group for the data without another copy that blocks the change with this id.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Obstacles(pub u64);
 
@@ -61,7 +63,8 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     });
     calls.on(manager, |manager, _: Peer, _: Waiting| async move {
         let (title, progress) = manager.progress.lock().clone();
-        // The reasons of a change that was cancelled, or whose losses were accepted, hold no more.
+        // The stored reasons are outdated if the change was cancelled or its losses were accepted, which changes the
+        // title.
         Some(if title == running_title(&manager.node.topology()) { progress } else { Progress::default() })
     });
 }
@@ -109,7 +112,7 @@ fn plan_healing(facts: Facts<'_>, healing: model::topology::Healing) -> Plan {
     }
 }
 
-/// Returns the update with which a planned change begins, or the running one goes on under a new title.
+/// Returns the update that starts a planned change, or that continues the running one under a new title.
 pub(crate) fn begin(facts: Facts<'_>, change: Change, plan: Plan, by: String) -> Update {
     let Plan { title, mut update, .. } = plan;
     let id = update.topology.epoch;
@@ -125,7 +128,7 @@ pub(crate) fn begin(facts: Facts<'_>, change: Change, plan: Plan, by: String) ->
 pub(crate) fn cancel(facts: Facts<'_>, running: &Running) -> Result<Update, Refusal> {
     let mut update = match running.change {
         Change::MoveTenant(..) => tenants::cancel(facts, running)?,
-        Change::SetHealing(_) => return Err("it has taken effect already".into()),
+        Change::SetHealing(_) => return Err("the change has taken effect already".into()),
         Change::FenceRegion(_) | Change::UnfenceRegion(_) | Change::ForgetRegion { .. } | Change::RemoveRegion(_) => {
             regions::cancel(facts, running)?
         }
@@ -291,7 +294,7 @@ async fn round(manager: &Manager) -> ApiResult<Vec<String>> {
     note_silence(manager, &control.topology, &survey);
     let now_ms = manager.node.world.clock.wall_ms();
     let facts = Facts { control: &control, topology: &control.topology, survey: &survey, now_ms };
-    // Only a node that knows the present topology can tell which of its unsettled partitions it has.
+    // Only a node that knows the current topology can tell which of its unsettled partitions it has.
     let is_settled = !facts.topology.unsettled.is_empty() && partition_waits(facts).is_empty();
     let Some(running) = &facts.topology.running else {
         if is_settled {
@@ -331,7 +334,7 @@ fn note_silence(manager: &Manager, topology: &Topology, survey: &Survey) {
     *since = silent.map(|node| (*node, since.get(node).copied().unwrap_or_else(Instant::now))).collect();
 }
 
-/// Begins the admission of a node that has joined and runs. Returns the reasons why none begins.
+/// Starts the admission of a node that has joined and is running. Returns the reasons why none can start.
 async fn admit(manager: &Manager, facts: Facts<'_>) -> ApiResult<Vec<String>> {
     let mut waiting = Vec::new();
     for node in joining(facts.topology) {

@@ -1,4 +1,8 @@
-//! Tells a long copy of a replica or partition, or a long erasure of a moved tenant, from a stalled one by its bytes.
+//! Tracks the bytes of a long copy of a replica or partition, or of a long erasure of a moved tenant, so that the
+//! coordinator does not report it as stalled.
+//!
+//! Invariant: while the reasons to wait stay the same, the total never decreases, so a copy that keeps restarting shows
+//! no progress.
 
 use futures::future::join_all;
 use model::{GroupId, NodeId};
@@ -13,7 +17,7 @@ use transport::Peer;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Asks a node how far each copy has come that it sends.
+/// Asks a node for the bytes that it has sent or erased so far, by group.
 #[derive(Serialize, Deserialize)]
 struct ListCopies;
 
@@ -36,12 +40,12 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
     });
 }
 
-/// The copies during one wait of the coordinator.
+/// The progress of all copies during one wait of the coordinator.
 #[derive(Default)]
 pub(crate) struct Copied {
     waiting: Vec<String>,
     polled: Option<Instant>,
-    /// Only the highest count is kept, so that a copy which keeps starting over shows no progress.
+    /// The highest count so far, by sender and group.
     furthest_bytes: BTreeMap<(NodeId, GroupId), u64>,
 }
 

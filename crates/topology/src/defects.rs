@@ -14,5 +14,5 @@ pub const MOVED_WITHOUT_BACKUP: Defect = Defect::named("moved-without-backup");
 pub const LAST_FILES_REMOVED: Defect = Defect::named("last-files-removed");
 /// A node is removed with acknowledged events in its buffers.
 pub const BUFFERS_IGNORED: Defect = Defect::named("buffers-ignored");
-/// Healing takes a node for dead that only a minority does not reach.
+/// Healing treats a node as dead although only a minority cannot reach it.
 pub const HEALED_BY_MINORITY: Defect = Defect::named("healed-by-minority");

@@ -40,7 +40,7 @@ impl Call for AuditKey {
 
 pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(node, |node, _: Peer, AuditKey(secret)| async move {
-        // The token was used a moment ago, perhaps at another node.
+        // The token was just redeemed, perhaps at another node, so catch up with the control group first.
         let now_ms = node.confirmed_now().await?;
         let topology = node.topology();
         let token = topology.tokens.get(&hash(&secret))?;
@@ -77,7 +77,7 @@ fn unavailable(detail: &str) -> Problem {
 
 async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiResult<JoinResponse> {
     let node = &manager.node;
-    // All is checked before the token is used up.
+    // Validate everything before the token is used up.
     let secret = parse::<Token>("token", &request.token)?.secret;
     let key = |at: &str, pem: &str| PublicKey::of_request(pem).map_err(|error| Problem::invalid(at, error.to_string()));
     let link_key = key("link_request", &request.link_request)?;
@@ -90,7 +90,7 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
     }
     let mut hosts: Vec<Host> = request.names.iter().map(|name| parse("names", name)).collect::<ApiResult<_>>()?;
     if !fits(request.feature_version, node.control().edition) {
-        // Only the holder of a token learns more than that it has none.
+        // Only the holder of a valid token learns the version. Others get the usual error for an unknown token below.
         node.confirmed_now().await;
         if node.topology().tokens.contains_key(&hash(&secret)) {
             let own = JoinRequest::FEATURE_VERSION;
@@ -117,7 +117,7 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
     let entropy = &*node.world.entropy;
     let link = issuer(CertificateUse::Link)?.certify_node(&identity, &link_key, now_ms, entropy);
     let api = issuer(CertificateUse::Api)?.certify_api_server(&hosts, &api_key, now_ms, entropy);
-    let api = api.map(|own| own + trust::cross_certificate(&topology.trust, &control).unwrap_or_default());
+    let api = api.map(|pem| pem + trust::cross_certificate(&topology.trust, &control).unwrap_or_default());
     let mut cluster = topology.cluster.clone();
     for region in &mut cluster.regions {
         region.incarnation = control.incarnation(region);
@@ -141,8 +141,8 @@ async fn audit_key(node: &Node, region: RegionId, secret: [u8; 32]) -> ApiResult
     found.ok_or_else(|| unavailable("no node of the region responds, and only they have its audit key"))
 }
 
-/// Returns whether a program may join. The cluster can begin this node's feature version at any moment, so none that is
-/// older may.
+/// Returns whether a release with this feature version may join. The cluster can switch to this node's version at any
+/// time, so no older one may.
 fn fits(feature_version: Option<u8>, cluster: Edition) -> bool {
     feature_version.is_some_and(|version| (Edition::NEWEST.number()..=cluster.number() + 1).contains(&version))
 }

@@ -1,4 +1,4 @@
-//! Fetches the topology from peers, for a node that was away so long that it refuses the present leader as a stranger.
+//! Fetches the topology from peers, for a node that was away so long that it rejects the current leader as unknown.
 
 use machine::state::known_topology::KnownTopology;
 use model::{NodeId, Topology};

@@ -1,4 +1,6 @@
 //! Adds empty data groups to all regions. A rebalance then moves partitions into them.
+//!
+//! Invariant: the number of groups only grows, and only while all regions serve and all groups match the layout.
 
 use crate::place::{active_nodes, refill};
 use crate::plan::{Facts, Plan, Refusal, Step, region_waits};
@@ -25,7 +27,7 @@ pub(crate) fn plan(facts: Facts<'_>, total: u16) -> Result<Plan, Refusal> {
         return Err(format!("region {} joins, leaves or is fenced", topology.region_name(*region)));
     }
     if let Some(reason) = waits(facts).pop() {
-        return Err(format!("the present groups are not at rest: {reason}"));
+        return Err(format!("the current groups are still changing: {reason}"));
     }
     let regions = || topology.cluster.regions.iter().map(|region| region.id);
     let added = || regions().flat_map(|region| (topology.groups()..total).map(move |id| (region, GroupId::new(id))));

@@ -1,7 +1,9 @@
-//! Begins the changes that an operator would: drains dead nodes, takes them back, adds groups, and rebalances.
+//! Starts the changes that an operator would: drains dead nodes, undrains them, adds groups, and rebalances.
 //!
-//! Only the leader of the control group acts, with the usual plans. It never removes a node or accepts a loss.
-//! A new leader measures all times anew, which only delays it.
+//! Only the leader of the control group acts, with the usual plans. A new leader restarts all timers, which only delays
+//! it.
+//!
+//! Invariant: healing never removes a node or accepts a loss, and starts at most one change in a round.
 
 pub(crate) mod outages;
 
@@ -25,9 +27,9 @@ use tokio::time::Instant;
 use transport::Peer;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
-/// The calm before a rebalance is this part of the time after which a node is dead.
+/// A rebalance needs a quiet period of `dead_after_ms` divided by this.
 const CALM_PARTS: u64 = 10;
-/// The pause after a person has cancelled a change of healing is this multiple of that time.
+/// After a person cancels a change of healing, healing pauses for `dead_after_ms` times this.
 const CANCELLED_FACTOR: u64 = 6;
 /// Growth alone causes no rebalance that copies less: each move of a partition costs a full backup.
 const DRIFT_BYTES_MIN: u64 = 256 << 20;
@@ -42,7 +44,8 @@ impl Call for Reaches {
     type Response = bool;
 }
 
-/// Asks the leader of the control group what healing leaves alone. Any other node responds with nothing.
+/// Asks the leader of the control group for the faults that healing does not repair. Any other node responds with an
+/// empty list, so [`CanReach`] also uses it as a ping.
 #[derive(Serialize, Deserialize)]
 struct Unhealed;
 
@@ -103,13 +106,13 @@ struct Healer<'a> {
     manager: &'a Manager,
     /// Whether each node responds, and since when that is so.
     seen: BTreeMap<NodeId, (bool, Instant)>,
-    /// The last time at which sizes were compared, and what could not be mended then.
+    /// The shape and the time of the last comparison of sizes, and the problems that it could not solve.
     balanced: Option<(Shape, Instant)>,
     unbalanced: Vec<String>,
 }
 
 impl Healer<'_> {
-    /// Begins at most one change. Returns the faults that stay.
+    /// Starts at most one change. Returns the faults that remain.
     async fn round(&mut self) -> Vec<String> {
         let node = &self.manager.node;
         let control = self.manager.node.control();
@@ -194,7 +197,7 @@ impl Healer<'_> {
         if !node.home().machine.has(defects::HEALED_BY_MINORITY) {
             outages::confirm(facts.topology, id, &reached)?;
         }
-        // Sizes cost the nodes some work, so they are asked for only if there is a plan.
+        // Measuring sizes costs the nodes some work, so first check that a plan is possible at all.
         outages::plan(facts, id)?;
         let facts = Facts { survey: &Survey::take(node, facts.topology, true).await, ..facts };
         let plan = outages::plan(facts, id)?;
@@ -282,7 +285,7 @@ impl Healer<'_> {
             None => coordinator::begin(facts, change, plan, HEALER.into()),
         };
         self.manager.commit(update, draft).await.map_err(|problem| problem.to_string())?;
-        tracing::info!(change = title, "healing has begun a change");
+        tracing::info!(change = title, "healing started a change");
         Ok(())
     }
 }

@@ -1,4 +1,6 @@
 //! New nodes: one-time tokens, their redemption, and the addresses that a node announces.
+//!
+//! Invariant: a token admits one key only, and the id and name of a removed node are never used again.
 
 use crate::manager::Manager;
 use crate::plan::Facts;
@@ -40,7 +42,7 @@ impl Addresses {
     }
 }
 
-/// Asks a node for the addresses that it has started with. One of the previous release refuses, like one that is down.
+/// Asks a node for the addresses that it has started with. A node of the previous release refuses, and counts as down.
 #[derive(Serialize, Deserialize)]
 struct OwnAddresses;
 
@@ -118,7 +120,7 @@ pub(crate) fn register(next: &mut Topology, token: &JoinToken, addresses: Addres
     next.cluster.check().map(|()| id).map_err(|error| error.to_string())
 }
 
-/// Takes the addresses that its replacement wants from a node, and returns whether there were any.
+/// Frees the addresses of the node `old` that its replacement wants, and returns whether there were any.
 ///
 /// So no two nodes ever share an address, which nodes of every version check.
 fn vacate(next: &mut Topology, old: NodeId, wanted: &Addresses) -> bool {
@@ -202,7 +204,7 @@ impl Manager {
     pub async fn redeem(&self, applicant: &Applicant) -> ApiResult<(NodeId, Arc<Topology>)> {
         let node = &self.node;
         let hash = hash(&applicant.secret);
-        // The token may have been issued by another node a moment ago.
+        // Another node may have just issued the token.
         if !node.topology().tokens.contains_key(&hash) {
             node.confirmed_now().await;
         }
@@ -268,7 +270,8 @@ impl Manager {
         }
         let mut moved = vec![(own.id, addresses.clone())];
         if readdress(&mut topology.next(), &moved).is_err() {
-            // Only a node itself gives an address up, so a mistake in this node's file takes nothing from another.
+            // Only a node itself can give up its address, so a mistake in this node's file takes none from another
+            // node.
             let mut asked = Vec::new();
             for (_, other) in topology.cluster.nodes().filter(|(_, other)| other.id != own.id) {
                 asked.push(async move {

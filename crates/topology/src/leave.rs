@@ -1,4 +1,6 @@
-//! The last steps of a node that is being removed: it empties its journal of reads, destroys its key, and reports that.
+//! The last steps of a node that is being removed: it flushes its journal of reads, destroys its key, and reports that.
+//!
+//! Invariant: a node's destroyed keys are recorded only on its own report, only while it is leaving, and only once.
 
 use crate::manager::Manager;
 use model::topology::{KeyDestruction, NodeState};
@@ -43,8 +45,8 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     });
 }
 
-/// Waits until this node has to leave, and has written all that only it knows. The caller then stops serving clients,
-/// destroys the key and calls [`report`].
+/// Waits until this node has to leave, and flushes all that only it knows. The caller then stops serving clients,
+/// destroys the key and calls [`report_destroyed_keys`].
 pub async fn due(node: &Node) {
     let is_due = || node.topology().state_of(node.local.id).is_none_or(|state| state == NodeState::Leaving);
     let mut changes = node.known.changes();
@@ -66,7 +68,7 @@ pub async fn flush(node: &Node) {
         }
     };
     if tokio::time::timeout(FLUSH_TIMEOUT, flushing).await.is_err() {
-        tracing::error!("the audit log has not taken the last reads of this node");
+        tracing::error!("timed out flushing this node's last reads to the audit log");
     }
 }
 

@@ -1,14 +1,16 @@
-//! Changes a cluster while it serves: its nodes, its regions, the regions of its tenants, and the place of its data.
+//! Changes a cluster while it serves: its nodes, its regions, the regions of its tenants, and the placement of its
+//! data.
 //!
 //! The control group stores the wanted [`model::Topology`]. Read first:
 //!
 //! - `plan`: a pure function from the topology, a `survey` of the nodes and a change to the next topology;
 //! - `coordinator`: the leader of the control group takes the running change from stage to stage;
-//! - `heal`: the same leader begins changes by itself;
-//! - `only_copies`: what a change would delete for good, and waits for;
+//! - `heal`: the same leader starts changes by itself;
+//! - `only_copies`: finds the data that a change would delete for good, and makes the change wait;
 //! - `reconcile`: the leader of each group moves its members towards the layout, whether or not a change runs.
 //!
-//! Each step follows from the stored topology and from what the nodes report, so any node continues after a crash.
+//! Invariant: each step follows from the stored topology and from what the nodes report, so any node can continue after
+//! a crash.
 
 mod adopt;
 mod balance;
@@ -105,7 +107,7 @@ pub async fn admitted(node: &Node) {
     }
 }
 
-/// Returns the things that the running change waits for, if it has stalled.
+/// Returns the reasons why the running change waits, if it has stalled.
 pub async fn stalled(node: &Node) -> Option<Vec<String>> {
     let progress = node.call(node.control.group.leader()?, &coordinator::Waiting).await.ok()?;
     progress.is_stalled.then_some(progress.waiting)

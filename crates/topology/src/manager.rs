@@ -1,4 +1,7 @@
-//! The state of the topic, and the one way in which it commits a topology.
+//! The state of the topic, and the functions that commit a topology.
+//!
+//! Invariant: an update is committed only on top of the topology that it was derived from; otherwise the caller gets a
+//! conflict or retries.
 
 use crate::only_copies::Answer;
 use crate::types::OnlyCopy;
@@ -18,7 +21,7 @@ use tokio::time::Instant;
 
 pub(crate) const RESOURCE: &str = "topology";
 
-/// The number of attempts to commit an edit that others keep overtaking.
+/// The number of attempts to commit an edit that conflicts with concurrent ones.
 const ATTEMPTS: usize = 8;
 
 pub struct Manager {
@@ -28,9 +31,9 @@ pub struct Manager {
     pub archive_section: OnceLock<String>,
     /// The first online authority, if `holdfast init` has created it and this node sets the cluster up.
     pub first_authority: OnceLock<transport::Issued>,
-    /// Kept while this node leads the control group, with the title of the change that it is about.
+    /// The title and progress of the running change, while this node leads the control group.
     pub(crate) progress: Mutex<(Option<String>, Progress)>,
-    /// The things without another copy that the running change, by its number, was last held up by.
+    /// The id of the running change, and the data without another copy that last blocked it.
     pub(crate) only_copies: Mutex<(u64, Vec<OnlyCopy>)>,
     /// The time since which each node has missed all surveys of this node.
     pub(crate) silent_since: Mutex<BTreeMap<NodeId, Instant>>,
@@ -73,7 +76,7 @@ impl Manager {
         }
     }
 
-    /// Returns the reasons to wait in an answer, and keeps its list for an operator who wants to accept the losses.
+    /// Stores the only copies for an operator who wants to accept their loss, and returns the reasons to wait.
     pub(crate) fn waits(&self, topology: &Topology, answer: Answer) -> Vec<String> {
         let waits = answer.waits(topology);
         *self.only_copies.lock() = (topology.running.as_ref().map_or(0, |running| running.id), answer.copies);

@@ -1,4 +1,7 @@
 //! The changes of nodes: their plans, their steps, and their cancellation.
+//!
+//! Invariant: a node that is leaving never gets another state, and it becomes leaving only after its votes have moved
+//! away.
 
 use crate::place::{active_nodes, refill, refill_control};
 use crate::plan::{Facts, Plan, Refusal, Step, region_waits};
@@ -7,7 +10,7 @@ use model::topology::{COPIES, Change, FormerNode, NodeState, Outage, Running};
 use model::{GroupId, NodeId, RegionId, Topology};
 use std::time::Duration;
 
-/// The time without any response after which a node that is replaced is taken for dead.
+/// The time without any response after which a node that is being replaced counts as dead.
 const DEAD_AFTER: Duration = Duration::from_secs(60);
 
 /// Returns the region and the name of a node.
@@ -50,7 +53,7 @@ pub(crate) fn plan_admit(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal
     Ok(plan)
 }
 
-/// `lacking` is what the node's region has yet to fetch from the others, if it is new.
+/// Returns the next step of an admission. `catch_up_waits` lists what a new region has yet to fetch from the others.
 pub(crate) fn step_admit(
     facts: Facts<'_>,
     running: &Running,

@@ -1,4 +1,6 @@
 //! Chooses the voters of groups when nodes come and go. It moves no more than it must; `balance` evens the load out.
+//!
+//! Invariant: an active voter keeps its vote, and a new vote goes only to an active node of the same region.
 
 use crate::room::Room;
 use crate::survey::Survey;

@@ -1,8 +1,10 @@
 //! The leader of a group moves its members towards the layout, one step at a time.
 //!
-//! A new replica is a learner until it has caught up, and only then replaces a voter, by joint consensus. A leader that
-//! has to go hands its leadership over first. Each step follows from the group's actual members, so any leader continues.
-//! A step that takes something away needs a topology that the control group has just confirmed.
+//! A leader that has to go hands its leadership over first. Each step follows from the group's actual members, so any
+//! leader can continue.
+//!
+//! Invariant: a learner becomes a voter, by joint consensus, only after it has caught up. A step that removes a member
+//! needs a topology that the control group has just confirmed.
 
 use crate::defects;
 use consensus::{Group, GroupStatus, MemberStep, Members};
@@ -17,10 +19,10 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use transport::Peer;
 
-/// The pause between two steps.
+/// The interval between two steps.
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pause while there is nothing to do. Members also change without the topology, when a node loses its disk.
+/// The interval while there is nothing to do. Members also change without the topology, when a node loses its disk.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,7 +41,7 @@ struct Inspect(GroupId);
 struct ReplicaStatus {
     /// The applied index, if the node would vote.
     applied: Option<u64>,
-    /// Whether it takes this group now. It copies one at a time.
+    /// Whether the node can copy this group now. It copies one at a time, in the order of their ids.
     is_turn: bool,
 }
 
@@ -86,7 +88,7 @@ pub(crate) async fn run(node: &Node, id: GroupId) {
     let Some(group) = group_of(node, id) else { return };
     let mut changes = node.known.changes();
     let mut pulse = group.changes();
-    // The commit index that learners have to reach, with its time.
+    // The commit index that learners have to reach, and when it was chosen. It expires after `LAG_MAX`.
     let mut mark: Option<(u64, Instant)> = None;
     loop {
         mark.take_if(|(_, at)| at.elapsed() > LAG_MAX);
@@ -103,7 +105,7 @@ pub(crate) async fn run(node: &Node, id: GroupId) {
     }
 }
 
-/// Takes at most one step. Returns whether the group is as it shall be.
+/// Takes at most one step. Returns whether the group matches the layout.
 async fn reconcile(node: &Node, group: &Group, mark: &mut Option<(u64, Instant)>) -> bool {
     let topology = node.topology();
     let members = group.members();
@@ -143,7 +145,7 @@ async fn reconcile(node: &Node, group: &Group, mark: &mut Option<(u64, Instant)>
         }
     };
     if !matches!(done, Ok(Ok(()))) {
-        tracing::debug!(group = id.name(), ?done, "a change of members or leader is tried again");
+        tracing::debug!(group = id.name(), ?done, "change of members or leader failed; retrying");
     }
     false
 }
@@ -159,7 +161,7 @@ impl Situation<'_> {
             && self.better_leader().is_none()
     }
 
-    /// Returns a voter that shall lead instead of this node, and can.
+    /// Returns a voter that should and can lead instead of this node.
     fn better_leader(&self) -> Option<NodeId> {
         let own = self.node.local.id;
         let topology = self.topology;

@@ -1,6 +1,8 @@
-//! The bytes of recordings that a change waits for, in words. They travel outside Raft, so no survey shows them.
+//! Describes the copies of recordings that a change waits for. They travel outside Raft, so no survey shows them.
 //!
-//! Nothing is asked where there is no bucket. The changes that delete files ask `only_copies`.
+//! Regions without buckets are not queried. Changes that delete files also use `only_copies`.
+//!
+//! Invariant: a failed request for a backlog or for leftovers counts as unfinished work.
 
 use crate::plan::{Facts, Plan, size};
 use model::topology::{COPIES, Change};
@@ -14,7 +16,7 @@ fn files(Amount { files, bytes }: Amount) -> String {
     format!("{files} files of recordings or events ({})", size(bytes))
 }
 
-/// Returns the arrears of each tenant with buckets in a region. They are partial if its leader has not responded.
+/// Returns the repair backlog of each tenant with buckets in a region. It is partial if its leader has not responded.
 pub(crate) async fn arrears(
     node: &Node,
     facts: Facts<'_>,
@@ -31,7 +33,7 @@ pub(crate) async fn arrears(
     tenants.into_iter().map(|tenant| (tenant, found.remove(&tenant).unwrap_or_else(unknown))).collect()
 }
 
-/// Returns the reason why a region may lack bytes. `lacking` are those that count.
+/// Returns the reason to wait for a region's backlog. `missing` is the part of it that the caller cares about.
 pub(crate) fn reason(facts: Facts<'_>, region: RegionId, arrears: &Arrears, lacking: Amount) -> Option<String> {
     let name = facts.topology.region_name(region);
     if arrears.is_partial {

@@ -1,7 +1,8 @@
 //! Deletes this node's replicas of groups that have moved away.
 //!
-//! Neither time nor the topology is a reason: the group's leader must confirm that its committed members are the wanted
-//! ones, without this node. It is asked again after the replica is closed, so that no leader promotes it in between.
+//! Invariant: neither a timer nor the topology alone deletes a replica: the group's leader must confirm that its
+//! committed members are the wanted ones, without this node. It confirms again after the replica is closed, so that no
+//! leader promotes it in between.
 
 use crate::defects;
 use machine::draft::AuditDraft;
@@ -15,7 +16,7 @@ use transport::Peer;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Asks a group's leader whether the group does without the sender.
+/// Asks a group's leader to confirm that the group has all wanted voters, and that the sender is no member.
 #[derive(Serialize, Deserialize)]
 struct Excludes(GroupId);
 

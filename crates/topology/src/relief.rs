@@ -1,4 +1,6 @@
-//! Moves data off the disks that are nearly full: first slots of recordings, which clients do not feel, then replicas.
+//! Moves data off disks that are nearly full: first slots of recordings, which clients do not notice, then replicas.
+//!
+//! Invariant: data moves only to nodes on which it fits the [`DiskBudget`].
 
 use crate::place::{active_nodes, rack_mates};
 use crate::plan::{Facts, size};
@@ -43,7 +45,7 @@ pub(crate) fn plan(facts: Facts<'_>, next: &mut Topology, room: &mut Room) -> Re
     relief
 }
 
-/// Gives slots to other nodes with room, until `excess` bytes are freed. Returns the bytes that are.
+/// Gives slots to other nodes with space, until `excess` bytes are freed. Returns the freed bytes.
 fn shed_slots(
     next: &mut Topology,
     room: &mut Room,

@@ -1,4 +1,7 @@
 //! The requests of operators: plans, changes, cancellations, and records of destroyed disks.
+//!
+//! Invariant: a change starts only for the epoch of its plan, and only if the request accepts each loss that waiting
+//! cannot prevent.
 
 use crate::coordinator::{self, Obstacles, resource};
 use crate::manager::{Manager, RESOURCE, outdated};
@@ -20,11 +23,11 @@ use std::sync::Arc;
 
 const EVIDENCE_BYTES_MAX: usize = 500;
 
-/// Translates the names in a change.
+/// Translates the names in a change into ids.
 fn resolve(control: &Control, change: &TopologyChange) -> ApiResult<Change> {
     let cluster = &control.topology.cluster;
     let unknown =
-        |what: &'static str, known: Vec<&str>| Problem::invalid(what, format!("it is not one of {}", known.join(", ")));
+        |what: &'static str, known: Vec<&str>| Problem::invalid(what, format!("must be one of {}", known.join(", ")));
     let node = |name: &String| {
         let found = cluster.node_named(name).map(|(_, node)| node.id);
         found.ok_or_else(|| unknown("node", cluster.nodes().map(|(_, node)| node.name.as_str()).collect()))
@@ -82,7 +85,7 @@ fn repeats(running: &Change, change: &Change) -> bool {
     }
 }
 
-/// Adds the accepted losses to the title of a plan. Fails if another one is certain.
+/// Adds the accepted losses to the title of a plan. Fails if a loss is certain and not accepted.
 fn accept_losses(plan: &mut Plan, change: &Change, accepted: &[String]) -> ApiResult<()> {
     let accepts_all = matches!(change, Change::ForgetRegion { accepts_loss: true, .. });
     let mut refused = Vec::new();
@@ -100,7 +103,7 @@ fn accept_losses(plan: &mut Plan, change: &Change, accepted: &[String]) -> ApiRe
 }
 
 impl Manager {
-    /// Returns the present control plane.
+    /// Returns the control plane, once it is confirmed to be current.
     async fn confirmed_control(&self) -> ApiResult<Arc<Control>> {
         self.node.confirm_control().await?;
         Ok(self.node.control())
@@ -113,7 +116,8 @@ impl Manager {
         Ok(Plan { only_copies: Inquiry::for_plan(&self.node, facts).of_change(change).await.copies, ..plan })
     }
 
-    /// Plans a new change, or lets the running one go on: without things that it waits for, or without its dead node.
+    /// Plans a new change, or amends the running one: to accept the losses that it waits for, or to declare its node
+    /// dead.
     async fn plan_request(&self, facts: Facts<'_>, change: &Change) -> ApiResult<Plan> {
         let Some(running) = &facts.topology.running else { return self.plan_with_copies(facts, change).await };
         let leader = self.node.control.group.leader().filter(|_| repeats(&running.change, change));
@@ -152,7 +156,7 @@ impl Manager {
         Ok(crate::view::plan(facts.topology, self.plan_request(facts, &change).await?))
     }
 
-    /// Begins a change.
+    /// Starts a change.
     pub async fn begin(&self, who: &Who, request: &NewTopologyChange) -> ApiResult<TopologyView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let begun = self.begin_permitted(who, request).await;

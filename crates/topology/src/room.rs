@@ -1,11 +1,11 @@
-//! The room on the disks of nodes, which bounds what a plan gives them.
+//! The disk space of each node that a plan may still use.
 
 use crate::survey::Survey;
 use model::topology::NodeState;
 use model::{NodeId, Topology};
 use std::collections::BTreeMap;
 
-/// A disk with less free space is relieved, and one with less than `SPARE_PERCENT` gets nothing more. Both hold only
+/// A disk with less free space is relieved, and one with less than `RESERVE_PERCENT` gets nothing more. Both hold only
 /// if another node of the region has twice as much.
 const FULL_PERCENT: u64 = 15;
 const SPARE_PERCENT: u64 = 25;
@@ -45,7 +45,7 @@ impl Room {
         self.left.get(&node).is_none_or(|left| *left > size_bytes)
     }
 
-    /// Unlike replicas, recordings go to no node whose room is unknown.
+    /// Unlike replicas, recordings go to no node whose free space is unknown.
     pub fn fits_files(&self, node: NodeId, size_bytes: u64) -> bool {
         self.left_for_files.get(&node).is_some_and(|left| *left > size_bytes)
     }

@@ -1,4 +1,5 @@
-//! Asks all nodes what they really have. Plans and progress go by this, never by the layout alone.
+//! Asks all nodes for their replicas, leaders and free space. Plans and progress rely on this, never on the layout
+//! alone.
 
 use crate::manager::Manager;
 use futures::future::join_all;
@@ -92,7 +93,7 @@ impl Survey {
         Self(join_all(asked).await.into_iter().flatten().collect())
     }
 
-    /// Takes the survey that the plan of a change needs. Only a rebalance is worth the listing of files.
+    /// Takes the survey that the plan of a change needs. Listing recordings is slow, so only a rebalance does it.
     pub async fn for_plan(node: &Node, topology: &Topology, change: &Change) -> Self {
         let mut survey = Self::take(node, topology, true).await;
         let mut asked = Vec::new();

@@ -35,7 +35,7 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     signing::register(calls, &manager.node);
 }
 
-/// Notes the certificates that this node uses now. `api_pem` is that of its API.
+/// Records the certificates that this node uses now. `api_pem` is that of its API.
 pub fn hold(manager: &Manager, held: HeldCertificates, api_pem: String) {
     *manager.certificates.lock() = Some((held, api_pem));
 }

@@ -96,7 +96,8 @@ fn node(topology: &Topology, survey: &Survey, region: &Region, node: &NodeConfig
     let member = topology.members.get(&node.id).cloned().unwrap_or_default();
     let report = survey.0.get(&node.id);
     let replicas = || report.into_iter().flat_map(|report| &report.replicas).filter(|(id, _)| **id != GroupId::CONTROL);
-    let having = |has: fn(&Replica) -> bool| replicas().filter(|(_, one)| has(one)).map(|(id, _)| id.get()).collect();
+    let having =
+        |has: fn(&Replica) -> bool| replicas().filter(|(_, replica)| has(replica)).map(|(id, _)| id.get()).collect();
     let state = match member.state {
         _ if topology.trust.revoked.contains(&node.id) => "revoked",
         NodeState::Joining => "joining",

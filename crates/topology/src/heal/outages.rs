@@ -1,4 +1,7 @@
 //! Decides whether the copies of a node that does not respond are rebuilt on the others.
+//!
+//! Invariant: a node counts as dead only if no active neighbour reaches it, and at most a quarter of the region's
+//! nodes, or that node alone, are unreachable.
 
 use crate::coordinator;
 use crate::place::active_nodes;
@@ -7,7 +10,7 @@ use model::duration::DAY_MS;
 use model::topology::{COPIES, Change, Finished, HEALER, Outage};
 use model::{NodeId, Topology};
 
-/// Of this many nodes one may fail at a time. More suggest a fault of the network or of a rack, which copying worsens.
+/// One in this many nodes may fail at a time. More suggest a fault of the network or of a rack, which copying worsens.
 const NODES_PER_FAILURE: usize = 4;
 
 /// Returns the other active nodes of a node's region.
@@ -16,7 +19,7 @@ pub(super) fn neighbours(topology: &Topology, node: NodeId) -> Vec<NodeId> {
     all.into_iter().filter(|other| *other != node).collect()
 }
 
-/// Fails unless the region agrees that a node is dead. `reached` has the answers of the neighbours that respond.
+/// Fails unless the region agrees that a node is dead. `reached` has one entry for each neighbour that responded.
 pub(crate) fn confirm(topology: &Topology, node: NodeId, reached: &[bool]) -> Result<(), Refusal> {
     let nodes = neighbours(topology, node).len() + 1;
     let silent = nodes - reached.len();

@@ -1,4 +1,6 @@
-//! The things that a change would delete for good, and an operator's acceptance of their loss.
+//! The data that a change would delete for good, and an operator's acceptance of its loss.
+//!
+//! Invariant: an acceptance covers only the loss with exactly the same name, so a loss that has grown needs a new one.
 
 use crate::types::OnlyCopy;
 use model::Topology;
@@ -11,19 +13,19 @@ pub(crate) const ADVICE: &str = "to go on without them, repeat the command with 
 
 #[derive(Default)]
 pub(crate) struct Answer {
-    /// The things that have no other copy. An operator can give them up.
+    /// The data that has no other copy. An operator can accept its loss.
     pub copies: Vec<OnlyCopy>,
     /// The copies and checks that are under way.
     pub pending: Vec<String>,
 }
 
 impl Answer {
-    /// Adds something that the change waits for. Its name must stay the same for as long as an acceptance is to count.
+    /// Adds an only copy that the change waits for. An acceptance counts only as long as its name stays the same.
     pub(super) fn awaits(&mut self, name: String, detail: String) {
         self.add(OnlyCopy { name, detail, awaited: true });
     }
 
-    /// Adds something that no waiting saves.
+    /// Adds an only copy that waiting cannot save.
     pub(super) fn loses(&mut self, name: String, detail: String) {
         self.add(OnlyCopy { name, detail, awaited: false });
     }

@@ -1,4 +1,7 @@
-//! A copy replaces one that was backed up only once it is backed up too.
+//! Checks that a change does not take away the protection by backups.
+//!
+//! Invariant: a copy that was backed up is deleted only once its replacement is backed up too, or an operator has
+//! accepted the loss.
 
 use super::answer::is_accepted;
 use super::inquiry::Inquiry;
@@ -6,7 +9,7 @@ use model::{RegionId, Tenant, TenantId};
 use replica::holdings::{BackUp, BackupState};
 
 impl Inquiry<'_> {
-    /// One of the regions `to` needs a backup with the tenant, except for the `absent_files` that nobody has.
+    /// Requires a backup of the tenant in one of the `target_regions`, except for the `absent_files` that no node has.
     pub(super) async fn backups_of_tenant(
         &mut self,
         owner: &Tenant,
@@ -23,14 +26,14 @@ impl Inquiry<'_> {
         let Some(heir) = self.first_backed_up(&heirs).await else {
             return self.answer.loses(name, "none of its coming regions has a section [backup]".into());
         };
-        // The barrier makes the next backup of a region that stays a full one, and writes cannot wait for that.
+        // After the barrier, the next backup of a region that stays is a full one, and writes cannot wait for that.
         let moving = self.facts.topology.residences.get(&owner.id).and_then(|residence| residence.moving.as_ref());
         if !owner.allows(heir) || moving.is_none_or(|moving| moving.barrier.is_none()) {
             self.back_up(heir, name, owner.id, absent_files).await;
         }
     }
 
-    /// The audit logs and the archive of a region are in no other one.
+    /// Requires a last backup of a region, because no other region has its audit logs and its archive.
     pub(super) async fn backups_of_region(&mut self, region: RegionId) {
         let name = format!("the audit logs and events of region {}", self.facts.topology.region_name(region));
         match self.region_has(region, |holdings| holdings.has_backups).await {
@@ -42,8 +45,8 @@ impl Inquiry<'_> {
         }
     }
 
-    /// Has the regions of a move backed up, and returns those that are at it. A failure shows in the
-    /// status, and leaves a gap.
+    /// Requests backups of the regions of a move, and returns a reason to wait for each that is still running. A failed
+    /// backup does not block: it shows in the status, and leaves a gap.
     pub async fn close_gaps(&self, tenant: TenantId, regions: Vec<RegionId>) -> Vec<String> {
         let topology = self.facts.topology;
         let mut waiting = Vec::new();
@@ -68,7 +71,8 @@ impl Inquiry<'_> {
         None
     }
 
-    /// Has a region backed up, once nothing else is awaited: an earlier backup would lack that.
+    /// Requests a backup of a region and waits for it. It does so only once nothing else is awaited, which an earlier
+    /// backup would lack.
     async fn back_up(&mut self, region: RegionId, name: String, tenant: TenantId, absent_files: u64) {
         let topology = self.facts.topology;
         let region_name = self.facts.topology.region_name(region);

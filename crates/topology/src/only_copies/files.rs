@@ -1,5 +1,7 @@
-//! The files of recordings that a change would take with it. One that no node finds now may be damaged in part, or on a
-//! disk that is not mounted, so only an operator gives it up.
+//! Checks the files of recordings that a change would delete.
+//!
+//! Invariant: a file that no node finds is given up only by an operator, because it may be only partly damaged, or on a
+//! disk that is not mounted.
 
 use super::inquiry::Inquiry;
 use crate::defects;
@@ -10,11 +12,11 @@ use replica::backlog::{self, Arrears, Scope};
 use replica::holdings::AbsentFiles;
 use std::sync::Arc;
 
-/// The number of absent files that an operator is told by name.
+/// The number of absent files whose paths a message lists.
 const NAMED_MAX: usize = 5;
 
 impl Inquiry<'_> {
-    /// A node that runs hands its files over, and the region makes up for those of one that does not.
+    /// Waits until a running node has handed its files over, or the region has repaired those of an unreachable one.
     pub(super) async fn files_of_node(&mut self, node: NodeId, region: RegionId) {
         let facts = self.facts;
         let mut sum = Arrears::default();
@@ -29,14 +31,15 @@ impl Inquiry<'_> {
             self.absent(region, tenant, found.absent).await;
             sum.add(&found);
         }
-        // A node that was not given up for dead may have the only copies, and would destroy them when it is back.
+        // A node that was not declared dead may have the only copies, and would destroy them when it is back.
         let change = facts.topology.running.as_ref().map(|running| &running.change);
         let is_expected = !is_running && matches!(change, Some(Change::RemoveNode { is_dead: false, .. }));
         let lacking = if is_expected { sum.below_majority } else { sum.repairable };
         self.answer.pending.extend(reason(facts, region, &sum, lacking));
     }
 
-    /// The regions `to` need a majority of each file of these changes. Returns the number of files that nobody has.
+    /// Waits until the `target_regions` have a majority of copies of each file of these changes. Returns the number of
+    /// files that no node has.
     pub(super) async fn files_of_tenant(
         &mut self,
         owner: &Tenant,
@@ -44,7 +47,7 @@ impl Inquiry<'_> {
         changes: &VersionVector,
         is_left: bool,
     ) -> u64 {
-        // Before the move, only the present regions know its files.
+        // Before the move, only the current regions know its files.
         let facts = self.facts;
         let mut most = 0;
         let regions = if facts.topology.running.is_some() { to } else { &owner.allowed_regions };
@@ -60,7 +63,7 @@ impl Inquiry<'_> {
         most
     }
 
-    /// The other regions may have rows whose files had not arrived.
+    /// Finds the recordings whose rows have arrived from a lost region, and whose files have not.
     pub(super) async fn files_of_lost_region(&mut self, lost: RegionId) {
         let facts = self.facts;
         for region in facts.topology.cluster.regions.iter().map(|region| region.id).collect::<Vec<_>>() {
@@ -92,7 +95,8 @@ impl Inquiry<'_> {
         }
     }
 
-    /// The name has a digest of the files, so that an acceptance covers no others.
+    /// Returns the name and the detail of a loss. The name has a digest of the files, so that an acceptance covers no
+    /// others.
     async fn describe(&self, region: RegionId, tenant: TenantId, count: u64) -> (String, String) {
         let mut all = self.ask_all(region, &AbsentFiles(tenant)).await.concat();
         all.sort();

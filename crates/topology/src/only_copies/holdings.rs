@@ -1,4 +1,6 @@
-//! The things on a node that no group replicates, and the notifications that only a region would send.
+//! Checks the data on a node that no group replicates, and the notifications that only one region would send.
+//!
+//! Invariant: a running node that does not report its holdings blocks the change, instead of counting as empty.
 
 use super::inquiry::Inquiry;
 use machine::compat::since;
@@ -17,7 +19,8 @@ impl Inquiry<'_> {
         }
     }
 
-    /// Beside the previous release, each keeper has all events.
+    /// Waits until a node's local archive exists elsewhere. In a cluster with the previous release, every local archive
+    /// has all events, so a second one is enough.
     async fn archive(&mut self, node: NodeId, region: RegionId) {
         let name = format!("the archive of events of {}", self.facts.topology.node_name(node));
         if self.facts.control.edition >= since::SHARED_ARCHIVE {

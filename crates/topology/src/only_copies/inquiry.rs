@@ -1,4 +1,4 @@
-//! The state of one round of questions to the nodes.
+//! The state of one check for only copies. The sibling modules add its methods.
 
 use super::answer::Answer;
 use crate::plan::Facts;
@@ -10,7 +10,7 @@ use replica::call::Call;
 pub(crate) struct Inquiry<'a> {
     pub(super) node: &'a Node,
     pub(super) facts: Facts<'a>,
-    /// Whether it precedes a step, and so has the missing backups made. A plan changes nothing.
+    /// Whether the check precedes a step, and so may request missing backups. A check for a plan changes nothing.
     pub(super) is_for_step: bool,
     pub(super) answer: Answer,
 }

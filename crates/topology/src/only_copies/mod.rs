@@ -1,6 +1,7 @@
-//! The one answer to "what exists only here?", for a node, a region, and a tenant in the regions that it leaves.
+//! Finds the data that has no other copy: on a node, in a region, or of a tenant in the regions that it leaves.
 //!
-//! Each plan prints it, and each step that deletes asks again. Silence is never taken for "nothing".
+//! Invariant: each step that deletes repeats the check that its plan showed, and a missing response never counts as "no
+//! data".
 //!
 //! | stored | proof of its other copy |
 //! |---|---|
@@ -23,7 +24,7 @@ use model::topology::{Change, RegionState};
 use model::{NodeId, RegionId, Tenant, VersionVector};
 
 impl Inquiry<'_> {
-    /// Answers for a change as a whole.
+    /// Finds the only copies that a change would delete.
     pub async fn of_change(self, change: &Change) -> Answer {
         let topology = self.facts.topology;
         match *change {
@@ -56,11 +57,11 @@ impl Inquiry<'_> {
         self.answer
     }
 
-    /// Answers for a tenant that is to have the regions `to`, which have applied these changes.
+    /// Finds the only copies of a tenant that moves to `target_regions`, which have applied these changes.
     pub async fn of_tenant(mut self, owner: &Tenant, to: &[RegionId], changes: &VersionVector) -> Answer {
         let leaving: Vec<RegionId> = owner.allowed_regions.iter().copied().filter(|id| !to.contains(id)).collect();
         let absent_files = self.files_of_tenant(owner, to, changes, !leaving.is_empty()).await;
-        // Probes and drills write their tenants anew.
+        // Probes and drills recreate their data, so their tenants need no backup.
         if ![self.facts.control.probe_tenant, self.facts.control.drill_tenant].contains(&Some(owner.id)) {
             self.backups_of_tenant(owner, &leaving, to, absent_files).await;
         }

@@ -1,4 +1,7 @@
-//! The checks that every plan passes: no group loses its quorum, and the moves fit the disks.
+//! The checks that every plan passes.
+//!
+//! Invariant: a plan passes only if each group whose voters change has a reachable majority before and after, and the
+//! moves fit the free space that the nodes report.
 
 use super::{Facts, Plan, Refusal, size};
 use model::topology::RegionState;
@@ -6,7 +9,7 @@ use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The share of a node's free space that moves may fill. Compactions need the rest.
-const FILL_PERCENT: u64 = 80;
+pub(crate) const FILL_PERCENT: u64 = 80;
 
 /// Refuses an impossible plan, and adds its moves, its bytes and the failures that the cluster survives afterwards.
 pub(crate) fn review(facts: Facts<'_>, plan: &mut Plan) -> Result<(), Refusal> {

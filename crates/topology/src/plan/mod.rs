@@ -1,9 +1,10 @@
-//! Plans: the next topology for a change, in words too. Nothing here does input or output.
+//! Plans and steps: the next topology for a change, with its description for the operator. Nothing here does input or
+//! output.
 
 mod check;
 mod wait;
 
-pub(crate) use check::review;
+pub(crate) use check::{FILL_PERCENT, review};
 pub(crate) use wait::{group_waits, partition_waits, region_waits};
 
 use crate::survey::Survey;
@@ -16,8 +17,16 @@ use model::{NodeId, RegionId, Topology};
 /// The number of ended changes that the topology keeps. The audit log has all.
 const FINISHED_MAX: usize = 20;
 
-/// The reason why a change is impossible, for people.
+/// The reason why a change is impossible, for the operator.
 pub(crate) type Refusal = String;
+
+/// A value, or the reasons to wait for it.
+pub(crate) type Awaited<T> = Result<T, Vec<String>>;
+
+/// Succeeds if there is no reason to wait.
+pub(crate) fn require(waiting: Vec<String>) -> Awaited<()> {
+    if waiting.is_empty() { Ok(()) } else { Err(waiting) }
+}
 
 /// The inputs of a plan or a step.
 #[derive(Clone, Copy)]
@@ -37,7 +46,8 @@ impl Facts<'_> {
 }
 
 pub(crate) struct Plan {
-    /// The change in words, such as `remove node eu-2`. It names everything that a second person has to approve.
+    /// The description of the change, such as `remove node eu-2`. It names everything that a second person has to
+    /// approve.
     pub title: String,
     /// The topology with which the change begins; `running` is set when it does.
     pub update: Update,
@@ -46,6 +56,7 @@ pub(crate) struct Plan {
     pub warnings: Vec<String>,
     /// The bytes to be copied.
     pub bytes: u64,
+    /// The failures that the cluster survives afterwards.
     pub tolerance: Vec<String>,
     pub only_copies: Vec<OnlyCopy>,
 }
@@ -108,7 +119,7 @@ pub(crate) fn end(next: &mut Topology, ended_ms: u64, is_cancelled: bool) {
     record(next, Finished { id, title, by, began_ms, ended_ms, is_cancelled });
 }
 
-/// Adds a change to the last ones.
+/// Adds a change to the history of finished ones, and drops the oldest.
 pub(crate) fn record(next: &mut Topology, change: Finished) {
     next.finished.push(change);
     next.finished.drain(..next.finished.len().saturating_sub(FINISHED_MAX));
@@ -118,9 +129,8 @@ pub(crate) fn record(next: &mut Topology, change: Finished) {
 pub(crate) fn without_healing(topology: &Topology, now_ms: u64) -> Topology {
     let mut topology = topology.clone();
     // Groups that may not exist yet must get neither partitions nor other voters.
-    if let Some(running) =
-        topology.running.as_mut().filter(|one| one.by == HEALER && !matches!(one.change, Change::AddGroups(_)))
-    {
+    let gives_way = |running: &&mut Running| running.by == HEALER && !matches!(running.change, Change::AddGroups(_));
+    if let Some(running) = topology.running.as_mut().filter(gives_way) {
         running.title.push_str(" (superseded)");
         end(&mut topology, now_ms, false);
     }
@@ -137,7 +147,7 @@ pub(crate) fn unsettle(before: &Topology, next: &mut Topology) {
     }
 }
 
-/// Returns a size for people.
+/// Formats a size in decimal units.
 pub(crate) fn size(bytes: u64) -> String {
     match bytes {
         0..1_000_000 => format!("{} kB", bytes.div_ceil(1_000)),

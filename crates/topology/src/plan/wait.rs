@@ -1,4 +1,6 @@
-//! The differences between the layout and what the nodes report, in words. A change waits until there are none.
+//! Describes the differences between the layout and what the nodes report. A change waits until there are none.
+//!
+//! Invariant: a group whose leader has not responded counts as a difference.
 
 use super::{Facts, size};
 use model::{GroupId, NodeId, RegionId, Topology};

@@ -1,12 +1,13 @@
-//! Takes the cut of a fenced region, and finds the changes of which only headers have survived.
+//! Takes the cut of a fenced region: the last of its changes that each survivor has. Also finds the changes of which
+//! only headers have survived.
 //!
-//! Once no group pulls from the region any more, content only moves between the survivors. A change that none of its
-//! tenant's regions has then stays so, however far they have levelled, and in whatever order they are asked.
+//! Invariant: the cut is taken only once no group pulls from the region. Content then moves only between the survivors,
+//! so a change that none of its tenant's regions has stays lost, in whatever order they are queried.
 
-use super::positions::{self, Awaited, Vectors, behind, furthest, last_of, made_by};
+use super::positions::{self, Vectors, behind, furthest, last_of, made_by};
 use super::roster;
 use crate::manager::Manager;
-use crate::plan::Facts;
+use crate::plan::{Awaited, Facts, require};
 use futures::future::join_all;
 use machine::control::retention::Kept;
 use machine::data::DataMachine;
@@ -96,7 +97,8 @@ pub(super) async fn cuts(
     Ok(all.iter().map(|(survivor, vectors)| (*survivor, made_by(vectors, region))).collect())
 }
 
-/// Returns the sequences of the changes that not all survivors have, or else of the last one, with a region to ask.
+/// Returns requests for the headers that not all survivors have, or else for the last one, each with a region that has
+/// them.
 fn tails(cuts: &Cuts) -> Vec<(RegionId, Tail)> {
     let mut tails = Vec::new();
     for (partition, vector) in furthest(cuts.values()) {
@@ -116,7 +118,7 @@ async fn ask(node: &Node, topology: &Topology, region: RegionId, tail: Tail) -> 
     Ok((tail, headers.ok_or_else(silent)?))
 }
 
-/// Returns in words which regions lack changes of `goal`.
+/// Returns a reason to wait for each region that lacks changes of `goal`.
 pub(super) fn lagging(
     topology: &Topology,
     of: RegionId,
@@ -132,7 +134,7 @@ pub(super) fn lagging(
 
 impl Cut {
     pub async fn take(manager: &Manager, facts: Facts<'_>, region: RegionId, survivors: &[RegionId]) -> Awaited<Self> {
-        positions::require(roster::unaware(facts, region))?;
+        require(roster::unaware(facts, region))?;
         let cuts = cuts(manager, facts, region, survivors).await?;
         let wanted = tails(&cuts);
         let mut tails = Vec::new();

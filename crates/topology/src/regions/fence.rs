@@ -1,16 +1,19 @@
-//! Fences a region, so that the others take nothing from it any more, and lets it return.
+//! Fences a region, so that the others take no more changes from it, and unfences it.
+//!
+//! Invariant: the last serving region is never fenced, and a region stays fenced if another one was forgotten during
+//! its fence.
 
 use super::cut::{Cut, lagging};
-use super::positions::{self, Awaited, Vectors, behind, furthest, made_by, require};
+use super::positions::{self, Vectors, behind, furthest, made_by};
 use super::roster::{self, dependants, fence_of, name_of, names, other_fenced, others, responding};
 use crate::manager::Manager;
 use crate::place::refill_control;
-use crate::plan::{Facts, Plan, Refusal, Step, group_waits};
+use crate::plan::{Awaited, Facts, Plan, Refusal, Step, group_waits, require};
 use model::topology::{Cuts, RegionState, Running};
 use model::{GroupId, RegionId, Topology};
 
-/// The time for which a fence waits for levelling, and for other regions that do not respond at all. Two lost regions
-/// could otherwise never be fenced. Forgetting takes a new cut, of all regions that are not fenced.
+/// The time for which a fence waits for the survivors to exchange changes, and for regions that do not respond at all.
+/// Two lost regions could otherwise never be fenced. Forgetting takes a new cut, of all regions that are not fenced.
 const PATIENCE_MS: u64 = 60_000;
 
 fn fenced(facts: Facts<'_>, region: RegionId, at_ms: u64) -> Topology {
@@ -83,8 +86,9 @@ pub(super) fn plan_return(facts: Facts<'_>, region: RegionId) -> Result<Plan, Re
     let topology = facts.topology;
     let name = name_of(facts.topology, region)?;
     let (at_ms, _) = fence_of(topology, region).ok_or(format!("region {name} is not fenced"))?;
-    // It may have content that the others have passed over for good, and would differ from them.
-    if let Some(former) = topology.former_regions.values().find(|one| one.cuts.is_some() && one.at_ms >= at_ms) {
+    // It may have content that the others have skipped for good, and would differ from them.
+    if let Some(former) = topology.former_regions.values().find(|former| former.cuts.is_some() && former.at_ms >= at_ms)
+    {
         return Err(format!("{} was forgotten while {name} was fenced: forget {name} too", former.name));
     }
     roster::require_all_nodes(facts, region)?;

@@ -1,13 +1,16 @@
-//! Forgets a fenced region for good. Tombstones and erasures stop waiting for it, and its lost changes are passed over.
+//! Forgets a fenced region for good. Tombstones and erasures stop waiting for it, and its lost changes are skipped.
+//!
+//! Invariant: the plan is accepted only if the region has a cut and none of its nodes responds. A tenant's only copy is
+//! given up only if the operator accepts the loss.
 
 use super::cut::{self, Cut, lagging};
-use super::positions::{Awaited, furthest, require};
+use super::positions::furthest;
 use super::roster::{
     dependants, fence_of, name_of, names, other_fenced, others, responding, stopped_writes, strike_region,
 };
 use crate::manager::Manager;
 use crate::only_copies::Inquiry;
-use crate::plan::{Facts, Plan, Refusal, Step};
+use crate::plan::{Awaited, Facts, Plan, Refusal, Step, require};
 use model::RegionId;
 use model::topology::{Change, Running};
 
@@ -52,7 +55,7 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId, accepts_loss: bool) -> Re
     Ok(plan)
 }
 
-/// Stage 0 forgets the region, and stage 1 waits until the others are level.
+/// Stage 0 forgets the region, and stage 1 waits until all survivors have the same changes of it.
 pub(super) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running, region: RegionId) -> Awaited<Step> {
     let topology = facts.topology;
     let survivors = others(facts.topology, region);

@@ -1,5 +1,5 @@
-//! The route that lists the known losses of fenced regions. They were recorded with each cut, except for
-//! recordings without bytes, which the other regions count anew.
+//! The route that lists the known losses of fenced regions. They were recorded with each cut, except for recordings
+//! without bytes, which the other regions count for each request.
 
 use super::positions::furthest;
 use super::roster::fence_of;

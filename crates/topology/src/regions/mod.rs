@@ -20,7 +20,7 @@ use model::{PartitionId, RegionId};
 use replica::call::Calls;
 use std::sync::Arc;
 
-const OTHER_CHANGE: &str = "this is no change of a region";
+const OTHER_CHANGE: &str = "not a change of a region";
 
 pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     positions::register(calls, manager);
@@ -53,7 +53,7 @@ pub(crate) fn cancel(facts: Facts<'_>, running: &Running) -> Result<Update, Refu
     match running.change {
         Change::FenceRegion(region) => Ok(fence::cancel(facts, running, region).into()),
         Change::UnfenceRegion(region) => Ok(fence::cancel_return(facts, running, region).into()),
-        // A region that is forgotten stays so. The others go on levelling its changes by themselves.
+        // A forgotten region stays forgotten. The others go on exchanging its changes by themselves.
         Change::ForgetRegion { .. } => Ok(facts.topology.next().into()),
         Change::RemoveRegion(region) => remove::cancel(facts, running, region),
         _ => Err(OTHER_CHANGE.into()),

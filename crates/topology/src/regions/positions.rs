@@ -1,7 +1,10 @@
-//! Asks the leaders of a region's groups which changes they have. Only numbers of changes cross regions here.
+//! Asks the leaders of a region's groups which changes they have. Only version vectors cross regions here.
+//!
+//! Invariant: with `fenced`, a leader responds only after it has stopped pulling from that region, and has applied all
+//! that it pulled.
 
 use crate::manager::Manager;
-use crate::plan::Facts;
+use crate::plan::{Awaited, Facts, require};
 use futures::future::join_all;
 use machine::command::Command;
 use model::topology::Cuts;
@@ -13,9 +16,6 @@ use std::sync::Arc;
 use transport::Peer;
 
 pub(super) type Vectors = BTreeMap<PartitionId, VersionVector>;
-
-/// A result, or the reasons to wait for it.
-pub(super) type Awaited<T> = Result<T, Vec<String>>;
 
 /// Asks the leader of a group for its [`Positions`]. Any other node refuses, and so does one before `epoch`.
 #[derive(Serialize, Deserialize)]
@@ -30,7 +30,7 @@ struct Inquire {
 pub(super) struct Positions {
     /// The versions of all partitions that the group has, also of those without changes.
     pub vectors: Vectors,
-    /// The regions of which it has all that they had when their link began.
+    /// The regions that it has caught up with, as of the start of their link.
     pub caught_up: BTreeSet<RegionId>,
 }
 
@@ -144,12 +144,7 @@ pub(super) async fn of_regions(
     require(waiting).map(|()| all)
 }
 
-/// Succeeds if there is no reason to wait.
-pub(super) fn require(waiting: Vec<String>) -> Awaited<()> {
-    if waiting.is_empty() { Ok(()) } else { Err(waiting) }
-}
-
-/// Returns the changes that any of these versions has.
+/// Returns the pointwise maximum of these vectors.
 pub(super) fn furthest<'a>(all: impl Iterator<Item = &'a Vectors>) -> Vectors {
     let mut joined = Vectors::new();
     for (partition, vector) in all.flatten() {
@@ -163,7 +158,7 @@ pub(super) fn last_of(vectors: &Vectors, partition: PartitionId, origin: Origin)
     vectors.get(&partition).map_or(0, |vector| vector.get(origin))
 }
 
-/// Returns the number of changes of `goal` that `has` lacks.
+/// Returns the number of changes of `goal` that `actual` lacks.
 pub(super) fn behind(has: &Vectors, goal: &Vectors) -> u64 {
     let lacks = |(partition, vector): (&PartitionId, &VersionVector)| -> u64 {
         vector.iter().map(|(origin, last)| last.saturating_sub(last_of(has, *partition, origin))).sum()

@@ -1,13 +1,16 @@
 //! Removes a region that runs, or one that has never served.
+//!
+//! Invariant: the nodes of a serving region are told to destroy their keys only after it has no tenant, and the other
+//! regions have all its changes.
 
 use super::cut::lagging;
-use super::positions::{self, Awaited, require};
+use super::positions;
 use super::roster::{self, name_of, names, other_fenced, others, residents, strike_region};
 use crate::manager::Manager;
 use crate::nodes::{set_state, strike_off};
 use crate::only_copies::Inquiry;
 use crate::place::refill_control;
-use crate::plan::{Facts, Plan, Refusal, Step, group_waits};
+use crate::plan::{Awaited, Facts, Plan, Refusal, Step, group_waits, require};
 use futures::future::join_all;
 use machine::control::topology::Update;
 use model::topology::{Change, NodeState, RegionState, Running};
@@ -19,8 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use transport::Peer;
 
-/// The number of times that one round checks whether the other regions have reached the same goal. The region's own
-/// tasks go on writing, so a new goal each time might never be met.
+/// The number of times that one round checks the other regions against the same goal. The region's own tasks go on
+/// writing, so a new goal each time might never be met.
 const CHECKS: usize = 10;
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -1,4 +1,6 @@
-//! Questions about a region's nodes and tenants, and its removal from the topology. Nothing here does input or output.
+//! Queries about a region's nodes and tenants, and its removal from the topology. Nothing here does input or output.
+//!
+//! Invariant: one update removes a region from the cluster, the layout and the regions of all tenants.
 
 use crate::nodes::strike_off;
 use crate::plan::{Facts, Refusal};
@@ -51,7 +53,7 @@ pub(super) fn require_all_nodes(facts: Facts<'_>, region: RegionId) -> Result<()
     }
 }
 
-/// Returns the nodes of other regions that respond and do not know the running change yet, in words.
+/// Returns a reason to wait for each reachable node of another region that does not know the running change yet.
 pub(super) fn unaware(facts: Facts<'_>, region: RegionId) -> Vec<String> {
     let topology = facts.topology;
     let epoch = facts.topology.running.as_ref().map_or(0, |running| running.id);
@@ -73,7 +75,7 @@ pub(super) fn residents(control: &Control, region: RegionId) -> Vec<&Tenant> {
 
 /// Returns the tenants whose only copy is in a region, and the others that have their home there.
 pub(super) fn dependants(control: &Control, region: RegionId) -> (Vec<&Tenant>, Vec<&Tenant>) {
-    let homed = residents(control, region).into_iter().filter(|one| one.allowed_regions.first() == Some(&region));
+    let homed = residents(control, region).into_iter().filter(|tenant| tenant.allowed_regions.first() == Some(&region));
     homed.partition(|tenant| tenant.allowed_regions.len() == 1)
 }
 
@@ -114,7 +116,9 @@ pub(super) fn strike_region(facts: Facts<'_>, region: RegionId, cuts: Option<Cut
     next.losses.remove(&region);
     next.former_regions.insert(region, FormerRegion { name, at_ms: facts.now_ms, cuts });
     let mut tenants = BTreeMap::<TenantId, Vec<RegionId>>::new();
-    for tenant in facts.control.tenants.values().filter(|one| one.id != TenantId::PLATFORM && one.allows(region)) {
+    for tenant in
+        facts.control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM && tenant.allows(region))
+    {
         tenants.insert(tenant.id, tenant.allowed_regions.iter().copied().filter(|other| *other != region).collect());
         let residence = next.residences.entry(tenant.id).or_default();
         residence.epoch = next.epoch;

@@ -1,18 +1,18 @@
 //! The plan of a tenant's move, and the reasons that forbid one.
+//!
+//! Invariant: no move is planned out of a region while the tenant is under a legal hold, or into one that its open
+//! agreement does not name.
 
-use crate::plan::{Facts, Plan, Refusal, size};
+use crate::plan::{FILL_PERCENT, Facts, Plan, Refusal, size};
 use machine::control::erasure::Subject;
 use model::{RegionId, Tenant, TenantId, Topology};
 use std::collections::BTreeSet;
-
-/// The share of a node's free space that the copy may fill. Compactions need the rest.
-const FILL_PERCENT: u64 = 80;
 
 pub(super) fn names(topology: &Topology, regions: &[RegionId]) -> String {
     regions.iter().map(|region| topology.region_name(*region)).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns the regions of `all` that are not in `others`.
+/// Returns the `regions` that are not in `others`.
 pub(super) fn without(all: &[RegionId], others: &[RegionId]) -> Vec<RegionId> {
     all.iter().copied().filter(|region| !others.contains(region)).collect()
 }
@@ -78,7 +78,7 @@ fn check(facts: Facts<'_>, owner: &Tenant, to: &[RegionId]) -> Result<(), Refusa
         }
     }
     // Regions that come or leave take part in an open erasure of records.
-    for (id, erasure) in facts.control.erasures.iter().filter(|(_, one)| one.tenant == owner.id) {
+    for (id, erasure) in facts.control.erasures.iter().filter(|(_, erasure)| erasure.tenant == owner.id) {
         if erasure.ended_ms.is_none() && erasure.subject == Subject::Tenant {
             return Err(format!("the tenant is deleted, and its erasure {id} has not ended: restore it first"));
         }

@@ -1,5 +1,8 @@
 //! Changes the regions of a tenant: new regions copy it, the old ones raise a barrier, the new list is committed, and
 //! regions that have left erase it. The progress is in the tenant's `Residence`, so any change can use the stages.
+//!
+//! Invariant: cancelling a move before its commit leaves the tenant's regions unchanged, and makes the new regions
+//! erase their copies.
 
 mod check;
 mod stages;
@@ -59,7 +62,7 @@ pub(crate) fn is_committed(facts: Facts<'_>, running: &Running) -> bool {
     facts.control.tenants.get(tenant).is_some_and(|owner| owner.allowed_regions == *to)
 }
 
-/// Gives up the moves that are not committed, in a topology that is about to be. Its epoch lifts their barriers.
+/// Gives up the uncommitted moves in the next topology. Its new epoch lifts their barriers.
 pub(crate) fn abandon(next: &mut Topology) {
     for residence in next.residences.values_mut().filter(|residence| residence.moving.is_some()) {
         let filled = std::mem::take(&mut residence.filling);

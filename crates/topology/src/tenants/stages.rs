@@ -1,9 +1,12 @@
 //! The stages of a tenant's move. Each follows from the topology and from what the regions report.
+//!
+//! Invariant: the new list of regions is committed only after all old regions have raised the barrier, and the target
+//! regions have applied every change before it. An old region erases the tenant only after that commit.
 
 use super::check::{names, obstacle, without};
 use crate::manager::{FillSample, Manager};
 use crate::only_copies::Inquiry;
-use crate::plan::{Facts, Step, size};
+use crate::plan::{Awaited, Facts, Step, require, size};
 use crate::recordings;
 use futures::future::join_all;
 use machine::control::erasure::Subject;
@@ -20,10 +23,7 @@ const BARRIER_MS_MAX: u64 = 10_000;
 const SAMPLE_MS: u64 = 10_000;
 const DELAY_MS_MAX: u64 = 800;
 
-/// A value, or the reasons to wait.
-type Waited<T> = Result<T, Vec<String>>;
-
-/// Returns the next step that gives a tenant the regions `to`, or `None` if there is nothing left to do.
+/// Returns the next step that moves a tenant to `target_regions`, or `None` if there is nothing left to do.
 pub(super) async fn next(manager: &Manager, facts: Facts<'_>, tenant: TenantId, to: &[RegionId]) -> Option<Step> {
     let owner = facts.control.tenants.get(&tenant)?;
     let residence = facts.topology.residences.get(&tenant).cloned().unwrap_or_default();
@@ -48,10 +48,6 @@ pub(super) async fn next(manager: &Manager, facts: Facts<'_>, tenant: TenantId, 
     Some(step.unwrap_or_else(Step::Wait))
 }
 
-fn unless(waiting: Vec<String>) -> Waited<()> {
-    if waiting.is_empty() { Ok(()) } else { Err(waiting) }
-}
-
 struct Mover<'a> {
     manager: &'a Manager,
     facts: Facts<'a>,
@@ -60,11 +56,11 @@ struct Mover<'a> {
 }
 
 impl Mover<'_> {
-    fn begin(&self, to: &[RegionId]) -> Waited<Step> {
+    fn begin(&self, to: &[RegionId]) -> Awaited<Step> {
         if self.owner.allowed_regions.is_empty() {
             return Ok(self.commit(to, &VersionVector::new()));
         }
-        unless(obstacle(self.facts, self.owner, to).into_iter().collect())?;
+        require(obstacle(self.facts, self.owner, to).into_iter().collect())?;
         let mut update = self.edit(|residence, id| {
             residence.filling = without(to, &self.owner.allowed_regions).into_iter().collect();
             residence.moving = Some(Move { id, to: to.to_vec(), barrier: None });
@@ -74,7 +70,7 @@ impl Mover<'_> {
     }
 
     /// Decides on the barrier once it is likely to be short: the copies are complete, and no region lags.
-    async fn await_copies(&self, moving: &Move) -> Waited<Step> {
+    async fn await_copies(&self, moving: &Move) -> Awaited<Step> {
         let old = &self.owner.allowed_regions;
         let nothing = VersionVector::new();
         let reports = self.ask(&[old.clone(), without(&moving.to, old)].concat(), &nothing, None).await?;
@@ -91,7 +87,7 @@ impl Mover<'_> {
         }
         waiting.extend(obstacle(self.facts, self.owner, &moving.to));
         waiting.extend(self.unfenced_erasures());
-        unless(waiting)?;
+        require(waiting)?;
         self.await_changes(&moving.to, &written, None).await?;
         self.await_comparison(moving).await?;
         self.await_proof(&moving.to, &written).await?;
@@ -117,7 +113,7 @@ impl Mover<'_> {
         let size_bytes =
             self.inspect(*self.owner.allowed_regions.first()?, &store::residence::Measure(self.owner.id)).await?;
         *self.manager.fill.lock() = Some(FillSample { move_id: moving.id, at_ms, size_bytes, copied_bytes });
-        // A copy that stands still has another cause.
+        // A copy that makes no progress at all is not slowed by writes.
         let gained = copied_bytes.checked_sub(last?.copied_bytes).filter(|bytes| *bytes > 0)?;
         let before_ms = self.facts.topology.write_delay_ms(self.owner.id).unwrap_or(1);
         (2 * size_bytes.saturating_sub(last?.size_bytes) > gained && before_ms < DELAY_MS_MAX).then(|| {
@@ -129,7 +125,7 @@ impl Mover<'_> {
     }
 
     /// Raises the barrier, waits until the new regions have everything before it, and commits the new list.
-    async fn hand_over(&self, moving: &Move, barrier: Barrier) -> Waited<Step> {
+    async fn hand_over(&self, moving: &Move, barrier: Barrier) -> Awaited<Step> {
         let old = &self.owner.allowed_regions;
         let to = &moving.to;
         let nothing = VersionVector::new();
@@ -141,7 +137,7 @@ impl Mover<'_> {
             futures::join!(self.ask(&leaving, &nothing, bar(true)), self.ask(&staying, &nothing, bar(false)));
         let mut cut = VersionVector::new();
         for (region, report) in closed?.into_iter().chain(barred?) {
-            unless(self.lack(region, &report).into_iter().collect())?;
+            require(self.lack(region, &report).into_iter().collect())?;
             if report.barrier.0 != barrier.epoch {
                 return Err(vec![format!("region {} has not raised the barrier", self.name(region))]);
             }
@@ -155,7 +151,7 @@ impl Mover<'_> {
         // commit, so the copies are confirmed before it. That is safe then, because no region takes writes.
         let confirm = staying.is_empty().then_some((barrier.epoch, Order::Confirm));
         for (region, report) in self.await_changes(to, &cut, confirm).await? {
-            unless(self.lack(region, &report).into_iter().collect())?;
+            require(self.lack(region, &report).into_iter().collect())?;
             let is_confirmed = report.state == State::Serving && report.epoch == barrier.epoch;
             if new.contains(&region) && !is_confirmed && (confirm.is_some() || report.state != State::Filled) {
                 return Err(vec![format!("region {} has not confirmed its copy", self.name(region))]);
@@ -165,7 +161,7 @@ impl Mover<'_> {
     }
 
     /// Lifts a barrier that has lasted too long. The move then waits as before it.
-    fn lift(&self, barrier: Barrier, waiting: Vec<String>) -> Waited<Step> {
+    fn lift(&self, barrier: Barrier, waiting: Vec<String>) -> Awaited<Step> {
         if self.facts.now_ms.abs_diff(barrier.at_ms) < BARRIER_MS_MAX {
             return Err(waiting);
         }
@@ -191,7 +187,7 @@ impl Mover<'_> {
         self.advance(update, &format!("is in {}", names(self.facts.topology, to)))
     }
 
-    async fn await_erasure(&self, leaving: &[RegionId]) -> Waited<Step> {
+    async fn await_erasure(&self, leaving: &[RegionId]) -> Awaited<Step> {
         let added = self.residence.added.iter().filter(|region| self.facts.topology.is_source(**region));
         let regions: Vec<RegionId> = added.chain(leaving).copied().collect();
         let mut waiting = self.await_backups(&regions).await.err().unwrap_or_default();
@@ -201,18 +197,18 @@ impl Mover<'_> {
             }
             waiting.extend(recordings::erasure_waits(&self.manager.node, self.facts, self.owner.id, region).await);
         }
-        unless(waiting)?;
+        require(waiting)?;
         let update = self.edit(|residence, _| residence.leaving.retain(|region| !leaving.contains(region)));
         Ok(self.advance(update, &format!("is erased in {}", names(self.facts.topology, leaving))))
     }
 
     /// Waits until the regions that have copied the tenant serve it, and the backups know that.
-    async fn await_service(&self) -> Waited<()> {
+    async fn await_service(&self) -> Awaited<()> {
         let added = self.residence.added.iter().copied();
         let added: Vec<RegionId> = added.filter(|region| self.facts.topology.is_source(*region)).collect();
         let reports = self.ask(&added, &VersionVector::new(), None).await?;
         let absent = reports.iter().filter(|(_, report)| !matches!(report.state, State::Serving | State::Unmoved));
-        unless(
+        require(
             absent.map(|(region, _)| format!("region {} does not serve the tenant yet", self.name(*region))).collect(),
         )?;
         let mut regions = self.manager.node.serving_regions();
@@ -220,19 +216,21 @@ impl Mover<'_> {
         self.await_backups(&regions).await
     }
 
-    /// Has the regions that come or leave backed up on both sides of the hand-over, so that increments lead across it.
-    async fn await_backups(&self, regions: &[RegionId]) -> Waited<()> {
-        unless(Inquiry::for_step(&self.manager.node, self.facts).close_gaps(self.owner.id, regions.to_vec()).await)
+    /// Waits for backups of the regions that come or leave. It runs before and after the hand-over, so that increments
+    /// lead across it.
+    async fn await_backups(&self, regions: &[RegionId]) -> Awaited<()> {
+        require(Inquiry::for_step(&self.manager.node, self.facts).close_gaps(self.owner.id, regions.to_vec()).await)
     }
 
-    /// Waits until the regions `to` have these changes, and returns their reports. All others need the headers of
-    /// changes whose region leaves: it drops their content, and a region that is filled later could not go on without.
+    /// Waits until the `target_regions` have these changes, and returns their reports. All other regions need the
+    /// headers of changes from a leaving region: that drops their content, and a region that is filled later could not
+    /// continue without them.
     async fn await_changes(
         &self,
         to: &[RegionId],
         changes: &VersionVector,
         order: Option<(u64, Order)>,
-    ) -> Waited<Vec<(RegionId, Report)>> {
+    ) -> Awaited<Vec<(RegionId, Report)>> {
         let topology = self.facts.topology;
         let leaving = without(&self.owner.allowed_regions, to);
         let headers: VersionVector = changes.iter().filter(|(origin, _)| leaving.contains(&origin.region)).collect();
@@ -249,11 +247,11 @@ impl Mover<'_> {
             waiting
                 .extend(behind.map(|(region, _)| format!("region {} catches up with the changes", self.name(*region))));
         }
-        unless(waiting).map(|()| members)
+        require(waiting).map(|()| members)
     }
 
     /// Waits until the coming regions have compared their copies with one that is to be erased.
-    async fn await_comparison(&self, moving: &Move) -> Waited<()> {
+    async fn await_comparison(&self, moving: &Move) -> Awaited<()> {
         let Some(from) = without(&self.owner.allowed_regions, &moving.to).pop() else { return Ok(()) };
         let request = Prove { tenant: self.owner.id, from, id: moving.id };
         let asked: Vec<_> = moving.to.iter().map(|region| self.inspect(*region, &request)).collect();
@@ -261,13 +259,13 @@ impl Mover<'_> {
             let state = response.map_or_else(|| Some("does not respond, or needs an upgrade".into()), Result::err)?;
             Some(format!("region {} {state}", self.name(*region)))
         });
-        unless(reasons.collect())
+        require(reasons.collect())
     }
 
-    /// Waits until the regions `to` have the recordings of these changes, and the backup that the others had.
-    async fn await_proof(&self, to: &[RegionId], changes: &VersionVector) -> Waited<()> {
+    /// Waits until the `target_regions` have the recordings of these changes, and a backup if the old regions had one.
+    async fn await_proof(&self, to: &[RegionId], changes: &VersionVector) -> Awaited<()> {
         let answer = Inquiry::for_step(&self.manager.node, self.facts).of_tenant(self.owner, to, changes).await;
-        unless(self.manager.waits(self.facts.topology, answer))
+        require(self.manager.waits(self.facts.topology, answer))
     }
 
     /// Returns the reason why an old or a new region does not have all of the tenant.
@@ -305,7 +303,7 @@ impl Mover<'_> {
         regions: &[RegionId],
         wanted: &VersionVector,
         order: Option<(u64, Order)>,
-    ) -> Waited<Vec<(RegionId, Report)>> {
+    ) -> Awaited<Vec<(RegionId, Report)>> {
         let request = Inspect { tenant: self.owner.id, wanted: wanted.clone(), order };
         let asked: Vec<_> = regions.iter().map(|region| self.inspect(*region, &request)).collect();
         let responses = join_all(asked).await;
@@ -317,7 +315,7 @@ impl Mover<'_> {
                 None => waiting.push(format!("region {} does not respond", self.name(*region))),
             }
         }
-        unless(waiting).map(|()| reports)
+        require(waiting).map(|()| reports)
     }
 
     /// Asks the leader of the tenant's group, which has just responded to the survey, so that no dead node costs time.

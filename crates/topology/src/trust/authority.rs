@@ -28,7 +28,7 @@ pub fn issuer(trust: &Trust, control: &Control, of: CertificateUse) -> Option<Au
     Authority::load(&root.certificate, &control.secrets.authorities.get(&root.key)?.0).ok()
 }
 
-/// Returns the cross-certificate that API servers send after a certificate of their present issuer, if there is one.
+/// Returns the cross-certificate that API servers send after a certificate of their current issuer, if there is one.
 pub fn cross_certificate<'a>(trust: &Trust, control: &'a Control) -> Option<&'a str> {
     control.signatures.get(&trust.api_issuer).map(String::as_str).filter(|_| !trust.offline.is_empty())
 }
@@ -80,7 +80,7 @@ impl Manager {
     }
 }
 
-/// Begins a rotation. It takes over one that runs, whose authority may have been stolen meanwhile.
+/// Starts a rotation. It supersedes a running one, whose authority may have been stolen meanwhile.
 pub(super) async fn rotate(manager: &Manager, who: &Who, request: &NewAuthority) -> ApiResult<()> {
     let node = &manager.node;
     let hours = request.api_after_hours;

@@ -123,7 +123,8 @@ pub async fn store(manager: &Manager, certificates: &[String], draft: AuditDraft
     for pem in certificates {
         let is_valid = Summary::of(pem).is_some_and(|one| (one.from_ms..one.until_ms).contains(&now_ms));
         let Some(signed) = roots(pem).into_iter().next().filter(|one| is_valid && is_sound(node, &control, one)) else {
-            let why = "one is not of the cluster's offline authority, or is not valid now: check ca.key and your clock";
+            let why = "a certificate is not of the cluster's offline authority, or is not valid now: check ca.key \
+                       and your clock";
             return Err(Problem::invalid("certificates", why));
         };
         keys.push(id(&signed.key));

@@ -1,4 +1,4 @@
-//! The state of certificates and keys, for people.
+//! The state of certificates and keys, as the API returns it.
 
 use super::{authority, report};
 use crate::manager::Manager;
