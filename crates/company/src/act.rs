@@ -1,4 +1,4 @@
-//! The things that happen in the company. A program that plays them decides how each reaches Holdfast.
+//! The events in the company. The program that replays them decides how each reaches Holdfast.
 
 use crate::people::{Agent, Caller};
 use serde::Serialize;
@@ -13,7 +13,7 @@ pub struct Happening {
 }
 
 impl Happening {
-    /// Returns the line, if this is one of a log.
+    /// Returns the log line, if this event is one.
     pub fn line(&self) -> Option<&str> {
         if let Act::Log { line } = &self.act { Some(line) } else { None }
     }
@@ -22,16 +22,16 @@ impl Happening {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "act", rename_all = "kebab-case")]
 pub enum Act {
-    /// An exchange or a server logs a line, in the form of RFC 5424.
+    /// A PBX or a server logs a line, in the form of RFC 5424.
     Log {
         line: String,
     },
-    /// An agent logs in from the office, after so many wrong passwords.
+    /// An agent logs in from the office, after `typos` wrong passwords.
     Login {
         agent: String,
         typos: u64,
     },
-    /// A call that came in has ended. The exchange also logs it.
+    /// An incoming call has ended. The PBX also logs it.
     Call(Call),
     /// The router reads the caller with this key.
     Lookup {
@@ -60,7 +60,7 @@ pub struct Call {
     pub queue: Queue,
     /// The agent who answered. A call without one was missed, and has no recording.
     pub agent: Option<String>,
-    /// The time after the answer.
+    /// The duration of the conversation.
     pub seconds: u64,
 }
 

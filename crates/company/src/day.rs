@@ -1,4 +1,4 @@
-//! One ordinary day, with the mishaps that look like attacks and are none.
+//! Generates one ordinary day, with harmless mishaps that resemble attacks.
 
 use crate::act::{Act, Call, Happening, Queue};
 use crate::draw::Draw;
@@ -26,7 +26,7 @@ pub(crate) struct Day<'a> {
 }
 
 impl Day<'_> {
-    /// Returns the happenings of all tenants on a date, in any order.
+    /// Returns the events of all tenants on a date, in any order.
     pub fn draw(seed: u64, seats: u64, calls: u64, date: u64) -> Vec<Happening> {
         let draw = &mut Draw::new(seed, date);
         let callers = &callers();
@@ -66,9 +66,9 @@ impl Day<'_> {
         }
     }
 
-    /// Two thirds of the agents begin at seven, and the others at one; at weekends only every fourth works.
+    /// Two thirds of the agents start at 07:00, and the others at 13:00; at weekends only every fourth works.
     fn shifts(&mut self, calls: u64) {
-        // An update has reset the keyboard's layout at the first desks.
+        // On some days an update has reset the keyboard layout at the first desks, whose agents then mistype once.
         let surprised = if self.draw.one_in(3) { 8 } else { 0 };
         let is_weekend = weekday(self.date) >= 5;
         for seat in (0..self.seats).filter(|seat| !is_weekend || seat % 4 == 0) {

@@ -1,4 +1,4 @@
-//! Seeded numbers (SplitMix64), which no upgrade of a library can change.
+//! A seeded random number generator (SplitMix64). It is defined here so that no upgrade of a library changes the data.
 
 pub(crate) struct Draw(u64);
 

@@ -1,8 +1,8 @@
-//! The life of a made-up provider of contact centres and its two customers, drawn from a seed.
+//! Generates the activity of a made-up provider of contact centres and its two customers from a seed.
 //!
-//! Each day depends only on the seed and its date, so any span can be drawn without the ones before it.
-//! Ordinary days must raise no alert above low; the attacks are in [`plots`]. Times are Unix seconds, and the company
-//! works in UTC. Addresses and its callers' numbers are from the ranges that are reserved for documentation and fiction.
+//! Each day depends only on the seed and its date, so any span can be generated without the ones before it. Ordinary
+//! days must raise no alert above low; the attacks are in [`scenarios`]. Times are Unix seconds, and the company works
+//! in UTC. IP addresses and callers' numbers are from the ranges that are reserved for documentation and fiction.
 
 mod act;
 mod day;
@@ -30,7 +30,7 @@ pub struct Company {
 }
 
 impl Company {
-    /// Returns the ordinary life of a span of time, oldest first.
+    /// Returns the ordinary activity in a span of time, oldest first.
     pub fn life(&self, span_s: Range<u64>) -> Vec<Happening> {
         // A call may end after its day.
         let dates = (span_s.start / DAY_S).saturating_sub(1)..=span_s.end / DAY_S;

@@ -1,4 +1,4 @@
-//! Collects happenings, and writes the lines of Asterisk and sshd as rsyslog forwards them.
+//! Collects events, and formats the log lines of Asterisk and sshd as rsyslog forwards them.
 
 use crate::act::{Act, Call, Happening};
 use crate::people::PROVIDER;
@@ -8,7 +8,7 @@ pub(crate) const ISO: &str = "%Y-%m-%dT%H:%M:%S";
 const EXTENSION_DIGITS: usize = 4;
 const RING_S: u64 = 6;
 
-/// The happenings of one tenant, in any order.
+/// The events of one tenant, in any order.
 pub(crate) struct Diary {
     tenant: &'static str,
     pub all: Vec<Happening>,
@@ -81,7 +81,7 @@ impl Diary {
         self.log(start_s + duration_s, "asterisk", 812, &line);
     }
 
-    /// Adds a call that comes in, with the router's read and the exchange's line.
+    /// Adds an incoming call, with the router's lookup and the PBX's log line.
     pub fn receive(&mut self, call: Call, extension: u64) {
         self.add(call.start_s, Act::Lookup { key: call.caller.key.clone() });
         self.dial(call.start_s, &call.caller.phones[0], &extension.to_string(), call.seconds);

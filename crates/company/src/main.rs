@@ -1,4 +1,4 @@
-//! The program `company`: prints the company's life as JSON lines, for tests in other languages.
+//! The program `company`: prints the company's events as JSON lines, for tests in other languages.
 
 use clap::{Parser, ValueEnum};
 use company::{Act, CUSTOMERS, Company, Happening, plots};

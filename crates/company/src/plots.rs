@@ -1,5 +1,5 @@
-//! The events that can be planted in the company's life. Each has happened within the half hour before `end_s`, and
-//! is returned oldest first.
+//! Scenarios that can be added to the company's ordinary activity. Each happens within the half hour before `end_s`,
+//! and its events are returned oldest first.
 
 use crate::act::{Act, Call, Happening, Queue};
 use crate::logs::Diary;
@@ -13,7 +13,7 @@ pub const STOLEN_EXTENSION: u64 = 2_001;
 pub const COSTLY_NUMBERS: [&str; 4] = ["8821300000001", "8816000000002", "5370000003", "252610000004"];
 pub const INTRUDER: &str = "203.0.113.66";
 
-/// Somebody registers as a phone of the first customer, after so many wrong passwords, and calls costly numbers.
+/// Somebody registers as a phone of the first customer, after `guesses` wrong passwords, and calls costly numbers.
 pub fn toll_fraud(end_s: u64, guesses: u64) -> Vec<Happening> {
     const CALL_S: u64 = 300;
     let mut diary = Diary::of(CUSTOMERS[0]);

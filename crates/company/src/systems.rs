@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 const HOUR_S: u64 = 3_600;
 const STAFF: [&str; 6] = ["ida", "jon", "kim", "lea", "max", "nia"];
 
-/// Somebody at an address.
+/// A user name and the IP address that it acts from.
 #[derive(Clone, Copy)]
 pub(crate) struct Actor<'a> {
     pub name: &'a str,
@@ -51,7 +51,7 @@ impl Systems {
     fn morning(&mut self, start_s: u64, who: Actor<'_>, typos: u64) {
         for at_s in (0..typos).map(|typo| start_s + typo * 5) {
             self.okta(at_s, who, "user.session.start", "INVALID_CREDENTIALS");
-            // The collector's polls overlap.
+            // The collector's polls overlap, so it delivers the event three times.
             for _ in 0..2 {
                 self.0.all.extend(self.0.all.last().cloned());
             }
@@ -119,7 +119,7 @@ impl Systems {
         format!("{at_s}-{}", self.0.all.len())
     }
 
-    /// Adds an object with the members of two, and its time. A collector forwards it without a host's name.
+    /// Adds `object` as a JSON line, merged with `extra` and its time. A collector forwards it without a host name.
     fn object(&mut self, at_s: u64, time_field: &str, mut object: Value, more: Value) {
         object[time_field] = format!("{}Z", stamp(at_s, ISO)).into();
         if let (Some(object), Value::Object(more)) = (object.as_object_mut(), more) {
@@ -128,7 +128,7 @@ impl Systems {
         self.0.log_of(at_s, "-", "collector", 1, &object.to_string());
     }
 
-    /// Adds an event that has failed if it has a reason.
+    /// Adds an Okta event. It is a failure if `reason` is not empty.
     pub fn okta(&mut self, at_s: u64, who: Actor<'_>, kind: &str, reason: &str) {
         let result = if reason.is_empty() { "SUCCESS" } else { "FAILURE" };
         let event = json!({"uuid": self.id(at_s), "eventType": kind, "outcome": {"result": result, "reason": reason}});
