@@ -1,7 +1,9 @@
-//! The archive as one node sees it: the committed files, and the "open" events that follow them in their streams.
+//! The archive as one node sees it: the committed files, and a buffer of the later events of each stream.
 //!
-//! A commit names its files together with the position in each stream, so every event is in exactly one file, or is
-//! open. This type stores nothing: its owner commits a [`Flush`], and [applies](Archive::apply) each commit.
+//! This type does no I/O: its owner commits a [`Flush`], and [applies](Archive::apply) each commit.
+//!
+//! Invariant: a commit lists its files together with the position in each stream, so every event is either in exactly
+//! one file or in the buffer.
 
 use crate::ArchiveError;
 use crate::damage::Damages;
@@ -19,18 +21,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-/// The number of open events at which they are written to files.
+/// The number of buffered events at which they are written to files.
 pub const OPEN_ROWS_MAX: usize = 50_000;
 /// The number of events that are converted into columns at a time, which bounds the memory for the conversion.
 const BATCH_ROWS: usize = 256;
-/// The memory of open events at which they are written to files.
+/// The memory of buffered events at which they are written to files.
 pub const OPEN_BYTES_MAX: usize = 64 << 20;
-/// The number of tenants with open events from which these wait longer, at most tenfold: each tenant gets its own file.
+/// With more tenants than this in the buffer, the flush interval grows in proportion, at most tenfold, because each
+/// flush writes one file for each tenant.
 const OPEN_TENANTS: u64 = 60;
 /// The largest number of files. Beyond it nothing is written until some are merged or removed.
 const FILES_MAX: usize = if cfg!(test) { 1_000 } else { 4_000_000 };
 
-/// The first sequence of each stream that has yet to be taken.
+/// The next sequence number to read in each stream.
 pub type Positions = BTreeMap<String, u64>;
 
 /// Returns whether `positions` are at least as far as `other` in every stream.
@@ -49,7 +52,7 @@ pub struct Checkpoint {
     pub complete_since_ms: u64,
 }
 
-/// The open events as files, with the checkpoint of the commit that stores them.
+/// The buffered events encoded as files, with the checkpoint of the commit that stores them.
 pub struct Flush {
     pub files: Vec<NewFile>,
     pub checkpoint: Checkpoint,
@@ -77,7 +80,7 @@ impl Tenants {
     }
 }
 
-/// The events of some tenants and a span at one moment.
+/// A consistent view of the events of some tenants and a span.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
     /// The files, by tenant and hour.
@@ -116,14 +119,14 @@ impl Archive {
         self.state.write().open.push(stream, sequence, row, now_ms);
     }
 
-    /// A faster [`Self::take`] for an audit log entry. Its owner is the tenant that it names if that one `exists`, else
-    /// the platform.
+    /// A faster [`Self::append`] for an audit log entry. Its owner is the tenant that it names if that one `exists`,
+    /// else the platform.
     pub fn take_audit(&self, stream: &str, sequence: u64, raw: &RawEvent, exists: impl Fn(&str) -> bool, now_ms: u64) {
         let row = Row::of_audit(raw, |name| layout::is_tenant(name) && exists(name), true);
         self.state.write().open.push(stream, sequence, row, now_ms);
     }
 
-    /// Notes that a stream has lost its events before `sequence`, which were received before `until_ms`.
+    /// Records that a stream has lost its events before `sequence`, which were received before `until_ms`.
     pub fn note_gap(&self, stream: &str, sequence: u64, until_ms: u64) {
         let open = &mut self.state.write().open;
         if open.next.get(stream).is_none_or(|next| *next < sequence) {
@@ -137,13 +140,13 @@ impl Archive {
         state.open.complete_since_ms().max(state.committed.complete_since_ms)
     }
 
-    /// Returns whether the open events take as much memory as they may.
+    /// Returns whether the buffer has reached its limit of rows or bytes.
     pub fn is_full(&self) -> bool {
         let open = &self.state.read().open;
         open.len() >= OPEN_ROWS_MAX || open.size_bytes >= OPEN_BYTES_MAX
     }
 
-    /// Returns whether the open events should be written to files now, if those of a few tenants wait for `wait_ms`.
+    /// Returns whether the buffer should be flushed now. `wait_ms` is the flush interval with few tenants.
     pub fn is_due(&self, now_ms: u64, wait_ms: u64) -> bool {
         let is_old = |open: &Open| {
             let age_ms_max = (open.tenants.len() as u64 * wait_ms / OPEN_TENANTS).clamp(wait_ms, 10 * wait_ms);
@@ -152,8 +155,8 @@ impl Archive {
         self.is_full() || is_old(&self.state.read().open)
     }
 
-    /// Encodes the open events of the tenants that it `keeps`. They stay open until the commit is applied. Returns
-    /// `None` if no stream has advanced.
+    /// Encodes the buffered events of the tenants that pass `should_store`. They stay in the buffer until the commit is
+    /// applied. Returns `None` if no stream has advanced.
     pub fn flush(&self, keeps: impl Fn(&str) -> bool) -> Result<Option<Flush>, ArchiveError> {
         let (rows, checkpoint) = {
             let State { files, open, committed } = &*self.state.read();
@@ -161,7 +164,7 @@ impl Archive {
                 return Ok(None);
             }
             if files.values().map(Vec::len).sum::<usize>() >= FILES_MAX {
-                let error = io::Error::new(io::ErrorKind::QuotaExceeded, format!("it has {FILES_MAX} files"));
+                let error = io::Error::new(io::ErrorKind::QuotaExceeded, format!("limit of {FILES_MAX} files reached"));
                 return Err(ArchiveError::Disk { path: "the archive".into(), error });
             }
             let complete_since_ms = open.complete_since_ms().max(committed.complete_since_ms);
@@ -175,7 +178,7 @@ impl Archive {
         Ok(Some(Flush { files: sorted(&rows).into_iter().map(encode).collect::<Result<_, _>>()?, checkpoint }))
     }
 
-    /// Applies commits as one step. The open events before their positions are in the files now.
+    /// Applies commits as one step, and drops the buffered events that the new files contain.
     pub fn apply(
         &self,
         checkpoint: Checkpoint,
@@ -245,7 +248,7 @@ impl Archive {
         read.map(Some)
     }
 
-    /// Returns the broken files, with their defects.
+    /// Returns the broken files, each with the reason.
     pub fn broken(&self) -> BTreeMap<std::path::PathBuf, String> {
         self.damages.among(|| self.files())
     }

@@ -13,7 +13,7 @@ pub const RECORDS: &str = "/records/";
 pub struct Audit {
     /// Tenants whose entries are all readable.
     pub whole: Tenants,
-    /// Tenants of whom only entries that name no record are readable: logins, accounts, roles, the platform itself.
+    /// Tenants whose entries are readable only if they name no record: logins, accounts, roles, the platform itself.
     pub plain: Tenants,
 }
 

@@ -1,4 +1,4 @@
-//! Reads a file that is a blob of the region: from this node's copy, or else in blocks from wherever it is.
+//! Reads an archive file that is stored as a blob: from this node's copy, or else block by block from another copy.
 
 use bytes::Bytes;
 use encryption::Content;
@@ -28,7 +28,7 @@ pub struct Blob {
 
 /// The blobs of a region.
 pub trait Store: std::fmt::Debug + Send + Sync {
-    /// Returns the place of this node's copy. It may have none, or a damaged one.
+    /// Returns the path of this node's copy, which may be missing or damaged.
     fn path(&self, blob: &Blob) -> Option<PathBuf>;
     /// Returns a range of the plaintext from an intact copy, or `None` if the blob's loss was accepted. Blocks.
     fn read(&self, blob: &Blob, range: Range<u64>) -> io::Result<Option<Bytes>>;
@@ -41,7 +41,7 @@ pub(crate) struct Reader {
     local: Option<Content>,
     /// The fetched blocks by number, the latest last.
     blocks: Mutex<VecDeque<(u64, Bytes)>>,
-    /// The reason why the last fetch has failed. It says nothing about the file.
+    /// The error of the last fetch, if it failed. The file itself may be intact.
     pub(crate) outage: Mutex<Option<String>>,
 }
 

@@ -15,7 +15,7 @@ use arrow_select::concat::concat_batches;
 use arrow_select::take::take_record_batch;
 use std::sync::Arc;
 
-/// The time after the end of an hour in which more events may come, so that its files are not merged yet.
+/// The delay between the end of an hour and the merging of its files, since late events may still arrive.
 pub const SETTLED_MS: u64 = 30 * 60_000;
 
 /// The limits of a merged file.
@@ -30,9 +30,9 @@ pub struct Size {
 pub const SIZE: Size = Size { rows_max: 200_000, bytes_max: 256 << 20 };
 
 impl Archive {
-    /// Returns the small files of each partition that has several, and has ended by `ended_ms`. Those of strays,
-    /// events received over a day late, are merged only with each other. The latest hours come first, so that files
-    /// that stay unreadable hold up no new ones.
+    /// Returns groups of small files that can be merged, for the partitions that ended by `ended_ms`. Files of strays,
+    /// events received over a day late, form groups of their own. The latest hours come first, so that old unreadable
+    /// files do not delay new ones.
     pub fn mergeable(&self, size: Size, ended_ms: u64) -> Vec<Vec<Arc<FileEntry>>> {
         let broken = self.broken();
         let mut groups = Vec::new();
@@ -49,8 +49,8 @@ impl Archive {
     }
 }
 
-/// Removes as many of these files as fit into one, the smallest first, and returns them. Returns `None` if fewer than
-/// two fit. A file whose size in memory is not known fits nowhere.
+/// Takes as many files out of `files` as fit into one, the smallest first. Returns `None` if fewer than two fit. A file
+/// whose size in memory is unknown is never picked.
 pub fn pick(files: &mut Vec<Arc<FileEntry>>, size: Size) -> Option<Vec<Arc<FileEntry>>> {
     let decoded_bytes = |file: &FileEntry| file.decoded_bytes.get().copied().unwrap_or(u64::MAX);
     files.sort_by_key(|file| (decoded_bytes(file), file.name.epoch));
@@ -74,7 +74,7 @@ pub fn merge(files: &[Arc<FileEntry>]) -> Result<NewFile, ArchiveError> {
     }
     let sorted = sort(&batches).map_err(|error| ArchiveError::Broken {
         path: files[0].path.display().to_string(),
-        reason: format!("it cannot be sorted with its neighbours: {error}"),
+        reason: format!("cannot sort rows for compaction: {error}"),
     })?;
     NewFile::encode(files[0].partition.clone(), files[0].name.stray, Effort::Thorough, [sorted])
 }

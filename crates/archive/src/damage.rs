@@ -20,7 +20,7 @@ impl Damages {
         }
     }
 
-    /// Returns the defects of the files that still exist, and forgets the others.
+    /// Forgets the files that no longer exist, and returns the others with their reasons.
     pub(crate) fn among(&self, files: impl FnOnce() -> Vec<Arc<FileEntry>>) -> BTreeMap<PathBuf, String> {
         if self.0.lock().is_empty() {
             return BTreeMap::new();

@@ -17,7 +17,7 @@ pub(crate) enum Descriptor {
 }
 
 impl Descriptor {
-    /// Returns the reason why the file cannot be reached, if that is why a read has failed.
+    /// Returns the error of the last fetch of a blob. It tells an unreachable file from a damaged one.
     pub(crate) fn outage(&self) -> Option<String> {
         if let Self::Blob(reader) = self { reader.outage.lock().clone() } else { None }
     }

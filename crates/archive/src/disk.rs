@@ -23,7 +23,7 @@ pub(crate) fn failed(path: &Path) -> impl FnOnce(std::io::Error) -> ArchiveError
 pub(crate) fn unopened(path: &Path, error: std::io::Error) -> ArchiveError {
     let broken = |reason: String| ArchiveError::Broken { path: path.display().to_string(), reason };
     match error.kind() {
-        ErrorKind::NotFound => broken("it is not there".into()),
+        ErrorKind::NotFound => broken("file not found".into()),
         ErrorKind::InvalidData => broken(error.to_string()),
         _ => failed(path)(error),
     }

@@ -44,12 +44,12 @@ pub struct Object {
 
 static SCHEMA: LazyLock<SchemaRef> = LazyLock::new(|| {
     let schema = row::schema();
-    let kept = schema.fields().iter().filter(|field| field.name() != RAW);
-    let named = |field: &Arc<Field>| match field.name() == TENANT[0] {
+    let without_raw = schema.fields().iter().filter(|field| field.name() != RAW);
+    let rename_tenant = |field: &Arc<Field>| match field.name() == TENANT[0] {
         true => Arc::new(field.as_ref().clone().with_name(TENANT[1])),
         false => Arc::clone(field),
     };
-    let mut fields: Vec<_> = kept.map(named).collect();
+    let mut fields: Vec<_> = without_raw.map(rename_tenant).collect();
     fields.extend([Field::new(UID, DataType::Utf8, false), Field::new(RAW, DataType::Utf8, true)].map(Arc::new));
     Arc::new(Schema::new(fields))
 });
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(column("uid").value(0), row("acme", 1, NOW_MS).entry.event.id.to_string());
         for folder in Path::new(&made[0].path).parent().unwrap().iter() {
             let (name, _) = folder.to_str().unwrap().split_once('=').unwrap();
-            assert_eq!(first.column_by_name(name), None, "{name} is a folder's");
+            assert_eq!(first.column_by_name(name), None, "{name} is both a folder key and a column");
         }
     }
 

@@ -1,4 +1,4 @@
-//! A file of the archive: its metadata, the place of its bytes, and the keys that decrypt them.
+//! A file of the archive: its metadata, the location of its bytes, and the keys that decrypt them.
 
 use crate::ArchiveError;
 use crate::blob::{self, Blob, Store};
@@ -18,13 +18,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// The defect of a file that was changed after it was written.
-const CHANGED: &str = "its bytes are not those its name was made of";
+/// The error text for a file that was changed after it was written.
+const CHANGED: &str = "content does not match the hash in the file name";
 
 /// A file of the archive. Readers keep a local one on the disk by holding an `Arc` of this.
 #[derive(Debug)]
 pub struct FileEntry {
-    /// The place of a local file. That of a blob only names it in messages.
+    /// The path of a local file. For a blob it is only a name for messages.
     pub path: PathBuf,
     /// The tenant and hour.
     pub partition: Partition,
@@ -36,7 +36,7 @@ pub struct FileEntry {
     is_obsolete: AtomicBool,
 }
 
-/// The way to the bytes of a file.
+/// The location of a file's bytes, with the keys to read them.
 #[derive(Clone, Debug)]
 pub(crate) enum Access {
     /// A local file, with the keys of the node and of the tenant.
@@ -113,7 +113,7 @@ impl FileEntry {
         if let Access::Blob(blob, _) = &self.access { Some(blob) } else { None }
     }
 
-    /// Returns this file with its whole plaintext, so that reading it waits for nothing.
+    /// Returns a copy of this entry that reads from `bytes`, the file's plaintext, and so does no I/O.
     pub fn loaded(&self, bytes: Bytes) -> Arc<Self> {
         Self::new(self.path.clone(), self.partition.clone(), self.name.clone(), self.size_bytes, Access::Memory(bytes))
     }

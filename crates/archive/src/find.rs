@@ -10,8 +10,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Finds the files in the `TENANT/DAY/HOUR` folders, up to the commit numbered `epoch`. With `tidy`, deletes unfinished
-/// files and those of later commits, which a crash has left behind, but no foreign files.
+/// Finds the files in the `TENANT/DAY/HOUR` folders, up to the commit numbered `epoch`. With `remove_leftovers`,
+/// deletes unfinished files and those of later commits, which a crash has left behind, but no foreign files.
 pub(crate) fn find(root: &Path, files: &Files, epoch: u64, tidy: bool) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
     let mut found = Vec::new();
     for (tenant, tenant_path) in entries(root)? {

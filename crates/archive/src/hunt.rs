@@ -66,7 +66,7 @@ pub struct Found {
 /// Runs a hunt. Blocks the thread until it is done, cancelled or out of time.
 pub fn run(archive: &Archive, hunt: Hunt, limits: Limits, progress: &Progress) -> Result<Found, ArchiveError> {
     progress.limit(limits.time);
-    // The reach is the longest time between events that can affect the same alert.
+    // The margin is the longest time between events that can affect the same alert.
     let reach_ms = hunt.rules.reach_ms().min(REACH_MS_MAX);
     // Events after the span decide about windows that began in it.
     let to_ms = hunt.span.to_ms.saturating_add(reach_ms).min(Span::ALL.to_ms);
@@ -80,7 +80,7 @@ pub fn run(archive: &Archive, hunt: Hunt, limits: Limits, progress: &Progress) -
     let mut detector = Detector::new(hunt.rules, options);
     let mut now_ms = 0;
     let mut effects = Vec::new();
-    // `Merge` yields the events by time. `progress.end` fails once the hunt is cancelled or out of time.
+    // The events come sorted by time. `progress.check` fails once the hunt is cancelled or has timed out.
     for stored in Merge::new(snapshot, read, &hunt.audit, progress) {
         let time_ms = stored.time_ms;
         progress.end()?;

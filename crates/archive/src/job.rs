@@ -1,9 +1,9 @@
 //! Searches and hunts that run in the background: their progress, results and cancellation.
 //!
-//! [`Jobs::begin`] gives each tenant one slot, all tenants together [`TENANTS_RUNNING_MAX`], and the platform
-//! [`PLATFORM_RUNNING_MAX`] of its own. Results are kept for [`KEPT_MS`], at most [`KEPT_EACH_MAX`] of one tenant and
-//! [`KEPT_MAX`] of all, up to [`KEPT_BYTES_MAX`]; the oldest are dropped first. Callers decide who may see a job, by
-//! its owner's name.
+//! [`SearchJobs::start`] gives each tenant one slot, all tenants together [`TENANTS_RUNNING_MAX`], and the platform
+//! [`PLATFORM_RUNNING_MAX`] of its own. Results are retained for [`RETENTION_MS`], at most [`RETAINED_PER_TENANT_MAX`]
+//! of one tenant and [`RETAINED_MAX`] in total, up to [`RETAINED_BYTES_MAX`]; the oldest are dropped first. Callers
+//! decide who may see a job, by its owner's name.
 
 use crate::ArchiveError;
 use crate::hunt::Found;
@@ -41,7 +41,7 @@ pub enum Outcome {
 /// The description of a job for lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct About {
-    /// The unique name of the user who began the job.
+    /// The unique name of the user who started the job.
     pub owner: String,
     /// The owner's tenant, whose slot the job takes.
     pub by: TenantId,
@@ -187,7 +187,7 @@ impl EndGuard<'_> {
 impl Drop for EndGuard<'_> {
     fn drop(&mut self) {
         if self.job.outcome().is_none() {
-            let why = ArchiveError::Question("it ended in a defect, which is in the node's log".into());
+            let why = ArchiveError::Question("the job panicked: see the node's log".into());
             self.job.done.send_replace(Some(((self.now)(), Outcome::Failed(Arc::new(why)))));
         }
     }
@@ -263,7 +263,7 @@ mod tests {
         assert!(jobs.get(0).is_some() && jobs.get(99).is_some() && jobs.get(100 - KEPT_EACH_MAX as u128 - 1).is_none());
         run(100, 8, 200, KEPT_BYTES_MAX).await;
         run(101, 9, 201, 1).await;
-        assert_eq!(jobs.list(None).len(), 2, "what is large and young stays, what is old goes");
+        assert_eq!(jobs.list(None).len(), 2, "the large recent result stays, and older ones are evicted");
         run(102, 9, KEPT_MS + 201, 1).await;
         assert_eq!(jobs.list(None).len(), 1);
     }

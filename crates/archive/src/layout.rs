@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The longest time between an event and its receipt with which the event still lies in the hour in which it happened.
+/// An event that is received more than this after it happened is a stray.
 pub const NEAR_MS: u64 = 24 * HOUR_MS;
 /// The number of hexadecimal digits of the content hash in a file's name.
 const HASH_DIGITS: usize = 16;
-/// The beginning of the names of tenants' folders.
+/// The prefix of the names of tenants' folders.
 pub(crate) const TENANT: &str = "tenant=";
 /// The length of a tenant's name, in bytes.
 const TENANT_BYTES_MAX: usize = 128;
@@ -23,20 +23,18 @@ const TENANT_BYTES_MAX: usize = 128;
 /// A span of event time in milliseconds since 1970, without its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
-    /// The first moment.
+    /// The start, inclusive.
     pub from_ms: u64,
-    /// The moment after the last.
+    /// The end, exclusive.
     pub to_ms: u64,
 }
 
 impl Span {
     /// All times that fit into a timestamp.
     pub const ALL: Self = Self { from_ms: 0, to_ms: i64::MAX as u64 };
-    /// Whether a moment lies in the span.
     pub const fn contains(self, time_ms: u64) -> bool {
         self.from_ms <= time_ms && time_ms < self.to_ms
     }
-    /// Whether the two spans have a moment in common.
     pub const fn overlaps(self, other: Self) -> bool {
         self.from_ms < other.to_ms && other.from_ms < self.to_ms
     }

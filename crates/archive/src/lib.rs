@@ -1,7 +1,7 @@
 //! Stores normalised events as time-partitioned Parquet files, and searches and hunts in them.
 //!
-//! [`Archive`] encodes events and knows their files, [`hunt`] runs detection rules over them, and [`searcher`] has the program
-//! `holdfast-search` run queries ([`question::Question`]) over them.
+//! [`Archive`] encodes events and lists their files, [`hunt`] runs detection rules over them, and [`searcher`] runs
+//! queries ([`query::SearchQuery`]) over them in the binary `holdfast-search`.
 //!
 //! This crate reads a clock only to end searches in time, and leaves access decisions to its callers. It returns events
 //! of the requested tenants only, and reports every file that it could not read.
@@ -46,8 +46,8 @@ pub use row::Entry;
 /// The reason why the archive could not serve a request.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The disk failed, or the system ran out of a resource. A failed write does not count; a failed read says nothing
-    /// about the file.
+    /// The disk failed, or the system ran out of a resource. A failed write has no effect; after a failed read the file
+    /// may still be intact.
     #[error("{path}: {error}")]
     Disk {
         /// The file or folder.

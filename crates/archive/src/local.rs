@@ -1,8 +1,10 @@
-//! An archive in one node's folder, as earlier releases and their backups have it. A node goes on with it until the
-//! region has taken its events over.
+//! An archive in one node's folder, as earlier releases and their backups have it. A node uses it until the region's
+//! archive has taken over its events.
 //!
-//! Each commit has a number, its epoch, which is part of its files' names. A commit counts once `commit.json` has its
-//! number. Files of a later epoch are leftovers of a crash, and are removed at the next start.
+//! Each commit has a number, its epoch, which is part of its files' names.
+//!
+//! Invariant: a commit takes effect only when `commit.json` has its epoch, and its files are synced before that. Files
+//! of a later epoch are leftovers of a crash, and are removed at the next start.
 
 use crate::ArchiveError;
 use crate::archive::{Archive, Checkpoint, Flush, Positions};
@@ -23,7 +25,7 @@ use std::sync::Arc;
 
 /// The file with the latest commit.
 const COMMIT: &str = "commit.json";
-/// The file that is left of an archive. A node takes an empty folder for a disk that is not mounted.
+/// The marker that remains of a retired archive, because a node mistakes an empty folder for an unmounted disk.
 const TAKEN_OVER: &str = "taken-over";
 const VERSION: u32 = 1;
 
@@ -118,7 +120,7 @@ impl LocalArchive {
         self.commit.lock().epoch == 0
     }
 
-    /// Writes the open events to files. After an error they stay open, and the next call tries again.
+    /// Writes the buffered events to files. After an error they stay in the buffer, and the next call retries.
     pub fn roll(&self) -> Result<Written, ArchiveError> {
         let mut commit = self.commit.lock();
         let Some(Flush { files, checkpoint }) = self.flush(|_| true)?.filter(|_| !commit.is_given_up) else {
@@ -161,7 +163,7 @@ impl LocalArchive {
         old.iter().for_each(|file| file.mark_obsolete());
     }
 
-    /// Merges small files until nothing is left to do or `goes_on` returns false. Broken files are reported.
+    /// Merges small files until nothing is left to do or `should_continue` returns false. Broken files are reported.
     pub fn compact(&self, now_ms: u64, goes_on: impl FnMut() -> bool) -> Result<Written, ArchiveError> {
         self.compact_to(compact::SIZE, now_ms, goes_on)
     }
@@ -257,7 +259,8 @@ impl LocalArchive {
         Ok(written)
     }
 
-    /// Gives the archive up. Without a commit no file counts, so a crash leaves all or nothing.
+    /// Retires the archive and removes its files. `commit.json` goes first, and no file counts without it, so a crash
+    /// leaves all or nothing.
     pub fn give_up(&self) -> Result<(), ArchiveError> {
         self.commit.lock().is_given_up = true;
         disk::write(&self.root.join(TAKEN_OVER), b"The region has taken these events over.\n")?;
@@ -270,7 +273,7 @@ impl LocalArchive {
         Ok(())
     }
 
-    /// Deletes the files and keys in a folder whose archive was given up.
+    /// Deletes the files and keys in the folder of a retired archive.
     pub fn delete_leftovers(root: &Path) -> Result<(), ArchiveError> {
         if !root.join(TAKEN_OVER).exists() || Self::exists(root)? {
             return Ok(());
@@ -300,7 +303,8 @@ impl LocalArchive {
     /// # Errors
     /// A file cannot be written or removed. Trying again is safe.
     pub fn erase(&self, tenant: &str) -> Result<Option<String>, ArchiveError> {
-        // Open events go to files first, so that they are removed too. The key is deleted only if no file came since.
+        // Buffered events are flushed first, so that they are removed too. The key is deleted only if no file was
+        // written since.
         self.roll()?;
         let files =
             || Vec::from_iter(self.archive.files().into_iter().filter(|file| *file.partition.tenant == *tenant));
@@ -308,7 +312,7 @@ impl LocalArchive {
         let _commit_lock = self.commit.lock();
         let path = path(self.root(), &self.files, tenant);
         if !files().is_empty() {
-            return Err(failed(&path)(std::io::Error::other("events of the tenant still arrive")));
+            return Err(failed(&path)(std::io::Error::other("new events of the tenant arrived during the erasure")));
         }
         let key = stored(self.root(), &self.files, tenant)?.tenant_key().map(str::to_owned);
         if key.is_some() {
@@ -324,7 +328,10 @@ fn read_commit(path: &Path, files: &Files) -> Result<Commit, ArchiveError> {
         Ok(bytes) => {
             let bytes = files.unseal(bytes).map_err(|error| broken(error.to_string()))?;
             let commit: Commit = serde_json::from_slice(&bytes).map_err(|error| broken(error.to_string()))?;
-            if commit.version == VERSION { Ok(commit) } else { Err(broken(format!("version {}", commit.version))) }
+            if commit.version != VERSION {
+                return Err(broken(format!("unknown version {}", commit.version)));
+            }
+            Ok(commit)
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Commit::default()),
         Err(error) => Err(failed(path)(error)),

@@ -21,7 +21,7 @@ pub struct Merge<'a> {
     /// The audit log entries that may be read.
     audit: &'a Audit,
     progress: &'a Progress,
-    /// Files that are not open yet, by the earliest moment they may hold, the latest first.
+    /// Files that are not open yet, by the earliest timestamp they may contain, the latest first.
     unopened: Vec<(u64, Arc<FileEntry>)>,
     runs: Vec<Run>,
     /// A min-heap with the next event of each run that has one.
@@ -38,7 +38,7 @@ struct Run {
     _entry: Option<Arc<FileEntry>>,
     /// Whether audit log entries are left out, because the caller may read none of this tenant's.
     no_audit: bool,
-    /// The file and its unread row groups; `None` for a batch of open events.
+    /// The file and its unread row groups; `None` for a batch of buffered events.
     source: Option<(Opened, VecDeque<usize>)>,
     batches: Option<Batches>,
     events: VecDeque<ArchivedEvent>,
@@ -50,7 +50,7 @@ impl<'a> Merge<'a> {
         let mut merge =
             Self { span, audit, progress, unopened: Vec::new(), runs: Vec::new(), heads: BinaryHeap::new() };
         for entry in snapshot.files {
-            // A stray file may hold events of any age, so its earliest moment is read from the file.
+            // A stray file may hold events of any age, so its earliest timestamp is read from the file.
             let first_ms = if entry.name.stray { first_time_ms(&entry) } else { Some(entry.partition.span().from_ms) };
             merge.unopened.push((first_ms.unwrap_or(0), entry));
         }

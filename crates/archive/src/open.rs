@@ -6,18 +6,18 @@ use events::Position;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The open events and the position in each stream after them.
+/// The buffered events, and the position in each stream after them.
 #[derive(Debug, Default)]
 pub(crate) struct Open {
     entries: Vec<Entry>,
     pub(crate) size_bytes: usize,
     /// The owners of the entries.
     pub(crate) tenants: BTreeSet<Arc<str>>,
-    /// The time at which the oldest open event arrived.
+    /// The time at which the oldest buffered event arrived.
     pub(crate) since_ms: Option<u64>,
     /// The next sequence of each stream.
     pub(crate) next: BTreeMap<String, u64>,
-    /// The sequence at which a stream went on after events that it had lost, and the time of that event.
+    /// For each stream that lost events: the sequence at which it resumed, and the time of that event.
     pub(crate) gaps: BTreeMap<String, (u64, u64)>,
 }
 
@@ -64,7 +64,7 @@ impl Open {
         self.entries.push(entry);
     }
 
-    /// Drops what lies before these positions, which are committed.
+    /// Drops the events and gaps before the committed positions.
     pub(crate) fn drop_before(&mut self, committed: &BTreeMap<String, u64>) {
         for (stream, next) in committed {
             let own = self.next.entry(stream.clone()).or_default();

@@ -1,4 +1,4 @@
-//! Search queries ([`Question`]) over stored events: their text, limits, progress and results ([`Answer`]).
+//! Queries over stored events ([`SearchQuery`]): their text, limits, progress and results ([`SearchResult`]).
 
 use crate::ArchiveError;
 use crate::archive::{Archive, Tenants};
@@ -147,7 +147,8 @@ impl Progress {
         *self.broken.lock() = broken;
         *self.unread.lock() = unread;
     }
-    /// Reports the broken files to the archive, which remembers them. One that was given up may come back.
+    /// Reports the broken files to the archive, which remembers them. Files whose loss was accepted are left out, since
+    /// a copy may reappear.
     pub fn report(&self, archive: &Archive) {
         for (path, reason) in self.broken.lock().iter().filter(|(_, reason)| !reason.ends_with(crate::blob::GIVEN_UP)) {
             archive.report_broken(path, reason);

@@ -49,9 +49,9 @@ pub(crate) fn guarded<T, E: std::fmt::Display>(
     let broken = |reason: String| ArchiveError::Broken { path: name.to_owned(), reason };
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(Ok(value)) => Ok(value),
-        // The decoder puts this word before the errors of the file.
+        // The decoder prefixes I/O errors with this word.
         Ok(Err(error)) => Err(broken(error.to_string().replace("External: ", ""))),
-        Err(_) => Err(broken("its bytes make no sense".into())),
+        Err(_) => Err(broken("invalid Parquet data".into())),
     }
 }
 
@@ -128,7 +128,7 @@ impl Opened {
         Ok(batches)
     }
 
-    /// Like [`Self::read`], but leaves `fields` empty where the file does.
+    /// Like [`Self::read`], but does not fill in the `fields` that audit log entries omit.
     pub(crate) fn stored(
         &self,
         group: usize,
@@ -155,13 +155,13 @@ impl Opened {
     }
 }
 
-/// Adds `raw`, which is the last column, to those that have `fields`.
+/// Adds `raw`, the last column, if `fields` is selected: omitted `fields` are computed from it.
 fn with_sources(columns: &[usize]) -> Vec<usize> {
     let [fields, raw] = ["fields", "raw"].map(|name| schema().index_of(name).expect("a column of the schema"));
     columns.iter().copied().chain((columns.contains(&fields) && !columns.contains(&raw)).then_some(raw)).collect()
 }
 
-/// Completes a batch that was read [`with_sources`], and keeps the wanted number of columns.
+/// Fills in `fields` of a batch that was read [`with_raw_column`], and keeps the first `column_count` columns.
 fn derived(batch: RecordBatch, wanted: usize) -> Result<RecordBatch, ArrowError> {
     let kept: Vec<usize> = (0..wanted.min(batch.num_columns())).collect();
     completed(batch)?.project(&kept)

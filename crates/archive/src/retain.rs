@@ -1,7 +1,7 @@
 //! Removal from the archive by retention time and by disk limit.
 //!
-//! Only whole partitions (one tenant and hour) are removed, and never those under legal hold. The caller gets a list of
-//! everything to be removed, so nothing vanishes silently.
+//! Invariant: only whole partitions (one tenant and hour) are removed, and never those under legal hold. The caller
+//! gets a list of everything to be removed, so nothing vanishes silently.
 
 use crate::archive::{Archive, FileEntry};
 use crate::layout::{NEAR_MS, Partition, Span, day_text};
@@ -28,12 +28,12 @@ pub struct Policy {
     pub days: u32,
     /// Days by tenant.
     pub tenants: BTreeMap<Arc<str>, u32>,
-    /// The tenants that keep nothing but what is held.
+    /// Erased tenants: only their events under legal hold are retained.
     pub erased: BTreeSet<Arc<str>>,
     pub holds: Vec<Hold>,
     /// The limit of all files in bytes. Beyond it, the oldest days of the tenant with the most data are removed.
     pub size_bytes_max: u64,
-    /// The hours that begin before this time are for object storage, and do not count towards that limit.
+    /// Partitions that start before this time belong in object storage, and do not count towards that limit.
     pub moved_before_ms: u64,
 }
 
@@ -46,7 +46,7 @@ pub enum Why {
     Full,
 }
 
-/// A removed day of a tenant.
+/// One day of one tenant that is to be removed.
 #[derive(Clone, Debug)]
 pub struct Removed {
     pub tenant: Arc<str>,
@@ -77,7 +77,7 @@ impl Policy {
     }
     fn is_expired(&self, partition: &Partition, now_ms: u64) -> bool {
         let days = self.tenants.get(&partition.tenant).copied().unwrap_or(self.days);
-        // A day is removed as a whole, when its last moment is old enough.
+        // A day is removed as a whole, when its end is old enough.
         let day_end_ms = (partition.hour / 24 + 1).saturating_mul(DAY_MS);
         day_end_ms.saturating_add(u64::from(days) * DAY_MS) <= now_ms || self.erased.contains(&partition.tenant)
     }

@@ -67,7 +67,7 @@ struct Parts<'a> {
 /// Text columns, each with the function that fills it.
 const TEXTS: [(&str, for<'a> fn(&Parts<'a>) -> Option<Cow<'a, str>>); 14] = [
     ("tenant", |parts| Some(parts.tenant.into())),
-    ("stream", |parts| parts.position.map(|at| Cow::Borrowed(&*at.stream))),
+    ("stream", |parts| parts.position.map(|position| Cow::Borrowed(&*position.stream))),
     ("source", |parts| Some(source_name(parts.source).into())),
     ("status", |parts| non_empty(parts, "status")),
     ("user_name", |parts| entity_name(parts, EntityKind::User)),
@@ -134,13 +134,14 @@ impl Row {
         Self { tenant, time_ms, received_ms, position: parts.position.cloned(), numbers, texts, lengths }
     }
 
-    /// Returns the row of an audit log's entry, with the same columns as [`Self::of`], or `None` if it is invalid. It
-    /// belongs to the tenant that it names, if that one `exists`. A row that `is_short` leaves `fields` to [`completed`].
+    /// Returns the row of an audit log entry, with the same columns as [`Self::from_entry`], or `None` if it is
+    /// invalid. It belongs to the tenant that it names, if that one `exists`. With `omit_fields`, `fields` may be left
+    /// empty to save space; [`fill_audit_fields`] recomputes it from `raw`.
     pub(crate) fn of_audit(raw: &RawEvent, exists: impl Fn(&str) -> bool, is_short: bool) -> Option<Self> {
         let event = audit::parse(&raw.bytes).ok()?;
         let fields = AuditFields::of(&event);
         let mut json = Vec::new();
-        // The column `raw` may spell other characters differently.
+        // `raw` may encode non-ASCII characters differently, so `fields` could not be recomputed from it.
         if !is_short || !raw.bytes.is_ascii() {
             fields.write_json(&mut json);
         }
@@ -392,7 +393,7 @@ pub fn raw_events(batch: &RecordBatch) -> Option<Vec<ArchivedEvent>> {
         .collect()
 }
 
-/// Returns an event as its pipeline passed it on. The column `raw` has only the original.
+/// Rebuilds the bytes of an event that a pipeline had parsed, from its fields and the original line in `raw`.
 fn parsed(fields: &str, original: &[u8]) -> Option<Bytes> {
     let mut object: serde_json::Map<String, serde_json::Value> = serde_json::from_str(fields).ok()?;
     object.insert(ORIGINAL_MEMBER.to_owned(), text::line(original).into());

@@ -83,7 +83,7 @@ impl Readable {
     }
 }
 
-/// The program's way to the blob of one file of its [`Work`].
+/// Lets the search process read the blob of one file of its [`SearchRequest`], by asking the node for ranges.
 #[derive(Debug)]
 struct ThroughNode {
     index: usize,
@@ -193,14 +193,14 @@ impl Counts {
     }
 }
 
-/// Finds the program: in the folder of this one, or in the folder above, which is where it is for tests.
+/// Finds `holdfast-search` beside this executable, or in the folder above, which is where it is for tests.
 pub fn program() -> Option<PathBuf> {
     let own = std::env::current_exe().ok()?;
     let folders = own.ancestors().skip(1).take(2);
     folders.map(|folder| folder.join(PROGRAM)).find(|path| path.is_file())
 }
 
-/// A running program that has read a query and waits for the scope. Dropping this kills it.
+/// A search process that has read a query and waits for the scope. Dropping this kills it.
 #[derive(Debug)]
 pub struct Searcher {
     child: Child,
@@ -226,7 +226,7 @@ impl Searcher {
         command.env_clear().stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().map_err(failed(program))?;
         let pipes = child.stdin.take().zip(child.stdout.take());
-        let (input, output) = pipes.expect("both pipes were asked for");
+        let (input, output) = pipes.expect("stdin and stdout are piped");
         let mut searcher = Self { child, input, output: BufReader::new(output), memory_bytes: limits.memory_bytes };
         searcher.send(&(ask, limits)).map_err(failed(program))?;
         match searcher.receive()? {
@@ -299,8 +299,7 @@ impl Searcher {
 }
 
 fn protocol_error() -> ArchiveError {
-    let error =
-        io::Error::new(io::ErrorKind::InvalidData, "it does not speak as this node does: install both of one version");
+    let error = io::Error::new(io::ErrorKind::InvalidData, "protocol mismatch: install the same version as the node");
     ArchiveError::Disk { path: PROGRAM.into(), error }
 }
 

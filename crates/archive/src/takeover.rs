@@ -1,7 +1,9 @@
-//! Finds the events of a local archive that the region's archive lacks.
+//! Finds the events of a node's local archive that are missing from the region's archive.
 //!
-//! Each node has cut its files elsewhere, so events are compared by their positions, and not files by their hashes. A
-//! local file is done only once each of its events was read back from a file of the region.
+//! Each node has split the events into different files, so events are compared by their positions, and not files by
+//! their hashes.
+//!
+//! Invariant: an intact local file is done only once each of its events was read back from a file of the region.
 
 use crate::ArchiveError;
 use crate::file::{FileEntry, NewFile};
@@ -45,7 +47,7 @@ const fn word(sequence: u64) -> usize {
     (sequence % BLOCK_BITS / 64) as usize
 }
 
-/// Returns the stream and sequence of each event. One without them is told by its time.
+/// Returns the stream and sequence of each event. An event without them is identified by its time.
 fn positions(batch: &RecordBatch) -> impl Iterator<Item = (&str, u64)> {
     let column = |name: &str| batch.column_by_name(name).expect("the file has the columns of the schema");
     let times = column("time").as_primitive::<TimestampMillisecondType>().values();
@@ -57,7 +59,7 @@ fn position_columns() -> [usize; 3] {
     ["time", "sequence", "stream"].map(|name| schema().index_of(name).expect("a column of the schema"))
 }
 
-/// The progress of one node. It is not stored: beginning again only repeats the comparison.
+/// The progress of one node. It is not stored: a restart only repeats the comparison.
 pub struct Takeover {
     /// The local files that are not done. Its checkpoint gets a gap for each broken one.
     pub local: Export,
@@ -74,12 +76,12 @@ impl Takeover {
         Self { local, shared: EventSet::default(), compared: BTreeSet::new(), verified: 0, broken: 0 }
     }
 
-    /// Returns whether a file of the region has yet to be [noted](Self::note).
+    /// Returns whether a file of the region has yet to be [indexed](Self::index_file).
     pub fn is_new(&self, file: &FileEntry) -> bool {
         !self.compared.contains(&file.name.hash)
     }
 
-    /// Notes the events in a file of the region.
+    /// Adds the events in a file of the region to the index.
     pub fn note(&mut self, file: &FileEntry) -> Result<(), ArchiveError> {
         for batch in Opened::open(file)?.all(&position_columns())? {
             positions(&batch).for_each(|position| self.shared.insert(position));
@@ -88,8 +90,8 @@ impl Takeover {
         Ok(())
     }
 
-    /// Compares some local files with the noted ones, and returns the events that those lack. The files that had them
-    /// are compared again by the next step.
+    /// Compares some local files with the index, and returns the missing events as new files. The local files that had
+    /// missing events are compared again by the next step.
     pub fn step(&mut self) -> Result<Vec<NewFile>, ArchiveError> {
         let mut lacking = Vec::new();
         let mut size_bytes = 0;

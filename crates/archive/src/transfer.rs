@@ -1,7 +1,9 @@
 //! A local archive in a backup, as a sequence of chunks.
 //!
-//! Each file is a `Frame::File` and chunks of its decrypted bytes. Nothing is committed before `Frame::End`, which has
-//! the read position of each stream.
+//! Each file is a `Frame::File` and chunks of its decrypted bytes.
+//!
+//! Invariant: an import commits nothing before `Frame::End`, which has the read position of each stream, so it stores
+//! all files or none.
 
 use crate::ArchiveError;
 use crate::archive::{Archive, Checkpoint, Positions};
@@ -23,7 +25,7 @@ enum Frame {
     End { next: Positions, complete_since_ms: u64 },
 }
 
-/// The files of a local archive at one moment. They stay on the disk as long as this exists.
+/// A snapshot of the files of a local archive. They stay on the disk as long as this exists.
 pub struct Export {
     pub files: Vec<Arc<FileEntry>>,
     pub checkpoint: Checkpoint,
@@ -69,12 +71,12 @@ pub struct Import {
 }
 
 impl Import {
-    /// Begins to fill an archive that [is new](LocalArchive::is_new).
+    /// Starts to fill an archive that [is new](LocalArchive::is_new).
     pub const fn new(archive: Arc<LocalArchive>) -> Self {
         Self { archive, file: None, bytes: Vec::new(), written: Vec::new() }
     }
 
-    /// Takes the next chunk. Returns whether it was the last one. An error ends the import.
+    /// Processes the next chunk. Returns whether it was the last one. An error ends the import.
     pub fn take(&mut self, chunk: &[u8]) -> io::Result<bool> {
         if let Some((&DATA_TAG, bytes)) = chunk.split_first() {
             self.bytes.extend_from_slice(bytes);
@@ -84,7 +86,7 @@ impl Import {
         let bytes = std::mem::take(&mut self.bytes).into();
         let mut commit = archive.commit.lock();
         if commit.epoch > 0 {
-            return Err(io::Error::other("the archive has events of its own"));
+            return Err(io::Error::other("cannot import into an archive that is not empty"));
         }
         // A frame ends the previous file. All files get epoch 1, that of the empty archive's first commit.
         if let Some((partition, stray, rows)) = self.file.take() {
@@ -96,7 +98,7 @@ impl Import {
                 Ok(false)
             }
             Frame::File { .. } => {
-                Err(io::Error::new(io::ErrorKind::InvalidData, "a file of the archive has no tenant"))
+                Err(io::Error::new(io::ErrorKind::InvalidData, "invalid tenant name in archive file"))
             }
             Frame::End { next, complete_since_ms } => {
                 let checkpoint = Checkpoint { epoch: 1, next, complete_since_ms };
@@ -114,7 +116,7 @@ impl Drop for Import {
 }
 
 impl LocalArchive {
-    /// Returns the files as they are now. Open events are left to the logs that they came from.
+    /// Returns the current files. Buffered events are not included: they are still in the logs that they came from.
     pub fn export(&self) -> Export {
         let _commit_lock = self.commit.lock();
         Export { files: self.archive.files(), checkpoint: self.checkpoint(), archive: Arc::clone(&self.archive) }

@@ -26,7 +26,7 @@ const RISING: [&str; 3] = ["time", "received", "sequence"];
 pub(crate) enum Effort {
     /// For new events, most of whose files are merged with others soon.
     Quick,
-    /// For files that stay. More effort takes twice the time and saves only a few percent.
+    /// For files that stay. A higher level takes twice the time and saves only a few percent.
     Thorough,
 }
 
@@ -35,7 +35,7 @@ fn properties(tenant: &str, effort: Effort) -> WriterProperties {
         Effort::Quick => 1,
         Effort::Thorough => 3,
     };
-    let level = ZstdLevel::try_new(level).expect("a level that zstd has");
+    let level = ZstdLevel::try_new(level).expect("valid zstd level");
     let mut properties = WriterProperties::builder()
         .set_created_by("holdfast".into())
         .set_compression(Compression::ZSTD(level))

@@ -1,4 +1,4 @@
-//! Encrypted archives: nothing in them can be read without the key, and old files are taken over.
+//! Encrypted archives: nothing in them can be read without the key, and unencrypted files get encrypted.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod common;

@@ -170,7 +170,7 @@ proptest! {
         let found: BTreeSet<AlertId> = hunted(&archive, Span::ALL, &[]).into_iter().map(|(id, _)| id).collect();
         let live = live(&arrived);
         prop_assert_eq!(&found, &live.keys().copied().collect());
-        // A hunt until an earlier moment finds the alerts up to then. Later events only complete windows that began
+        // A hunt until an earlier time finds the alerts up to then. Later events only complete windows that began
         // before.
         let until = Span { to_ms: NOW_MS + end_s * 1_000, ..Span::ALL };
         let before = live.into_iter().filter(|(_, last_ms)| until.contains(*last_ms)).map(|(id, _)| id).collect();
@@ -213,7 +213,7 @@ fn alerts_that_were_not_asked_for_take_no_room() {
     assert_eq!((many.alerts.len(), many.truncated), (1, false));
     let late = Span { from_ms: NOW_MS + 1, to_ms: u64::MAX / 2 };
     let late = found(&archive, hunt_for(late, &[]));
-    assert_eq!((late.alerts.len(), late.truncated), (1, false), "what was before the span takes none either");
+    assert_eq!((late.alerts.len(), late.truncated), (1, false), "alerts before the span do not count either");
     let all = found(&archive, hunt_for(Span::ALL, &["export"]));
     assert_eq!((all.alerts.len(), all.truncated), (ALERTS_MAX, true));
 }
@@ -274,7 +274,7 @@ fn a_forecast_counts_what_rules_would_have_raised_and_keeps_to_its_bounds() {
         report.forecast().get("export").map(|forecast| (forecast.alerts, forecast.per_day.round() as u64))
     };
     assert_eq!(forecast(usize::MAX, 60), Some((24, 25)));
-    assert_eq!(forecast(12, 60), Some((12, 26)), "half a day is enough to go by");
+    assert_eq!(forecast(12, 60), Some((12, 26)), "half a day suffices for an estimate");
     assert_eq!(forecast(usize::MAX, 0), None);
 }
 

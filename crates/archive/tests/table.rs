@@ -1,4 +1,4 @@
-//! Tables of other programs: whole ones come back as they were written, and damaged ones never end the program.
+//! Parquet tables for other tools: intact ones round-trip, and damaged ones never cause a panic.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 

@@ -29,7 +29,7 @@ pub(super) enum Bytes {
     Uuid,
 }
 
-/// The meaning of the texts of a column.
+/// The kind of value that the texts of a column represent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Whole or decimal numbers, with a point before the fraction.
@@ -78,7 +78,7 @@ impl Kind {
     }
 }
 
-/// Whether a value is wanted as characters, but has other bytes.
+/// Whether a binary value should be text, but is not valid UTF-8.
 pub(super) fn is_garbled(array: &dyn Array, row: usize, bytes: Bytes) -> bool {
     let binary = array.as_binary_opt::<i32>().filter(|_| bytes == Bytes::Text && array.is_valid(row));
     binary.is_some_and(|binary| std::str::from_utf8(binary.value(row)).is_err())

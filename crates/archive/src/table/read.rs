@@ -31,7 +31,7 @@ pub struct Row {
     pub number: u64,
     /// The values of the chosen columns.
     pub cells: Vec<Option<String>>,
-    /// The positions of the cells whose bytes were wanted as characters, but are not UTF-8.
+    /// The indexes of the binary cells that should be text, but are not valid UTF-8.
     pub garbled: Vec<usize>,
 }
 

@@ -54,7 +54,7 @@ impl Scales {
         }
     }
 
-    /// Gives the number of the next row its zeros back.
+    /// Restores the trailing zeros of the next row's number.
     pub(super) fn restore(&mut self, number: Option<String>) -> Option<String> {
         let Some((scale, rows)) = self.0.front_mut() else { return number };
         let scale = *scale;

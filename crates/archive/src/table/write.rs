@@ -123,7 +123,7 @@ pub struct Writer<W: Write + Send> {
 }
 
 impl<W: Write + Send> Writer<W> {
-    /// Begins a table with these columns.
+    /// Starts a table with these columns.
     ///
     /// # Errors
     /// Fails if `out` does.
