@@ -86,7 +86,7 @@ fn block_minutes<'de, D: Deserializer<'de>>(input: D) -> Result<u64, D::Error> {
 
 fn networks<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Network>, D::Error> {
     let parse = |text: &String| match text.trim().parse::<Network>() {
-        // Addresses are compared as IPv4, so such a network would spare nothing.
+        // Addresses are compared as IPv4, so such a network would exempt nothing.
         Ok(network) if network.parts().0 != network.parts().0.to_canonical() => {
             Err(D::Error::custom(format!("'{text}' is IPv4 in the form of IPv6: leave out ::ffff:")))
         }
@@ -116,7 +116,7 @@ impl Webhook {
     }
 }
 
-/// The region's archive of past events. Where nodes differ, the setting that keeps most counts.
+/// The region's archive of past events. If nodes differ, the setting that retains the most applies.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [archive]")]
 pub struct ArchiveConfig {

@@ -1,6 +1,7 @@
 //! Counts the events, alerts, incidents, blocks and saved searches of a tenant that name a person.
 //!
-//! An erasure removes only the searches, or an administrator could wipe the traces of an attack by naming its address.
+//! Invariant: an erasure removes only the saved searches. Otherwise an administrator could wipe the traces of an attack
+//! by naming its address.
 
 use crate::incidents::cache::{incidents, stored_alerts};
 use crate::ingest::event_log::Taken;
@@ -27,7 +28,8 @@ const EVENTS_AT_ONCE: usize = 256;
 const IN_LOG: u64 = 1 << 63;
 const EVIDENCE: &str = "they are evidence of security";
 
-/// Searches a page of the archive, and after it the events that it has yet to take.
+/// Searches one page of the archive or, after its end, of the events that are not archived yet. Returns the matches and
+/// the position of the next page; `None` if the events cannot be read now.
 pub(crate) async fn in_events(
     node: &Node,
     search: &Search,
@@ -80,7 +82,7 @@ pub(crate) async fn in_events(
     Some((found, next))
 }
 
-/// Returns the times of receipt of the matching events, and the time to go on with; `None` if a file is unreadable.
+/// Returns the times of receipt of the matching events, and the time to continue from; `None` if a file is unreadable.
 fn in_archive(archive: &Archive, tenant: &str, person: &Fingerprints, from_ms: u64) -> Option<(Vec<u64>, Option<u64>)> {
     let span = Span { from_ms, ..Span::ALL };
     let audit = Tenants::none().into();

@@ -1,4 +1,7 @@
-//! Tells retention which events and changes the topics have yet to read.
+//! Tells retention which events and changes their consumers have yet to read, and searches the SIEM's data for an
+//! erasure.
+//!
+//! Invariant: the positions reported here are the minimum over all consumers, so retention purges nothing unread.
 
 use crate::detection::shard;
 use crate::incidents::Incidents;

@@ -27,8 +27,8 @@ pub(crate) async fn may_manage(node: &Node, who: &Who, resource: &str) -> ApiRes
     node.permit(who, Action::IncidentManage, TenantId::PLATFORM, resource).await.map(|_| ())
 }
 
-/// Refuses to put what a tenant's people write into the platform's records, unless the tenant allows all regions.
-/// Only under the safeguard `baseline`, because releases have allowed it.
+/// Refuses to store a tenant's input in the platform's records, which replicate everywhere, unless the tenant allows
+/// all regions. Applies only under the safeguard `baseline`, because earlier releases allowed it.
 pub(crate) fn may_store_everywhere(node: &Node, tenant: TenantId, what: &str) -> ApiResult<()> {
     let control = node.control();
     let cluster = node.cluster();

@@ -1,6 +1,6 @@
 //! Blocks: an alert or a person puts an address on a tenant's list for a while, and firewalls fetch that list.
 //!
-//! Start at [`task`]: it finds the `target` of each new alert, and writes a block to `stored`. Nothing here drops a
+//! Start at [`task`]: it finds the `target` of each new alert, and adds a block to the `records`. Nothing here drops a
 //! packet, and no tenant's events change the list of another tenant or of the platform.
 
 mod formats;
@@ -38,7 +38,7 @@ impl Blocks {
         Self { node, rules, config: Mutex::default(), resolved: Mutex::default() }
     }
 
-    /// Replaces the settings. Addresses that they spare leave the lists at once.
+    /// Replaces the settings. Addresses that they exempt leave the lists at once.
     pub fn configure(&self, config: BlocksConfig) {
         *self.config.lock() = Arc::new(config);
     }
@@ -47,7 +47,7 @@ impl Blocks {
         Arc::clone(&self.config.lock())
     }
 
-    /// Looks up the host names of the nodes, so that no block cuts one off. A name without an answer keeps its last one.
+    /// Resolves the host names of the nodes, so that no node is ever blocked. If a lookup fails, the last result stays.
     async fn resolve_nodes(&self) {
         let cluster = self.node.cluster();
         let hosts = cluster.nodes().flat_map(|(_, node)| [&node.link.host, &node.api.host, &node.metrics.host]);

@@ -1,5 +1,5 @@
-//! Requests for blocks. A session reaches the list of its own tenant, and the platform's analysts those of all, since
-//! they have the incidents. A list is reached only in its tenant's regions.
+//! Request handlers for blocks. A session can access the list of its own tenant; the platform's analysts can access all
+//! lists, since they handle the incidents. A list is accessible only in its tenant's regions.
 
 use super::Blocks;
 use super::formats::{self, Ends};
@@ -124,7 +124,8 @@ impl Blocks {
         let by = who.session.account().login.as_str();
         let cause = Cause { alert: None, by: Some(by.to_owned()), why: Some(request.why) };
         let mut block = Block { tenant: tenant.id, address, id, until_ms: request.until_ms, cause };
-        // The record goes to all regions, like an alert, and the audit log stays in this one.
+        // The record replicates to all regions, but the audit log stays in this one. So if the tenant's data is not
+        // allowed everywhere, the reason goes only into the audit log.
         if !node.cluster().regions.iter().all(|region| tenant.allows(region.id)) {
             let why = block.cause.why.take();
             let draft = self.draft(who, tenant, audit::Action::BlockReason);

@@ -1,7 +1,9 @@
 //! The records of blocks, in the platform's table `BLOCKS` under the key `TENANT ID/ADDRESS/ID`.
 //!
-//! The id is that of the alert or request. The end is a field of its own in which the smallest value wins, and lifting
-//! moves it to the present. So a region that sets the same block concurrently cannot undo the lifting.
+//! The id is that of the alert or request.
+//!
+//! Invariant: the expiry is a field of its own in which the smallest value wins, and lifting sets it to the current
+//! time. So a region that sets the same block concurrently cannot undo the lifting.
 
 use crate::types::BlockView;
 use api::ApiResult;
@@ -116,7 +118,7 @@ pub(super) fn in_force(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<B
     Ok(blocks)
 }
 
-/// Returns the blocks of an incident's addresses, each with its beginning, on the lists of the platform and of the
+/// Returns the blocks of an incident's addresses, each with its start time, on the lists of the platform and of the
 /// tenants that it names. Those that have ended lately are among them.
 pub(crate) fn of_incident(node: &Node, incident: &incidents::Incident) -> ApiResult<Vec<(u64, BlockView)>> {
     let has = |kind, name: &str| incident.entities.contains(&Entity { kind, name: name.into() });

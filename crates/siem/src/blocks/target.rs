@@ -38,7 +38,7 @@ fn addresses(entities: &BTreeSet<Entity>) -> impl Iterator<Item = IpAddr> {
     names(entities, EntityKind::Address).filter_map(ip)
 }
 
-/// Parses an address as a log has it. A host name is none.
+/// Parses an address as it appears in logs. Returns `None` for a host name.
 fn ip(text: &str) -> Option<IpAddr> {
     normalise(EntityKind::Address, text)?.name.parse().ok()
 }

@@ -106,7 +106,8 @@ impl Blocks {
         config.rules.iter().find(|name| rules.header(name).is_none()).cloned()
     }
 
-    /// Sets the blocks of the alerts after a position in the change log. There is no position while no rule blocks.
+    /// Sets the blocks for the alerts after a position in the change log. The position is `None` while no rule is
+    /// configured to block.
     async fn follow(&self, lease: &mut LeaseHandle, position: &mut Option<u64>) -> Result<(), Stop> {
         if self.config().rules.is_empty() {
             *position = None;
@@ -180,8 +181,8 @@ impl Blocks {
         Ok(())
     }
 
-    /// Lifts the blocks of addresses that are spared by now, and deletes old blocks and those of erased tenants.
-    /// Their saved searches go too: they are the only other records that the platform keeps for a tenant's analysts.
+    /// Lifts the blocks of addresses that have become exempt, and deletes old blocks and those of erased tenants. Their
+    /// saved searches go too: they are the only other records that the platform stores for a tenant's analysts.
     async fn sweep(&self, lease: &mut LeaseHandle) -> Result<(), Stop> {
         let node = &*self.node;
         let now_ms = self.node.world.clock.wall_ms();

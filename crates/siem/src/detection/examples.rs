@@ -50,7 +50,7 @@ pub(crate) fn read(row: &[u8]) -> Examples {
     serde_json::from_slice(row).unwrap_or_default()
 }
 
-/// Detects changes of the examples, and holds their row until the shard's next report takes it.
+/// Detects changes of the examples, and holds their row until the shard's next checkpoint takes it.
 #[derive(Default)]
 pub(crate) struct ExamplePublisher {
     published: Option<Examples>,

@@ -1,7 +1,7 @@
 //! Backpressure for detection: while it falls behind the audit log, the sessions that send the most requests wait.
 //!
-//! Otherwise the fastest download would be the last to be seen. Each node measures the lag from the shards' stored
-//! positions, on behalf of a request, so an idle node does nothing. Detection that has stopped holds up no request.
+//! Otherwise the fastest bulk download would be detected last. Each node measures the lag from the shards' stored
+//! positions while it handles a request, so an idle node does nothing. If detection has stopped, no request is delayed.
 
 use super::shard::next_of_all;
 use crate::ingest::streams;
@@ -16,9 +16,9 @@ use std::time::Duration;
 const PERIOD: Duration = Duration::from_millis(250);
 /// The number of requests of a session in one period that never wait.
 const FREE_REQUESTS: u32 = 16;
-/// The lag up to which no request waits. Positions are stored once a second, so a second of it is no backlog.
+/// The lag up to which no request is delayed. Positions are stored once a second, so one second of lag is normal.
 const LAG_FREE: Duration = Duration::from_millis(1_500);
-/// The wait at one second beyond that lag. It grows with the square, so that it holds back any number of clients.
+/// The delay at one second above the threshold. It grows quadratically, so that it slows any number of clients.
 const WAIT_STEP: Duration = Duration::from_millis(40);
 const WAIT_MAX: Duration = Duration::from_millis(500);
 /// The time without progress after which detection counts as stopped, for example while another node takes over.
@@ -28,7 +28,7 @@ const UNREAD_FREE: u64 = 2 * streams::TURN as u64;
 /// The number of request counters. Sessions share them by hash, which bounds the memory.
 const COUNTERS: usize = 4_096;
 
-/// The pace of one node's requests.
+/// Decides how long the requests on this node are delayed.
 #[derive(Default)]
 pub struct Pace(Mutex<State>);
 

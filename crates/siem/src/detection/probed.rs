@@ -1,11 +1,12 @@
-//! The audit log entries of probes, which rules never see: probes try violations every hour, and expect the refusals.
+//! Recognises the audit log entries of probes, which rules must not see: probes attempt violations every hour, and
+//! expect to be refused.
 //!
 //! Only the address marks them, and never the tenant or the account, so that an attack on the probes' accounts is
 //! detected like any other. The entries stay in the audit log and the archive.
 
 use detection::{RawEvent, SourceKind};
 
-/// The beginning of the member with an address of [`model::probe`]. No text can imitate it: JSON escapes quotes.
+/// The start of the JSON member with an address of [`model::probe`]. No value can imitate it: JSON escapes quotes.
 const MEMBER: &str = r#","address":"100::"#;
 
 pub(super) fn is_of_probe(event: &RawEvent) -> bool {

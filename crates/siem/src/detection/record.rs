@@ -1,4 +1,7 @@
 //! Converts the detector's results into transactions on the platform's tables of alerts and match records.
+//!
+//! Invariant: a record's key is derived from its content (the alert's id, or the event and rule), so evaluating the
+//! same events again, in any region, never creates a second record.
 
 use crate::defects;
 use crate::ingest::streams;
@@ -113,7 +116,8 @@ fn fitted_json(alert: &Alert) -> Option<String> {
         if json.len() <= ALERT_BYTES_MAX {
             return Some(json);
         }
-        // Take the first measure that still removes something, and check the size again. `cut_texts` is one itself.
+        // Apply the first step that still removes something, and check the size again. `truncate_texts` is itself such
+        // a step, hence its empty branch.
         let events = alert.events.len();
         let entities = alert.entities.len();
         if events > EVENTS_MIN {
@@ -227,7 +231,7 @@ mod tests {
     fn nobody_hides_an_alert_behind_a_long_name() {
         let one = stored(&alert(3, "ann", &"a".repeat(200_000), "t"));
         let other = stored(&alert(3, "ann", &("a".repeat(199_999) + "b"), "t"));
-        assert_ne!(one.group_key, other.group_key, "what is cut is told apart by its hash");
+        assert_ne!(one.group_key, other.group_key, "truncated texts differ in their hash");
         assert_eq!(one.events.len(), 3);
     }
 

@@ -40,7 +40,7 @@ fn log_errors(rules: &RuleSet, errors: &[RuleError]) {
     }
 }
 
-/// Publishes why files are not in use. Nobody is woken, because the rules stay as they are.
+/// Publishes the reason why some files are not in use. Receivers are not woken, because the rules are unchanged.
 fn publish_fault(rules: &watch::Sender<RuleSnapshot>, errors: &[RuleError], refused: Option<&str>) {
     let skipped = || errors.first().map(|first| format!("{} rules are left out, the first: {first}", errors.len()));
     let fault = refused.map(|why| format!("the changed rules are not in use: {why}")).or_else(skipped);
@@ -99,7 +99,7 @@ fn scan_files(path: &Path) -> Vec<(PathBuf, u64, Option<std::time::SystemTime>)>
     seen
 }
 
-/// Publishes changed rules in `rules`, until the node stops. `known` are the errors of the initial load.
+/// Publishes changed rules in `rules`, until the node stops. `known_errors` are those of the initial load.
 pub async fn watch(mut known: Vec<RuleError>, rules: watch::Sender<RuleSnapshot>, node: Arc<Node>) {
     let Some(source) = rules.borrow().source.clone() else { return };
     let Some(path) = source.folder().map(Path::to_owned) else { return };
@@ -226,7 +226,7 @@ mod tests {
         assert_eq!(refused(&pack, &[("a.yml", GOOD), ("b.yml", BAD), more]), None);
         let moved = format!("# moved\n{BAD}");
         assert_eq!(refused(&pack, &[("a.yml", GOOD), ("b.yml", &moved)]), None);
-        assert_eq!(refused(&pack, &[("b.yml", BAD), more]), None, "who takes a rule away means it");
+        assert_eq!(refused(&pack, &[("b.yml", BAD), more]), None, "removing a rule is intentional");
         // A new error in another rule removes no existing rule.
         let bad = BAD.replace("name: b", "name: d");
         assert_eq!(refused(&pack, &[("a.yml", GOOD), ("b.yml", BAD), ("d.yml", &bad)]), None);
@@ -242,7 +242,7 @@ mod tests {
         let first = Arc::clone(&sender.borrow().rules);
         sender.send_replace(RuleSnapshot::of(set(&[("a.yml", GOOD)]).0));
         add_forecast(&sender, &first, Forecasts::new());
-        assert!(sender.borrow().forecast.is_none(), "newer rules came meanwhile");
+        assert!(sender.borrow().forecast.is_none(), "the rules changed during the forecast");
         let second = Arc::clone(&sender.borrow().rules);
         add_forecast(&sender, &second, Forecasts::new());
         assert!(sender.borrow().forecast.is_some());
@@ -269,7 +269,7 @@ mod tests {
             fs::write(root.path().join(path), GOOD).unwrap();
             let now = scan_files(&ours);
             assert_eq!(now != seen, is_seen, "{path}");
-            assert_eq!(scan_files(&ours.join("packs.toml")), now, "by its file it is the same");
+            assert_eq!(scan_files(&ours.join("packs.toml")), now, "the file and its folder give the same scan");
             seen = now;
         }
     }

@@ -1,8 +1,12 @@
-//! Recognises stored alerts when a shard reads its events again under changed rules, as after a restore.
+//! Prevents duplicate alerts when a shard replays its events under changed rules, as after a restore.
 //!
-//! Backups have alerts and events, but no positions. An alert's id covers the meaning of its rule, so a changed rule
-//! gives the same finding another id. An alert is left out only if a valid one is stored with the same tenant, rule,
-//! group key and events.
+//! A backup has alerts and events, but not the shards' positions, so a restored shard reads all events again. Normally
+//! that yields the same alert ids, and nothing is stored twice. But an alert's id includes the semantic hash of its
+//! rule, so an edited rule gives the same finding a new id. This module recomputes the id with each earlier hash of the
+//! rule, and drops the new alert if that id is stored.
+//!
+//! Invariant: an alert is dropped only if one with the same tenant, rule id, group key and events is stored and not
+//! superseded.
 
 use crate::incidents::cache::{Stored, stored_alert};
 use detection::engine::Effect;
@@ -17,21 +21,25 @@ use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The key prefixes of the rows. The rest of a key is a hash of the value.
+/// The key prefixes of the checkpoint rows for `rule_hashes` and `stored_ids`. The rest of a key is a hash of the
+/// value.
 const MEANING: &[u8] = b"e";
 const ORIGINAL: &[u8] = b"a";
 
-/// Both collections are bounded by the alerts that were stored when the shard began without positions.
+/// Maps replayed alerts to their stored duplicates. Its size is bounded by the alerts that were stored when the replay
+/// started.
 pub(super) struct Replay {
-    /// The rules of these alerts, each as its id and its meaning.
+    /// The id and semantic hash of each rule that raised one of those alerts.
     meanings: BTreeSet<(Arc<str>, SemanticHash)>,
-    /// The stored alert for each one that was left out.
+    /// The id of each dropped alert, mapped to that of its stored duplicate.
     originals: BTreeMap<AlertId, AlertId>,
-    /// The rows for the next report, so that the next leaseholder can continue.
+    /// The rows for the next checkpoint, so that the next leaseholder can continue the replay.
     rows: Vec<Row>,
 }
 
 impl Replay {
+    /// Loads the state of the last checkpoint. A shard without positions starts a replay, and collects the rule hashes
+    /// of all stored alerts.
     pub(super) async fn restore(lease: &LeaseHandle, has_positions: bool) -> Self {
         let meanings = entries(lease.stored(MEANING).await);
         let originals = entries(lease.stored(ORIGINAL).await);
@@ -76,7 +84,9 @@ impl Replay {
         std::mem::take(&mut self.rows)
     }
 
+    /// Returns the id under which an earlier version of the rule stored the same finding.
     fn original_of(&self, node: &Node, alert: &Alert) -> Option<AlertId> {
+        // The set is sorted by rule id first, so this range covers all hashes of one rule.
         let bound = |byte: u8| (Arc::clone(&alert.rule.id), SemanticHash::from_bytes([byte; 32]));
         let meanings = self.meanings.range(bound(0)..=bound(u8::MAX)).map(|(_, meaning)| *meaning);
         meanings.filter(|meaning| *meaning != alert.rule.semantic_hash).find_map(|semantic_hash| {

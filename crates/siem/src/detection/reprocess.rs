@@ -3,7 +3,9 @@
 //! for it.
 //!
 //! The age, the size and the number of spans are limited. Spans beyond a limit are refused, and the caller must report
-//! that. A span is never evaluated in part, since unread events would look as if they had not happened.
+//! that.
+//!
+//! Invariant: a span is evaluated completely or not at all, since unread events would look as if they had not happened.
 
 use super::probed::is_of_probe;
 use crate::ingest::streams;
@@ -21,9 +23,9 @@ use std::time::Duration;
 use tokio::task::{JoinError, JoinHandle};
 
 const SPAN_PREFIX: &[u8] = b"l";
-/// The row with the marks of the event log.
+/// The key of the row with the [`TimeIndex`].
 const MARKS: &[u8] = b"k";
-/// The minimum number of events between two marks.
+/// The minimum number of events between two entries of the [`TimeIndex`].
 const MARK_EVERY: u64 = 16_384;
 const WAITING_MAX: usize = 1_024;
 /// Spans that ended longer ago are refused, so that a stopped clock does not cause the whole past to be read again.
@@ -32,7 +34,7 @@ const AGE_MS_MAX: u64 = 7 * 24 * 3_600_000;
 const READ_MAX: usize = 2_000_000;
 /// The maximum number of events in one span that its correlations count. They are evaluated in one go.
 const EVENTS_MAX: usize = 20_000;
-/// Reading a stream without marks stops after this many consecutive turns (batches) with only events from before the
+/// Reading a stream without a time index stops after this many consecutive batches with only events from before the
 /// span. One is not enough, because a clock may have been set back.
 const TURNS_BEFORE: usize = 64;
 /// The maximum time by which an event's clock may be ahead of its receipt. Events that were received earlier than that
@@ -44,7 +46,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The id of a rule, and the number of its late events that are not evaluated.
 pub(crate) type Skipped = (Arc<str>, u64);
 
-/// The queue of spans. A span stays in `waiting` until it was processed; `changed` has the keys whose rows are stale.
+/// The queue of spans. A span stays in `queue` until it was processed; `dirty_keys` are the keys of outdated rows.
 #[derive(Default)]
 pub(crate) struct Reprocessor {
     waiting: BTreeMap<Vec<u8>, ReprocessSpans>,
@@ -53,8 +55,8 @@ pub(crate) struct Reprocessor {
     marks: Marks,
 }
 
-/// Positions in the event log, each with a time by which all events before it were stored. The events do not tell:
-/// a backlog keeps its old times of receipt, and may lie behind any number of newer events.
+/// A sparse index of the event log: positions, each with a time by which all events before it were stored. The events'
+/// own times cannot replace it: a backlog keeps its old times of receipt, and may follow any number of newer events.
 #[derive(Default)]
 struct Marks {
     times_ms: BTreeMap<u64, u64>,
@@ -62,7 +64,7 @@ struct Marks {
 }
 
 impl Marks {
-    /// Notes a position that was reached, and forgets those that lie too far back to be read again.
+    /// Records a position that was reached, and forgets those that lie too far back to be read again.
     fn note(&mut self, position: u64, now_ms: u64) {
         if self.times_ms.last_key_value().map_or(0, |(last, _)| *last).abs_diff(position) >= MARK_EVERY {
             self.times_ms.retain(|at, _| (position.saturating_sub(READ_MAX as u64)..position).contains(at));
@@ -284,7 +286,7 @@ mod tests {
         let many = (0..2 * WAITING_MAX as u64).map(|n| span(now_ms - n, 3)).collect();
         assert_eq!(late.add(now_ms, many).len(), WAITING_MAX + 1);
         assert_eq!(late.waiting(), WAITING_MAX);
-        assert_eq!(late.add(now_ms, vec![span(now_ms - 1, 4)]), [], "what waits already may grow");
+        assert_eq!(late.add(now_ms, vec![span(now_ms - 1, 4)]), [], "a queued span can still grow");
         assert_eq!(late.take_rows().len(), WAITING_MAX);
     }
 

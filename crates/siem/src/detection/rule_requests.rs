@@ -1,6 +1,7 @@
 //! Requests on single rules: list, describe with rollout status and shadow alerts, and promote.
 //!
-//! The phase of a rule comes from the statuses that the shards store; `known` there identifies their loaded rules.
+//! The phase of a rule comes from the statuses that the shards store; their `loaded_hash` identifies the rules that
+//! they have loaded.
 
 use super::Detection;
 use super::examples::Example;
@@ -66,10 +67,10 @@ impl Detection {
         let source = loaded.source.as_ref();
         // Would-be alerts may name several tenants, so that only the platform sees them.
         let would_raise = if tenant.is_none() { self.would_raise(&header.reference.id)? } else { Vec::new() };
-        let own = rules.made_of(&header.reference.id);
+        let base_rules = rules.made_of(&header.reference.id);
         let shares = |other: &&Arc<str>| {
             **other != header.reference.id
-                && rules.made_of(other).iter().any(|one| own.iter().any(|part| std::ptr::eq(*part, *one)))
+                && rules.made_of(other).iter().any(|rule| base_rules.iter().any(|base| std::ptr::eq(*base, *rule)))
         };
         let others = if tenant.is_none() { rules.detecting() } else { Default::default() };
         let name = |id: &Arc<str>| rules.header(id).and_then(|other| other.name.as_ref()).unwrap_or(id).to_string();
@@ -83,7 +84,7 @@ impl Detection {
             description: header.description.as_deref().map(str::to_owned),
             runbook: header.runbook.as_deref().map(str::to_owned),
             runbook_text: source.and_then(|source| source.runbook(header)),
-            made_of: own.into_iter().map(made_of).collect(),
+            made_of: base_rules.into_iter().map(made_of).collect(),
             would_raise,
             entity_fields: EXCEPTED
                 .into_iter()
@@ -121,7 +122,7 @@ impl Detection {
         };
         let rejected = self.shard_statuses()?.into_iter().flatten().filter_map(|status| status.rejected);
         if let Some(rejected) = rejected.into_iter().find(|rejected| rejected.rules.contains(&reference.id)) {
-            let why = format!("it failed and is not retried until it changes: {}", rejected.why);
+            let why = format!("the rule's rollout failed, and is not retried until it changes: {}", rejected.why);
             return Err(Problem::conflict(why));
         }
         let promotion = Promotion {
@@ -222,7 +223,7 @@ fn status_text(one: &Listed<'_>, loaded: SemanticHash, statuses: &[Option<Status
     }
 }
 
-/// Returns the progress of a rule's trial.
+/// Returns the progress of a rule's rollout.
 fn on_trial(id: &str, statuses: &[Option<Status>]) -> Option<RuleTrial> {
     let of = |status: &Status| {
         let trial: &InRollout = status.trial.as_ref()?;

@@ -54,7 +54,7 @@ impl Segment {
         if !self.deleted.contains(&false) {
             return Vec::new();
         }
-        let rows = unpack(&self.compressed).expect("it was packed here, or unpacked before").into_iter().enumerate();
+        let rows = unpack(&self.compressed).expect("segment was validated or packed here").into_iter().enumerate();
         rows.filter(|(at, _)| !self.deleted[*at]).map(|(at, (key, value))| (at, (key.into(), value.into()))).collect()
     }
 

@@ -1,10 +1,11 @@
 //! Drives one shard of the detector: reads the events of this region, in order, and stores the resulting alerts.
 //!
-//! The rows of its leased task contain the position in each stream and the state of the correlations. They are stored
-//! atomically with the alerts. The next leaseholder continues after the last report, and reads unreported events again.
-//! Each event therefore counts once, even if nodes fail. A report is one such write, and an effect is a new, extended
-//! or superseded alert. `rollouts` decides which rules are active, `late` reprocesses late events, and `segments` packs
-//! the detector's state into rows.
+//! A checkpoint stores the position in each stream and the state of the correlations in rows of the shard's leased
+//! task. An effect is a new, extended or superseded alert. `rollouts` decides which rules are active, `reprocessor`
+//! evaluates late events, and `segments` packs the detector's state into rows.
+//!
+//! Invariant: positions, correlation state and alerts are stored in one atomic checkpoint, and the next leaseholder
+//! continues from the last one. Each event therefore counts once, even if nodes fail.
 
 mod read;
 mod restore;
@@ -41,8 +42,8 @@ use tokio::sync::watch;
 
 /// The interval at which progress is stored if there are no alerts.
 const REPORT_EVERY_MS: u64 = 1_000;
-/// The number of matches after which progress is stored earlier. A report in several parts is written twice, and its
-/// last part holds up the commands of clients.
+/// The number of matches after which a checkpoint is stored early. A large checkpoint is split into parts and written
+/// twice, and its last part delays the commands of clients.
 const REPORT_MATCHES: u64 = 256;
 /// The maximum interval between two time steps of the detector.
 const TICK: Duration = Duration::from_secs(1);
@@ -119,7 +120,7 @@ impl LeasedTask for Shard {
 }
 
 impl Shard {
-    /// Returns the shard's part of a rule set.
+    /// Returns the shard's share of a rule set.
     fn own(&self, rules: &RuleSet, has_match_records: bool) -> Arc<RuleSet> {
         let own = rules.shard(u32::from(self.number), u32::from(self.of));
         Arc::new(if has_match_records { own.across_regions() } else { own })
@@ -135,7 +136,7 @@ struct Runner {
     segments: Segments,
     cursor: Cursor,
     rollouts: Rollouts,
-    /// The memo as it is stored.
+    /// The state of the rollouts at the last checkpoint.
     memo: Option<Memo>,
     late: Reprocessor,
     replay: Replay,
@@ -150,30 +151,30 @@ struct Runner {
     read_ms: u64,
     reported_ms: u64,
     reported_matches: u64,
-    /// Whether there is something for the next report to store.
+    /// Whether there is something for the next checkpoint to store.
     is_dirty: bool,
 }
 
 impl Runner {
-    /// Continues after the last report until the lease is lost. Each iteration reads events, advances the time once per
-    /// [`TICK`], stores a report if one is due, and applies changed rules.
+    /// Continues from the last checkpoint until the lease is lost. Each iteration reads events, advances the time once
+    /// per [`TICK_INTERVAL`], stores a checkpoint if one is due, and applies changed rules.
     async fn run(lease: LeaseHandle, shard: &Shard) -> Result<std::convert::Infallible, LeaseLost> {
         let mut rules = shard.rules.clone();
-        // `all` are the rules that the node has loaded, and `own` is this shard's share of them.
         let first = rules.borrow_and_update().clone();
         let (mut runner, mut own) = Self::restore(lease, shard, &first).await?;
         let mut all = first.rules;
         let mut ticked_ms = 0;
         let mut effects = Vec::new();
         loop {
-            // A second region has joined, or only one is left. During a trial, its match records would be missed.
+            // A second region has joined, or only one is left. The rules change without a rollout, during which match
+            // records would be missed.
             if runner.has_match_records != streams::has_match_records(&runner.lease.node) {
                 runner.has_match_records = !runner.has_match_records;
                 own = shard.own(&all, runner.has_match_records);
                 let keys = runner.detector.counts().keys;
                 runner.rollouts.replace(Arc::clone(&own), &mut runner.detector);
                 if runner.detector.counts().keys < keys {
-                    let text = "the correlations across regions begin anew, because a second region has come or gone";
+                    let text = "correlations across regions restart, because a second region has joined or left";
                     runner.lease.degraded(text.into()).await;
                 }
                 runner.publisher.invalidate();

@@ -113,7 +113,7 @@ pub(crate) fn top_rules(rules: impl Iterator<Item = (Arc<str>, u64)>) -> Vec<(Ar
     rules
 }
 
-/// Detects changes of the status, and holds its row until the shard's next report takes it.
+/// Detects changes of the status, and holds its row until the shard's next checkpoint takes it.
 #[derive(Default)]
 pub(crate) struct StatusPublisher {
     published: Status,

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// The highest number of entities named for each kind.
 const FIRST_MAX: usize = 3;
 const RELATED_MAX: usize = 10;
-/// The highest number of further incidents that one row of a list stands for; see [`alike`].
+/// The maximum number of further incidents that one row of a list stands for; see [`collapse_similar`].
 const ALIKE_MAX: usize = 500;
 /// The kinds of entity, the most informative ones first.
 const KINDS: [EntityKind; 9] = {
@@ -24,7 +24,7 @@ pub(crate) fn about(counts: &EntityCounts) -> Vec<About> {
         let mut all: Vec<(&Entity, u64)> = counts.iter().filter(|(entity, _)| entity.kind == kind).collect();
         all.sort_by_key(|(_, events)| std::cmp::Reverse(*events));
         let first = all.iter().take(FIRST_MAX).map(|(entity, events)| view_of(entity, *events)).collect();
-        // `beyond` counts what found no room, of any kind. It can be of this kind only if this kind is full.
+        // The overflow count covers all kinds. It can include this kind only if this kind is at its limit.
         let others = counts.beyond() > 0 && !counts.has_room(kind);
         About { kind: entity::kind_name(kind).to_owned(), count: all.len() as u64, first, others }
     };
@@ -83,8 +83,8 @@ pub(super) fn related(incidents: &IncidentIndex, incident: &Incident) -> Vec<Rel
     found.into_iter().take(RELATED_MAX).map(view).collect()
 }
 
-/// Combines incidents that look the same to people into one row, at the position of the first. The row has the id of
-/// the one that has widened last, which tells a later command what the list has shown.
+/// Combines incidents that look the same to people into one row, at the position of the first. The row gets the id of
+/// the incident whose scope grew last, so that a later command can tell which state the list showed.
 pub(super) fn alike(index: &IncidentIndex, incidents: Vec<IncidentSummary>) -> Vec<IncidentSummary> {
     let mut rows: Vec<IncidentSummary> = Vec::new();
     let mut indexes = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Conversion of API actions to commands of the incident engine. A clock is a legal deadline for reporting an incident.
+//! Converts the API's actions on incidents to commands of the incident engine.
 
 use crate::types as wire;
 use crate::types::IncidentAction;

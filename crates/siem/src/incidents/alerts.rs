@@ -32,7 +32,7 @@ impl Incidents {
         let rule = filter.rule.as_ref().map(id_of);
         let mut found = cache::stored_alerts(&self.node, |stored| {
             let alert = &stored.alert;
-            // The platform finds what that tenant's own SOC sees.
+            // With a tenant filter, the platform gets the alerts that this tenant's own SOC sees.
             let is_of = |wanted: &str| tenant.as_deref().is_none_or(|own| own == wanted) && stored.is_for(wanted);
             (filter.superseded || stored.superseded_by.is_none())
                 && tenant.as_deref().is_none_or(|tenant| stored.is_for(tenant))

@@ -1,7 +1,9 @@
 //! The incident cache of a node. Incidents are built from their stored changes once, and then kept up to date.
 //!
-//! Changes made here are in memory before they are stored. If storing fails, the cache is discarded and read again. Old
-//! settled incidents are evicted, and reloaded on demand. Stored alerts are not cached; see [`Stored`].
+//! Old settled incidents are evicted, and reloaded on demand. Stored alerts are not cached; see [`StoredAlert`].
+//!
+//! Invariant: readers never see a change that is not stored. A writer holds the lock from applying a change in memory
+//! until it is stored; if storing fails or is interrupted, the cache is left empty and is read again.
 
 use super::escalation::policy::policy_document;
 use crate::detection::record::{COUNT, ENTITIES, LAST_MS, SUPERSEDED_BY, decode_entities, is_of_control};
@@ -24,19 +26,21 @@ use std::sync::Arc;
 /// The incidents in memory, and the keys of the stored changes that they contain.
 #[derive(Default)]
 pub struct CacheState {
-    /// The incidents that are not evicted; `None` until the first refresh. `known` keeps the keys of evicted ones too.
+    /// The incidents that are not evicted; `None` until the first refresh.
     engine: Option<IncidentEngine>,
+    /// The keys of the stored changes that were applied, including those of evicted incidents.
     known: BTreeSet<String>,
     /// The platform's version vector at the last refresh. While it is current, there is nothing new to read.
     read_at: Option<VersionVector>,
     /// The revision of the policy document that configures how alerts join incidents.
     policy: Option<u64>,
-    /// The tenants that this policy gives the incidents of their shared alerts.
+    /// The tenants that, under this policy, own the incidents of the alerts shared with them.
     by_tenant: BTreeSet<Arc<str>>,
     /// The maximum number of settled incidents in memory, if a test sets it.
     settled_max: Option<usize>,
 }
 
+/// The changes that follow from some inputs. They are applied in memory, but not stored yet.
 pub(crate) struct Decided {
     /// One transaction for each input that changes something.
     pub(crate) writes: Vec<Transact>,
@@ -118,7 +122,8 @@ impl CacheState {
                     alert.tenant = Arc::clone(tenant);
                 }
             }
-            // The burst of a rule that does not group by tenant may go on with the events of others.
+            // The burst of a rule that does not group by tenant may continue with other tenants' events. Their entities
+            // must not appear in this tenant's incident.
             Input::Extended { alert, whom, .. } => {
                 let incidents = self.refresh(node)?.incidents();
                 if let Some(home) = incidents.home(*alert).and_then(|id| incidents.get(id))
@@ -177,8 +182,8 @@ impl CacheState {
     }
 }
 
-/// Returns the change by which another region has grouped an alert about the control plane first. It is stored again
-/// as it is, because this region's sinks get only what its own change log has.
+/// If another region has already grouped this alert about the control plane, returns the operation that stores that
+/// change again, unchanged: this region's sinks get only what is in its own change log.
 fn repeated(node: &Node, engine: &IncidentEngine, input: &Input) -> Option<RecordOperation> {
     let Input::Alert(raised) = input else { return None };
     let incident = engine.get(engine.incidents().home(raised.id).filter(|_| is_of_control(node, raised))?)?;
@@ -199,7 +204,7 @@ fn concerns(change: &Change) -> Vec<IncidentId> {
     }
 }
 
-/// Returns whether any stored change of an incident is known. Their keys begin with the incident's id.
+/// Returns whether any stored change of an incident is known. Their keys start with the incident's id.
 fn has_known(known: &BTreeSet<String>, id: IncidentId) -> bool {
     let prefix = format!("{id}/");
     known.range(prefix.clone()..).next().is_some_and(|key| key.starts_with(&prefix))
@@ -390,7 +395,7 @@ impl Cache {
         Ok(read(self.state.lock().await.refresh(&self.node)?))
     }
 
-    /// Like [`Self::look`]. With `with_old`, it reads from the stored changes if some incidents have left the memory.
+    /// Like [`Self::read`]. With `include_evicted`, it reads from the stored changes if some incidents were evicted.
     pub(crate) async fn read_all<T>(&self, with_old: bool, read: impl Fn(&IncidentIndex) -> T) -> ApiResult<T> {
         let in_memory = self.look(|engine| (!with_old || !engine.has_evicted()).then(|| read(engine.incidents())));
         if let Some(found) = in_memory.await? {
@@ -425,7 +430,7 @@ impl Cache {
         Ok(decided.effects)
     }
 
-    /// Stores a change under the version that it follows as its idempotency key, which the log gives to no other.
+    /// Stores a change with the version that it follows as the idempotency key, so the log accepts only one successor.
     async fn store_successor(&self, version: VersionId, write: Transact) -> ApiResult<()> {
         let keys: Vec<&str> = write.operations.iter().map(|operation| operation.key.as_str()).collect();
         let digest = *blake3::hash(keys.concat().as_bytes()).as_bytes();

@@ -11,7 +11,7 @@ use replication::op::{FieldWrite, OpKind};
 use std::io;
 use std::ops::Bound;
 
-/// The row of a leased task with its position in the change log.
+/// The key of a leased task's row with its position in the change log.
 pub const POSITION: &[u8] = b"c";
 /// The number of changes after which a task stores its position even if none concerned it, so that they can be purged.
 pub const STORE_EVERY: u64 = 1_000;

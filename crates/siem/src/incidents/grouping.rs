@@ -1,6 +1,7 @@
 //! Groups alerts into incidents. One node of the region does this at a time, and each alert counts once.
 //!
-//! Reads the alerts in this region's change log, and stores the resulting changes atomically with the log position.
+//! Invariant: the changes of incidents are stored atomically with the position in this region's change log, from which
+//! the alerts are read.
 
 use super::cache::Cache;
 use super::change_log::{self, ChangeLogEntry, POSITION, STORE_EVERY};

@@ -1,4 +1,4 @@
-//! The API's words for the severities, priorities, statuses and deadlines of the incident engine.
+//! Converts the incident engine's severities, priorities, statuses and deadline kinds to the enums of the API.
 
 use crate::types::{ClockKind, IncidentStatus, Priority, Severity};
 use incidents::{Status, breach};

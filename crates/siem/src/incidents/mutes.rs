@@ -66,7 +66,7 @@ impl Incidents {
             NotMuted::RuleRequired => Problem::invalid("rule", error.to_string()),
         })?;
         if active_mutes(&self.node)?.len() >= MUTES_MAX {
-            return Err(Problem::conflict(format!("{MUTES_MAX} entities and rules rest already")));
+            return Err(Problem::conflict(format!("{MUTES_MAX} entities and rules are muted already")));
         }
         self.store_mute(who, audit::Action::IncidentMute, &mute).await?;
         Ok(view(&mute))

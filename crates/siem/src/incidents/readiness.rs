@@ -21,9 +21,12 @@ pub const SILENCED: &str = "silenced-tenants";
 /// The number of ids that fit into it. More fail the check for all tenants.
 const SILENCED_MAX: usize = 80;
 
+/// The result of a check: the evidence if it has passed, or else the reason why it has failed.
+pub type CheckResult = Result<String, String>;
+
 impl Incidents {
     /// Checks that each required rule alerts on canary events, and is not muted. Also returns the text of [`SILENCED`].
-    pub async fn check_rules(&self, is_shadowed: bool) -> ApiResult<(Result<String, String>, String)> {
+    pub async fn check_rules(&self, is_shadowed: bool) -> ApiResult<(CheckResult, String)> {
         let rules = self.rules.borrow().rules.clone();
         let control = self.node.control();
         let mut silent = self.canaries.lock().await.silent(&self.node, rules.clone(), is_shadowed).await?;
@@ -62,7 +65,7 @@ impl Incidents {
         for sink in self.sinks.current().iter() {
             let Some(to) = served(&config, &**sink) else { continue };
             let page = Notification { to, ..page.clone() };
-            // One failed request is no broken measure.
+            // Retry once: a single failed request should not fail the measure.
             if sink.test(&page).await.is_err()
                 && let Err(refused) = sink.test(&page).await
             {
@@ -74,7 +77,7 @@ impl Incidents {
     }
 
     /// Checks the policy, and that the sinks for pages take what they are sent.
-    pub async fn check_paging(&self) -> ApiResult<Result<String, String>> {
+    pub async fn check_paging(&self) -> ApiResult<CheckResult> {
         if self.has_rejected_pages()? {
             return Ok(Err("pages were not delivered, and nobody has replayed or deleted them".into()));
         }
@@ -92,7 +95,7 @@ impl Incidents {
     }
 
     /// Checks that a policy escalates the severe incidents of all tenants, and that this node can page its contacts.
-    pub fn check_escalation(&self) -> ApiResult<Result<String, String>> {
+    pub fn check_escalation(&self) -> ApiResult<CheckResult> {
         let Some(document) = policy_document(&self.node)? else {
             return Ok(Err("there is no escalation policy".into()));
         };

@@ -177,7 +177,7 @@ impl Incidents {
         };
         let time = act::time(&action);
         let (why, commands) = act::of(action, self.node.now_ms())?;
-        // The response shows the whole incident. A missing one is the command's to report.
+        // The response shows the whole incident, so the view is audited. If it is missing, the command reports that.
         match self.audit_tenants(who, incident, &resource("incidents", id)).await {
             Ok(()) | Err(Problem::NotFound { .. }) => {}
             Err(problem) => return Err(problem),
@@ -199,7 +199,7 @@ impl Incidents {
     }
 }
 
-/// Converts a refused command to a problem. `time` is the request's field with a time, and its permitted values.
+/// Converts a refused command to a problem. `time_limits` is the request's time field, and its permitted values.
 fn refused(reason: Refusal, time: (&str, &str)) -> Problem {
     match reason {
         Refusal::Unknown => Problem::not_found("incident"),

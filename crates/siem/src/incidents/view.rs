@@ -1,6 +1,4 @@
 //! Conversion of incidents and alerts to API views, and the filters and sort orders of lists.
-//!
-//! A clock is a legal deadline for reporting an incident. `whom` counts the events of each entity, such as a user.
 
 use super::about::{about, other_name, related, rule_notes};
 use super::cache::Stored;
@@ -68,7 +66,8 @@ impl<'a> Matcher<'a> {
             && self.text.as_ref().is_none_or(|text| mentions(incident, text))
     }
 
-    /// Returns whether the filter looks for closed incidents, however old. The queue's own lists are read too often.
+    /// Returns whether the filter asks for closed incidents of any age, which may have been evicted from the cache. The
+    /// everyday lists are read too often to rebuild those.
     pub(super) fn asks_for_old(&self) -> bool {
         let is_search = self.entity.is_some() || self.text.is_some();
         self.filter.statuses.contains(&IncidentStatus::Closed) || is_search && self.filter.statuses.is_empty()
@@ -95,7 +94,7 @@ fn mentions(incident: &Incident, text: &str) -> bool {
 
 /// Sorts summaries. Equal ones are ordered newest first.
 pub(super) fn sort(incidents: &mut [IncidentSummary], by: IncidentSort) {
-    incidents.sort_by(|one, other| (other.opened_ms, &other.id).cmp(&(one.opened_ms, &one.id)));
+    incidents.sort_by(|left, right| (right.opened_ms, &right.id).cmp(&(left.opened_ms, &left.id)));
     match by {
         IncidentSort::Newest => {}
         IncidentSort::Updated => incidents.sort_by_key(|one| std::cmp::Reverse(one.updated_ms)),
@@ -150,7 +149,7 @@ fn summary_with(incident: &Incident, risk: &Risk, context: &Context) -> Incident
         updated_ms: done_ms.unwrap_or(incident.opened_ms),
         closed_ms: incident.closed_ms,
         alert_count: incident.alerts.len() as u64,
-        // Filled in only for the rows of the returned page: see `about::summarise`.
+        // Filled in only for the rows of the returned page: see `add_entity_summary`.
         about: Vec::new(),
         alike: Vec::new(),
         due_ms: incident.clocks.iter().filter(|clock| clock.is_open()).map(|clock| clock.due_ms).min(),
@@ -242,9 +241,9 @@ fn graph_view(incidents: &IncidentIndex, incident: &Incident, counts: &EntityCou
         let events = events.get(entity).copied().unwrap_or(1);
         entities.push(EntityView { kind, name: entity.name.to_string(), alerts: *alerts, events, risk });
     }
-    let edge = |(one, other, alerts): &(Entity, Entity, u64)| EntityEdge {
-        one: entity::text(one),
-        other: entity::text(other),
+    let edge = |(left, right, alerts): &(Entity, Entity, u64)| EntityEdge {
+        one: entity::text(left),
+        other: entity::text(right),
         alerts: *alerts,
     };
     EntityGraph { entities, edges: found.edges.iter().map(edge).collect(), left_out: found.left_out }
@@ -302,8 +301,8 @@ pub(super) fn timeline(
     Timeline { moments, left_out: timeline.left_out }
 }
 
-/// Returns the beginning of a block, and its end if that has come, as actions. They are no changes of the incident, so
-/// their id undoes nothing.
+/// Returns the start of a block, and its end if that has passed, as actions. They are not changes of the incident, so
+/// their id cannot be undone.
 fn block_notes(time_ms: u64, block: BlockView, now_ms: u64) -> Vec<IncidentNote> {
     let begun = IncidentNote {
         id: format!("block/{}", block.address),

@@ -1,8 +1,10 @@
 //! A pipeline source that reads the audit logs of the region's groups.
 //!
 //! Reading is a leased task, so that one node of the region does it at a time. The position in each log is a row of the
-//! task's state. It advances after the pipeline has stored the preceding entries durably, so that the next leaseholder
-//! continues there. Entries that were sent but not stored are sent again with the same ids; none is omitted.
+//! task's state.
+//!
+//! Invariant: a position advances only after the pipeline has stored the preceding entries durably. The next
+//! leaseholder may send entries again, with the same ids, but omits none.
 
 use super::follower::Follower;
 use super::streams::{self, Turn};

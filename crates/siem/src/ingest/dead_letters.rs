@@ -116,7 +116,7 @@ impl Ingestion {
             let (mut letters, _) = dead::list(folder, keys)?;
             letters.retain(|one| wanted.has(one));
             if wanted.ids.as_ref().is_some_and(|ids| ids.len() != letters.len()) {
-                return Ok(Err(Problem::not_found("dead letter")));
+                return Ok(None);
             }
             let count = match doing {
                 Doing::Replay => dead::replay(folder, keys, &letters, &by)?,
@@ -127,9 +127,9 @@ impl Ingestion {
                     ids.len()
                 }
             };
-            Ok(Ok(LettersDone { count: count as u64, stay: (letters.len() - count) as u64 }))
+            Ok(Some(LettersDone { count: count as u64, stay: (letters.len() - count) as u64 }))
         };
-        self.with_letters(work).await?
+        self.with_letters(work).await?.ok_or(Problem::not_found("dead letter"))
     }
 
     /// Runs work on the dead letters. Only one such request runs at a time, because the files may have hundreds of
@@ -142,13 +142,13 @@ impl Ingestion {
         let folder = running.dead_letters.clone();
         let keys = running.files.clone();
         let guard = std::sync::Arc::clone(&running.lock).lock_owned().await;
-        // If the request is cancelled, its work still ends before the next one begins.
+        // If the request is cancelled, its work still ends before the next one starts.
         let done = tokio::task::spawn_blocking(move || {
             let done = work(&folder, &keys);
             drop(guard);
             done
         });
-        let done = done.await.map_err(|error| internal("work on dead letters ended early", &error))?;
+        let done = done.await.map_err(|error| internal("the dead-letter task did not finish", &error))?;
         done.map_err(|error| internal("dead letters cannot be read or written", &error))
     }
 }

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 
-/// The members of a page's body that say who is called for which incident, and nothing about the tenant.
+/// The members of a page's body that say who is paged for which incident, and nothing about the tenant.
 const PAGE_MEMBERS: [&str; 11] = [
     "incident",
     "key",
@@ -140,7 +140,7 @@ impl Sink for CheckedSink {
     }
 }
 
-/// The pipeline has asked [`Sink::admit`] for each row just before.
+/// The pipeline has called [`Sink::admit`] for each row just before.
 #[async_trait]
 impl Bulk for CheckedSink {
     fn roll(&self) -> Roll {
@@ -187,7 +187,7 @@ impl CheckedSink {
         }
     }
 
-    /// Notes a refused notification. Those about setting a tenant up come before its agreement can.
+    /// Records a refused notification, unless its tenant is being set up: it cannot have an agreement yet.
     fn note_unsent(&self, node: &Node, tenant: &str, reason: &str) {
         let control = node.control();
         if control.tenant(tenant).is_none_or(|tenant| !node.is_being_set_up(&control, tenant)) {

@@ -149,7 +149,7 @@ mod tests {
         assert_eq!(of(SourceKind::Ndjson, Some("acme")).owner(), Owner::Tenant("acme"));
         assert_eq!(of(SourceKind::Syslog, Some("platform")).owner(), Owner::Nobody);
         assert_eq!(of(SourceKind::Syslog, None).owner(), Owner::Nobody);
-        assert_eq!(of(SourceKind::Audit, None).owner(), Owner::Itself, "the audit log says it itself");
+        assert_eq!(of(SourceKind::Audit, None).owner(), Owner::Itself, "an audit entry names its own tenant");
     }
 
     proptest! {

@@ -1,7 +1,9 @@
 //! Follows the audit logs of the groups that this node does not hold, for one reader of [`streams`].
 //!
-//! Each such log has one long poll under way, so a slow or lost holder delays no other stream. Without a response a log
-//! is pending, and never empty. For a node that holds every group, the follower does nothing.
+//! Each such log has one long poll in flight, so a slow or lost holder delays no other stream. For a node that holds
+//! every group, the follower does nothing.
+//!
+//! Invariant: until a holder responds, its log counts as pending, and its watermark does not advance.
 
 use super::streams::{self, TURN, Turn};
 use model::{GroupId, NodeId};
@@ -29,7 +31,7 @@ pub(crate) struct Follower {
 
 /// The state of a log of another node.
 pub(crate) struct Followed {
-    /// The next batch with the position at which it should begin, given what is purged; `None` while it is pending.
+    /// The next batch with the position at which it should start, given what is purged; `None` while it is pending.
     pub batch: Option<(u64, Turn)>,
     /// The time up to which all entries were returned, in Unix milliseconds.
     pub read_ms: u64,
@@ -100,7 +102,7 @@ impl Follower {
         }
     }
 
-    /// Ends all polls. A reader that stops taking must call it, or it is woken again and again.
+    /// Ends all polls. A reader that stops taking batches must call it, or it is woken again and again.
     pub fn clear(&self) {
         self.tails.lock().clear();
     }

@@ -12,8 +12,8 @@ impl Ingestion {
 
     /// Counts the events in the pipeline. Blocks.
     pub fn held_events(&self) -> io::Result<Events> {
-        let running = self.piped.get().ok_or_else(|| io::Error::other("its pipeline has not started"))?;
-        // Each place is read before those that its events go to, so that none is missed on its way.
+        let running = self.piped.get().ok_or_else(|| io::Error::other("the node's pipeline has not started"))?;
+        // Each stage is counted before the stages that it feeds, so that no event in transit is missed.
         let abandoned = self.buffers.lock().abandoned.clone().transpose().map_err(io::Error::other)?;
         let folder = &running.dead_letters;
         let keys = &running.files;

@@ -1,8 +1,8 @@
 //! Runs the node's pipeline, and reloads its topology and lists when their files change, or on SIGHUP.
 //!
-//! A bad file never stops the node: the last good version stays in use, and the fault is audited once, which raises an
-//! alert. A topology is used whole or not at all, so no transform is ever left out. Only a node that has no other
-//! topology to run goes on without the sources that cannot be opened.
+//! A bad file never stops the node: the last good version stays in use, and the error is audited once, which raises an
+//! alert. A topology is used completely or not at all, so no transform is ever left out. Only a node that has no other
+//! topology to run continues without the sources that cannot be opened.
 
 use super::Ingestion;
 use super::audit_source;
@@ -30,12 +30,13 @@ use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// The interval between two looks at the files. A change counts once two looks in a row have seen the same.
+/// The interval at which the files are polled. A change counts once two polls in a row have read the same.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The first pause before a refused topology is tried again, since a port or a secret may have come. It doubles.
+/// The first backoff before a refused topology is retried, since a port or a secret may have become available. It
+/// doubles.
 const RETRY_MIN: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(120);
-/// The maximum length of a fault in the audit log and the status, in characters.
+/// The maximum length of an error in the audit log and the status, in characters.
 const FAULT_CHARACTERS_MAX: usize = 1_000;
 /// The name of the topology among the files that are audited.
 const TOPOLOGY: &str = "topology";
@@ -52,7 +53,7 @@ pub struct Intake {
     folder: PathBuf,
     files: Files,
     text: Text,
-    /// The topology of the file; or else its last good copy, or one without components, and the `fault`.
+    /// The topology of the file. If that has an `error`, its last good copy, or else one without components.
     loaded: Arc<Loaded>,
     fault: Option<String>,
     topologies: watch::Sender<Topology>,
@@ -145,12 +146,12 @@ pub struct RunningIntake {
     ingestion: Arc<Ingestion>,
     outlets: Outlets,
     topologies: watch::Sender<Topology>,
-    /// The file at the last look.
+    /// The file at the last poll.
     seen: Text,
     /// The file when it was last loaded, and the reason why that version does not run.
     tried: Text,
     fault: Option<String>,
-    /// The time of the next attempt after a fault, and the pause before it.
+    /// The time of the next attempt after an error, and the backoff before it.
     retry: (Instant, Duration),
     /// The version of each file that the audit log knows, and whether it was bad.
     recorded: BTreeMap<String, (String, bool)>,
@@ -222,7 +223,7 @@ impl RunningIntake {
         }
     }
 
-    /// Runs the best topology that starts: `loaded`, the last good copy, or else what there is of `loaded`.
+    /// Runs the first topology that starts: `loaded`, the last good copy, or else the working parts of `loaded`.
     async fn begin(&mut self, loaded: Arc<Loaded>) {
         let Err(error) = self.switch_to(Arc::clone(&loaded)).await else { return self.note_start() };
         self.fault.get_or_insert(format!("{error:#}"));
@@ -238,7 +239,7 @@ impl RunningIntake {
         self.note_start();
     }
 
-    /// Good files at a start are no change, and are not audited.
+    /// Marks the valid files as audited: loading them at a start is not a change.
     fn note_start(&mut self) {
         let good = self.verdicts().into_iter().filter(|(_, verdict)| verdict.fault.is_none());
         self.recorded = good.map(|(name, verdict)| (name, (verdict.version, false))).collect();
@@ -310,7 +311,7 @@ impl RunningIntake {
         self.publish(if switched.is_ok() { loaded } else { Arc::clone(&self.current) });
     }
 
-    /// Tells the rest of the node about the topology that runs.
+    /// Publishes the running topology to the rest of the node.
     fn publish(&mut self, loaded: Arc<Loaded>) {
         self.log.follow(&[&loaded.topology]);
         *self.ingestion.node.ledger.sinks.lock() = Some(loaded.summaries());
@@ -363,7 +364,7 @@ impl RunningIntake {
                 continue;
             }
             match &fault {
-                Some(why) => tracing::error!(name, why, "a file of the pipeline was refused"),
+                Some(reason) => tracing::error!(name, why = reason, "a file of the pipeline was refused"),
                 None => tracing::info!(name, "a file of the pipeline was reloaded"),
             }
             let draft = AuditDraft {
@@ -378,7 +379,7 @@ impl RunningIntake {
         }
     }
 
-    /// Runs work that reads files on a thread of its own.
+    /// Runs `work` with the loader on a thread for blocking work, since it reads files.
     fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Loader) -> T + Send + 'static,

@@ -1,6 +1,6 @@
 //! Turns the text of a node's topology into its lists and open sinks, and keeps the last good copies. Blocks.
 //!
-//! Every sink leaves here behind the checks of egress and, if it is exposed, behind the gate of strict mode.
+//! Every sink is wrapped in the egress checks and, if it is exposed, in the gate of strict mode.
 
 use super::egress::Egress;
 use super::topology;
@@ -22,7 +22,7 @@ use replica::ledger::SinkSummary;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The name of the topology's copy. Those of lists begin with their paths, and end with their settings.
+/// The name of the topology's copy. Those of lists start with their paths, and end with their settings.
 const COPY: &str = "topology";
 
 /// One version of the topology, ready to run. The default has no components.
@@ -94,13 +94,13 @@ impl Loader {
         topology::text(&self.config).map_err(|error| format!("{error:#}"))
     }
 
-    /// Returns the text of the topology that last ran whole.
+    /// Returns the text of the topology that last ran completely.
     pub(super) fn kept_text(&self) -> Option<String> {
         self.config.pipeline.as_ref()?;
         String::from_utf8(self.copies.read(COPY)?).ok()
     }
 
-    /// Keeps a copy of a topology that runs whole, and deletes the copies of lists that it does not use.
+    /// Saves a copy of a topology that runs completely, and deletes the copies of lists that it does not use.
     pub(super) fn keep(&self, loaded: &Loaded) {
         let mut names: Vec<String> = self.lists(loaded).iter().map(|list| list.copy_name()).collect();
         if self.config.pipeline.is_some() {
@@ -115,8 +115,8 @@ impl Loader {
         [self.own_lists.all(), loaded.topology.lists.all()].concat()
     }
 
-    /// Checks a text and opens its sinks. Takes over the lists and sinks of `before` that have the same settings; with
-    /// `reopens`, only the sinks that own a folder, so that the others read their secrets again.
+    /// Checks a text and opens its sinks. Reuses the lists and sinks of `before` that have the same settings; with
+    /// `reopen_sinks`, only the sinks that own a folder, so that the others read their secrets again.
     pub(super) fn load(&self, text: &str, before: &Loaded, reopens: bool) -> anyhow::Result<Loaded> {
         let topology = topology::parse(&self.config, text, before.topology.lists.successor())?;
         let mut sinks = Sinks::new();
@@ -144,7 +144,7 @@ impl Loader {
     }
 }
 
-/// Refuses a text that is what an interrupted write leaves of `before`, if it would be valid and lose protection.
+/// Refuses a text that looks like an interrupted write of `before`: it is empty, or a prefix that has lost a `redact`.
 pub(super) fn check_is_whole(text: &str, before: &str) -> anyhow::Result<()> {
     let is_emptied = text.trim().is_empty() && !before.trim().is_empty();
     if is_emptied || before.strip_prefix(text).is_some_and(|lost| lost.contains("redact")) {

@@ -65,12 +65,12 @@ impl Ingestion {
         self.tasks.lock().clone()
     }
 
-    /// Returns the reasons why the files of the topology or of lists are not in use as they are now.
+    /// Returns the reasons why the current files of the topology or of lists are not in use.
     pub fn faults(&self) -> Vec<String> {
         self.faults.lock().clone()
     }
 
-    /// Returns the same for the node's own files of rules.
+    /// Returns the reason why some of the node's own rule files are not in use.
     pub fn rules_fault(&self) -> Option<String> {
         self.rules.borrow().fault.clone()
     }

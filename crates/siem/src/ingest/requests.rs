@@ -125,7 +125,7 @@ mod tests {
         let of = |texts: &[&'static str]| line_ids(acme, "fw", &lines(texts));
         let both = of(&[r#"{"time":1,"a":1}"#, r#"{"time":1,"a":1}"#]);
         assert!(both[0].is_some() && both[0] != both[1], "equal lines of one request are two events");
-        assert_eq!(of(&[r#"{"time":1,"a":1}"#])[0], both[0], "sent again it is the same");
+        assert_eq!(of(&[r#"{"time":1,"a":1}"#])[0], both[0], "a resent line has the same identity");
         assert_ne!(line_ids(TenantId::new(8), "fw", &lines(&[r#"{"time":1,"a":1}"#]))[0], both[0], "another tenant's");
         assert_ne!(line_ids(acme, "ids", &lines(&[r#"{"time":1,"a":1}"#]))[0], both[0], "another source's");
         assert_eq!(of(&[r#"{"a":1}"#, r#"{"b":{"time":1}}"#, "broken \"time\""]), [None; 3], "no time of their own");

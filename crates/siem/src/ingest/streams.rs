@@ -1,9 +1,9 @@
 //! The streams that detection reads: the audit logs of this region (`audit/…`), the events it received (`events/…`),
-//! and the match records of all regions (`tuples/…`). Every event has a position in its stream. Readers take one batch,
-//! a [`Turn`], from each stream in rotation.
+//! and the match records of all regions (`tuples/…`). Every event has a position in its stream. Readers take one
+//! [`StreamBatch`] from each stream in rotation.
 //!
-//! The audit log of a group that this node does not hold is read with `fetch`, or through a follower. The functions
-//! that do not wait fail for it.
+//! The audit log of a group that this node does not hold is read with `fetch_batch`, or through a follower. The
+//! synchronous functions fail for it.
 
 use super::event_log::Taken;
 use super::user_type;
@@ -63,7 +63,7 @@ pub fn names(node: &Node) -> Vec<String> {
     groups.chain([CONTROL.to_owned(), format!("events/{region}")]).collect()
 }
 
-/// Returns whether a stream is an audit log. Its positions begin at 0 and have no gaps.
+/// Returns whether a stream is an audit log. Its positions start at 0 and have no gaps.
 pub fn is_audit(stream: &str) -> bool {
     stream.starts_with("audit/")
 }
@@ -147,7 +147,7 @@ pub fn turn_back(node: &Node, addresses: Option<&Addresses>, stream: &str, befor
 }
 
 /// Reads one batch of any stream, also from another node: from a position on, or backwards from before it. The replica
-/// that is read has reached the position `known`.
+/// that is read has reached `min_position`.
 pub(crate) async fn fetch(
     node: &Node,
     addresses: Option<&Addresses>,
@@ -285,7 +285,7 @@ fn parse_audit_entry(addresses: Option<&Addresses>, mut leaf: Vec<u8>) -> (Optio
     (time_ms, leaf.into())
 }
 
-/// Returns the time with which the canonical form of an entry begins, without parsing the rest.
+/// Returns the time with which the canonical form of an entry starts, without parsing the rest.
 fn leading_time(leaf: &[u8]) -> Option<u64> {
     let digits = leaf.strip_prefix(br#"{"v":1,"time_ms":"#)?.split(|byte| *byte == b',').next()?;
     str::from_utf8(digits).ok()?.parse().ok()

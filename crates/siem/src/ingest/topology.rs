@@ -36,7 +36,8 @@ pub fn folder(data: &Path) -> PathBuf {
     data.join("pipeline")
 }
 
-/// Reads the topology of a configuration, and tries its secrets and certificates. The error has a line for each fault.
+/// Reads the topology of a configuration, and tests its secrets and certificates. The error has a line for each
+/// finding.
 pub fn topology(config: &DetectionConfig) -> anyhow::Result<Topology> {
     let topology = parse(config, &text(config)?, Lists::default())?;
     refuse(config, &topology.look("", &(Arc::new(SystemClock::new()) as Arc<dyn Clock>)))?;
@@ -117,7 +118,7 @@ pub struct RunningPipeline {
     pub(crate) lock: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Writes operations on dead letters to the audit log, and ends the letters with their tenant's events.
+/// Writes operations on dead letters to the audit log, and expires the letters together with their tenant's events.
 pub struct DeadLetterAudit(pub Arc<Node>);
 
 #[async_trait]
@@ -278,8 +279,8 @@ mod tests {
         assert_ne!(identity(&event(None, 0, 1, "a")), identity(&event(None, 0, 1, "b")));
         let line = |sequence, text| event(Some("eu-1.syslog@5"), sequence, 1, text);
         assert_eq!(identity(&line(7, "a")), identity(&line(7, "a")));
-        assert_ne!(identity(&line(7, "a")), identity(&line(8, "a")), "two lines that say the same");
-        assert_ne!(identity(&line(7, "a")), identity(&line(7, "b")), "two ways of one line");
+        assert_ne!(identity(&line(7, "a")), identity(&line(8, "a")), "equal lines at different positions");
+        assert_ne!(identity(&line(7, "a")), identity(&line(7, "b")), "one line through two routes");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Sends made-up audit events through the rules that the measures need. They run in a detector of their own, so no
+//! Sends synthetic audit events through the rules that the measures need. They run in a detector of their own, so no
 //! alert is stored and no incident opens.
 
 use api::ApiResult;
@@ -46,7 +46,7 @@ pub(crate) struct Canaries {
 
 impl Canaries {
     /// Returns the required rules that raise no alert for a tenant, or have no runbook. While changed rules run
-    /// in shadow, the earlier ones are live, so their faults still count.
+    /// in shadow, the earlier ones are live, so their failures still count.
     pub async fn silent(
         &mut self,
         node: &Node,

@@ -24,11 +24,11 @@ use tokio::sync::Semaphore;
 pub const FOLDER: &str = "archive";
 /// The interval at which a node that does not search applies the region's commits.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of search programs that are being started at the same time.
+/// The maximum number of search processes that are being started at the same time.
 const STARTS_MAX: usize = 2;
 const FORECAST_MS: u64 = 24 * 3_600_000;
 
-/// The places of a node's files.
+/// The folders of a node's files.
 pub struct Folders<'a> {
     pub data: &'a Path,
     pub blobs: PathBuf,
@@ -66,7 +66,7 @@ impl Search {
             failure: Default::default(),
             handover_failure: Default::default(),
         };
-        worker.catalog.refresh().await.context("its rows cannot be read")?;
+        worker.catalog.refresh().await.context("the rows of the archive cannot be read")?;
         self.opened.get_or_init(|| Some(Arc::new(worker)));
         Ok(())
     }
@@ -100,7 +100,7 @@ fn open_local(node: &Node, folders: &Folders<'_>) -> anyhow::Result<Option<Local
     if !LocalArchive::exists(&root)? {
         return Ok(None);
     }
-    let local = LocalArchive::open_with(&root, folders.encryption).context("it cannot be opened")?;
+    let local = LocalArchive::open_with(&root, folders.encryption).context("the local archive cannot be opened")?;
     for (stream, first) in logs::purged(node, &local.checkpoint().next) {
         local.note_gap(&stream, first, node.world.clock.wall_ms());
     }

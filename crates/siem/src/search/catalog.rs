@@ -1,4 +1,6 @@
-//! This node's view of the region's archive: the files in the rows of the home group, and the way to their bytes.
+//! This node's view of the region's archive: the files that the rows of the home group list, and access to their bytes.
+//!
+//! Invariant: after a refresh, the files and positions in memory are those of exactly one commit.
 
 use archive::archive::Checkpoint;
 use archive::blob::{Blob, Store};
@@ -44,7 +46,7 @@ impl Catalog {
         Self { archive: Arc::default(), blobs: Arc::new(blobs), head: Mutex::default(), refreshing: Mutex::default() }
     }
 
-    /// Returns `None` until the region has begun its archive.
+    /// Returns `None` until the region has created its archive.
     pub fn head(&self) -> Option<Head> {
         self.head.lock().clone()
     }
@@ -66,6 +68,7 @@ impl Catalog {
         let mut added = BTreeMap::new();
         let mut removed = BTreeSet::new();
         let known = self.head().map(|known| known.epoch);
+        // The journal is trimmed. If it no longer has the next commit, all rows are read instead.
         let can_follow = match known {
             Some(known) => known == last.epoch || Journal::read(space, known + 1)?.is_some(),
             None => false,
@@ -77,7 +80,7 @@ impl Catalog {
             from = rows.last().map(|row| Bound::Excluded(row.id));
             added.extend(rows.into_iter().map(|row| (row.id, self.entry(row))));
         }
-        // Rows change meanwhile. Once no commit has followed the ones that were read, the result is that of the last.
+        // The rows may change while they are read, so the journal is replayed until the head no longer moves.
         loop {
             for epoch in epoch + 1..=last.epoch {
                 let journal = Journal::read(space, epoch)?.ok_or(io::ErrorKind::NotFound)?;

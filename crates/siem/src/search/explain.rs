@@ -34,7 +34,7 @@ impl Search {
         let scope = self.scope(who, sees_all.then_some(ALL)).await?;
         let span = Span { from_ms: summary.time_ms, to_ms: summary.time_ms + 1 };
         let worker = self.worker()?;
-        let _permit = worker.starts.acquire().await.map_err(|error| internal("nothing closes it", &error))?;
+        let _permit = worker.starts.acquire().await.map_err(|error| internal("semaphore closed", &error))?;
         self.read_latest(worker).await;
         let archive = worker.archive();
         let found = tokio::task::spawn_blocking(move || find(&archive, &scope, span, &summary)).await;

@@ -69,7 +69,7 @@ impl Search {
         };
         if rules.rules().is_empty() {
             let why = match request.rules {
-                Some(_) => "there is no rule among them",
+                Some(_) => "contains no rule on single events",
                 None => {
                     "the tenant has no rules of its own, and the built-in ones are the platform's: send some (--rules)"
                 }
@@ -113,7 +113,7 @@ async fn own_rules(search: &Search) -> ApiResult<RuleSet> {
     loaded.map(|(rules, _)| rules).map_err(|error| Problem::invalid("rules", error.to_string()))
 }
 
-/// Parses rules in a request with the pipelines in the request. One fault refuses all of them.
+/// Parses rules in a request with the pipelines in the request. One error refuses all of them.
 async fn parse_rules(text: String, pipelines: Vec<String>) -> ApiResult<RuleSet> {
     let read = move || -> Result<RuleSet, RuleError> {
         let mut pipeline = Pipeline::default();

@@ -49,7 +49,7 @@ pub(super) fn empty_result_note(name: &str, span: Span, has_found: bool) -> Opti
 
 impl Search {
     /// Searches stored events. Returns the result, or the job's progress if it takes longer than the client waits. The
-    /// search is in the audit log before it begins.
+    /// search is in the audit log before it starts.
     pub async fn search_events(&self, who: &Who, request: EventSearch) -> ApiResult<JobView> {
         let gate = Gate::open(&self.node, who);
         let scope = self.scope(who, request.tenant.as_deref()).await?;
@@ -221,7 +221,7 @@ impl Search {
         Ok(Span { from_ms, to_ms: to_ms.min(Span::ALL.to_ms) })
     }
 
-    /// Audits a search before it begins. The tenants whose events are searched see the entry.
+    /// Audits a search before it starts. The tenants whose events are searched see the entry.
     pub(super) async fn audit_search(
         &self,
         who: &Who,
@@ -261,9 +261,9 @@ impl Search {
         Ok(())
     }
 
-    /// Starts the search program and lets it parse the query. `at` names the request's field, for errors.
+    /// Starts the search process and lets it parse the query. `field` names the request's field, for errors.
     async fn searcher(&self, at: &'static str, ask: &Ask) -> ApiResult<Searcher> {
-        let _permit = self.worker()?.starts.acquire().await.map_err(|error| internal("nothing closes it", &error))?;
+        let _permit = self.worker()?.starts.acquire().await.map_err(|error| internal("semaphore closed", &error))?;
         let Some(program) = searcher::program() else {
             let detail = "the program holdfast-search is not installed beside this node's holdfast";
             return Err(Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER));
@@ -303,7 +303,7 @@ impl Search {
         Ok(id)
     }
 
-    /// Waits up to `wait_ms` for a job that has just begun, and returns its result or its progress.
+    /// Waits up to `wait_ms` for a job that has just started, and returns its result or its progress.
     pub(super) async fn first_rows(
         &self,
         gate: &Gate<'_>,

@@ -1,4 +1,5 @@
-//! Finds the nodes that search. A node passes its searches on while only the archives of others have the events.
+//! Finds the region's other nodes that can search. A node relays its searches to one of them while earlier events exist
+//! only in other nodes' local archives.
 
 use super::Search;
 use futures::future::join_all;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use transport::{LinkError, Peer};
 
-/// Asks a node about its archive; `None` if it is disabled. A node that passes its searches on refuses.
+/// Asks a node about its archive; `None` if it is disabled. A node that relays its searches refuses.
 #[derive(Serialize, Deserialize)]
 struct Describe;
 
@@ -19,8 +20,8 @@ impl Call for Describe {
     type Response = Option<Coverage>;
 }
 
-/// The form of the previous release, whose nodes give their archives up to keepers with the same limits. The default
-/// has other limits than any of them.
+/// The response format of the previous release, whose nodes drop their archives in favour of a node with the same
+/// limits. The default matches no node's limits, so none does.
 #[derive(Default, Serialize, Deserialize)]
 struct Coverage {
     epoch: u64,

@@ -1,5 +1,5 @@
-//! Goes on with a node's own archive until the region has taken it over: beside nodes of the previous release, which
-//! know no other, and while the takeover runs.
+//! Maintains a node's local archive until the region has taken it over: beside nodes of the previous release, which
+//! have no shared archive, and while the takeover runs.
 
 use super::logs::Reader;
 use super::worker::{ArchiveWorker, COMPACT_MS_MAX, RETRY, blocking};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 pub(super) async fn run(search: &Search, worker: &ArchiveWorker) {
     let (node, Some(root)) = (&*search.node, worker.local().map(|local| local.root().to_owned())) else { return };
-    // The archive is stuck if it is full of events under legal hold. Nothing is read then, and that is audited once.
+    // The archive is blocked if it is full of events under legal hold. Nothing is read then, and that is audited once.
     let mut maintained_ms = 0;
     let mut is_stuck = false;
     let mut is_recorded = false;
@@ -36,7 +36,7 @@ pub(super) async fn run(search: &Search, worker: &ArchiveWorker) {
         }
     }
     drop(reader);
-    // Searches that have begun may still read the files.
+    // Running searches may still read the files.
     tokio::time::sleep(Limits::default().time).await;
     if let Err(error) = blocking(move || LocalArchive::delete_leftovers(&root)).await {
         tracing::warn!(%error, "the folders of this node's former archive are deleted at the next start");

@@ -1,6 +1,6 @@
-//! Reads the region's logs into the open events of an archive: all the time for its writer, and on demand for a search.
+//! Reads the region's logs into an archive's buffer: continuously for its writer, and on demand for a search.
 //!
-//! Several readers may fill one archive. Each begins at its position, and it ignores what it has.
+//! Several readers may fill one archive. Each starts at the archive's position, and the archive ignores duplicates.
 
 use super::Search;
 use super::worker::ArchiveWorker;
@@ -144,7 +144,7 @@ impl Search {
         Ok(early.into_iter().chain(late).collect())
     }
 
-    /// Brings the archive up to the present ends of the logs. Returns whether it has got there in time.
+    /// Brings the archive up to the current ends of the logs. Returns whether it has got there in time.
     pub async fn read_latest(&self, worker: &ArchiveWorker) -> bool {
         let read = async {
             let is_current = catch_up(&self.node.home().group).await;

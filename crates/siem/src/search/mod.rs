@@ -1,8 +1,8 @@
 //! The region's archive of events, and searches (`jobs`) and hunts (`hunt`) in it.
 //!
-//! One node at a time is the `writer`. Its files are blobs, which the topic of recordings keeps. Every node follows the
+//! One node at a time is the `writer`. Its files are blobs, which the `recordings` crate stores. Every node follows the
 //! `catalog` of files, and reads the latest events from the `logs` when it searches. A node that has an archive of an
-//! earlier release goes on with that (`local`) until the `takeover`.
+//! earlier release continues to use that (`local`) until the `takeover`.
 
 pub mod archiver;
 mod catalog;

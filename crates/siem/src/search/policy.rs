@@ -1,4 +1,4 @@
-//! The retention of an archive, from the settings of nodes and the control plane, and the record of what it removes.
+//! Derives an archive's retention policy from the nodes' settings and the control plane, and audits its removals.
 
 use crate::config::{ArchiveConfig, LegalHold};
 use archive::Span;
@@ -11,8 +11,8 @@ use model::{Tenant, TenantId};
 use replica::Node;
 use store::retention::erasure::task::is_erased;
 
-/// Returns the settings of a region: for each, the value of the node that keeps most. Each file is on three nodes, so
-/// further ones add room.
+/// Returns the settings of a region: for each, the value of the node that retains the most. Each file is on three
+/// nodes, so further nodes add capacity.
 pub(super) fn of_region(
     node: &Node,
     own: &ArchiveConfig,

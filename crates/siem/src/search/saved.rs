@@ -1,4 +1,4 @@
-//! Saved searches. They are records of the platform whose keys begin with the id of their tenant.
+//! Saved searches. They are records of the platform whose keys start with the id of their tenant.
 
 use super::Search;
 use crate::list::resource;

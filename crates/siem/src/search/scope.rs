@@ -18,7 +18,7 @@ pub(super) const ALL: &str = "*";
 #[derive(Clone)]
 pub(super) struct Scope {
     pub(super) tenants: Tenants,
-    /// The tenants whose audit log it sees: `whole`, or `plain`, which is without the entries that name records.
+    /// The audit log entries that the session may read.
     pub(super) audit: Audit,
     /// The name of the searched tenant, or [`ALL`].
     pub(super) name: String,

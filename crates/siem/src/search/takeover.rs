@@ -1,7 +1,9 @@
 //! Hands a node's own archive over to its region, in steps that the writer asks for.
 //!
-//! Every node does that, so events that only one has are kept too. The node gives its archive up only after it has read
-//! each of its events back from the region's files, and the writer has recorded that.
+//! Every node does that, so events that only one has are retained too.
+//!
+//! Invariant: a node retires its archive only after it has read the events of its intact files back from the region's
+//! files, except those of erased tenants, and the writer has recorded that.
 
 use super::worker::{ArchiveWorker, blocking};
 use super::{Search, policy};

@@ -23,14 +23,14 @@ pub(super) const RETRY: Duration = Duration::from_secs(5);
 /// The longest time for which a maintenance run merges files while new events wait. The next run continues.
 pub(super) const COMPACT_MS_MAX: u64 = 5_000;
 
-/// The times by which an archive works, in milliseconds. The simulator shortens them, because its runs last a minute.
+/// The intervals of the archive's background work. The simulator shortens them, because its runs last a minute.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     /// The time for which events wait for their files, and the interval of maintenance.
     pub interval_ms: u64,
     /// Whether files are merged before their hour has settled.
     pub merges_at_once: bool,
-    /// The time for which the blob of a removed file stays. A search that has begun with it ends sooner.
+    /// The time for which the blob of a removed file stays. Any search that still reads it ends sooner.
     pub grace_ms: u64,
 }
 
@@ -47,7 +47,7 @@ pub struct ArchiveWorker {
     pub(super) takeover: Arc<tokio::sync::Mutex<Option<Takeover>>>,
     /// The running searches and hunts.
     pub jobs: Jobs,
-    /// Acquired while a search program is started. A query is being parsed then and does not count as a job yet.
+    /// Acquired while a search process is started. A query is being parsed then and does not count as a job yet.
     pub starts: Semaphore,
     /// Held while a search reads the latest events, so that the next one finds them.
     pub(super) reading: tokio::sync::Mutex<()>,
@@ -148,7 +148,7 @@ impl ArchiveWorker {
         self.policy(node).is_ok_and(is_near)
     }
 
-    /// Notes the outcome of an attempt to write. Returns whether it has succeeded.
+    /// Records the outcome of an attempt to write. Returns whether it has succeeded.
     pub(super) fn note_write(&self, node: &Node, written: io::Result<()>) -> bool {
         if let Err(error) = &written {
             tracing::error!(%error, "events cannot be archived: they wait in the region's log");
@@ -159,7 +159,7 @@ impl ArchiveWorker {
     }
 }
 
-/// Runs work on the archive off the threads that serve requests.
+/// Runs a blocking operation on the archive, and converts its error, or a failure of its task, to an [`io::Error`].
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, archive::ArchiveError> + Send + 'static,
 ) -> io::Result<T> {

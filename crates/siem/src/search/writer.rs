@@ -1,7 +1,8 @@
 //! The leased task that writes the region's archive.
 //!
-//! Every event is archived exactly once: a file counts only with its row, and one report has the rows together with the
-//! positions in the logs. A former leaseholder's report is refused, and its files are swept away.
+//! Invariant: every event is archived exactly once. A file counts only with its row, and one checkpoint stores the rows
+//! together with the positions in the logs. A former leaseholder's checkpoint is refused, and its files are deleted
+//! later.
 
 mod maintenance;
 
@@ -38,14 +39,14 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 use transport::{LinkError, Peer};
 
-/// The pause while the archive cannot begin.
+/// The pause between attempts to create the region's archive.
 const BEGIN_POLL: Duration = Duration::from_millis(500);
 /// The time for which a new archive waits for silent nodes, if they may have events that the logs lack.
 const BEGIN_WAIT: Duration = Duration::from_secs(60);
-/// The time after which a report is given up, long before its files count as abandoned.
+/// The time after which a checkpoint is given up, long before its files count as abandoned.
 const COMMIT_WAIT: Duration = Duration::from_secs(600);
 
-/// Asks a node for its part in the archive. One that is starting refuses.
+/// Asks a node for its time, its settings and the state of its local archive. One that is starting refuses.
 #[derive(Serialize, Deserialize)]
 struct Inquire;
 
@@ -169,7 +170,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Waits until all nodes know the shared archive, and begins it unless the region has one.
+    /// Waits until all nodes know the shared archive, and creates it unless the region has one.
     async fn begin(&mut self) -> Result<(), LeaseLost> {
         let node = self.node;
         while !node.control().has_shared_archive {
@@ -203,7 +204,7 @@ impl Writer<'_> {
     }
 
     fn head(&self) -> Head {
-        self.worker.catalog.head().expect("the archive has begun")
+        self.worker.catalog.head().expect("the region's archive is initialised")
     }
 
     /// A writer that has missed a commit would repeat it, so it starts again.
@@ -228,11 +229,11 @@ impl Writer<'_> {
         rows.extend([journal.write(head.epoch), head.write()]);
         self.report(rows).await?;
         self.refresh().await?;
-        assert!(self.head().epoch >= head.epoch, "a report is applied on its node before it returns");
+        assert!(self.head().epoch >= head.epoch, "a checkpoint is applied on its node before it returns");
         Ok(())
     }
 
-    /// Writes the open events to files. Returns whether it has; otherwise they stay open.
+    /// Writes the buffered events to files. Returns whether it has; otherwise they stay in the buffer.
     async fn flush(&mut self) -> Result<bool, LeaseLost> {
         let catalog = &self.worker.catalog;
         let policy = Arc::clone(&self.policy);
@@ -281,7 +282,7 @@ impl Writer<'_> {
     async fn end_takeover(&mut self, from: NodeId, summary: Summary) -> Result<(), LeaseLost> {
         let node = self.node;
         let head = self.head();
-        // An archive that ends before the region began leaves the events in between to others.
+        // A local archive that ends before the region's archive starts does not close the gap between them.
         if covers(&summary.next, &head.began) {
             let since_ms = head.inherited_since_ms.unwrap_or(u64::MAX).min(summary.complete_since_ms);
             self.commit(Head { inherited_since_ms: Some(since_ms), ..head }, &[], &[]).await?;

@@ -21,7 +21,7 @@ const NAMES_MAX: usize = 20_000;
 const HOST_FIELD: &str = "device.hostname";
 /// The longest name of a host. Events with a longer one count as having none.
 const HOST_BYTES_MAX: usize = 255;
-/// The time for which a fault is among the news, since a response can be lost.
+/// The time for which a fault is repeated in updates, since a response can be lost.
 const FAULT_KEPT_MS: u64 = 10 * MINUTE_MS;
 
 #[derive(Default)]
@@ -34,7 +34,7 @@ struct Tenant {
     sources: BTreeMap<String, Source>,
     log_sources: usize,
     names: usize,
-    /// The number of hosts in the news of all sources.
+    /// The number of hosts in the next updates of all sources.
     hosts: usize,
 }
 
@@ -55,7 +55,7 @@ struct Source {
 pub(super) struct News {
     pub tenant: String,
     pub source: String,
-    /// The hosts since the last news.
+    /// The hosts since the last update.
     pub heard: Heard,
     pub usual: Usual,
     /// The reason of each kind of fault.
@@ -112,12 +112,12 @@ impl SourceCounts {
         }
     }
 
-    /// Adds a fault to the news. The region records one of each kind an hour.
+    /// Adds a fault to the next updates. The region audits one of each kind an hour.
     pub fn note_fault(&mut self, now_ms: u64, (tenant, source): (&str, &str), kind: String, reason: String) {
         entry(&mut entry(&mut self.tenants, tenant).sources, source).faults.insert(kind, (now_ms, reason));
     }
 
-    /// Returns the news since the last call. `shares` are those of earlier news, by tenant and source.
+    /// Returns the updates since the last call. `baselines` are those of earlier updates, by tenant and source.
     pub fn take_news(&mut self, now_ms: u64, shares: Vec<(String, String, Usual)>) -> Vec<News> {
         for (tenant, source, usual) in shares {
             if let Some(source) = self.tenants.get_mut(&tenant).and_then(|tenant| tenant.sources.get_mut(&source)) {
@@ -218,7 +218,7 @@ fn entry<'a, T: Default>(map: &'a mut BTreeMap<String, T>, name: &str) -> &'a mu
     if !map.contains_key(name) {
         map.insert(name.to_owned(), T::default());
     }
-    map.get_mut(name).expect("it was there, or was just inserted")
+    map.get_mut(name).expect("the key was inserted above")
 }
 
 fn labels_bytes(source: &LogSource) -> usize {

@@ -41,7 +41,7 @@ impl Field {
 }
 
 impl Fields {
-    /// Notes the names of an event. At most `room` of them may be new; returns how many were.
+    /// Counts the names of an event. At most `capacity` of them may be new; returns how many were.
     pub fn count(&mut self, now_ms: u64, event: &Event, room: usize) -> usize {
         self.events += 1;
         self.last_ms = now_ms;

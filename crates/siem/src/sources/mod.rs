@@ -1,8 +1,8 @@
 //! Sources: the share of their events that parsers understand, and the rules whose events or fields never arrive.
 //!
 //! Start at [`Sources::count`]. Each node keeps `counts` of the events that it receives, in memory and without their
-//! values. [`report`] collects the counts of the region, and [`watch`] notices when a source of this node gets worse.
-//! One node of the [`region`] records that, and misses the senders that break their `rhythm`.
+//! values. [`report`] collects the counts of the region, and [`watch`] notices when a source of this node degrades. One
+//! node of the [`region`] audits that, and detects senders that fall silent or lag (`activity`).
 
 mod counts;
 mod fields;
@@ -22,7 +22,7 @@ use pipeline::topology::Topology;
 use replica::Node;
 use std::sync::Arc;
 
-/// The beginning of the names of sources that send to `POST /v1/events`. No name in a topology has a slash.
+/// The prefix of the names of sources that send to `POST /v1/events`. No name in a topology has a slash.
 pub(crate) const API_PREFIX: &str = "api/";
 /// The owner of events whose source has no tenant.
 const PLATFORM: &str = "platform";

@@ -1,7 +1,7 @@
 //! The leased task that watches the sources of a whole region, so that it does not matter which node a sender uses.
 //!
-//! Each minute it collects the news of all nodes, and writes an audit log entry for each trouble that begins. Its rows
-//! keep what is usual across restarts.
+//! Each minute it collects the updates of all nodes, and writes an audit log entry for each new anomaly or fault. Its
+//! rows preserve the baselines across restarts.
 
 use super::counts::{News, SOURCES_MAX};
 use super::report::Tally;
@@ -35,15 +35,15 @@ type State = BTreeMap<String, BTreeMap<String, Watched>>;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Watched {
-    habits: Habits,
+    activity: Habits,
     rounds: u32,
     /// The usual share of understood events on each node.
     shares: BTreeMap<NodeId, Usual>,
     /// The time at which each kind of fault was recorded, within the last hour.
     recorded_ms: BTreeMap<String, u64>,
-    /// The news of this round.
+    /// The updates of this round.
     #[serde(skip)]
-    heard: Heard,
+    delays: Heard,
     #[serde(skip)]
     faults: BTreeMap<String, String>,
 }
@@ -52,7 +52,7 @@ pub fn tasks(sources: &Arc<Sources>) -> Vec<Arc<dyn LeasedTask>> {
     vec![Arc::clone(sources) as Arc<dyn LeasedTask>]
 }
 
-/// Asks a node for its news, and reminds it of its usual shares, by tenant and source.
+/// Asks a node for its updates, and returns its stored baselines to it, by tenant and source.
 #[derive(Serialize, Deserialize)]
 struct TakeNews(Vec<(String, String, Usual)>);
 
@@ -77,7 +77,7 @@ impl LeasedTask for Sources {
         }
         loop {
             tokio::time::sleep(ROUND).await;
-            // A node that is cut off hears no other.
+            // A node that is cut off would take every other node's sources for silent.
             if !self.collect(&mut state).await {
                 continue;
             }
@@ -104,7 +104,7 @@ impl Sources {
         });
     }
 
-    /// Adds the news of the region's nodes. Returns whether most of them have responded.
+    /// Adds the updates of the region's nodes. Returns whether most of them have responded.
     async fn collect(&self, state: &mut State) -> bool {
         let members = self.node.region_nodes();
         let responses = join_all(members.iter().map(|member| self.news(member.id, state))).await;
@@ -117,7 +117,7 @@ impl Sources {
                 }
                 let watched = sources.entry(source).or_default();
                 for (host, delay) in heard {
-                    watched.heard.entry(host).and_modify(|least| *least = delay.min(*least)).or_insert(delay);
+                    watched.delays.entry(host).and_modify(|least| *least = delay.min(*least)).or_insert(delay);
                 }
                 watched.shares.insert(member.id, usual);
                 watched.faults.extend(faults);
@@ -143,11 +143,11 @@ impl Sources {
         let is_here = tenant == PLATFORM || node.control().tenant(tenant).is_some_and(|one| one.allows(node.region.id));
         for name in sources.keys().cloned().collect::<Vec<_>>() {
             let key = [vec![ROW], encode(&(tenant, &name))].concat();
-            let Some(mut source) = sources.remove(&name).filter(|one| is_here && !one.habits.is_forgotten()) else {
+            let Some(mut source) = sources.remove(&name).filter(|one| is_here && !one.activity.is_forgotten()) else {
                 rows.push((key, None));
                 continue;
             };
-            let others: Vec<&Habits> = sources.values().map(|other| &other.habits).collect();
+            let others: Vec<&Habits> = sources.values().map(|other| &other.activity).collect();
             let reasons = source.end_round(node.world.clock.wall_ms(), &others);
             if !reasons.is_empty() || source.rounds <= FIRST_ROUNDS || source.rounds.is_multiple_of(STORE_ROUNDS) {
                 rows.push((key, Some(encode(&source))));
@@ -166,7 +166,7 @@ impl Watched {
     fn end_round(&mut self, now_ms: u64, others: &[&Habits]) -> Vec<String> {
         self.rounds += 1;
         self.recorded_ms.retain(|_, at_ms| *at_ms + HOUR_MS > now_ms);
-        let mut reasons = self.habits.pass(&std::mem::take(&mut self.heard), others);
+        let mut reasons = self.activity.pass(&std::mem::take(&mut self.delays), others);
         for (kind, reason) in std::mem::take(&mut self.faults) {
             self.recorded_ms.entry(kind).or_insert_with(|| {
                 reasons.push(reason);
@@ -186,7 +186,7 @@ mod tests {
         let mut source = Watched::default();
         let mut reasons = Vec::new();
         for round in 0..40 {
-            source.heard.extend((round < 20).then(|| ("pbx".to_owned(), 0)));
+            source.delays.extend((round < 20).then(|| ("pbx".to_owned(), 0)));
             source.faults.insert("share".into(), format!("fallen in round {round}"));
             reasons.extend(source.end_round(0, &[]));
             source = decode(&encode(&source)).unwrap();

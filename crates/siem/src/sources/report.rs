@@ -1,4 +1,5 @@
-//! The report on a region's sources: asks its nodes for their counts, and judges the loaded rules by them.
+//! The report on a region's sources: collects its nodes' counts, and finds the loaded rules that their events cannot
+//! match.
 
 use super::Sources;
 use super::counts::Reading;

@@ -1,6 +1,6 @@
-//! The habits of a source and of its hosts, and whether they have stopped or fallen behind. Pure.
+//! Learns the usual activity of a source and of its hosts, and detects when they fall silent or lag. Does no I/O.
 //!
-//! Time is counted in the minutes in which the region has listened, so its own downtime is nobody's silence.
+//! Time is counted in the minutes in which the region was watching, so its own downtime does not count as silence.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -10,11 +10,11 @@ const DAY: u32 = 24 * 60;
 const HEARD_MIN: u32 = 15;
 /// The minutes for which a silence or a delay must last at least.
 const PATIENCE: u32 = 10;
-/// A silence is this many times as long as the usual pause, so that a weekend is none after a night.
+/// A pause counts as silence from this multiple of the usual pause, so that a weekend does not once nights are known.
 const PAUSE_FACTOR: u32 = 5;
 /// The minutes for which a pause, and a steady sender, are remembered at least.
 const MEMORY: u32 = 14 * DAY;
-/// The minutes by which a delay exceeds twice the usual one.
+/// Events count as late if their delay exceeds twice the usual one by this many minutes.
 const DELAY_MIN: f32 = 15.0;
 /// The number of minutes over which the usual delay rises, and over which it falls.
 const DELAY_RISE: u32 = 1_024;
@@ -55,7 +55,7 @@ enum Trouble {
 }
 
 impl Rhythm {
-    /// Lets a minute pass. Returns the trouble that begins with it.
+    /// Advances by one minute, with the least delay of its events, if any. Returns the anomaly that starts in it.
     fn pass(&mut self, delay: Option<u32>) -> Option<Trouble> {
         self.age += 1;
         if self.age.is_multiple_of(MEMORY) {
@@ -69,7 +69,7 @@ impl Rhythm {
             return begins.then_some(Trouble::Silent);
         };
         let mut pause = std::mem::take(&mut self.quiet);
-        // One silence is an outage, and two are a habit.
+        // One silence is an outage. Only a second one raises the usual pause.
         if std::mem::take(&mut self.is_silent) {
             let [now, before] = self.silences;
             (self.silences[0], pause) = (now.max(pause), pause.min(now.max(before)));
@@ -99,7 +99,7 @@ impl Rhythm {
 }
 
 impl Habits {
-    /// Lets a minute pass, and describes the troubles that begin. `others` are the other sources of the tenant.
+    /// Advances by one minute, and describes the anomalies that start. `others` are the other sources of the tenant.
     pub fn pass(&mut self, heard: &Heard, others: &[&Self]) -> Vec<String> {
         for host in heard.keys().filter(|host| !host.is_empty()) {
             if self.hosts.len() < HOSTS_MAX {
@@ -136,7 +136,7 @@ impl Habits {
         reasons
     }
 
-    /// Returns whether a host has begun to send here at about the time when it stopped elsewhere.
+    /// Returns whether a host has started to send here at about the time when it stopped elsewhere.
     fn has_taken_over(&self, host: &str, quiet: u32) -> bool {
         self.hosts.get(host).is_some_and(|here| here.age <= quiet + PATIENCE && here.quiet + 1 < quiet)
     }

@@ -1,7 +1,7 @@
 //! The share of a source's events that were understood, and whether it has fallen below the usual one.
 //!
-//! Events are judged in blocks. The usual share is the mean over time, not over events, so that a burst of well-known
-//! events, such as an attack, does not make the quiet after it look like a fault.
+//! Events are evaluated in blocks. The usual share, the baseline, is the mean over time, not over events, so that a
+//! burst of well-known events, such as an attack, does not make the quiet after it look like a fault.
 
 use model::duration::{DAY_MS, HOUR_MS, SECOND_MS};
 use std::collections::VecDeque;
@@ -12,7 +12,7 @@ pub(super) const BLOCK_EVENTS: u64 = 50;
 pub(super) const PATIENCE_MS: u64 = 30 * SECOND_MS;
 /// The usual share below which a source is mostly unknown text, and cannot fall.
 const USUAL_MIN: f64 = 0.5;
-/// The parts of the usual share below which a fall begins, and from which it is over.
+/// The fractions of the baseline below which a fall starts, and from which it is over.
 const FALLEN: f64 = 0.5;
 const RECOVERED: f64 = 0.75;
 
@@ -29,7 +29,7 @@ pub(super) struct Share {
     /// The share of the last block, and the time of its end.
     block: Option<(f64, u64)>,
     usual: f64,
-    /// The time that `usual` is the mean of, at most a day.
+    /// The time that `baseline` is the mean of, at most a day.
     usual_ms: u64,
     fallen_since_ms: Option<u64>,
     reported_ms: Option<u64>,

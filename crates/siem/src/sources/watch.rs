@@ -31,7 +31,7 @@ struct Unread {
 }
 
 impl Unread {
-    /// Returns the kinds and the descriptions of the faults that begin.
+    /// Returns the kinds and the descriptions of the new faults.
     fn check(&mut self, is_down: bool, files: u64, lost: u64) -> Vec<(&'static str, String)> {
         self.checks = if is_down || files > 0 { self.checks + 1 } else { 0 };
         let lost = lost.saturating_sub(std::mem::replace(&mut self.lost, lost));
@@ -114,7 +114,7 @@ fn reason(rules: &RuleSet, change: Change) -> Option<String> {
     }
 }
 
-/// Returns the fields for lack of which rules no longer match a tenant's events of a log source.
+/// Returns the fields without which rules no longer match a tenant's events of a log source.
 fn needed(
     rules: &RuleSet,
     tenant: &str,

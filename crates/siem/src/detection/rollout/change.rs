@@ -111,13 +111,13 @@ fn join_first(all: &[Arc<str>], separator: &str) -> String {
 pub(super) fn fault_text(fault: &Fault) -> String {
     match fault {
         Fault::Refused { documents } => format!("{documents} documents were refused"),
-        Fault::Failed { rule, why } => format!("{rule} went wrong: {why}"),
+        Fault::Failed { rule, why } => format!("{rule} failed: {why}"),
         Fault::Volume { rule, alerts, allowed } => {
             format!("{rule} raised, or would have raised, {alerts} alerts where {allowed} are allowed")
         }
-        Fault::Replaced => "newer rules came".to_owned(),
-        Fault::TakenBack => "the change was taken back".to_owned(),
-        Fault::Abandoned => "it was called off".to_owned(),
+        Fault::Replaced => "replaced by newer rules".to_owned(),
+        Fault::TakenBack => "the change was reverted".to_owned(),
+        Fault::Abandoned => "the rollout was abandoned".to_owned(),
     }
 }
 

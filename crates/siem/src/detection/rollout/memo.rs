@@ -1,6 +1,6 @@
-//! The rows from which the next leaseholder learns which rules were active. Rules in shadow then begin their trial
-//! again, watched ones stay watched, and failed ones stay off. That needs stored settings, because only they have the
-//! previous rules.
+//! The checkpoint rows from which the next leaseholder learns which rules were active. Rules in shadow then restart
+//! their rollout, watched ones stay watched, and failed ones stay off. That needs stored settings, because only they
+//! have the previous rules.
 
 use crate::rules::snapshot::RuleSnapshot;
 use detection::rollout::{Rollout, SetId};
@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(crate) const MEMO: &[u8] = b"m";
-/// The row with the parts that are [`Watched`].
+/// The key of the row with the [`WatchedGroup`]s.
 pub(crate) const WATCHED: &[u8] = b"w";
 
+/// The state of a shard's rollouts at a checkpoint.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Memo {
     /// The version of the settings whose rules were requested.
@@ -27,7 +28,7 @@ pub(crate) struct Memo {
     pub assignments: Assignments,
 }
 
-/// A part whose previous rules are active.
+/// A rule group whose previous rules are active.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct HeldBack {
     pub ids: BTreeSet<Arc<str>>,
@@ -36,11 +37,11 @@ pub(crate) struct HeldBack {
     pub failure: Option<String>,
 }
 
-/// A part whose new rules are active and can be rolled back.
+/// A rule group whose new rules are active and can be rolled back.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Watched {
     pub before_version: u64,
-    /// Its state at the beginning of the watch. Later alerts are not stored, so the next leaseholder counts anew.
+    /// Its state at the start of the watch. Later alerts are not stored, so the next leaseholder counts anew.
     pub rollout: Rollout,
 }
 
@@ -58,7 +59,8 @@ pub(crate) async fn load_versions(
 }
 
 impl Memo {
-    /// Returns the rules that were active, unless they are the `present` ones. `share` takes the shard's part of a set.
+    /// Returns the rules that were active, or `None` if they are those of `snapshot`. `select_shard` picks the shard's
+    /// share of a set.
     pub async fn active(
         &self,
         present: &RuleSnapshot,

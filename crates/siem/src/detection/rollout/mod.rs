@@ -1,11 +1,14 @@
 //! The rollout of a shard's new rules. They first run in shadow beside the old ones, and are then active and
 //! watched. If they raise too many alerts, they are rolled back.
 //!
-//! Rules that depend on each other form a `Part`, which has its own state machine (`detection::rollout`), so an edit
-//! elsewhere neither restarts nor ends its trial. `Rollouts` feeds the state machines and assembles the active rules.
-//! It also runs a secondary detector with the rules in shadow and, while new rules are watched, their predecessors, as
-//! far as the active set lacks them. Rules that move between the two detectors keep their state. The secondary
-//! detector's state is not stored, so it starts empty on the next leaseholder.
+//! Rules that depend on each other form a `RuleGroup`, which has its own state machine (`detection::rollout`), so an
+//! edit elsewhere neither restarts nor ends its rollout. `Rollouts` feeds the state machines and assembles the active
+//! rules. It also runs a shadow detector with the rules in shadow and, while new rules are watched, their predecessors,
+//! unless those are active anyway. The shadow detector's state is not stored, so it starts empty on the next
+//! leaseholder.
+//!
+//! Invariant: the shadow detector only counts alerts, and never raises one. A rule that moves between the two detectors
+//! keeps its correlation state.
 
 pub(crate) mod change;
 pub(super) mod memo;
@@ -21,11 +24,11 @@ use detection::rollout::{self, Input, RolloutLimits, SetId};
 use detection::rules::{Difference, RuleSet};
 use detection::{Owner, RawEvent};
 use memo::{HeldBack, Watched};
-use part::Promotion;
-use part::{Differences, Part};
+use part::{Differences, Part, Promotion, Reconciliation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// A second detector for the rules that only count their alerts.
 struct Secondary {
     detector: Detector,
     /// The number of alerts of each rule that were counted already.
@@ -57,18 +60,18 @@ pub(crate) struct Rollouts {
     pub version: u64,
     /// The shard's share of the rules that the node has loaded.
     requested: Arc<RuleSet>,
-    /// The active rules: the requested ones, except that parts in shadow and failed parts keep their previous rules.
+    /// The active rules: the requested ones, except that groups in shadow and failed groups keep their previous rules.
     active: Arc<RuleSet>,
     active_id: SetId,
-    /// The parts that are not active yet, are watched, or have failed.
+    /// The groups that are not active yet, are watched, or have failed.
     parts: Vec<Part>,
     secondary: Option<Secondary>,
-    /// The number of events that were not reported to the parts yet.
+    /// The number of events that were not reported to the groups yet.
     events: u64,
     changes: Vec<Change>,
     /// Whether a phase has changed since the last [`Self::apply`].
     needs_apply: bool,
-    /// The watched parts as they were last taken, each with whether it had its forecast.
+    /// The watched groups as they were last saved, each with whether it had its forecast.
     taken_watched: Option<Vec<(SetId, bool)>>,
 }
 
@@ -90,7 +93,7 @@ impl Rollouts {
         }
     }
 
-    /// Makes rules active without a trial.
+    /// Makes rules active without a rollout.
     pub fn replace(&mut self, rules: Arc<RuleSet>, detector: &mut Detector) {
         *self = Self { needs_apply: true, version: self.version, ..Self::new(rules, self.limits.clone()) };
         self.apply(detector);
@@ -100,7 +103,7 @@ impl Rollouts {
         &self.active
     }
 
-    /// Returns the phase of the least advanced part as one word.
+    /// Returns the phase of the least advanced group as one word.
     pub fn phase(&self) -> &'static str {
         let trials = || self.parts.iter().filter(|part| part.trial().is_some());
         match (trials().any(Part::is_in_shadow), trials().next()) {
@@ -111,7 +114,7 @@ impl Rollouts {
     }
 
     /// Makes the first stored rules active at once. A new cluster's shards can start before its settings are stored,
-    /// and would detect nothing during a trial.
+    /// and would detect nothing during a rollout.
     pub fn begin_with(&mut self, first: &Arc<RuleSet>) {
         if self.version == 0
             && self.requested.identity() == RuleSet::default().identity()
@@ -133,22 +136,23 @@ impl Rollouts {
         }
     }
 
-    /// Compares new rules with the active ones: ends the parts that they make obsolete, and starts the new parts.
+    /// Compares new rules with the active ones: ends the rollouts that they make obsolete, and starts the new ones.
     fn start_rollouts(&mut self, now_ms: u64, new: Arc<RuleSet>) {
         let held = self.held_back();
         let mut differences = Differences::new(self.active.differences(&new));
         let mut changes = Vec::new();
         self.parts.retain_mut(|part| match differences.reconcile(part) {
-            Ok(()) => true,
-            Err(gone) => {
-                changes.extend(gone.map(|(kind, why)| part.change(kind, Some(why))));
+            Reconciliation::Continue => true,
+            Reconciliation::EndSilently => false,
+            Reconciliation::End(kind, why) => {
+                changes.push(part.change(kind, Some(why)));
                 false
             }
         });
-        // Rules that raise no new alerts need no trial.
+        // Rules that raise no new alerts need no rollout.
         let (staged, at_once): (Vec<Difference>, Vec<Difference>) =
             differences.left().into_iter().partition(|difference| !difference.raises.is_empty());
-        // New rules that start and end no trial are reported too, even if no rule has changed its meaning.
+        // New rules that neither start nor end a rollout are reported too, even if no semantic hash has changed.
         if !at_once.is_empty() || staged.is_empty() && changes.is_empty() {
             let rules = at_once.iter().flat_map(|difference| &difference.ids);
             changes.push(Change::of(Kind::Immediate, new.fingerprint(), rules, None));
@@ -176,7 +180,7 @@ impl Rollouts {
         self.parts.iter().filter(|part| part.is_held_back()).map(held).collect()
     }
 
-    /// Gives the parts that were just proposed again what the previous leaseholder knew of them.
+    /// Restores the previous leaseholder's state of the groups that were just proposed again.
     pub(crate) fn resume(&mut self, held: &[HeldBack]) {
         for part in &mut self.parts {
             let Some(known) = held.iter().find(|one| !one.ids.is_disjoint(&part.ids)) else { continue };
@@ -191,7 +195,7 @@ impl Rollouts {
         );
     }
 
-    /// Returns the watched parts if they have changed since the last call.
+    /// Returns the watched groups if they have changed since the last call.
     pub(crate) fn take_watched(&mut self) -> Option<Vec<Watched>> {
         let parts =
             || self.parts.iter().filter_map(|part| Some((part, part.trial().filter(|_| !part.is_in_shadow())?)));
@@ -243,17 +247,17 @@ impl Rollouts {
         }
     }
 
-    /// Returns the secondary detector. Its rules raise no alerts, but count those that they would raise.
+    /// Returns the shadow detector. Its rules raise no alerts, but count those that they would raise.
     pub fn secondary(&self) -> Option<&Detector> {
         self.secondary.as_ref().map(|secondary| &secondary.detector)
     }
 
-    /// Returns whether a rule of the secondary detector is a new one in shadow, rather than a previous one.
+    /// Returns whether a rule of the shadow detector is a new one in shadow, rather than a previous one.
     pub(crate) fn is_in_shadow(&self, rule: &str) -> bool {
         self.parts.iter().any(|part| part.is_in_shadow() && part.raises.contains(rule))
     }
 
-    /// Passes an event to the secondary detector.
+    /// Passes an event to the shadow detector.
     pub fn process(&mut self, now_ms: u64, raw: &RawEvent, owner: Owner<'_>) {
         if let Some(secondary) = &mut self.secondary {
             // The active detector has already reported events that cannot be parsed.
@@ -270,7 +274,7 @@ impl Rollouts {
         self.step_all(now_ms, |_| Some(Input::Tick));
     }
 
-    /// Counts events that were read, and passes each part its alerts: those in shadow, or those among `effects`.
+    /// Counts events that were read, and passes each group its alerts: those in shadow, or those among `effects`.
     pub(crate) fn observe(&mut self, now_ms: u64, events: usize, effects: &[Effect]) {
         if let Some(secondary) = &mut self.secondary {
             secondary.detector.settle(now_ms, &mut Vec::new());
@@ -291,7 +295,7 @@ impl Rollouts {
         }
         self.step_all(now_ms, |part| {
             let seen = if part.is_in_shadow() { &in_shadow } else { &raised };
-            // Until the detectors know the part's phase, their alerts belong to the previous one.
+            // Until the detectors know the group's phase, their alerts belong to the previous one.
             let own = seen.iter().filter(|(rule, _)| part.is_applied && part.raises.contains(*rule));
             let alerts: BTreeMap<Arc<str>, u64> = own.map(|(rule, count)| (rule.clone(), *count)).collect();
             (!alerts.is_empty()).then_some(Input::Seen { events: 0, alerts })
@@ -303,7 +307,7 @@ impl Rollouts {
         self.parts.iter().any(Part::is_in_shadow)
     }
 
-    /// Activates the parts in shadow that an operator has promoted.
+    /// Activates the groups in shadow that an operator has promoted.
     pub(crate) fn promote(&mut self, now_ms: u64, promotions: &[Promotion]) {
         self.step_all(now_ms, |part| part.is_promoted(promotions).then_some(Input::Charge));
     }
@@ -328,7 +332,7 @@ impl Rollouts {
         }
     }
 
-    /// Queues changes for [`Self::changes`], merging consecutive ones of a kind, and assembles the active rules anew.
+    /// Queues changes for [`Self::take_changes`], merging consecutive ones of a kind, and rebuilds the active rules.
     fn record(&mut self, changes: Vec<Change>) {
         let is_reported = |change: &Change| change.kind != Kind::Settled;
         for change in changes.into_iter().filter(is_reported) {
@@ -346,7 +350,7 @@ impl Rollouts {
         self.needs_apply = true;
     }
 
-    /// Loads the active rules into `detector` and rebuilds the secondary detector, if a phase has changed.
+    /// Loads the active rules into `detector` and rebuilds the shadow detector, if a phase has changed.
     pub fn apply(&mut self, detector: &mut Detector) {
         if !std::mem::take(&mut self.needs_apply) {
             return;
@@ -354,8 +358,8 @@ impl Rollouts {
         self.parts.iter_mut().for_each(|part| part.is_applied = true);
         let old = self.secondary.take().map(|secondary| secondary.detector);
         let trials: Vec<&Part> = self.parts.iter().filter(|part| part.trial().is_some()).collect();
-        // The secondary detector gets the new rules of parts in shadow and the previous rules of watched parts, without
-        // those that are active anyway (`beyond`). It takes over their state from `detector` and `old`.
+        // The shadow detector gets the new rules of groups in shadow and the previous rules of watched groups, without
+        // those that are active anyway. It takes over their state from `detector` and `old`.
         if !trials.is_empty() {
             let in_shadow = trials.iter().filter(|part| part.is_in_shadow()).flat_map(|part| part.ids.iter().cloned());
             let new = self.requested.part(&in_shadow.collect());
@@ -376,7 +380,7 @@ impl Rollouts {
     }
 }
 
-/// Returns the previous rules of the given parts, grouped by the set that contains them.
+/// Returns the previous rules of the given groups, by the set that contains them.
 fn previous_rules<'a>(parts: impl Iterator<Item = &'a Part>) -> Vec<(&'a RuleSet, BTreeSet<Arc<str>>)> {
     let mut sets: Vec<(&RuleSet, BTreeSet<Arc<str>>)> = Vec::new();
     for part in parts {

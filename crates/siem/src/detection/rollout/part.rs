@@ -1,7 +1,7 @@
-//! A part of a shard's rules in a rollout: rules that depend on each other.
+//! The unit of a rollout: a group of rules that depend on each other.
 //!
-//! Its trial has two phases: in shadow its alerts are only counted, and then it is active but watched. It is held back,
-//! so that its previous rules stay active, while it is in shadow and after it has failed.
+//! Its rollout has two phases: in shadow its alerts are only counted, and then it is active but watched. It is held
+//! back, so that its previous rules stay active, while it is in shadow and after it has failed.
 
 use super::change::{Change, Kind, fault_text};
 use super::memo::Watched;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A part that is in rollout, is watched, or has failed.
+/// A rule group that is in shadow, is watched, or has failed.
 pub(super) struct Part {
     /// The ids of its rules and correlations, before and after the change.
     pub(super) ids: BTreeSet<Arc<str>>,
@@ -22,16 +22,16 @@ pub(super) struct Part {
     pub(super) raises: BTreeSet<Arc<str>>,
     /// The semantic hash of each of its new rules.
     meanings: BTreeSet<(Arc<str>, SemanticHash)>,
-    /// The semantic hashes of the part before and after the change.
+    /// The semantic hashes of the group before and after the change.
     was: SetId,
     pub(super) now: SetId,
-    /// The previous rules, including those of other parts that changed at the same time.
+    /// The previous rules, including those of other groups that changed at the same time.
     pub(super) before: Arc<RuleSet>,
     /// The version of the settings that has those.
     pub(super) before_version: u64,
     rollout: Rollout,
     limits: RolloutLimits,
-    /// The reason why the rollout failed. It is not repeated until the part changes.
+    /// The reason why the rollout failed. It is not repeated until the group changes.
     pub(super) failure: Option<String>,
     /// Whether the detectors run the rules of the current phase.
     pub(super) is_applied: bool,
@@ -39,7 +39,7 @@ pub(super) struct Part {
 }
 
 impl Part {
-    /// Starts the part's rollout in shadow.
+    /// Starts the group's rollout in shadow.
     pub fn new(now_ms: u64, difference: Difference, before: &Arc<RuleSet>, limits: RolloutLimits) -> Self {
         let Difference { ids, before: was, now, meanings, raises } = difference;
         let mut rollout = Rollout::new(was, limits.clone());
@@ -78,7 +78,7 @@ impl Part {
         Some(change)
     }
 
-    /// Ends the trial of a part that has failed under an earlier leaseholder.
+    /// Ends the rollout of a group that has failed under an earlier leaseholder.
     pub(super) fn fail_again(&mut self, failure: String) {
         self.rollout = Rollout::new(self.was, self.limits.clone());
         self.failure = Some(failure);
@@ -88,7 +88,7 @@ impl Part {
         Watched { before_version: self.before_version, rollout: self.rollout.clone() }
     }
 
-    /// Puts the part into the watch that an earlier leaseholder has begun.
+    /// Continues the watch that an earlier leaseholder has started.
     pub(super) fn continuing(self, Watched { before_version, rollout }: Watched) -> Self {
         // The detector was restored with these rules, so their first alerts count already.
         Self { before_version, rollout, is_applied: true, ..self }
@@ -98,13 +98,13 @@ impl Part {
         Change::of(kind, self.now, &self.raises, why)
     }
 
-    /// Returns the forecast of the part's rules. The rest of the forecast is not kept.
+    /// Returns the forecast of the group's rules. The rest of the forecast is not kept.
     pub fn forecast(&self, all: &Forecasts) -> Input {
         let forecast = self.raises.iter().filter_map(|id| Some((id.clone(), *all.get(id)?))).collect();
         Input::Forecast { set: self.now, forecast }
     }
 
-    /// Returns the progress of the trial, or `None` if there is none, for example after a failure.
+    /// Returns the progress of the rollout, or `None` if there is none, for example after a failure.
     pub fn trial(&self) -> Option<&rollout::Trial> {
         match self.rollout.phase() {
             Phase::Steady => None,
@@ -121,7 +121,7 @@ impl Part {
         self.rollout.active() != self.now
     }
 
-    /// Returns whether the part is in shadow and an operator has promoted one of its rules.
+    /// Returns whether the group is in shadow and an operator has promoted one of its rules.
     pub(super) fn is_promoted(&self, promotions: &[Promotion]) -> bool {
         let since_ms = self.trial().map_or(0, rollout::Trial::since_ms);
         let applies = |one: &Promotion| {
@@ -152,6 +152,14 @@ impl Part {
     }
 }
 
+/// The effect of newly requested rules on a group's rollout.
+pub(super) enum Reconciliation {
+    Continue,
+    /// The rollout ends with a change that must be reported.
+    End(Kind, Fault),
+    EndSilently,
+}
+
 /// The differences between the active rules and the requested ones.
 pub(super) struct Differences {
     all: Vec<Option<Difference>>,
@@ -164,22 +172,22 @@ impl Differences {
         Self { indexes: indexes.collect(), all: all.into_iter().map(Some).collect() }
     }
 
-    /// Returns the difference that concerns any rule of a part.
+    /// Returns the difference that concerns any rule of a group.
     fn overlapping(&mut self, part: &Part) -> Option<&mut Option<Difference>> {
         let index = part.ids.iter().find_map(|id| self.indexes.get(id))?;
         self.all.get_mut(*index)
     }
 
-    /// Decides whether a part continues under the requested rules (`Ok`) or ends (`Err`, with the change to report, if
-    /// any). A difference that is dealt with here is removed; the others start new parts.
-    pub(super) fn reconcile(&mut self, part: &mut Part) -> Result<(), Option<(Kind, Fault)>> {
+    /// Decides whether a group's rollout continues under the requested rules. A difference that is dealt with here is
+    /// removed; the others start new groups.
+    pub(super) fn reconcile(&mut self, part: &mut Part) -> Reconciliation {
         let is_held_back = part.is_held_back();
         let Some(found) = self.overlapping(part) else {
-            // The active rules are the requested ones. So a watched part goes on, and a held-back one was withdrawn.
+            // The active rules are the requested ones. So a watched group continues, and a held-back one was withdrawn.
             return match (is_held_back, &part.failure) {
-                (false, _) => Ok(()),
-                (true, None) => Err(Some((Kind::Discarded, Fault::TakenBack))),
-                (true, Some(_)) => Err(None),
+                (false, _) => Reconciliation::Continue,
+                (true, None) => Reconciliation::End(Kind::Discarded, Fault::TakenBack),
+                (true, Some(_)) => Reconciliation::EndSilently,
             };
         };
         let is_same = |one: &&mut Difference| one.ids == part.ids;
@@ -189,33 +197,33 @@ impl Differences {
             Some(one) if is_held_back && one.now == part.now => {
                 let is_repaired = one.raises.is_empty() || part.failure.is_some() && one.raises != part.raises;
                 if is_repaired {
-                    return Err(None);
+                    return Reconciliation::EndSilently;
                 }
                 part.raises = std::mem::take(&mut one.raises);
                 *found = None;
-                Ok(())
+                Reconciliation::Continue
             }
-            // An active change is reverted. The previous rules are still available, so they need no trial.
+            // An active change is reverted. The previous rules are still available, so they need no rollout.
             Some(one) if !is_held_back && one.now == part.was => {
                 *found = None;
-                Err(Some((Kind::RolledBack, Fault::TakenBack)))
+                Reconciliation::End(Kind::RolledBack, Fault::TakenBack)
             }
-            // Another change replaces the part. That is reported only if it was in shadow.
-            _ if is_held_back && part.failure.is_none() => Err(Some((Kind::Discarded, Fault::Replaced))),
-            _ => Err(None),
+            // Another change replaces the group. That is reported only if it was in shadow.
+            _ if is_held_back && part.failure.is_none() => Reconciliation::End(Kind::Discarded, Fault::Replaced),
+            _ => Reconciliation::EndSilently,
         }
     }
 
-    /// Returns the differences that no existing part covers.
+    /// Returns the differences that no existing group covers.
     pub fn left(self) -> Vec<Difference> {
         self.all.into_iter().flatten().collect()
     }
 }
 
-/// The time by which a promotion may precede the rule's trial, since nodes load changed rules at different times.
+/// The time by which a promotion may precede the rule's rollout, since nodes load changed rules at different times.
 pub(super) const PROMOTION_LEAD_MS: u64 = 3_600_000;
 
-/// An operator's request to promote a rule at once, whatever its trial has shown.
+/// An operator's request to promote a rule at once, whatever its rollout has shown.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Promotion {
     pub(crate) rule: Arc<str>,

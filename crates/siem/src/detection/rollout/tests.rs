@@ -147,7 +147,7 @@ fn a_rule_that_raises_too_much_does_not_keep_others_out_of_charge() {
     assert_eq!((shard.knock(10_001, 2).len(), shard.knock(10_001, 3).len()), (0, 1));
     let rejected = shard.rollouts.status(10_001).rejected.unwrap();
     assert_eq!(rejected.rules, [Arc::from("d2")]);
-    // The rule is tried again only after its meaning has changed.
+    // The rule is tried again only after its semantic hash has changed.
     shard.propose(10_002, &doors(&["d1", "d2", "d3", "d4"]));
     assert_eq!(shard.settle(), ["on trial in shadow: d4"]);
     shard.propose(10_003, &doors(&["d1", "d2, d7", "d3", "d4"]));
@@ -164,7 +164,7 @@ fn a_rule_that_somebody_wants_in_charge_comes_into_charge_at_once_and_is_watched
     let wanted = Promotion { rule: "d2".into(), meaning, at_ms: 4_000, by: "ann".into(), why: None };
     let other = Promotion { meaning: shard.rollouts.active_id, ..wanted.clone() };
     shard.rollouts.promote(6_000, &[other]);
-    assert_eq!(shard.settle(), Vec::<String>::new(), "that rule is no more");
+    assert_eq!(shard.settle(), Vec::<String>::new(), "the promotion is for another version of the rule");
     shard.rollouts.promote(6_000, &[wanted]);
     assert_eq!(shard.settle(), ["in charge, and watched: d2"]);
     assert_eq!((shard.knock(6_001, 2).len(), shard.knock(6_001, 3).len()), (1, 0));
@@ -201,7 +201,7 @@ fn rules_that_would_raise_too_much_never_come_into_charge_and_are_not_tried_agai
     assert!(shard.works_with(&old));
     shard.propose(10, &new);
     assert_eq!(shard.settle(), Vec::<String>::new());
-    // The repaired rule has the same meaning, and is accepted nevertheless.
+    // The repaired rule has the same semantic hash, and is accepted nevertheless.
     let repaired = rules_of(1, "medium", "shadow: true\n");
     shard.propose(20, &repaired);
     assert_eq!(shard.settle(), ["in charge at once: knock, knocks"], "a rule in shadow raises nothing");
@@ -234,7 +234,7 @@ fn what_a_backtest_saw_may_be_raised_and_until_it_is_known_rules_stay_in_shadow(
         shard.settle();
         (0..100).for_each(|number| assert_eq!(shard.knock(number, number), Vec::new()));
         shard.rollouts.tick(50_000, 50_000);
-        assert_eq!(shard.settle(), Vec::<String>::new(), "whatever it would raise");
+        assert_eq!(shard.settle(), Vec::<String>::new(), "no decision without a forecast");
         assert!(shard.works_with(&old));
         let of = |rule: &str| (rule.into(), Forecast::of(expected, 86_400_000));
         let forecast = Forecasts::from([of("knocks"), of("another shard's")]);
@@ -286,7 +286,7 @@ fn a_change_that_is_taken_back_is_over_in_shadow_and_in_charge() {
     shard.propose(1_000, &old);
     let changes = shard.rollouts.changes();
     assert!(changes.len() == 1 && changes[0].kind == Kind::Discarded, "{changes:?}");
-    assert!(changes[0].alert(0).is_none() && changes[0].refusal().is_none(), "that is what was asked for");
+    assert!(changes[0].alert(0).is_none() && changes[0].refusal().is_none(), "a revert is not a failure");
     shard.rollouts.tick(20_000, 20_000);
     shard.settle();
     assert!(shard.works_with(&old));
@@ -298,7 +298,7 @@ fn a_change_that_is_taken_back_is_over_in_shadow_and_in_charge() {
     assert!(shard.works_with(&new));
     shard.propose(31_000, &old);
     shard.settle();
-    assert!(shard.works_with(&old), "the rules before are at hand: they need no trial");
+    assert!(shard.works_with(&old), "the previous rules need no rollout");
 }
 
 #[test]
@@ -332,7 +332,7 @@ fn what_began_under_one_set_goes_on_under_the_next_and_back_again() {
     shard.propose(10_003, &old);
     shard.settle();
     assert!(shard.works_with(&old));
-    assert_eq!(shard.knock(10_004, 2).len(), 1, "the third knock, of which two were while the others were in charge");
+    assert_eq!(shard.knock(10_004, 2).len(), 1, "two of the three knocks came under the reverted rules");
 }
 
 /// An action on a shard.
@@ -360,7 +360,7 @@ fn happenings() -> impl Strategy<Value = Vec<Happening>> {
 
 proptest! {
     #[test]
-    fn whatever_happens_a_set_is_in_charge_and_in_the_end_the_one_asked_for(happenings in happenings()) {
+    fn whatever_happens_a_set_is_in_charge_and_in_the_end_the_one_asked_for(actions in happenings()) {
         let sets = [
             rules(1), rules(3), rules(4), rules_of(3, "high", ""), rules_of(4, "low", "shadow: true\n"),
             rules_of(1, "low", "shadow: true\n"),
@@ -368,7 +368,7 @@ proptest! {
         let mut shard = Shard::new(Arc::clone(&sets[1]), limits(10_000));
         let mut now_ms = 0;
         let mut asked = Arc::clone(&sets[1]);
-        for happening in happenings {
+        for happening in actions {
             match happening {
                 Happening::Propose(place) => {
                     asked = Arc::clone(&sets[place]);
@@ -391,8 +391,8 @@ proptest! {
                 }
             }
             let active = shard.rollouts.active().fingerprint();
-            prop_assert!(sets.iter().any(|set| set.fingerprint() == active), "a set that was asked for is in charge");
-            prop_assert!(shard.rollouts.parts.len() <= 1, "what is tied to each other is one part");
+            prop_assert!(sets.iter().any(|set| set.fingerprint() == active), "the active set was requested");
+            prop_assert!(shard.rollouts.parts.len() <= 1, "dependent rules form one group");
         }
         // From here on, only the forecast arrives and time passes.
         shard.propose(now_ms, &asked);

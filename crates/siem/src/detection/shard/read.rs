@@ -63,8 +63,8 @@ impl Runner {
         round
     }
 
-    /// Returns the next batch of a stream, and the position at which it should begin. Lowers `read_ms` to the time from
-    /// which the stream may have entries that are unknown here.
+    /// Returns the next batch of a stream, and the position at which it should start. Lowers `watermark_ms` to the time
+    /// from which the stream may have entries that this node has not seen.
     fn next_batch(&mut self, stream: &str, read_ms: &mut u64) -> Option<(u64, Turn)> {
         let node = &*self.lease.node;
         let addresses = self.addresses.as_deref();

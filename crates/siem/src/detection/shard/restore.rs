@@ -1,4 +1,7 @@
-//! Takes over a shard: restores the state of its last report, and audits the rules that have changed since.
+//! Takes over a shard: restores its last checkpoint, and audits the rules that have changed since.
+//!
+//! Invariant: correlation state is used only with the positions of the same checkpoint. State that cannot be read is
+//! deleted, and its loss raises an alert.
 
 use super::{CURSOR, Cursor, Runner, Shard};
 use crate::detection::examples::ExamplePublisher;
@@ -23,7 +26,7 @@ use replica::leases::handle::{LeaseHandle, LeaseLost, certainly};
 use std::sync::Arc;
 
 impl Runner {
-    /// Restores the state of the last report. Also returns the shard's share of the rules.
+    /// Restores the last checkpoint. Also returns the shard's share of the rules.
     pub(super) async fn restore(
         mut lease: LeaseHandle,
         shard: &Shard,
@@ -90,7 +93,8 @@ impl Runner {
         Ok((runner, own))
     }
 
-    /// Audits rules that have changed with an upgrade. Earlier releases stored no memo, only their identity and number.
+    /// Audits rules that have changed with an upgrade. Earlier releases stored no `SavedRollouts`, only the identity
+    /// and number of their rules.
     async fn record_upgrade(&self, all: &RuleSet) {
         let before = self.lease.stored(STATUS).await.pop().and_then(|(_, row)| Status::read(&row));
         let Some(before) = before.filter(|before| before.known != Some(self.known)) else { return };

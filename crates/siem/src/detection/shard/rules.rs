@@ -27,7 +27,7 @@ impl Runner {
         self.publisher.invalidate();
     }
 
-    /// Returns the row of the memo if that has changed.
+    /// Returns the row with the state of the rollouts, if that has changed.
     pub(super) fn take_memo(&mut self) -> Option<Row> {
         let version = self.rollouts.version;
         let held = self.rollouts.held_back();
@@ -55,7 +55,8 @@ impl Runner {
         }
     }
 
-    /// Audits and applies the changes that the rollout has decided on. Rules with the same meaning keep their state.
+    /// Audits and applies the changes that the rollout has decided on. Rules whose semantic hash is unchanged keep
+    /// their state.
     pub(super) async fn change_rules(&mut self, now_ms: u64, effects: &mut Vec<Effect>) -> Result<(), LeaseLost> {
         let changes = self.rollouts.changes();
         if !changes.is_empty() {
@@ -67,7 +68,7 @@ impl Runner {
             tracing::info!(task = self.lease.task(), %change, "the rollout has changed rules");
             self.publisher.invalidate();
             effects.extend(change.alert(now_ms).map(|alert| Effect::Alert(Arc::new(alert))));
-            // Stored before anything is read under other rules, so that the next leaseholder begins with those as well.
+            // Stored before anything is read under other rules, so that the next leaseholder starts with those as well.
             self.is_dirty = true;
             self.report(now_ms, effects).await?;
             let draft = draft(&self.lease.node, audit::Action::ConfigUpdate, format!("rules/{}", self.lease.task()));

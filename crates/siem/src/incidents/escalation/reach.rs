@@ -117,7 +117,7 @@ mod tests {
     fn channels_that_no_sink_serves_are_known_before_anybody_is_called() {
         let both = ["person:ann by mail", "webhook:pager by webhook"];
         assert!(found(true, |_| true).is_empty());
-        assert_eq!(found(false, |_| true), both, "a file calls nobody");
+        assert_eq!(found(false, |_| true), both, "a sink that cannot page reaches nobody");
         assert_eq!(found(true, |notice| notice.severity >= detection::Severity::High), both);
         assert_eq!(found(true, |notice| notice.tenant == "acme"), both, "the policy is for all tenants");
         assert_eq!(found(true, |notice| !notice.to.is_empty()), both[1..]);

@@ -1,11 +1,12 @@
 //! Pages people about incidents until somebody acknowledges. One node of the region does this at a time.
 //!
-//! There are no timers that could be lost: the due steps are a function of the policy, the incident and the time. The
-//! state of an escalation, the notifications of its next step and their entries in the incident's history are stored
-//! atomically under the lease. Only stored notifications are sent. The next leaseholder continues from the records.
+//! There are no timers that could be lost: the due steps are a function of the policy, the incident and the time.
 //!
-//! A `Run` is the stored state of one incident's escalation, and its `RunStatus` says whether it goes on. Reminders are
-//! pages about an incident's legal reporting deadlines (its `clocks`), and are independent of runs.
+//! Invariant: the state of an escalation, the pages of its next step and their entries in the incident's history are
+//! stored in one checkpoint. Only stored pages are sent, and the next leaseholder continues from the records.
+//!
+//! A `Run` is the stored state of one incident's escalation, and its `RunStatus` says whether it continues. Reminders
+//! are pages about an incident's legal reporting deadlines, and are independent of runs.
 
 use super::policy::{active_mutes, policy_document};
 use super::reach::{self, recipients};
@@ -103,7 +104,8 @@ impl Drop for Gauges {
     }
 }
 
-/// A cache between two checks: planning is skipped until the records differ from `read_at`, or `next_ms` is reached.
+/// A cache between two checks: planning is skipped until the records differ from `read_at`, or `next_due_ms` is
+/// reached.
 #[derive(Default)]
 struct Planner {
     read_at: Option<VersionVector>,
@@ -215,19 +217,19 @@ impl Planner {
             // The delay is implemented by evaluating the incident at an earlier time.
             let now_ms = now_ms.saturating_sub(wait_ms);
             let stored = runs.get(&item.state.incident);
-            // `heard` stops waiting for pages that have an outcome or have timed out, and returns the latter as `late`.
+            // Stop waiting for pages that have an outcome or have timed out; the latter become `timed_out`.
             let updated = stored.map(|run| run.heard(now_ms, |id| has_outcome(node, id)));
             let (known, late) = updated.map_or((None, Vec::new()), |(run, late)| (Some(run), late));
             let Advance { run, notifications, next_ms } = advance(known.as_ref(), config, &item.state, now_ms);
             next = next.min(next_ms.map_or(u64::MAX, |next_ms| next_ms.saturating_add(wait_ms)));
-            // There is a step to store if `advance` has changed the run, or else if `heard` has.
+            // There is a step to store if `advance` has changed the run, or else if the outcomes of pages have.
             if let Some(run) = run.or_else(|| known.filter(|known| Some(known) != stored)) {
                 let is_over = matches!(run.status, RunStatus::Stopped(_));
                 let missed = late.iter().filter(|_| !is_over).map(|id| target_of(node, *id)).collect();
                 steps.push((Step { run, previous: stored.map(|known| known.status), notifications, missed }, item));
             }
         }
-        // Each page says how many of its owner go to its channel at once, so that the outbox can combine them.
+        // Each page says how many pages of its tenant go to its channel at once, so that the outbox can combine them.
         let mut together: BTreeMap<(&str, &Channel), usize> = BTreeMap::new();
         for (step, item) in &steps {
             for one in &step.notifications {
@@ -298,8 +300,8 @@ fn opened_in(incident: &Incident) -> Option<RegionId> {
     incident.history.first().map(|entry| entry.change.region)
 }
 
-/// Returns the delay of this region's steps for an incident. The region that opened it has none, nor the one that
-/// has taken its place.
+/// Returns the delay of this region's steps for an incident. There is none in the region that opened it, or in the one
+/// that has replaced that region.
 fn wait_ms(node: &Node, opened_in: Option<RegionId>) -> u64 {
     let is_other = |region: RegionId| region != node.region.id && !node.represented_regions().contains(&region);
     if opened_in.is_some_and(is_other) { OTHER_REGION_DELAY_MS } else { 0 }

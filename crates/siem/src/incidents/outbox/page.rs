@@ -99,12 +99,12 @@ pub(super) fn obsolete_reason<'a>(
     if let Some(kind) = fields.clock {
         let is_open =
             incident.clocks.iter().any(|one| one.kind == kind && one.subject == fields.subject && one.is_open());
-        return (!is_open).then(|| "the duty is met or does not exist any more".to_owned());
+        return (!is_open).then(|| "the reporting deadline is met or no longer exists".to_owned());
     }
     match State::of(incident).stop {
         Some(Stop::Acknowledged) => return Some("somebody has acknowledged in the meantime".to_owned()),
         Some(Stop::Ended) => return Some("the incident has ended in the meantime".to_owned()),
-        Some(Stop::Merged) => return Some("the incident went up in another in the meantime".to_owned()),
+        Some(Stop::Merged) => return Some("the incident was merged in the meantime".to_owned()),
         None => {}
     }
     let is_newer = |other: &Notification| {
@@ -113,7 +113,7 @@ pub(super) fn obsolete_reason<'a>(
             && other.at_ms > page.at_ms
             && body(other).is_some_and(|one| one.incident == fields.incident && one.receiver == fields.receiver)
     };
-    others.any(is_newer).then(|| "a later call to the same waits".to_owned())
+    others.any(is_newer).then(|| "a later page to the same contact is queued".to_owned())
 }
 
 /// Returns the command that records in the incident's history that somebody was not notified.
@@ -121,7 +121,7 @@ pub(super) fn not_sent(page: &Notification, reason: &str) -> Option<Input> {
     Some(not_notified(body(page)?.incident, BY, target(page), reason))
 }
 
-/// Like [`not_sent`], for a given incident, author and target.
+/// Like [`not_sent_command`], for a given incident, author and target.
 pub(crate) fn not_notified(incident: IncidentId, by: &str, target: String, reason: &str) -> Input {
     let reason = reason.chars().filter(|c| !c.is_control()).take(REASON_CHARACTERS_MAX).collect();
     let command = IncidentCommand::NotNotified { target, reason };
@@ -153,13 +153,13 @@ pub(super) fn combine(pages: &[Notification]) -> Option<Notification> {
     let others = pages.iter().filter(|page| page.key != most_severe.key);
     let other = |page: &Notification| {
         let other_body: serde_json::Value = serde_json::from_str(&page.body).unwrap_or_default();
-        let mut other = serde_json::Map::from_iter([("key".to_owned(), page.key.as_str().into())]);
+        let mut members = serde_json::Map::from_iter([("key".to_owned(), page.key.as_str().into())]);
         for name in
             ["incident", "title", "severity", "tenant", "entities", "acknowledge_by_ms", "cause", "round", "step"]
         {
-            other.insert(name.to_owned(), other_body[name].clone());
+            members.insert(name.to_owned(), other_body[name].clone());
         }
-        serde_json::Value::from(other)
+        serde_json::Value::from(members)
     };
     body["also"] = others.clone().map(other).collect::<Vec<_>>().into();
     let (title, prompt) = most_severe.subject.rsplit_once(": ").unwrap_or((&most_severe.subject, "acknowledge"));

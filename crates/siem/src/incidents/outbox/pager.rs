@@ -1,4 +1,5 @@
-//! The keys under which a pager has alerts about an incident. It keeps each open until it is told that the key has ended.
+//! Adds deduplication keys for pager services to the notifications of incidents. A pager keeps one alert open for each
+//! key, until a notification resolves that key.
 
 use super::page::PAGE;
 use api::ApiResult;
@@ -13,8 +14,8 @@ use replica::Node;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// Adds two lists to the notification of a change: `paged_steps` follow the incident's status, and `ended_keys` are
-/// resolved whatever that is.
+/// Adds two lists of keys to the notification of a change: `paged_steps` follow the incident's status, and `ended_keys`
+/// are resolved regardless of it.
 pub(super) fn add_keys(
     node: &Node,
     engine: &IncidentEngine,
@@ -33,7 +34,7 @@ pub(super) fn add_keys(
         steps.extend(page.map(|(_, page)| dedup_key(&page)));
     }
     let mut ended = BTreeSet::from_iter(of_ended_deadline(engine, incident, entry));
-    // The whole has taken over the pages and deadlines of its parts.
+    // After a split is undone, the original incident has the pages and deadlines of the split-off one.
     for part in parts {
         let key = format!("incident/{part}");
         ended.extend(steps.extract_if(.., |step| step.starts_with(&key)));
@@ -78,7 +79,7 @@ fn reminders(incident: IncidentId, clock: &Clock) -> impl Iterator<Item = String
     Mark::ALL.into_iter().filter_map(move |mark| reminder_key(&page(mark)))
 }
 
-/// Returns the parts that were split off, and exist no more.
+/// Returns the incidents that were split off, and no longer exist because the split was undone.
 fn undone_parts(incident: &Incident) -> impl Iterator<Item = IncidentId> {
     incident.history.iter().filter_map(|entry| match &entry.change.kind {
         ChangeKind::Split { into, .. } if entry.void.is_some() => Some(*into),

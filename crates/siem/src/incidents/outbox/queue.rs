@@ -20,11 +20,11 @@ const BATCH_MAX: usize = 64;
 const BURST_WAIT_MS: u64 = 3_000;
 /// The age at which a notification that was never accepted is given up.
 const AGE_MS_MAX: u64 = 24 * 3_600_000;
-/// The pause after a failed attempt. It doubles each time, up to the longest one.
+/// The backoff after the first failed attempt. It doubles each time, up to the maximum.
 const PAUSE_MS_MIN: u64 = 500;
-/// The longest pause of a notification, and of a sink that accepts nothing.
+/// The maximum backoff of a notification, and of a sink that accepts nothing.
 const PAUSE_MS_MAX: u64 = 60_000;
-/// The longest pause of a lane of pages whose sink accepts nothing.
+/// The maximum backoff of a lane of pages whose sink accepts nothing.
 const PAGE_PAUSE_MS_MAX: u64 = 10_000;
 
 /// Each sink has two lanes, so that pages to people never wait for other notifications.
@@ -190,7 +190,7 @@ impl Queue {
         }
     }
 
-    /// Ends the sink's pause, since it has accepted something.
+    /// Ends the sink's backoff, since it has accepted something.
     pub(super) const fn reset_backoff(&mut self) {
         self.failures = 0;
         self.retry_ms = 0;
@@ -269,7 +269,7 @@ mod tests {
         let ann = queue.next(0).pop().unwrap();
         queue.back_off(Duration::ZERO, 0);
         assert_eq!(queue.postpone(ann, "mailbox full".into(), 0), None);
-        assert!(queue.next(499).is_empty(), "the sink rests for a moment");
+        assert!(queue.next(499).is_empty(), "the lane backs off");
         assert_eq!(keys(&queue.next(500)), ["bob"]);
         queue.reset_backoff();
         assert!(queue.is_drained() && queue.has_room());
@@ -316,7 +316,7 @@ mod tests {
         told.into_iter().for_each(|item| assert!(queue.postpone(item, "busy".into(), 1).is_none()));
         assert_eq!(queue.next(501).len(), 5, "they stay together");
         assert_eq!(keys(&queue.next(BURST_WAIT_MS)), ["page/x"]);
-        // Pages to two contacts arrive by turns. They are read until all pages to one contact are here.
+        // Pages to two contacts alternate. They are read until all pages to one contact are here.
         let mut queue = Queue::new(Lane::Pages);
         for number in 0..80 {
             assert!(queue.has_room());

@@ -1,7 +1,7 @@
 //! Builds notifications from the platform's stored records: alerts, changes of incidents, and stored notifications.
 //!
-//! A shared alert has a second form, as an alert of the tenant that it is about, so that this tenant's checks apply to
-//! its delivery. An incident has none: one of the platform may hold alerts about other tenants.
+//! A shared alert has a second variant, as an alert of the tenant that it is about, so that this tenant's checks apply
+//! to its delivery. An incident has none: one of the platform may hold alerts about other tenants.
 
 use super::queue::Source;
 use crate::incidents::cache::{Cache, shared_with};
@@ -15,7 +15,7 @@ use model::{FieldState, Value};
 use pipeline::sink::{Notification, Topic};
 use replica::Node;
 
-/// The forms of one notification. A sink gets at most one of them.
+/// The variants of one notification. A sink gets at most one of them.
 struct Forms {
     own: Notification,
     shared: Option<Notification>,
@@ -43,7 +43,7 @@ impl Forms {
         self.shared.filter(|one| wants(one) && !wants(&Notification { tenant: String::new(), ..one.clone() }))
     }
 
-    /// Returns the form that was chosen earlier, whatever the sink wants by now.
+    /// Returns the variant that was chosen earlier, whatever the sink wants by now.
     fn with_key(self, key: &str) -> Notification {
         self.shared.filter(|one| one.key == key).unwrap_or(self.own)
     }
@@ -142,7 +142,7 @@ mod tests {
 
     const SHARED: &str = "holdfast.shared";
 
-    /// Returns the forms of an alert of the platform with one event of each tenant.
+    /// Returns the variants of an alert of the platform with one event of each tenant.
     fn forms(tag: &str, tenants: &[&str], group: Option<(&str, &str)>) -> Forms {
         let event = |(number, tenant): (u8, &&str)| EventSummary {
             id: EventId::from_bytes([number; 16]),

@@ -69,7 +69,7 @@ impl Incidents {
             let view = |(key, since_ms): (String, u64)| WaitingNotice { sink: one.name().to_owned(), key, since_ms };
             waiting.extend(found.into_iter().map(view));
         }
-        waiting.sort_by(|one, other| (one.since_ms, &one.key).cmp(&(other.since_ms, &other.key)));
+        waiting.sort_by(|left, right| (left.since_ms, &left.key).cmp(&(right.since_ms, &right.key)));
         waiting.truncate(WAITING_SHOWN);
         Ok(waiting)
     }

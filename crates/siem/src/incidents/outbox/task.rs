@@ -1,8 +1,10 @@
 //! Notifies external receivers about stored records. Each sink has two leased tasks: for pages, and for the rest.
 //!
 //! Each reads the change log of alerts, incidents and notifications. A notification has the same key at every attempt,
-//! so receivers can recognise duplicates. The stored position moves past a notification only after it was accepted, or
-//! atomically with the row or record that says that it was postponed or rejected. So none is lost.
+//! so receivers can recognise duplicates.
+//!
+//! Invariant: the stored position moves past a notification only after it was accepted, or atomically with the row or
+//! record that says that it was postponed, withdrawn or rejected. So none is lost.
 
 use super::page::{self, Outcome, PageRecord};
 use super::queue::{Item, Lane, POSTPONED_MAX, Queue, Source};
@@ -102,7 +104,7 @@ struct NotificationSender<'a> {
     since_ms: u64,
     /// Whether there were notifications for this sink since the last stored position.
     has_queued: bool,
-    /// The rows, transactions and incident commands that the next report stores.
+    /// The rows, transactions and incident commands that the next checkpoint stores.
     rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// The keys of postponed notifications that have a row.
     postponed: BTreeSet<String>,
@@ -251,7 +253,7 @@ impl<'a> NotificationSender<'a> {
             self.queue.reset_backoff();
         }
         wanted.iter().for_each(|item| self.on_accepted(&node, item));
-        // `wanted` now has the accepted ones. An error is about the first of `rest`; the others were not attempted.
+        // `sendable` now has the accepted ones. An error is about the first of `rest`; the others were not attempted.
         let Err(refused) = outcome else { return self.queue.put_back(rest) };
         if rest.is_empty() {
             return;
@@ -291,7 +293,7 @@ impl<'a> NotificationSender<'a> {
         }
         for item in items {
             self.count("later");
-            tracing::warn!(sink = self.outbox.sink.name(), key = item.notification.key, reason, "a notification waits");
+            tracing::warn!(sink = self.outbox.sink.name(), key = item.notification.key, reason, "delivery postponed");
             self.insert_row(&item);
             let given_up = self.queue.postpone(item, reason.to_owned(), node.now_ms());
             // A full queue stops reading, so one failing receiver must not fill it and block the others.
@@ -413,7 +415,7 @@ impl<'a> NotificationSender<'a> {
 
     /// Stores pending changes, and the position if all new notifications were sent or postponed.
     async fn store(&mut self) -> Result<(), LeaseLost> {
-        // A new position alone is worth a report only if it passes notifications, or many other changes.
+        // A new position alone is worth a checkpoint only if it passes notifications, or many other changes.
         let is_far = self.position >= self.stored + STORE_EVERY;
         let has_advanced = self.queue.is_drained() && (self.has_queued || is_far) && self.position != self.stored;
         if !has_advanced && self.rows.is_empty() && self.writes.is_empty() && self.inputs.is_empty() {

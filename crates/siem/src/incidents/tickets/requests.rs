@@ -1,5 +1,6 @@
-//! Requests on tickets. A ticket is computed from its stored changes (`Ticket::fold`). Its `Head` names the latest one
-//! and the sinks that get it, and is replaced conditionally, so that one of two concurrent requests in a region fails.
+//! Requests on tickets. A ticket is computed from its stored changes (`Ticket::fold`). Its `TicketHead` names the
+//! latest change and the sinks that get it, and is replaced conditionally, so that one of two concurrent requests in a
+//! region fails.
 
 use super::stored::{
     Head, put_change, state, stored_ticket, ticket_change, ticket_changes, ticket_head, ticket_notification, view,
@@ -123,7 +124,7 @@ impl Incidents {
                 other => return other,
             }
         }
-        Err(Problem::conflict("others change the ticket all the time; look again, then decide"))
+        Err(Problem::conflict("the ticket keeps changing concurrently: read it again, then retry"))
     }
 
     /// Stores changes, together with a notification about the new state of the ticket.

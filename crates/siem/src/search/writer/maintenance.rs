@@ -1,4 +1,7 @@
 //! The writer's work besides new events: the settings of the nodes, retention, merges, and the deletion of old blobs.
+//!
+//! Invariant: events are removed only after their removal is audited, and only while the settings of all nodes that are
+//! not evacuated are known and the legal holds are confirmed with the control plane.
 
 use super::{Survey, Writer};
 use crate::config::ArchiveConfig;
@@ -18,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The number of files that one commit removes, and of entries of the journal that one report deletes.
+/// The number of files that one commit removes, and of entries of the journal that one checkpoint deletes.
 const REMOVALS_AT_ONCE: usize = 4_096;
 const JOURNAL_AT_ONCE: usize = 256;
 
@@ -38,7 +41,7 @@ impl Writer<'_> {
         let knows_settings = self.store_settings(survey).await?;
         let mut head = self.head();
         if self.handing_over.is_empty() && reports().count() == survey.len() {
-            // The archives that were awaited are gone with their nodes.
+            // Any local archives that were not taken over are gone with their nodes.
             head.inherited_since_ms.get_or_insert(now_ms);
         }
         let storage = self.worker.catalog.blobs.recordings.copies.object_storage();
