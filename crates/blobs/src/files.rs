@@ -1,7 +1,7 @@
 //! A node's store of blobs: on its [`Disk`], or in [`Memory`] with a crash model. Both pass the same tests.
 //!
-//! All methods may block. A file is there whole or not at all, and never changes. A *stub* stands for a file whose bytes
-//! are in the region's [`tier`](crate::tier): it has the file's name and size, and takes no room.
+//! All methods may block. A file is either complete or absent, and never changes. A *stub* stands for a file whose
+//! bytes are in the region's [`tier`](crate::tier): it has the file's name and size, and uses no disk space.
 
 mod counted;
 mod disk;
@@ -18,31 +18,31 @@ use bytes::BytesMut;
 use std::io;
 
 pub trait Files: Send + Sync + 'static {
-    /// Begins a file, of `size` bytes if that is known. It replaces one of this name when it is committed.
+    /// Creates a file, of `size` bytes if that is known. On commit it replaces any file of this name.
     ///
     /// This and [`NewFile::write`] fail with `StorageFull` before the disk's reserve for Raft is touched.
     fn create(&self, name: BlobName, size: Option<u64>) -> io::Result<Box<dyn NewFile>>;
     fn open(&self, name: BlobName) -> io::Result<Option<Box<dyn File>>>;
-    /// Puts a stub in the place of a file, or of none. A crash may undo that.
+    /// Writes a stub, replacing the file if there is one. A crash may undo that.
     fn put_stub(&self, name: BlobName, size: u64) -> io::Result<()>;
     /// Removes a file. It is no error if there is none.
     fn remove(&self, name: BlobName) -> io::Result<()>;
     /// Returns the files of a slot, by name.
     fn list(&self, slot: u8) -> io::Result<Vec<Entry>>;
-    /// Returns a value that changes when a file of the slot comes or goes. Its cost does not grow with their number.
+    /// Returns a value that changes when a file is added to or removed from the slot. It takes constant time.
     fn stamp(&self, slot: u8) -> io::Result<u128>;
-    /// Returns the room that is left for blobs, in bytes.
+    /// Returns the space that is left for blobs.
     fn room(&self) -> io::Result<u64>;
     /// Returns the position that the scrub has last stored, unless it is missing or damaged.
     fn scrubbed(&self) -> Option<u64>;
-    /// Stores it, without a sync.
+    /// Stores the scrub's position, without a sync.
     fn set_scrubbed(&self, position: u64) -> io::Result<()>;
 }
 
 /// A file that is being written. Dropping it leaves nothing behind, and neither does a crash.
 pub trait NewFile: Send {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
-    /// Makes the file visible, and with `syncs` durable. Only a planted bug does not sync.
+    /// Makes the file visible, and with `sync` durable. Only a planted defect does not sync.
     fn commit(self: Box<Self>, syncs: bool) -> io::Result<()>;
 }
 

@@ -1,7 +1,7 @@
 //! The content of a blob: chunks of 64 KiB, each sealed with AES-256-GCM and followed by its tag.
 //!
-//! It has no header, so all copies are equal and any range can be opened alone. The number of a chunk is its nonce, so
-//! a key must seal one blob only: every attempt at an upload gets a new one.
+//! It has no header, so all copies are equal and any range can be opened alone. The index of a chunk is its nonce, so a
+//! key must seal one blob only: every attempt at an upload gets a new one.
 
 use bytes::{Bytes, BytesMut};
 use keyring::chunk::TAG_SIZE_BYTES;
@@ -25,7 +25,7 @@ pub fn sealed_size(size: u64) -> u64 {
     size + chunk_count(size) * TAG_SIZE_BYTES as u64
 }
 
-/// Returns the numbers of the chunks that have a range of the plaintext.
+/// Returns the indexes of the chunks that cover a range of the plaintext.
 pub fn chunks_of(range: &Range<u64>) -> Range<u64> {
     range.start / CHUNK_BYTES as u64..range.end.div_ceil(CHUNK_BYTES as u64)
 }

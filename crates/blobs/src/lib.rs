@@ -1,8 +1,8 @@
 //! Blobs: the immutable encrypted files that hold the bytes of recordings, outside Raft.
 //!
-//! [`mod@format`] seals and opens them, [`files`] is a node's store of them, and [`place`] says which nodes of a region keep
-//! one. Old ones may move to a [`tier`].
-//! This crate has no key of its own and knows no row: a file is unreadable without the row that names it.
+//! [`mod@format`] seals and opens them, [`files`] is a node's store of them, and [`placement`] says which nodes of a
+//! region store each one. Old ones may move to an object store, the [`tier`]. This crate has no keys and reads no rows:
+//! a file is unreadable without the row that names it.
 
 pub mod files;
 pub mod format;

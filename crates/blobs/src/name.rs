@@ -57,7 +57,7 @@ impl BlobName {
         *self == Self::in_archive(self.id)
     }
 
-    /// Returns the place of the file below a node's folder of blobs.
+    /// Returns the path of the file, relative to a node's folder of blobs.
     pub fn path(&self) -> String {
         format!("{:02x}/{self}", self.slot())
     }

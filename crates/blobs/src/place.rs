@@ -1,6 +1,7 @@
-//! The nodes of a region that keep a blob: rendezvous hashing of its slot, across racks.
+//! Chooses the nodes of a region that store a blob: rendezvous hashing of its slot, across racks.
 //!
-//! All nodes must compute the same places, in every release. A new or removed node moves only its share of the slots.
+//! Invariant: the placement depends only on the topology and the slot, and is the same on every node and in every
+//! release. A new or removed node moves only its share of the slots.
 
 use model::topology::{COPIES, NodeState};
 use model::{NodeId, RegionId, Topology};
@@ -9,7 +10,7 @@ use model::{NodeId, RegionId, Topology};
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Tier {
     Active,
-    /// It has given the slot up for lack of room.
+    /// It has shed the slot for lack of space.
     Full,
     /// It still has its files.
     Draining,
@@ -18,7 +19,7 @@ enum Tier {
     Leaving,
 }
 
-/// Returns all nodes of a region, the best place for a slot first.
+/// Returns all nodes of a region, the best for a slot first.
 pub fn ranked(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
     let mut nodes = topology.nodes_in(region);
     nodes.sort_by_cached_key(|node| (tier(topology, *node, slot), score(*node, slot)));
@@ -45,7 +46,7 @@ pub fn eligible(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> 
     nodes
 }
 
-/// Returns the nodes of a region that shall keep a slot: three, or all [`eligible`] ones of a smaller region.
+/// Returns the nodes of a region that should store a slot: three, or all [`eligible_nodes`] of a smaller region.
 pub fn holders(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
     let mut nodes = eligible(topology, region, slot);
     nodes.truncate(COPIES);

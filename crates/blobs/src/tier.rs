@@ -20,9 +20,9 @@ pub struct Object {
 /// An error says nothing about an object: only `None` or a listing means that there is none.
 #[async_trait]
 pub trait Tier: Send + Sync + 'static {
-    /// Stores an object in the place of any other of its name, but only if all `size` bytes come without an error.
+    /// Stores an object, replacing any of its name, but only if all `size` bytes arrive without an error.
     async fn put(&self, name: BlobName, size: u64, frames: Frames) -> io::Result<()>;
-    /// Begins to read an object, or a range of it.
+    /// Starts to read an object, or a range of it.
     async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<Object>>;
     /// Returns the first objects whose names, as text, come after `after`, in order; none if there are no more.
     async fn list(&self, after: &str) -> io::Result<Vec<Entry>>;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// The bytes of the files that came or went without this store.
+/// The bytes of the files that were added or removed by something other than this store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Drift {
     pub lost_bytes: u64,
@@ -21,12 +21,13 @@ pub struct Drift {
 struct Slot {
     /// The bytes of each tenant, once the slot was listed.
     counts: Option<BTreeMap<TenantId, u64>>,
-    /// The stamp that goes with the counts, unless something else has changed the slot.
+    /// The change marker for which the counts are valid, unless something else has changed the slot.
     stamp: Option<u128>,
     /// The differences that listings have found, and [`Counted::drift`] has not returned.
     drift: Drift,
 }
 
+/// Wraps a store of files, and tracks each tenant's bytes in it.
 #[derive(Clone)]
 pub struct Counted {
     files: Arc<dyn Files>,
@@ -50,8 +51,8 @@ impl Counted {
         (0..=u8::MAX).zip(&*self.slots).map(count).collect()
     }
 
-    /// Returns the drift since the last call. It lists only the slots whose stamps have changed unexpectedly, so a file
-    /// that was shortened, or went just as this store changed its slot, shows only after the next listing.
+    /// Returns the drift since the last call. It lists only the slots whose change markers differ unexpectedly, so a
+    /// file that was truncated, or removed just as this store changed its slot, shows only after the next listing.
     pub fn drift(&self) -> io::Result<Drift> {
         for (number, slot) in (0..=u8::MAX).zip(&*self.slots) {
             let slot = slot.lock();
@@ -68,12 +69,14 @@ impl Counted {
         Ok(sum)
     }
 
+    /// Runs `change`, after which the file has `size` bytes, and updates the slot's counts.
     fn replace(&self, name: BlobName, size: u64, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let mut slot = self.slots[usize::from(name.slot())].lock();
         let stamp = || self.files.stamp(name.slot()).ok();
         let was_known = slot.stamp.take().is_some_and(|known| Some(known) == stamp());
         let before = self.files.open(name).ok().flatten().map_or(0, |file| file.size());
         change().inspect_err(|_| slot.counts = None)?;
+        // A marker that was stale before stays unset, so that this change does not hide an external one.
         slot.stamp = was_known.then(stamp).flatten();
         if let Some(bytes) = slot.counts.as_mut().map(|all| all.entry(name.tenant).or_default()) {
             *bytes = bytes.saturating_sub(before) + size;

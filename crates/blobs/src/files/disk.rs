@@ -1,6 +1,6 @@
 //! Blobs in a folder: one subfolder for each slot, and `incoming` for files that are being written.
 //!
-//! They must never take the room that Raft needs, nor leave so much unwritten that their sync holds up Raft's.
+//! They must never take the space that Raft needs, nor leave so many dirty pages that their sync delays Raft's.
 
 use super::{Entry, File, Files, NewFile, Stub};
 use crate::BlobName;
@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 
 const INCOMING: &str = "incoming";
-/// A stub is a symbolic link to this text and the size. So short a link lies in its inode, and takes no block.
+/// A stub is a symbolic link to this text followed by the size. Such a short link fits in its inode, and uses no block.
 const STUB: &str = "in-object-storage:";
 /// The extension of the file beside the folder that has the position of the scrub.
 const SCRUBBED: &str = "scrubbed";
@@ -33,7 +33,7 @@ pub struct Disk(Arc<Folder>);
 struct Folder {
     path: PathBuf,
     reserve_bytes: u64,
-    /// The bytes that open files have announced and not written yet.
+    /// The bytes that are allocated to open files, and not written yet.
     promised: Mutex<u64>,
     /// The number of the next temporary file.
     next: AtomicU64,
@@ -45,7 +45,7 @@ impl Disk {
     /// Opens or creates the folder, and removes unfinished files. `reserve_bytes` of its disk stay free: by default a
     /// tenth, at least 2 GiB, and at most half.
     pub fn open(folder: &Path, reserve_bytes: Option<u64>) -> io::Result<Self> {
-        // It is emptied, not removed: a node takes a folder without anything for a disk that is not mounted.
+        // `incoming` is emptied, not removed: to a node, an empty blob folder means that its disk is not mounted.
         create_folder(&folder.join(INCOMING))?;
         fs::read_dir(folder.join(INCOMING))?.try_for_each(|file| fs::remove_file(file?.path()))?;
         let disk = statvfs(folder)?;
@@ -71,7 +71,7 @@ impl Files for Disk {
 
     fn open(&self, name: BlobName) -> io::Result<Option<Box<dyn File>>> {
         let path = self.0.file(name);
-        // A file may replace the stub between the two looks.
+        // A file may replace the stub between the open and the read of the link, so try twice.
         for _ in 0..2 {
             if let Some(file) = found(fs::File::open(&path))? {
                 return Ok(Some(Box::new(Opened { size: file.metadata()?.len(), file })));
@@ -111,7 +111,7 @@ impl Files for Disk {
     }
 
     fn stamp(&self, slot: u8) -> io::Result<u128> {
-        // Unlike the time of modification, this one cannot be set, as a copy that keeps times would.
+        // The ctime cannot be set, unlike the mtime, which a copy that preserves times would restore.
         let changed = |folder: fs::Metadata| (folder.ctime() as u128) << 64 | folder.ctime_nsec() as u128;
         Ok(found(fs::metadata(self.0.slot(slot)))?.map_or(0, changed))
     }
@@ -173,14 +173,14 @@ impl Folder {
     }
 }
 
-/// Room that is set aside for one file.
+/// Disk space that is set aside for one file.
 struct Promise {
     folder: Arc<Folder>,
     bytes: u64,
 }
 
 impl Promise {
-    /// Makes sure of room for `bytes`. Raft may have taken room that was promised.
+    /// Grows the allocation to `bytes`. It checks the free space again, because Raft may have used allocated space.
     fn extend_to(&mut self, bytes: u64) -> io::Result<()> {
         let mut promised = self.folder.promised.lock();
         let more = bytes.saturating_sub(self.bytes);
@@ -254,7 +254,7 @@ impl Drop for Temporary {
         if !self.is_renamed
             && let Err(error) = found(fs::remove_file(&self.path))
         {
-            tracing::warn!(%error, path = %self.path.display(), "an unfinished file stays until the next start");
+            tracing::warn!(%error, path = %self.path.display(), "temporary file stays until the next start");
         }
     }
 }

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-/// The room of a new store, in bytes.
 const ROOM_BYTES: u64 = 1 << 40;
 
 /// Clones share the files.
@@ -25,9 +24,9 @@ struct State {
     /// The number of commits and removals in each slot.
     changes: BTreeMap<u8, u128>,
     capacity: u64,
-    /// The bytes that open files have announced or written.
+    /// The bytes that are allocated to open files.
     promised: u64,
-    /// The number of crashes. A file that was begun before one is gone.
+    /// A file that was created before the latest crash cannot be committed.
     crashes: u64,
     scrubbed: Option<u64>,
 }
@@ -65,7 +64,7 @@ impl Memory {
         }
     }
 
-    /// Sets the room that is left now.
+    /// Sets the capacity so that this many bytes are free now.
     pub fn set_room(&self, bytes: u64) {
         let mut state = self.state.lock();
         state.capacity = state.used().saturating_add(bytes);
@@ -162,7 +161,7 @@ impl Temporary {
         if state.crashes == self.crashes { Ok(()) } else { Err(io::Error::other("the file was lost in a crash")) }
     }
 
-    /// Makes sure of room for a file of `size` bytes.
+    /// Allocates space for a file of `size` bytes.
     fn extend_to(&mut self, size: u64) -> io::Result<()> {
         let mut state = self.memory.state.lock();
         self.check(&state)?;
