@@ -1,7 +1,10 @@
 //! The files of a region's archive of events. They are blobs like those of recordings, but stay in their region.
 //!
-//! So their rows are no records: they are the state of the leased task that writes the archive, in the home group,
-//! which every node holds. One report has a commit's [`FileRow`]s, its [`Journal`] entry and the new [`Head`].
+//! So their rows are not records: they are the state of the leased task that writes the archive, in the home group,
+//! which every node holds.
+//!
+//! Invariant: a commit's [`FileRow`]s, its [`JournalEntry`] and the new [`ArchiveHead`] are stored in one checkpoint of
+//! that task, and [`store_file`] returns a row only after a majority of its nodes has stored the file.
 
 mod restore;
 
@@ -44,7 +47,7 @@ pub struct Head {
     pub complete_since_ms: u64,
     /// The positions at which the region began to read. Earlier events come from the archives of its nodes.
     pub began: BTreeMap<String, u64>,
-    /// The time before which those lack events; `None` until one of them is taken over.
+    /// The time before which the nodes' archives are incomplete; `None` until one of them is imported.
     pub inherited_since_ms: Option<u64>,
     /// The hours that begin before this time have become due for object storage.
     pub moved_before_ms: u64,
@@ -83,8 +86,8 @@ pub struct Journal {
     pub removed: Vec<Id>,
 }
 
-/// The parts of a file's id, by which it is judged without its row: the beginning of its hash, its number of events,
-/// and the minute in which it was written.
+/// The contents of a file's id, by which the file is checked without its row: a prefix of its hash, its number of
+/// events, and the minute in which it was written.
 pub struct Label(pub Id);
 
 impl Label {
@@ -118,7 +121,7 @@ fn get<T: DeserializeOwned>(space: &dyn StateStore, key: &[u8]) -> io::Result<Op
     row.map(|row| decode(&row).map_err(io::Error::other)).transpose()
 }
 
-/// Returns some rows of a kind, from a key on, each with the rest of its key.
+/// Returns up to `limit` rows with a tag, starting at `from`, each with its key after the tag.
 fn scan<T: DeserializeOwned>(
     space: &dyn StateStore,
     kind: u8,
@@ -162,7 +165,7 @@ impl FileRow {
         Ok(rows.into_iter().map(|(_, row)| row).collect())
     }
 
-    /// Decodes a row of the keyspace of duties, if it is that of a file.
+    /// Decodes a row of the keyspace of leased tasks, if it is that of a file.
     pub fn of_stored(stored_key: &[u8], value: &[u8]) -> io::Result<Option<Self>> {
         let is_file = stored_key.starts_with(&keys::duty_row(TASK, &[FILE]));
         is_file.then(|| decode(value).map_err(io::Error::other)).transpose()
@@ -229,7 +232,7 @@ fn numbered<T>(rows: Vec<(Vec<u8>, T)>) -> impl Iterator<Item = (u64, T)> {
 }
 
 /// Compares each file of the archive in a node's folder of blobs with its name, without the node and without keys.
-/// Passes its path, its size, and the number of its events or its defect to `each`. Blocks.
+/// Passes its path, its size, and the number of its events or an error to `on_file`. Blocks.
 pub fn check(folder: &Path, mut each: impl FnMut(&Path, u64, io::Result<u64>)) -> io::Result<()> {
     let is_gone = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
     for slot in 0..=u8::MAX {

@@ -1,11 +1,13 @@
-//! The way of blobs to and from the nodes that keep them. It reads no row, and only ciphertext leaves a node here.
+//! Moves blobs to and from the nodes that store them. It reads no rows.
 //!
-//! - `write` sends an upload to the holders of its slot, through `queues` and `transfer`, and each has to
-//!   `give_way` to records;
+//! - `write` sends an upload to the holders of its slot, through `queues` and `transfer`; `copy_writer` stores each
+//!   copy, and `yielding` lets requests for records run meanwhile;
 //! - `read` returns verified plaintext, and `fetch` whole files, both from the nearest of the `sources` that responds;
-//! - `pins` keep files for the downloads that read them;
+//! - `pins` protect files from deletion while downloads read them;
 //! - `tier` reads the objects for which this node has only stubs;
-//! - `serve` is the other end of all, and `wire` their protocol.
+//! - `serve` handles the requests of other nodes, and `wire` is their protocol.
+//!
+//! Invariant: only ciphertext passes between nodes here, and no key does.
 
 mod fetch;
 mod give_way;
@@ -53,7 +55,7 @@ pub(crate) enum Verdict {
     Damaged,
     /// It is a stub, and its object is missing or damaged.
     ObjectLost,
-    /// It is a stub, and the object store does not tell.
+    /// It is a stub, and the object store is not configured or does not respond.
     Unknown,
 }
 

@@ -1,4 +1,4 @@
-//! Keeps new buckets from nodes without a root key. Such a node stores no bytes of recordings, but its Raft groups
+//! Refuses new buckets while a node has no root key. Such a node stores no bytes of recordings, but its Raft groups
 //! would store their names and keys unencrypted.
 
 use crate::copies::Copies;

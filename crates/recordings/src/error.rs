@@ -33,9 +33,9 @@ pub enum Error {
     /// The settings of the bucket do not allow the change.
     #[error("{0}")]
     BucketState(String),
-    #[error("the name of a recording has at most 1,024 bytes")]
+    #[error("the name of a recording must have at most 1,024 bytes")]
     NameTooLong,
-    #[error("the metadata of a recording has at most 8 KiB")]
+    #[error("the metadata of a recording must have at most 8 KiB")]
     MetadataTooLarge,
     #[error("{0}")]
     Invalid(String),

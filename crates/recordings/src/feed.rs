@@ -24,13 +24,13 @@ use std::time::Duration;
 use store::records::{News, Records};
 use store::types::Read;
 
-/// The handler of consumers.
+/// Serves the consumers of buckets' feeds.
 pub struct Feed {
     pub recordings: Arc<Recordings>,
     pub records: Arc<Records>,
 }
 
-/// A change that consumers are told of.
+/// A change that the feed reports.
 #[derive(Debug, PartialEq)]
 struct Event {
     kind: Kind,
@@ -107,7 +107,7 @@ fn event(ops: &[&Op]) -> Option<Event> {
     })
 }
 
-/// Describes an event, given its version's present row. Returns `None` for the upload of a restricted version.
+/// Describes an event, given its version's current row. Returns `None` for the upload of a restricted version.
 fn view(rows: &Rows<'_>, header: &Header, event: Event, now: Option<Row>) -> Option<RecordingChange> {
     let Event { kind, id, added } = event;
     let changed_ms = header.hlc.wall_ms();

@@ -47,7 +47,7 @@ impl TenantKey {
         // The step is random, so that two regions never choose one id.
         let step = 1 + u128::from(rows.node.world.entropy.number());
         let id = u128::from_be_bytes(Self::current(rows).await?.0.id.0).checked_sub(step);
-        let id = id.ok_or_else(|| internal("no lower id is left for a key", &rows.tenant.id))?;
+        let id = id.ok_or_else(|| internal("cannot rotate tenant key: no lower id is left", &rows.tenant.id))?;
         Ok(Self::generate(rows, Id(id.to_be_bytes())).1)
     }
 
@@ -77,9 +77,10 @@ impl TenantKey {
 /// Returns the key of a blob.
 pub(crate) async fn of_blob(rows: &Rows<'_>, id: Id, blob: &Blob) -> Result<Secret> {
     let key = TenantKey::read(rows, Select::Key(blob.tenant_key.to_string())).await?;
-    // A snapshot from another region brings the keys after the rows. The fourth release could expire them.
+    // A snapshot from another region delivers the keys after the rows. Nodes of the fourth release could also expire
+    // keys.
     let why = "the key of the recording has not arrived in this region; if that lasts, restore the recording";
     let key = key.ok_or_else(|| Error::unavailable(why))?;
     let secret = key.open(rows.blob_name(id), blob);
-    secret.ok_or_else(|| internal("the key of a recording does not open", &rows.blob_name(id)).into())
+    secret.ok_or_else(|| internal("cannot unwrap recording key", &rows.blob_name(id)).into())
 }

@@ -40,7 +40,7 @@ use std::sync::Arc;
 
 /// The result of the scanner's last test with large files.
 struct ScannerTest {
-    /// The time at which the daemon created its socket, and the day.
+    /// The creation time of the daemon's socket, and the day. The test is repeated when either changes.
     run: (Option<std::time::SystemTime>, u64),
     unread_mib: Option<usize>,
 }

@@ -51,7 +51,7 @@ impl Version {
         self.content().and_then(|content| content.metadata.uploaded_ms()).unwrap_or(self.created_ms)
     }
 
-    /// Marks a version that is restored into another bucket than this one as a copy.
+    /// Marks this version as a copy from `bucket`, for a restore into another bucket.
     pub fn leave(&mut self, bucket: TableId) {
         let source = self.clone();
         if let Body::Content(content) = &mut self.body {

@@ -15,7 +15,7 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
         return Err(Error::NameTooLong);
     }
     if name.is_empty() || name.contains('\0') {
-        return Err(Error::Invalid("the name of a recording is not empty, and has no zero byte".into()));
+        return Err(Error::Invalid("the name of a recording must not be empty or contain a zero byte".into()));
     }
     Ok(())
 }

@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use transport::Peer;
 
-/// The pauses after which an upload without room counts again.
+/// The delays after which an upload that exceeds the quota counts again.
 const PAUSES_MS: [u64; 4] = [200, 400, 800, 1_600];
 
 /// The bytes of this node's running uploads.
 type Reserved = Arc<Mutex<BTreeMap<TenantId, u64>>>;
 
-/// The room of one upload, until its files count.
+/// The share of the quota that one upload holds until its files count.
 pub(crate) struct Reservation {
     all: Reserved,
     tenant: TenantId,
@@ -101,7 +101,8 @@ impl Quotas {
             .ok_or_else(|| Error::unavailable("too few nodes have counted the tenant's recordings"))
     }
 
-    /// Waits a moment for room, because files go only after their deletion was acknowledged.
+    /// Reserves bytes of the quota. It retries briefly, because files are removed only after their deletion was
+    /// acknowledged.
     pub(crate) async fn reserve(&self, tenant: TenantId, bytes: u64) -> Result<Option<Reservation>> {
         for pause_ms in PAUSES_MS {
             match self.try_reserve(tenant, bytes).await {

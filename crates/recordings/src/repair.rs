@@ -1,11 +1,14 @@
-//! Keeps every blob on the right nodes of its tenant's regions, and no other file. The rows are the durable queue: all
-//! state here is in memory, and a pass over rows or files brings it back.
+//! Keeps every blob on the right nodes of its tenant's regions, and removes all other files.
 //!
-//! - From rows to files: the `leader` of a tenant's group follows its changes and makes passes over its rows. `mend`
-//!   has each `holder` fetch what it lacks, the `queue` keeps what must be tried again, and `chores` tell of deletions.
-//! - From files to rows: each node's `sweep` asks for the `fate` of its files, and its `scrub` checks their hashes.
-//!   Its `stock` asks for a pass when files have come or gone behind its back.
+//! - From rows to files: the `leader` of a tenant's group follows its changes and makes passes over its rows.
+//!   `reconcile` makes each `holder` fetch its missing copies, the `queue` has the blobs to retry, and the `outbox`
+//!   announces deletions.
+//! - From files to rows: each node's `sweep` looks up the `row_status` of its files, and its `scrub` checks their
+//!   hashes. `drift` requests a pass when something else has added or removed files.
 //! - `offload` moves old blobs to the region's object store, and checks the objects.
+//!
+//! Invariant: the rows are the durable queue. The work that is pending here is only in memory, and a pass over rows or
+//! files finds it again.
 
 mod chores;
 mod fate;
@@ -53,7 +56,7 @@ use sweep::Sweeper;
 use tokio::time::Instant;
 use transport::Peer;
 
-/// The interval at which the stock is checked, the metrics are set, and the files of one slot are counted.
+/// The interval at which drift is checked, the metrics are set, and the files of one slot are counted.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 const SECURE_ATTEMPTS_MAX: usize = 3;
 const SAMPLE_FILES: usize = 20_000;
@@ -141,18 +144,19 @@ impl Repair {
             .then(|| self.stock.report(self.holder.damaged_count().saturating_sub(self.holder.lost_objects())))
     }
 
-    /// Waits for a bounded time until `wanted` other regions have a version's row and a majority of all its blobs.
+    /// Waits for a bounded time until `required_regions` other regions have a version's row and a majority of all its
+    /// blobs.
     pub async fn replicate(&self, tenant: &Tenant, version: BlobName, changes: VersionVector, wanted: usize) -> bool {
         replicate::ask(&self.node, tenant, version, changes, wanted).await
     }
 
-    /// Has the holders in this region read these blobs, and replace bad copies. Returns for each whether a majority of
-    /// them is intact then.
+    /// Makes the holders in this region verify these blobs, and replace bad copies. Returns for each whether a majority
+    /// of its copies is intact afterwards.
     pub(crate) async fn secure(&self, blobs: Vec<(BlobName, Blob)>) -> Vec<bool> {
         let mut needs: Vec<_> = blobs.into_iter().map(|(name, blob)| mend::Need::new(name, blob, true)).collect();
         for some in needs.chunks_mut(mend::BATCH) {
             self.mender.verify(some).await;
-            // A holder may first tell of a fetch that failed before a restore had brought the file back.
+            // A holder may first report a fetch that failed before a restore had brought the file back.
             for _ in 0..SECURE_ATTEMPTS_MAX {
                 self.mender.persist(some).await;
                 if some.iter().all(|need| need.found.has_majority || need.found.is_absent) {
@@ -163,19 +167,19 @@ impl Repair {
         needs.iter().map(|need| need.found.has_majority).collect()
     }
 
-    /// Takes a file that a restore has written on this node.
+    /// Verifies a file that a restore has written on this node, and starts copying it to its holders.
     pub(crate) async fn adopt(&self, name: BlobName, blob: &Blob) {
         self.holder.inspect(name, blob).await;
         self.sweeper.visit([name.slot()]);
         self.chores.announce_restart();
     }
 
-    /// Has all nodes of the region remove files whose rows are deleted for good.
+    /// Tells all nodes of the region to remove files whose rows are deleted for good.
     pub fn delete(&self, names: Vec<BlobName>) {
         self.chores.tell_all(&Tidy { deleted: names, ..Tidy::default() });
     }
 
-    /// Has the region compare all rows with files again.
+    /// Tells all nodes of the region to compare rows with files again.
     pub async fn check_again(&self) {
         let request = Tidy { has_restarted: true, ..Tidy::default() };
         let mut calls = Vec::new();
@@ -185,7 +189,7 @@ impl Repair {
         futures::future::join_all(calls).await;
     }
 
-    /// Has all files of a tenant in this region read. Those without an intact majority are in the arrears afterwards.
+    /// Verifies all files of a tenant in this region. Those without an intact majority are in the backlog afterwards.
     pub async fn read_all(&self, tenant: TenantId, count: &AtomicU64) -> crate::Result<()> {
         let buckets = backlog::buckets(&self.node.control(), self.node.region.id);
         let mut is_whole = true;
@@ -225,7 +229,7 @@ impl Repair {
         Some(Stored { bytes, room: self.holder.room().await.unwrap_or(0) })
     }
 
-    /// Returns the arrears of this region. They are partial if the leader of a tenant does not respond.
+    /// Returns the backlog of this region. It is partial if the leader of a tenant does not respond.
     pub async fn arrears(&self) -> Arrears {
         self.arrears_at(self.node.topology().nodes_in(self.node.region.id), Scope::All).await
     }
@@ -254,7 +258,7 @@ impl Repair {
             && self.sweeper.is_settled()
     }
 
-    /// Waits, on a node that has lost its disk, until the region has a majority of each blob that repair can help.
+    /// Waits, on a node that has lost its disk, until the region has a majority of each blob that can be repaired.
     pub async fn await_majorities(&self) {
         let node = &self.node;
         let restarted = Tidy { has_restarted: true, ..Tidy::default() };

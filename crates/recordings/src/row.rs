@@ -17,7 +17,8 @@ use std::collections::BTreeMap;
 /// The version id of an object that was written without versioning.
 pub const NULL: &str = "null";
 
-/// The field that a rewrite of a version sets to null, by which the change log tells it from an upload. No row reaches it.
+/// The field that a rewrite of a version sets to null, which distinguishes it from an upload in the change log. No row
+/// is large enough to use this field.
 const REWRITTEN: FieldId = FieldId::new(255);
 
 /// New variants go last.
@@ -211,7 +212,7 @@ pub enum Kind {
     Upload = 2,
     Part = 3,
     Subject = 4,
-    /// Rows on their way out: discarded, or being erased.
+    /// Rows that are being removed: discarded, or being erased.
     Leaving = 5,
 }
 
@@ -298,7 +299,7 @@ impl Row {
         pieces.map(|(id, piece)| (FieldId::new(id), Value::Bytes(piece.to_vec()))).collect()
     }
 
-    /// Returns the operation that writes this row, in the place of `old` if it replaces one.
+    /// Returns the operation that writes this row, and clears the remaining fields of `old` if it replaces one.
     pub fn write(&self, table: TableId, old: Option<&Self>) -> Op {
         let mut fields = self.fields();
         for id in old.into_iter().flat_map(|old| old.fields().into_keys()) {

@@ -26,7 +26,7 @@ use store::replication::{fence, home};
 use tokio::time::Instant;
 use transport::Peer;
 
-/// The number of times that a handler decides anew because other writers were first.
+/// The number of times that a handler retries because a concurrent write failed its guard.
 pub const ATTEMPTS_MAX: usize = 64;
 /// The time for which a request waits until a new bucket has its index.
 const INDEX_WAIT: Duration = Duration::from_secs(3);
@@ -36,7 +36,7 @@ const SCAN_ROWS_MIN: usize = 4;
 /// The number of rows that one query reads by their ids. A response has room for so many of the largest.
 const KEYS_AT_ONCE: usize = 32;
 
-/// A row, with the version of its record.
+/// A row, with the stamp of its record's last write.
 #[derive(Clone, Debug)]
 pub struct Stored {
     pub row: Row,
@@ -73,7 +73,7 @@ pub struct Write {
     pub is_strong: bool,
 }
 
-/// The reason for a refusal that passes. Nodes of all releases send this text.
+/// The error after which a query is retried. It is matched as text, because nodes of all releases send it as such.
 const MOVING: &str = "the tenant is moving to other nodes";
 /// The time for which a request waits for a partition that moves. The API cannot repeat it, because an upload streams.
 const MOVE_WAIT: Duration = Duration::from_secs(5);
@@ -100,7 +100,7 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(node, |node, _: Peer, query: Query| async move { Some(query.run(&node, false).await) });
 }
 
-/// Returns a read index, after an election if need be. Refusing at once would waste the bytes of an upload.
+/// Returns a read index, waiting for an election if necessary. Failing at once would waste the bytes of an upload.
 async fn read_index(data: &DataGroup) -> Option<u64> {
     replica::node::after_election(|| data.group.read_index()).await
 }
@@ -135,7 +135,7 @@ impl Query {
             Ok(found) => Ok(found),
             Err(error) if error.kind() == ErrorKind::NotFound => Err("the bucket is not ready in this region".into()),
             Err(error) if error.kind() == machine::partitions::MOVED => Err(MOVING.into()),
-            Err(error) => Err(internal("the rows of a bucket cannot be read", &error).to_string()),
+            Err(error) => Err(internal("cannot read bucket rows", &error).to_string()),
         }
     }
 }
@@ -273,16 +273,16 @@ impl<'a> Rows<'a> {
             Outcome::Written(written) => Ok(Some(written.vector)),
             Outcome::Refused(Refusal::PreconditionFailed(_)) | Outcome::Deferred(Deferral::Index) => Ok(None),
             Outcome::Deferred(_) => Err(moving()),
-            other => Err(internal("a write of a bucket had an unexpected result", &format!("{other:?}")).into()),
+            other => Err(internal("unexpected outcome of a bucket write", &format!("{other:?}")).into()),
         }
     }
 }
 
-/// Decodes a record. A snapshot brings a large one in ranges of its fields, so a failure may pass.
+/// Decodes a record. A snapshot delivers a large one in ranges of its fields, so a failure may be temporary.
 pub(crate) fn stored(record: &Record) -> Result<Stored> {
     let row = Row::of_record(record).map_err(|error| {
-        tracing::warn!(%error, "a row of a bucket cannot be decoded");
-        Error::unavailable("a recording has not arrived in this region as a whole")
+        tracing::warn!(%error, "cannot decode bucket row");
+        Error::unavailable("a recording has not arrived completely in this region")
     })?;
     Ok(Stored { row, version: record.version() })
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 pub type Tags = BTreeMap<String, String>;
 
-/// The beginning of a tag's name among the headers. No real header has a colon.
+/// The prefix of a tag's name among the headers. No real header has a colon.
 pub(crate) const PREFIX: &str = "tag:";
 
 impl Metadata {

@@ -1,4 +1,6 @@
-//! Lists the files of the region's archive that are lost, and takes them back from a backup.
+//! Lists the lost files of the region's archive, and restores them from a backup.
+//!
+//! Invariant: a restored file must match the hash in its existing row; a restore never changes the row.
 
 use super::FileRow;
 use crate::Recordings;
@@ -68,6 +70,6 @@ impl Recordings {
 
     fn event_file(&self, id: Id) -> Result<Option<FileRow>> {
         let row = FileRow::read(&*self.node.home().machine.read_space(), id);
-        row.map_err(|error| crate::Error::unavailable(format!("the archive's rows cannot be read: {error}")))
+        row.map_err(|error| crate::Error::unavailable(format!("cannot read the archive's rows: {error}")))
     }
 }

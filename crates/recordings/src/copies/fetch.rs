@@ -1,7 +1,10 @@
-//! Reads whole files without their keys, for repair and backups. The last segment is held back until the hash matches.
+//! Reads whole encrypted files without their keys, for repair and backups.
+//!
+//! Invariant: the last segment is held back until the hash of the whole file matches, so a damaged file is never
+//! committed or returned completely.
 
 use super::Copies;
-use super::receiving::Receiving;
+use super::receiving::{AppendOutcome, Receiving};
 use super::shared::blocking;
 use super::sources::{Purpose, Sources};
 use super::wire::{Failure, HasStubs, SEGMENT_BYTES, segments};
@@ -36,12 +39,12 @@ impl Copies {
         stream::try_unfold(Whole::new(self, name, blob, Purpose::Export), next).boxed()
     }
 
-    /// Stores a verified copy from other nodes on this one, in the place of any that it has.
+    /// Fetches a verified copy from other nodes, and stores it on this one, replacing any that it has.
     pub async fn fetch(self: &Arc<Self>, name: BlobName, blob: &Blob) -> Result<()> {
         self.store_copy(name, blob, Purpose::Fetch).await
     }
 
-    /// Like [`Self::fetch`], but first reads the object of this node's stub.
+    /// Like [`Self::fetch`], but prefers this node's own stub as the source, which reads from the object store.
     pub(crate) async fn bring_back(self: &Arc<Self>, name: BlobName, blob: &Blob) -> Result<()> {
         self.store_copy(name, blob, Purpose::Export).await
     }
@@ -78,7 +81,7 @@ impl Copies {
     }
 
     async fn store_copy(self: &Arc<Self>, name: BlobName, blob: &Blob, purpose: Purpose) -> Result<()> {
-        let _permit = self.fetches.acquire().await.expect("it is never closed");
+        let _permit = self.fetches.acquire().await.expect("the fetch semaphore is never closed");
         let mut mismatches = 0;
         loop {
             let mut whole = Whole::new(self, name, blob, purpose);
@@ -92,14 +95,16 @@ impl Copies {
 
     async fn keep(&self, name: BlobName, whole: &mut Whole) -> Result<()> {
         let size = Some(whole.left);
-        let mut file = Some(Receiving::begin(Arc::clone(&self.shared), name, size).await.map_err(not_stored)?);
-        while let Some(open) = file {
+        let mut writer = Receiving::begin(Arc::clone(&self.shared), name, size).await.map_err(not_stored)?;
+        loop {
             // After the last segment comes the empty frame that commits.
             let segment = whole.next().await?.unwrap_or_default();
             self.pace(segment.len() as u64).await;
-            file = open.append(vec![segment]).await.map_err(not_stored)?;
+            match writer.append(vec![segment]).await.map_err(not_stored)? {
+                AppendOutcome::Open(open) => writer = open,
+                AppendOutcome::Committed => return Ok(()),
+            }
         }
-        Ok(())
     }
 
     /// Waits until the rate allows more bytes.
@@ -117,7 +122,7 @@ impl Copies {
     }
 }
 
-/// A file that is being read from its start.
+/// Reads an encrypted file from start to end, and checks its hash.
 struct Whole {
     sources: Arc<Sources>,
     segments: BoxStream<'static, Result<(NodeId, BytesMut)>>,

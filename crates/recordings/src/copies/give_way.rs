@@ -1,13 +1,13 @@
-//! Lets the threads of records run between two pieces of an upload.
+//! Yields the processor between two pieces of an upload, so that the threads that serve records can run.
 //!
-//! A low priority bounds a thread's share of the processor, but Linux still lets it finish a slice of milliseconds. A
-//! write waits for such a slice at each of its steps, unless the thread yields.
+//! A low priority bounds a thread's share of the processor, but Linux still lets it finish a time slice of
+//! milliseconds. A write of a record waits for such a slice at each of its steps, unless the thread yields.
 
 use model::time::Clock;
 use std::cell::Cell;
 use std::time::Duration;
 
-/// The name of the threads that give way. Small uploads run on those of the Core API, which must not.
+/// The name of the threads that yield. Small uploads run on those of the Core API, which must not.
 pub const THREAD_NAME: &str = "s3";
 const PIECE_BYTES: u64 = 64 << 10;
 /// Yielding alone never holds a thread below this rate, so that busy records do not starve recordings.

@@ -1,4 +1,4 @@
-//! The files of this node that downloads have pinned, each until its lease expires.
+//! The files of this node that downloads have pinned. A pin expires unless it is renewed.
 
 use blobs::BlobName;
 use std::collections::BTreeMap;

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-/// A third of a lease.
+/// A third of the time after which a pin expires.
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// The time for which a download renews its pins. A slow client must not keep a deleted recording for ever.
 const RENEWED_MAX: Duration = Duration::from_secs(3_600);
@@ -29,7 +29,7 @@ impl Call for Pin {
 }
 
 impl Copies {
-    /// Has the holders of blobs keep them until the result is dropped. It does not wait for them.
+    /// Pins blobs on their holders until the result is dropped. It does not wait for their responses.
     pub(crate) fn pin(&self, names: Vec<BlobName>) -> oneshot::Sender<()> {
         let node = Arc::clone(&self.shared.node);
         let mut requests = BTreeMap::<NodeId, Pin>::new();

@@ -1,5 +1,8 @@
-//! The frames of an upload that wait for each of its copies. The majority sets the pace; a copy that holds it up is
-//! dropped, and left to repair.
+//! The queues of an upload's frames, one for each copy. The majority sets the rate; a copy that delays it is dropped,
+//! and left to repair.
+//!
+//! Invariant: every queue that remains has received every frame, in order, and a push succeeds only while those are a
+//! majority.
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -10,9 +13,9 @@ use tokio::time::{Instant, timeout};
 
 /// The number of frames that wait for one copy. The copies share their memory.
 const FRAMES_MAX: usize = 4;
-/// The time for which a copy may keep the majority idle at first.
+/// The initial time for which a copy may keep the majority idle before it is dropped.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// The patience that each frame adds: a copy that takes 25 MB/s is never dropped for its rate.
+/// The budget that each frame adds: a copy that takes 25 MB/s is never dropped for its rate.
 const PATIENCE_PER_FRAME: Duration = Duration::from_millis(10);
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
 
@@ -31,7 +34,7 @@ impl Queues {
         Self { queues: Vec::new(), majority }
     }
 
-    /// Adds a copy. One whose node has lately not responded begins without patience.
+    /// Adds a copy. One whose node has recently not responded starts with no budget.
     pub(super) fn add(&mut self, is_doubted: bool) -> mpsc::Receiver<Bytes> {
         let (frames, receiver) = mpsc::channel(FRAMES_MAX);
         self.queues.push(Queue { frames, patience: if is_doubted { Duration::ZERO } else { PATIENCE } });
@@ -56,8 +59,8 @@ impl Queues {
         self.queues.len() >= self.majority
     }
 
-    /// Waits until a queue has room, is closed, or has used up its patience. That runs only while a majority is idle:
-    /// one of several equally busy nodes is always the last.
+    /// Waits until a queue has capacity, is closed, or has used up its budget. The budget is spent only while a
+    /// majority is idle, because one of several equally busy nodes is always the last.
     async fn wait_for(&mut self, index: usize) {
         let queue = &self.queues[index];
         tokio::select! {

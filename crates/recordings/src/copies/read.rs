@@ -53,7 +53,7 @@ impl Copies {
 }
 
 impl Reader {
-    /// Returns the wanted plaintext of these chunks. At a damaged one it goes on with another copy.
+    /// Returns the requested plaintext of these chunks. At a damaged chunk it continues with another copy.
     async fn read(self: Arc<Self>, mut chunks: Range<u64>) -> Result<Vec<Bytes>> {
         let mut opened = Vec::new();
         let mut damaged = Vec::new();

@@ -1,4 +1,8 @@
-//! A file that is being written on this node. Every copy passes here, so this is the check of residency on arrival.
+//! Writes one copy of a blob to this node's disk. Every copy passes here, so this is where residency is checked on
+//! arrival.
+//!
+//! Invariant: a copy is reported as committed only once it is synced, and a copy that was discarded while it was being
+//! written does not stay on the disk.
 
 use super::give_way::give_way;
 use super::shared::{Arrival, Shared, blocking};
@@ -7,15 +11,24 @@ use crate::defects;
 use blobs::BlobName;
 use blobs::files::NewFile;
 use bytes::Bytes;
+use replica::wait::aside;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// The number of waiting frames that are written in one turn of a blocking thread.
+/// The largest number of queued frames that one trip to a blocking thread writes.
 pub(super) const BATCH_FRAMES_MAX: usize = 4;
 
-/// Dropping it removes the file.
+/// The state of a copy after a batch of frames.
+pub(super) enum AppendOutcome {
+    /// The copy needs more frames.
+    Open(Receiving),
+    /// The batch ended with the empty frame, and the copy is durable.
+    Committed,
+}
+
+/// A copy that is being written. Dropping it before the commit removes the file.
 pub(super) struct Receiving {
     shared: Arc<Shared>,
     arrival: Arc<Arrival>,
@@ -37,36 +50,38 @@ impl Receiving {
         blocking(create).await.map_err(failure)
     }
 
-    /// Writes frames. An empty one commits the file, and the result is then `None`.
-    pub(super) async fn append(self, frames: Vec<Bytes>) -> Result<Option<Self>, Failure> {
+    /// Writes frames. As on the wire, an empty frame ends the file, and commits it.
+    pub(super) async fn append(self, frames: Vec<Bytes>) -> Result<AppendOutcome, Failure> {
         // The tenant may have left the region during a long upload.
         if !self.shared.may_have(self.arrival.name, self.shared.node.region.id) {
             return Err(Failure::Refused);
         }
-        blocking(move || self.write(&frames)).await.unwrap_or_else(|error| Err(failure(error)))
+        aside(move || self.write(&frames)).await.map_err(|error| failure(io::Error::other(error)))?
     }
 
-    fn write(mut self, frames: &[Bytes]) -> io::Result<Result<Option<Self>, Failure>> {
-        let mut file = self.file.take().expect("a commit consumes it");
+    fn write(mut self, frames: &[Bytes]) -> Result<AppendOutcome, Failure> {
+        let mut file = self.file.take().expect("an uncommitted writer has a file");
         for frame in frames {
             if frame.is_empty() {
-                return self.commit(file);
+                return self.commit(file).map(|()| AppendOutcome::Committed);
             }
             give_way(&*self.shared.node.world.clock, frame.len());
-            file.write(frame)?;
+            file.write(frame).map_err(failure)?;
             self.shared.count("written", frame.len() as u64);
         }
         self.file = Some(file);
-        Ok(Ok(Some(self)))
+        Ok(AppendOutcome::Open(self))
     }
 
-    fn commit(&self, file: Box<dyn NewFile>) -> io::Result<Result<Option<Self>, Failure>> {
-        file.commit(!self.shared.node.home().machine.has(defects::COPIES_UNSYNCED))?;
+    fn commit(&self, file: Box<dyn NewFile>) -> Result<(), Failure> {
+        file.commit(!self.shared.node.home().machine.has(defects::COPIES_UNSYNCED)).map_err(failure)?;
+        // The flag is read after the commit: a concurrent discard has either set it by now, or finds the file.
         match &self.shared.files {
             Some(files) if self.arrival.is_discarded.load(Ordering::SeqCst) => {
-                files.remove(self.arrival.name).map(|()| Err(Failure::Refused))
+                files.remove(self.arrival.name).map_err(failure)?;
+                Err(Failure::Refused)
             }
-            _ => Ok(Ok(None)),
+            _ => Ok(()),
         }
     }
 }
@@ -88,6 +103,6 @@ fn failure(error: io::Error) -> Failure {
     if error.kind() == ErrorKind::StorageFull {
         return Failure::Full;
     }
-    tracing::warn!(%error, "a copy of a recording cannot be written");
+    tracing::warn!(%error, "cannot write recording copy");
     Failure::Refused
 }

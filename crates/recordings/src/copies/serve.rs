@@ -1,8 +1,10 @@
 //! Serves other nodes' requests for copies. Only nodes of this region may write or remove them.
+//!
+//! Invariant: only the empty frame commits a copy. A stream that is cut off or stalls leaves no file.
 
 use super::Copies;
 use super::pins::Pin;
-use super::receiving::{BATCH_FRAMES_MAX, Receiving};
+use super::receiving::{AppendOutcome, BATCH_FRAMES_MAX, Receiving};
 use super::wire::{self, Discard, Failure, HasStubs, Reply, Request, Suspect};
 use blobs::BlobName;
 use bytes::Bytes;
@@ -53,13 +55,15 @@ impl Copies {
     }
 
     async fn store(&self, name: BlobName, size: Option<u64>, stream: &mut dyn FrameStream) -> Reply {
-        let mut file = Some(Receiving::begin(Arc::clone(&self.shared), name, size).await?);
+        let mut writer = Receiving::begin(Arc::clone(&self.shared), name, size).await?;
         wire::send_reply(stream, Ok(())).await?;
-        while let Some(open) = file {
+        loop {
             let frames = batch(stream).await.ok_or(Failure::Lost)?;
-            file = open.append(frames).await?;
+            match writer.append(frames).await? {
+                AppendOutcome::Open(open) => writer = open,
+                AppendOutcome::Committed => return Ok(()),
+            }
         }
-        Ok(())
     }
 }
 

@@ -1,4 +1,7 @@
 //! The state that all transfers of a node share, and the rules of residency that each of them checks.
+//!
+//! Invariant: a recording's bytes are stored in, and sent to, only regions that may receive its tenant's data. Files of
+//! the archive stay in their region.
 
 use super::pinned::Pins;
 use super::tier::ObjectStorage;
@@ -72,7 +75,7 @@ impl Shared {
         }
     }
 
-    /// Returns whether a region may have a blob. None may have those of an unknown tenant.
+    /// Returns whether a region may store a blob. None may store those of an unknown tenant.
     pub(super) fn may_have(&self, name: BlobName, region: RegionId) -> bool {
         if name.is_archive() {
             return region == self.node.region.id;
@@ -88,7 +91,8 @@ impl Shared {
         from == to || (self.may_have(name, to) && are_linked())
     }
 
-    /// Returns whether this node takes a new file. One that is being emptied takes only those that it must keep.
+    /// Returns whether this node accepts a new file. A draining or leaving one accepts only those of which it is a
+    /// holder.
     pub(super) fn takes(&self, name: BlobName) -> bool {
         let own = self.node.local.id;
         let state = self.node.known.with(|topology| topology.state_of(own));
@@ -98,7 +102,7 @@ impl Shared {
             && (!is_emptied || self.is_holder(name, own))
     }
 
-    /// Returns whether a node is one of this region that shall keep a blob.
+    /// Returns whether a node is one of those in this region that should store a blob.
     pub(super) fn is_holder(&self, name: BlobName, node: NodeId) -> bool {
         self.holders(name).contains(&node)
     }
@@ -118,7 +122,7 @@ impl Shared {
         self.avoided.lock().get(&node).is_some_and(|until| self.node.world.clock.monotonic() < *until)
     }
 
-    /// Notes whether another node has responded.
+    /// Records whether another node has responded. One that has not is tried last for a while.
     pub(super) fn observe(&self, node: NodeId, has_responded: bool) {
         if has_responded || node == self.node.local.id {
             self.avoided.lock().remove(&node);
@@ -141,7 +145,7 @@ impl Shared {
             None => Ok(Local::Absent),
         };
         let local = blocking(read).await.map_err(|error| {
-            tracing::warn!(%error, %name, "a copy of a recording cannot be read");
+            tracing::warn!(%error, %name, "cannot read recording copy");
             Failure::Damaged
         })?;
         let bytes = match local {
@@ -177,7 +181,7 @@ impl Shared {
         }
         let Some(files) = self.files.clone() else { return };
         if let Err(error) = blocking(move || names.into_iter().try_for_each(|name| files.remove(name))).await {
-            tracing::warn!(%error, "a copy of a recording cannot be removed");
+            tracing::warn!(%error, "cannot remove recording copy");
         }
     }
 
@@ -201,7 +205,7 @@ impl Shared {
     }
 }
 
-/// Runs work on files off the threads that serve requests.
+/// Runs file I/O on a blocking thread, off the threads that serve requests.
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

@@ -1,4 +1,6 @@
 //! The nodes that may have a blob, nearest first. Copies are equal, so each segment can come from another one.
+//!
+//! Invariant: another region is a source only if the blob may be transferred from there, and never for the archive.
 
 use super::Copies;
 use super::wire::{self, Failure, Request, Suspect, in_time};
@@ -16,7 +18,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use transport::Link;
 
-/// The time after which a listener asks a second node too. The link takes several seconds to notice a dead one.
+/// The time after which a download also tries a second node. The link takes several seconds to notice a dead one.
 const HEDGE_DELAY: Duration = Duration::from_millis(750);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,7 +93,7 @@ impl Sources {
         }
     }
 
-    /// Notes a failure, so that this reader asks the node last and repair hears of a bad copy.
+    /// Records a failure, so that this reader tries the node last and repair learns of a bad copy.
     pub(super) fn failed(&self, source: NodeId, failure: Failure) {
         let shared = &self.copies.shared;
         self.demote(source);

@@ -24,7 +24,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time after a failure for which reads fail at once.
 const BACK_OFF: Duration = Duration::from_secs(2);
 
-/// The rules by which a region moves blobs out.
+/// The rules by which a region offloads blobs to its object store.
 #[derive(Clone, Debug, Default)]
 pub struct Policy {
     /// The entry of the register of recipients that runs the store.

@@ -1,6 +1,9 @@
-//! The task that takes the frames of one upload to its nodes, and removes the files if the upload fails.
+//! The task that sends the frames of one upload to its nodes, and removes the files if the upload fails.
+//!
+//! Invariant: once any node was told to commit, an upload that is not confirmed asks every node of the region to
+//! discard the blob.
 
-use super::receiving::{BATCH_FRAMES_MAX, Receiving};
+use super::receiving::{AppendOutcome, BATCH_FRAMES_MAX, Receiving};
 use super::shared::Shared;
 use super::wire::{self, Failure, Reply, Request, in_time};
 use blobs::BlobName;
@@ -26,7 +29,7 @@ pub(super) struct Transfer {
     pub(super) shared: Arc<Shared>,
     pub(super) name: BlobName,
     pub(super) size: Option<u64>,
-    /// The nodes that take a copy in the place of one that does not accept it, the best first.
+    /// The nodes to try if a preferred one does not accept its copy, the best first.
     pub(super) stand_ins: Mutex<VecDeque<NodeId>>,
     pub(super) events: mpsc::UnboundedSender<Event>,
     /// Whether a node was told to commit.
@@ -39,7 +42,8 @@ enum Target {
 }
 
 impl Transfer {
-    /// Makes a copy from each queue, in which an empty frame is the end. The files stay only if `kept` gets a value.
+    /// Makes a copy from each queue, in which an empty frame is the end. The files stay only if `confirmation` gets a
+    /// value.
     pub(super) async fn run(self, copies: Vec<(NodeId, mpsc::Receiver<Bytes>)>, mut kept: oneshot::Receiver<()>) {
         let mut running = FuturesUnordered::new();
         for (node, frames) in copies {
@@ -52,6 +56,7 @@ impl Transfer {
                 Some(()) = running.next() => {}
             }
         };
+        // Once confirmed, the slowest copy may finish in the background. Without a permit, repair makes it later.
         if is_kept && let Ok(_permit) = self.shared.lingering.try_acquire() {
             while running.next().await.is_some() {}
         }
@@ -66,7 +71,7 @@ impl Transfer {
             Ok(target) => {
                 let _ = self.events.send(Event::Accepted);
                 match target {
-                    Target::Local(file) => self.write(file, &mut frames).await,
+                    Target::Local(writer) => self.write(writer, &mut frames).await,
                     Target::Remote(mut stream) => self.send(&mut *stream, &mut frames).await,
                 }
             }
@@ -76,7 +81,7 @@ impl Transfer {
         let _ = self.events.send(result.map_or_else(Event::Failed, |()| Event::Durable));
     }
 
-    /// Finds a node that accepts the copy. The failure is `Full` if any was.
+    /// Finds a node that accepts the copy. Fails with `DiskFull` if any of the nodes was full.
     async fn place(&self, first: NodeId) -> Result<Target, Failure> {
         let mut node = first;
         let mut reason = Failure::Refused;
@@ -101,15 +106,16 @@ impl Transfer {
         wire::open(&*self.shared.node.world.link, node, &Request::Write { name, size }).await.map(Target::Remote)
     }
 
-    async fn write(&self, file: Receiving, frames: &mut mpsc::Receiver<Bytes>) -> Reply {
-        let mut file = Some(file);
-        while let Some(open) = file {
+    async fn write(&self, mut writer: Receiving, frames: &mut mpsc::Receiver<Bytes>) -> Reply {
+        loop {
             let mut batch = Vec::with_capacity(BATCH_FRAMES_MAX);
             frames.recv_many(&mut batch, BATCH_FRAMES_MAX).await;
             self.may_exist.fetch_or(batch.last().ok_or(Failure::Lost)?.is_empty(), Ordering::Relaxed);
-            file = in_time(open.append(batch)).await?;
+            match in_time(writer.append(batch)).await? {
+                AppendOutcome::Open(open) => writer = open,
+                AppendOutcome::Committed => return Ok(()),
+            }
         }
-        Ok(())
     }
 
     async fn send(&self, stream: &mut dyn FrameStream, frames: &mut mpsc::Receiver<Bytes>) -> Reply {

@@ -1,4 +1,4 @@
-//! The protocol for blobs between nodes. A stream has one request; its end alone never commits a file.
+//! The protocol for blobs between nodes. A stream has one request.
 //!
 //! ```text
 //! write:  > Request   < Reply   > frame*   > empty frame   < Reply, once the file is durable
@@ -6,6 +6,8 @@
 //! ```
 //!
 //! A read has one segment, so a slow listener holds neither a stream nor a share of the connection's window.
+//!
+//! Invariant: the end of a stream never commits a file; only the empty frame does.
 
 use blobs::BlobName;
 use blobs::format::SEALED_CHUNK_BYTES;
@@ -27,7 +29,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// New variants go last.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
-    /// Begins a file, of this size if it is known.
+    /// Creates a file, of this size if it is known.
     Write { name: BlobName, size: Option<u64> },
     /// Reads a range of a file that must have `size` bytes.
     Read { name: BlobName, size: u64, range: Range<u64> },
@@ -35,12 +37,12 @@ pub(super) enum Request {
 
 pub(super) type Reply = Result<(), Failure>;
 
-/// The reason why one node does not take or give a copy. New variants go last.
+/// The reason why one node does not store or return a copy. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Failure {
     /// It cannot be reached, or does not respond.
     Lost,
-    /// It may not, or its disk has failed.
+    /// The transfer is not allowed, or the node's disk has failed.
     Refused,
     Full,
     Absent,

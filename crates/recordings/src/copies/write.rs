@@ -1,4 +1,7 @@
 //! Writes a new blob to the holders of its slot in this region, and waits for a majority of them.
+//!
+//! Invariant: [`BlobWriter::finish`] succeeds only once a majority of the slot's copies is durable, counted by the
+//! larger of the region's sizes at the start and at the end of the upload.
 
 use super::Copies;
 use super::give_way::give_way;
@@ -38,7 +41,7 @@ struct Acknowledgements {
 }
 
 impl Copies {
-    /// Begins a blob, whose file has `sealed_size` bytes if that is known. Returns once a majority has room for it.
+    /// Creates a blob, whose file has `sealed_size` bytes if that is known. Returns once a majority has space for it.
     pub async fn create(&self, name: BlobName, sealed_size: Option<u64>) -> Result<Writer> {
         let shared = Arc::clone(&self.shared);
         let region = self.shared.node.region.id;
@@ -73,7 +76,7 @@ impl Copies {
 }
 
 impl Writer {
-    /// Lets records run before this many bytes are hashed and encrypted.
+    /// Lets the threads that serve records run before this many bytes are hashed and encrypted.
     pub(crate) fn give_way(&self, bytes: usize) {
         give_way(&*self.shared.node.world.clock, bytes);
     }
@@ -99,6 +102,7 @@ impl Writer {
             Err(acknowledgements.error())
         };
         if result.is_ok() {
+            assert!(acknowledgements.durable >= acknowledgements.majority, "upload confirmed without a majority");
             let _ = kept.send(());
         } else {
             drop(kept);

@@ -1,4 +1,7 @@
-//! Aborts the open uploads of an erasure, each in its own region: a completion there could give it a lock meanwhile.
+//! Aborts the open multipart uploads that an erasure covers.
+//!
+//! Invariant: an upload is aborted in the region that started it, where a completion could otherwise give it a lock
+//! meanwhile. The home region takes over only if the tenant has left that region.
 
 use super::purge;
 use crate::error::Result;
@@ -36,7 +39,7 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
     });
 }
 
-/// Returns the ids of the wanted uploads, after trying to abort each. Their rows show the outcome.
+/// Tries to abort each selected upload, and returns their ids. Their rows show the outcome.
 pub(crate) async fn wanted(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraft) -> Result<Vec<String>> {
     let node = rows.node;
     let mut scan = rows.scan(Kind::Upload.with_prefix(""));

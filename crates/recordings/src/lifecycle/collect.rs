@@ -2,6 +2,9 @@
 //!
 //! The node that replaced a version asks for its purge at once. The leader of the tenant's group also walks through
 //! each bucket in rounds, which find everything else.
+//!
+//! Invariant: a round runs only on a leader that has all of the tenant's rows, and removes nothing while the tenant is
+//! under a legal hold.
 
 use super::home::{self, Act};
 use super::purge::{self, grounds};
@@ -25,16 +28,16 @@ use tokio::time::{Instant, timeout_at};
 
 /// The time after which an upload that was not completed is aborted, unless a lifecycle rule gives another.
 const UPLOAD_MS: u64 = 7 * DAY_MS;
-/// The time in which the request that has hidden a version begins its erasure.
+/// The time that a request gets to start the erasure of a version that it has hidden. Then the collector starts it.
 const ERASURE_MS_MAX: u64 = 2 * MINUTE_MS;
-/// The bounds of the pause between two rounds. Within them, a retention period has eight rounds.
+/// The bounds of the interval between two rounds. Within them, a retention period has eight rounds.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
-/// The longest pause after a start, a failure or another node's turn, so that none of them puts the rounds off.
+/// The longest interval after a start, a failure, or a round that was left to another node.
 const PAUSE_RETRY: Duration = Duration::from_secs(60);
-/// The time for which replaced names are gathered.
+/// The time for which replaced names are collected into a batch.
 const GATHER: Duration = Duration::from_millis(100);
-/// The highest number of names that wait, and of those that are decided on the same grounds.
+/// The largest number of queued names, and of those that are purged after one check of the legal holds.
 const NAMES_MAX: usize = 10_000;
 const NAMES_AT_ONCE: usize = 100;
 
@@ -75,7 +78,7 @@ async fn ask_for_purges(node: &Node, replaced: &Replaced) {
                 if let Err(error) =
                     home::decide(&rows, Act::Collect(some.to_vec()), draft(&rows, audit::Action::RecordingPurge)).await
                 {
-                    tracing::debug!(%error, "replaced recordings wait for the next round");
+                    tracing::debug!(%error, "cannot purge replaced recordings; retrying in the next round");
                     break;
                 }
             }
@@ -107,7 +110,7 @@ async fn run_rounds(node: &Node) {
     }
 }
 
-/// Makes a round through a bucket if that is this node's task. Returns whether it has completed one.
+/// Runs a round through a bucket if this node is its collector. Returns whether it has completed one.
 async fn take_turn(node: &Node, tenant: TenantId, bucket: TableId) -> bool {
     let Some(rows) = Rows::of(node, tenant, bucket).filter(is_turn) else { return false };
     let done = round(&rows).await;
@@ -117,7 +120,7 @@ async fn take_turn(node: &Node, tenant: TenantId, bucket: TableId) -> bool {
     done.is_ok()
 }
 
-/// Returns the buckets that are not dropped, each with the pause between its rounds.
+/// Returns the buckets that are not dropped, each with the interval between its rounds.
 fn pauses(control: &Control) -> BTreeMap<(TenantId, TableId), Duration> {
     let pause = |bucket: &(TenantId, TableId)| {
         let period = control.retention.tables.get(bucket);
@@ -162,7 +165,8 @@ async fn round(rows: &Rows<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Only an upload's own region aborts it, or a completion there would race that. The home stands in for one that left.
+/// Only an upload's own region aborts it, or a completion there would race the abort. The home region takes over from a
+/// region that the tenant has left.
 async fn abort_old_uploads(rows: &Rows<'_>, is_home: bool) -> Result<()> {
     let mut scan = rows.scan(Kind::Upload.with_prefix(""));
     let now_ms = rows.node.world.clock.wall_ms();
@@ -180,7 +184,7 @@ async fn abort_old_uploads(rows: &Rows<'_>, is_home: bool) -> Result<()> {
     Ok(())
 }
 
-/// Deletes discarded rows, and begins the erasure of hidden versions whose request has not.
+/// Deletes discarded rows, and starts the erasure of hidden versions whose request failed to start it.
 async fn finish_leaving(rows: &Rows<'_>) -> Result<()> {
     let mut scan = rows.scan(Kind::Leaving.named(""));
     let mut keys = BTreeSet::<String>::new();

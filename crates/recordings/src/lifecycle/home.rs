@@ -1,4 +1,8 @@
-//! Has the tenant's home region decide on locks and removals. Every act is safe to repeat.
+//! Sends changes of locks, tags and keys, and removals, to the tenant's home region, and executes them there. Every
+//! command is safe to retry.
+//!
+//! Invariant: the home region executes a command only after it has applied all changes that the sender's region had,
+//! and each change of a version is guarded by the row on which it was decided.
 
 use super::lock::{Grounds, LockChange, obstacle};
 use super::purge::{self, about, grounds};
@@ -31,8 +35,8 @@ const TURN_PAGES: usize = 20;
 /// The time after which a rotation pauses, so that its request gets a response.
 const TURN: Duration = Duration::from_secs(2);
 
-/// The searches for locks that take several requests, by bucket and by whether it is discarded: the time of the last
-/// request, and the key after which the next goes on, unless all are read.
+/// The searches for locks that take several requests. The key is the bucket and whether it is being discarded; the
+/// value is the time of the last request, and the key after which to resume, unless all rows are read.
 pub(crate) type LockSearches = parking_lot::Mutex<BTreeMap<(TenantId, TableId, bool), (Instant, Option<String>)>>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -49,7 +53,7 @@ pub(crate) enum Act {
     /// Purges the replaced versions of these names.
     Collect(Vec<String>),
     Withdraw(Wanted),
-    /// Looks for a version that its own lock keeps.
+    /// Looks for a version that its own lock protects from removal.
     FindLock,
     /// Like `FindLock`, for some pages after a key. It and the following exist since feature version 4.
     FindLockAfter(Option<String>),
@@ -64,10 +68,10 @@ pub(crate) enum Act {
 pub(crate) struct Decision {
     pub(crate) withdrawn: Withdrawn,
     pub(crate) has_lock: bool,
-    /// The key after which an act on all rows has to go on. It travels as [`Refusal::Unfinished`].
+    /// The key after which a command on all rows has to resume. It travels as [`HomeError::Unfinished`].
     #[serde(skip)]
     pub(crate) next: Option<String>,
-    /// The changes of the home region up to the act.
+    /// The changes of the home region up to the command.
     changes: VersionVector,
 }
 
@@ -102,7 +106,7 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
 
 async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<Decision, Refusal>> {
     let rows = Rows::of(&node, request.tenant, request.bucket)?;
-    // Whether a lock exists is no tenant's data, and the leader of the control plane may be in any region.
+    // Whether a lock exists is not tenant data, and the leader of the control plane may be in any region.
     let is_allowed = rows.tenant.allows(peer.region) || matches!(request.act, Act::FindLock | Act::FindLockAfter(_));
     let is_linked = node.known.with(|topology| topology.is_source(peer.region) && topology.is_source(node.region.id));
     if !is_allowed || !is_linked || home::of(&node, &rows.tenant) != node.region.id {
@@ -124,7 +128,7 @@ async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<D
     }))
 }
 
-/// Executes an act in the home region. `draft` names the actor, and gets the resource of each entry.
+/// Executes a command in the home region. `draft` names the actor, and gets the resource of each entry.
 pub(crate) async fn decide(rows: &Rows<'_>, act: Act, draft: AuditDraft) -> Result<Decision> {
     let node = rows.node;
     let region = home::of(rows.node, &rows.tenant);
@@ -144,7 +148,7 @@ pub(crate) async fn decide(rows: &Rows<'_>, act: Act, draft: AuditDraft) -> Resu
     };
     match node.call_region(region, group, &request).await.unwrap_or_else(|| Err(unreachable())) {
         Ok(decision) => {
-            // The act has taken effect in any case. Waiting only lets the client's next read here see it.
+            // The command has taken effect in any case. Waiting only lets the client's next read here see it.
             if is_resident {
                 let _ = rows.catch_up(decision.changes.clone()).await;
             }
@@ -192,7 +196,7 @@ async fn remove(rows: &Rows<'_>, id: Id, bypasses: bool, draft: &AuditDraft) -> 
     if let Some(reason) = obstacle(wanted.lock, grounds) {
         return Err(Error::Locked(reason));
     }
-    // The versions that it has replaced go first, or one of them would take its place.
+    // The versions that it has replaced are purged first, or one of them would become current.
     let replaced =
         if wanted.is_null { purge::replaced_by(&rows.versions(&wanted.name).await?, id) } else { Vec::new() };
     'versions: for id in replaced.into_iter().rev().chain([id]) {

@@ -1,4 +1,7 @@
-//! The rules of locks: what keeps a version, and which changes of a lock are allowed.
+//! The rules of object locks: when a version must not be removed, and which changes of a lock are allowed.
+//!
+//! Invariant: no bypass overrides a legal hold on removal, or removes, shortens or weakens a compliance retention that
+//! is in force.
 
 use crate::row::{Lock, Retention};
 use model::bucket::LockMode;
@@ -58,7 +61,7 @@ impl LockChange {
             }
             Self::Hold(is_held) => Ok((Lock { is_held, ..lock }, lock.is_held && !is_held)),
             Self::Retain(retention) => {
-                // S3 takes a change of the mode for a bypass too, in either direction.
+                // In S3, a change of the mode needs a bypass too, in either direction.
                 let is_kept =
                     |old: &Retention| retention.is_some_and(|new| new.mode == old.mode && new.until_ms >= old.until_ms);
                 match in_force(lock, now_ms).filter(|old| !is_kept(old)) {

@@ -1,7 +1,9 @@
-//! Deletes the rows of a version or an upload. The bytes go once their rows have (`repair`).
+//! Deletes the rows of a version or an upload. `repair` removes the files once their rows are gone.
 //!
-//! Parts may be too many for one change. So their owner is first replaced by [`Row::Discarded`], which is deleted last:
-//! a part is never deleted merely because its owner cannot be found.
+//! Parts may be too many for one change. So their owner is first replaced by [`Row::Discarded`], which is deleted last.
+//!
+//! Invariant: a part is never deleted merely because its owner cannot be found, and the versions of a name are purged
+//! oldest first, so that no hidden version becomes visible again.
 
 use super::lock::{Grounds, obstacle};
 use crate::defects;
@@ -15,7 +17,7 @@ use model::limit::TRANSACTION_OPERATIONS_MAX;
 use replication::Op;
 use serde_json::json;
 
-/// Returns the grounds for removals, once this node knows every legal hold that was acknowledged before the call.
+/// Returns the context for removals, once this node knows every legal hold that was acknowledged before the call.
 pub(super) async fn grounds(rows: &Rows<'_>, bypasses: bool) -> Result<Grounds> {
     let unconfirmed = || Error::unavailable("no majority of all regions confirms the legal holds; nothing was removed");
     let now_ms = rows.node.confirmed_now().await.ok_or_else(unconfirmed)?;
@@ -43,7 +45,7 @@ pub(super) fn require_latest(rows: &Rows<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Adds a legal hold of the tenant that this node has learned of since, for grounds that serve many removals.
+/// Adds a legal hold of the tenant that this node has learned of since, for a context that serves many removals.
 pub(super) fn renewed(rows: &Rows<'_>, grounds: Grounds) -> Grounds {
     let is_held = rows.node.control().retention.holds.contains_key(&rows.tenant.id);
     Grounds { is_tenant_held: grounds.is_tenant_held || is_held, ..grounds }
@@ -71,7 +73,7 @@ pub(super) async fn version(rows: &Rows<'_>, stored: &Stored, grounds: Grounds, 
     let is_bypassed = obstacle(version.lock, Grounds { bypasses: false, ..grounds }).is_some();
     let bypass = is_bypassed.then(|| AuditDraft { action: audit::Action::RecordingUnlock, ..draft.clone() });
     let mut ops: Vec<Op> = version.subject_rows().iter().map(|row| Op::delete(rows.table, row.key())).collect();
-    // The feed tells a version from a part by the deletion of its first subject, even if it has none.
+    // The feed distinguishes a version from a part by the deletion of its first subject, even if it has none.
     if ops.is_empty() && version.body != Body::Deletion {
         ops.push(Op::delete(rows.table, Row::subject_key(version.id, 0)));
     }
@@ -125,10 +127,10 @@ pub(crate) async fn delete_rows(rows: &Rows<'_>, ids: &[Id]) -> Result<()> {
     Ok(())
 }
 
-/// Purges the replaced versions of some names, and with `expires` the expired ones. Each name has all, newest first.
-/// Returns `false` if deletions wait for a region.
+/// Purges the replaced versions of some names, and with `includes_expired` the expired ones. `names` has all versions
+/// of each name, newest first. Returns `false` if deletions wait for an unreachable region.
 pub(super) async fn outdated(rows: &Rows<'_>, names: &[Vec<Stored>], expires: bool) -> Result<bool> {
-    // After the reads: a version that was replaced under a hold must not be purged on older grounds.
+    // The holds are loaded after the rows: a version that was replaced under a hold must not be purged by older ones.
     let grounds = grounds(rows, false).await?;
     let mut deletions = Vec::new();
     let is_alone = rows.tenant.allowed_regions.len() == 1;

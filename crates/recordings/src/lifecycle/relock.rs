@@ -1,6 +1,7 @@
-//! Repeats the locks that versions got after the point in time of a restore, which leaves them in the home group.
+//! Reapplies the locks that versions got after the point in time of a restore. The restore leaves them in the home
+//! group, and here they become ordinary changes, so that all regions get them.
 //!
-//! They become ordinary changes, so that all regions get them. Until then the bucket has a gap, and nothing is purged.
+//! Invariant: until its locks are reapplied, a restored bucket has a gap, and nothing in it is purged.
 
 use super::home::{self, Act};
 use super::lock::LockChange;
@@ -14,10 +15,10 @@ use model::codec::{decode, encode};
 use replica::Node;
 use replica::problems::internal;
 
-/// The name under which the rows are among those of tasks.
+/// The name of the leased task in whose keyspace the locks are stored.
 pub const TASK: &str = "recordings/relock";
 
-/// Returns the row that asks for the lock of a version.
+/// Returns the key and value that store a version's later lock.
 pub fn row(version: BlobName, lock: Lock) -> (Vec<u8>, Vec<u8>) {
     let key = [&version.tenant.get().to_be_bytes()[..], &encode(&version)].concat();
     (machine::keys::duty_row(TASK, &key), encode(&(version, lock)))
@@ -37,8 +38,8 @@ pub fn missing(lock: Lock, later: Lock) -> Vec<LockChange> {
 /// Gives a tenant's versions their later locks, in the buckets that still have a gap here.
 pub async fn repeat(node: &Node, tenant: TenantId) -> Result<()> {
     let stored = node.home().machine.task_rows(TASK, &tenant.get().to_be_bytes());
-    for (_, row) in stored.map_err(|error| internal("the later locks cannot be read", &error))? {
-        let (name, later): (BlobName, Lock) = decode(&row).map_err(|error| internal("a lock is damaged", &error))?;
+    for (_, row) in stored.map_err(|error| internal("cannot read the locks to reapply", &error))? {
+        let (name, later): (BlobName, Lock) = decode(&row).map_err(|error| internal("cannot decode lock", &error))?;
         let gap = node.control().gap(node.region.id, tenant, name.bucket);
         let Some(rows) = gap.and_then(|_| Rows::of(node, tenant, name.bucket)) else { continue };
         let Some(Row::Version(version)) = rows.get(name.id).await?.map(|stored| stored.row) else { continue };

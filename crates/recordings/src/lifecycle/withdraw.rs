@@ -1,5 +1,7 @@
-//! The first step of an erasure: hides the versions that no lock keeps. The erasure then deletes their rows in every
-//! region without asking again, which is safe because a hidden version can get no lock.
+//! The first step of an erasure: hides the versions that no lock protects.
+//!
+//! Invariant: a hidden version can get no lock. So the erasure may then delete its rows in every region without
+//! checking again.
 
 use super::lock::{Grounds, obstacle};
 use super::purge::{about, grounds, parts_of, renewed, replaced_by};
@@ -22,8 +24,8 @@ const TIME_MAX: Duration = Duration::from_secs(8);
 /// The highest number of retained versions that are listed and audited. Further ones are only counted.
 const RETAINED_MAX: usize = 1_000;
 
-/// Returns the ids of the wanted versions, the oldest of each name first, without delete markers. Those that are wanted
-/// by their id need not exist.
+/// Returns the ids of the selected versions, the oldest of each name first, without delete markers. Those that are
+/// selected by their id need not exist.
 pub(crate) async fn matching(rows: &Rows<'_>, wanted: &Wanted) -> Result<Vec<Id>> {
     let mut spans = Vec::new();
     for (kind, names) in [(Kind::Version, &wanted.names), (Kind::Subject, &wanted.subjects)] {
@@ -48,7 +50,7 @@ pub(crate) async fn matching(rows: &Rows<'_>, wanted: &Wanted) -> Result<Vec<Id>
     Ok(ids)
 }
 
-/// Returns the versions of its own name of which a version is a whole copy, the oldest first. A client of S3 adds a
+/// Returns the versions of the same name of which a version is a full copy, the oldest first. An S3 client adds a
 /// subject by such a copy, so they are the same person's. A source of another name may be shared by many people.
 async fn originals(rows: &Rows<'_>, id: Id) -> Result<Vec<Id>> {
     let version = |stored: Option<Stored>| match stored?.row {
@@ -174,12 +176,13 @@ impl Withdrawal<'_> {
     }
 }
 
-/// Adds the keys of those of these versions and uploads that are gone. The audit log still has their names, and a
+/// Adds the keys of the given versions and uploads that no longer exist. The audit log still has their names, and a
 /// restore may have brought back their parts and subjects.
 pub(crate) async fn leftovers(rows: &Rows<'_>, ids: &BTreeSet<String>, done: &mut Withdrawn) -> Result<()> {
     for id in ids.iter().filter_map(|id| Id::parse(id)) {
         match rows.get(id).await?.map(|stored| stored.row) {
             None | Some(Row::Discarded(_)) => {
+                // The keys of a version's subjects are its id, `s` and a number.
                 let from = format!("{id}s");
                 let to = Some(format!("{id}t"));
                 let limit = u8::MAX.into();

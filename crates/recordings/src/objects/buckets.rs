@@ -42,7 +42,7 @@ impl Recordings {
         Ok(bucket)
     }
 
-    /// Like [`Self::bucket`], also for one whose content this region lacks.
+    /// Like [`Self::authorize_bucket`], but also succeeds if this region has lost the bucket's content.
     pub(super) async fn permitted_bucket(&self, who: &Who, action: Action, name: &str) -> Result<Bucket> {
         let tenant = self.tenant_with(who, name).await?;
         let target = match self.node.target_by(Tenant::bucket, who, action, &tenant.name, name).await {
@@ -68,10 +68,10 @@ impl Recordings {
         if now.id == bucket.id { Ok(now) } else { Err(Error::NoSuchBucket) }
     }
 
-    /// Returns the rows of a bucket, if it was checked for this action.
+    /// Returns the rows of a bucket, if it was authorized for this action.
     pub(crate) fn rows(&self, bucket: &Bucket, action: Action) -> Result<Rows<'_>> {
         if bucket.action != action {
-            return Err(replica::problems::internal("a bucket was checked for another action", &action).into());
+            return Err(replica::problems::internal("bucket was authorized for another action", &action).into());
         }
         Ok(Rows::new(&self.node, Arc::clone(&bucket.tenant), bucket.id))
     }
@@ -153,7 +153,7 @@ impl Recordings {
         }
         let added: Vec<_> = limits.lifecycle.iter().filter(|rule| !bucket.limits.lifecycle.contains(rule)).collect();
         if !added.is_empty() {
-            // A rule deletes in its author's place.
+            // A rule deletes on behalf of its author, who therefore needs the right to delete.
             self.permitted_bucket(who, Action::RecordDelete, name).await?;
             let most = self.node.control().imposed_ms(bucket.tenant.id, bucket.id).unwrap_or(u64::MAX)
                 / model::duration::DAY_MS;
@@ -213,7 +213,8 @@ impl Recordings {
         Ok(self.node.own_tenant(who, &name).await?)
     }
 
-    /// Returns the session's tenant. If it lacks the bucket, first makes sure that this node's copy does not lag.
+    /// Returns the session's tenant. If the bucket is unknown, first makes sure that this node's control plane is
+    /// current.
     async fn tenant_with(&self, who: &Who, bucket: &str) -> Result<Arc<Tenant>> {
         let tenant = self.own_tenant(who).await?;
         if tenant.bucket(bucket).is_some() || !self.node.control.group.is_led() {

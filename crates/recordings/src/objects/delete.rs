@@ -50,8 +50,8 @@ impl Recordings {
         Err(contended())
     }
 
-    /// Removes a version or a marker for good, unless a hold or a retention keeps it. It is no error if it is gone.
-    /// `bypasses` asks to ignore a governance retention, which needs the permission `lock.bypass`.
+    /// Removes a version or a marker for good, unless a hold or a retention protects it. It is no error if it is gone.
+    /// `bypass_governance` ignores a governance retention, and needs the permission `lock.bypass`.
     pub async fn purge(
         &self,
         who: &Who,

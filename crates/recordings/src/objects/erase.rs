@@ -1,4 +1,7 @@
-//! The part of recordings in the requests of retention, of erasure and of data subjects.
+//! Implements the part of buckets in retention, erasure and the requests of data subjects.
+//!
+//! Invariant: an id without a row counts as erased only if all of the tenant's regions were reached, because it may
+//! belong to a locked version in one that was not.
 
 use crate::Recordings;
 use crate::lifecycle::abort;
@@ -62,7 +65,7 @@ impl Buckets for Recordings {
         let rows = Rows::new(&self.node, Arc::clone(tenant), bucket);
         let control = self.node.control();
         let draft = AuditDraft::new(audit::Action::View);
-        // A search from before the deletion may have missed a lock, so the one before the destruction begins anew.
+        // A search from before the deletion may have missed a lock, so the one before the destruction starts over.
         let is_discarded = control.is_deleted(tenant.id) || tenant.tables.iter().all(|table| table.id != bucket);
         let key = (tenant.id, bucket, is_discarded);
         let earlier = {
@@ -86,7 +89,7 @@ impl Buckets for Recordings {
             self.lock_searches.lock().insert(key, (Instant::now(), found.next.clone()));
         }
         let Some(next) = found.next else { return Ok(found.has_lock) };
-        // Keys are random.
+        // Keys are random, so the first byte of the position gives the progress.
         let percent = next.get(..2).and_then(|start| u32::from_str_radix(start, 16).ok()).unwrap_or(0) * 100 / 256;
         Err(crate::Error::unavailable(format!(
             "{percent} % of a bucket are searched for locks: repeat the request at this node"
@@ -130,7 +133,7 @@ impl Buckets for Recordings {
 }
 
 impl Rows<'_> {
-    /// Returns whether an erasure would have taken a version, had it existed then.
+    /// Returns whether an erasure would have removed a version, had it existed then.
     pub(super) fn is_forgotten(&self, version: &Version) -> bool {
         let control = self.node.control();
         let described = describe(&Row::Version(version.clone()));

@@ -1,4 +1,7 @@
-//! The bytes of one upload on their way to the nodes that keep them. They are encrypted before they leave this node.
+//! Receives the bytes of one upload, encrypts them on this node, and sends them to the nodes that store them.
+//!
+//! Invariant: a blob's row is committed only after a majority of its copies is durable, and before its files could be
+//! removed as orphans.
 
 use super::buckets::Bucket;
 use crate::Recordings;
@@ -100,7 +103,7 @@ impl Incoming {
 }
 
 impl Recordings {
-    /// Begins to receive bytes for a bucket that was checked for writing. `size` is the announced one, if any.
+    /// Opens an upload to a bucket that was authorized for writing. `size` is the announced one, if any.
     pub async fn receive(&self, bucket: &Bucket, size: Option<u64>) -> Result<Incoming> {
         if size.is_some_and(|size| size > BLOB_BYTES_MAX) {
             return Err(Error::TooLarge);
@@ -139,7 +142,7 @@ impl<'a> Commit<'a> {
         Self { topic, durable, limit_ms, attempts: 0, may_exist: false }
     }
 
-    /// Begins an attempt. Returns the description of the blob, and the write to which the caller adds its row.
+    /// Starts an attempt. Returns the description of the blob, and the write to which the caller adds its row.
     pub(super) async fn begin(&mut self, rows: &Rows<'_>) -> Result<(Blob, Write)> {
         self.attempts += 1;
         if self.attempts > ATTEMPTS_MAX {

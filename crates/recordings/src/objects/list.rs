@@ -34,7 +34,7 @@ pub struct Page<T> {
     pub next: Option<(String, Option<String>)>,
 }
 
-/// A version in a list of all.
+/// An entry in a list of all versions.
 pub struct Listed {
     pub version: Version,
     pub is_latest: bool,
@@ -42,7 +42,7 @@ pub struct Listed {
     pub is_replaced: bool,
 }
 
-/// The place of a row among those of its name.
+/// The position of a row among those of its name.
 #[derive(Default)]
 struct Place {
     is_first: bool,
@@ -64,8 +64,8 @@ impl Recordings {
         self.page(who, bucket, (Kind::Version, &listing), entry, |version| version.id).await
     }
 
-    /// Lists versions and delete markers, the newest of each name first. `with_replaced` adds those that S3 takes for
-    /// gone, which a legal hold can keep for long.
+    /// Lists versions and delete markers, the newest of each name first. `with_replaced` adds those that S3 treats as
+    /// deleted, which a legal hold can retain for a long time.
     pub async fn list_versions(
         &self,
         who: &Who,
@@ -109,7 +109,8 @@ impl Recordings {
         let rows = self.rows(bucket, Action::RecordRead)?;
         let gate = Gate::open(&self.node, who);
         let capability = self.node.capability(&who.session);
-        // A program that synchronises a folder would upload the file again, and the preview of an erasure needs it.
+        // Writers and managers see restricted versions: a tool that synchronises a folder would otherwise upload the
+        // file again, and the preview of an erasure needs it.
         let shows_restricted = capability.permits(Action::TableManage, bucket.tenant.id).is_ok()
             || capability.allows(Action::RecordWrite, rows.table).is_ok();
         let page = walk(&rows, (kind, listing), shows_restricted, entry).await?;
@@ -139,7 +140,8 @@ async fn start(rows: &Rows<'_>, kind: Kind, listing: &Listing) -> Result<(Vec<u8
         (Some(prefix), _) => Ok((kind.with_prefix(prefix).to, None)),
         (None, None) => Ok((kind.named(after).to, None)),
         (None, Some(id)) => {
-            // Clients delete what they have listed. The name then begins again, which repeats entries and loses none.
+            // Clients delete what they have listed. The list then restarts at the name, which repeats entries and loses
+            // none.
             let exists = match blobs::Id::parse(id) {
                 Some(id) => {
                     rows.get(id).await?.is_some_and(|stored| stored.row.sort_key().starts_with(&kind.named(after).from))

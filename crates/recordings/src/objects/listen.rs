@@ -30,7 +30,7 @@ const UNPINNED_BYTES_MAX: u64 = 256 << 10;
 /// The number of rows of parts in one read.
 const PARTS_AT_ONCE: usize = 256;
 
-/// Verified plaintext. After an error the response must be cut off, so that no client takes it for complete.
+/// Verified plaintext. After an error the response must be cut off, so that no client mistakes it for complete.
 pub type Download = BoxStream<'static, Result<Bytes>>;
 
 /// Returns a version of a name by its id in S3, or without one the newest. It may be a marker, or a replaced one.
@@ -52,7 +52,7 @@ pub(crate) async fn resolve(rows: &Rows<'_>, name: &str, version: Option<&str>) 
             Ok(None)
         }
         Some(id) => {
-            let id = Id::parse(id).ok_or_else(|| Error::Invalid("a version id has 32 hexadecimal digits".into()))?;
+            let id = Id::parse(id).ok_or_else(|| Error::Invalid("a version id needs 32 hexadecimal digits".into()))?;
             Ok(rows.get(id).await?.and_then(of_name))
         }
     }
@@ -250,7 +250,7 @@ fn pieces(version: &Version, range: &Range<u64>) -> Vec<Piece> {
     blobs.into_iter().filter_map(piece).collect()
 }
 
-/// Waits until a tenant's quota of bytes a second has room for these, and counts them.
+/// Waits until a tenant's quota of bytes per second allows these, and counts them.
 pub async fn pace(node: &replica::Node, tenant: model::TenantId, bytes: usize) {
     while let Some(quota) = node.control().quotas.get(&tenant).copied()
         && let Err(wait) = node.auth.usage.stream(node.world.clock.monotonic(), tenant, quota, bytes as u64)

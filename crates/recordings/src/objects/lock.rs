@@ -12,7 +12,7 @@ use identity::{Action, Resource};
 
 impl Recordings {
     /// Changes the lock of a version, by its id or else the current one. Every writer may tighten a lock. Releasing a
-    /// hold needs the permission `lock.bypass`; shortening a governance retention needs that and `bypasses`.
+    /// hold needs the permission `lock.bypass`; shortening a governance retention needs that and `bypass_governance`.
     pub async fn lock(
         &self,
         who: &Who,
@@ -34,8 +34,8 @@ impl Recordings {
         home::decide(&rows, Act::Lock { id, change, bypasses }, draft).await.map(drop)
     }
 
-    /// Returns whether a session may loosen locks. Clients ask for a bypass that they do not need, so a lack of the
-    /// permission is a refusal only if a lock is in the way.
+    /// Returns whether a session may loosen locks. Clients request a bypass that they do not need, so a missing
+    /// permission is an error only if a lock is in the way.
     pub(super) fn may_unlock(&self, who: &Who) -> bool {
         let tenant = who.session.tenant();
         let may = self.node.capability(&who.session).permits(Action::LockBypass, tenant).is_ok();

@@ -63,7 +63,7 @@ impl Recordings {
 
     pub fn check_part_number(number: i32) -> Result<u16> {
         let number = u16::try_from(number).ok().filter(|number| (1..=PARTS_MAX).contains(number));
-        number.ok_or_else(|| Error::Invalid(format!("the number of a part is between 1 and {PARTS_MAX}")))
+        number.ok_or_else(|| Error::Invalid(format!("the number of a part must be between 1 and {PARTS_MAX}")))
     }
 
     /// Makes the received bytes durable, and commits them as a part. It replaces an earlier one of its number.
@@ -134,7 +134,7 @@ impl Recordings {
         if version.name != name || numbers.is_empty() || !version.parts().iter().map(|part| &part.number).eq(numbers) {
             return Ok(None);
         }
-        // The first attempt may have failed for want of other regions.
+        // The first attempt may have failed because too few other regions confirmed it.
         self.acknowledge(bucket, &version, rows.catch_up(Default::default()).await?).await?;
         Ok(Some(version))
     }
@@ -144,7 +144,7 @@ impl Recordings {
         let rows = self.rows(bucket, Action::RecordWrite)?;
         let (upload, stored) = open_upload(&rows, name, id).await?;
         if listed.is_empty() {
-            return Err(Error::Invalid("a completion lists at least one part".into()));
+            return Err(Error::Invalid("a completion must list at least one part".into()));
         }
         if !listed.is_sorted_by(|one, next| one.0 < next.0) {
             return Err(Error::PartOrder);

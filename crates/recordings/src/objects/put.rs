@@ -64,7 +64,7 @@ pub(super) fn check_retention(retention: Retention, now_ms: u64) -> Result<()> {
     if (now_ms..=UNTIL_MS_MAX).contains(&retention.until_ms) {
         return Ok(());
     }
-    Err(Error::Invalid("a retention ends in the future, and before the year 10000".into()))
+    Err(Error::Invalid("a retention must end in the future, and before the year 10000".into()))
 }
 
 /// Returns the end of a default retention. Years go by the calendar, and from 29 February to 1 March.
@@ -116,7 +116,7 @@ impl Recordings {
             return Ok(());
         }
         let home = self.node.region_name(home);
-        Err(Error::Invalid(format!("a conditional upload goes to the tenant's home region, {home}")))
+        Err(Error::Invalid(format!("a conditional upload must go to the tenant's home region, {home}")))
     }
 
     /// Checks a precondition against the version that is current now, for an upload that is committed later.
@@ -187,8 +187,8 @@ impl Recordings {
         }
     }
 
-    /// Adds to a write what makes a version the current one, in the place of the row `old`. Also returns whether the
-    /// name has earlier versions.
+    /// Adds the operations and guards to `write` that make a version the current one, replacing the row `old`. Also
+    /// returns whether the name has earlier versions.
     pub(super) async fn add_version(
         &self,
         who: &Who,
@@ -242,7 +242,7 @@ impl Recordings {
         Ok((version, first.is_some()))
     }
 
-    /// Has the versions purged soon that a committed one may have replaced.
+    /// Queues a purge of the versions that a committed one may have replaced.
     pub(super) fn note_replaced(&self, bucket: &Bucket, version: &Version, has_earlier: bool) {
         if version.is_null && has_earlier {
             self.replaced.add(bucket.tenant.id, bucket.id, &version.name);
@@ -250,7 +250,7 @@ impl Recordings {
     }
 
     /// Waits until as many other regions have a committed version, with its bytes, as the bucket or the tenant's
-    /// recovery point demands. Missing that is an error, because S3 clients take every 2xx for full success.
+    /// recovery point demands. Too few is an error, because S3 clients treat every 2xx as full success.
     pub(super) async fn acknowledge(&self, bucket: &Bucket, version: &Version, changes: VersionVector) -> Result<()> {
         let is_guarded = self.node.control().safeguard(bucket.tenant.id, safeguard::RECOVERY_POINT).is_some();
         let wanted = usize::from(bucket.settings.remote_copies).max(is_guarded.into());

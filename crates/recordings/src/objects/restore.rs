@@ -1,8 +1,10 @@
-//! Brings a version back from a backup, which only the sender can decrypt: its row, or the files that no node has.
+//! Restores a version from a backup, which only the sender can decrypt: its row, or the files that no node has.
 //!
 //! The version keeps its id, so that erasures and restrictions still find it. Its bytes come back as the parts of an
-//! upload, because nodes may still be deleting the files of the old ids. A lost file of a version that exists is taken
-//! only if it matches the hash in its row, so no restore changes a recording.
+//! upload, because nodes may still be deleting the files of the old ids.
+//!
+//! Invariant: a restore never changes an existing recording, because a lost file is accepted only if it matches the
+//! hash in its row. Nor does it bring back a version that an erasure covers.
 
 use super::buckets::Bucket;
 use super::put::NewObject;
@@ -30,7 +32,8 @@ pub struct RestoreStep {
     pub version: Version,
     /// Whether the backup has a later version that replaces it. A hold or a restriction keeps such a one.
     pub is_replaced: bool,
-    /// The part whose bytes follow. Without one, the request asks what is wanted, and ends the restore if nothing is.
+    /// The part whose bytes follow. Without one, the request returns the missing parts, and finishes the restore if
+    /// there are none.
     pub part: Option<RestoredPart>,
 }
 
@@ -177,10 +180,10 @@ impl Restore<'_> {
         let is_sound = version.content().is_none_or(|content| !pieces.is_empty() && size == Some(content.size))
             && pieces.is_sorted_by(|one, next| one.number < next.number)
             && version.created_ms.max(version.order >> 16) < latest_ms;
-        is_sound.then_some(new).ok_or_else(|| Error::Invalid("this is no version from a backup".into()))
+        is_sound.then_some(new).ok_or_else(|| Error::Invalid("invalid version: it is not from a backup".into()))
     }
 
-    /// Begins the upload of a version that the bucket lacks, or ends it once all parts are there.
+    /// Starts the upload of a version that the bucket does not have, or completes it once all parts are there.
     async fn advance(&mut self, upload: Option<Stored>, is_replaced: bool) -> Result<RestoreProgress> {
         let NewObject { name, metadata, .. } = self.check()?;
         let id = self.version.id;

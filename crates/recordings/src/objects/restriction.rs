@@ -1,5 +1,5 @@
-//! The refusals for restricted versions. Every read passes `find` or a list, and every write or deletion by name passes
-//! `add_version`, so no route checks for itself.
+//! Refuses access to restricted versions. Every read passes `find_version` or a list, and every write or deletion by
+//! name passes `add_version`, so no route checks for itself.
 
 use crate::error::{Error, Result};
 use crate::row::{Kind, Row, Version};

@@ -11,7 +11,7 @@ use machine::draft::AuditDraft;
 use std::sync::Arc;
 
 impl Recordings {
-    /// Makes a new key, or goes on at a position `BUCKET:KEY`. Returns the next position.
+    /// Creates a new key, or resumes rewrapping at a position `BUCKET:KEY`. Returns the next position.
     pub async fn rotate_key(&self, who: &Who, position: Option<&str>) -> Result<Option<String>> {
         let tenant = self.own_tenant(who).await?;
         let resource = format!("tenants/{}/recording-key", tenant.name);
@@ -19,7 +19,8 @@ impl Recordings {
         self.node.resident(&tenant)?;
         let parsed =
             position.unwrap_or("0:").split_once(':').and_then(|(bucket, key)| Some((bucket.parse::<u32>().ok()?, key)));
-        let (from, after) = parsed.ok_or_else(|| Error::Invalid("`resume` is none that a response has had".into()))?;
+        let (from, after) =
+            parsed.ok_or_else(|| Error::Invalid("`resume` must be that of the last response".into()))?;
         let mut buckets = tenant.tables.iter().filter(|table| table.is_bucket() && table.id.get() >= from);
         let Some(bucket) = buckets.next() else { return position.map(|_| None).ok_or(Error::NoSuchBucket) };
         let rows = Rows::new(&self.node, Arc::clone(&tenant), bucket.id);

@@ -19,7 +19,8 @@ use tokio::net::UnixStream;
 const WAIT: Duration = Duration::from_secs(20);
 /// The longest wait for a verdict. By default the daemon gives up after two minutes (`MaxScanTime`).
 const VERDICT_WAIT: Duration = Duration::from_secs(130);
-/// Sizes just above the usual values of `MaxFileSize` and `MaxScanSize`, beyond which the daemon says OK unread.
+/// Sizes just above the usual values of `MaxFileSize` and `MaxScanSize`, beyond which the daemon passes a file
+/// unscanned.
 const TEST_SIZES_MIB: [usize; 3] = [26, 101, 401];
 const MIB: usize = 1 << 20;
 const TAR_BLOCK: usize = 512;
@@ -127,7 +128,7 @@ async fn find_malware(socket: &Path, mut content: BoxStream<'_, Result<Bytes>>) 
     if sent.is_ok() {
         sent = in_time(daemon.write_all(&[0; 4])).await;
     }
-    // A daemon that hangs up early has said why.
+    // A daemon that closes the connection early has sent its reason first, so read even after a failed send.
     let mut verdict = Vec::new();
     let read = within(VERDICT_WAIT, daemon.take(VERDICT_BYTES_MAX).read_to_end(&mut verdict)).await;
     match String::from_utf8_lossy(&verdict).trim_end_matches('\0').trim_start_matches("stream: ") {

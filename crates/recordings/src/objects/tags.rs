@@ -48,7 +48,7 @@ impl Recordings {
         if rows.restricts(&version) {
             return Err(rows.refusal(who, version.id).await);
         }
-        // The home region checks again, but can tell another region only that it has failed.
+        // The home region checks again, but could only report a generic failure to another region.
         let mut metadata = version.content().map(|content| content.metadata.clone()).unwrap_or_default();
         metadata.add_subjects(&subjects);
         check_metadata(&metadata)?;

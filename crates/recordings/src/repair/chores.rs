@@ -1,4 +1,7 @@
-//! The messages that this node owes the nodes of its region. They are repeated until each node has taken them.
+//! The queue of repair messages from this node to the nodes of its region.
+//!
+//! Invariant: while this node runs, a message is retried until its receiver acknowledges it or leaves the topology. A
+//! deletion that does not fit the queue becomes a request to sweep its slot.
 
 use blobs::BlobName;
 use futures::future::join_all;

@@ -1,5 +1,7 @@
-//! Tells a node what has become of the rows of its files. Only a linearizable read or a confirmed control plane may
-//! condemn a file, and a missing row counts only where all rows of the tenant have arrived.
+//! Looks up the rows of a node's files, to decide which files are still needed.
+//!
+//! Invariant: only a linearizable read or a confirmed control plane reports a blob as deleted, and a row counts as
+//! missing only where all rows of the tenant have arrived.
 
 use super::placement::Bucket;
 use crate::archive::FileRow;
@@ -57,7 +59,7 @@ pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
     });
 }
 
-/// Maps the record of each id. `each` also learns whether all rows of the tenant have arrived.
+/// Maps the record of each id. `map_record` also learns whether all rows of the tenant have arrived.
 async fn read_rows<T>(
     node: &Node,
     (tenant, bucket): Bucket,
@@ -89,7 +91,7 @@ fn fate(record: Option<&Record>, is_complete: bool) -> Fate {
     match record {
         None if is_complete => Fate::Missing,
         None => Fate::Undecided,
-        // A record that a snapshot has joined only in part proves nothing, except with a tombstone.
+        // A record that a snapshot has delivered only in part proves nothing, except with a tombstone.
         Some(record) if !record.exists() && record.tombstone.is_some() => Fate::Deleted,
         Some(record) if !record.exists() && is_complete => Fate::Missing,
         Some(record) => {
@@ -124,7 +126,8 @@ fn is_whole(node: &Node, tenant: TenantId) -> io::Result<bool> {
         && machine.vector(partition).covers(&joined(machine, partition)?))
 }
 
-/// A region becomes a former one only when the tenant's other regions have its bytes, or when its copy is given up.
+/// Returns whether the bucket is destroyed, or its tenant has left this region. A region becomes a former one only when
+/// the tenant's other regions have its bytes, or when its copy is given up.
 fn is_gone(control: &Control, (tenant, bucket): Bucket, here: RegionId) -> bool {
     let has_left = control.topology.residences.get(&tenant).is_some_and(|of| of.former.contains(&here))
         && control.tenants.get(&tenant).is_some_and(|owner| !control.topology.receives(owner, here));
@@ -133,7 +136,7 @@ fn is_gone(control: &Control, (tenant, bucket): Bucket, here: RegionId) -> bool 
         || control.is_destroyed(Discarded::Table(tenant, bucket))
 }
 
-/// Returns the fates of a few hundred blobs at most. Those of a bucket that cannot be asked now are left out.
+/// Returns the statuses of a few hundred blobs at most. Those of a bucket that cannot be read now are left out.
 pub(super) async fn ask(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, Fate> {
     let mut fates = BTreeMap::new();
     for (bucket, names) in by_bucket(names) {
@@ -167,7 +170,7 @@ async fn archive_rows(node: &Node, names: Vec<BlobName>) -> Vec<(BlobName, Optio
     replica::wait::aside(read).await.ok().and_then(io::Result::ok).unwrap_or_default()
 }
 
-/// Like [`ask`], but returns only live blobs, each with the time from which its age counts, and with its owner.
+/// Like [`load_statuses`], but returns only live blobs, each with the time from which its age counts, and its owner.
 pub(super) async fn ask_uploads(node: &Node, names: &[BlobName]) -> BTreeMap<BlobName, (Blob, u64, TenantId)> {
     let mut uploads = BTreeMap::new();
     for (bucket, names) in by_bucket(names) {

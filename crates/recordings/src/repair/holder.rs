@@ -1,4 +1,7 @@
-//! This node as a holder of copies: it tells which it has, fetches those that it lacks, and knows the damaged ones.
+//! This node as a holder of copies: it reports which it has, fetches missing ones, and tracks the damaged ones.
+//!
+//! Invariant: a copy that is known to be damaged, or a stub whose object could not be verified, is never reported as
+//! present.
 
 mod stubs;
 
@@ -22,17 +25,17 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use transport::Peer;
 
-/// The highest number of names in each list. The sender asks again for a fetch that finds no room; the others are left
-/// to the next sweep or scrub.
+/// The largest number of names in each list. The sender retries a fetch that does not fit; other names are left to the
+/// next sweep or scrub.
 const NAMES_MAX: usize = 8_192;
 /// The number of fetches that run at once: for passes, and for new blobs, which must not wait behind those.
 const FETCHES_AT_ONCE: [usize; 2] = [4, 8];
 /// The time for which a request waits for its fetches.
 const FETCH_WAIT: Duration = Duration::from_secs(1);
-/// The pause between two looks at the pins of deleted files.
+/// The interval at which the pins of deleted files are checked.
 const PIN_POLL: Duration = Duration::from_secs(1);
 
-/// Asks whether a node has these files, not known as damaged. `None` means that it cannot or may not tell.
+/// Asks whether a node has these files, not known to be damaged. `None` means that it cannot or may not say.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Look(pub(super) Vec<BlobName>);
 
@@ -43,7 +46,7 @@ impl Call for Look {
     type Response = Vec<Option<bool>>;
 }
 
-/// Asks a node to fetch blobs that it lacks. Only a planted bug sends it to another region.
+/// Asks a node to fetch missing copies. Only a planted defect sends it to another region.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Fetch {
     pub(super) blobs: Vec<(BlobName, Blob)>,
@@ -57,7 +60,7 @@ pub(super) enum Held {
     Absent,
     Fetching,
     Failed,
-    /// The fetch is over. Another request may have been told of its failure, so the sender has to look.
+    /// The fetch is over. Another request may have received its failure, so the sender has to check the result.
     Ended,
 }
 
@@ -90,22 +93,22 @@ impl Call for Doubt {
 #[derive(Default)]
 struct State {
     is_running: bool,
-    /// The fetches that have not begun, the urgent ones second.
+    /// The fetches that have not started, by lane; the second lane has the urgent ones.
     waiting: [VecDeque<(BlobName, Blob)>; 2],
     /// The fetches that wait or run.
     fetching: BTreeSet<BlobName>,
-    /// The failures that no request has been told.
+    /// The failures that no request has received yet.
     failed: BTreeSet<BlobName>,
     /// The fetched files whose rows must be read again: a deletion may have overtaken the fetch.
     fetched: BTreeSet<BlobName>,
     damaged: BTreeSet<BlobName>,
     /// The damaged ones that a fetch has failed to replace.
     unreplaced: BTreeSet<BlobName>,
-    /// Whether the leaders must look again: a damaged copy cannot be replaced, or somebody has put a good one there.
+    /// Whether the leaders must check again: a damaged copy cannot be replaced, or somebody has put a good one there.
     has_news: bool,
     /// The damaged ones that are stubs.
     lost_objects: BTreeSet<BlobName>,
-    /// The stubs whose objects could not be read at their last check. They must not pass for intact.
+    /// The stubs whose objects could not be read at their last check. They must not count as intact.
     unverified: BTreeSet<BlobName>,
     /// The files whose rows are deleted, and that downloads still read, or whose objects have yet to be removed.
     deferred: BTreeSet<BlobName>,
@@ -199,7 +202,7 @@ impl Holder {
             let fetched = if is_adopted { Ok(()) } else { self.copies.fetch(name, &blob).await };
             self.end_fetch(
                 name,
-                fetched.inspect_err(|error| tracing::debug!(%error, %name, "no copy fetched")).is_ok(),
+                fetched.inspect_err(|error| tracing::debug!(%error, %name, "cannot fetch recording copy")).is_ok(),
             );
             // A fetch may fail without ever waiting.
             tokio::task::yield_now().await;
@@ -224,7 +227,7 @@ impl Holder {
         self.ended.send_replace(());
     }
 
-    /// Queues a fetch unless there is one. Returns `false` if there is no room.
+    /// Queues a fetch unless there is one. Returns `false` if the queue is full.
     pub(super) fn enqueue(&self, name: BlobName, blob: Blob, is_urgent: bool) -> bool {
         let mut state = self.state.lock();
         let lane = usize::from(is_urgent);
@@ -244,7 +247,7 @@ impl Holder {
         let mut queued = Vec::<Option<BlobName>>::new();
         for (name, blob) in blobs {
             let is_allowed = is_planted || name.is_archive() || self.receives(name.tenant, here);
-            // A failure that took longer than the last request is told first, so that another holder is tried.
+            // A failure that outlasted the previous request is reported first, so that another holder is tried.
             let has_failed = self.state.lock().failed.remove(&name);
             queued.push((is_allowed && !has_failed && self.enqueue(name, blob, is_urgent)).then_some(name));
         }
@@ -269,7 +272,8 @@ impl Holder {
     async fn look(&self, names: Vec<BlobName>, from: RegionId) -> Option<Vec<Option<bool>>> {
         let Some(files) = self.copies.files().cloned() else { return Some(vec![Some(false); names.len()]) };
         let is_local = from == self.node.region.id;
-        // Another region may give up its own copies on this answer.
+        // Another region may remove its own copies because of this response, so stubs count only while their store
+        // works.
         let counts_stubs = is_local || self.copies.object_storage().is_some_and(|storage| !storage.is_failing());
         let has = move |name| match files.open(name).ok()? {
             Some(file) => (counts_stubs || !file.is_stub()).then_some(true),
@@ -398,7 +402,7 @@ impl Holder {
         let Some(files) = self.copies.files().cloned().filter(|_| !names.is_empty()) else { return Ok(()) };
         let remove = move || names.iter().try_for_each(|name| files.remove(*name)).map(|()| names);
         let removed = aside(remove).await.map_err(|problem| io::Error::other(problem.to_string()))?;
-        let removed = removed.inspect_err(|error| tracing::warn!(%error, "a recording's file cannot be removed"))?;
+        let removed = removed.inspect_err(|error| tracing::warn!(%error, "cannot remove recording file"))?;
         let mut state = self.state.lock();
         for name in removed {
             state.damaged.remove(&name);
@@ -419,7 +423,7 @@ impl Holder {
         self.count_wanted(&self.state.lock().damaged)
     }
 
-    /// Counts files, without those whose loss was accepted: nobody can replace them.
+    /// Counts files, except those whose loss was accepted: nobody can replace them.
     fn count_wanted(&self, names: &BTreeSet<BlobName>) -> u64 {
         let control = self.node.control();
         names.iter().filter(|name| !control.is_given_up(name.tenant, name.id.0)).count() as u64

@@ -1,5 +1,8 @@
 //! From rows to files, on the leader of a tenant's group: follows the change log for new and deleted blobs, and makes a
 //! pass over all rows of a bucket whenever rows or files may have changed in another way.
+//!
+//! Invariant: every blob in a bucket is queued from the change log or found by a pass. Any break in the followed
+//! changes invalidates the passes of the partition, and its backlog is partial until a new one has finished.
 
 use super::chores::{Chores, Tidy};
 use super::fate::{joined, record};
@@ -30,7 +33,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// The time for which changes are gathered.
+/// The time for which changes are collected into a batch.
 const GATHER: Duration = Duration::from_millis(200);
 /// The time that an upload of this region has to write its last copy, and to reach another region.
 const OWN_UPLOAD_WAIT: Duration = Duration::from_secs(1);
@@ -87,7 +90,7 @@ impl Leader {
         futures::join!(self.follow(), self.attempt(), self.make_passes());
     }
 
-    /// Has all rows compared with files again.
+    /// Schedules a new comparison of all rows with files.
     pub(super) fn check_again(&self) {
         let mut state = self.state.lock();
         state.queue.void(|_| true);
@@ -128,7 +131,7 @@ impl Leader {
         Some(all)
     }
 
-    /// Returns the arrears of all tenants that this node leads.
+    /// Returns the backlog of all tenants that this node leads.
     pub(super) fn own_arrears(&self) -> Arrears {
         let all = self.state.lock().queue.arrears(&Scope::All);
         let mut sum = Arrears::default();
@@ -173,7 +176,7 @@ impl Leader {
                     sleep(GATHER).await;
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "the changes of buckets cannot be read; retrying");
+                    tracing::debug!(%error, "cannot read bucket changes; retrying");
                     sleep(GATHER).await;
                 }
             }
@@ -301,7 +304,7 @@ impl Leader {
         Ok(has_more)
     }
 
-    /// Goes on from `vector`. Passes find the blobs of the changes before it, and sweeps their deletions.
+    /// Continues from `vector`. Passes find the blobs of the skipped changes, and sweeps their deletions.
     fn skip_to(&self, state: &mut State, partition: PartitionId, source: Source, vector: VersionVector) {
         state.partitions.insert(partition, (source, vector));
         state.queue.void(|tenant| self.node.partition_of(tenant) == partition);
@@ -344,7 +347,7 @@ impl Leader {
         Ok(is_deleted && machine.has_open(self.node.partition_of(name.tenant)))
     }
 
-    /// Returns the entry for the blob of a row. A part does not say its region; without `writer` it counts as own.
+    /// Returns the entry for the blob of a row. A part does not store its region; without `writer` it counts as local.
     fn entry(&self, name: BlobName, row: &Row, writer: Option<RegionId>) -> Option<Entry> {
         let here = self.node.region.id;
         let blob = row.blob()?.1.clone();
@@ -366,7 +369,7 @@ impl Leader {
                 wait(next, &self.may_attempt).await;
                 continue;
             }
-            // The change log may not tell of a deletion, or tell of it before the row.
+            // The change log may omit a deletion, or have it before the row.
             for gone in needs.extract_if(.., |need| self.is_deleted(need.name).unwrap_or(false)) {
                 self.state.lock().queue.remove(gone.name);
             }
@@ -374,7 +377,7 @@ impl Leader {
             let round = self.state.lock().queue.round();
             self.mender.mend(&mut needs, true).await;
             self.mender.leak(&needs).await;
-            // A check that was asked for meanwhile may be about files that are back, so those stay due.
+            // A recheck that was requested meanwhile may be about files that are back, so those stay due.
             if self.state.lock().queue.round() != round {
                 needs.retain(|need| !need.found.is_absent);
             }
@@ -390,7 +393,7 @@ impl Leader {
         }
     }
 
-    /// Tells the nodes that may have kept a copy in the place of a holder that it has arrived.
+    /// Asks the nodes that may have stored a fallback copy for a holder to sweep its slot, now that the holder has one.
     fn relieve_stand_ins(&self, needs: &[Need]) {
         let topology = self.node.topology();
         let here = self.node.region.id;
@@ -415,7 +418,7 @@ impl Leader {
             let round = self.state.lock().queue.begin_pass(bucket);
             if let Some(round) = round {
                 let passed = self.pass(bucket, round).await;
-                let passed = passed.inspect_err(|error| tracing::warn!(%error, "a bucket cannot be read; retrying"));
+                let passed = passed.inspect_err(|error| tracing::warn!(%error, "cannot read bucket; retrying"));
                 self.state.lock().queue.end_pass((bucket, round), passed.is_ok());
             }
         }
@@ -438,7 +441,7 @@ impl Leader {
         for (key, record) in &page.records {
             match (Id::parse(key), Row::of_record(record)) {
                 (Some(id), Ok(row)) => entries.extend(self.entry(BlobName { id, tenant, bucket }, &row, None)),
-                (_, Err(error)) => tracing::error!(%error, %tenant, key, "a row of a bucket cannot be decoded"),
+                (_, Err(error)) => tracing::error!(%error, %tenant, key, "cannot decode bucket row"),
                 (None, Ok(_)) => {}
             }
         }
@@ -485,12 +488,12 @@ impl Leader {
             };
             let change = GapChange::Found { tenant: need.name.tenant, file: need.name.id.0 };
             let ended = node.submit(&ControlCommand::Gaps { change, draft }).await;
-            ended.map_err(|problem| io::Error::other(format!("an accepted loss cannot be ended: {problem}")))?;
+            ended.map_err(|problem| io::Error::other(format!("cannot clear an accepted loss: {problem}")))?;
         }
         Ok(())
     }
 
-    /// Returns the entries of a page that are not done. Only they are worth reading the regions of their uploads.
+    /// Returns the entries of a page that are not done. Only for those is the region of the upload worth reading.
     fn left(&self, entries: Vec<Entry>, needs: Vec<Need>) -> Vec<Entry> {
         let is_given_up =
             |need: &Need| need.found.is_absent && self.node.control().is_given_up(need.name.tenant, need.name.id.0);

@@ -1,4 +1,7 @@
-//! One attempt to bring a batch of blobs to all their holders in this region. It moves no byte itself: holders fetch.
+//! One attempt to bring a batch of blobs to all their holders in this region. It moves no bytes itself: holders fetch.
+//!
+//! Invariant: only a holder that has reported its copy counts towards a majority, and a blob counts as lost only if
+//! every node that could have it has responded.
 
 use super::holder::{Doubt, Fetch, Held, Look};
 use crate::defects;
@@ -26,7 +29,7 @@ const IDLE_ATTEMPTS_MAX: usize = 10;
 /// The copies of one blob on the nodes that have responded.
 type Seen = BTreeMap<NodeId, Held>;
 
-/// A blob that this region must have, with what the last attempt has found.
+/// A blob that this region must have, with the result of the last attempt.
 #[derive(Clone, Debug)]
 pub(super) struct Need {
     pub(super) name: BlobName,
@@ -34,7 +37,7 @@ pub(super) struct Need {
     /// Whether another region has a majority of it, or none has to.
     pub(super) is_replicated: bool,
     pub(super) found: Found,
-    /// Whether a holder lacked it at the last attempt or before, so that another node may have stood in.
+    /// Whether a holder was without it at any attempt, so that another node may have a fallback copy.
     pub(super) was_lacking: bool,
     /// The number of failed fetches. It chooses the holder that fetches the region's first copy.
     turn: usize,
@@ -51,7 +54,7 @@ pub(super) struct Found {
     pub(super) has_failed: bool,
     /// Whether no node that responds has it, in any region.
     pub(super) is_absent: bool,
-    /// Whether it is absent, and all nodes have responded that could have it.
+    /// Whether it is unavailable, and all nodes that could have it have responded.
     pub(super) is_lost: bool,
 }
 
@@ -80,7 +83,7 @@ impl Mender {
         self.silent.lock().remove(&node);
     }
 
-    /// Has the holders compare their copies with the hashes. A damaged one counts as absent afterwards.
+    /// Makes the holders compare their copies with the hashes. A damaged one counts as missing afterwards.
     pub(super) async fn verify(&self, needs: &[Need]) {
         let topology = self.node.topology();
         let here = self.node.region.id;
@@ -94,7 +97,8 @@ impl Mender {
         self.send_all(requests).await;
     }
 
-    /// Repeats [`Mender::mend`] while fetches end, so that a long pass goes no faster than its bytes.
+    /// Repeats [`BlobReconciler::reconcile`] while fetches finish, so that a long pass goes no faster than its
+    /// transfers.
     pub(super) async fn persist(&self, needs: &mut [Need]) {
         let mut fewest = usize::MAX;
         let mut idle = 0;
@@ -139,7 +143,8 @@ impl Mender {
         self.doubt(needs, &seen, &elsewhere).await;
     }
 
-    /// Has the sources of blobs checked after ever more failures. A damaged last copy would be tried for ever.
+    /// Asks the sources of blobs to check their copies after 2, 4, 8, … failed fetches. A damaged last copy would
+    /// otherwise be fetched for ever.
     async fn doubt(&self, needs: &[Need], seen: &[Seen], elsewhere: &[Seen]) {
         let mut sources = vec![Vec::<NodeId>::new(); needs.len()];
         for (index, need) in needs.iter().enumerate() {
@@ -248,7 +253,7 @@ impl Mender {
         (to, indexes, response.ok())
     }
 
-    /// Runs the planted bug [`defects::BYTES_ABROAD`]: the regions that may not store these blobs fetch them too.
+    /// Runs the planted defect [`defects::BYTES_ABROAD`]: the regions that may not store these blobs fetch them too.
     pub(super) async fn leak(&self, needs: &[Need]) {
         if !self.node.home().machine.has(defects::BYTES_ABROAD) {
             return;
@@ -334,6 +339,6 @@ mod tests {
         assert_eq!(fetchers(&need, &seen(Held::Absent)), [b]);
 
         let found = judge(&Seen::from([(a, Held::Present)]), &[a, b, c]);
-        assert!(found.is_saturated && !found.has_majority, "silent holders count as lacking, and cannot be helped");
+        assert!(found.is_saturated && !found.has_majority, "unresponsive holders count as missing copies");
     }
 }

@@ -1,7 +1,7 @@
 //! Moves old blobs to the region's object store, and back. Each holder keeps a stub in the place of its copy.
 //!
-//! A copy becomes a stub only after the object was read back with the blob's hash, and a backup or another region has
-//! the blob too. Only the first holder of a slot writes its objects, or removes those of live blobs.
+//! Invariant: a copy becomes a stub only after the object was read back with the blob's hash, and a backup or another
+//! region has the blob too. Only the first holder of a slot writes its objects, or removes those of live blobs.
 //!
 //! - `mover` goes from this node's files to objects, and from its stubs back to files;
 //! - `checker` compares the store's listing with the stubs and the rows.
@@ -28,7 +28,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use transport::Peer;
 
-/// The pause between two requests that only show whether the store responds.
+/// The interval between two requests that only show whether the store responds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(20);
 /// The time for which the result of a request counts.
 const FRESH: Duration = Duration::from_secs(60);
@@ -90,7 +90,7 @@ pub(super) fn register(calls: &mut Calls, holder: &Arc<Holder>) {
     calls.on(holder, |holder, _: Peer, MovedOut(names)| async move {
         let storage = holder.copies.object_storage()?;
         let control = holder.node.control();
-        // This node may have learnt that the blobs come back before the sender has.
+        // This node may learn before the sender that the blobs are to be recalled.
         let moves = |name: &BlobName| storage.policy.age_ms(&control, name.tenant, name.bucket).is_some();
         holder.replace_by_stubs(names.into_iter().filter(moves).collect()).await.ok()
     });
@@ -111,7 +111,7 @@ impl Offload {
         }
     }
 
-    /// Runs until the node stops. Other settings begin the work anew, since it is safe to interrupt anywhere.
+    /// Runs until the node stops. New settings restart the work, which is safe to interrupt anywhere.
     pub(super) async fn run(&self) {
         let mut settings = self.holder.copies.object_storage_changes();
         loop {

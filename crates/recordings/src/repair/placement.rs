@@ -23,7 +23,7 @@ impl Placement {
         Self { slots: (0..=u8::MAX).map(|slot| holders(topology, region, slot)).collect(), leaving }
     }
 
-    /// Returns whether a node is to give its files of a slot up.
+    /// Returns whether a node has to hand over its files of a slot.
     pub(super) fn relieves(&self, node: NodeId, slot: u8) -> bool {
         self.leaving == Some(node) || self.slots.get(usize::from(slot)).is_some_and(|all| !all.contains(&node))
     }

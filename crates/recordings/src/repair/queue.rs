@@ -1,6 +1,9 @@
-//! The blobs that a leader tries again, and the passes that it owes each bucket. Nothing here does input or output.
+//! The blobs that a leader retries, and the passes that are due for each bucket. Nothing here does input or output.
 //!
-//! A blob that finds no room is *spilled*: it is only counted, and the next pass over its bucket finds it again.
+//! A blob that does not fit the queue is *spilled*: it is only counted, and the next pass over its bucket finds it
+//! again.
+//!
+//! Invariant: a bucket counts as checked only after a complete pass of its current generation.
 
 use super::mend::Need;
 use super::placement::Bucket;
@@ -12,15 +15,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The highest number of entries. Those that have failed repeatedly or come from a pass stay only in its first half,
-/// so that new uploads find room during a long outage.
+/// The largest number of entries. Those that have failed repeatedly or come from a pass may fill only half of it, so
+/// that new uploads still fit during a long outage.
 const ENTRIES_MAX: usize = 40_000;
+/// The number of attempts after which an entry counts as having failed repeatedly.
 const FRESH_ATTEMPTS: u32 = 3;
-/// The bounds of the pause before another attempt, and the pause for a blob that is lost.
+/// The bounds of the backoff before another attempt, and the interval for a blob that is lost.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(8);
 const RETRY_LOST: Duration = Duration::from_secs(60);
-/// The pause between two passes over a bucket, and that after one that has spilled blobs.
+/// The interval between two passes over a bucket, and that after one that has spilled blobs.
 const PASS_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 const PASS_AFTER_SPILL: Duration = Duration::from_secs(60);
 const PASS_DELAY_WHILE_FULL: Duration = Duration::from_secs(3_600);
@@ -52,7 +56,7 @@ impl Entry {
         }
     }
 
-    /// `is_first` tells whether no other absent blob of its recording is counted.
+    /// `is_first` says that no other unavailable blob of its recording is counted.
     fn arrears(&self, is_first: bool) -> Arrears {
         let found = self.need.found;
         let mut arrears = Arrears::default();
@@ -88,7 +92,7 @@ pub(super) struct Basis {
 /// The state of the passes over one bucket.
 struct Watch {
     basis: Basis,
-    /// The number of the only pass that counts.
+    /// A pass that started in another generation is ignored.
     round: u64,
     is_checked: bool,
     checked_rows: u64,
@@ -128,7 +132,7 @@ impl Queue {
         self.buckets.contains_key(&bucket)
     }
 
-    /// Voids the passes over the buckets of some tenants, also running ones.
+    /// Invalidates the passes over the buckets of some tenants, including running ones.
     pub(super) fn void(&mut self, is_affected: impl Fn(TenantId) -> bool) {
         self.rounds += 1;
         for (_, watch) in self.buckets.iter_mut().filter(|((tenant, _), _)| is_affected(*tenant)) {
@@ -159,7 +163,7 @@ impl Queue {
         ready.map(|(bucket, watch)| (watch.due + delay(watch), *bucket)).min()
     }
 
-    /// Returns the number of the pass.
+    /// Returns the generation of the pass.
     pub(super) fn begin_pass(&mut self, bucket: Bucket) -> Option<u64> {
         let watch = self.buckets.get_mut(&bucket)?;
         watch.checked_rows = 0;
@@ -167,7 +171,7 @@ impl Queue {
         Some(watch.round)
     }
 
-    /// Takes the blobs that a page of a pass has left. Returns `false` if the pass is void.
+    /// Queues the unfinished blobs of one page of a pass. Returns `false` if the pass was invalidated.
     pub(super) fn add_page(&mut self, (bucket, round): (Bucket, u64), rows: usize, left: Vec<Entry>) -> bool {
         let Some(watch) = self.buckets.get_mut(&bucket).filter(|watch| watch.round == round) else { return false };
         watch.checked_rows += rows as u64;
@@ -235,7 +239,7 @@ impl Queue {
         due.into_iter().take(limit).map(|entry| entry.need.clone()).collect()
     }
 
-    /// Takes the result of an attempt.
+    /// Removes the blob if it is done, and otherwise schedules its next attempt.
     pub(super) fn settle(&mut self, need: Need) {
         let Some(mut entry) = self.entries.remove(&need.name).filter(|_| !need.is_done()) else { return };
         let pause = match need.found {
@@ -339,7 +343,7 @@ mod tests {
         let mut need = entry(0, None).need;
         need.found.is_absent = true;
         queue.settle(need.clone());
-        assert_eq!(arrears(&queue, &cut).below_majority.files, 2, "a silent node may have it");
+        assert_eq!(arrears(&queue, &cut).below_majority.files, 2, "an unresponsive node may have it");
         need.found.is_lost = true;
         queue.settle(need);
         let left = arrears(&queue, &cut);

@@ -1,4 +1,7 @@
-//! Writes a lost file from a backup on this node, from which repair takes it. It counts only with the hash in its row.
+//! Writes a lost file from a backup to this node, from which repair copies it to its holders.
+//!
+//! Invariant: the file is committed only if it matches the hash in its row, and only after the audit log has the
+//! restore.
 
 use crate::Recordings;
 use crate::error::{Error, Result};
@@ -26,7 +29,7 @@ fn disk_error(error: std::io::Error) -> Error {
 }
 
 fn mismatch() -> Error {
-    Error::Invalid("these are not the bytes of the file".into())
+    Error::Invalid("the bytes do not match the file's size and hash".into())
 }
 
 impl<'a> Replacement<'a> {
@@ -48,14 +51,15 @@ impl<'a> Replacement<'a> {
         Ok(self)
     }
 
-    /// Records the return of the file, and puts it in the place of this node's copy.
+    /// Audits the restore of the file, and replaces this node's copy with it.
     pub(crate) async fn commit(self, draft: AuditDraft) -> Result<()> {
         let Self { topic, name, blob, file, hasher } = self;
         if hasher.finalize() != blob.hash {
             return Err(mismatch());
         }
         topic.node.record(name.tenant, draft.clone()).await?;
-        // Before the file: after a crash it is then reported as missing, instead of staying exempt from that.
+        // The accepted loss is cleared first: after a crash in between, the file is reported as missing again, instead
+        // of staying exempt.
         if topic.node.control().is_given_up(name.tenant, name.id.0) {
             let change = GapChange::Found { tenant: name.tenant, file: name.id.0 };
             topic.node.submit(&ControlCommand::Gaps { change, draft: AuditDraft { values: None, ..draft } }).await?;

@@ -1,5 +1,8 @@
-//! Brings one version to other regions before its upload is acknowledged. Each region reads the rows itself, so a
+//! Copies one version to other regions before its upload is acknowledged. Each region reads the rows itself, so a
 //! request has only ids.
+//!
+//! Invariant: a region confirms a version only after it has applied the upload's change, and has a majority of each
+//! blob whose row still exists.
 
 use super::holder::Look;
 use super::mend::{BATCH, Mender, Need};
@@ -18,7 +21,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use transport::Peer;
 
-/// The time after which a region is given up unless it is fetching, and the time for all. Clients wait for a minute.
+/// The timeout for a region that is not fetching, and for the whole replication. Clients wait for a minute.
 const IDLE_WAIT: Duration = Duration::from_secs(5);
 const WHOLE_WAIT: Duration = Duration::from_secs(50);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

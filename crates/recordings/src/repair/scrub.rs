@@ -1,6 +1,9 @@
-//! Checks every copy of this node against its hash, slowly, and has damaged ones replaced. It never removes a file.
+//! Slowly checks every copy of this node against its hash, and queues damaged ones for replacement.
 //!
-//! Each slot has a window of the clock. A node that was down catches up from the last window in which it had files.
+//! Each slot has a window of wall-clock time. A node that was down catches up from the last window in which it had
+//! files.
+//!
+//! Invariant: the scrub never removes a file. A damaged copy stays until a verified one replaces it.
 
 use super::fate::{self, Fate};
 use super::holder::Holder;
@@ -25,7 +28,7 @@ const BYTES_PER_MS_MAX: u64 = 32 << 10;
 /// The number of attempts to get the rows of a batch, which then waits for its next window, and the pause between them.
 const ATTEMPTS_MAX: usize = 60;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(60);
-/// The bounds of the pause before copies that are not replaced yet are tried again.
+/// The bounds of the backoff before copies that are not replaced yet are tried again.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(300);
 
@@ -45,7 +48,7 @@ async fn scrub(holder: &Holder) {
         if scrub_slot(holder, window).await {
             let files = Arc::clone(files);
             if let Ok(Err(error)) = aside(move || files.set_scrubbed(window)).await {
-                tracing::warn!(%error, "the position of the scrub cannot be stored");
+                tracing::warn!(%error, "cannot store scrub position");
             }
         }
         window = next_window(window, clock.wall_ms());
@@ -59,7 +62,7 @@ fn first_window(scrubbed: Option<u64>, now_ms: u64) -> u64 {
     scrubbed.map_or(now.saturating_sub(1), |last| next_window(last.min(now), now_ms).min(now))
 }
 
-/// A scrub that is behind skips no slot. One that the clock has left ahead returns to it.
+/// A scrub that is behind skips no slot. One that is ahead, because the clock was set back, returns to the clock.
 fn next_window(window: u64, now_ms: u64) -> u64 {
     let next = window + 1;
     let now = now_ms / WINDOW_MS;

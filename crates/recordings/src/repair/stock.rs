@@ -15,7 +15,7 @@ const REPORTED: Duration = Duration::from_secs(3_600);
 /// The state of this node's own files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnFiles {
-    /// The reason why no recent check vouches for them.
+    /// The reason why there is no recent successful check.
     pub unchecked: Option<String>,
     /// The size of those that have vanished lately.
     pub lost_bytes: u64,

@@ -1,6 +1,7 @@
 //! From files to rows, on every node: removes the files that nothing needs, and hands over those that belong elsewhere.
 //!
-//! A file goes only if its row is deleted, if it has had none for a day, or if all its holders have verified copies.
+//! Invariant: a file is removed only if its row is deleted, if it has had no row for a day, or if all holders of its
+//! slot have verified copies (for a stub: if all have reported theirs).
 
 use super::fate::{self, Fate};
 use super::holder::{Holder, Verify};
@@ -21,17 +22,17 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// The pause between two sweeps of a slot that this node holds, and of another one, which should be empty.
+/// The interval between two sweeps of a slot that this node holds, and of another one, which should be empty.
 const HELD_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 const FOREIGN_INTERVAL: Duration = Duration::from_secs(600);
 /// The time for which this node must see an old file without a row, by its monotonic clock. A file whose row is on the
 /// way looks old too after the clock has jumped, or if the file system has another clock.
 const ORPHAN_WAIT: Duration = Duration::from_secs(1_800);
-/// The bounds of the pause before a slot with leftovers is swept again.
+/// The bounds of the backoff before a slot with leftovers is swept again.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(16);
 const BATCH_PAUSE: Duration = Duration::from_millis(10);
-/// The time for which fetched files are gathered.
+/// The time for which fetched files are collected into a batch.
 const GATHER: Duration = Duration::from_millis(250);
 /// The size at which a request for verification is full, and the time that it gets: a base, and more for each byte.
 const VERIFY_BYTES: u64 = 256 << 20;
@@ -42,9 +43,9 @@ const VERIFY_BYTES_PER_SECOND: u64 = 10 << 20;
 struct Slot {
     due: Instant,
     pause: Duration,
-    /// The files that have yet to be handed over; `None` until a whole sweep under the present topology.
+    /// The files that have yet to be handed over; `None` until a complete sweep under the current topology.
     left: Option<Amount>,
-    /// The number of times that earlier sweeps became void.
+    /// The number of times that earlier sweeps were invalidated.
     round: u64,
     stock: Amount,
     stubs: Amount,
@@ -53,7 +54,7 @@ struct Slot {
 }
 
 struct State {
-    /// The version of the control plane that the next members are of.
+    /// The version of the control plane from which the following fields are derived.
     version: Option<u64>,
     epoch: Option<u64>,
     placement: Placement,
@@ -95,7 +96,7 @@ impl Sweeper {
         futures::join!(self.sweep_slots(), self.confirm_fetched());
     }
 
-    /// Has these slots swept soon.
+    /// Schedules these slots to be swept soon.
     pub(super) fn visit(&self, slots: impl IntoIterator<Item = u8>) {
         let mut state = self.state.lock();
         let now = Instant::now();
@@ -142,7 +143,7 @@ impl Sweeper {
 
     pub(super) async fn list(&self, slot: u8) -> Option<Vec<Entry>> {
         let listed = self.holder.list(slot).await;
-        let all = listed.inspect_err(|error| tracing::warn!(%error, slot, "recordings cannot be listed")).ok()?;
+        let all = listed.inspect_err(|error| tracing::warn!(%error, slot, "cannot list recording files")).ok()?;
         let [mut stock, mut stubs] = [Amount::default(); 2];
         all.iter().for_each(|entry| if entry.is_stub { &mut stubs } else { &mut stock }.add(Amount::one(entry.size)));
         let slot = &mut self.state.lock().slots[usize::from(slot)];
@@ -151,7 +152,7 @@ impl Sweeper {
         Some(all)
     }
 
-    /// Voids the sweeps of the slots that a change of the control plane may have left files in.
+    /// Invalidates the sweeps of the slots in which a change of the control plane may have left files.
     fn refresh(&self) {
         let node = &*self.node;
         let mut guard = self.state.lock();
@@ -202,8 +203,8 @@ impl Sweeper {
         }
     }
 
-    /// Returns the slot that is due, its round, and the time up to which this node hands over even the files that it
-    /// holds. The error is the time at which one is due.
+    /// Returns the slot that is due, its generation, and the time up to which this node hands over even the files that
+    /// it holds. If none is due, the error is the time at which the next one is.
     fn begin(&self) -> Result<(u8, u64, Option<u64>), Instant> {
         let mut state = self.state.lock();
         let now = Instant::now();
@@ -239,7 +240,7 @@ impl Sweeper {
         slot.left = left;
     }
 
-    /// Returns the files that have yet to be handed over, or `None` if some could not be judged.
+    /// Returns the files that have yet to be handed over, or `None` if the status of some is unknown.
     async fn sweep(&self, slot: u8, hands_over_until_ms: Option<u64>) -> Option<Amount> {
         let all = self.list(slot).await?;
         let mut left = Amount::default();
@@ -284,7 +285,7 @@ impl Sweeper {
         slot.due = slot.due.min(since + ORPHAN_WAIT);
     }
 
-    /// Has the holders of a slot fetch and verify blobs, and then removes them here. Returns the others.
+    /// Makes the holders of a slot fetch and verify blobs, and then removes them here. Returns the amount that is left.
     async fn hand_over(&self, slot: u8, mut needs: Vec<Need>, stubs: &BTreeSet<BlobName>) -> Option<Amount> {
         let node = &*self.node;
         let mut left = Amount::default();
@@ -311,7 +312,7 @@ impl Sweeper {
         (holders(&node.topology(), node.region.id, slot) == wanted).then_some(())?;
         let verified: Vec<BlobName> = verified.into_iter().map(|(name, _)| name).collect();
         for need in &needs {
-            // A damaged copy cannot be handed over. If it is the last one, the leader reports its blob as absent.
+            // A damaged copy cannot be handed over. If it is the last one, the leader reports its blob as unavailable.
             if !verified.contains(&need.name) && !self.holder.is_damaged(need.name) {
                 left.add(Amount::one(sealed_size(need.blob.size)));
                 if need.found.has_failed {

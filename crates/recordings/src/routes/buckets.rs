@@ -94,7 +94,7 @@ async fn change_bucket(
     }
     for (member, days) in [("longest_lock_days", changes.longest_lock_days), ("move_out_days", changes.move_out_days)] {
         if days > Some(36_500) {
-            return Err(Problem::invalid(member, "it is at most 36,500"));
+            return Err(Problem::invalid(member, "must be at most 36,500"));
         }
     }
     if changes.remove_default_retention && changes.default_retention.is_some() {

@@ -128,8 +128,8 @@ pub(super) async fn serve_heard(node: Arc<Node>, peer: Peer, request: Heard) -> 
     Some((ids, end.is_some_and(|end| end <= log.head.first)))
 }
 
-/// Passes the indexed listens with a prefix to `note`, while that returns `true` and there is time. If that were all,
-/// returns the end of the entries that are not indexed.
+/// Passes the indexed listens with a prefix to `on_listen`, until that returns `false` or the time is up. If it has
+/// passed all of them, returns the position below which entries are not indexed.
 pub(super) async fn read_index(
     node: &Node,
     group: GroupId,

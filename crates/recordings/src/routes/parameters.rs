@@ -53,7 +53,7 @@ impl<S: Send + Sync> FromRequestParts<S> for InBucket {
     }
 }
 
-/// A write that has no condition and is no piece of a larger one. The routes would ignore both.
+/// Rejects a write with a precondition or a `Content-Range`, which the routes would otherwise ignore.
 pub(super) struct Unconditional;
 
 impl<S: Send + Sync> FromRequestParts<S> for Unconditional {

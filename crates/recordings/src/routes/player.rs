@@ -67,7 +67,7 @@ pub fn playable(media_type: &str) -> Option<&'static str> {
     // Of a list of types, browsers take the last.
     let essence = media_type.split(';').next().filter(|_| !media_type.contains(','))?.trim();
     let known = PLAYABLE.into_iter().find(|known| known.eq_ignore_ascii_case(essence))?;
-    // A tab saves the other spellings, such as that of FreeSWITCH, instead of playing them.
+    // A browser saves the other spellings, such as that of FreeSWITCH, instead of playing them.
     Some(if known.ends_with("wave") { "audio/wav" } else { known })
 }
 
@@ -182,7 +182,7 @@ async fn listen(
     };
     let download = topic.listen(&who, &bucket, &version, range.clone(), "player").await?;
     if range.end - range.start > RESPONSE_BYTES_MAX {
-        // A tab asks for everything first. After an error, the response ends short of its length.
+        // A browser tab requests the whole file first. After an error, the response ends short of its length.
         let node = Arc::clone(&topic.node);
         let tenant = bucket.tenant.id;
         let paced = download.and_then(move |bytes| {

@@ -1,4 +1,6 @@
 //! The routes by which `holdfast restore` sends files. Their bodies are streams, so any node serves them itself.
+//!
+//! Invariant: every request is safe to repeat, so an interrupted restore can be run again.
 
 use super::parameters::{InBucket, Unconditional, enter};
 use crate::types::{LostEventFiles, RestoreProgress};
@@ -59,7 +61,7 @@ async fn restore_recording(
     let bucket = topic.bucket_to_restore(&who, &at.bucket).await?;
     let mut pieces = pieces(&who, body);
     let mut read = BytesMut::new();
-    let malformed = || Problem::malformed("the body is not one of `holdfast restore`");
+    let malformed = || Problem::malformed("the body is not in the format that `holdfast restore` sends");
     let head = loop {
         match read.first_chunk().map(|length| u32::from_be_bytes(*length) as usize) {
             Some(HEAD_BYTES_MAX..) => return Err(malformed()),

@@ -29,7 +29,7 @@ const LISTENERS_MAX: usize = 10_000;
 const REGION_TIME_MAX: Duration = Duration::from_secs(12);
 /// The time by which the clock that dated a version may have been ahead of that of a log.
 const SKEW_MS: u64 = 10 * MINUTE_MS;
-/// The number of logs that a node searches at once. A search that gets no turn in time ends as incomplete.
+/// The number of logs that a node searches at once. A search that gets no permit in time ends as incomplete.
 const SEARCHES_MAX: usize = 2;
 
 struct Searcher {
@@ -161,7 +161,7 @@ async fn serve(searcher: Arc<Searcher>, peer: Peer, search: Search) -> Option<Fo
         return Some(Found::default());
     };
     let found = search.run(&node, &log, &tenant.name).await;
-    found.inspect_err(|error| tracing::warn!(%error, "the audit log cannot be searched for listens")).ok()
+    found.inspect_err(|error| tracing::warn!(%error, "cannot search the audit log for listens")).ok()
 }
 
 impl Search {
@@ -184,7 +184,7 @@ impl Search {
         while found.listeners.len() < LISTENERS_MAX && node.world.clock.monotonic() < deadline {
             let leaves = log.scan(Scan::backwards(Part::Leaves, head.first..end, BATCH_ENTRIES), head.size).await?.rows;
             let Some((oldest, oldest_leaf)) = leaves.last() else {
-                // Entries whose time was over may have had listens too.
+                // Entries that have expired may have had listens too.
                 return Ok(Found { is_complete: head.first == 0, ..found });
             };
             for (index, leaf) in &leaves {

@@ -1,4 +1,7 @@
-//! The stubs of a holder: how they come, and how they go with their objects.
+//! Creates a holder's stubs, and removes them with their objects.
+//!
+//! Invariant: the stub of a deleted blob is removed only after its object, so a crash cannot make the object be
+//! forgotten.
 
 use super::Holder;
 use crate::copies::ObjectStorage;
@@ -10,7 +13,7 @@ use blobs::format::sealed_size;
 use replica::wait::aside;
 use std::io;
 
-/// The most objects that S3 removes with one request.
+/// The largest number of objects that S3 removes with one request.
 const REMOVED_AT_ONCE: usize = 1_000;
 
 impl Holder {

@@ -1,7 +1,9 @@
 //! Compares the listing of the object store with this node's slots.
 //!
-//! A stub without its object is reported like a damaged copy. An object without a stub gets one if its row lives, and
-//! goes by the rules for files if not.
+//! A stub without its object is reported like a damaged copy. An object without a stub gets one if its row is live, and
+//! is otherwise removed by the same rules as a file.
+//!
+//! Invariant: the object of a live blob is removed only after every holder has verified a file of it, and not a stub.
 
 use super::Offload;
 use crate::copies::{HasStubs, ObjectStorage};
@@ -19,10 +21,10 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The pause between two checks: this much for each object, within these bounds.
+/// The interval between two checks: this much for each object, within these bounds.
 const PAUSE_PER_OBJECT: Duration = Duration::from_millis(20);
 const PAUSE: RangeInclusive<Duration> = Duration::from_secs(120)..=Duration::from_secs(24 * 3_600);
-/// The shortest pause, also after a check that has left something to do.
+/// The shortest interval, also after a check that has left something to do.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The objects in the order of their slots. A page may have those of many.
@@ -57,7 +59,7 @@ impl Offload {
         loop {
             let began = Instant::now();
             let result = self.check(storage).await;
-            let is_done = result.inspect_err(|error| tracing::warn!(%error, "objects cannot be checked; retrying"));
+            let is_done = result.inspect_err(|error| tracing::warn!(%error, "cannot check objects; retrying"));
             sleep(RETRY_PAUSE.max(began.elapsed())).await;
             if is_done.unwrap_or(false) {
                 let pause = PAUSE_PER_OBJECT.mul_f64(self.state.lock().objects.unwrap_or(0) as f64);
@@ -66,7 +68,7 @@ impl Offload {
         }
     }
 
-    /// Returns whether all objects could be judged.
+    /// Returns whether nothing is left to do for any object.
     async fn check(&self, storage: &ObjectStorage) -> io::Result<bool> {
         let mut listing = Listing { storage, page: VecDeque::new(), has_ended: false };
         let mut count = 0;
@@ -90,7 +92,7 @@ impl Offload {
         Ok(is_done)
     }
 
-    /// Judges objects of one slot for which this node has no stubs. Returns whether nothing is left to do for them.
+    /// Checks objects of one slot for which this node has no stubs. Returns whether nothing is left to do for them.
     async fn judge(
         &self,
         storage: &ObjectStorage,

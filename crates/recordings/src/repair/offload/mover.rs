@@ -1,4 +1,7 @@
-//! Passes over this node's files: those that are due move out, and stubs that belong on the disk come back.
+//! Passes over this node's files: offloads those that are due, and recalls the stubs that belong on the disk.
+//!
+//! Invariant: a holder is told to replace its copy with a stub only after the object was read back with the blob's
+//! hash.
 
 use super::{MovedOut, Offload};
 use crate::copies::{HasStubs, ObjectStorage};
@@ -18,7 +21,7 @@ use tokio::time::sleep;
 
 /// The number of blobs that move at once. Each buffers up to 8 MiB.
 const BLOBS_AT_ONCE: usize = 4;
-/// The pause after a pass that has moved nothing: this much for each file that it has listed, within these bounds.
+/// The interval after a pass that has moved nothing: this much for each file that it has listed, within these bounds.
 const PAUSE_PER_FILE: Duration = Duration::from_millis(1);
 const PAUSE: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3_600);
 /// The time after which a due blob without a second copy is reported. Backups and replication take a while.
@@ -79,7 +82,7 @@ impl Offload {
         }
     }
 
-    /// Returns the blobs that are old enough and may go, each with the time since which it is.
+    /// Returns the blobs that are old enough and may be offloaded, each with the time at which it became due.
     async fn due(&self, storage: &ObjectStorage, names: Vec<BlobName>, pass: &mut Pass) -> Vec<(Need, u64)> {
         let uploads = fate::ask_uploads(&self.node, &names).await;
         let control = self.node.control();
@@ -131,7 +134,7 @@ impl Offload {
         let request = MovedOut(verified);
         let holders = self.holders(slot);
         join_all(Vec::from_iter(holders.iter().map(|holder| self.node.call(*holder, &request)))).await;
-        // The object of a blob that was deleted meanwhile has no stub by which it would go.
+        // A blob that was deleted meanwhile has no stub, so only the checker would find its object.
         if self.node.call(self.node.local.id, &HasStubs(request.0)).await.is_ok_and(|has| has.contains(&false)) {
             self.check_soon.notify_one();
         }
@@ -162,7 +165,7 @@ impl Offload {
         Err(io::Error::other(format!("{} does not return what it was given", storage.location())))
     }
 
-    /// Replaces the copies that this node has kept or fetched while the first holder has moved them out.
+    /// Replaces with stubs the copies that this node has kept or fetched although the first holder has offloaded them.
     async fn follow_first(&self, storage: &ObjectStorage, due: Vec<(Need, u64)>, pass: &mut Pass) {
         let Some(first) = due.first().and_then(|(need, _)| self.holders(need.name.slot()).first().copied()) else {
             return;
