@@ -77,7 +77,7 @@ impl Algorithm {
         }
     }
 
-    /// Returns the CRC and its size in bytes; `None` for a hash, whose parts do not give that of the whole.
+    /// Returns the CRC and its size in bytes; `None` for a hash, which cannot be computed from the hashes of the parts.
     pub const fn crc(self) -> Option<(CrcAlgorithm, usize)> {
         match self {
             Self::Crc32 => Some((CrcAlgorithm::Crc32IsoHdlc, 4)),
@@ -97,7 +97,7 @@ impl Algorithm {
         Self::ALL.into_iter().find(is_named).ok_or_else(unknown_algorithm)
     }
 
-    /// Returns the algorithm that a request asks for without bringing a value.
+    /// Returns the algorithm that a request names without sending a value.
     pub fn requested(headers: &HeaderMap) -> Result<Option<Self>> {
         headers::text(headers, "x-amz-checksum-algorithm").map(Self::parse).transpose()
     }
@@ -108,7 +108,7 @@ impl Algorithm {
         let mut all = Self::ALL.into_iter().filter_map(value);
         match (all.next(), all.next()) {
             (first, None) => Ok(first),
-            _ => Err(Failure::new(Code::InvalidRequest, "a request has one checksum")),
+            _ => Err(Failure::new(Code::InvalidRequest, "a request must have at most one checksum")),
         }
     }
 

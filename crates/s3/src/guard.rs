@@ -1,12 +1,12 @@
-//! The way of every request through `s3s`, and the checks that version 0.14.1 lacks.
+//! Passes every request through `s3s`, and adds the checks that version 0.14.1 lacks.
 //!
 //! 1. [`signature`] refuses what `s3s` must not see: SigV2, unsigned headers, links that are too old.
-//! 2. `s3s` verifies the signature, and [`relay`] gathers the headers. Nothing of the body is read before.
-//! 3. [`access`] makes a session, and [`support`] refuses what the operation's [`members`] do not allow.
-//! 4. [`intake`] bounds the time and the memory of a body, and [`payload`] verifies an upload.
-//! 5. [`response`] adds what every response has.
+//! 2. `s3s` verifies the signature, and [`relay`] normalises the headers. Nothing of the body is read before.
+//! 3. [`access`] creates a session, and [`support`] refuses what the operation's [`members`] do not allow.
+//! 4. [`limited_body`] bounds the time and the memory of a body, and [`payload`] verifies an upload.
+//! 5. [`response`] adds the headers that every response has.
 //!
-//! A [`form`] does not pass `s3s`.
+//! A [`form`] upload does not pass through `s3s`.
 //!
 //! `s3s` logs names and signatures, so the node's filters turn its messages off.
 
@@ -104,7 +104,7 @@ impl Guard {
         let started = Instant::now();
         let method = METHODS.into_iter().find(|known| *known == head.method.as_str()).unwrap_or("OTHER");
         let outcome = AssertUnwindSafe(self.call(head, &exchange)).catch_unwind().await.unwrap_or_else(|_| {
-            tracing::error!(request = %format_args!("{:032x}", exchange.id), "a handler of S3 panicked");
+            tracing::error!(request = %format_args!("{:032x}", exchange.id), "S3 handler panicked");
             Err(Problem::Internal.into())
         });
         let document_bytes = exchange.intake.close();
@@ -150,7 +150,7 @@ impl Guard {
             self.service.call(http::Request::from_parts(head, s3s::Body::http_body(exchange.intake.clone()))).await.ok()
         };
         let Some(response) = response else {
-            tracing::error!(request = %format_args!("{:032x}", exchange.id), "a response of S3 cannot be written");
+            tracing::error!(request = %format_args!("{:032x}", exchange.id), "cannot write S3 response");
             return Err(Problem::Internal.into());
         };
         // Once the signature has passed, the node audits refusals itself.

@@ -23,13 +23,14 @@ use api::types::Who;
 use s3s::dto;
 use s3s::{S3, S3ErrorCode as Code, S3Request, S3Response, S3Result};
 
-/// Implements the trait of `s3s` and [`names`] from one list, so that they cannot disagree.
+/// Implements the trait of `s3s` and [`names`] from one list, so that they cannot disagree. The operations after
+/// `@fixed` only check access to the bucket, and return a constant result.
 macro_rules! operations {
     ($($method:ident($input:ident) -> $output:ident = $handler:path;)*
-     @fixed $($getter:ident($asked:ident) -> $told:ident = $answer:expr;)*) => {
+     @fixed $($fixed:ident($request:ident) -> $response:ident = $result:expr;)*) => {
         /// Returns the names of the operations, such as `PutObject`.
         pub fn names() -> Vec<&'static str> {
-            vec![$(stringify!($input).trim_end_matches("Input"),)* $(stringify!($asked).trim_end_matches("Input")),*]
+            vec![$(stringify!($input).trim_end_matches("Input"),)* $(stringify!($request).trim_end_matches("Input")),*]
         }
 
         #[async_trait::async_trait]
@@ -41,10 +42,10 @@ macro_rules! operations {
                 Ok($handler(self, &who, request).await?)
             })*
 
-            $(async fn $getter(&self, request: S3Request<dto::$asked>) -> S3Result<S3Response<dto::$told>> {
+            $(async fn $fixed(&self, request: S3Request<dto::$request>) -> S3Result<S3Response<dto::$response>> {
                 let who = request.extensions.get::<Who>().expect("the guard admits no request without a session");
                 self.view_bucket(who, &request.input.bucket).await?;
-                Ok(S3Response::new($answer?))
+                Ok(S3Response::new($result?))
             })*
         }
     };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The time after its signing for which a link is honoured, however long it declares to be valid, if it is set.
+    /// If set, the time for which a link is valid after it was signed, however long it declares to be.
     pub link_minutes: Option<u32>,
     /// The time after which a transfer ends if its client sends or reads nothing.
     pub stall: Duration,

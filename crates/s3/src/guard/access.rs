@@ -1,4 +1,4 @@
-//! Gives `s3s` the secret of an access key, and makes a session of a request whose signature it has verified.
+//! Gives `s3s` the secret of an access key, and creates a session for a request whose signature it has verified.
 
 use super::exchange::Exchange;
 use super::hosts::Style;
@@ -72,7 +72,7 @@ impl S3Access for Access {
 }
 
 impl Access {
-    /// Returns the time after its signing for which a link is honoured.
+    /// Returns the time for which a link is valid after it was signed.
     pub fn link_minutes(&self) -> u32 {
         let default = || if self.host.has_legacy_defaults() { LEGACY_LINK_MINUTES } else { LINK_MINUTES };
         self.options.link_minutes.unwrap_or_else(default)
@@ -121,7 +121,7 @@ impl Access {
         let document = exchange.intake.document().await?;
         payload::verify_document(request.headers(), &document, name != "CompleteMultipartUpload")?;
         if name.contains("Copy") && !document.is_empty() {
-            return Err(Failure::new(Code::InvalidRequest, "a request has x-amz-copy-source or a body, not both"));
+            return Err(Failure::new(Code::InvalidRequest, "a request takes x-amz-copy-source or a body, not both"));
         }
         if operation.elements.is_empty() { Ok(()) } else { operation.check_document(&document) }
     }

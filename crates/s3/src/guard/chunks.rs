@@ -42,7 +42,7 @@ impl Splitter {
                 output.extend(self.is_done.then(|| Bytes::copy_from_slice(line)));
             }
         }
-        // Also if it is empty: it shows that the client has not stalled.
+        // An empty piece is passed on too: it shows that the client has not stalled.
         output.push(piece);
         output
     }

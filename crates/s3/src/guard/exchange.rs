@@ -31,7 +31,7 @@ impl Exchange {
     }
 
     pub fn of(extensions: &Extensions) -> Arc<Self> {
-        Arc::clone(extensions.get::<Arc<Self>>().expect("the guard gives every request its exchange"))
+        Arc::clone(extensions.get::<Arc<Self>>().expect("the guard gives every request a context"))
     }
 
     /// Lets the response begin with `200 OK` before its outcome is known. Only for copies and completions, whose
@@ -45,6 +45,6 @@ impl Exchange {
     }
 }
 
-/// The extension of a request whose size is not known in advance.
+/// The extension that marks an upload from a form, whose size is not known in advance.
 #[derive(Clone, Copy)]
 pub struct Form;

@@ -32,7 +32,7 @@ impl Access {
         let bucket = match (self.style(host), path.strip_prefix('/')) {
             (Style::Bucket(bucket), None) => bucket,
             (Style::Path | Style::Unknown(_), Some(bucket)) if !bucket.contains('/') => bucket.into(),
-            _ => return Err(Failure::new(Code::MethodNotAllowed, "a form is posted to its bucket")),
+            _ => return Err(Failure::new(Code::MethodNotAllowed, "a form must be posted to its bucket")),
         };
         let mut data =
             FormData::new(exchange.intake.clone(), headers::text(&head.headers, "content-type").unwrap_or_default())?;
@@ -50,7 +50,7 @@ impl Access {
         upload.check_query(&head.uri)?;
         upload.check_headers(&headers)?;
         if head.uri.query().is_some_and(|query| query.to_ascii_lowercase().contains("x-amz-")) {
-            return Err(Failure::new(Code::InvalidArgument, "a form has its settings in fields, not in its query"));
+            return Err(Failure::new(Code::InvalidArgument, "a form takes its settings in fields, not in its query"));
         }
         let file = futures::stream::try_unfold((data, 0), move |(mut data, size)| async move {
             let bytes = data.file().await?;

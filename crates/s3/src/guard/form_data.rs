@@ -102,7 +102,7 @@ impl FormData {
             if self.buffer.len() >= self.room_bytes {
                 return Err(Failure::new(
                     Code::MaxPostPreDataLengthExceededError,
-                    "the fields before the file have at most 32 KiB",
+                    "the fields before the file must have at most 32 KiB",
                 ));
             }
             self.read().await?;
@@ -129,7 +129,7 @@ fn parameter<'a>(header: &'a str, name: &str) -> Option<&'a str> {
 }
 
 fn malformed() -> Failure {
-    Failure::new(Code::MalformedPOSTRequest, "a form has distinct fields, then the field `file`, and then its boundary")
+    Failure::new(Code::MalformedPOSTRequest, "a form needs distinct fields, then the field `file`, then its boundary")
 }
 
 #[cfg(test)]

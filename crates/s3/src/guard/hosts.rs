@@ -1,4 +1,4 @@
-//! Tells virtual-hosted requests (`BUCKET.DOMAIN/NAME`) from path-style ones (`DOMAIN/BUCKET/NAME`).
+//! Distinguishes virtual-hosted requests (`BUCKET.DOMAIN/NAME`) from path-style ones (`DOMAIN/BUCKET/NAME`).
 
 use crate::error::{Failure, Result};
 use crate::options::Options;
@@ -46,7 +46,7 @@ impl Options {
 fn is_path_style(uri: &Uri, is_bucket: impl Fn(&str) -> bool) -> bool {
     let path = uri.path().trim_start_matches('/');
     match path.split_once('/').unwrap_or((path, "")) {
-        // A client that lists a bucket would take the list of buckets for an empty one.
+        // A client that lists a bucket would mistake the list of buckets for an empty bucket.
         ("", _) => form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
             .all(|(name, _)| name.starts_with("x-") || name.starts_with("X-") || OF_LIST_BUCKETS.contains(&&*name)),
         (bucket, name) => name.is_empty() || is_bucket(bucket),

@@ -1,7 +1,7 @@
 //! The body of a request as it arrives, with limits on how long it may stall and how much of it may be buffered.
 //!
-//! `s3s` keeps a whole chunk of `aws-chunked` before it passes any of it on, whatever size the chunk declares. So the
-//! bytes that it has taken are counted until the handler sees output.
+//! `s3s` buffers a whole chunk of `aws-chunked` before it passes any of it on, whatever size the chunk declares. So the
+//! bytes that it has read are counted until the handler sees output.
 
 use crate::error::Failure;
 use axum::body::Body;
@@ -39,9 +39,9 @@ pub enum Fault {
     Stalled,
     #[error("the connection ended before the body")]
     Cut,
-    #[error("a signed chunk of aws-chunked has at most 16 MiB: send smaller chunks, or smaller parts")]
+    #[error("a signed chunk of aws-chunked must have at most 16 MiB: send smaller chunks, or smaller parts")]
     ChunkTooLarge,
-    #[error("an XML body has at most 4 MiB")]
+    #[error("an XML body must have at most 4 MiB")]
     DocumentTooLarge,
     #[error("this node has no memory for more uploads: try again later")]
     Busy,

@@ -1,6 +1,7 @@
-//! The class of every header, query parameter and XML element that an operation can get.
+//! How each operation handles every header, query parameter and XML element (its *members*) that it can get.
 //!
-//! In each table, the first row that has the operation and the member counts. A name that ends in `*` is a prefix.
+//! In each table, the first rule that matches the operation and the member applies. A name that ends in `*` is a
+//! prefix.
 
 #[cfg(test)]
 mod tests;
@@ -21,16 +22,16 @@ const TAGS: &str = "only recordings have tags";
 pub enum Class {
     /// The guard or the handler reads it, and refuses a value that it cannot act on.
     Honoured,
-    /// Honoured, and a whole number. `s3s` would read `1,000` as 1.
+    /// Supported, and must be an integer. `s3s` would read `1,000` as 1.
     Number,
-    /// The outcome is the one that the client means, whatever the value.
+    /// Safe to ignore: the outcome is the one that the client intends, whatever the value.
     Harmless,
-    /// Harmless with these values, which ask for what Holdfast does anyway. The reason is that for refusing others.
+    /// Ignored with these values, which ask for what Holdfast does anyway. Others are refused with this reason.
     Only(&'static [&'static str], &'static str),
     Refused(&'static str),
 }
 
-/// Operations, and the class that some members have in them.
+/// The operations, their handling of some members, and those members. Both lists are separated by spaces.
 type Row = (&'static str, Class, &'static str);
 
 const READS: &str = "Get* Head* List*";
@@ -218,7 +219,7 @@ const ELEMENTS: &[Row] = &[
     ("PutBucketNotificationConfiguration", Refused("there are no notifications"), "EventBridgeConfiguration"),
 ];
 
-/// The rows of one operation.
+/// The rules of one operation.
 pub struct Operation {
     pub name: &'static str,
     pub headers: Members,
@@ -247,7 +248,7 @@ impl Members {
         self.0.iter().find(|(pattern, _)| covers(pattern, name)).map(|(_, class)| *class)
     }
 
-    /// Returns whether an element is the root, or holds some that are listed.
+    /// Returns whether an element is the root, or contains some that are listed.
     pub fn holds_elements(&self, path: &str) -> bool {
         path.is_empty()
             || self.0.iter().any(|(own, _)| own.strip_prefix(path).is_some_and(|rest| rest.starts_with('/')))

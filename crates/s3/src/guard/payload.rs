@@ -28,7 +28,7 @@ pub struct Payload {
     expected: Expected,
 }
 
-/// The place of the client's checksum.
+/// The location of the client's checksum.
 enum Expected {
     Nowhere,
     Header(String),
@@ -47,21 +47,21 @@ impl Payload {
         if is_framed && trailers.is_none() {
             return Err(invalid("a body in aws-chunked needs an x-amz-content-sha256 that begins with STREAMING-"));
         }
-        // HTTP takes a request without a length for an empty one, also if its client goes on to send a stream.
+        // HTTP treats a request without a length as empty, even if its client goes on to send a stream.
         let is_declared = is_framed || headers.contains_key("content-length") || declared_hash(headers).is_some();
         let size = body.remaining_length().exact().filter(|_| is_declared).map(|size| size as u64);
         if size.is_none() && request.extensions.get::<Form>().is_none() {
-            return Err(Failure::new(Code::MissingContentLength, "an upload declares its size: send Content-Length"));
+            return Err(Failure::new(Code::MissingContentLength, "an upload needs its size: send Content-Length"));
         }
         let trailer = headers::text(headers, "x-amz-trailer").map(Algorithm::parse).transpose()?;
         let (sent, expected) = match (Algorithm::declared(headers)?, trailer.zip(trailers)) {
-            (Some(_), Some(_)) => return Err(invalid("a request has one checksum")),
+            (Some(_), Some(_)) => return Err(invalid("a request must have at most one checksum")),
             (Some((algorithm, value)), None) => (Some(algorithm), Expected::Header(value)),
             (None, Some((algorithm, trailers))) => (Some(algorithm), Expected::Trailer(trailers)),
             (None, None) => (Algorithm::requested(headers)?, Expected::Nowhere),
         };
         if sent.zip(required).is_some_and(|(sent, required)| sent != required) {
-            return Err(invalid("the checksum of a part has the algorithm with which its upload was created"));
+            return Err(invalid("the checksum of a part must use the algorithm with which its upload was created"));
         }
         let intake = Exchange::of(&request.extensions).intake.clone();
         let hasher = sent.or(required).map(Algorithm::hasher);
@@ -132,7 +132,7 @@ fn declared_hash(headers: &HeaderMap) -> Option<Vec<u8>> {
 fn declared_md5(headers: &HeaderMap) -> Result<Option<[u8; 16]>> {
     let Some(value) = headers.get("content-md5") else { return Ok(None) };
     let md5 = BASE64_STANDARD.decode(value.as_bytes()).ok().and_then(|bytes| <[u8; 16]>::try_from(bytes).ok());
-    md5.map(Some).ok_or_else(|| Failure::new(Code::InvalidDigest, "Content-MD5 has 16 bytes in base64"))
+    md5.map(Some).ok_or_else(|| Failure::new(Code::InvalidDigest, "Content-MD5 must be 16 bytes in base64"))
 }
 
 fn check_md5(declared: Option<[u8; 16]>, actual: impl FnOnce() -> [u8; 16]) -> Result<()> {

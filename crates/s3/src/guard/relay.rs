@@ -1,4 +1,5 @@
-//! Gathers each header of a verified request into one line, wherever the client has put it, and passes the request on.
+//! Normalises a verified request, and passes it on: each header becomes one line, even if it was repeated or sent in
+//! the query.
 //!
 //! `s3s` lets nobody change a request between verifying and parsing it. So one service only verifies, and has this as
 //! its only route. The other gets the request without its signature.
@@ -21,7 +22,7 @@ const SIGNATURE: [&str; 7] = [
     "x-amz-signature",
     "x-amz-signedheaders",
 ];
-/// The beginnings of the headers that may be in a query. Other parameters are the application's.
+/// The prefixes of the headers that may be in a query. Other parameters are the application's.
 const HOISTED: [&str; 11] = [
     "x-amz-",
     "cache-control",
@@ -35,7 +36,7 @@ const HOISTED: [&str; 11] = [
     "if-none-match",
     "if-unmodified-since",
 ];
-/// The beginnings of the headers whose lines make up a list.
+/// The prefixes of the headers whose lines make up a list.
 const LISTS: [&str; 11] = [
     "cache-control",
     "content-encoding",
@@ -49,9 +50,9 @@ const LISTS: [&str; 11] = [
     "x-amz-te",
     "x-amz-user-agent",
 ];
-/// The beginnings of the other headers that are read.
+/// The prefixes of the other headers that are read.
 const SINGLES: [&str; 4] = ["x-amz-", "content-", "expires", "range"];
-/// The beginnings of the headers of which `s3s` would misread or refuse values that HTTP allows.
+/// The prefixes of the headers that `s3s` does not get, because it would misread or refuse values that HTTP allows.
 const WITHHELD: [&str; 3] = ["if-", "x-amz-copy-source-if-", "expires"];
 
 pub struct Relay(pub S3Service);
@@ -137,7 +138,8 @@ fn hoist(query: &[(String, String)], method: &Method, headers: &mut HeaderMap) -
     Ok(())
 }
 
-/// The SDK for JavaScript signs a link with the checksum of the body that it has then: none. Its default is CRC32.
+/// Returns whether this is the checksum of an empty body, which the SDK for JavaScript puts into every link that it
+/// signs. Its default is CRC32.
 fn is_placeholder(name: &str, value: &str, is_by_sdk: bool) -> bool {
     let algorithm = Algorithm::ALL.into_iter().find(|algorithm| algorithm.header() == name);
     algorithm.is_some_and(|one| (is_by_sdk || one == Algorithm::Crc32) && one.hasher().finish().value == value)

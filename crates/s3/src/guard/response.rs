@@ -50,8 +50,8 @@ pub fn complete(outcome: Result<HttpResponse>, exchange: &Exchange) -> HttpRespo
     response
 }
 
-/// Makes one sequence of the versions and the delete markers, which `s3s` writes as two. Tools take the first item of
-/// a run of one name for its latest. Names are escaped, so they contain no tags.
+/// Merges the versions and the delete markers, which `s3s` writes as two sequences. Tools treat the first item of each
+/// name as its latest. Names are escaped, so they contain no tags.
 fn interleave(document: &str, markers: &[bool]) -> String {
     let mut lists = [("<Version>", "</Version>"), ("<DeleteMarker>", "</DeleteMarker>")].map(|(start, end)| {
         let all =

@@ -32,9 +32,9 @@ pub fn check(head: &mut Parts, now_ms: u64, link_minutes: u32, options: &crate::
         }
         ([], true) => check_link(&query, now_ms, link_minutes)?,
         ([value], false) => signed_headers(value).ok_or_else(|| {
-            Failure::new(Code::AuthorizationHeaderMalformed, "Authorization is no AWS4-HMAC-SHA256 signature for s3")
+            Failure::new(Code::AuthorizationHeaderMalformed, "Authorization must use AWS4-HMAC-SHA256 for s3")
         })?,
-        _ => return Err(Failure::new(Code::InvalidArgument, "a request has one signature")),
+        _ => return Err(Failure::new(Code::InvalidArgument, "a request must have only one signature")),
     };
     check_headers(&head.headers, signed)?;
     // s3cmd signs for the region `US`, which `s3s` refuses. Like others, it retries with the one in this error.
@@ -46,7 +46,7 @@ pub fn check(head: &mut Parts, now_ms: u64, link_minutes: u32, options: &crate::
         );
         return Err(failure.with_header("x-amz-bucket-region", &options.region));
     }
-    // HTTP has a server ignore a range that it does not understand.
+    // HTTP requires a server to ignore a range that it does not understand.
     if !signed.split(';').any(|name| name == "range")
         && crate::headers::text(&head.headers, "range").is_some_and(|range| s3s::dto::Range::parse(range).is_err())
     {
@@ -111,7 +111,7 @@ fn check_link(query: &Query, now_ms: u64, link_minutes: u32) -> Result<&str> {
     check_age(signed_ms..signed_ms.saturating_add_signed(declared_ms), now_ms, link_minutes).map(|()| signed)
 }
 
-/// Checks a link or a form that declares to be valid for this time.
+/// Checks the age of a link or a form that declares this period of validity.
 pub fn check_age(valid_ms: std::ops::Range<u64>, now_ms: u64, link_minutes: u32) -> Result<()> {
     let signed_ms = valid_ms.start;
     if now_ms > valid_ms.end || valid_ms.is_empty() {
@@ -122,7 +122,7 @@ pub fn check_age(valid_ms: std::ops::Range<u64>, now_ms: u64, link_minutes: u32)
         return Err(Failure::new(Code::RequestTimeTooSkewed, "the link is dated more than a minute ahead"));
     }
     if now_ms > signed_ms + u64::from(link_minutes) * MINUTE_MS {
-        let message = format!("Request has expired: a link is honoured for {link_minutes} minutes after it was signed");
+        let message = format!("Request has expired: a link is valid for {link_minutes} minutes after it was signed");
         return Err(Failure::new(Code::AccessDenied, message));
     }
     Ok(())

@@ -24,9 +24,10 @@ pub fn unknown_operation(name: &str) -> Failure {
 }
 
 impl Operation {
-    /// Lets the headers of proxies and browsers pass. A read also ignores those of Amazon that have no class.
+    /// Checks the headers. Those of proxies and browsers pass, and a read also ignores those of Amazon that have no
+    /// rule.
     pub fn check_headers(&self, sent: &HeaderMap) -> Result<()> {
-        // A script sends that if its variable is not set, and the change must not go ahead without its condition.
+        // A script sends an empty condition if its variable is not set, and the change must not go ahead without it.
         let is_blank = |name: &&str| sent.get(*name).is_some_and(http::HeaderValue::is_empty);
         if let Some(name) = ["if-match", "x-amz-copy-source-if-match"].into_iter().find(is_blank)
             && !self.is_read()
@@ -56,7 +57,7 @@ impl Operation {
         }
     }
 
-    /// Lets the parameters pass that applications add to links. Those of Amazon are checked as headers.
+    /// Checks the query. The parameters that applications add to links pass; those of Amazon are checked as headers.
     pub fn check_query(&self, uri: &Uri) -> Result<()> {
         let is_fallback = FALLBACKS.contains(&self.name);
         for (name, value) in form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()) {
@@ -110,7 +111,7 @@ impl Operation {
                 Event::Text(_) | Event::GeneralRef(_)
                     if open.last().is_some_and(|at| self.elements.holds_elements(at)) =>
                 {
-                    return Err(unreadable("an element that holds others has no text"));
+                    return Err(unreadable("an element that contains others must have no text"));
                 }
                 Event::Text(piece) => text.push_str(&piece),
                 Event::GeneralRef(_) => text.push('&'),

@@ -1,4 +1,4 @@
-//! The guard around the real `s3s`, with a node and handlers that only take notes.
+//! Tests the guard around the real `s3s`, with a fake node and handlers that only record their calls.
 
 use super::hosts::Style;
 use super::intake::{CHUNK_BYTES_MAX, DOCUMENT_BYTES_MAX};

@@ -19,7 +19,7 @@ pub async fn list(
     let input = request.input;
     let mut all = endpoint.topic.buckets(who).await?;
     let Some(limit) = usize::try_from(input.max_buckets.unwrap_or(i32::MAX)).ok().filter(|limit| *limit > 0) else {
-        return Err(Failure::new(Code::InvalidArgument, "max-buckets is at least 1"));
+        return Err(Failure::new(Code::InvalidArgument, "max-buckets must be at least 1"));
     };
     let prefix = input.prefix.as_deref().unwrap_or_default();
     let after = input.continuation_token.unwrap_or_default();
@@ -122,7 +122,7 @@ pub async fn set_versioning(
         }
         Some(Status::ENABLED) => Versioning::Enabled,
         Some(Status::SUSPENDED) => Versioning::Suspended,
-        _ => return Err(Failure::new(Code::MalformedXML, "Status is Enabled or Suspended")),
+        _ => return Err(Failure::new(Code::MalformedXML, "Status must be Enabled or Suspended")),
     };
     let change = move |settings: &mut BucketSettings, _: &mut _| settings.versioning = versioning;
     endpoint.topic.configure(who, &request.input.bucket, change).await?;

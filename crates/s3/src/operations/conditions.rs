@@ -32,13 +32,13 @@ enum Tags {
 }
 
 impl Conditions {
-    /// HTTP has a server ignore a date that is none.
+    /// Parses the conditions of a download. HTTP requires a server to ignore an invalid date.
     pub fn of_read(sent: &HeaderMap) -> Result<Self> {
         Self::parse(sent, "", |_| Ok(None))
     }
 
     pub fn of_source(sent: &HeaderMap) -> Result<Self> {
-        Self::parse(sent, "x-amz-copy-source-", |name| Err(invalid(name, "a date of HTTP")))
+        Self::parse(sent, "x-amz-copy-source-", |name| Err(invalid(name, "an HTTP date")))
     }
 
     fn parse(sent: &HeaderMap, prefix: &str, undated: fn(&str) -> Result<Option<u64>>) -> Result<Self> {
@@ -90,7 +90,7 @@ pub fn precondition(sent: &HeaderMap) -> Result<Precondition> {
         (None, Some(Tags::Any)) => Precondition::Absent,
         (None, Some(Tags::These(all))) => Precondition::Differs(all),
         (Some(_), Some(_)) => {
-            return Err(Failure::new(Code::NotImplemented, "an upload has If-Match or If-None-Match, not both"));
+            return Err(Failure::new(Code::NotImplemented, "an upload takes If-Match or If-None-Match, not both"));
         }
     })
 }
@@ -122,7 +122,7 @@ impl Tags {
 }
 
 fn invalid(name: &str, form: &str) -> Failure {
-    Failure::new(Code::InvalidArgument, format!("{name} is {form}"))
+    Failure::new(Code::InvalidArgument, format!("{name} must be {form}"))
 }
 
 #[cfg(test)]

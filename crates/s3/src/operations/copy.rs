@@ -43,7 +43,7 @@ pub async fn object(
         None | Some("COPY") if metadata::has_tags(&original.metadata, &new.metadata) => original.metadata.tags(),
         None | Some("COPY") => return source.refuse(endpoint, who, "tags needs x-amz-tagging-directive").await,
         Some("REPLACE") => new.metadata.tags(),
-        Some(_) => return Err(Failure::new(Code::InvalidArgument, "x-amz-tagging-directive is COPY or REPLACE")),
+        Some(_) => return Err(Failure::new(Code::InvalidArgument, "x-amz-tagging-directive must be COPY or REPLACE")),
     };
     if !replaces {
         if !metadata::has_user_metadata(&original.metadata, &new.metadata)
@@ -114,7 +114,7 @@ impl Source {
         range: Option<Range<u64>>,
     ) -> Result<Self> {
         let CopySource::Bucket { bucket, key, version_id } = source else {
-            return Err(Failure::new(Code::NotImplemented, "the source of a copy is BUCKET/KEY, not an ARN"));
+            return Err(Failure::new(Code::NotImplemented, "the source of a copy must be BUCKET/KEY, not an ARN"));
         };
         let conditions = Conditions::of_source(sent)?;
         let bucket = endpoint.topic.bucket(who, Action::RecordRead, bucket).await?;
@@ -126,12 +126,13 @@ impl Source {
             Verdict::Holds => Failure::new(Code::InvalidRange, "the range ends after the end of the source"),
             Verdict::Fails | Verdict::NotModified => Error::Precondition.into(),
         };
-        // The refusal tells something about the version.
+        // The error reveals something about the version, so it is audited as a view.
         endpoint.topic.viewed(who, &bucket, &version).await?;
         Err(failure)
     }
 
-    /// Refuses a copy that would drop what its request gives. The refusal tells something about the version.
+    /// Refuses a copy that would drop tags or metadata of its request. The error reveals something about the version,
+    /// so it is audited as a view.
     async fn refuse<T>(&self, endpoint: &Endpoint, who: &Who, needs: &str) -> Result<T> {
         endpoint.topic.viewed(who, &self.bucket, &self.version).await?;
         Err(Failure::new(Code::InvalidRequest, format!("a copy with other {needs}: REPLACE")))
@@ -170,13 +171,13 @@ fn replaces_metadata(input: &dto::CopyObjectInput) -> Result<bool> {
             Err(Failure::new(Code::InvalidRequest, "a copy of a recording to itself must replace its metadata"))
         }
         MetadataDirective::COPY => Ok(false),
-        _ => Err(Failure::new(Code::InvalidArgument, "x-amz-metadata-directive is COPY or REPLACE")),
+        _ => Err(Failure::new(Code::InvalidArgument, "x-amz-metadata-directive must be COPY or REPLACE")),
     }
 }
 
 fn parse_range(text: &str) -> Result<Range<u64>> {
     match dto::Range::parse(text) {
         Ok(dto::Range::Int { first, last: Some(last) }) => Ok(first..last + 1),
-        _ => Err(Failure::new(Code::InvalidArgument, "x-amz-copy-source-range is bytes=FIRST-LAST")),
+        _ => Err(Failure::new(Code::InvalidArgument, "x-amz-copy-source-range must be bytes=FIRST-LAST")),
     }
 }

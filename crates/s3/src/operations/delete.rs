@@ -38,7 +38,7 @@ pub async fn objects(
     let objects = input.delete.objects;
     let bypasses = input.bypass_governance_retention == Some(true);
     if !(1..=OBJECTS_MAX).contains(&objects.len()) {
-        return Err(Failure::new(Code::MalformedXML, "a request deletes between 1 and 1,000 objects"));
+        return Err(Failure::new(Code::MalformedXML, "a request must delete between 1 and 1,000 objects"));
     }
     let mut outcomes = Vec::with_capacity(objects.len());
     for some in objects.chunks(CONCURRENT_MAX) {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 const TRANSFERS_MAX: usize = 512;
 /// The share of one tenant, so that its slow clients cannot keep all others out.
 const TENANT_TRANSFERS_MAX: usize = TRANSFERS_MAX / 2;
-/// The bytes of an upload after which other tasks get a turn. Hashing and encrypting them takes under a millisecond.
+/// The bytes of an upload after which the task yields. Hashing and encrypting them takes under a millisecond.
 const TURN_BYTES: u64 = 256 << 10;
 
 #[derive(Clone)]
@@ -73,12 +73,12 @@ impl Endpoint {
 }
 
 impl Transfer {
-    /// Waits until the tenant's quota has room for these bytes, and counts them.
+    /// Waits until the tenant's quota allows these bytes, and counts them.
     pub async fn pace(&self, bytes: usize) {
         recordings::objects::pace(&self.node, self.slot.tenant, bytes).await;
     }
 
-    /// Adds bytes to an upload, at the pace of the quota.
+    /// Adds bytes to an upload, at the rate that the quota allows.
     pub async fn write(&self, incoming: &mut Incoming, bytes: &[u8]) -> Result<()> {
         self.pace(bytes.len()).await;
         let turn = incoming.size() / TURN_BYTES;

@@ -16,7 +16,7 @@ pub fn absent<T>(code: Code) -> Result<T> {
     Err(Failure::new(code, "the bucket has no such setting"))
 }
 
-/// Refuses a deletion with the code after which tools stop waiting for the setting to go.
+/// Refuses to delete a fixed setting, with the error code after which tools stop waiting for it to disappear.
 pub fn stays<T>(code: &'static str) -> Result<T> {
     let message = "the bucket has no such setting of its own: that of all buckets stays";
     Err(Failure::custom(code, http::StatusCode::NOT_FOUND, message))

@@ -1,4 +1,4 @@
-//! Downloads, and their headers alone.
+//! GetObject and HeadObject.
 
 use super::conditions::Conditions;
 use super::endpoint::Endpoint;
@@ -100,7 +100,7 @@ async fn prepare(endpoint: &Endpoint, who: &Who, request: &S3Request<GetObjectIn
     let version = topic.find(who, &bucket, &input.key, input.version_id.as_deref()).await?;
     let selection = match select(&version, request) {
         Ok(selection) => selection,
-        // The refusal tells something about the version.
+        // The error reveals something about the version, so it is audited as a view.
         Err(failure) => return topic.viewed(who, &bucket, &version).await.map_err(Failure::from).and(Err(failure)),
     };
     let wants_checksum = input.checksum_mode.as_ref().is_some_and(|mode| mode.as_str() == dto::ChecksumMode::ENABLED);
@@ -150,7 +150,7 @@ fn select(version: &Version, request: &S3Request<GetObjectInput>) -> Result<Sele
         (Some(1), None) if version.parts().is_empty() => Ok(Selection::Range(0..size)),
         (Some(number), None) => select_part(version.parts(), number)
             .ok_or_else(|| Failure::new(Code::InvalidPart, "the recording has no part of this number")),
-        (Some(_), Some(_)) => Err(Failure::new(Code::InvalidRequest, "a request has Range or partNumber, not both")),
+        (Some(_), Some(_)) => Err(Failure::new(Code::InvalidRequest, "a request takes Range or partNumber, not both")),
     }
 }
 

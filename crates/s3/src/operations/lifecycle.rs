@@ -33,7 +33,7 @@ pub async fn put(
     request: S3Request<dto::PutBucketLifecycleConfigurationInput>,
 ) -> Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
     let (name, Some(given)) = (request.input.bucket, request.input.lifecycle_configuration) else {
-        return Err(Failure::new(Code::MissingRequestBodyError, "the body has the rules: DELETE removes all of them"));
+        return Err(Failure::new(Code::MissingRequestBodyError, "the body is missing: use DELETE to remove all rules"));
     };
     let mut rules = given.rules.into_iter().zip(1..).map(parse).collect::<Result<Vec<_>>>()?;
     // Tools send back the rules that they have read.
@@ -92,7 +92,7 @@ fn parse((rule, number): (dto::LifecycleRule, u32)) -> Result<LifecycleRule> {
     let (prefix, None, "Enabled" | "Disabled") =
         (prefixes.next().unwrap_or_default(), prefixes.next(), rule.status.as_str())
     else {
-        return Err(Failure::new(Code::MalformedXML, "a rule has one Prefix, and its Status is Enabled or Disabled"));
+        return Err(Failure::new(Code::MalformedXML, "a rule takes one Prefix, and the Status Enabled or Disabled"));
     };
     let abort_days = rule.abort_incomplete_multipart_upload.and_then(|abort| abort.days_after_initiation);
     let [expire_days, noncurrent_days, abort_days] =

@@ -149,7 +149,7 @@ pub async fn uploads(
 /// Returns the number of entries of a page.
 pub fn page_size(wanted: Option<i32>) -> Result<usize> {
     let wanted = wanted.map_or(Ok(ENTRIES_MAX), usize::try_from);
-    Ok(wanted.map_err(|_| Failure::new(Code::InvalidArgument, "the size of a page is not negative"))?.min(ENTRIES_MAX))
+    Ok(wanted.map_err(|_| Failure::new(Code::InvalidArgument, "the page size must not be negative"))?.min(ENTRIES_MAX))
 }
 
 /// `after` is a name, with the id of one of its entries. Empty parameters count as absent.
@@ -165,7 +165,7 @@ fn new_listing(
 
 fn parse_token(token: &str) -> Result<String> {
     let name = BASE64_URL_SAFE_NO_PAD.decode(token).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    name.ok_or_else(|| Failure::new(Code::InvalidArgument, "the continuation token is none that a list has returned"))
+    name.ok_or_else(|| Failure::new(Code::InvalidArgument, "the continuation token was not returned by a list"))
 }
 
 fn algorithm(checksum: &Checksum) -> dto::ChecksumAlgorithm {

@@ -45,7 +45,7 @@ pub async fn enable(
 ) -> Result<S3Response<dto::PutObjectLockConfigurationOutput>> {
     let wanted = request.input.object_lock_configuration.unwrap_or_default();
     if wanted.object_lock_enabled.is_none_or(|status| status.as_str() != ObjectLockEnabled::ENABLED) {
-        return Err(malformed("ObjectLockEnabled is Enabled: object lock cannot be turned off"));
+        return Err(malformed("ObjectLockEnabled must be Enabled: object lock cannot be turned off"));
     }
     let default_retention = wanted.rule.and_then(|rule| rule.default_retention).map(parse_default).transpose()?;
     let change = move |settings: &mut BucketSettings, _: &mut _| {
@@ -83,7 +83,7 @@ pub async fn set_retention(
         dto::ObjectLockRetention { mode, retain_until_date: Some(until) } => {
             Some(Retention { mode: required_mode(mode)?, until_ms: time::unix_ms(&until) })
         }
-        _ => return Err(malformed("a retention has a RetainUntilDate")),
+        _ => return Err(malformed("a retention needs a RetainUntilDate")),
     };
     let version = (input.key.as_str(), input.version_id.as_deref());
     let change = LockChange::Retain(retention);
@@ -111,7 +111,7 @@ pub async fn set_hold(
     let topic = &endpoint.topic;
     let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
     let is_held = input.legal_hold.and_then(|hold| parse_hold(hold.status?.as_str()));
-    let change = LockChange::Hold(is_held.ok_or_else(|| malformed("Status is ON or OFF"))?);
+    let change = LockChange::Hold(is_held.ok_or_else(|| malformed("Status must be ON or OFF"))?);
     topic.lock(who, &bucket, (input.key.as_str(), input.version_id.as_deref()), change, false).await?;
     Ok(S3Response::new(Default::default()))
 }
@@ -132,7 +132,7 @@ fn parse_default(wanted: dto::DefaultRetention) -> Result<DefaultRetention> {
     let days = match (wanted.days, wanted.years) {
         (Some(days), None) => i64::from(days),
         (None, Some(years)) => i64::from(years) * i64::from(YEAR_DAYS),
-        _ => return Err(malformed("a default retention has either Days or Years")),
+        _ => return Err(malformed("a default retention needs either Days or Years")),
     };
     let Some(days) = u32::try_from(days).ok().filter(|days| (1..=RETENTION_DAYS_MAX).contains(days)) else {
         let message = "a default retention is between a day and a hundred years";
@@ -142,7 +142,7 @@ fn parse_default(wanted: dto::DefaultRetention) -> Result<DefaultRetention> {
 }
 
 fn required_mode(mode: Option<ObjectLockRetentionMode>) -> Result<LockMode> {
-    mode.and_then(|mode| parse_mode(mode.as_str())).ok_or_else(|| malformed("Mode is GOVERNANCE or COMPLIANCE"))
+    mode.and_then(|mode| parse_mode(mode.as_str())).ok_or_else(|| malformed("Mode must be GOVERNANCE or COMPLIANCE"))
 }
 
 fn malformed(message: &'static str) -> Failure {

@@ -1,4 +1,4 @@
-//! The description of an object: as the headers of an upload give it, and as those of a response show it.
+//! The metadata of an object: parsed from the headers of an upload, and written to those of a response.
 
 use crate::error::{Failure, Result};
 use crate::{checksum, headers, time};
@@ -45,7 +45,7 @@ fn lock(sent: &HeaderMap) -> Result<Lock> {
         _ => return Err(invalid(format!("a retention needs both {MODE}, as GOVERNANCE or COMPLIANCE, and {UNTIL}"))),
     };
     let is_held = headers::text(sent, HOLD).map_or(Some(false), parse_hold);
-    Ok(Lock { retention, is_held: is_held.ok_or_else(|| invalid(format!("{HOLD} is ON or OFF")))? })
+    Ok(Lock { retention, is_held: is_held.ok_or_else(|| invalid(format!("{HOLD} must be ON or OFF")))? })
 }
 
 pub const fn mode_name(mode: LockMode) -> &'static str {
@@ -67,14 +67,14 @@ pub fn parse_hold(text: &str) -> Option<bool> {
     [true, false].into_iter().find(|is_held| hold_name(*is_held) == text)
 }
 
-/// Returns whether the user's metadata in `given` adds nothing to that in `own`.
+/// Returns whether the user's metadata in `requested` adds nothing to that in `existing`.
 pub fn has_user_metadata(own: &Metadata, given: &Metadata) -> bool {
     given.subjects().all(|subject| own.subjects().any(|own| own == subject))
         && given.user.iter().all(|(name, value)| name == Metadata::SUBJECT || own.user.get(name) == Some(value))
 }
 
-/// Returns whether the standard headers in `given` add nothing to those in `own`. Tools send a guessed `Content-Type`
-/// with each copy, and browsers a `Cache-Control` that is about the request.
+/// Returns whether the standard headers in `requested` add nothing to those in `existing`. Tools send a guessed
+/// `Content-Type` with each copy, and browsers a `Cache-Control` that is about the request, so those are ignored.
 pub fn has_headers(own: &Metadata, given: &Metadata) -> bool {
     let is_unmeant = |name: &str, value: &str| {
         name == "content-type" || (name == "cache-control" && ["no-cache", "max-age=0"].contains(&value))
@@ -83,7 +83,7 @@ pub fn has_headers(own: &Metadata, given: &Metadata) -> bool {
     sent.all(|(name, value)| is_unmeant(name, value) || own.headers.get(name) == Some(value))
 }
 
-/// Returns whether `given` has no other tags than `own`.
+/// Returns whether `requested` has no tags, or the same as `existing`.
 pub fn has_tags(own: &Metadata, given: &Metadata) -> bool {
     given.tags().is_empty() || given.tags() == own.tags()
 }

@@ -1,4 +1,4 @@
-//! The beginning, the parts and the end of an upload in parts.
+//! Multipart uploads: creation, the list of parts, completion and abort.
 
 use super::conditions::precondition;
 use super::endpoint::Endpoint;
@@ -84,7 +84,7 @@ pub async fn complete(
     let bucket = topic.bucket(who, Action::RecordWrite, &input.bucket).await?;
     let listed = listed_parts(input).iter().map(number_and_etag).collect::<Result<Vec<_>>>()?;
     if listed.is_empty() {
-        return Err(Failure::new(Code::MalformedXML, "a completion lists at least one part"));
+        return Err(Failure::new(Code::MalformedXML, "a completion must list at least one part"));
     }
     let version = match commit(endpoint, who, &bucket, &request, &listed).await {
         // A client repeats a completion whose response it has missed.
@@ -146,7 +146,7 @@ async fn commit(
     Ok(topic.complete(who, bucket, assembly, checksum, &precondition).await?)
 }
 
-/// Refuses a completion that describes the object otherwise than the upload's first request has.
+/// Refuses a completion whose metadata, tags or lock differ from those of the upload's first request.
 fn check_description(upload: &Upload, sent: &HeaderMap) -> Result<()> {
     let own = &upload.metadata;
     let given = metadata::new_object(&upload.name, sent, None)?;
@@ -177,7 +177,7 @@ async fn whole_checksum(assembly: &Assembly, sent: &HeaderMap) -> Result<Option<
     let is_as_chosen = declared.as_ref().is_none_or(|(declared, _)| *declared == algorithm)
         && headers::text(sent, "x-amz-checksum-type").is_none_or(|kind| kind == checksum::kind(&chosen).as_str());
     let Some(parts) = assembly.parts.iter().map(value).collect::<Option<Vec<_>>>().filter(|_| is_as_chosen) else {
-        let message = "the checksum of a completion has the algorithm and the type with which the upload was created";
+        let message = "the checksum of a completion must use the algorithm and type with which the upload was created";
         return Err(Failure::new(Code::InvalidRequest, message));
     };
     // Combining the CRCs of 10,000 parts is too much work for a thread that serves requests.
@@ -199,7 +199,7 @@ fn choose(algorithm: Option<Algorithm>, sent: &HeaderMap) -> Result<Option<Check
         (Some(algorithm), Some(ChecksumType::COMPOSITE)) if algorithm != Algorithm::Crc64Nvme => (algorithm, true),
         (Some(algorithm), Some(ChecksumType::FULL_OBJECT)) if algorithm.crc().is_some() => (algorithm, false),
         _ => {
-            let message = "the checksum type is FULL_OBJECT with a CRC, or COMPOSITE with any algorithm but CRC64NVME";
+            let message = "the checksum type must be FULL_OBJECT with a CRC, or COMPOSITE with any but CRC64NVME";
             return Err(Failure::new(Code::InvalidRequest, message));
         }
     };
@@ -212,7 +212,7 @@ fn listed_parts(input: &CompleteMultipartUploadInput) -> &[CompletedPart] {
 
 fn number_and_etag(part: &CompletedPart) -> Result<(u16, String)> {
     let Some(number) = part.part_number else {
-        return Err(Failure::new(Code::MalformedXML, "every part has a PartNumber"));
+        return Err(Failure::new(Code::MalformedXML, "every part needs a PartNumber"));
     };
     let number = Recordings::check_part_number(number)?;
     Ok((number, part.e_tag.as_ref().ok_or(Error::InvalidPart(number))?.value().to_owned()))

@@ -31,7 +31,7 @@ struct Model {
 }
 
 impl Model {
-    /// Returns the members of an operation, each with whether it has a class.
+    /// Returns the members of an operation, each with whether a rule covers it.
     fn members(&self, operation: &Operation) -> Vec<(String, bool)> {
         let parser = between(&self.operations, &format!("\nimpl {} {{", operation.name), "\n    }\n").unwrap();
         let mut headers: Vec<_> =
@@ -97,7 +97,7 @@ fn every_member_of_every_operation_has_a_class() {
     }
     let unclassed: Vec<_> = all.iter().filter(|(_, has_class)| !has_class).map(|(name, _)| name).collect();
     assert!(unclassed.is_empty(), "add these to the tables of guard/members.rs: {unclassed:#?}");
-    // One of each kind shows that the sources are still read rightly.
+    // One member of each kind shows that the sources are still parsed correctly.
     for known in [
         "PutObject x-amz-write-offset-bytes",
         "ListObjectsV2 ?start-after",
