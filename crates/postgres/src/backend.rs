@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tower::Service as _;
 
-/// The beginning of the refusal of a query that has waited in vain for those of other connections and of the route.
+/// The start of the API's error for a query that has timed out waiting for other queries. Such a query is retried.
 const BUSY: &str = "other queries are running";
 
 /// Changes with the rights, erasures and restrictions under which a result was made.
@@ -27,7 +27,7 @@ pub(crate) struct Backend {
 }
 
 impl Backend {
-    /// Checks that the password is still valid, for what needs no request.
+    /// Checks that the password is still valid, for statements that send no request.
     pub(crate) async fn verify(&self) -> Result<()> {
         let caller =
             Caller { request: self.gateway.request_id(), ..Caller::new(self.address, Some(self.password.clone())) };
@@ -41,7 +41,7 @@ impl Backend {
         if now == *tag { Ok(()) } else { Err(Error::new(REPEAT, message)) }
     }
 
-    /// Runs a query as soon as its node has room for it. The caller limits the time.
+    /// Runs a query, and retries while its node is busy. The caller limits the time.
     pub(crate) async fn run(&self, statement: &Statement, settings: &Settings) -> Result<(TextResult, Tag)> {
         loop {
             match self.request(statement, settings).await {
@@ -66,12 +66,12 @@ impl Backend {
                 request = request.header(header, value);
             }
         }
-        let body = Body::from(serde_json::to_vec(statement).expect("it has only texts and numbers"));
-        let invalid = |_| Error::new(INVALID_VALUE, format!("{RECIPIENT} and {SESSION} have no control characters"));
+        let body = Body::from(serde_json::to_vec(statement).expect("a statement has only strings and numbers"));
+        let invalid = |_| Error::new(INVALID_VALUE, format!("control character in {RECIPIENT} or {SESSION}"));
         let Ok(response) = self.router.clone().call(request.body(body).map_err(invalid)?).await;
         let is_success = response.status().is_success();
         let tag = response.headers().get(ETAG).cloned();
-        let damaged = || Error::new(INTERNAL, "the response of the node is damaged");
+        let damaged = || Error::new(INTERNAL, "malformed response from the node");
         let body = to_bytes(response.into_body(), usize::MAX).await.map_err(|_| damaged())?;
         if !is_success {
             return Err(Error::from_problem(&serde_json::from_slice(&body).map_err(|_| damaged())?));

@@ -5,7 +5,7 @@ use jiff::civil::{Date, DateTime};
 use model::sql::port::{put_cell, take_cell};
 use model::sql::{array, types};
 
-/// The beginning from which dates and times count.
+/// PostgreSQL's epoch, from which dates and times count.
 const EPOCH: DateTime = DateTime::constant(2000, 1, 1, 0, 0, 0, 0);
 const SECOND: i64 = 1_000_000;
 const DAY: i64 = 86_400 * SECOND;

@@ -1,4 +1,4 @@
-//! Tells queries from the statements that the port serves itself, and refuses those that would write.
+//! Distinguishes queries from the statements that the port serves itself, and refuses those that would write.
 
 use crate::error::{Error, INVALID_ENCODING, NOT_SUPPORTED, OVER_LIMIT, READ_ONLY, Result, SYNTAX};
 use crate::lexer::{self, Token};
@@ -17,7 +17,7 @@ pub(crate) enum Command {
     },
     /// `None` shows all settings.
     Show(Option<String>),
-    /// Without a value, the setting gets that of the connection's beginning.
+    /// Without a value, the setting is reset to its value at the start of the connection.
     Set {
         name: String,
         value: Option<String>,
@@ -33,13 +33,13 @@ pub(crate) enum Command {
     /// `None` drops all prepared statements.
     Deallocate(Option<String>),
     DiscardAll,
-    /// A statement that finds nothing to do here, with its tag.
+    /// A statement that has no effect here, with its command tag.
     Nothing(&'static str),
 }
 
 /// Returns each statement of a text, or the error that running it gives.
 pub(crate) fn parse(text: &str) -> Vec<Result<Command>> {
-    // The library has put this character in the place of invalid bytes.
+    // `pgwire` replaces invalid bytes with this character.
     if text.contains(char::REPLACEMENT_CHARACTER) {
         return vec![Err(Error::new(INVALID_ENCODING, "the statement is not in UTF-8, or has the character U+FFFD"))];
     }

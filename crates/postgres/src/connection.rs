@@ -33,7 +33,7 @@ use tokio_rustls::server::TlsStream;
 
 /// The time without a message after which a connection is closed.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(3_600);
-/// The time for which a query waits for its turn and runs, unless `statement_timeout` is shorter.
+/// The time for which a query may wait and run, unless `statement_timeout` is shorter.
 const WAIT_MS_MAX: u64 = 300_000;
 const STATEMENT_BYTES_MAX: usize = 4 << 20;
 const PORTALS_MAX: usize = 16;
@@ -49,9 +49,9 @@ pub(crate) struct Connection {
     cancel: Cancel,
     statements: BTreeMap<Name, Prepared>,
     portals: BTreeMap<Name, Portal>,
-    /// The settings that the client was told last.
+    /// The settings that were last reported to the client.
     reported: Option<Settings>,
-    /// Whether an error has voided the messages up to the next `Sync`.
+    /// Whether messages are discarded up to the next `Sync`, after an error.
     is_skipping: bool,
 }
 
@@ -185,7 +185,7 @@ impl Connection {
                 }
                 self.wire.put(&CloseComplete::new())
             }
-            _ => Err(Error::new(PROTOCOL_VIOLATION, "this message has no place here").fatal()),
+            _ => Err(Error::new(PROTOCOL_VIOLATION, "unexpected message type").fatal()),
         }
     }
 

@@ -17,7 +17,7 @@ pub(crate) const INVALID_PASSWORD: &str = "28P01";
 pub(crate) const NO_PORTAL: &str = "34000";
 pub(crate) const NO_SAVEPOINT: &str = "3B001";
 pub(crate) const NO_DATABASE: &str = "3D000";
-/// Clients repeat a transaction that fails with this state.
+/// Clients retry a transaction that fails with this state.
 pub(crate) const REPEAT: &str = "40001";
 pub(crate) const SYNTAX: &str = "42601";
 pub(crate) const NO_OBJECT: &str = "42704";

@@ -66,7 +66,7 @@ async fn run(listener: StreamListener, port: Arc<Port>, mut stop: BoxFuture<'sta
     let _ = tokio::time::timeout(SHUTDOWN_TIME_MAX, async { while connections.join_next().await.is_some() {} }).await;
 }
 
-/// Feeds bytes to all that reads those of clients.
+/// Feeds bytes to every parser of clients' input.
 #[cfg(any(fuzzing, test))]
 pub fn read_anything(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);

@@ -19,7 +19,7 @@ pub(crate) struct Prepared {
     pub(crate) command: Arc<Command>,
     /// As declared, with one for each parameter.
     pub(crate) parameter_types: Vec<u32>,
-    /// The types that the client was told, by which it writes parameters and reads rows. It has no rows.
+    /// The types that were described to the client, by which it writes parameters and reads rows. It has no rows.
     pub(crate) description: Option<Arc<TextResult>>,
     pub(crate) size_bytes: usize,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Portal {
     pub(crate) has_waited: bool,
 }
 
-/// The room that the rows of a query take, and their tag.
+/// The permits for the memory of a query's rows, and the access tag under which they were read.
 pub(crate) struct Held {
     pub(crate) _permits: Permits,
     pub(crate) tag: Tag,
@@ -116,7 +116,7 @@ impl Portal {
     pub(crate) fn next_row(&mut self) -> Result<Option<DataRow>> {
         let Some(rows) = self.rows.as_mut().filter(|rows| rows.result.row_count > 0) else { return Ok(None) };
         let columns = &rows.result.columns;
-        let damaged = || Error::new(INTERNAL, "a row is damaged");
+        let damaged = || Error::new(INTERNAL, "malformed row in query result");
         let mut cells = take_row(&mut &rows.result.cells[rows.offset..], columns.len()).ok_or_else(damaged)?;
         rows.offset += cells.len();
         let mut converted = Vec::new();
@@ -171,6 +171,6 @@ fn parameter(number: usize, oid: u32, format: i16, bytes: &[u8]) -> Result<Strin
         return str::from_utf8(bytes).map(str::to_owned).map_err(invalid);
     }
     let invalid =
-        || Error::new(INVALID_BINARY, format!("parameter ${number} is no binary value of a known type: send a text"));
+        || Error::new(INVALID_BINARY, format!("parameter ${number} is not a binary value of a known type: send text"));
     binary::decode(oid, bytes).ok_or_else(invalid)
 }

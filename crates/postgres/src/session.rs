@@ -41,7 +41,7 @@ impl Session {
         }
     }
 
-    /// Takes note of an error.
+    /// Aborts the transaction after an error, if there is one.
     pub(crate) fn fail(&mut self) {
         self.has_failed = !self.saved.is_empty();
     }

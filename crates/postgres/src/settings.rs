@@ -1,4 +1,4 @@
-//! The settings of a connection. A value that would change results, and is not honoured, is refused.
+//! The settings of a connection. A value that would change results, but is not supported, is refused.
 
 use crate::error::{Error, INVALID_VALUE, NO_OBJECT, NOT_SUPPORTED, Result};
 use std::collections::BTreeMap;
@@ -101,7 +101,7 @@ impl Settings {
     }
 
     pub(crate) fn set_connection(&mut self, number: i32) {
-        self.0[position(CONNECTION).expect("it is in the list")] = number.to_string();
+        self.0[position(CONNECTION).expect("the connection setting is defined")] = number.to_string();
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {

@@ -34,7 +34,7 @@ struct Tenant {
 /// A part of the limits of the tenant and of the node, released when dropped.
 pub(crate) type Permits = [OwnedSemaphorePermit; 2];
 
-/// The share of one connection.
+/// One connection's access to the limits of its tenant and its node.
 pub(crate) struct Share {
     node: Limits,
     tenant: Arc<Tenant>,

@@ -1,4 +1,4 @@
-//! The beginning of a connection: TLS, the password and the tenant. Nothing but a cancellation is read without TLS.
+//! The start of a connection: TLS, the password and the tenant. Nothing but a cancellation is read without TLS.
 
 use crate::backend::Backend;
 use crate::cancel::Cancels;
@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// The time limit of the way to TLS, and again of that from there to the first query.
+/// The time limit for setting up TLS, and again for logging in.
 const STARTUP_TIME_MAX: Duration = Duration::from_secs(10);
 /// The first byte of a TLS handshake, with which a client may begin at once.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -78,7 +78,7 @@ impl Port {
     async fn negotiate(&self, wire: &mut Wire<TcpStream>) -> Result<bool> {
         loop {
             match wire.receive().await? {
-                // Somebody on the way may have added these bytes, to pass for the client's.
+                // A man in the middle may have injected these bytes, so that they pass for the client's.
                 Incoming::SslNegotiation(Encryption::PostgresSsl(_)) if wire.has_input() => return Err(unexpected()),
                 Incoming::SslNegotiation(Encryption::PostgresSsl(_)) => {
                     wire.put(&SslResponse::Accept)?;
@@ -153,5 +153,5 @@ async fn ask_password(wire: &mut Wire<TlsStream<TcpStream>>, startup: &Startup) 
 }
 
 fn unexpected() -> Error {
-    Error::new(PROTOCOL_VIOLATION, "the connection does not begin as PostgreSQL's protocol says")
+    Error::new(PROTOCOL_VIOLATION, "unexpected message at the start of the connection")
 }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 /// The size limit of a client's message. Until its password is checked, the library's limit of 10 kB applies.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
-/// The size of the output from which it is sent without being asked for.
+/// The size at which buffered output is sent, even if the client has not asked for it.
 const OUTPUT_BYTES: usize = 64 << 10;
 
 pub(crate) struct Wire<S> {
@@ -112,7 +112,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     /// Tells the client why its connection ends, if it still listens.
     pub(crate) async fn close(&mut self, reason: Option<Error>) {
         if let Some(error) = reason {
-            tracing::debug!(state = error.state, "a connection to PostgreSQL's port ends");
+            tracing::debug!(state = error.state, "closing PostgreSQL connection");
             let _ = self.put(&error.fatal().response());
         }
         let goodbye = async {
