@@ -110,7 +110,7 @@ fn failure(error: &reqwest::Error) -> Failure {
 fn innermost<'a>(error: &'a (dyn Cause + 'static)) -> &'a (dyn Cause + 'static) {
     let mut cause = error;
     loop {
-        // An input or output error names as its source that of the error that it holds.
+        // `io::Error::source` skips the error that it wraps, so that one is taken with `get_ref`.
         let held = cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
         cause = match held.map(|held| held as &(dyn Cause + 'static)).or_else(|| cause.source()) {
             Some(inner) => inner,

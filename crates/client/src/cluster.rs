@@ -1,4 +1,4 @@
-//! Requests to a cluster: to one node after the other until one answers, and never twice if that could do harm.
+//! Sends requests to a cluster: to one node after the other until one responds, and never twice if that could do harm.
 
 use crate::answer::{Answer, Failure};
 use crate::connect::{addresses, connections};
@@ -20,9 +20,9 @@ use tokio::time::Instant;
 const ATTEMPT_MIN: Duration = Duration::from_millis(500);
 /// The time that a node may need to refuse a write, because it first looks for the region that can carry it out.
 const REFUSAL: Duration = Duration::from_secs(3);
-/// The time limit of the question whether another region has a write.
+/// The time limit of the check whether another region has a write.
 const INQUIRY_WITHIN: Duration = Duration::from_secs(2);
-/// The pause after all nodes were tried; the next ones are twice as long each, up to the limit.
+/// The backoff after all nodes were tried. It doubles with each round, up to the limit.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(800);
 
@@ -43,7 +43,7 @@ pub struct Cluster {
     pub(crate) kinds: Arc<Known>,
 }
 
-/// The course of a request so far.
+/// The outcome of a request's attempts so far.
 #[derive(Default)]
 struct Course {
     /// The region that may have carried the request out. No other one may know of it yet.
@@ -233,7 +233,8 @@ impl Cluster {
                     }
                     course.tied_to = Some(region);
                 }
-                // Nothing was changed. After an attempt that ends too early, nobody could say so.
+                // The write is known to have changed nothing. An attempt that is cut off by the deadline would make its
+                // outcome unknown.
                 if !request.is_read() && course.is_refused() && Instant::now() + REFUSAL > until {
                     return course.end();
                 }
@@ -253,7 +254,7 @@ impl Cluster {
                     return Ok(answer);
                 }
             }
-            // A follower waits long for a node, but not for changes that are lost with their region.
+            // A consumer of changes waits long for a node, but not for changes that are lost with their region.
             let is_behind = course.refusal.as_ref().is_some_and(|refusal| refusal.status.as_u16() == 425);
             behind_since = is_behind.then(|| behind_since.unwrap_or_else(Instant::now));
             let is_over = Instant::now() + pause.max(course.wait()) >= until
@@ -290,7 +291,7 @@ impl Cluster {
 }
 
 impl Course {
-    /// Decides what follows from the result of an attempt.
+    /// Records the result of an attempt, and decides whether to retry.
     fn judge(
         &mut self,
         request: &Request,
@@ -355,7 +356,7 @@ fn warn_if_unconfirmed(body: &Value) {
     }
 }
 
-/// Returns whether another node, or the same one a moment later, may do better.
+/// Returns whether a retry may succeed, at another node or later at the same one.
 fn is_passing(status: StatusCode) -> bool {
     matches!(status.as_u16(), 425 | 429 | 500 | 502 | 503 | 504)
 }
@@ -404,7 +405,7 @@ mod tests {
         Err(Failure::NotSent { why: "refused".into(), is_untrusted: false })
     }
 
-    /// Returns the region to which a request is tied after an attempt in region 1; an error ends it.
+    /// Returns the region to which a request is pinned after an attempt in region 1; an error ends it.
     fn tied(request: &Request, result: Result<Answer, Failure>) -> Result<Option<usize>, Error> {
         let mut course = Course::default();
         course.judge(request, 1, "node", result)?;
@@ -431,7 +432,7 @@ mod tests {
     fn a_request_that_waits_for_approval_is_not_repeated() {
         let request = Request::new(Method::POST, "/v1/programs").keyed();
         let next = Course::default().judge(&request, 0, "node", answer(403, "approval-required"));
-        let Ok(Next::Done(refusal)) = next else { panic!("the request goes on") };
+        let Ok(Next::Done(refusal)) = next else { panic!("the request was retried") };
         assert_eq!(refusal.accepted().unwrap_err().kind(), Some(Kind::ApprovalRequired));
     }
 

@@ -30,7 +30,7 @@ fn address(text: &str) -> Result<String, Error> {
     if is_one { Ok(text.trim_end_matches('/').to_owned()) } else { Err(wrong()) }
 }
 
-/// Creates connections that trust the authorities in a file or those of the system, and `more` in PEM.
+/// Creates an HTTP client that trusts the authorities in a file or those of the system, and those in `extra_pems`.
 pub(crate) fn connections(ca: Option<&Path>, more: &[String]) -> Result<reqwest::Client, Error> {
     let wrong = |error: String| Error::Settings(error);
     let mut roots = rustls::RootCertStore::empty();

@@ -1,4 +1,4 @@
-//! Learns the present nodes from the cluster, and the authorities of their certificates.
+//! Discovers the current nodes of the cluster, and the authorities of their certificates.
 
 use crate::answer::Answer;
 use crate::connect::connections;

@@ -1,5 +1,5 @@
-//! The kinds of fields. They give the values of a response the forms that the usual types of Rust read, and show the
-//! slips of a write.
+//! The kinds of a table's fields. They convert the values of a response to the forms that the usual types of Rust read,
+//! and detect times that are written in the wrong unit.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -22,7 +22,7 @@ const QUARTER_HOUR_MS: u64 = 900_000;
 #[derive(Debug, Default)]
 pub(crate) struct Kinds {
     by_name: HashMap<String, String>,
-    /// Whether a slip was logged, which happens once for each description.
+    /// Whether a wrong unit was logged, which happens once for each description.
     has_warned: AtomicBool,
 }
 
@@ -144,7 +144,7 @@ fn bytes(value: &Value) -> Option<Vec<u8>> {
     value.as_array()?.iter().map(|byte| u8::try_from(byte.as_u64()?).ok()).collect()
 }
 
-/// Returns the unit in which a value is a time of these years, unless that is the millisecond.
+/// Returns the unit in which a value would be a recent time, unless that is the millisecond.
 fn unit(value: &Value) -> Option<&'static str> {
     let float = || value.as_f64().map(|number| number as u64);
     let number = value.as_u64().or_else(float).or_else(|| value.as_str()?.parse().ok())?;

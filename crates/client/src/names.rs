@@ -1,5 +1,6 @@
-//! Looks up names. A resolver takes 5 s or more to pass over a silent name server, which is longer than a connection
-//! may take. So a look-up outlives the attempt that began it, and its answer stands in while the next one is slow.
+//! Resolves host names. A resolver takes 5 s or more to skip an unresponsive name server, which is longer than a
+//! connection may take. So a look-up outlives the attempt that started it, and its result is used while the next one is
+//! slow.
 
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use std::collections::BTreeMap;
@@ -9,9 +10,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The time that a connection waits for a look-up before it takes the last answer.
+/// The time that a connection waits for a look-up before it uses the last result.
 const PATIENCE: Duration = Duration::from_millis(200);
-/// The time that a request waits for the first answer: two silent servers take 10 s.
+/// The time that a request waits for the first result: two unresponsive servers take 10 s.
 const FIRST_PATIENCE: Duration = Duration::from_secs(10);
 
 /// One entry for each name that this process has asked for.

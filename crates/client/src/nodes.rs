@@ -1,6 +1,6 @@
-//! The order in which nodes are asked: the one that answered last first, and the nearest region again after a while.
+//! The order in which nodes are tried: first the one that responded last, and the nearest region again after a while.
 //!
-//! Nodes that the cluster names are added to those that the client was given. Regions keep their places.
+//! Nodes that the cluster lists are added to those that the client was given. Regions keep their indexes.
 
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -42,7 +42,7 @@ pub(crate) struct Nodes(Mutex<State>);
 struct State {
     /// The regions, the nearest one first.
     regions: Vec<Known>,
-    /// The place of the region that is asked first, and the time since which it is.
+    /// The index of the region that is tried first, and the time since which it is.
     first: (usize, Instant),
     /// The epoch of the last list.
     epoch: u64,
@@ -56,9 +56,9 @@ struct State {
 
 #[derive(Debug)]
 struct Known {
-    /// The name, once the cluster has told it.
+    /// The name, once the cluster has sent it.
     name: Option<String>,
-    /// The nodes in the order in which they are asked.
+    /// The nodes in the order in which they are tried.
     nodes: Vec<String>,
     /// Whether the last list has none of its nodes.
     has_left: bool,
@@ -88,7 +88,7 @@ impl Nodes {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the first node that was not asked yet, with the place of its region. Regions that have left come last.
+    /// Returns the first node that was not tried yet, with the index of its region. Regions that have left come last.
     pub(crate) fn next(&self, asked: &[(usize, String)]) -> Option<(usize, String)> {
         let mut state = self.state();
         if state.first.1.elapsed() >= HOME_AFTER {
@@ -102,7 +102,7 @@ impl Nodes {
         })
     }
 
-    /// Returns the place of a node's region.
+    /// Returns the index of a node's region.
     pub(crate) fn region_of(&self, node: &str) -> Option<usize> {
         self.state().regions.iter().position(|region| region.nodes.iter().any(|known| known == node))
     }
@@ -134,7 +134,7 @@ impl Nodes {
         self.state().has_gone_back
     }
 
-    /// Takes the list that a node of the region at `place` has sent. Returns false if it is empty.
+    /// Applies the list that a node of the region at `region_index` has sent. Returns false if it is empty.
     ///
     /// An address that the cluster has never named stays, because it may be that of a load balancer. The list of an
     /// epoch that has gone back only adds nodes.

@@ -132,7 +132,7 @@ impl Request {
         self.headers.contains_key(IDEMPOTENCY_KEY)
     }
 
-    /// Gives the request a key of its own, if it changes something and its route takes a key.
+    /// Gives the request a random idempotency key, if it changes something and its route takes one.
     pub(crate) fn keyed(mut self) -> Self {
         if !self.is_read() && !self.is_keyed() && self.takes_key() {
             let key = format!("{:032x}", rand::random::<u128>());

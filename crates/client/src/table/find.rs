@@ -145,7 +145,7 @@ pub struct Records {
     table: String,
     request: Request,
     page: VecDeque<Record>,
-    /// The place of the next page: `Some(None)` is the first one.
+    /// The token of the next page: `Some(None)` for the first one, and `None` after the last.
     next: Option<Option<String>>,
     snapshot: Option<Snapshot>,
 }

@@ -44,7 +44,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the kinds of a table's fields. Known ones that do not suit may be outdated.
+    /// Returns the kinds of a table's fields. Cached ones that fail `is_usable` may be outdated, and are fetched again.
     async fn kinds_of(&self, path: &str, suits: impl Fn(&Kinds) -> bool) -> Result<Arc<Kinds>, Error> {
         if let Some(kinds) = self.kinds.get(path).filter(|kinds| suits(kinds)) {
             return Ok(kinds);
